@@ -40,6 +40,7 @@ files["lua/moonclave_client"] = { std = "min", read_globals = { "ngx", "vim", ma
 files["lua/moonclave_client/neovim.lua"] = { std = "luajit" }
 files["spec"] = { std = "+busted" }
 files["spec/workflows/mixed"] = { std = "fsm" }
+files["spec/clients/fsm.lua"] = { std = "fsm" }
 files["spec/support/ledger"] = { std = "fsm" }
 files["spec/sim/timed/fsm.lua"] = { std = "fsm" }
 files["spec/sim/timed/alarms.lua"] = { std = "fsm" }

@@ -8,7 +8,7 @@ source = {
 description = {
   summary = "A client for Moonclave in plain Lua, also for nginx and Neovim",
   detailed = [[
-Sends commands, queries and live queries to a Moonclave cluster, with failover and safe retries. Calls yield inside
+Commands, queries, live queries, feeds, locks and workers, with failover and safe retries. Calls yield inside
 nginx's Lua module, Neovim and Tarantool. Elsewhere they use LuaSocket, and https also needs the rock luasec.]],
   license = "MIT",
   labels = { "raft", "distributed", "openresty", "neovim" },
@@ -23,14 +23,18 @@ build = {
   install = {
     lua = {
       moonclave_client = "lua/moonclave_client/init.lua",
+      ["moonclave_client.clock"] = "lua/moonclave_client/clock.lua",
+      ["moonclave_client.follow"] = "lua/moonclave_client/follow.lua",
       ["moonclave_client.http"] = "lua/moonclave_client/http.lua",
       ["moonclave_client.json"] = "lua/moonclave_client/json.lua",
+      ["moonclave_client.lock"] = "lua/moonclave_client/lock.lua",
       ["moonclave_client.luasocket"] = "lua/moonclave_client/luasocket.lua",
       ["moonclave_client.neovim"] = "lua/moonclave_client/neovim.lua",
       ["moonclave_client.nginx"] = "lua/moonclave_client/nginx.lua",
       ["moonclave_client.pool"] = "lua/moonclave_client/pool.lua",
       ["moonclave_client.retry"] = "lua/moonclave_client/retry.lua",
       ["moonclave_client.tarantool"] = "lua/moonclave_client/tarantool.lua",
+      ["moonclave_client.worker"] = "lua/moonclave_client/worker.lua",
     },
   },
   copy_directories = {},

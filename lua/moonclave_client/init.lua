@@ -1,7 +1,10 @@
 -- A client in plain Lua, for Lua 5.1 to 5.5 and LuaJIT, also inside nginx, Neovim and Tarantool. It
 -- speaks HTTP to the nodes. The guide's page on clients shows how to use it. Misuse raises an
 -- error; a failure of a call is returned.
+local acquire_lock = require "moonclave_client.lock"
+local follow = require "moonclave_client.follow"
 local json = require "moonclave_client.json"
+local new_worker = require "moonclave_client.worker"
 local retry = require "moonclave_client.retry"
 local host = require(
   "moonclave_client."
@@ -17,11 +20,6 @@ local host = require(
 local M = { null = json.null }
 
 local TIMEOUT_S = 5
--- The time limit of a command, in seconds. A retry after the cluster has forgotten the idempotency
--- key would apply the command again. By default a key is kept at least twice this long.
-local COMMAND_S_MAX = 150
-local POLL_S = 5 -- the length of one long poll; a silent node is noticed after this time
-local POLLS_FAILED_MAX = 3
 
 ---@class moonclave_client
 local client = {}
@@ -30,6 +28,15 @@ client.__index = client
 -- ---- argument checks ----
 
 local function is_text(value) return type(value) == "string" and value:find "^[!-~]+$" end
+
+local function is_function(value) return type(value) == "function" end
+
+local SECONDS = {
+  "a number of seconds, more than 0 and at most a day",
+  function(value) return type(value) == "number" and value > 0 and value <= 86400 end,
+}
+local SECONDS_OR_ZERO =
+  { "a number of seconds", function(value) return type(value) == "number" and value >= 0 end }
 
 -- For each option: a description of its valid values, and a function that checks a value.
 local OPTIONS = {
@@ -46,10 +53,26 @@ local OPTIONS = {
     "1 to 255 characters of ASCII, without spaces or quotes",
     function(value) return is_text(value) and #value <= 255 and not value:find '"' end,
   },
-  timeout = {
-    "a number of seconds, more than 0 and at most a day",
-    function(value) return type(value) == "number" and value > 0 and value <= 86400 end,
+  concurrency = {
+    host.spawn and "from 1 to 500"
+      or "1, because this host has no threads: start more processes",
+    function(value)
+      return type(value) == "number" and value >= 1 and value <= (host.spawn and 500 or 1)
+    end,
   },
+  cursor = {
+    "the cursor of a feed",
+    function(value) return is_text(value) and value:find "^%d+%-%d+%-%d+$" end,
+  },
+  grace = SECONDS_OR_ZERO,
+  lease = SECONDS,
+  log = { "a function", is_function },
+  module = { "the name of a module", is_text },
+  on_lost = { "a function", is_function },
+  owner = { "a string", function(value) return type(value) == "string" end },
+  timeout = SECONDS,
+  ttl = SECONDS,
+  wait = SECONDS_OR_ZERO,
   token = { "a token, without spaces or line ends", is_text },
 }
 
@@ -66,12 +89,6 @@ local function wrong_option(options, known)
   end
 end
 
-local function escaped(text)
-  return (
-    text:gsub("[^A-Za-z0-9_.~-]", function(byte) return ("%%%02X"):format(byte:byte()) end)
-  )
-end
-
 -- Checks the arguments of a method, and returns the call that retry.lua sends.
 local function new_call(self, kind, name, arguments, options, known)
   if getmetatable(self) ~= client then
@@ -82,20 +99,13 @@ local function new_call(self, kind, name, arguments, options, known)
   end
   local wrong = wrong_option(options, known)
   if wrong then error(wrong, 3) end
-  local fine, body = true, ""
-  if type(arguments) ~= "nil" then
-    fine, body = pcall(json.encode, arguments, "arguments")
-  end
-  if not fine then error(body, 3) end
-  return {
-    name = name,
-    path = "/v1/" .. kind .. "/" .. escaped(name),
-    headers = self.headers,
-    body = body,
-    wait_s = 0,
-    parameters = options.consistency and "&consistency=" .. options.consistency or "",
-  }
+  local fine, call = pcall(retry.call, self, kind, name, arguments)
+  if not fine then error(call, 3) end
+  call.parameters = options.consistency and "&consistency=" .. options.consistency or ""
+  return call
 end
+
+local function print_to_stderr(message) io.stderr:write(message, "\n") end
 
 -- Returns the node at a URL, or nil if the URL is malformed.
 local function node_at(address, ca_file)
@@ -155,14 +165,16 @@ end
 
 ---Creates a client. The client connects at its first call, so it can be created anywhere, even in
 ---nginx's init_by_lua. Any number of coroutines or requests can share it.
----@param options { addresses: string[], token?: string, timeout?: number, ca_file?: string }
+---@param options { addresses: string[], token?: string, timeout?: number, ca_file?: string,
+---  log?: fun(message: string) }
 ---  addresses: the URLs of the nodes' HTTP ports, in the order in which they are tried
 ---  token: by default the variable MOONCLAVE_TOKEN
 ---  timeout: seconds for a whole call; by default 5
 ---  ca_file: the certificates to trust for https; by default those of the system
+---  log: receives the problems that the client handles by itself; by default they go to stderr
 ---@return moonclave_client
-function M.new(options)
-  local wrong = wrong_option(options, "addresses, token, timeout, ca_file")
+function M.connect(options)
+  local wrong = wrong_option(options, "addresses, token, timeout, ca_file, log")
     or not options.addresses and "the option addresses is missing"
   if wrong then error(wrong, 2) end
   local token = options.token or os.getenv "MOONCLAVE_TOKEN" or ""
@@ -186,6 +198,7 @@ function M.new(options)
     host = host,
     nodes = nodes,
     current = 1,
+    log = options.log or print_to_stderr,
     timeout = options.timeout or TIMEOUT_S,
     headers = "content-type: application/json\r\n" .. authorization,
   }, client)
@@ -198,16 +211,14 @@ end
 ---@param options? { timeout?: number, key?: string } key: the idempotency key; by default a new
 ---  random one
 ---@return any result      may be nil without an error
----@return table? err has `code`, `message`, and the app's own fields. After the code "timeout" the
+---@return table? err has `code`, `message`, and the app's own fields. With `outcome_unknown`, the
 ---  command may have been applied: send it again with `err.key` to learn its outcome
 function client:command(name, arguments, options)
   options = options or {}
   local call = new_call(self, "command", name, arguments, options, "timeout, key")
   call.key = options.key or new_key()
-  call.headers = call.headers .. "idempotency-key: " .. call.key .. "\r\n"
-  return without_null(
-    retry.ask(self, call, math.min(options.timeout or self.timeout, COMMAND_S_MAX))
-  )
+  call.once = "idempotency-key: " .. call.key .. "\r\n"
+  return without_null(retry.ask(self, call, options.timeout or self.timeout))
 end
 
 ---Runs a query of the app and returns its result.
@@ -228,7 +239,8 @@ end
 ---
 ---The first result arrives at once, and another whenever the result changes. If a node fails, the
 ---iteration continues on another node, and never returns an older result. A nil result is returned
----as `null`, and a rejection by the query as `null, err`. Any other error is raised.
+---as `null`, and a rejection by the query as `null, err`. Outages are retried, and any other
+---error is raised.
 ---@param name string
 ---@param arguments? any
 ---@param options? { timeout?: number, consistency?: string } timeout: the loop ends after so long
@@ -237,34 +249,67 @@ end
 function client:live(name, arguments, options)
   options = options or {}
   local call = new_call(self, "query", name, arguments, options, "timeout, consistency")
-  local parameters, after = call.parameters, nil
-  return function()
-    local deadline, failures = host.now() + (options.timeout or math.huge), 0
-    repeat
-      call.wait_s = after and math.min(math.max(deadline - host.now(), 0), POLL_S) or 0
-      call.parameters = ("%s&wait=%dms%s"):format(
-        parameters,
-        math.ceil(call.wait_s * 1000),
-        after or ""
-      )
-      local answer, err = retry.ask(self, call, self.timeout)
-      failures = err and failures + 1 or 0
-      if err then
-        if
-          failures == POLLS_FAILED_MAX or err.code ~= "unavailable" and err.code ~= "timeout"
-        then
-          error(err)
-        end
-      else
-        after = "&after=" .. escaped(answer.tag)
-        if answer.error and answer.error.code == "command_failed" then
-          error(retry.error(answer.error))
-        end
-        if answer.error then return json.null, retry.error(answer.error) end
-        if answer.changed then return answer.result end
-      end
-    until not err and host.now() >= deadline
+  return follow.live(self, call, options.timeout or math.huge)
+end
+
+---Iterates over the rows of a feed, each once and in order, and then waits for new rows:
+---
+---    for row, cursor in client:feed("changes", {}, { cursor = saved }) do ... end
+---
+---Outages are retried. Other errors are raised, such as "cursor_invalid" after a restore.
+---@param name string
+---@param arguments? table
+---@param options? { cursor?: string, timeout?: number } cursor: that of the last row that was
+---  handled. timeout: the loop ends after so long without a new row
+---@return fun(): table, string
+function client:feed(name, arguments, options)
+  options = options or {}
+  new_call(self, "query", name, arguments, options, "cursor, timeout")
+  return follow.feed(
+    self,
+    name,
+    arguments or {},
+    options.cursor or "0-0-0",
+    options.timeout or math.huge
+  )
+end
+
+---Waits for a lock of the module moonclave.locks. lock.lua describes the result.
+---@param name string
+---@param options? { ttl?: number, wait?: number, owner?: string, module?: string, on_lost?: fun() }
+---  ttl: the length of the lease in seconds; by default 10
+---  wait: seconds until the error "held"; by default there is no limit
+---  owner: a label for this program
+---  module: the name under which the app uses the module; by default "locks"
+---  on_lost: called once, with an error, if the lock is lost
+---@return moonclave_client.lock? lock
+---@return table? err
+function client:lock(name, options)
+  options = options or {}
+  new_call(self, "lock", name, nil, options, "ttl, wait, owner, module, on_lost")
+  return acquire_lock(self, name, options, new_key())
+end
+
+---Creates a worker for the actions of workflows, or for the action "job" of a queue. An action
+---returns its result, rejects with `error { code = ... }`, and fails with any other error. A slow
+---action should ask `call:cancelled()` regularly, and raise an error if that is true.
+---@param actions table<string, fun(input: any, call: table): any>
+---@param options? { module?: string, concurrency?: integer, lease?: number, grace?: number }
+---  module: the name under which the app uses the module; by default "flows"
+---  concurrency: how many actions run at a time; by default 1
+---  lease: the length of leases in seconds; by default the action's lease_ms
+---  grace: seconds for which actions may continue after worker:stop(); by default 10
+---@return moonclave_client.worker
+function client:worker(actions, options)
+  options = options or {}
+  local wrong = wrong_option(options, "module, concurrency, lease, grace")
+  if wrong then error(wrong, 2) end
+  local is_valid = type(actions) == "table" and next(actions)
+  for name, action in pairs(is_valid and actions or {}) do
+    is_valid = is_valid and type(name) == "string" and is_function(action)
   end
+  if not is_valid then error("a worker needs a table with a function for each action", 2) end
+  return new_worker(self, actions, options)
 end
 
 ---Closes the idle connections. The client stays usable. In nginx and Tarantool, idle connections

@@ -12,6 +12,15 @@ local SYSTEM_CERTIFICATES = "/etc/ssl/certs"
 -- the extension of a certificate that lists its hosts (RFC 5280, 4.2.1.6)
 local ALTERNATIVE_NAMES = "2.5.29.17"
 
+-- LuaSocket has only the wall clock. Linux shows a monotonic one in a file, in steps of 10 ms.
+local function uptime()
+  local file = assert(io.open "/proc/uptime")
+  local seconds, hundredths = file:read():match "(%d+)%.(%d%d)"
+  file:close()
+  return tonumber(seconds) + tonumber(hundredths) / 100
+end
+M.monotonic = pcall(uptime) and uptime or nil
+
 local connection = { keep = pool.keep }
 connection.__index = connection
 

@@ -12,6 +12,8 @@ local M = {}
 
 function M.now() return uv.hrtime() / 1e9 end
 
+function M.spawn(body) coroutine.wrap(body)() end
+
 function M.random_bytes(count) return assert(uv.random(count)) end
 
 -- Calls `begin` with a callback and waits for the callback. Returns the callback's first two

@@ -7,12 +7,18 @@ local M = {}
 local IDLE_MS, IDLE_MAX = 30000, 64 -- limits of the idle connections to each node
 local PIECE_BYTES = 65536
 
+-- Old releases of lua-resty-core have only the wall clock.
+local has_core, time = pcall(require, "resty.core.time")
+local read_clock = has_core and time.monotonic_time or ngx.now
+
 function M.now()
   ngx.update_time()
-  return ngx.now()
+  return read_clock()
 end
 
 function M.sleep(seconds) ngx.sleep(seconds) end
+
+function M.spawn(body) ngx.thread.spawn(body) end
 
 function M.tls_problem(node)
   return node.ca_file

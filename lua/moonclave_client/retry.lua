@@ -1,6 +1,8 @@
 -- Sends one call until it has an outcome: decides which node to ask, how long to wait, and whether
--- to ask again. Every call is safe to repeat, because a command always has an idempotency key. The
+-- to ask again. Every call is safe to repeat, because a command always has an idempotency key or a
+-- session. The
 -- guide's page on HTTP lists the errors.
+local clock = require "moonclave_client.clock"
 local json = require "moonclave_client.json"
 
 local M = {}
@@ -12,6 +14,9 @@ local ATTEMPT_S_MIN, ATTEMPT_S_MAX = 1, 3
 local PAUSE_S, PAUSE_S_MAX = 0.02, 0.5 -- between rounds over all nodes; it doubles, with jitter
 -- A node gets this share of an attempt's time, so that its timeout error still reaches the client.
 local NODE_SHARE = 0.9
+-- The time limit of a command, in seconds. A retry after the cluster has forgotten the idempotency
+-- key would apply the command again. By default a key is kept at least twice this long.
+local COMMAND_S_MAX = 150
 
 -- Classifies a node's errors by status and code. "again" means that the request was not executed,
 -- and "unknown" that it may have been; both are retried. "rejected" is final, but says nothing
@@ -22,6 +27,8 @@ local MEANINGS = {
   ["503 shutting_down"] = "again",
   ["503 overloaded"] = "again",
   ["429 overloaded"] = "again",
+  ["408 bad_response"] = "again",
+  ["429 bad_response"] = "again",
   ["507 disk_full"] = "again",
   ["504 timeout"] = "unknown",
   ["507 commit_unknown"] = "unknown",
@@ -37,6 +44,7 @@ local MEANINGS = {
 local function meaning_of(err)
   return MEANINGS[err.status .. " " .. err.code]
     or (err.status == 408 or err.status == 429 or err.status > 500) and "rejected"
+    or err.code == "bad_response" and "rejected"
     or "outcome"
 end
 
@@ -51,6 +59,21 @@ local error_type = {
 ---message.
 function M.error(fields) return setmetatable(fields, error_type) end
 
+local function escaped(byte) return ("%%%02X"):format(byte:byte()) end
+
+---Returns a call for M.ask, of the kind "command" or "query". Raises an error if the arguments are
+---not plain data.
+function M.call(client, kind, name, arguments)
+  return {
+    name = name,
+    path = "/v1/" .. kind .. "/" .. name:gsub("[^A-Za-z0-9_.~-]", escaped),
+    headers = client.headers,
+    body = type(arguments) == "nil" and "" or json.encode(arguments, "arguments"),
+    wait_s = 0,
+    parameters = "",
+  }
+end
+
 -- Sends the call to one node. Returns "result" and the result, or a meaning (see MEANINGS) and the
 -- error. Without a valid response, returns "again" or "unknown" and a message.
 local function attempt(client, call, node, seconds)
@@ -63,7 +86,7 @@ local function attempt(client, call, node, seconds)
   )
   local status, body, sent = host.post(
     node,
-    { path = path, headers = call.headers, body = call.body },
+    { path = path, headers = call.headers .. (call.once or ""), body = call.body },
     host.now() + seconds + call.wait_s
   )
   if not status then return sent and "unknown" or "again", body end
@@ -80,7 +103,9 @@ local function attempt(client, call, node, seconds)
   if status == 200 and type(value) ~= "nil" then return "result", value end
   local err = type(value) == "table" and value.error
   if type(err) ~= "table" or type(err.code) ~= "string" then
-    return "unknown", ("the answer, with the status %d, is not that of a node"):format(status)
+    local message = ("the response, with the status %d, is not that of a node"):format(status)
+    if status < 400 or status >= 500 then return "unknown", message end
+    err = { code = "bad_response", message = message }
   end
   err.status = status
   return meaning_of(err), M.error(err)
@@ -92,25 +117,27 @@ local function give_up(call, reasons, maybe_done)
     list[#list + 1] = address .. ": " .. tostring(why)
   end
   table.sort(list)
-  local what = not maybe_done and "was not done: no node accepted it in time"
-    or call.key and "may or may not have been done"
+  local what = not maybe_done and "was not executed: no node accepted it in time"
+    or call.once and "may or may not have been applied"
     or "was not answered in time"
   return nil,
     M.error {
       code = maybe_done and "timeout" or "unavailable",
       key = call.key,
+      outcome_unknown = maybe_done and call.once and true or nil,
       message = ("%s %s (%s)"):format(call.name, what, table.concat(list, "; ")),
     }
 end
 
 ---Returns the result of a call, or nil and an error. The client's coroutines share only
 ---`client.current`: the number of the node to ask first.
----@param call table has the strings `name`, `path`, `parameters`, `headers`, `body` and optionally
----  `key`; and `wait_s`, the seconds for which the node may delay its answer
+---@param call table from M.call. A command also has `once`, the header lines that make its retries
+---  safe, and its `key`. `wait_s` is the time for which the node may delay its response
 ---@param timeout_s number for all attempts together, in addition to `wait_s`
 function M.ask(client, call, timeout_s)
   local host, nodes = client.host, client.nodes
-  local deadline, last_s = host.now() + timeout_s, math.min(0.05, timeout_s / 10)
+  if call.once then timeout_s = math.min(timeout_s, COMMAND_S_MAX) end
+  local elapsed, last_s = clock.stopwatch(host), math.min(0.05, timeout_s / 10)
   local attempt_s, pause_s =
     math.min(math.max(timeout_s / 4, ATTEMPT_S_MIN), ATTEMPT_S_MAX), PAUSE_S
   local number, reasons, maybe_done, left_s = client.current, {}, false, timeout_s
@@ -119,7 +146,7 @@ function M.ask(client, call, timeout_s)
     local began, seconds = host.now(), math.min(attempt_s, left_s)
     local meaning, value = attempt(client, call, nodes[number], seconds)
     if meaning == "result" then return value end
-    if meaning == "outcome" or meaning == "rejected" and not (maybe_done and call.key) then
+    if meaning == "outcome" or meaning == "rejected" and not (maybe_done and call.once) then
       return nil, value
     end
     -- The last attempt may be cut short, so its timeout must not replace an earlier, better reason.
@@ -132,11 +159,11 @@ function M.ask(client, call, timeout_s)
     number = number % #nodes + 1
     if number == first then
       host.sleep(
-        math.min(pause_s * (0.5 + math.random() / 2), math.max(deadline - host.now(), 0))
+        math.min(pause_s * (0.5 + math.random() / 2), math.max(timeout_s - elapsed(), 0))
       )
       pause_s = math.min(pause_s * 2, PAUSE_S_MAX)
     end
-    left_s = deadline - host.now()
+    left_s = timeout_s - elapsed()
   until left_s < last_s -- the outcome of a shorter attempt could only be unknown
   return give_up(call, reasons, maybe_done)
 end

@@ -5,7 +5,7 @@ local clock = require "clock"
 local fiber = require "fiber"
 local http = require "http.client"
 
-local M = { now = clock.monotonic, sleep = fiber.sleep }
+local M = { now = clock.monotonic, sleep = fiber.sleep, spawn = fiber.create }
 
 -- Tarantool's statuses for a bad certificate, and for no connection
 local NOT_SENT = { [495] = true, [595] = true }

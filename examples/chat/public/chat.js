@@ -121,7 +121,7 @@ function onSubmit(selector, action) {
     const input = event.target.elements[0], text = input.value
     input.value = $("#error").textContent = ""
     action(text).catch(error => {
-      report({ message: `“${text}” ${error.maybeDone ? "may not have been" : "was not"} sent: ${error.message}` })
+      report({ message: `“${text}” ${error.outcomeUnknown ? "may not have been" : "was not"} sent: ${error.message}` })
     })
   }
 }

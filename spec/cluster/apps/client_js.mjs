@@ -45,7 +45,7 @@ test("calls commands and queries as its user, and throws rejections", async t =>
   await assert.rejects(app.command("sweep"), error => error instanceof MoonclaveError && error.code === "forbidden");
   await assert.rejects(app.command("crash"), { code: "command_failed", status: 500 });
   await assert.rejects(client(t, { token: "rejected" }).query("me"), { message: "this token is forged" });
-  await assert.rejects(client(t, { token: "down", timeout: 0.2 }).command("caller"), /key server|no answer|run out/);
+  await assert.rejects(client(t, { token: "down", timeout: 0.2 }).command("caller"), /key server|no response|run out/);
   await assert.rejects(app.query("me", {}, { signal: AbortSignal.abort() }), { name: "AbortError" });
 });
 
@@ -54,26 +54,12 @@ test("keeps large integers exact", async t => {
   assert.deepEqual(await client(t).query("echo", value), value);
 });
 
-test("applies a command once although its responses are lost", async t => {
-  let lost = 0;
-  const via = await proxy(t, () => lost++ < 3);
-  assert.equal(await client(t, via).command("say", { to: "once", text: "x" }), 1);
-  assert.equal(via.paths.length, 4);
-});
-
 test("says when the outcome of a command is unknown, and gives its idempotency key", async t => {
   const stop = new AbortController(), message = { to: "unknown", text: "x" };
   const via = await proxy(t, () => stop.abort() ?? true);
   const error = await client(t, via).command("say", message, stop).catch(error => error);
-  assert.equal(error.maybeDone, true);
+  assert.equal(error.outcomeUnknown, true);
   assert.equal(await client(t).command("say", message, { key: error.key }), 1);
-});
-
-test("does not send a command again after the computer has slept past its timeout", async t => {
-  const now = Date.now;
-  const via = await proxy(t, () => via.paths.length === 1 && t.mock.method(Date, "now", () => now() + 86_400_000));
-  await assert.rejects(client(t, via).command("caller"), { code: "timeout", maybeDone: true });
-  assert.equal(via.paths.length, 1);
 });
 
 test("ends a call in time while it waits for a token, and while garbage is collected", { timeout: 20_000 }, async t => {
@@ -82,6 +68,16 @@ test("ends a call in time while it waits for a token, and while garbage is colle
   await assert.rejects(client(t, { token: "down", timeout: 0.2 }).query("me"));
   const waiting = client(t, { token: () => new Promise(() => {}), timeout: 0.01 });
   await assert.rejects(waiting.command("caller"), { name: "TimeoutError" });
+});
+
+test("keeps no memory for requests that have ended", async t => {
+  const app = client(t, { token: () => Promise.reject(new Error("signed out")) }), sizes = [];
+  for (const count of [100, 3000]) {
+    for (let i = 0; i < count; i++) await app.query("me").catch(() => {});
+    for (let i = 0; i < 3; i++) await new Promise(setImmediate).then(() => gc());
+    sizes.push(process.memoryUsage().heapUsed);
+  }
+  assert.ok(sizes[1] - sizes[0] < 3000 * 700, String(sizes));
 });
 
 test("follows 50 queries over one connection, and repeats no result when the set changes", async t => {

@@ -23,7 +23,7 @@ end
 -- The beginning of a script: `client` asks these addresses.
 local function connected(addresses, options)
   return (
-    'local moonclave = require "moonclave_client" local client = moonclave.new { addresses '
+    'local moonclave = require "moonclave_client" local client = moonclave.connect { addresses '
     .. '= { "%s" }, %s } '
   ):format(table.concat(addresses, '", "'), options or "timeout = 60")
 end
@@ -169,7 +169,7 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
           function() client:command("add", "a", { timout = 1 }) end,
           function() client:query("get", { f = print }) end,
           function() client:command("add", "a", { key = "a\r\nb: c" }) end,
-          function() moonclave.new { addresses = { "127.0.0.1:9091" } } end,
+          function() moonclave.connect { addresses = { "127.0.0.1:9091" } } end,
         } do say((select(2, pcall(misuse)))) end
       ]])
         )

@@ -74,6 +74,30 @@ if not fine then say(problem) end
 os.exit(fine and 0 or 1)
 ]]
 
+-- Starts a script in a folder, and returns its process. `http` has more lines for nginx.
+function M.launch(host, folder, script, http)
+  cluster.write_file(folder .. "/script.lua", "local say, spawn = ... " .. script)
+  cluster.write_file(folder .. "/main.lua", MAIN)
+  if host == "nginx" then
+    return M.nginx(
+      folder,
+      'init_worker_by_lua_block { ngx.timer.at(0, loadfile "main.lua") }' .. (http or "")
+    )
+  elseif host == "neovim" then
+    return start(
+      host,
+      folder,
+      "--headless",
+      "--clean",
+      "-n",
+      "-c",
+      'lua coroutine.wrap(loadfile "main.lua")()'
+    )
+  else
+    return start(host, folder, "main.lua")
+  end
+end
+
 -- Runs a script, and returns what it has said. Raises if it fails. Options: `meanwhile(said)` runs
 -- at the same time, and `said()` returns the output so far; `http` has more lines for nginx.
 function M.run(host, script, options)
@@ -85,27 +109,7 @@ function M.run(host, script, options)
       cluster.remove(folder)
     end,
   })
-  cluster.write_file(folder .. "/script.lua", "local say, spawn = ... " .. script)
-  cluster.write_file(folder .. "/main.lua", MAIN)
-  if host == "nginx" then
-    process = M.nginx(
-      folder,
-      'init_worker_by_lua_block { ngx.timer.at(0, loadfile "main.lua") }'
-        .. (options.http or "")
-    )
-  elseif host == "neovim" then
-    process = start(
-      host,
-      folder,
-      "--headless",
-      "--clean",
-      "-n",
-      "-c",
-      'lua coroutine.wrap(loadfile "main.lua")()'
-    )
-  else
-    process = start(host, folder, "main.lua")
-  end
+  process = M.launch(host, folder, script, options.http)
   local function said() return cluster.read_file(process.log) end
   if options.meanwhile then options.meanwhile(said) end
   local code = cluster.wait(process)

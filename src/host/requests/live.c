@@ -560,6 +560,9 @@ static void send_result(struct host *host, const struct live_result *result, str
     bool changed = waiter->live_hash != result->hash;
     struct mp_map map = scratch_map(host);
     mp_put_boolean(&map, "changed", changed);
+    /* The readers of feeds recognize a restore by this field. An older result must not have it. */
+    uint64_t epoch = host->system->fence_offset;
+    if (epoch > 0 && tag.index >= epoch) mp_put_u64(&map, "epoch", epoch);
     if (changed && result->code != ERROR_OK) mp_write_raw(mp_put(&map, "error"), value);
     mp_put_u64(&map, "index", tag.index);
     if (changed && result->code == ERROR_OK) mp_write_raw(mp_put(&map, "result"), value);

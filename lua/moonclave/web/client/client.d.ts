@@ -1,15 +1,20 @@
-// The types of /v1/client.js. Each node serves them at /v1/client.d.ts.
+// The types of the package moonclave. Each node serves them at /v1/client.d.ts.
 
 /** What the cluster or the app has rejected. An app's own error keeps all its fields. */
 export class MoonclaveError extends Error {
-  /** One of the codes in /docs/http, the app's own code, or "network" if no node has answered. */
+  /** The app's own code, or one of the codes in /docs/clients and /docs/http. */
   code: string;
-  /** The status of the HTTP answer, if there was one. */
+  /** The status of the HTTP response, if there was one. */
   status?: number;
-  /** The command may have been done. Send it again with `key` within five minutes, and it is done once. */
-  maybeDone?: boolean;
+  /** The command may have been applied. To find out, send it again with `key`, within five minutes of the first time. */
+  outcomeUnknown?: boolean;
   key?: string;
   [field: string]: unknown;
+}
+
+/** An action throws this to end its call with an error. Any other exception is a failure, which is retried. */
+export class Rejection extends Error {
+  constructor(code: string, fields?: { message?: string; [field: string]: unknown });
 }
 
 export interface Options {
@@ -17,15 +22,17 @@ export interface Options {
   addresses?: string | string[];
   /**
    * Sent as `Authorization: Bearer`. A function is called before the first request, and with `rejected` after a 401.
-   * It may also renew a cookie, and return nothing.
+   * It may also renew a cookie, and return nothing. The default in Node.js is the variable MOONCLAVE_TOKEN.
    */
   token?: string | ((reason: { rejected: boolean }) => string | void | Promise<string | void>);
   /** Sends cookies to other origins too, which api.cors must allow. The page's own origin always gets them. */
   cookies?: boolean;
-  /** For how many seconds a command or query is tried: 30 by default, and at most 240. */
+  /** For how many seconds a command or query is tried: 30 by default, and at most 150 for a command. */
   timeout?: number;
   /** Is told whether the live queries are being served, and why not. The client connects again by itself. */
   onStatus?: (connected: boolean, error?: Error) => void;
+  /** Receives the problems that feeds, locks and workers handle by themselves. The default is console.error. */
+  log?: (message: string) => void;
 }
 
 export interface CallOptions {
@@ -33,20 +40,94 @@ export interface CallOptions {
   signal?: AbortSignal;
 }
 
+export interface LockOptions {
+  /** The length of the lease in seconds: 10 by default. */
+  ttl?: number;
+  /** For how many seconds to wait for another holder before failing with "held". By default there is no limit. */
+  wait?: number;
+  /** A label for this program, to which a random suffix is added. */
+  owner?: string;
+  /** The name under which the app uses moonclave.locks: "locks" by default. */
+  module?: string;
+  /** Called once if the lock is lost. If the cluster is unreachable, a fifth of the lease then remains. */
+  onLost?: (error: MoonclaveError) => void;
+  /** Ends the wait for the lock. */
+  signal?: AbortSignal;
+}
+
+export interface Lock {
+  /** The fencing token, which is higher than that of every earlier holder. */
+  readonly token: number;
+  readonly owner: string;
+  /** Aborted when the lock is lost or released. */
+  readonly signal: AbortSignal;
+  /** Reads the clock, so it is correct even after the program was suspended. Once false, it stays false. */
+  held(): boolean;
+  /** Waits for so many seconds, or until the lock is lost. Returns held(). */
+  sleep(seconds: number): Promise<boolean>;
+  /** Stops renewing. Returns whether the cluster has confirmed the release; otherwise the lease expires. */
+  release(): Promise<boolean>;
+}
+
+/** One attempt to run an action. */
+export interface Call {
+  /** The same in all attempts. Pass it to other services as an idempotency key. */
+  readonly key: string;
+  /** The id of the workflow or job. */
+  readonly id: string | number;
+  readonly action: string;
+  /** Counts from 1. */
+  readonly attempt: number;
+  /** The number of earlier attempts that failed. */
+  readonly failures: number;
+  /** Aborted when the action should stop. */
+  readonly signal: AbortSignal;
+  cancelled(): boolean;
+}
+
+export interface WorkerOptions {
+  /** The name under which the app uses its workflows or queue: "flows" by default. A queue's action is named "job". */
+  module?: string;
+  /** How many actions run at a time: 16 by default, and at most 500. */
+  concurrency?: number;
+  /** The length of leases in seconds. The default is the action's lease_ms. */
+  lease?: number;
+  /** For how many seconds actions may continue after stop(): 10 by default. */
+  grace?: number;
+}
+
+export interface Worker {
+  /** Runs actions until the worker has stopped. Fails for an error that no retry can fix, such as "forbidden". */
+  run(): Promise<void>;
+  /** Takes no more calls. run() ends when the running actions have been reported. */
+  stop(): void;
+}
+
 /** Arguments and results are JSON. An integer that a Number cannot hold is a BigInt. */
 export interface Client {
-  /** Does a command once, also through retries and failovers. Without a key, a random one is used. */
+  /** Applies a command once, also through retries and failovers. Without a key, a random one is used. */
   command<Result = any>(name: string, args?: unknown, options?: CallOptions & { key?: string }): Promise<Result>;
-  /** Asks a query. Its result includes every command that has returned before. */
-  query<Result = any>(name: string, args?: unknown, options?: CallOptions): Promise<Result>;
+  /** Runs a query. Its result includes every command that has returned before. */
+  query<Result = any>(name: string, args?: unknown,
+    options?: CallOptions & { consistency?: "linearizable" | "lease" | "stale" }): Promise<Result>;
   /**
    * Calls onResult with the query's result, and again whenever that changes, but never with an older one.
-   * onError gets the query's own errors, after which it goes on, and the rejection that ends it, such as "forbidden".
+   * onError gets the query's own errors, after which it continues, and the rejection that ends it, such as "forbidden".
    * Returns the function that ends it.
    */
   live<Result = any>(name: string, args: unknown, onResult: (result: Result) => void,
     onError?: (error: MoonclaveError) => void): () => void;
-  /** Ends all live queries, and fails the calls that wait. */
+  /**
+   * Yields each row of a feed after `cursor` once and in order, and then waits for new rows, also through outages.
+   * Fails with "cursor_invalid" after a restore.
+   */
+  feed<Row = any>(name: string, args?: object,
+    options?: { cursor?: string | null; signal?: AbortSignal }): AsyncGenerator<{ row: Row; cursor: string }, void>;
+  /** Waits for a lock, and renews its lease until it is released or lost. */
+  lock(name: string, options?: LockOptions): Promise<Lock>;
+  /** Creates a worker that runs these functions, by the names of their actions. */
+  worker(actions: Record<string, (input: any, call: Call) => unknown>, options?: WorkerOptions): Worker;
+  /** Ends all live queries. Pending requests, feeds and workers fail, and locks are lost. */
   close(): void;
 }
 

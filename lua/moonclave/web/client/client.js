@@ -1,25 +1,55 @@
 // The client of a Moonclave app, for browsers and Node.js. Each node serves it at /v1/client.js.
-// client.d.ts documents its functions, and /docs/users shows how to use them.
+// client.d.ts documents its functions, and /docs/clients describes its behavior.
 /* @ts-self-types="./client.d.ts" */
 
-const ATTEMPT_MS = 10_000; // a node answers within its request_timeout_ms, which is 5 s by default
+// A silent node gets a quarter of a request's time, within these limits, before another node is tried.
+const ATTEMPT_MS_MIN = 1000, ATTEMPT_MS_MAX = 10_000;
+const NODE_SHARE = 0.9; // the node's share of an attempt's time, so that its own error still arrives
 const SILENCE_MS = 35_000; // a stream without results has a comment every 15 s
-const TIMEOUT_S_MAX = 240; // the cluster keeps an idempotency key for at least five minutes
-const NOT_DONE = ["unavailable", "not_leader", "shutting_down", "overloaded", "disk_full"];
-const MAYBE_DONE = ["timeout", "commit_unknown", "network"];
+const POLL_MS = 5000; // the length of one long poll
+const COMMAND_MS_MAX = 150_000; // half of the time for which the cluster keeps every idempotency key
+// A lease is renewed after the first of these shares of its length, and counts as lost after the second.
+const RENEW_SHARE = 0.2, TRUST_SHARE = 0.8;
+
+// The errors that are retried, by status and code. After the first kind, the request was not executed.
+const NOT_EXECUTED = ["503 unavailable", "503 not_leader", "503 shutting_down", "503 overloaded", "429 overloaded",
+  "507 disk_full", "408 bad_response", "429 bad_response"];
+const MAYBE_EXECUTED = ["504 timeout", "507 commit_unknown", "500 internal"];
 
 export class MoonclaveError extends Error {
   name = "MoonclaveError";
+  code;
+  status;
   constructor(fields) {
     super(fields.message);
     Object.assign(this, fields);
   }
 }
 
-// An app may use the same codes for its own rejections, which then have the status 409.
-const isTransient = ({ code, status = 503 }) =>
-  (status === 429 || status > 500) && (NOT_DONE.includes(code) || MAYBE_DONE.includes(code));
-const networkError = cause => new MoonclaveError({ code: "network", message: `no answer: ${cause.message}`, cause });
+export class Rejection extends Error {
+  name = "Rejection";
+  constructor(code, fields = {}) {
+    super(fields.message ?? code);
+    this.fields = { ...fields, code: String(code) };
+  }
+}
+
+// Node.js reports whether a connection was ever made. A browser does not.
+const neverConnected = cause => cause?.errors?.every(neverConnected) ??
+  ["connect", "getaddrinfo"].includes(cause?.syscall);
+const mayBeExecuted = ({ status, code, cause = undefined }) =>
+  code === "network" && !status ? !neverConnected(cause?.cause) : MAYBE_EXECUTED.includes(`${status} ${code}`);
+const isTransient = error => error instanceof MoonclaveError &&
+  (!error.status || mayBeExecuted(error) || NOT_EXECUTED.includes(`${error.status} ${error.code}`));
+// Other errors come before the node looks at the key or are not stored under it, so an earlier attempt may still count.
+const isOutcome = ({ status, code }) =>
+  status <= 500 && status !== 408 && status !== 429 && code !== "bad_response" &&
+  !["401 unauthorized", "403 forbidden", "413 too_large", "500 script_error"].includes(`${status} ${code}`);
+// The client's own error after its retries has no status.
+const isOutage = error => error instanceof MoonclaveError ? !error.status : error.name === "TimeoutError";
+const networkError = cause =>
+  new MoonclaveError({ code: "network", message: `no response: ${cause.cause?.message || cause.message}`, cause });
+const pathOf = (kind, name) => `/v1/${kind}/${encodeURIComponent(name)}`;
 const randomText = () => crypto.getRandomValues(new Uint32Array(4)).join("-");
 
 // Integers that a Number cannot hold are BigInts. They pass JSON's functions as strings with this prefix.
@@ -37,38 +67,68 @@ function parse(text) {
 
 async function errorOf(response) {
   const { status } = response, fields = await response.text().then(parse).then(body => body.error).catch(() => null);
-  const code = status > 500 ? "network" : "internal"; // without JSON, the answer is that of a proxy
-  return new MoonclaveError({ code, message: `the answer has the status ${status}`, ...fields, status });
+  if (typeof fields?.code === "string") return new MoonclaveError({ message: fields.code, ...fields, status });
+  const message = `the response, with the status ${status}, is not that of a node`;
+  const isRejected = status >= 400 && status < 500;
+  return new MoonclaveError(isRejected ? { code: "bad_response", message, status } : { code: "network", message });
 }
+
+// Calls `listener` when a signal is aborted, and returns a function that cancels this. Each signal gets one event
+// listener, because Node.js warns about more than ten. Its AbortSignal.any would leak a kilobyte for each request.
+const listenersOf = new WeakMap();
+function onAbort(signal, listener) {
+  if (!listenersOf.has(signal)) {
+    listenersOf.set(signal, new Set());
+    signal.addEventListener("abort", () => listenersOf.get(signal).forEach(one => one()));
+  }
+  listenersOf.get(signal).add(listener);
+  return () => listenersOf.get(signal).delete(listener);
+}
+
+// Waits for `ms`, or until the signal is aborted. setTimeout takes at most 2^31 - 1 ms.
+const sleep = (ms, signal) => new Promise(resume => {
+  const end = () => {
+    clearTimeout(timer);
+    forget();
+    resume(undefined);
+  };
+  const timer = setTimeout(end, signal.aborted ? 0 : Math.min(Math.max(ms, 0), 2 ** 31 - 1));
+  const forget = onAbort(signal, end);
+});
 
 // Waits longer after each failure, for a random time, so that clients do not return all at once.
 // The node may ask for a longer wait.
-const pause = (failures, signal, { retry_after_ms = 0 }) => new Promise(resume => {
-  const end = () => {
-    clearTimeout(timer);
-    signal.removeEventListener("abort", end);
-    resume();
-  };
-  const ms = retry_after_ms + Math.min(25 * 2 ** failures, 2000) * (0.5 + Math.random());
-  const timer = setTimeout(end, signal.aborted ? 0 : ms);
-  signal.addEventListener("abort", end);
-});
+const pause = (failures, signal, { retry_after_ms = 0 }, longestMs = 2000) =>
+  sleep(retry_after_ms + Math.min(25 * 2 ** failures, longestMs) * (0.5 + Math.random()), signal);
+
+// Returns a function that tells the milliseconds since this call, and never too few. The monotonic clock may stand
+// still while a computer sleeps, and the wall clock may be set back, so the one that has advanced more counts.
+function stopwatch() {
+  const monotonic = performance.now(), wall = Date.now();
+  return () => Math.max(performance.now() - monotonic, Date.now() - wall);
+}
 
 // Makes a signal that is aborted after `ms`, or with one of `others`. Timers stand still while a computer sleeps, so
-// isOver() also reads the clock. Otherwise a command could be sent again after the cluster has forgotten its key.
+// isOver() also reads the clocks. Otherwise a command could be sent again after the cluster has forgotten its key.
 function timeLimit(ms, others) {
-  const own = new AbortController(), signal = AbortSignal.any([own.signal, ...others]), endsAt = Date.now() + ms;
-  const end = () => own.abort(new DOMException("the call's time has run out", "TimeoutError"));
+  const own = new AbortController(), { signal } = own, elapsed = stopwatch();
+  const links = others.filter(Boolean).map(other => {
+    if (other.aborted) own.abort(other.reason);
+    return onAbort(other, () => own.abort(other.reason));
+  });
+  const end = () => own.abort(new DOMException("the request's time has run out", "TimeoutError"));
   const timer = setTimeout(end, ms);
   return {
     signal,
-    aborted: new Promise(resume => signal.aborted ? resume() : signal.addEventListener("abort", resume)),
+    aborted: new Promise(resume => signal.aborted ? resume(undefined) : signal.addEventListener("abort", resume)),
+    leftMs: () => ms - elapsed(),
     isOver() {
-      if (Date.now() >= endsAt) end();
+      if (elapsed() >= ms) end();
       return signal.aborted;
     },
     close() {
       clearTimeout(timer);
+      for (const forget of links) forget();
       own.abort();
     },
   };
@@ -89,7 +149,11 @@ async function* eventsOf(body, onBytes) {
   }
 }
 
-export function connect({ addresses, token, cookies = false, timeout = 30, onStatus } = {}) {
+/** @type {typeof import("./client.js").connect} */
+export function connect(settings = {}) {
+  const { addresses, cookies = false, timeout = 30, onStatus, log = console.error } = settings;
+  const token = settings.token ?? globalThis.process?.env?.MOONCLAVE_TOKEN;
+  if (!addresses && !globalThis.origin) throw new TypeError("outside a browser, connect needs addresses");
   const urls = [addresses ?? (import.meta.url.startsWith("http") ? new URL("..", import.meta.url).href : origin)].flat()
     .map(address => (address.includes("://") ? address : "http://" + address).replace(/\/$/, ""));
   if (urls.length === 0) throw new TypeError("connect needs at least one address");
@@ -106,10 +170,9 @@ export function connect({ addresses, token, cookies = false, timeout = 30, onSta
   }
 
   // Sends one request, and returns what read(response) makes of a 200. After a transient error, another node is next.
-  async function send({ path, body, key, bearer, signal }, read) {
-    const asked = turn, headers = { "content-type": "application/json" };
-    if (bearer) headers.authorization = "Bearer " + bearer;
-    if (key) headers["idempotency-key"] = key;
+  async function send({ path, body, once = {}, bearer, signal, ms = ATTEMPT_MS_MAX }, read) {
+    const asked = turn, headers = { "content-type": "application/json", ...once };
+    if (bearer) headers["authorization"] = "Bearer " + bearer;
     const request = new Request(urls[asked % urls.length] + path,
       { method: "POST", body, headers, credentials: cookies ? "include" : "same-origin" });
     const attempt = new AbortController(), abort = () => attempt.abort(signal.reason);
@@ -120,14 +183,14 @@ export function connect({ addresses, token, cookies = false, timeout = 30, onSta
     };
     signal.throwIfAborted();
     signal.addEventListener("abort", abort);
-    allow(ATTEMPT_MS);
+    allow(ms);
     try {
       const response = await fetch(request, { signal: attempt.signal });
       if (response.status !== 200) throw await errorOf(response);
       return await read(response, allow);
     } catch (cause) {
       const error = cause instanceof MoonclaveError ? cause : networkError(cause);
-      if (isTransient(error) && turn === asked && !signal.aborted) turn++;
+      if (isTransient(error) && turn === asked && (!signal.aborted || signal.reason?.name === "TimeoutError")) turn++;
       throw error;
     } finally {
       clearTimeout(timer);
@@ -138,38 +201,68 @@ export function connect({ addresses, token, cookies = false, timeout = 30, onSta
 
   // ---- commands and queries ----
 
-  async function call(path, args, key, options) {
+  // Sends a request until it has an outcome. A command has the headers `once`, which make its retries safe.
+  // The node may delay its response for `waitMs`.
+  async function ask(request, args, options = {}) {
     const seconds = options.timeout ?? timeout, body = stringify(args ?? {});
-    if (!(seconds > 0 && seconds <= TIMEOUT_S_MAX)) throw new RangeError(`timeout is up to ${TIMEOUT_S_MAX} seconds`);
-    const limit = timeLimit(seconds * 1000, [closing.signal, options.signal ?? []].flat());
-    return retry({ path, body, key }, limit).finally(limit.close);
+    if (!(seconds > 0 && seconds <= 86_400)) throw new RangeError("timeout is in seconds, and at most a day");
+    const ms = Math.min(seconds * 1000, request.once ? COMMAND_MS_MAX : Infinity);
+    const limit = timeLimit(ms + (request.waitMs ?? 0), [closing.signal, options.signal]);
+    const attemptMs = Math.min(Math.max(ms / 4, ATTEMPT_MS_MIN), ATTEMPT_MS_MAX);
+    return retry({ ...request, body, attemptMs }, limit).finally(limit.close);
   }
 
-  async function retry({ path, body, key }, { signal, aborted, isOver }) {
-    let used = signIn(), renewed = false, maybeDone = false;
+  async function retry({ path, parameters = "", body, once, waitMs = 0, attemptMs }, limit) {
+    const { signal, aborted, isOver, leftMs } = limit;
+    let used = signIn(), renewed = false, unknown = false;
     for (let failures = 0; ; failures++) {
+      const elapsed = stopwatch();
       try {
         const bearer = await Promise.race([used, aborted]);
         if (isOver()) throw signal.reason;
-        return await send({ path, body, key, bearer, signal }, response => response.text().then(parse));
+        const seconds = Math.max(Math.ceil(Math.min(attemptMs, leftMs()) * NODE_SHARE), 1) / 1000;
+        const request = { path: `${path}?timeout=${seconds}${parameters}`, body, once, bearer, signal };
+        return await send({ ...request, ms: attemptMs + waitMs }, response => response.text().then(parse));
       } catch (error) {
-        maybeDone ||= key !== undefined && (isTransient(error) ? MAYBE_DONE.includes(error.code)
-          : error.code === "internal");
         if (error.status === 401 && typeof token === "function" && !renewed) {
           [used, renewed] = [signIn(used), true];
           continue;
         }
-        if (error instanceof MoonclaveError && isTransient(error)) {
-          await pause(failures, signal, error);
-          if (!isOver()) continue;
+        if (isTransient(error)) {
+          unknown ||= mayBeExecuted(error);
+          if (elapsed() >= attemptMs * NODE_SHARE) attemptMs *= 2; // for requests that are slow on every node
+          await pause(failures, signal, error, 400);
+          if (!isOver() && leftMs() > 50) continue; // the outcome of a shorter attempt could only be unknown
+        } else if (!(unknown && once) || isOutcome(error)) {
+          throw error;
         }
-        // These rejections come before the node looks at the key, so they say nothing about an earlier attempt.
-        const isOutcome = error.status && !isTransient(error) && ![401, 403, 408, 429].includes(error.status) &&
-          (error.status < 500 || error.code === "command_failed");
-        if (!maybeDone || isOutcome) throw error;
-        throw new MoonclaveError({ code: "timeout", key, maybeDone, cause: error,
-          message: `the command may or may not have been done (${error.message}): send it again with its key` });
+        if (unknown && once) {
+          const message = `the command may or may not have been applied (${error.message}): send it again with its key`;
+          throw new MoonclaveError(
+            { code: "timeout", message, key: once["idempotency-key"], outcomeUnknown: true, cause: error });
+        }
+        if (signal.aborted && signal.reason?.name !== "TimeoutError") throw signal.reason;
+        const message = `no node has ${unknown ? "responded to" : "accepted"} the request in time (${error.message})`;
+        throw new MoonclaveError({ code: unknown ? "timeout" : "unavailable", message, cause: error });
       }
+    }
+  }
+
+  const command = (name, args, options = {}) =>
+    ask({ path: pathOf("command", name), once: { "idempotency-key": options.key ?? randomText() } }, args, options);
+
+  // Returns the node's next response to a long poll, however long the cluster is unavailable.
+  async function poll(name, args, tag, signal) {
+    const parameters = `&wait=${POLL_MS}ms&after=${tag ?? ""}`;
+    for (;;) {
+      const request = { path: pathOf("query", name), parameters, waitMs: tag ? POLL_MS : 0 };
+      const response = await ask(request, args, { signal }).catch(error => {
+        signal?.throwIfAborted();
+        if (!isOutage(error)) throw error;
+        log(`moonclave: still trying to follow ${name}: ${error.message}`);
+      });
+      if (response?.error) throw new MoonclaveError({ status: 409, ...response.error });
+      if (response) return response;
     }
   }
 
@@ -216,7 +309,7 @@ export function connect({ addresses, token, cookies = false, timeout = 30, onSta
         else if (tag) notify(query, query.onError, new MoonclaveError(parse(data)));
         else end(query, new MoonclaveError(parse(data)));
       }
-      throw new MoonclaveError({ ...why, code: isTransient(why) ? why.code : "unavailable" });
+      throw new MoonclaveError(why);
     });
   }
 
@@ -256,10 +349,16 @@ export function connect({ addresses, token, cookies = false, timeout = 30, onSta
   globalThis.addEventListener?.("pagehide", () => following?.abort(), { signal: closing.signal });
   globalThis.addEventListener?.("pageshow", event => event.persisted && restart(), { signal: closing.signal });
 
+  const core = { ask, command, poll, log, timeout, closed: closing.signal };
   return {
-    command: (name, args, options = {}) =>
-      call("/v1/command/" + encodeURIComponent(name), args, options.key ?? randomText(), options),
-    query: (name, args, options = {}) => call("/v1/query/" + encodeURIComponent(name), args, undefined, options),
+    command,
+    query(name, args, options = {}) {
+      const parameters = options.consistency && "&consistency=" + options.consistency;
+      return ask({ path: pathOf("query", name), parameters }, args, options);
+    },
+    feed: (name, args, options = {}) => feed(core, name, args, options),
+    lock: (name, options = {}) => lock(core, name, options),
+    worker: (actions, options = {}) => new Worker(core, actions, options),
     live(name, args, onResult, onError = console.error) {
       if (typeof name !== "string" || typeof onResult !== "function") {
         throw new TypeError("live takes a name, arguments, and a function for the results");
@@ -279,4 +378,300 @@ export function connect({ addresses, token, cookies = false, timeout = 30, onSta
       following?.abort();
     },
   };
+}
+
+// ---- feeds ----
+
+// A cursor has the cluster's epoch, which changes with each restore, and the _index and _number of a row.
+async function* feed({ poll }, name, args, { cursor = undefined, signal = undefined }) {
+  if (cursor && !/^\d+-\d+-\d+$/.test(cursor)) throw new TypeError("this is not the cursor of a feed");
+  let [epoch, index, number] = cursor ? cursor.split("-").map(Number) : [undefined, 0, 0];
+  for (let tag, limit; ;) {
+    let page;
+    try {
+      page = await poll(name, { ...args, index, number, limit }, tag, signal);
+    } catch (error) {
+      if (error.code !== "too_large" || limit === 1) throw error;
+      limit = Math.ceil((limit ?? 500) / 4);
+      continue;
+    }
+    if (index > 0 && ((page.epoch ?? 0) !== epoch || page.index < index)) {
+      throw new MoonclaveError({
+        code: "cursor_invalid", cursor: `${page.epoch ?? 0}-${Math.min(index, page.epoch ?? 0)}-${number}`,
+        message: "the cluster's data was restored or replaced after this cursor: read the feed from its start",
+      });
+    }
+    [epoch, tag] = [page.epoch ?? 0, page.tag];
+    for (const row of !page.changed ? [] : Array.isArray(page.result) ? page.result : [null]) {
+      if (!(row?._number > 0 && (row._index > index || row._index === index && row._number > number))) {
+        throw new MoonclaveError({ code: "bad_feed", message: `${name} is not a feed: declare it with fsm.feed` });
+      }
+      signal?.throwIfAborted();
+      [index, number, tag] = [row._index, row._number, undefined];
+      yield { row, cursor: `${epoch}-${index}-${number}` };
+    }
+    if (limit && !tag) limit = Math.min(limit * 2, 500);
+  }
+}
+
+// ---- locks ----
+
+async function lock(core, name, options) {
+  const { ttl = 10, wait = Infinity, owner = "client", module = "locks", signal, onLost } = options;
+  // The owner is unique, because the module would let two programs with the same owner both hold the lock.
+  const args = { name, owner: `${owner}/${randomText()}`, ttl_ms: Math.ceil(ttl * 1000) };
+  const waited = stopwatch(), leftMs = () => wait * 1000 - waited();
+  for (;;) {
+    const age = stopwatch(); // the lease cannot begin before its request is sent
+    try {
+      const { token } = await core.command(module + ".acquire", args, { signal });
+      if (age() < args.ttl_ms / 2) return hold(core, module, { ...args, token }, age, onLost);
+      throw new MoonclaveError({ code: "timeout", message: "acquiring the lock took more than half of its ttl" });
+    } catch (error) {
+      signal?.throwIfAborted();
+      if (leftMs() <= 0 || error.code !== "held" && !isOutage(error)) throw error;
+      if (error.code !== "held") {
+        core.log(`moonclave: still trying to acquire ${name}: ${error.message}`);
+        continue;
+      }
+    }
+    const limit = timeLimit(Math.min(leftMs(), 86_400_000), [signal]);
+    try {
+      let holder = {};
+      do holder = await core.poll(module + ".holder", { name }, holder.tag, limit.signal);
+      while (!holder.changed || holder.result);
+    } catch (error) {
+      if (!limit.isOver()) throw error;
+    } finally {
+      limit.close();
+    }
+  }
+}
+
+// Renews a lease that is `age()` milliseconds old, and returns its Lock.
+function hold({ command, closed }, module, args, age, onLost) {
+  const ending = new AbortController(), { signal } = ending;
+  const leftMs = () => args.ttl_ms * TRUST_SHARE - age();
+
+  function lose(why) {
+    if (signal.aborted) return;
+    ending.abort(new MoonclaveError({ code: "lock_lost", message: `the lock ${args.name} is lost: ${why}` }));
+    queueMicrotask(() => onLost?.(signal.reason));
+  }
+
+  function held() {
+    if (leftMs() <= 0) lose("its lease was not renewed in time");
+    return !signal.aborted;
+  }
+
+  async function renew() {
+    for (;;) {
+      await sleep(args.ttl_ms * RENEW_SHARE - age(), signal);
+      if (!held()) return;
+      const next = stopwatch();
+      try {
+        await command(module + ".acquire", args, { timeout: leftMs() / 1000, signal });
+        if (held()) age = next;
+      } catch (error) {
+        if (!isOutage(error)) return lose(error.message);
+      }
+    }
+  }
+
+  renew().finally(onAbort(closed, () => lose("the client is closed")));
+  return {
+    token: args.token,
+    owner: args.owner,
+    signal,
+    held,
+    sleep: seconds => sleep(seconds * 1000, signal).then(held),
+    release() {
+      ending.abort();
+      const options = { timeout: Math.min(args.ttl_ms / 1000, 5) };
+      return command(module + ".release", { name: args.name, owner: args.owner }, options).catch(() => false);
+    },
+  };
+}
+
+// ---- workers ----
+
+const TICK_MS = 50; // how often a worker looks at its leases and timeouts
+const ABANDON_MS = 5000; // how long a worker waits for an action that it has cancelled
+const VALUE_BYTES_MAX = 256 << 10, BATCH_BYTES = 512 << 10;
+const FATAL = ["unauthorized", "forbidden", "no_such_command", "bad_response"];
+const UNACCEPTABLE = ["bad_request", "too_large", "command_failed"]; // one answer of a batch may cause these
+
+const unsendable = error => ({ failure: `the result cannot be sent: ${error.message}` });
+
+// A worker has one command `work` in flight at a time, which reports outcomes, renews leases and takes calls. It uses a
+// session instead of idempotency keys, under which the cluster would keep the inputs of all calls for minutes.
+class Worker {
+  #core; #actions; #options; #running; #session; #stopped;
+  #sequence = 0;
+  #attempts = new Set(); // those whose action is running
+  #answers = []; // the outcomes that the cluster has not yet accepted, oldest first
+  #suspects = 0; // so many answers are sent singly, because their batch was rejected
+  #hasNews = true; // a call may be ready
+  #ending = new AbortController();
+  #wake = () => {};
+
+  constructor(core, actions, { module = "flows", concurrency = 16, lease = undefined, grace = 10 }) {
+    const functions = Object.values(actions);
+    if (functions.length === 0 || functions.some(action => typeof action !== "function")) {
+      throw new TypeError("a worker needs an object with a function for each action");
+    }
+    if (!(concurrency >= 1 && concurrency <= 500)) throw new RangeError("concurrency must be from 1 to 500");
+    [this.#core, this.#actions, this.#options] = [core, actions, { module, concurrency, lease, grace }];
+  }
+
+  run = () => this.#running ??= this.#run();
+
+  stop = () => { this.#stopped ??= stopwatch(); };
+
+  async #run() {
+    const timer = setInterval(() => this.#supervise(), TICK_MS);
+    try {
+      await Promise.race([this.#serve(), this.#watch()]);
+    } catch (error) {
+      if (!this.#ending.signal.aborted) throw error;
+      this.#core.log(`moonclave: the worker has stopped with ${this.#answers.length} outcomes unreported`);
+    } finally {
+      clearInterval(timer);
+      this.#ending.abort();
+      for (const attempt of this.#attempts) this.#cancel(attempt);
+    }
+  }
+
+  async #watch() {
+    const args = { actions: Object.keys(this.#actions) };
+    for (let ready = {}; ; this.#wake()) {
+      ready = await this.#core.poll(this.#options.module + ".ready", args, ready.tag, this.#ending.signal);
+      if (ready.result) this.#hasNews = true;
+    }
+  }
+
+  #cancel(attempt, answer = undefined) {
+    attempt.cancelled ??= { since: stopwatch(), answer: answer ?? { release: true } };
+    attempt.control.abort();
+  }
+
+  #supervise() {
+    const overtimeMs = this.#stopped ? this.#stopped() - this.#options.grace * 1000 : -1;
+    if (overtimeMs > 2 * ABANDON_MS) this.#ending.abort();
+    for (const attempt of this.#attempts) {
+      const { call, cancelled } = attempt;
+      if (cancelled?.since() > ABANDON_MS) {
+        this.#core.log(`moonclave: ${call.action} for ${call.id} ignores its cancellation, and is abandoned`);
+        this.#finish(attempt, cancelled.answer);
+      } else if (attempt.elapsed() >= call.timeout_ms) {
+        this.#cancel(attempt, { failure: `the attempt took longer than its timeout_ms of ${call.timeout_ms}` });
+      } else if (overtimeMs >= 0 || this.#mustStop(attempt)) {
+        this.#cancel(attempt);
+      }
+    }
+    this.#wake();
+  }
+
+  // When a lease ends, another worker may take its place under the action's concurrency limit. Without such a limit
+  // the attempt continues, because a late result still counts.
+  #mustStop({ call, age }) {
+    return call.limited && age() >= call.lease_ms * TRUST_SHARE;
+  }
+
+  async #perform(call, age) {
+    const control = new AbortController(), { signal } = control;
+    const attempt = { call, age, control, elapsed: stopwatch(), cancelled: undefined };
+    this.#attempts.add(attempt);
+    if (this.#stopped || this.#mustStop(attempt)) return this.#finish(attempt, { release: true });
+    let answer;
+    try {
+      const context = { ...call, signal, cancelled: () => signal.aborted };
+      answer = { result: await this.#actions[call.action](call.input, context) };
+    } catch (error) {
+      const ms = Math.ceil(error?.retry_after_ms);
+      answer = error instanceof Rejection ? { error: error.fields } : attempt.cancelled?.answer ??
+        { failure: String(error?.message || error).slice(0, 1000), retry_after_ms: Math.min(ms || 0, 3_600_000) };
+    }
+    this.#finish(attempt, answer);
+  }
+
+  #finish(attempt, answer) {
+    const { call } = attempt;
+    try {
+      const text = stringify(answer), bytes = new TextEncoder().encode(text).length;
+      if (bytes > VALUE_BYTES_MAX) throw new Error(`it has ${bytes} bytes, and ${VALUE_BYTES_MAX} are allowed`);
+      if (!this.#attempts.delete(attempt)) return;
+      this.#answers.push({ call, answer: parse(text), bytes });
+    } catch (error) {
+      return this.#finish(attempt, unsendable(error));
+    }
+    if (answer.failure) this.#core.log(`moonclave: ${call.action} for ${call.id} failed: ${answer.failure}`);
+    this.#wake();
+  }
+
+  async #serve() {
+    while (!this.#stopped || this.#attempts.size > 0 || this.#answers.length > 0) {
+      let bytes = 0;
+      const batch = this.#answers.slice(0, this.#suspects > 0 ? 1 : 500)
+        .filter(posted => (bytes += posted.bytes) <= BATCH_BYTES);
+      const due = [...this.#attempts]
+        .filter(({ call, age, cancelled }) => !cancelled && age() >= call.lease_ms * RENEW_SHARE);
+      const busy = this.#attempts.size + this.#answers.length - batch.length;
+      const take = this.#stopped ? 0 : this.#options.concurrency - busy;
+      if (batch.length > 0 || due.length > 0 || take > 0 && this.#hasNews) await this.#exchange(batch, due, take);
+      else await new Promise(resume => this.#wake = () => resume(undefined));
+    }
+  }
+
+  async #exchange(batch, due, take) {
+    const { lease } = this.#options, age = stopwatch();
+    const answers = [...batch, ...due]
+      .map(({ call, answer = { renew: true } }) => ({ ...answer, key: call.key, attempt: call.attempt }));
+    let reply;
+    this.#hasNews = false;
+    try {
+      reply = await this.#send({ answers, take, actions: Object.keys(this.#actions), careful: this.#suspects > 0,
+        lease_ms: lease && Math.ceil(lease * 1000) });
+    } catch (error) {
+      return this.#recover(error, batch);
+    }
+    this.#answers.splice(0, batch.length);
+    this.#suspects -= batch.length;
+    this.#hasNews ||= reply.more;
+    for (const attempt of due) attempt.age = age;
+    for (const { key, attempt, message } of reply.rejected) {
+      const renewed = due.find(({ call }) => call.key === key && call.attempt === attempt);
+      if (renewed) this.#cancel(renewed);
+      else this.#core.log(`moonclave: the outcome of the call ${key} was rejected: ${message}`);
+    }
+    for (const call of reply.calls) this.#perform(call, age);
+  }
+
+  // An answer that the cluster cannot accept must not block the others. It becomes a failure, or else is dropped.
+  async #recover(error, batch) {
+    if (!error.status || FATAL.includes(error.code) || error.code === "bad_request" && batch.length === 0) throw error;
+    this.#hasNews = true;
+    if (["session_expired", "sequence_too_old"].includes(error.code)) return this.#session = undefined;
+    this.#core.log(`moonclave: ${this.#options.module}.work failed: ${error.message}`);
+    if (batch.length === 0 || !UNACCEPTABLE.includes(error.code)) await sleep(1000, this.#ending.signal);
+    else if (this.#suspects <= 0) this.#suspects = batch.length;
+    else if (batch[0].isReplaced) this.#answers.shift();
+    else Object.assign(batch[0], { isReplaced: true, answer: unsendable(error) });
+  }
+
+  // Repeats one command until it has an outcome. In a session, that is safe for any length of time.
+  async #send(args) {
+    const { ask, log, timeout } = this.#core, { module, lease = timeout } = this.#options;
+    const options = { timeout: Math.min(timeout, lease), signal: this.#ending.signal }, sequence = ++this.#sequence;
+    for (;;) {
+      try {
+        this.#session ??= (await ask({ path: "/v1/sessions" }, {}, options)).session;
+        const once = { "moonclave-session": this.#session, "moonclave-sequence": sequence };
+        return await ask({ path: pathOf("command", module + ".work"), once }, args, options);
+      } catch (error) {
+        if (!isOutage(error) || options.signal.aborted) throw error;
+        log(`moonclave: still trying to send ${module}.work: ${error.message}`);
+      }
+    }
+  }
 }

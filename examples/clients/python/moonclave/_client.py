@@ -1,0 +1,102 @@
+"""The public interface. Times are in seconds, and arguments and results are JSON values."""
+from __future__ import annotations
+
+import logging
+import math
+import os
+import uuid
+from typing import Any, Callable, Iterator, Literal, Mapping, Sequence
+
+from ._follow import Live, feed
+from ._lock import Lock
+from ._transport import MoonclaveError, Node, Transport, path_of
+from ._worker import Call, Worker
+
+
+def connect(
+    addresses: str | Sequence[str], *, token: str | None = None, timeout: float = 30,
+    ca_file: str | None = None, log: Callable[[str], Any] = logging.getLogger("moonclave").warning,
+) -> Client:
+    """Creates a client for the nodes at these URLs. It connects at its first request.
+
+    The default token is the variable MOONCLAVE_TOKEN. `timeout` covers a request with all its
+    retries. `ca_file` replaces the certificates that the system trusts. `log` receives the
+    problems that live queries, feeds, locks and workers handle by themselves.
+    """
+    urls = [addresses] if isinstance(addresses, str) else addresses
+    nodes = [Node(url, ca_file) for url in urls]
+    if not nodes:
+        raise ValueError("connect needs at least one address")
+    token = os.getenv("MOONCLAVE_TOKEN") if token is None else token
+    return Client(Transport(nodes, token, timeout, log))
+
+
+class Client:
+    """A client, which any number of threads can share. Its methods raise MoonclaveError."""
+
+    def __init__(self, transport: Transport):
+        self._transport = transport
+
+    def command(
+        self, name: str, args: Any = None, *, key: str | None = None, timeout: float | None = None
+    ) -> Any:
+        """Applies a command once, also through failovers. The default idempotency key is random."""
+        return self._transport.command(name, args, timeout, key)
+
+    def query(
+        self, name: str, args: Any = None, *, timeout: float | None = None,
+        consistency: Literal["linearizable", "lease", "stale"] = "linearizable",
+    ) -> Any:
+        """Runs a query. By default its result includes every command that has returned before."""
+        parameters = "&consistency=" + consistency
+        return self._transport.ask(path_of("query", name), args, timeout, parameters=parameters)
+
+    def live(self, name: str, args: Any = None, *, timeout: float = math.inf) -> Iterator[Any]:
+        """Yields a query's result, and then each new one, until none has come for `timeout`.
+
+        If the query rejects, the iterator raises that error, and can be used again afterwards.
+        """
+        return Live(self._transport, name, args, timeout)
+
+    def feed(
+        self, name: str, args: Mapping[str, Any] | None = None, *, cursor: str | None = None,
+        timeout: float = math.inf,
+    ) -> Iterator[tuple[dict[str, Any], str]]:
+        """Yields (row, cursor) for each row after `cursor`, until none has come for `timeout`.
+
+        Raises "cursor_invalid" after a restore.
+        """
+        return feed(self._transport, name, dict(args or {}), cursor or "0-0-0", timeout)
+
+    def lock(
+        self, name: str, *, ttl: float = 10, wait: float = math.inf, owner: str = "client",
+        module: str = "locks", on_lost: Callable[[MoonclaveError], Any] | None = None,
+    ) -> Lock:
+        """Waits for a lock, and renews its lease of `ttl` seconds until it is released or lost.
+
+        Raises "held" after `wait`. `owner` is a label, which gets a random suffix so that no two
+        programs share it. `on_lost` is called once, on another thread.
+        """
+        owner = f"{owner}/{uuid.uuid4().hex}"
+        args = {"name": name, "owner": owner, "ttl_ms": math.ceil(ttl * 1000)}
+        return Lock(self._transport, module, args, wait, on_lost)
+
+    def worker(
+        self, actions: Mapping[str, Callable[[Any, Call], Any]], *, module: str = "flows",
+        concurrency: int = 16, lease: float | None = None, grace: float = 10,
+    ) -> Worker:
+        """Creates a worker that runs actions[name](input, call). A queue's action is named "job".
+
+        `lease` replaces the actions' lease_ms. After stop(), actions have `grace` to finish.
+        """
+        return Worker(self._transport, actions, module, concurrency, lease, grace)
+
+    def close(self) -> None:
+        """Closes the idle connections. The client stays usable."""
+        self._transport.close()
+
+    def __enter__(self) -> Client:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()

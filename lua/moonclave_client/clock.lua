@@ -1,0 +1,16 @@
+-- Measures the age of leases and idempotency keys.
+
+-- A lease is renewed after the first of these shares of its length, and counts as lost after the
+-- second. A background thread looks at its lease every TICK_S seconds.
+local M = { RENEW_SHARE = 0.2, TRUST_SHARE = 0.8, TICK_S = 0.05 }
+
+---Returns a function that tells the seconds since this call, and never too few. A monotonic clock
+---may stand still while a computer sleeps, and the wall clock may be set back, so the one that has
+---advanced more counts. os.time has whole seconds, so its difference may be one too high.
+function M.stopwatch(host)
+  local monotonic = host.monotonic or host.now
+  local began, wall = monotonic(), os.time()
+  return function() return math.max(monotonic() - began, os.time() - wall - 1) end
+end
+
+return M

@@ -1,0 +1,103 @@
+-- Live queries and feeds, both made of long polls.
+local json = require "moonclave_client.json"
+local retry = require "moonclave_client.retry"
+
+local M = {}
+
+local POLL_S = 5 -- the length of one long poll; a silent node is noticed after this time
+local PAGE_ROWS = 500
+
+---Returns the next response to a long poll of a query, or nil and an error. Outages are retried
+---until the deadline. Without the `tag` of an earlier response, the node responds at once.
+function M.poll(client, call, tag, deadline)
+  local now, poll = client.host.now, setmetatable({}, { __index = call })
+  while true do
+    poll.wait_s = tag and math.min(math.max(deadline - now(), 0), POLL_S) or 0
+    local wait_ms = math.ceil(poll.wait_s * 1000)
+    poll.parameters = ("%s&wait=%dms&after=%s"):format(call.parameters, wait_ms, tag or "")
+    local response, err = retry.ask(client, poll, client.timeout)
+    if response or err.status or now() >= deadline then return response, err end
+    client.log(("moonclave: still trying to follow %s: %s"):format(call.name, tostring(err)))
+  end
+end
+
+---Returns the iterator of client:live.
+function M.live(client, call, timeout)
+  local tag
+  return function()
+    local deadline = client.host.now() + timeout
+    repeat
+      local response, err = M.poll(client, call, tag, deadline)
+      if err then error(err) end
+      tag, err = response.tag, response.error and retry.error(response.error)
+      if err and err.code == "command_failed" then error(err) end
+      if err then return json.null, err end
+      if response.changed then return response.result end
+    until client.host.now() >= deadline
+  end
+end
+
+-- A cursor has the cluster's epoch, which changes with each restore, and a row's position.
+local function cursor_of(epoch, index, number)
+  return ("%.0f-%.0f-%.0f"):format(epoch, index, number)
+end
+
+local function is_after(row, at)
+  if type(row) ~= "table" or not row._index or not row._number then return false end
+  return row._index > at.index or row._index == at.index and row._number > at.number
+end
+
+---Returns the iterator of client:feed.
+function M.feed(client, name, arguments, cursor, timeout)
+  local epoch, index, number = cursor:match "(%d+)%-(%d+)%-(%d+)"
+  local at, rows, taken, tag = {}, {}, 0, nil -- `at` has the arguments of the next request
+  for field, value in pairs(arguments) do
+    at[field] = value
+  end
+  epoch, at.index, at.number = tonumber(epoch), tonumber(index), tonumber(number)
+
+  local function reject_query()
+    error(retry.error {
+      code = "bad_feed",
+      message = name .. " is not a feed: declare it with fsm.feed",
+    })
+  end
+
+  local function fetch(deadline)
+    local page, err = M.poll(client, retry.call(client, "query", name, at), tag, deadline)
+    err = err or page.error and retry.error(page.error)
+    if err and (err.code ~= "too_large" or at.limit == 1) then error(err) end
+    if err then
+      tag, at.limit = nil, math.ceil((at.limit or PAGE_ROWS) / 4)
+      return
+    end
+    local current = page.epoch or 0
+    if at.index > 0 and (current ~= epoch or page.index < at.index) then
+      error(retry.error {
+        code = "cursor_invalid",
+        message = "the cluster's data was restored or replaced after this cursor: "
+          .. "read the feed from its start",
+        cursor = cursor_of(current, math.min(at.index, current), at.number),
+      })
+    end
+    epoch, tag, rows, taken = current, page.tag, not page.changed and {} or page.result, 0
+    if type(rows) ~= "table" or rows == json.null or next(rows) and not rows[1] then
+      reject_query()
+    end
+    if rows[1] then at.limit = at.limit and math.min(at.limit * 2, PAGE_ROWS) end
+  end
+
+  return function()
+    local deadline = client.host.now() + timeout
+    while taken == #rows do
+      if tag and client.host.now() >= deadline then return nil end
+      fetch(deadline)
+    end
+    local row = rows[taken + 1]
+    if not is_after(row, at) then reject_query() end
+    taken, tag, at.index, at.number = taken + 1, nil, row._index, row._number
+    return row, cursor_of(epoch, at.index, at.number)
+  end
+end
+
+return M

@@ -1,0 +1,247 @@
+-- Runs the actions of workflows and queues. A worker has `concurrency` slots. Each slot takes one
+-- call, runs it, and reports its outcome with the request for the next call. It uses a session
+-- instead of idempotency keys, under which the cluster would keep all inputs for minutes.
+--
+-- In a host with threads, each slot has a second thread that renews its lease. Elsewhere nothing
+-- runs beside the action, so call:cancelled() renews it.
+local clock = require "moonclave_client.clock"
+local follow = require "moonclave_client.follow"
+local json = require "moonclave_client.json"
+local retry = require "moonclave_client.retry"
+
+local REPORT_S = 10 -- after its grace period, a stopping worker has this long to report outcomes
+local IDLE_S = 1 -- an idle slot notices a stop after this time
+local VALUE_BYTES_MAX = 256 * 1024
+local FATAL =
+  { unauthorized = true, forbidden = true, no_such_command = true, bad_response = true }
+local UNACCEPTABLE = { bad_request = true, too_large = true, command_failed = true }
+local TEMPORARY = { [408] = true, [409] = true, [425] = true, [429] = true }
+
+---@class moonclave_client.worker
+local worker = {}
+worker.__index = worker
+
+local function log(self, format, ...) self.client.log("moonclave: " .. format:format(...)) end
+
+-- Returns the seconds since the end of the grace period, which are negative until then.
+local function overtime_s(self) return self.stopped and self.stopped() - self.grace or -1 end
+
+local function has_ended(self) return self.error or overtime_s(self) > REPORT_S end
+
+-- ---- attempts ----
+
+local function trusted_s(attempt)
+  return attempt.call.lease_ms / 1000 * clock.TRUST_SHARE - attempt.age()
+end
+
+-- Returns nil while an attempt may continue, and otherwise the answer that it gets if it ends
+-- without an outcome. When a lease ends, another worker may take its place under the action's
+-- concurrency limit. Without such a limit the attempt continues, because a late result counts.
+local function verdict_of(self, attempt)
+  local call = attempt.call
+  if attempt.verdict then return attempt.verdict end
+  if attempt.elapsed() * 1000 >= call.timeout_ms then
+    attempt.verdict =
+      { failure = "the attempt took longer than its timeout_ms of " .. call.timeout_ms }
+  elseif self.error or overtime_s(self) >= 0 or call.limited and trusted_s(attempt) <= 0 then
+    attempt.verdict = { release = true }
+  end
+  return attempt.verdict
+end
+
+local function renew_if_due(self, attempt)
+  local client, call = self.client, attempt.call
+  if verdict_of(self, attempt) or attempt.age() * 1000 < call.lease_ms * clock.RENEW_SHARE then
+    return
+  end
+  local age = clock.stopwatch(client.host)
+  local seconds = call.limited and math.max(trusted_s(attempt), 0.01) or call.lease_ms / 1000
+  local reply, err = client:command(
+    self.module .. ".work",
+    { answers = { { key = call.key, attempt = call.attempt, renew = true } }, take = 0 },
+    { timeout = math.min(seconds, client.timeout) }
+  )
+  if err then return log(self, "a lease was not renewed: %s", tostring(err)) end
+  attempt.age = age
+  if reply.rejected[1] then
+    attempt.verdict = verdict_of(self, attempt) or { release = true }
+  end
+end
+
+-- As in api.lua, a table with a code is a rejection, unless its status asks for a retry. The errors
+-- of this client have a metatable, and are failures.
+local function is_rejection(err)
+  if type(err) ~= "table" or type(err.code) ~= "string" or getmetatable(err) then
+    return false
+  end
+  local status = tonumber(err.status) or 400
+  return status >= 400 and status < 500 and not TEMPORARY[status]
+end
+
+local function failure_of(err)
+  local fields = type(err) == "table" and err or {}
+  local ms = tonumber(fields.retry_after_ms) or 0
+  return {
+    failure = tostring(fields.message or fields.code or err),
+    retry_after_ms = ms > 0 and math.ceil(math.min(ms, 3600000)) or nil,
+  }
+end
+
+-- Runs an attempt, and returns its answer.
+local function perform(self, attempt)
+  local call = attempt.call
+  if self.stopped or verdict_of(self, attempt) then return { release = true } end
+  function call.cancelled()
+    if not self.client.host.spawn then renew_if_due(self, attempt) end
+    return verdict_of(self, attempt) ~= nil
+  end
+  local fine, result, err = pcall(self.actions[call.action], call.input, call)
+  if not fine then
+    result, err = nil, result or "nil was raised"
+  end
+  local answer = (result or not err) and { result = result }
+    or is_rejection(err) and { error = err }
+    or attempt.verdict
+    or failure_of(err)
+  local is_data, text = pcall(json.encode, answer, "answer")
+  if is_data and #text <= VALUE_BYTES_MAX then return answer end
+  local why = is_data and ("it has %d bytes, and %d are allowed"):format(#text, VALUE_BYTES_MAX)
+  return { failure = "the result cannot be sent: " .. (why or text) }
+end
+
+-- ---- slots ----
+
+local function send_in_session(self, slot, arguments)
+  local client = self.client
+  if not slot.session then
+    local open = retry.call(client, "command", "opening a session")
+    open.path = "/v1/sessions"
+    local opened, err = retry.ask(client, open, client.timeout)
+    if err then return nil, err end
+    slot.session = opened.session
+  end
+  local call = retry.call(client, "command", self.module .. ".work", arguments)
+  call.once = ("moonclave-session: %.0f\r\nmoonclave-sequence: %.0f\r\n"):format(
+    slot.session,
+    slot.sequence
+  )
+  return retry.ask(client, call, client.timeout)
+end
+
+-- Reports an answer, if there is one, and returns the next call, if there is one. An answer that
+-- the cluster cannot accept becomes a failure, or else is dropped.
+local function exchange(self, slot, answer)
+  local arguments = {
+    answers = { answer },
+    actions = self.names,
+    take = self.stopped and 0 or 1,
+    lease_ms = self.lease_ms,
+  }
+  while not has_ended(self) do
+    local reply, err = send_in_session(self, slot, arguments)
+    if reply or err.status then slot.sequence = slot.sequence + 1 end
+    if reply then
+      for _, one in ipairs(reply.rejected) do
+        log(self, "the outcome of the call %s was rejected: %s", one.key, one.message)
+      end
+      return reply.calls[1]
+    end
+    local sent = arguments.answers[1]
+    if FATAL[err.code] or err.code == "bad_request" and not sent then error(err) end
+    log(self, "%s.work failed: %s", self.module, tostring(err))
+    if err.code == "session_expired" or err.code == "sequence_too_old" then
+      slot.session = nil
+    elseif not sent or not UNACCEPTABLE[err.code] then
+      self.client.host.sleep(err.status and 1 or 0)
+    elseif not arguments.careful then
+      arguments.careful = true
+    else
+      local failure = "the result cannot be sent: " .. err.message
+      arguments.answers[1] = sent == answer
+          and { key = sent.key, attempt = sent.attempt, failure = failure }
+        or nil
+    end
+  end
+end
+
+local function wait_for_calls(self)
+  local client, ready = self.client, {}
+  local call = retry.call(client, "query", self.module .. ".ready", { actions = self.names })
+  while not (ready.result or self.stopped or self.error) do
+    local response, err = follow.poll(client, call, ready.tag, client.host.now() + IDLE_S)
+    if err and err.status then error(err) end
+    if err then log(self, "still trying to follow %s: %s", call.name, tostring(err)) end
+    ready = response or ready
+    if ready.error then error(retry.error(ready.error)) end
+  end
+end
+
+local function serve(self, slot)
+  local host, answer = self.client.host, nil
+  while not has_ended(self) and (answer or not self.stopped) do
+    local age = clock.stopwatch(host)
+    local call = exchange(self, slot, answer)
+    if call then
+      slot.attempt = { call = call, age = age, elapsed = clock.stopwatch(host) }
+      answer = perform(self, slot.attempt)
+      slot.attempt, answer.key, answer.attempt = nil, call.key, call.attempt
+      if answer.failure then
+        log(self, "%s for %s failed: %s", call.action, call.id, answer.failure)
+      end
+    else
+      answer = nil
+      wait_for_calls(self)
+    end
+  end
+end
+
+local function start_slot(self)
+  local host, slot = self.client.host, { sequence = 1 }
+  self.open_slots = self.open_slots + 1
+  host.spawn(function()
+    local fine, err = pcall(serve, self, slot)
+    if not fine then self.error = self.error or err end
+    self.open_slots, slot.is_closed = self.open_slots - 1, true
+  end)
+  host.spawn(function()
+    while not slot.is_closed do
+      if slot.attempt then renew_if_due(self, slot.attempt) end
+      host.sleep(clock.TICK_S)
+    end
+  end)
+end
+
+---Runs actions until the worker has stopped. Raises an error that no retry can fix, such as
+---"forbidden".
+function worker:run()
+  local host = self.client.host
+  if not host.spawn then return serve(self, { sequence = 1 }) end
+  for _ = 1, self.concurrency do
+    start_slot(self)
+  end
+  while self.open_slots > 0 and not has_ended(self) do
+    host.sleep(clock.TICK_S)
+  end
+  if self.error then error(self.error, 0) end
+end
+
+---Takes no more calls, and returns at once. `run` returns when the running actions are reported.
+function worker:stop() self.stopped = self.stopped or clock.stopwatch(self.client.host) end
+
+-- Implements client:worker.
+return function(client, actions, options)
+  local names = {}
+  for name in pairs(actions) do
+    names[#names + 1] = name
+  end
+  return setmetatable({
+    client = client,
+    actions = actions,
+    names = names,
+    module = options.module or "flows",
+    concurrency = options.concurrency or 1,
+    lease_ms = options.lease and math.ceil(options.lease * 1000),
+    grace = options.grace or 10,
+    open_slots = 0,
+  }, worker)
+end

@@ -1,0 +1,50 @@
+// The JavaScript driver of the conformance suite: see README.md.
+import { existsSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+import { connect, Rejection } from "moonclave";
+
+const { verb, name, args, options, addresses, gate } = JSON.parse(process.argv[2]);
+const client = connect({ addresses, timeout: 60 });
+const say = (kind, value = true) => console.log(JSON.stringify([kind, value]));
+
+await {
+  command: async () => say("result", await client.command(name, args, options)),
+  suspend() {
+    const now = Date.now;
+    Date.now = () => now() + existsSync(gate) * 86_400_000;
+    return this.command();
+  },
+  async repeat() {
+    while (!existsSync(gate)) say("result", await client.command(name, args));
+  },
+  live: () => new Promise((_, fail) => client.live(name, args, result => say("result", result), fail)),
+  async feed() {
+    for await (const { row, cursor } of client.feed(name, args, options)) say("row", [row.n, cursor]);
+  },
+  async lock() {
+    const lock = await client.lock(name, { ...options, onLost: error => say("lost", error.code) });
+    say("token", lock.token);
+    while (await lock.sleep(0.02) && !existsSync(gate));
+    if (lock.held()) say("released", await lock.release());
+  },
+  async worker() {
+    const worker = client.worker({ [name]: action }, options);
+    async function action(input, call) {
+      if (input.stop) worker.stop();
+      say("began", call.key);
+      while (input.wait && !existsSync(gate)) {
+        if (call.cancelled()) throw say("cancelled");
+        await sleep(20);
+      }
+      if (input.reject) throw new Rejection(input.reject, { detail: 7 });
+      if (call.attempt <= input.fail) throw Object.assign(new Error("broken"), { code: "ECONNRESET" });
+      if (input.cycle) return input.cycle = input;
+      return input.size ? "x".repeat(input.size) : call.attempt;
+    }
+    await worker.run();
+  },
+}[verb]().catch(error => {
+  const { code, status, key, cursor, detail, outcomeUnknown } = error;
+  if (!code) throw error;
+  say("error", { code, status, key, cursor, detail, outcome_unknown: outcomeUnknown });
+});

@@ -1,0 +1,68 @@
+"""The Python driver of the conformance suite: see README.md."""
+import json
+import os
+import sys
+import time
+
+import moonclave
+
+order = json.loads(sys.argv[1])
+verb, name, args, options = order["verb"], order["name"], order.get("args"), order.get("options", {})
+client = moonclave.connect(order["addresses"], timeout=60)
+
+
+def say(kind, value=True):
+    os.write(1, json.dumps([kind, value]).encode() + b"\n")
+
+
+def is_open():
+    return os.path.exists(order["gate"])
+
+
+def action(given, call):
+    if "stop" in given:
+        worker.stop()
+    say("began", call.key)
+    while "wait" in given and not is_open():
+        if call.cancelled():
+            say("cancelled")
+            raise InterruptedError
+        time.sleep(0.02)
+    if "reject" in given:
+        raise moonclave.Rejection(given["reject"], detail=7)
+    if call.attempt <= given.get("fail", 0):
+        raise ConnectionError("broken")
+    if "cycle" in given:
+        given["cycle"] = given
+        return given
+    return "x" * given["size"] if "size" in given else call.attempt
+
+
+try:
+    if verb == "suspend":
+        time.time = lambda now=time.time: now() + is_open() * 86400
+    if verb in ("command", "suspend"):
+        say("result", client.command(name, args, **options))
+    elif verb == "repeat":
+        while not is_open():
+            say("result", client.command(name, args))
+    elif verb == "live":
+        for result in client.live(name, args):
+            say("result", result)
+    elif verb == "feed":
+        for row, cursor in client.feed(name, args, **options):
+            say("row", [row["n"], cursor])
+    elif verb == "lock":
+        lock = client.lock(name, on_lost=lambda error: say("lost", error.code), **options)
+        say("token", lock.token)
+        while lock.sleep(0.02) and not is_open():
+            pass
+        if lock.held():
+            say("released", lock.release())
+        else:
+            time.sleep(60)  # on_lost runs on another thread
+    elif verb == "worker":
+        worker = client.worker({name: action}, **options)
+        worker.run()
+except moonclave.MoonclaveError as error:
+    say("error", error.fields)

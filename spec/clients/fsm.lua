@@ -1,0 +1,44 @@
+-- The app of the conformance suite. Each client uses its own names in it.
+local fsm = require "moonclave.app" { version = 1 }
+local ONE = { concurrency = 1 }
+local flows = fsm.use("flows", require "moonclave.workflows", {
+  actions = { javascript = ONE, python = ONE, lua = ONE },
+})
+fsm.use("locks", require "moonclave.locks")
+for _, client in ipairs { "javascript", "python", "lua" } do
+  fsm.use(client, require "moonclave.queue")
+end
+
+fsm.sql = {
+  tables = {
+    events = {
+      columns = { name = "string", n = "integer", size = "integer" },
+      key = { "name", "n" },
+    },
+  },
+}
+fsm.feed("events", {
+  table = "events",
+  columns = "n, hex(zeroblob(size / 2)) AS padding",
+  where = "name = :name",
+})
+fsm.arguments.events = { name = "string" }
+
+function fsm.init() return { counts = {} } end
+
+function fsm.commands.add(state, args, ctx)
+  for _ = 1, args.times or 1 do
+    local n = (state.counts[args.name] or 0) + 1
+    state.counts[args.name] = n
+    ctx.sql.put("events", { name = args.name, n = n, size = args.size or 0 })
+  end
+  return state.counts[args.name]
+end
+
+function fsm.commands.reject(_, fields) error(fields) end
+
+function fsm.queries.count(state, args) return state.counts[args.name] or 0 end
+
+function flows.define.one(flow, args) return flow:call(args.action, args.input, args.options) end
+
+return fsm
