@@ -3,7 +3,7 @@
 #
 # MessagePack-RPC allows any object as an error, and MsgpackSpecRpc says that it implements that protocol. So one would
 # guess that a map as the error fails only its own call. But every later call fails, too.
-# examples/clients/rpc.go wraps the codec to avoid this.
+# A client avoids this by wrapping the codec with a ReadResponseHeader of its own.
 #
 # Seen, from a server that refuses the first call and answers the second:
 #     after a string: <nil>

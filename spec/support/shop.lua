@@ -4,8 +4,10 @@
 -- An order's fate follows from its number: the payment service rejects some, some are large and are
 -- approved or not, and some ask for an item that is sold out. The service also gives some first
 -- attempts the answers in MISHAPS, after it has charged.
+local clients = require "support.clients"
 local cluster = require "support.cluster"
 local json = require "moonclave.json"
+local shell = require "support.shell"
 local uv = require "luv"
 
 local M = {}
@@ -124,7 +126,8 @@ function M.open(c)
   assert(self.server:listen(1024, function() self:accept() end))
   self.sigpipe = uv.new_signal()
   self.sigpipe:start("sigpipe", function() end) -- a killed node leaves broken connections
-  uv.os_setenv("PAY_URL", "http://127.0.0.1:" .. self.server:getsockname().port)
+  self.url = "http://127.0.0.1:" .. self.server:getsockname().port
+  uv.os_setenv("PAY_URL", self.url)
   return self
 end
 
@@ -147,10 +150,13 @@ end
 
 ---Starts the worker "Lua", "Python" or "Node". It begins at the node `first`.
 function shop:hire(name, first)
-  local c, arguments = self.c, { "examples/workers/" .. WORKERS[name][2] }
+  local c, arguments = self.c, { self.c.folder .. "/" .. WORKERS[name][2] }
+  clients.link(c.folder)
+  shell.must("cp examples/workers/%s '%s'", WORKERS[name][2], c.folder)
   for i, node in ipairs { first, table.unpack(c:others(first)) } do
     arguments[i + 1] = "http://127.0.0.1:" .. c.nodes[node].http_port
   end
+  uv.os_setenv("PAY_URL", self.url) -- Several shops may be open.
   self.workers[name] =
     cluster.process(WORKERS[name][1], arguments, { log = ("%s/%s.log"):format(c.folder, name) })
 end
