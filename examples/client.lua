@@ -8,7 +8,7 @@ local addresses = #arg > 0 and { table.unpack(arg) }
   or { "127.0.0.1:5001", "127.0.0.1:5002", "127.0.0.1:5003" }
 local client <close> = assert(moonclave.connect { addresses = addresses, timeout = 5 })
 
--- A command is done exactly once, even if connections break or leaders crash.
+-- A command is applied exactly once, even if connections break or leaders crash.
 local written = assert(client:command("put", { key = "greeting", value = "hello" }))
 print("written at revision " .. written.revision)
 

@@ -44,7 +44,8 @@ function rules.leave(model, caller, arguments)
 end
 function rules.messages(model, _, arguments) return model[arguments.room] end
 
--- If the answer was lost, there is no `id`. No client uses that room, but it counts for its owner.
+-- If the response was lost, there is no `id`. No client uses that room, but it counts for its
+-- owner.
 function rules.create(model, caller, _, id)
   if model[id or 0] then return nil, "the id is not new" end
   local _, rejection = join(model, id or 0, caller)

@@ -1,5 +1,5 @@
--- For `moonclave sim examples/kv`: what simulated clients ask, and how to check the answers. Nodes
--- do not use this file.
+-- For `moonclave sim examples/kv`: what simulated clients ask, and how to check the responses.
+-- Nodes do not use this file.
 
 -- Is the item right for this value? Revisions are checked below.
 local function same_item(item, value)
@@ -7,7 +7,7 @@ local function same_item(item, value)
   return item ~= nil and item.value == value
 end
 
--- The model's steps: given the value before, is the answer right, and what is the value after?
+-- The model's steps: given the value before, is the response right, and what is the value after?
 local step = {}
 
 function step.put(_, arguments) return true, arguments.value end

@@ -138,7 +138,7 @@ function scanning.command(kind, small, show)
     local items, value = keyspace.find(state, database, args[1], kind)
     if not items then return { "0", {} } end
     local options, with_texts = scanning.options(args, 2), kind == "hash"
-    -- a scan that has begun goes on in pages
+    -- a scan that has begun continues in pages
     local all = not state.cursors[options.cursor] and small(items, value)
     all = all and all_short(all, items, with_texts) and all
     local cursor, names = scanning.page(state, ctx, items, options, all, with_texts)

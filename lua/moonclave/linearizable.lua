@@ -1,5 +1,5 @@
 -- Checks whether the history of a key-value store is linearizable. For each key, the checker looks
--- for an order of the operations that explains every answer and respects real time: an operation
+-- for an order of the operations that explains every response and respects real time: an operation
 -- that ended before another began comes first.
 --
 -- These optimizations keep the search (linearizable/search.lua) fast when many outcomes are
@@ -27,7 +27,7 @@ local UNSEEN = expectations.UNSEEN -- stands for every value that no later opera
 ---@field outcome? "ok"|"failed"|"unknown" "failed" means not executed; the default is "ok" if
 ---  `returned` is set, and otherwise "unknown"
 ---@field invoked number       when it was sent, on one clock for all clients
----@field returned? number     when the answer came
+---@field returned? number     when the response came
 ---@field client? any          for the explanation
 
 -- For each kind of operation, a function(op, value) says whether the operation can come next, and
@@ -141,7 +141,7 @@ local function search(key, completed, unknown, initial, steps_max)
 end
 
 -- Returns a copy of the operation with its outcome filled in. Returns nil if the operation gives no
--- information, because it was certainly not executed or is a read without an answer.
+-- information, because it was certainly not executed or is a read without a response.
 local function normal(op)
   if not steps[op.kind] then error("no such kind of operation: " .. tostring(op.kind), 0) end
   local outcome = searches.outcome(op)
@@ -186,7 +186,7 @@ end
 ---@param options? { initial?: table<string, string>, steps_max?: integer } the initial value of
 ---  each key, and the search limit for each key
 ---@return boolean|nil answer  nil: undecided within steps_max
----@return string? explanation  given if the answer is false or nil
+---@return string? explanation  given if the response is false or nil
 function M.check(history, options)
   names.check("check", options, { "initial", "steps_max" }, 2)
   options = options or {}

@@ -1,5 +1,5 @@
 -- Records the README's picture from a real cluster, on the default ports: lua5.4
--- scripts/docs/record.lua The text is what the commands printed. The pace is set for reading, and
+-- scripts/docs/record.lua The text is what the commands printed. The speed is set for reading, and
 -- is not measured.
 package.path = "spec/?.lua;" .. package.path
 local cluster = require "support.cluster"

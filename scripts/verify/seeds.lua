@@ -3,7 +3,7 @@
 --   scripts/verify/seeds [MINUTES] [FIRST_SEED]
 -- It takes turns of about a minute: the simulator's own workload, and the key-value example, each
 -- on the model of the store and on the real store; and the example in `moonclave sim`. For a
--- violation it prints the command that replays it, and goes on. The last line has the totals. The
+-- violation it prints the command that replays it, and continues. The last line has the totals. The
 -- exit code is 1 if there was a violation.
 local build = os.getenv "BUILD" or "build"
 local search = require "sim.search"

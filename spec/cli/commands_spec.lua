@@ -52,7 +52,7 @@ end
 
 describe("the command line", function()
   cluster.it(
-    "reports a missing argument of `member`, and an address where no node answers",
+    "reports a missing argument of `member`, and an address where no node responds",
     function()
       for name, missing in pairs {
         add = "ID",
@@ -332,7 +332,7 @@ describe("a change of voters", function()
       local code, text, asked = change_members("n5", "member", "remove", "n4", "--yes")
       assert.are.same({
         0,
-        "removing n4 leaves 4 voters: n5 does not answer, so the cluster will not survive a "
+        "removing n4 leaves 4 voters: n5 does not respond, so the cluster will not survive a "
           .. "failure\nn4 is removed\n",
       }, { code, text })
       assert.are.same({ "admin/remove", { id = "n4", force = false } }, asked)
@@ -356,7 +356,7 @@ describe("a change of voters", function()
       change_members("", "member", "add", "n9", "127.0.0.1:1", "--learner")
     assert.are.same({
       0,
-      "n9 does not answer yet. Waiting for it; start it with\n  "
+      "n9 does not respond yet. Waiting for it; start it with\n  "
         .. cluster.program
         .. " start --join 127.9.9.9:5001 --id n9 \\\n    --addr 127.0.0.1:1 --data DIR    "
         .. "(an empty folder)\n"
@@ -416,7 +416,7 @@ describe("a change of voters", function()
         expect.exit(0, change_members("n4 n5", "member", "remove", "n3", "--yes", flag))
       assert.is_truthy(
         text:find(
-          "n4, n5 do not answer, and 3 of them are needed: the cluster will have no "
+          "n4, n5 do not respond, and 3 of them are needed: the cluster will have no "
             .. "quorum\n",
           1,
           true
@@ -428,7 +428,7 @@ describe("a change of voters", function()
     end
     local text, asked =
       expect.exit(0, change_members("n4 n5", "member", "set-voters", "n1", "n4", "--yes"))
-    local meaning = "only n1, n4 will vote, 2 voters: n4 does not answer, and 2"
+    local meaning = "only n1, n4 will vote, 2 voters: n4 does not respond, and 2"
     assert.is_truthy(text:find(meaning, 1, true), text)
     assert.are.same({ "admin/set", { force = false, voters = { "n1", "n4" } } }, asked)
   end)
@@ -618,7 +618,7 @@ node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
     function()
       local code, text = run("status", "--addr", "127.0.0.1:" .. cluster.free_port())
       assert.are.equal(1, code)
-      assert.is_truthy(text:find("no node answers (Connection refused)", 1, true), text)
+      assert.is_truthy(text:find("no node responds (Connection refused)", 1, true), text)
       local web <close> =
         fake_node(nil, "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n")
       code, text = run("status", "--addr", web.address)
@@ -626,7 +626,7 @@ node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
       assert.is_truthy(text:find("does not speak msgpack-RPC", 1, true), text)
       local rude <close> = fake_node(function() return "close" end)
       text = expect.exit(1, run("status", "--addr", rude.address))
-      assert.is_truthy(text:find("no node answers (it closed the connection)", 1, true), text)
+      assert.is_truthy(text:find("no node responds (it closed the connection)", 1, true), text)
     end
   )
 end)
@@ -710,7 +710,7 @@ describe("moonclave bench", function()
   cluster.it("reports that nothing answers, or that the server is not a node", function()
     local code, text = bench { address = "127.0.0.1:" .. cluster.free_port() }
     assert.are.equal(1, code)
-    assert.is_truthy(text:find("no node answers (connection refused)", 1, true), text)
+    assert.is_truthy(text:find("no node responds (connection refused)", 1, true), text)
     local web <close> = fake_node(nil, "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n")
     code, text = bench(web)
     assert.is_true(code ~= 0)

@@ -54,7 +54,7 @@ describe("moonclave config", function()
     end
     local text =
       expect.exit(1, cluster.execute(cluster.program, { "config", "--addr=127.0.0.1:1" }))
-    assert.is_truthy(text:find("config: 127.0.0.1:1: no node answers", 1, true), text)
+    assert.is_truthy(text:find("config: 127.0.0.1:1: no node responds", 1, true), text)
     text = expect.exit(0, cluster.execute(cluster.program, { "help", "config" }))
     assert.is_truthy(text:find("moonclave config set command_steps_max=1000000", 1, true), text)
   end)

@@ -83,7 +83,7 @@ describe("moonclave deploy", function()
       { 2, "--dry-run and --no-dry-run: give one of them", c.app, "--dry-run", "--no-dry-run" },
       { 2, "--json cannot ask for confirmation: add --yes or --dry-run", c.app, "--json" },
       { 2, "there is no flag --dryrun: did you mean --dry-run?", c.app, "--dryrun" },
-      { 1, "no node answers", c.app, "--addr", "127.0.0.1:1" },
+      { 1, "no node responds", c.app, "--addr", "127.0.0.1:1" },
     } do
       local code, printed, complaint = run("deploy", table.unpack(row, 3))
       assert.equal(row[1], code, complaint)

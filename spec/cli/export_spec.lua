@@ -339,7 +339,7 @@ describe("a cluster's state", function()
     local lines = records(1, 3000) .. '{"path":["none","a"],"value":1}\n' .. records(3001, 3010)
     assert.matches(
       "line 3001: the state has no table at key 1 of the path. The lines before line 3001 are "
-        .. "imported, and no others. To go on, add --from 3001",
+        .. "imported, and no others. To continue, add --from 3001",
       complaint(1, import(lines)),
       1,
       true

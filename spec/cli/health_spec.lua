@@ -42,7 +42,7 @@ describe("moonclave health", function()
       end
       assert.matches("^degraded: 2 of 3 voters", expect.exit(1, health(c, two)))
       cluster.eventually("degraded", function()
-        local code, text = health(c, one, two) -- the first does not answer, the second does
+        local code, text = health(c, one, two) -- the first does not respond, the second does
         return code == 1 and text:match(
           "^degraded: 2 of 3 voters, no further failure can be survived: "
             .. one
@@ -71,7 +71,7 @@ describe("moonclave health", function()
           moonclave("member", words[1], words[2], words[3], "--addr", c:address(leader))
         )
         assert.matches(
-          "nothing was changed: n%d, n%d of the 3 voters do not answer.*help repair recover`",
+          "nothing was changed: n%d, n%d of the 3 voters do not respond.*help repair recover`",
           text
         )
       end
@@ -89,7 +89,7 @@ describe("moonclave health", function()
       assert.equal(200, c:http(leader, "GET", "/healthz").status)
       c:kill(leader)
       text = expect.exit(3, health(c, one, two))
-      assert.matches("^unavailable: no node answers: ", text)
+      assert.matches("^unavailable: no node responds: ", text)
 
       c:start()
       cluster.eventually("healthy again", function()
@@ -118,13 +118,13 @@ describe("moonclave health", function()
     end)
   end)
 
-  cluster.it("skips a process that hangs, and exits with code 3 if no node answers", function()
+  cluster.it("skips a process that hangs, and exits with code 3 if no node responds", function()
     local port, hangs = cluster.free_port(), uv.new_tcp()
     assert(hangs:bind("127.0.0.1", port) and hangs:listen(1, function() end))
     local code, text = moonclave("health", "--addr", ("127.0.0.1:%d,127.0.0.1:1"):format(port))
     hangs:close()
     assert.equal(3, code, text)
-    assert.matches("^unavailable: no node answers: ", text)
+    assert.matches("^unavailable: no node responds: ", text)
   end)
 
   cluster.it("rejects invalid arguments with exit code 2", function()

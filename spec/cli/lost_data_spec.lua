@@ -236,9 +236,9 @@ describe("data that an expiry, a timer and keep_ms have removed", function()
         "overdue:  3 keys in state.orders will expire at once",
         "overdue:  keep_ms will delete all rows of receipts at once",
         "repeats:  flows: 1 call of workflows will be made",
-        "repeats:  flows: 1 workflow will go on",
+        "repeats:  flows: 1 workflow will continue",
         "repeats:  jobs: 1 job will be given to workers",
-        "repeats:  cron: 1 schedule will go on",
+        "repeats:  cron: 1 schedule will continue",
       } do
         assert_has(text, wanted)
       end

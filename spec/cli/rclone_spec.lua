@@ -79,7 +79,7 @@ for protocol, remote in pairs(REMOTES) do
         "--cache-dir=" .. c.folder .. "/cache",
         table.unpack(remote, 2),
       }, { log = c.folder .. "/server.log" })
-      wait_for "will keep trying: [^\n]*no node answers"
+      wait_for "will keep trying: [^\n]*no node responds"
       c:start()
       wait_for "snapshot at"
       put_and_stop "1"

@@ -112,8 +112,8 @@ describe("moonclave top", function()
       keys "n"
       sees "x remove   q quit"
       c:kill "n1"
-      sees "\n[> ] n1 +voter +does not answer   127"
-      sees "%d%d:%d%d:%d%d  n1 does not answer\n" -- tmux may have shown only the top of that frame
+      sees "\n[> ] n1 +voter +does not respond  127"
+      sees "%d%d:%d%d:%d%d  n1 does not respond\n" -- tmux may have shown only the top of that frame
       c:start "n1"
       sees "  n1 answers again\n"
       sees "\n[> ] n1 +voter follower "
@@ -213,6 +213,6 @@ describe("moonclave top", function()
     )
     assert.same({ 2, expected }, { code, text })
     text = expect.exit(1, cluster.execute(shell.program, { "top", "--addr", "127.0.0.1:1" }))
-    assert.matches("^moonclave: top: 127.0.0.1:1: no node answers", text)
+    assert.matches("^moonclave: top: 127.0.0.1:1: no node responds", text)
   end)
 end)

@@ -181,7 +181,7 @@ describe("a silent node", function()
       assert.is_true(seconds() - began < 0.55)
       assert.matches("^127.0.0.1:1: .*rejected", answers[1].err.message)
       for i = 2, 3 do
-        assert.equal(addresses[i] .. ": it does not answer in time", answers[i].err.message)
+        assert.equal(addresses[i] .. ": it does not respond in time", answers[i].err.message)
       end
       for i = 4, 5 do
         assert.equal(4, #answers[i].result)

@@ -368,7 +368,7 @@ describe("a stock lua5.4", function()
       expect.exit(0, cluster.execute(lua { c.folder .. "/unclosed.lua", addresses[1] }))
       c:kill(table.unpack(c.names))
       text = expect.exit(1, cluster.execute(program, arguments))
-      assert.is_truthy(text:find("unavailable: no node answers", 1, true), text)
+      assert.is_truthy(text:find("unavailable: no node responds", 1, true), text)
     end
   )
 

@@ -202,7 +202,7 @@ describe("a worker", function()
         end,
       }
       assert.same({ "0", 500 }, { get(c, "/v1/query/get?key=sum90"), waiter.status })
-      assert.matches('"code":"internal","id":"%x+".*may have been done', waiter.body)
+      assert.matches('"code":"internal","id":"%x+".*may have been applied', waiter.body)
       assert.equal("50", run(c, "return 200, require 'pair'.a").body)
     end)
   end

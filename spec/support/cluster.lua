@@ -583,15 +583,15 @@ function cluster:signal(name, signal) M.signal(self.nodes[name].process, signal)
 
 function cluster:log(name) return M.read_file(self.folder .. "/" .. name .. ".log") end
 
--- Returns the JSON text of /v1/status, or nil if the node does not answer. Specs extract its fields
--- with patterns.
+-- Returns the JSON text of /v1/status, or nil if the node does not respond. Specs extract its
+-- fields with patterns.
 function cluster:status(name)
   local answer = self:http(name, "GET", "/v1/status", nil, { limit_ms = 5000 })
   return answer and answer.status == 200 and answer.body or nil
 end
 
 -- Returns the members as a node sees them, each with its "role" or "address", such as "n1 voter, n4
--- learner". Returns nil if the node does not answer.
+-- learner". Returns nil if the node does not respond.
 function cluster:members(name, field)
   local answer = self:http(name, "GET", "/v1/members", nil, { limit_ms = 3000 })
   if not answer or answer.status ~= 200 then return nil end

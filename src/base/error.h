@@ -23,7 +23,7 @@
     X(OK,                    0, "ok",                   200, DEFINITE, "done") \
     X(REJECTED,              1, "rejected",             409, DEFINITE, "the state machine rejected the command") \
     X(NOT_LEADER,            2, "not_leader",           503, DEFINITE, "this node does not lead and knows no leader") \
-    X(TIMEOUT,               3, "timeout",              504, UNKNOWN,  "no outcome in time: it may or may not have been done") \
+    X(TIMEOUT,               3, "timeout",              504, UNKNOWN,  "no outcome in time: it may or may not have been applied") \
     X(UNAVAILABLE,           4, "unavailable",          503, DEFINITE, "the cluster cannot serve this now: try again") \
     X(OVERLOADED,            5, "overloaded",           429, DEFINITE, "too much is waiting: try again later") \
     X(TOO_LARGE,             6, "too_large",            413, DEFINITE, "larger than the limit") \
@@ -39,9 +39,9 @@
     X(SCRIPT,               20, "script_error",         500, DEFINITE, "the app's script is not valid") \
     X(INTERNAL,             22, "internal",             500, UNKNOWN,  "an internal error") \
     X(CONFLICT,             23, "conflict",             409, DEFINITE, "it changed in the meantime: check again before retrying") \
-    X(SEQUENCE_TOO_OLD,     24, "sequence_too_old",     409, DEFINITE, "the session keeps no reply to a sequence that old: it was not done now") \
-    X(IDEMPOTENCY_CONFLICT, 25, "idempotency_conflict", 409, DEFINITE, "this key or sequence was used for another request: that one stands, and this one was not done") \
-    X(COMMIT_UNKNOWN,       27, "commit_unknown",       507, UNKNOWN,  "the disk is full, but other nodes may have stored the command: it may or may not have been done") \
+    X(SEQUENCE_TOO_OLD,     24, "sequence_too_old",     409, DEFINITE, "the session keeps no reply to a sequence that old: it was not applied now") \
+    X(IDEMPOTENCY_CONFLICT, 25, "idempotency_conflict", 409, DEFINITE, "this key or sequence was used for another request: that one stands, and this one was not applied") \
+    X(COMMIT_UNKNOWN,       27, "commit_unknown",       507, UNKNOWN,  "the disk is full, but other nodes may have stored the command: it may or may not have been applied") \
     X(MEMBERSHIP_DENIED,    30, "membership_denied",    403, DEFINITE, "the membership policy does not allow it, or no majority would be left") \
     X(STATE_FULL,           31, "state_full",           507, DEFINITE, "the state has reached state_bytes_max, or the size that the disks allow: nothing was changed") \
     X(FORBIDDEN,            32, "forbidden",            403, DEFINITE, "this needs another role")

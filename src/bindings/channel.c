@@ -25,7 +25,7 @@
  *   channel:work()                     Connects, reads and writes as far as possible without
  *                                      waiting.
  *   channel:flush()                    Only writes.
- *   channel:next() -> id, error, result    Returns the next answer, or nothing.
+ *   channel:next() -> id, error, result    Returns the next response, or nothing.
  *   channel:state() -> state, reason, unauthorized
  *                                      The state is "connecting", "open" or "closed".
  *                                      `unauthorized` is true if the node has rejected the token.
@@ -38,7 +38,7 @@
  *                                      something to do.
  *   set:close()
  *
- * A channel that the other side has closed keeps the answers that have been read.
+ * A channel that the other side has closed keeps the responses that have been read.
  */
 #include "base/msgpack/mp.h"
 #include "bindings/common/fields.h"

@@ -11,7 +11,7 @@
  *   load:run(phase, seconds) -> ended, state
  *                           Runs "connect", "fill", "warmup", "measure" or "drain" for up to this
  *                           time.
- *   load:close() -> state   Requests without an answer count as errors.
+ *   load:close() -> state   Requests without a response count as errors.
  *
  * A state is { connected, filled, why, server, rejected, wrong_protocol, put = figures, get =
  * figures, errors = { { code, count }, ... } }. Figures are { succeeded, failed, p50_ms, p99_ms,

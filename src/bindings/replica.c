@@ -9,7 +9,7 @@
  *   replica:restore(meta, pieces)     Starts from a snapshot: its encoded meta, and a list of its
  *                                     bytes.
  *   replica:skip(entry)               Announces a SKIP, before the entry that it skips is applied.
- *   replica:apply(entry) -> outcome   Returns { code, answer, bytes (of the answer), ran (the app
+ *   replica:apply(entry) -> outcome   Returns { code, answer, bytes (of the response), ran (the app
  *                                     was called), took_us, loaded (it brought an app), written =
  *                                     list of { path_hash, key }, timers = list of { answer, body =
  *                                     { name, argument }, code, due, late_ms, timer }, logged =

@@ -26,8 +26,8 @@
     X(SNAPSHOT_TAKEN,      "snapshot_taken",      "a snapshot of this node is complete: {index, size}") \
     X(SNAPSHOT_INSTALLING, "snapshot_installing", "a snapshot from the leader has arrived and replaces this node's state: {index, size}") \
     X(SNAPSHOT_INSTALLED,  "snapshot_installed",  "the replacement is complete: {index}") \
-    X(PEER_SILENT,         "peer_lost",           "this leader has not heard from a server for two election timeouts: {id, silent_ms}") \
-    X(PEER_HEARD,          "peer_regained",       "this leader hears from that server again: {id, silent_ms}") \
+    X(PEER_SILENT,         "peer_lost",           "this leader has not heard from a node for two election timeouts: {id, silent_ms}") \
+    X(PEER_HEARD,          "peer_regained",       "this leader hears from that node again: {id, silent_ms}") \
     X(SLOW_DISK,           "slow_disk",           "a write takes, or took, longer than slow_disk_ms; a second event follows once writes have been fast for a while: {count, longest_ms, slow}") \
     X(SLOW_APPLY,          "slow_apply",          "applying an entry took longer than slow_apply_ms; a second event follows once it is fast again: {command, count, index, longest_ms, slow}") \
     X(DIVERGENCE,          "divergence",          "this node's state is disputed, has diverged, is repaired, or is consistent again: {cause, index, key, ours, consistency, theirs}") \

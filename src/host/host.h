@@ -227,7 +227,7 @@ struct host_ports {
     /* Reports that the app has loaded, for the first time or in another version. */
     void (*loaded)(void *context, struct slice bundle, struct slice config);
     /* Asks the membership policy (members/policy_view.c describes the view, which must be copied).
-     * The owner answers later, at most once, with host_policy_decided; without an answer the host
+     * The owner answers later, at most once, with host_policy_decided; without a response the host
      * asks again. Null means no policy. */
     void (*policy)(void *context, uint64_t request_id, struct slice view);
     void (*stopped)(void *context); /* host_stop is complete */
@@ -329,7 +329,7 @@ struct host_sql {
     "and see `moonclave help repair salvage`"
 struct host_sql host_sql(const struct host *host);
 /* Reports that a backup begins (`change` is +1), continues (0) or finishes (-1) reading a copy of
- * the tables' file. `copy` is the number from the answer to the backup's request. */
+ * the tables' file. `copy` is the number from the response to the backup's request. */
 void host_sql_hold(struct host *host, uint64_t copy, int change);
 
 /* ---- the background ---- */
@@ -391,7 +391,7 @@ void host_client_ended(struct host *host, uint64_t request_id);
 size_t host_client_bytes(const struct host *host);
 
 /* ---- the membership policy ---- */
-/* Takes the policy's answer to a view: a msgpack array of [verb, text] (members/policy.c). The
+/* Takes the policy's response to a view: a msgpack array of [verb, text] (members/policy.c). The
  * host rejects unsafe actions. `problem` is null unless the policy has failed; then nothing
  * changes. */
 void host_policy_decided(struct host *host, uint64_t request_id, struct slice actions,
@@ -505,7 +505,7 @@ struct host_divergence {
     raft_index index;  /* of the last difference */
     char cause[64];    /* "at entry 7" */
     struct host_difference difference;
-    /* the answers invalidated by the last difference that invalidated any */
+    /* the responses invalidated by the last difference that invalidated any */
     struct host_undone undone;
     uint64_t audits, found, repairs; /* counts since the start */
 };

@@ -46,7 +46,7 @@
     X(compare_states,          1, 0, 1, "0 or 1", NODE, true, "1: check this node's state against its hash and against the other nodes, and repair it if it differs") \
     X(events_max,              1024, 16, 65536, "events", NODE, false, "how many of the newest events are kept for clients") \
     X(request_timeout_ms,      5000, 1, 600000, "ms", NODE, true, "how long a request waits before its outcome is reported as unknown") \
-    X(stop_timeout_ms,         10000, 1, 600000, "ms", NODE, true, "how long running actions may go on after SIGTERM or a deploy, and then how long a graceful stop may take") \
+    X(stop_timeout_ms,         10000, 1, 600000, "ms", NODE, true, "how long running actions may continue after SIGTERM or a deploy, and then how long a graceful stop may take") \
     X(stop_delay_ms,           0, 0, 600000, "ms", NODE, true, "after SIGTERM the node fails /readyz but serves for this long, and then until the cluster keeps its majority without it; 0: it stops at once") \
     X(entry_bytes_max,         2097152, 1024, 15728640, "bytes", NODE, true, "maximum size of one encoded command") \
     X(waiting_requests_max,    100000, 1, 10000000, "requests", NODE, true, "maximum number of requests that wait on this node; further requests are rejected") \
@@ -80,7 +80,7 @@
     X(sessions_max,            10000, 1, 1000000, "sessions", REPLICATED, true, "maximum number of open sessions; a further one evicts the session that has been idle longest") \
     X(session_bytes_max,       268435456, 1024, 17179869184, "bytes", REPLICATED, true, "maximum size of the replies kept in all sessions; above this, the sessions that have been idle longest are evicted") \
     X(idempotency_min_ms,      300000, 1000, 2592000000, "ms", REPLICATED, true, "every idempotency key is kept for at least this long") \
-    X(idempotency_max_ms,      86400000, 1000, 2592000000, "ms", REPLICATED, true, "while there is room, an idempotency key is kept for this long") \
+    X(idempotency_max_ms,      86400000, 1000, 2592000000, "ms", REPLICATED, true, "while there is capacity, an idempotency key is kept for this long") \
     X(idempotency_bytes_max,   167772160, 1024, 17179869184, "bytes", REPLICATED, true, "memory for idempotency keys and their replies; the oldest keys make room for new ones. By default a new cluster takes at most a sixteenth of its smallest node's memory") \
     X(state_bytes_max,         0, 0, 1099511627776, "bytes", REPLICATED, true, "maximum memory for the app's state; commands that would exceed it are rejected. 0: no limit. By default a new cluster chooses a limit that fits its smallest node")
 /* clang-format on */

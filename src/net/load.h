@@ -6,7 +6,7 @@
  *
  * The load shares the machine with what it measures, so it must be cheap: it uses one thread, and
  * does not allocate per request. Requests are bytes in which only a key and an id change; the
- * protocol's `scan` finds the answers.
+ * protocol's `scan` finds the responses.
  */
 #ifndef MOONCLAVE_NET_LOAD_H
 #define MOONCLAVE_NET_LOAD_H
@@ -36,7 +36,7 @@ struct load_answer {
 struct load_protocol {
     bool has_ids;          /* false: answers come in order */
     struct slice greeting; /* the first bytes on each connection */
-    /* Numbers a request. `id` is used again after its answer; `serial` counts the connection's
+    /* Numbers a request. `id` is used again after its response; `serial` counts the connection's
      * requests from 0. May be null. */
     void (*stamp)(uint8_t *request, size_t size, uint32_t id, uint32_t serial);
     /* Parses the response at the start of `bytes`. Returns its size, 0 if more bytes are needed, or

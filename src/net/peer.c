@@ -4,7 +4,7 @@
  *
  * The wait doubles from 20 ms to 1 s and is shortened by a random amount of up to half, so that
  * nodes that lost each other at the same time do not reconnect at the same time. An address that
- * does not answer within 2 s is given up; the system would wait for minutes. After a connection
+ * does not respond within 2 s is given up; the system would wait for minutes. After a connection
  * that has worked for a while, the first attempt is made at once, because a refused connection
  * tells the owner that the process has ended.
  *
@@ -92,7 +92,7 @@ static void attempt_timed_out(uv_timer_t *timer)
     attempt_failed(peer, "no answer in time");
 }
 
-/* The program at that address accepts connections but does not answer, as port forwarders do. */
+/* The program at that address accepts connections but does not respond, as port forwarders do. */
 static void greeting_timed_out(uv_timer_t *timer)
 {
     struct net_peer *peer = timer->data;

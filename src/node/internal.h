@@ -174,7 +174,7 @@ struct backup *backup_begin(void *node, const struct request *options, backup_an
                             void *context, struct error *error);
 struct backup *backup_log(void *node, raft_index first, backup_answer *answer, void *context);
 void backup_archived(void *node, struct slice report);
-/* true while an answer is pending; accepts null */
+/* true while a response is pending; accepts null */
 bool backup_is_busy(const struct backup *backup);
 void backup_next(struct backup *backup); /* requires that the backup is not busy */
 void backup_end(struct backup *backup);  /* null is allowed */

@@ -2,7 +2,7 @@
  * Runs a node: checks the app, opens the store, listens, runs the event loop, and stops.
  *
  * In one iteration of the event loop, all sockets are read and their requests are submitted to the
- * host. At the end of the iteration the host proposes the requests as one batch, its answers are
+ * host. At the end of the iteration the host proposes the requests as one batch, its responses are
  * passed on, and every connection makes one write call.
  */
 #include "node/internal.h"
@@ -90,8 +90,8 @@ static bool has_set_aside(const char *folder)
 static enum error_code set_aside(const char *folder, struct error *error)
 {
     struct aside aside;
-    bool has_room = find_aside(folder, &aside) && store_empty_folder(aside.to);
-    if (!has_room || rename(aside.from, aside.to) != 0 || mkdir(aside.from, 0700) != 0)
+    bool has_place = find_aside(folder, &aside) && store_empty_folder(aside.to);
+    if (!has_place || rename(aside.from, aside.to) != 0 || mkdir(aside.from, 0700) != 0)
         return error_set(error, ERROR_IO,
                          "%s cannot be set aside: %s. Move its files away; if it is a mount point, "
                          "give --data a "

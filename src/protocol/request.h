@@ -91,9 +91,9 @@ void reply_write_logged(struct buffer *out, enum error_code code, const char *id
 
 #define REQUEST_KEY_MAX 255 /* bytes of an idempotency key */
 
-/* Returns true if this reply to a command is the answer to every attempt with the same sequence or
- * key. Only such replies are kept. They are the app's results, failures and rejections, except for
- * rejections that mean "try again". */
+/* Returns true if this reply to a command is the response to every attempt with the same sequence
+ * or key. Only such replies are kept. They are the app's results, failures and rejections, except
+ * for rejections that mean "try again". */
 bool reply_is_final(const struct reply *reply);
 
 /* Makes a command KEYED. `nth` distinguishes several commands with one key, and counts from 0.
@@ -178,9 +178,9 @@ struct http_response {
     size_t header_count;
     enum http_body kind;
     struct slice body;
-    /* whole lines of headers that let a page of another origin read the answer, or null */
+    /* whole lines of headers that let a page of another origin read the response, or null */
     const char *cors;
-    /* the answer is for one user, so caches may not reuse it, unless a header allows that */
+    /* the response is for one user, so caches may not reuse it, unless a header allows that */
     bool is_private;
 };
 

@@ -32,7 +32,7 @@ struct raft_server *raft_configuration_insert(struct raft_configuration *configu
                                               const struct raft_server *server);
 
 /* The following functions change one server, to build the wanted configuration. They return
- * NOT_FOUND if there is no such server, and BAD_REQUEST if an argument is malformed. */
+ * NOT_FOUND if there is no such node, and BAD_REQUEST if an argument is malformed. */
 enum error_code raft_configuration_remove(struct raft_configuration *configuration, const char *id,
                                           struct error *error);
 enum error_code raft_configuration_set_role(struct raft_configuration *configuration,

@@ -143,7 +143,7 @@ void raft_lease_remember(struct raft *raft)
  * The server then votes as if it still had those entries: its vote for a log that does not reach
  * that position, its own included, is unsure. A majority of sure votes elects a leader as usual.
  * Unsure votes count only if all voters grant theirs. No voter has a better log then, so nothing
- * that still exists is lost. That lets a cluster go on after a power loss that has torn the last
+ * that still exists is lost. That lets a cluster continue after a power loss that has torn the last
  * write on every server.
  *
  * "All voters" are those that could have committed the dropped entries. A disk never drops a

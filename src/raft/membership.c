@@ -16,7 +16,7 @@
  *
  * Where this differs from the paper:
  * - An entry that takes a server's vote away reaches that server only once it is committed. If the
- *   leader died earlier, the server could be the only one with the entry: no other server could win
+ *   leader died earlier, the server could be the only one with the entry: no other node could win
  *   against its log, and it could not win without the dead leader, whose vote it may now need (in a
  *   cluster of two voters). A server that has the entry anyway still campaigns while the entry may
  *   be undone (Ongaro §4.2.2).
@@ -144,7 +144,7 @@ static const struct {
     [RAFT_REJECTION_NO_VOTERS] = {ERROR_BAD_REQUEST, "no voter would be left"},
     [RAFT_REJECTION_NO_CHANGE] = {ERROR_BAD_REQUEST, "that changes nothing"},
     [RAFT_REJECTION_INCARNATION] = {ERROR_BAD_REQUEST,
-                                    "a server that lost its disk is to be removed, then added"},
+                                    "a node that lost its disk is to be removed, then added"},
     [RAFT_REJECTION_NOT_CAUGHT_UP] = {ERROR_UNAVAILABLE,
                                       "a new voter must be a learner that has caught up"},
 };

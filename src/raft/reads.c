@@ -14,7 +14,7 @@
  * round's number.
  *
  * The lease saves the round (§6.4.1). After hearing its leader, a follower supports no other
- * candidate for a while (election.c). So when a quorum has answered a heartbeat, no other server
+ * candidate for a while (election.c). So when a quorum has answered a heartbeat, no other node
  * can lead for that long after the heartbeat *was sent*. The paper uses the leader's own election
  * timeout; here each response says how long the follower's promise lasts, because settings differ
  * during a rolling restart. Clocks need only run at nearly the same rate: the lease is shortened by

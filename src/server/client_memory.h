@@ -88,13 +88,13 @@ enum error_code client_memory_check_json(const struct server *server, struct sli
 /* ---- answers.c ---- */
 
 /* Returns a large answer in this format, as bytes that all connections with an equal answer share.
- * The result is borrowed until the next call. Returns null if the answer is small, or cannot be
+ * The result is borrowed until the next call. Returns null if the response is small, or cannot be
  * encoded. */
 struct net_shared *answers_share(struct server *server, enum answer_format format,
                                  struct slice value);
 /* Appends the bytes to the connection's output. Large ones are shared. */
 void answers_send(struct connection *connection, struct slice bytes);
-/* Forgets the answers that were last used before this time. Returns true if others remain. */
+/* Forgets the responses that were last used before this time. Returns true if others remain. */
 bool answers_forget(struct server *server, uint64_t before_ms);
 
 #endif

@@ -1,7 +1,7 @@
 /*
  * The state of a server. Only server/ and its extension include this header.
  *
- * The host must not be called from within one of its ports. So whatever follows from an answer,
+ * The host must not be called from within one of its ports. So whatever follows from a response,
  * such as reading a connection's next request, is passed to net_defer and done at the end of the
  * event loop iteration.
  */

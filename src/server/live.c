@@ -42,9 +42,9 @@ struct live_query {
     /* the tag of a result that must wait until the app's roles are known; or empty */
     char withheld[LIVE_TAG_MAX];
     bool anonymous;   /* its client had no credentials from the start */
-    bool begun;       /* it has had its first answer, or the node was not ready for that */
+    bool begun;       /* it has had its first response, or the node was not ready for that */
     bool waits;       /* the host has not answered yet, or the query has ended */
-    bool ends_stream; /* `deferred` closes the connection: an answer must not cancel requests */
+    bool ends_stream; /* `deferred` closes the connection: a response must not cancel requests */
 };
 
 static void answered(const struct pending *pending, const struct reply *reply);
@@ -61,7 +61,7 @@ static void live_free(void *context)
 }
 
 /* A long poll always has a pending request, which frees it when the connection ends. A stream is
- * freed as the source of the connection's answer. */
+ * freed as the source of the connection's response. */
 static void add_pending(struct live_query *live)
 {
     const struct pending pending = {answered, live, .cancel = live->how.streams ? NULL : live_free};
@@ -95,7 +95,8 @@ static void submit(void *context)
         wait_ms = server->settings->user_stream_ms;
     buffer_clear(&server->scratch);
     buffer_append_slice(&server->scratch, request.body);
-    if (live->withheld[0] != 0) /* the answer will be dropped: the request only serves as a timer */
+    if (live->withheld[0] !=
+        0) /* the response will be dropped: the request only serves as a timer */
         live_body_end(&server->scratch, slice_text(live->withheld), WITHHELD_MS);
     else
         live_body_end(&server->scratch, slice_text(live->how.after), wait_ms);
@@ -348,7 +349,7 @@ static void pass_on(struct live_query *live, const struct reply *reply)
     }
     struct connection *connection = live->connection;
     uint64_t id = live->id;
-    live_free(live); /* first, because the answer may free the connection */
+    live_free(live); /* first, because the response may free the connection */
     connection->type->reply(connection, id, reply);
 }
 

@@ -1,7 +1,7 @@
 /*
- * Requests that wait for an answer on this node. Each has a request id, which leads the answer back
- * to the connection or script that asked. No id is used twice, so an answer that comes too late
- * finds nothing, and never another request.
+ * Requests that wait for a response on this node. Each has a request id, which leads the response
+ * back to the connection or script that asked. No id is used twice, so a response that comes too
+ * late finds nothing, and never another request.
  */
 #ifndef MOONCLAVE_SERVER_PENDING_H
 #define MOONCLAVE_SERVER_PENDING_H
@@ -9,7 +9,7 @@
 #include "server/server.h"
 
 struct pending {
-    /* Gets the answer, often from within the host. Null if the request is never passed to
+    /* Gets the response, often from within the host. Null if the request is never passed to
      * pending_reply. */
     void (*reply)(const struct pending *pending, const struct reply *reply);
     void *owner;

@@ -58,7 +58,7 @@ struct rpc_client {
     uint64_t cluster;      /* the id of the cluster that the client expects; 0: any */
     bool has_evaluated;    /* the client has called console/eval */
     bool paused;           /* the client is not read for now */
-    bool failed;           /* its input is discarded, and it is closed after its last answer */
+    bool failed;           /* its input is discarded, and it is closed after its last response */
 };
 
 /* ---- answers ---- */
@@ -414,7 +414,7 @@ static bool reject_message(struct rpc_client *client, enum error_code code, cons
     return true;
 }
 
-/* The next answer, or the stream's `drained` event, resumes a client that must pause. */
+/* The next response, or the stream's `drained` event, resumes a client that must pause. */
 static bool must_pause(struct connection *connection)
 {
     return connection->pending.count >= IN_FLIGHT_MAX ||
@@ -431,8 +431,8 @@ static bool waits_for_roles(const struct rpc_client *client, struct slice method
            operation_access(operation_of_method(method, &(struct slice){0})) == ACCESS_CLIENTS;
 }
 
-/* A client that has stopped sending still gets its answers. But if the REPL has closed its socket,
- * as it does at Ctrl-C, the Lua that it has sent must stop. */
+/* A client that has stopped sending still gets its responses. But if the REPL has closed its
+ * socket, as it does at Ctrl-C, the Lua that it has sent must stop. */
 static bool waits_for_answers(const struct rpc_client *client)
 {
     const struct connection *connection = &client->base;

@@ -80,7 +80,7 @@ struct server_ports {
      * It may need the entries after `keep_after` again. `unfollow` is true to say that the cluster
      * no longer has an archiver. */
     void (*backup_archived)(void *context, struct slice report);
-    /* Returns true while an answer is pending. Accepts null. */
+    /* Returns true while a response is pending. Accepts null. */
     bool (*backup_is_busy)(const struct backup *backup);
     void (*backup_next)(struct backup *backup); /* must not be called while the backup is busy */
     void (*backup_end)(struct backup *backup);  /* frees the backup; accepts null */
@@ -100,7 +100,7 @@ struct server_api {
     void *context;
     /* Takes a request for a route of api.lua, or any request that must wait until api.lua is
      * loaded. A route must have at least `literals` fixed segments to match. With `authenticates`,
-     * api.authenticate runs instead, and web_authenticated gets its answer. */
+     * api.authenticate runs instead, and web_authenticated gets its response. */
     void (*serve)(void *context, struct web_connection *connection, const struct http_request *http,
                   size_t literals, bool authenticates);
     bool (*takes_events)(void *context);              /* api.on_event can be given an event now */
@@ -119,10 +119,10 @@ enum error_code server_start(struct server *server, struct host *host, struct er
 /* Notes when the node has caught up, and closes stalled clients if memory is short. Call it after
  * each event loop iteration. `leader_commit` is the commit index in the last hello of a leader. */
 void server_poll(struct server *server, uint64_t leader_commit);
-/* Returns whether this node should get requests: the answer of /readyz. */
+/* Returns whether this node should get requests: the response of /readyz. */
 bool server_ready(const struct server *server);
-/* From now on, the server is not ready, and closes each HTTP connection after its answer. It still
- * serves. */
+/* From now on, the server is not ready, and closes each HTTP connection after its response. It
+ * still serves. */
 void server_leave(struct server *server);
 /* From now on, the server rejects new connections, and closes each HTTP connection after its
  * answer. */
@@ -204,7 +204,7 @@ enum metrics_route {
 };
 
 struct server_metrics {
-    /* the time from a request to its answer */
+    /* the time from a request to its response */
     struct histogram http[METRICS_ROUTES], rpc[METRICS_ROUTES];
     uint64_t responses[6];       /* of HTTP, by status / 100; 0: any other status */
     uint64_t extension_commands; /* that were read in the protocol of the extension */
@@ -212,7 +212,7 @@ struct server_metrics {
     size_t clients;          /* connections that are open now */
     uint64_t clients_closed; /* for their memory, or to let a client with a higher role in */
     uint64_t rate_limited;   /* requests that were rejected for user_rate_max */
-    uint64_t pending;        /* requests that wait for an answer now */
+    uint64_t pending;        /* requests that wait for a response now */
 };
 
 const struct server_metrics *server_metrics(const struct server *server);

@@ -38,7 +38,7 @@ struct cursor {
     uint64_t types;   /* a bit for each type that it wants */
     /* until a poll is answered without events, or a stream gets its first heartbeat */
     uint64_t wait_ms;
-    uint64_t max;  /* events in the answer to a poll */
+    uint64_t max;  /* events in the response to a poll */
     uint64_t lost; /* events that it has missed, and was not told about yet */
 };
 

@@ -1,4 +1,4 @@
-/* See users.h. The hash of an answer's credentials chooses WAYS slots, among which it replaces the
+/* See users.h. The hash of a response's credentials chooses WAYS slots, among which it replaces the
  * oldest answer. */
 #include "server/users.h"
 
@@ -16,9 +16,9 @@
 
 struct answer {
     uint64_t hash, until_ms;
-    struct blob *credentials; /* null: there is no answer */
+    struct blob *credentials; /* null: there is no response */
     struct blob *user;        /* null: the client is anonymous */
-    uint64_t owner; /* of that user, or 0; it stays with the hash when the answer is forgotten */
+    uint64_t owner; /* of that user, or 0; it stays with the hash when the response is forgotten */
 };
 
 struct user_streams {
@@ -28,7 +28,7 @@ struct user_streams {
 };
 
 struct users {
-    /* the header names of the last answer that was remembered; it ends with two zeros, for
+    /* the header names of the last response that was remembered; it ends with two zeros, for
      * slice_is_listed */
     char headers[256];
     size_t bytes; /* of all answers */

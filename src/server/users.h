@@ -2,14 +2,14 @@
  * The users of an app: the recent answers of api.authenticate, and the number of streams of each
  * user and anonymous address.
  *
- * api.authenticate runs in a worker (lua/moonclave/api/authenticate.lua), and its answer is a
+ * api.authenticate runs in a worker (lua/moonclave/api/authenticate.lua), and its response is a
  * msgpack map:
  *   {"code", "message"}    the request is rejected
  *   {"user", "headers"}    `user` is a string with a msgpack map, or is missing for an anonymous
  *                          client. `headers` is a list like "authorization, cookie" with all that
  *                          the function has read of the request; it is missing if the function has
  *                          read more than headers
- * An answer is remembered for requests in which those headers are equal.
+ * A response is remembered for requests in which those headers are equal.
  */
 #ifndef MOONCLAVE_SERVER_USERS_H
 #define MOONCLAVE_SERVER_USERS_H

@@ -5,8 +5,8 @@
  * that it begins on the shared page. When the worker retires or dies, the node closes that count:
  * later jobs go to another worker, and earlier ones never do. So no handler runs twice.
  *
- * A handler is cancelled when its client leaves, unless it has sent a command. Its job then goes on
- * without a connection, so that no client can stop a handler between two commands.
+ * A handler is cancelled when its client leaves, unless it has sent a command. Its job then
+ * continues without a connection, so that no client can stop a handler between two commands.
  */
 #include "worker/internal.h"
 
@@ -15,8 +15,9 @@
 #include "script/api/api.h"
 #include "server/http/exchange.h"
 
-#define REPLACED   "the stream's worker is being replaced: connect again"
-#define UNFINISHED "the handler did not finish, but commands that it has sent may have been done: "
+#define REPLACED "the stream's worker is being replaced: connect again"
+#define UNFINISHED \
+    "the handler did not finish, but commands that it has sent may have been applied: "
 /* A handler may outlast its client by this many times api_stall_ms. */
 #define ORPHAN_STALLS 60
 
@@ -29,7 +30,7 @@ struct job {
     uint64_t number;                   /* among the jobs of its worker, from 1 */
     uint64_t owner;                    /* of its client's sessions and idempotency keys */
     uint64_t client;                   /* http_request.client */
-    uint64_t write_id;  /* the request id of its last LINK_WRITE; 0: its answer is not a stream */
+    uint64_t write_id;  /* the request id of its last LINK_WRITE; 0: its response is not a stream */
     bool authenticates; /* it runs api.authenticate, after which the request is routed */
     bool must_finish;   /* its handler has sent a command, and has not returned a stream */
     unsigned ticks;     /* since it began to authenticate, or since its client left */
@@ -181,7 +182,7 @@ void dispatch_tick(struct worker *worker, unsigned ticks_max)
         if (job->authenticates && ++job->ticks > ticks_max) {
             job_cancel_handler(job);
             job_reject(job, ERROR_UNAVAILABLE,
-                       "api.authenticate did not answer within api_stall_ms: try again");
+                       "api.authenticate did not respond within api_stall_ms: try again");
         } else if (job->connection == NULL && ++job->ticks > ORPHAN_STALLS * ticks_max) {
             log_write(LOG_LEVEL_ERROR, "app",
                       "a handler that has sent a command is cancelled, because its client left %d "
@@ -267,7 +268,7 @@ void dispatch_serve(void *context, struct web_connection *connection,
                 http->body);
 }
 
-/* Frees the job, and lets the server continue with its request: with the answer of
+/* Frees the job, and lets the server continue with its request: with the response of
  * api.authenticate, or else with the live query that its handler has returned. */
 static void job_hand_back(struct job *job, struct slice value)
 {

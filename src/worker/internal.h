@@ -45,7 +45,7 @@ struct worker {
     struct worker *parent; /* of an isolated worker; otherwise null */
     uint64_t number;       /* by which its parent knows it */
     uint64_t children;     /* the number of the last isolated worker that it has asked for */
-    bool holds;            /* It may have attempts or their answers, so it must not be stopped. */
+    bool holds;            /* It may have attempts or their responses, so it must not be stopped. */
     char fault[17];        /* the id of its fault in the log and in answers; empty: it had none */
 };
 
@@ -111,7 +111,7 @@ bool tasks_set_state(const struct worker *worker, struct slice state);
 
 /* ---- isolated.c ---- */
 
-/* Returns true if any worker may have attempts or their answers. */
+/* Returns true if any worker may have attempts or their responses. */
 bool isolated_any_held(const struct workers *pool);
 /* Returns null if the parent has no such worker, or not any more. */
 struct worker *isolated_find(const struct worker *parent, uint64_t number);

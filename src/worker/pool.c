@@ -20,7 +20,7 @@
 /* Stalls are counted in ticks, not by the clock: a suspended machine must not look like a stalled
  * handler. */
 #define TICKS           20 /* api_stall_ms is divided into this many ticks */
-#define TICKS_STALLED   18 /* so that the client has its answer within api_stall_ms */
+#define TICKS_STALLED   18 /* so that the client has its response within api_stall_ms */
 #define PAUSE_MS        50 /* delays the restart after the second fault in a row */
 #define PAUSE_DOUBLINGS 6
 #define FAULT_TEXT_MAX  100

@@ -28,7 +28,7 @@ void workers_load(struct workers *pool, struct slice names);
  * this node is the leader and is ready, or 0 if the tasks must not run. */
 void workers_poll(struct workers *pool, uint64_t term);
 /* Gives the running attempts `ms` to finish, after which the workers hand them back. The host must
- * go on answering while workers_hold returns true, and the tasks must not run again. */
+ * continue answering while workers_hold returns true, and the tasks must not run again. */
 void workers_drain(struct workers *pool, uint64_t ms);
 /* Returns true if a worker may have attempts, or answers that it has not sent, or if a
  * handler that has sent a command is still running. */

@@ -26,7 +26,7 @@ enum link_type {
     LINK_CANCEL,
     LINK_REPLY, /* request id   the enum error_code of the reply, then its body */
     LINK_EVENT, /*              one value */
-    LINK_GOT,   /*              one value: the answer to LINK_GET */
+    LINK_GOT,   /*              one value: the response to LINK_GET */
     /* term         none. Starts the tasks; term 0 cancels them, and is sent back when that is
      *              done */
     LINK_LEAD,

@@ -13,7 +13,7 @@ local sleep, now_ms = native.sleep, native.now_ms
 local TICK_MS = 100 -- the interval at which timeouts and processes are checked
 local DRAIN_TICK_MS = 10
 local ANSWERS_MS = 3000 -- how long a draining worker tries to send its last answers
-local KILL_AFTER_MS = 1000 -- how long a stopped attempt may go on blocking its process
+local KILL_AFTER_MS = 1000 -- how long a stopped attempt may continue blocking its process
 
 local M = {}
 

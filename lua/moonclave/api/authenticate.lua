@@ -1,9 +1,9 @@
--- Runs api.authenticate, validates its result, and builds the answer that src/server/users.h
+-- Runs api.authenticate, validates its result, and builds the response that src/server/users.h
 -- describes.
 --
--- The node caches the answer for requests with equal credentials, but only api.authenticate knows
+-- The node caches the response for requests with equal credentials, but only api.authenticate knows
 -- which parts of a request are credentials. It therefore gets a proxy of the request, which records
--- the headers that are read. If anything else is read, the answer is not cached.
+-- the headers that are read. If anything else is read, the response is not cached.
 --
 -- pack(value) returns msgpack, and raises an error unless the value is plain data.
 local pack, log = ...

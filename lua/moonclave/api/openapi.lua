@@ -79,7 +79,7 @@ local PARAMETERS = {
   key = parameter(
     "header",
     "Idempotency-Key",
-    "Repeats with this key are done once, and get the first reply."
+    "Repeats with this key are applied once, and get the first reply."
   ),
   timeout = parameter("query", "timeout", "Seconds to wait for the outcome.", SCHEMAS.number),
   consistency = parameter(
@@ -290,7 +290,7 @@ return {
     responses = {
       Failure = {
         content = json { ["$ref"] = "#/components/schemas/Failure" },
-        description = "429, 503: not done; try again. 504: perhaps done; try again with the same "
+        description = "429, 503: not applied; try again. 504: perhaps applied; try again with the same "
           .. "Idempotency-Key.",
       },
     },

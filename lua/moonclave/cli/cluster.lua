@@ -7,7 +7,7 @@
 --   target, address   the only node to ask, by its id or address; any node is asked if both are nil
 --   deadline          when to give up, by channel.clock(); without it, each operation may take
 --                     OPERATION_S
---   yes               true to go on without asking for confirmation
+--   yes               true to continue without asking for confirmation
 --   confirm(what)     raises unless the user agrees, or `yes` is set
 --   print(text)       prints a message
 --   wait_text(text)   shows what the operation waits for; nil removes the text
@@ -19,13 +19,13 @@ local voters = require "moonclave.cli.voters"
 local cluster = {}
 cluster.__index = cluster
 
--- The timeout of an operation, during which a server may have to catch up or become the leader.
+-- The timeout of an operation, during which a node may have to catch up or become the leader.
 local OPERATION_S = 30.0
 local LEADER_S = 1.0 -- how long to wait for the leader, which may be down
-local ANSWER_S = 0.5 -- how long to wait for a first answer from a server that is being added
--- The interval for polling whether a server votes, or has applied an entry.
+local RESPONSE_S = 0.5 -- how long to wait for a first response from a node that is being added
+-- The interval for polling whether a node votes, or has applied an entry.
 local POLL_S = 0.1
-local APPLY_S = 5.0 -- how long to wait until all servers have applied a revocation
+local APPLY_S = 5.0 -- how long to wait until all nodes have applied a revocation
 local MAJORITY_S = 3.0 -- how long a node may name a leader that has lost its majority
 -- The actions that may succeed without a majority.
 local WITHOUT_MAJORITY = { choose = true, config = true, skip = true, snapshot = true }
@@ -84,8 +84,9 @@ function cluster:rpc(method, params, seconds)
   return result
 end
 
--- Asks the leader, because only the leader has complete information. If the leader does not answer,
--- asks any node. With `always`, the leader is asked even if the user has named another node.
+-- Asks the leader, because only the leader has complete information. If the leader does not
+-- respond, asks any node. With `always`, the leader is asked even if the user has named another
+-- node.
 function cluster:ask_leader(method, always)
   if self.target and not always then return self:rpc(method) end
   for _ = 1, 2 do
@@ -99,7 +100,7 @@ function cluster:ask_leader(method, always)
   return self:rpc(method)
 end
 
--- Returns the ids of the voters that do not answer, if the remaining voters are not a majority.
+-- Returns the ids of the voters that do not respond, if the remaining voters are not a majority.
 local function missing_majority(self, report)
   local ids, addresses, silent = {}, {}, {}
   for _, server in ipairs(report.servers) do
@@ -107,8 +108,8 @@ local function missing_majority(self, report)
       ids[#ids + 1], addresses[#ids + 1] = server.id, server.address
     end
   end
-  for i, answer in ipairs(self.client:ask_each(addresses, "status", LEADER_S)) do
-    if not answer.result then silent[#silent + 1] = ids[i] end
+  for i, response in ipairs(self.client:ask_each(addresses, "status", LEADER_S)) do
+    if not response.result then silent[#silent + 1] = ids[i] end
   end
   return #silent > 0 and 2 * #silent >= report.voters and silent
 end
@@ -124,7 +125,7 @@ local function check_majority(self)
     if report.leader == "" then
       fail(
         "unavailable",
-        "there is no leader, and nothing was changed: %s of the %d voters %s not answer, and a "
+        "there is no leader, and nothing was changed: %s of the %d voters %s not respond, and a "
           .. "change needs a majority. Start what is down. If it is lost for good, "
           .. "see `moonclave help repair recover`",
         table.concat(silent, ", "),
@@ -182,15 +183,15 @@ local function wait_for_vote(self, id)
   )
 end
 
--- Tells a user who adds a server before it runs how to start it.
+-- Tells a user who adds a node before it runs how to start it.
 local function explain_how_to_start(self, server)
-  if self.client:rpc("status", nil, { address = server.address, timeout = ANSWER_S }) then
+  if self.client:rpc("status", nil, { address = server.address, timeout = RESPONSE_S }) then
     return
   end
   local _, address = self.client:leader()
   self:print(
     (
-      "%s does not answer yet. Waiting for it; start it with\n"
+      "%s does not respond yet. Waiting for it; start it with\n"
       .. "  %s start --join %s --id %s \\\n    --addr %s --data DIR    (an empty folder)"
     ):format(
       server.id,
@@ -202,7 +203,7 @@ local function explain_how_to_start(self, server)
   )
 end
 
--- Adds the server { id, address, learner, labels, force }. Returns when it votes, or at once if it
+-- Adds the node { id, address, learner, labels, force }. Returns when it votes, or at once if it
 -- is to stay a learner.
 function cluster:add(server)
   check_majority(self)
@@ -234,7 +235,7 @@ function cluster:demote(id, options)
   })
 end
 
--- Makes exactly these servers the voters.
+-- Makes exactly these nodes the voters.
 function cluster:set_voters(ids, options)
   check_majority(self)
   return self:admin("set", {
@@ -243,7 +244,7 @@ function cluster:set_voters(ids, options)
   })
 end
 
--- Returns the members that have not applied the entry at `index`, or do not answer. `own` is true
+-- Returns the members that have not applied the entry at `index`, or do not respond. `own` is true
 -- if the entry revokes this client's token, in which case a member that rejects the client has
 -- applied the entry.
 local function lagging(self, members, index, own)
@@ -251,8 +252,8 @@ local function lagging(self, members, index, own)
   for i, member in ipairs(members) do
     addresses[i] = member.address
   end
-  for i, answer in ipairs(self.client:ask_each(addresses, "status", LEADER_S)) do
-    local status, err = answer.result, answer.err
+  for i, response in ipairs(self.client:ask_each(addresses, "status", LEADER_S)) do
+    local status, err = response.result, response.err
     local applied = status and status.id == members[i].id and status.applied_index >= index
     if not (applied or own and err and err.code == "unauthorized") then
       rest[#rest + 1] = members[i]
@@ -300,14 +301,14 @@ function cluster:await_applied(index)
     for i, member in ipairs(waited) do
       addresses[i] = member.address
     end
-    for i, answer in ipairs(self.client:ask_each(addresses, "status", LEADER_S)) do
-      local member, status = waited[i], answer.result
+    for i, response in ipairs(self.client:ask_each(addresses, "status", LEADER_S)) do
+      local member, status = waited[i], response.result
       if
         status and (status.deploying_at ~= 0 or status.applied_index ~= applied[member.id])
       then
         applied[member.id], patience = status.applied_index, channel.clock() + APPLY_S
       end
-      local may_come = (status or answer.err.code == "timeout")
+      local may_come = (status or response.err.code == "timeout")
         and channel.clock() < math.min(deadline, patience)
       if not (status and status.id == member.id and status.applied_index >= index) then
         if may_come then

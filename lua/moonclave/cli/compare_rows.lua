@@ -107,19 +107,19 @@ end
 
 -- Returns the same values as a command's `run` function.
 return function(cluster)
-  local nodes, answer, lines = {}, { sound = true, tables = {} }, {}
+  local nodes, response, lines = {}, { sound = true, tables = {} }, {}
   cluster.deadline = nil -- large tables take hours
   for i, member in ipairs(cluster:members()) do
     nodes[i] = setmetatable({ address = member.address, id = member.id }, { __index = cluster })
   end
   for i, declared in ipairs(sql.tables(cluster)) do
     local count, versions = compare_table(cluster, nodes, declared.table)
-    answer.tables[i] =
+    response.tables[i] =
       { table = declared.table, same_rows = count, difference = versions and {} }
     lines[#lines + 1] = versions and declared.table .. ": the first row that differs is"
       or ("%s: %d rows, the same on %d members"):format(declared.table, count, #nodes)
     for n, node in ipairs(versions and nodes or {}) do
-      answer.sound, answer.tables[i].difference[node.id] = false, versions[n] or false
+      response.sound, response.tables[i].difference[node.id] = false, versions[n] or false
       lines[#lines + 1] = ("  on %s: %s"):format(
         node.id,
         versions[n] and printer.json(versions[n]) or "missing"
@@ -127,9 +127,9 @@ return function(cluster)
     end
   end
   cluster:wait_text(nil)
-  if not answer.sound then
+  if not response.sound then
     lines[#lines + 1] = "stop the node that is wrong, move its tables.db* away, "
       .. "and start it: it fetches a copy. Keep the old files until there is no difference"
   end
-  return answer, table.concat(lines, "\n"), answer.sound and 0 or 70
+  return response, table.concat(lines, "\n"), response.sound and 0 or 70
 end

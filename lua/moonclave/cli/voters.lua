@@ -34,20 +34,20 @@ end
 -- second result is true if they will have no quorum.
 local function describe_tolerance(voters, members)
   local silent = silent_among(voters, members) or {}
-  local answer, needed = #voters - #silent, #voters // 2 + 1
+  local response, needed = #voters - #silent, #voters // 2 + 1
   if #silent == 0 then return survives(#voters), false end
-  local who = ("%s do%s not answer"):format(
+  local who = ("%s do%s not respond"):format(
     table.concat(silent, ", "),
     #silent == 1 and "es" or ""
   )
-  if answer < needed then
+  if response < needed then
     return ("%s, and %d of them are needed: the cluster will have no quorum"):format(
       who,
       needed
     ),
       true
   end
-  return ("%s, so %s"):format(who, survives(2 * (answer - needed) + 1)), false
+  return ("%s, so %s"):format(who, survives(2 * (response - needed) + 1)), false
 end
 
 -- Returns a text like "removing n2 leaves 2 voters: the cluster will not survive a failure", and
@@ -64,7 +64,7 @@ function M.consequence(doing, id, members)
     end
   end
   if not member then
-    fail("not_found", "there is no server %s: the members are %s", id, table.concat(ids, ", "))
+    fail("not_found", "there is no node %s: the members are %s", id, table.concat(ids, ", "))
   end
   if member.role ~= "voter" then
     return ("%s %s, a %s, leaves the same %s"):format(doing, id, member.role, counted(voters)),
@@ -88,7 +88,7 @@ function M.consequence_of_all(ids, members)
   for i, id in ipairs(ids) do
     if named[id] then fail("usage", "%s is named twice", id) end
     named[id] = true
-    voters[i] = by_id[id] or fail("not_found", "there is no server %s among the members", id)
+    voters[i] = by_id[id] or fail("not_found", "there is no node %s among the members", id)
   end
   local text, loses_quorum = describe_tolerance(voters, members)
   return ("only %s will vote, %s: %s"):format(table.concat(ids, ", "), counted(#ids), text),

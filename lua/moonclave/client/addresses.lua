@@ -82,7 +82,7 @@ function address_book:answered(address)
   self.current = node
 end
 
--- Records that the node could not be reached, or did not answer.
+-- Records that the node could not be reached, or did not respond.
 function address_book:failed(address)
   local node = self:at(address)
   if not node then return end

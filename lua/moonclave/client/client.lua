@@ -431,7 +431,7 @@ function client:use_luv()
 end
 
 ---Connects to a cluster. Returns nil and an error if no node accepts the client: "unauthorized" if
----the secret or token is missing, unreadable or rejected, and "unavailable" if no node answers at
+---the secret or token is missing, unreadable or rejected, and "unavailable" if no node responds at
 ---any of the addresses.
 ---@param options moonclave.client.connect_options The addresses of the nodes, and the credentials.
 ---@return moonclave.client? client The connected client, or nil after an error.
@@ -498,11 +498,11 @@ function client:contact_any(addresses, deadline)
   end
   if denied then return nil, denied end
   return nil,
-    errors.new("unavailable", ("no node answers (%s)"):format(table.concat(reasons, "; ")))
+    errors.new("unavailable", ("no node responds (%s)"):format(table.concat(reasons, "; ")))
 end
 
 -- Closes the session, so that it no longer counts towards sessions_max. Waits up to `wait_s`
--- seconds for the answer, or not at all if that is nil.
+-- seconds for the response, or not at all if that is nil.
 local function end_session(self, wait_s)
   local id = self.session.id
   self.session.id = nil

@@ -1,13 +1,13 @@
--- The connection to one address, and the requests that wait for answers on it. A new connection
+-- The connection to one address, and the requests that wait for responses on it. A new connection
 -- starts to connect at once. Requests that are made before it is open are queued, and can still be
 -- cancelled. If the node rejects the client's secret or token, the connection closes with
 -- `unauthorized` set.
 --
 -- A request is a table { method, params }. When it ends, `done` is set, and `outcome` is one of:
---   "answered"   `err` and `result` hold the answer
+--   "answered"   `err` and `result` hold the response
 --   "unsent"     the request was certainly not sent completely, or only to a node of another
 --                cluster; `why` gives the reason
---   "lost"       the request may have arrived, but no answer will come; `why` gives the reason
+--   "lost"       the request may have arrived, but no response will come; `why` gives the reason
 --
 -- If the request has a start time in `began`, `took` is set to the elapsed seconds. Then the
 -- request's `wake` function is called, if it has one. That function may use or close this
@@ -132,14 +132,14 @@ function connection:cancel(request)
   return false
 end
 
--- Drops a request that nobody waits for any more. Its answer will be ignored.
+-- Drops a request that nobody waits for any more. Its response will be ignored.
 function connection:forget(request)
   if not request.id or self.pending[request.id] ~= request then return end
   self.pending[request.id] = nil
   self.count = self.count - 1
 end
 
--- The answers of methods with these prefixes contain the app's data, so their nulls are kept.
+-- The responses of methods with these prefixes contain the app's data, so their nulls are kept.
 local KEEPS_NULLS = { command = true, query = true, state = true, console = true, log = true }
 
 -- Removes nulls: in a node's own answers they stand for unknown values.
@@ -222,7 +222,7 @@ local function poll(self)
   if self.state ~= "closed" and state == "closed" then fail_all(self, why) end
 end
 
--- Delivers the answers that the channel has read. Callers who get their answers may make new
+-- Delivers the responses that the channel has read. Callers who get their responses may make new
 -- requests, which are sent together at the end. Callers and the script's hooks (Ctrl-C) may raise
 -- errors; the connection stays usable.
 function connection:dispatch()

@@ -31,8 +31,8 @@ local AGAIN = {
 -- The request may or may not have been executed.
 local UNKNOWN = { timeout = true, commit_unknown = true, internal = true }
 
--- These codes are the state machine's answer to the command itself, so every attempt would get the
--- same answer.
+-- These codes are the state machine's response to the command itself, so every attempt would get
+-- the same response.
 local OUTCOME = {
   command_failed = true,
   no_such_command = true,

@@ -1,8 +1,8 @@
 -- The iterator of a live query, for clients, handlers and the test kit.
 local WAIT_S = 5 -- the length of one long poll; a silent node is noticed after this time
-local ATTEMPTS = 3 -- the loop fails after this many polls in a row without an answer
+local ATTEMPTS = 3 -- the loop fails after this many polls in a row without a response
 
--- `poll(tag, seconds)` sends one request, and returns its answer, or nil and an error. `typed`
+-- `poll(tag, seconds)` sends one request, and returns its response, or nil and an error. `typed`
 -- converts a rejection by the query to an error object. The loop ends after `timeout` seconds
 -- without a new result, or never if `timeout` is nil.
 return function(poll, null, typed, timeout)

@@ -35,15 +35,15 @@ local function params_of(call, seconds)
   return "\x92" .. call.arguments .. channel.pack(options)
 end
 
--- Waits for the answer. Returns "answered"; or "unsent", "lost" or "late", and the reason. A
+-- Waits for the response. Returns "answered"; or "unsent", "lost" or "late", and the reason. A
 -- request that is still unsent at the time `first` is cancelled. A command without a session or key
--- cannot be cancelled once it is sent, so this waits for its answer until the time `last`.
+-- cannot be cancelled once it is sent, so this waits for its response until the time `last`.
 local function await(client, connection, request, first, last)
   local done = request.done or client.waiter:wait(request, first)
-  if not done and connection:cancel(request) then return "unsent", "it does not answer" end
+  if not done and connection:cancel(request) then return "unsent", "it does not respond" end
   if not done and last > first then done = client.waiter:wait(request, last) end
   if done then return request.outcome, request.why end
-  return "late", "it does not answer in time"
+  return "late", "it does not respond in time"
 end
 
 -- Drops a request that nobody waits for, because it has timed out, its coroutine was closed, or a
@@ -82,7 +82,7 @@ local function unavailable(call)
   table.sort(list)
   return errors.new(
     "unavailable",
-    ("%s was not done: no node accepted it in time (%s)"):format(
+    ("%s was not applied: no node accepted it in time (%s)"):format(
       call.name,
       #list > 0 and table.concat(list, "; ") or "no node is known"
     )
@@ -94,7 +94,7 @@ local function unknown(call, why)
     "timeout",
     ("%s %s (%s)"):format(
       call.name,
-      call.effect == false and "was not answered in time" or "may or may not have been done",
+      call.effect == false and "was not answered in time" or "may or may not have been applied",
       why
     )
   )
@@ -125,7 +125,7 @@ local function handle_error(client, call, address, err)
   return false
 end
 
--- Records that no answer came. Returns true if the request must not be sent again.
+-- Records that no response came. Returns true if the request must not be sent again.
 local function handle_silence(client, call, address, outcome, why)
   client.address_book:failed(address)
   call.reasons[address], call.last = why, nil
@@ -186,7 +186,7 @@ end
 --   effect               false if the call changes nothing
 --   target               the address of the only node to ask, or nil
 --   long_poll            true if one attempt may take all of the time
---   wait                 the seconds for which the node may delay its answer, or nil
+--   wait                 the seconds for which the node may delay its response, or nil
 function M.ask(client, call, deadline)
   local tried, round, latest = {}, 0, deadline
   call.began, call.reasons = channel.clock(), {}
@@ -231,7 +231,7 @@ function M.ask_each(client, addresses, method, deadline, params)
       local code = request.connection and request.connection.unauthorized and "unauthorized"
         or "unavailable"
       err =
-        errors.new(code, addresses[i] .. ": " .. (request.why or "it does not answer in time"))
+        errors.new(code, addresses[i] .. ": " .. (request.why or "it does not respond in time"))
     end
     answers[i] = { result = request.result, err = err, seconds = request.took }
   end

@@ -1,7 +1,7 @@
 -- Checks whether a history is linearizable with respect to a user-defined model. The history holds
 -- the operations that clients observed on any service. The checker looks for an order of the
--- operations in which the model gives every answer, and which respects real time: an operation that
--- ended before another began comes first.
+-- operations in which the model gives every response, and which respects real time: an operation
+-- that ended before another began comes first.
 --
 -- If the operations have the `index` at which the service says they took effect, that order is
 -- checked first, including real time. This takes only one step per operation, and succeeds for a
@@ -105,13 +105,13 @@ local function outcome_of(model, state, op, completed, ok, ...)
   return ok, (...)
 end
 
--- Returns whether the operation's answer is correct, and the state after the operation.
+-- Returns whether the operation's response is correct, and the state after the operation.
 local function step(model, state, op)
   return outcome_of(model, state, op, pcall(model.step, state, op))
 end
 
 -- Returns a copy of the operation with its outcome filled in. Returns nil if the operation gives no
--- information, because it was certainly not executed or is a query without an answer.
+-- information, because it was certainly not executed or is a query without a response.
 local function normal(op)
   local outcome, kind = searches.outcome(op), op.kind or "command"
   if kind ~= "command" and kind ~= "query" then
@@ -356,7 +356,7 @@ end
 ---@param model moonclave.model
 ---@param options? { steps_max?: integer }  the search limit for each key; default 10,000,000 steps
 ---@return boolean|nil answer   nil: undecided within steps_max
----@return string? explanation  given if the answer is false or nil
+---@return string? explanation  given if the response is false or nil
 ---@return moonclave.model.operation? operation the operation that does not fit, if there are
 ---  indexes
 function M.check(history, model, options)

@@ -1,4 +1,4 @@
--- Locks in the simulator. examples/locks/sim.lua adds a model of the answers, which holds if only
+-- Locks in the simulator. examples/locks/sim.lua adds a model of the responses, which holds if only
 -- clients take locks.
 local function claim(random)
   return { name = random:choice { "a", "b" }, owner = random:choice { "ann", "bob" } }

@@ -1,4 +1,4 @@
--- The health report, which says whether the cluster can lose a server. A node makes a report from
+-- The health report, which says whether the cluster can lose a node. A node makes a report from
 -- its own status for GET /v1/health. `moonclave health` merges the problems of several reports, and
 -- evaluates the result again. guide/reference/monitoring.md describes the keys of a report.
 --
@@ -26,7 +26,7 @@ local function near_limits(status, scope)
 end
 
 -- Returns a list for each subject that a rule can name. In these lists, `element` is the argument
--- of the rule, and `id` is the server that a problem is reported for ("" for the cluster).
+-- of the rule, and `id` is the node that a problem is reported for ("" for the cluster).
 local function subjects_of(status)
   local servers, peers = {}, {}
   for i, server in ipairs(status.configuration) do
@@ -80,7 +80,7 @@ end
 
 -- ---- evaluating a report ----
 
--- Silence and the wait for a snapshot rank below the other problems that disable a server, because
+-- Silence and the wait for a snapshot rank below the other problems that disable a node, because
 -- those may be their cause.
 local SYMPTOMS = { silent = 5, snapshot = 6 }
 -- Only the app's problems have a severity. They rank below the cluster's, except for notes.
@@ -99,7 +99,7 @@ local function most_important(problems)
   return first
 end
 
--- Marks each server as good or not. Returns the number of voters, and of good voters.
+-- Marks each node as good or not. Returns the number of voters, and of good voters.
 local function count_voters(report)
   local disabled, voters, good = {}, 0, 0
   for _, problem in ipairs(report.problems) do
@@ -152,7 +152,7 @@ local function describe_problems(report, reason)
 end
 
 ---Draws the conclusions from the `servers` and `problems` of a report. Sets `state`, `text`, `why`,
----`voters`, `voters_good`, `survives`, and `good` of each server.
+---`voters`, `voters_good`, `survives`, and `good` of each node.
 ---@param report table  changed in place
 ---@param null any      stands for `voters_good` and `survives` unless the report is the leader's
 ---@return table report

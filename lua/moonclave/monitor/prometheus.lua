@@ -86,7 +86,7 @@ local function add_metric(lines, metric, status)
   end
 end
 
----Returns the answer to GET /metrics.
+---Returns the response to GET /metrics.
 ---@param status table  the node's status without its nulls, including `measurements`
 ---@return string
 function M.text(status)

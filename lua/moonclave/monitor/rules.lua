@@ -5,19 +5,19 @@
 -- A rule is { code, subject, severity, check }:
 --
 --   code      identifies the problem for programs
---   subject   what the rule examines, and which server the problem is reported for:
+--   subject   what the rule examines, and which node the problem is reported for:
 --               "node"     the node that reports
 --               "cluster"  the cluster as a whole
---               "server"   each element of status.configuration
+--               "node"   each element of status.configuration
 --               "peer"     each element of status.peers, on the leader. Only the first problem of a
 --                          peer is reported, so these rules begin with the most serious one.
 --               "node limit", "cluster limit"
 --                          each limit that is nearly reached. The limit's name replaces the code.
---   severity  "disables"  the server does not count towards a majority
+--   severity  "disables"  the node does not count towards a majority
 --             "degrades"  the cluster needs attention
 --             "note"      the cluster is still healthy
 --   check     function(status, element) returns the text of the problem, or a false value. The text
---             is shown after the id of the server, so it begins with a verb.
+--             is shown after the id of the node, so it begins with a verb.
 
 local purge = require "moonclave.monitor.purge"
 
@@ -338,7 +338,7 @@ return {
       s.memory_bytes / MIB, kept / MIB, s.state_bytes_max > 0 and "" or ": set state_bytes_max")
   end },
 
-  -- ---- the other servers, as the leader sees them ----
+  -- ---- the other nodes, as the leader sees them ----
   { "forgot", "peer", "disables", function(_, peer)
     return peer.forgot and "has lost entries that it acknowledged: remove it and let it join again"
   end },

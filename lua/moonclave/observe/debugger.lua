@@ -415,7 +415,7 @@ end
 -- Names the call, before the first text about it.
 function M:announce(text)
   if not self.has_run and self.is_terminal then
-    say "-- `help` lists the commands, and Ctrl-D ends this prompt"
+    say "-- `help` lists the commands, and Ctrl-D ends the debugger"
   end
   self.has_run = true
   if self.title then say("-- %s", self.title) end

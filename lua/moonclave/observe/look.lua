@@ -138,8 +138,8 @@ local function rebuilt(value)
   return t
 end
 
--- Returns the answer's bytes, or nil and the reason. The child process is always ended, even after
--- an error.
+-- Returns the response's bytes, or nil and the reason. The child process is always ended, even
+-- after an error.
 local function run_in_child(request)
   local child = process.start(function(send)
     M.is_inspecting = true

@@ -6,7 +6,8 @@
 -- worker renews their leases whatever they do, and learns whether an attempt was at fault.
 --
 -- The task only decides whether calls are taken. The attempts, the sender and the renewals run
--- outside it, so that they go on after a deploy, a signal or a change of leader has cancelled it.
+-- outside it, so that they continue after a deploy, a signal or a change of leader has cancelled
+-- it.
 local attempts = require "moonclave.api.attempts"
 local cluster = require "moonclave.cluster"
 local run_action = require "moonclave.runner.action"
@@ -72,7 +73,7 @@ local function note_lease(running, sent_ms)
 end
 
 -- If a lease cannot be renewed, another node may take its place under the action's `concurrency`,
--- so the attempt must stop. Without that limit it goes on, because a late result still counts.
+-- so the attempt must stop. Without that limit it continues, because a late result still counts.
 local function must_stop(running, now_ms)
   return running.call.limited and now_ms >= running.stop_ms
 end

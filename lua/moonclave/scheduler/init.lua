@@ -156,8 +156,8 @@ local function runs_now(state, name, schedule, ctx)
   return is_due
 end
 
--- A schedule's timer. Its command gets a second timer, so that the schedule goes on if the command
--- exceeds a limit.
+-- A schedule's timer. Its command gets a second timer, so that the schedule continues if the
+-- command exceeds a limit.
 function commands.wake(state, command, ctx)
   local schedule = ctx.timer and state.schedules[command.name]
   if not schedule or schedule.timer ~= ctx.timer then

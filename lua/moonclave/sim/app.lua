@@ -1,5 +1,5 @@
 -- Loads an app for the simulator: its bundle, the names of its commands and queries, and its
--- sim.lua. sim.lua defines the clients' requests, a model that checks the answers, and invariants
+-- sim.lua. sim.lua defines the clients' requests, a model that checks the responses, and invariants
 -- of the state.
 --
 -- sim.lua is loaded again for each run, so that its variables start fresh. It is ordinary Lua with

@@ -16,7 +16,7 @@ local names = require "moonclave.sim.names"
 
 local M = {}
 
-local STEP_US = 500 -- how often to check for an answer, in virtual time
+local STEP_US = 500 -- how often to check for a response, in virtual time
 local PATIENCE_US = 600 * 1000000 -- a longer wait, in virtual time, counts as a hang
 
 ---@class moonclave.sim.cluster
@@ -335,7 +335,7 @@ function cluster:wait(op)
   for key, value in
     pairs(op.error or {
       code = "timeout",
-      message = op.node .. " went down: it may or may not have been done",
+      message = op.node .. " went down: it may or may not have been applied",
     })
   do
     fields[key] = value
@@ -441,7 +441,8 @@ end
 ---@field headers? table<string, string>
 ---@field body? string
 ---@field json? any         the body, as a value
----@field seconds? number the delay of the answer in virtual time, which may make the call time out
+---@field seconds? number the delay of the response in virtual time, which may make the call time
+---  out
 ---@field error? string     the call fails with http_failed and this message
 
 local function front_of(self)

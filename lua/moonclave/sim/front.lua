@@ -67,7 +67,7 @@ local Call, Event =
   { __index = { json = json_of "body" } }, { __index = { json = json_of "data" } }
 local Response = { __index = { json = json_of "body" } }
 
--- Returns the header lines and the body of a request or an answer. `headers` holds defaults, which
+-- Returns the header lines and the body of a request or a response. `headers` holds defaults, which
 -- the message may override.
 local function encode(message, headers)
   local body = message.json ~= nil and json.encode(message.json) or message.body or ""
@@ -284,7 +284,7 @@ function told:closed(node, number)
       "unknown",
       "timeout",
       self.cluster.names[node + 1]
-        .. " closed the connection: the request may or may not have been done"
+        .. " closed the connection: the request may or may not have been applied"
     )
   end
   exchange.done, exchange.response, exchange.parts = true, read_head(head), nil

@@ -11,7 +11,7 @@ local function seconds(us) return us and ("%.3f s"):format(us / 1e6) or "       
 local function answer_of(ask)
   if ask.outcome == "unknown" then return " -> no answer" end
   if ask.outcome == "failed" then
-    return " -> not done: " .. tostring(ask.error and ask.error.code)
+    return " -> not applied: " .. tostring(ask.error and ask.error.code)
   end
   if ask.error ~= nil then return " -> error " .. values.show(ask.error, 60) end
   if ask.outcome then return " -> " .. values.show(ask.result, 60) end

@@ -14,7 +14,7 @@ function M.now() return uv.hrtime() / 1e9 end
 
 function M.say(text, ...) io.stderr:write(text:format(...), "\n") end
 
--- Notes an error. The run goes on, prints the error at its end, and exits with 1.
+-- Notes an error. The run continues, prints the error at its end, and exits with 1.
 function M.problem(text, ...) problems[#problems + 1] = text:format(...) end
 
 -- ---- options ----
@@ -253,7 +253,7 @@ function M.measure(c, work)
   local load <close> = connect(c, work)
   local seconds, operation = work.seconds or options.seconds, work.gets and "get" or "put"
   run(load, "warmup", 0)
-  run(load, "drain", 30) -- each connection has had an answer, so all handshakes are over
+  run(load, "drain", 30) -- each connection has had a response, so all handshakes are over
   run(load, "warmup", seconds * WARMUP)
   local stop, client, began = M.stopwatch(c), os.clock(), M.now()
   repeat

@@ -1,4 +1,4 @@
--- Coroutines on libuv, so that writers go on while a scenario waits. Call these functions only
+-- Coroutines on libuv, so that writers continue while a scenario waits. Call these functions only
 -- inside a task.
 local uv = require "luv"
 
@@ -90,7 +90,8 @@ function M.serve(program, ...)
 end
 
 ---Sends one HTTP request on a new connection, and waits at most 5 s.
----@param request { ip: string, port: integer, path: string, method: string?, token: string?, body: string? }
+---@param request { ip: string, port: integer, path: string, method: string?, token: string?, body:
+---  string? }
 ---@return integer? status
 ---@return string body  without a status: the reason
 function M.http(request)

@@ -590,7 +590,7 @@ return {
   },
   {
     "unknown_called_definite",
-    "a command that may be done is said to be certainly not done",
+    "a command that may be applied is said to be certainly not applied",
     "`not_begun` ? ERROR_UNAVAILABLE : ERROR_TIMEOUT",
     "(ON || ...)",
   },

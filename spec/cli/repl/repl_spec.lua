@@ -310,24 +310,24 @@ describe("the warning before a change of voters", function()
     {
       { "n1", "n2", "n3", "n4!" },
       "n2",
-      "3 voters: n4 does not answer, so the cluster will not survive a failure",
+      "3 voters: n4 does not respond, so the cluster will not survive a failure",
     },
     {
       { "n1", "n2", "n3", "n4!" },
       "n1",
-      "3 voters: n4 does not answer, so the cluster will not survive a failure; "
+      "3 voters: n4 does not respond, so the cluster will not survive a failure; "
         .. "n1 leads, and steps down first",
     },
     {
       { "n1", "n2", "n3!" },
       "n2",
-      "2 voters: n3 does not answer, and 2 of them are needed: the cluster will have "
+      "2 voters: n3 does not respond, and 2 of them are needed: the cluster will have "
         .. "no quorum",
     },
     {
       { "n1", "n2", "n3", "n4!", "n5", "n6" },
       "n6",
-      "5 voters: n4 does not answer, so the cluster will survive one failure",
+      "5 voters: n4 does not respond, so the cluster will survive one failure",
     },
     { { "n1" }, "n1", "no voter: the cluster will reject" },
   } do
@@ -352,7 +352,7 @@ describe("the warning before a change of voters", function()
     )
     local fine, err = pcall(voters.consequence, "removing", "n9", members({ "n1", "n2" }, true))
     assert.is_false(fine)
-    assert.equal("not_found: there is no server n9: the members are n1, n2", tostring(err))
+    assert.equal("not_found: there is no node n9: the members are n1, n2", tostring(err))
   end)
 end)
 
@@ -414,7 +414,7 @@ describe("the REPL's help", function()
 end)
 
 describe("moonclave repl", function()
-  it("reports an invalid command line, and an address where no node answers", function()
+  it("reports an invalid command line, and an address where no node responds", function()
     local _, complaint = expect.exit(2, run { "--jsn" })
     assert.is_truthy(complaint:find("did you mean --json?", 1, true), complaint)
     _, complaint = expect.exit(2, run { "-e" })
@@ -570,8 +570,8 @@ describe("moonclave repl", function()
           { 'member.remove "n3"' },
           "unconfirmed: removing n3 leaves 2 voters: the cluster will not survive a failure",
         },
-        { { 'member.remove "n9"' }, "there is no server n9: the members are n1, n2, n3" },
-        { { 'member.set_voters{ "n1", "n9" }' }, "there is no server n9 among the members" },
+        { { 'member.remove "n9"' }, "there is no node n9: the members are n1, n2, n3" },
+        { { 'member.set_voters{ "n1", "n9" }' }, "there is no node n9 among the members" },
         {
           { "config{ command_steps_max = 1000000 }" },
           "unconfirmed: command_steps_max becomes 1000000 in the whole cluster",
@@ -586,7 +586,7 @@ describe("moonclave repl", function()
         { { "inside '1'" }, "no control socket is attached" },
         { { "\\watch 1 members()" }, "\\watch needs a terminal" },
         { { "\\nothing" }, "there is no command \\nothing: there are \\all, " },
-        { { "\\use n9" }, "there is no server n9; the members are n1, n2, n3" },
+        { { "\\use n9" }, "there is no node n9; the members are n1, n2, n3" },
       } do
         local words = { address }
         for _, expression in ipairs(row[1]) do

@@ -168,7 +168,7 @@ n1 leader t1 #4>]]
       screen:type(('"127.0.0.1:%d", learner=true}\n'):format(port))
       shows [[
 n1 leader t1 #4> member.add{id="n4", address = "127.0.0.1:5004", learner=true}
-n4 does not answer yet. Waiting for it; start it with
+n4 does not respond yet. Waiting for it; start it with
   moonclave start --join 127.0.0.1:5001 --id n4 \
     --addr 127.0.0.1:5004 --data DIR    (an empty folder)]]
       c.names[4], c.nodes.n4 =
@@ -253,22 +253,22 @@ n2 leader t3 #10>]]
       screen:type 'member.remove "n1"\n'
       shows [[
 n2 leader t3 #10> member.remove "n1"
-removing n1 leaves 3 voters: n4 does not answer, so the cluster will not survive
+removing n1 leaves 3 voters: n4 does not respond, so the cluster will not survive
 a failure
-go on? [y/N] ]]
+continue? [y/N] ]]
       screen:type "n\n"
       shows [[
-go on? [y/N] n
+continue? [y/N] n
 not done
 n2 leader t3 #10>]]
       screen:type 'member.remove "n4"\n'
       shows [[
 n2 leader t3 #10> member.remove "n4"
 removing n4 leaves 3 voters: the cluster will survive one failure
-go on? [y/N] ]]
+continue? [y/N] ]]
       screen:type "y\n"
       shows [[
-go on? [y/N] y
+continue? [y/N] y
 { index = 11 }                                                    -- 353.8 ms
 n2 leader t3 #11>]]
       screen:type "\\use n1\n"
@@ -456,7 +456,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
     end)
   end)
 
-  cluster.it("attaches to a node's control socket, and shows when no node answers", function()
+  cluster.it("attaches to a node's control socket, and shows when no node responds", function()
     local c <close> = cluster.started { nodes = 1 }
     local screen <close> = open(c)
     ask(screen, 'put{ key = "deep", value = "1" }')
@@ -477,7 +477,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
     screen:type 'get{ key = "deep" }.value\n'
     screen:expect '> get{ key = "deep" }.value\n"1" '
     c:kill "n1"
-    screen:expect "\nno node answers>$"
+    screen:expect "\nno node responds>$"
     c:start "n1"
     screen:expect "\nn1 leader t%d+ #%d+>$"
   end)

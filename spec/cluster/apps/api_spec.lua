@@ -236,7 +236,7 @@ describe("an app's clients", function()
     )
   end)
 
-  it("can give the CLI several addresses, and it uses the first that answers", function()
+  it("can give the CLI several addresses, and it uses the first that responds", function()
     local several = "127.0.0.1:1, " .. address
     for _, command in ipairs { { "status" }, { "member", "list" }, { "snapshot" } } do
       table.insert(command, "--addr=" .. several)

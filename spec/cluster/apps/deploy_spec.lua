@@ -97,7 +97,7 @@ local function agree(c, names)
     local first, told
     for _, name in ipairs(names) do
       local status = c:status(name)
-      if not status then return false, name .. " does not answer" end
+      if not status then return false, name .. " does not respond" end
       local all = {
         field(status, "applied_index"),
         field(status, "chain"),
@@ -257,7 +257,7 @@ describe("a deploy to a cluster of three", function()
     )
     assert.equal(1, code)
     assert.matches(
-      "the app may or may not be deployed: repeat the command, nothing is done twice",
+      "the app may or may not be deployed: repeat the command, nothing is applied twice",
       text
     )
     for _, name in ipairs(c.names) do

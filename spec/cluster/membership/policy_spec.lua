@@ -145,11 +145,9 @@ describe("a cluster with its own policy.lua", function()
     local reply = cluster.eventually("an operator who adds it is told", function()
       local order = '{"id":"n2","address":"127.0.0.1:' .. c.nodes.n2.port .. '"}'
       local a = c:http("n1", "POST", "/v1/members", order, { limit_ms = 8000 })
-      return a and a.body:find(
-        "the membership policy has failed, so no server can join",
-        1,
-        true
-      ) and a,
+      return a
+        and a.body:find("the membership policy has failed, so no node can join", 1, true)
+        and a,
         a and a.body
     end)
     assert.are.equal(503, reply.status)

@@ -240,7 +240,7 @@ describe("the dashboard #extra", function()
         assert.not_equal(colour, page:eval "getComputedStyle(document.body).color")
 
         c:kill(own)
-        page:sees("#gone", own .. ", the node of this page, does not answer")
+        page:sees("#gone", own .. ", the node of this dashboard, does not respond")
         c:start(own)
         page:sees("#gone", "^$")
         page:go(site .. "#/events")

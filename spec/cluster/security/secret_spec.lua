@@ -423,7 +423,7 @@ describe("a client without the secret", function()
     end
   )
 
-  cluster.it("is told that the secret is the problem, and not that no node answers", function()
+  cluster.it("is told that the secret is the problem, and not that no node responds", function()
     local backup, at = path "told.backup", "--addr=" .. address "n1"
     assert.are.equal(0, (run("backup", backup, "--secret-file=" .. secrets)))
     for flag, reason in pairs {

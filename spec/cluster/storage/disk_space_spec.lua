@@ -685,7 +685,7 @@ return fsm
     leave_free(c, follower, 2)
     expect_health(follower .. " has %d MiB of free disk space, too little for a second copy")
     c:signal(follower, "sigstop")
-    -- These are more entries than a leader sends to a follower that does not answer.
+    -- These are more entries than a leader sends to a follower that does not respond.
     for _ = 1, 30 do
       post(other, "/v1/command/put", '{"rows":0}')
     end

@@ -19,7 +19,7 @@ local function flags(...)
   return list
 end
 
--- Returns a number from a node's status, or nil if the node does not answer.
+-- Returns a number from a node's status, or nil if the node does not respond.
 local function number(c, name, key)
   local status = c:status(name)
   return status and tonumber(status:match('"' .. key .. '":(%d+)'))
@@ -90,7 +90,7 @@ local function agree(c)
     local indexes, hashes = {}, {}
     for i, name in ipairs(c.names) do
       local status = c:status(name)
-      if not status then return nil, name .. " does not answer" end
+      if not status then return nil, name .. " does not respond" end
       indexes[i] = status:match '"applied_index":(%d+)'
       hashes[i] = status:match '"state_hash":"(%x+)"'
     end

@@ -246,14 +246,14 @@ describe("leadership", function()
     assert.are.equal("ok done 1 x", w.n1:answer(c))
   end)
 
-  it("stays, and the operator gets an error, if the target does not answer", function()
+  it("stays, and the operator gets an error, if the target does not respond", function()
     local w <close> = cluster()
     w:isolate "n3"
     local t = w.n1:admin("transfer", { id = "n3" })
     w:advance(2500)
     local code, body = w.n1:reply_to(t)
     assert.are.equal("unavailable", code)
-    assert.matches("no other server took over", body.message)
+    assert.matches("no other node took over", body.message)
     assert.is_true(w.n1.host:is_leader())
     local c = w.n1:submit "x"
     w:advance(200)
@@ -336,7 +336,7 @@ describe("an admin request", function()
       for _, action in ipairs { "remove", "promote", "transfer" } do
         local code, answer = admin(w, action, { id = id })
         assert.equal("bad_request", code)
-        assert.matches("`id` must name a server", answer.message)
+        assert.matches("`id` must name a node", answer.message)
       end
     end
     assert.equal("bad_request", (admin(w, "remove", { id = base.null })))

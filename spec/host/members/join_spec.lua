@@ -9,7 +9,7 @@ local world = require "host.world"
 local newcomer, roles, done = members.newcomer, members.roles, members.done
 local cluster = world.cluster
 local ELECTION_MS, HEARTBEAT_MS = 1000, 100 -- as world.lua sets them
-local PATIENCE_MS = 4 * ELECTION_MS -- how long a node waits for a member that does not answer
+local PATIENCE_MS = 4 * ELECTION_MS -- how long a node waits for a member that does not respond
 
 -- Returns a cluster with an additional uninitialized node n4, which has `join` as its --join list.
 -- No packets are pending.

@@ -300,7 +300,7 @@ describe("a policy's action", function()
         says.review = {}
         w:settle()
         assert.equal(before + 1, status(w.n1).rejected)
-        assert.matches("there is no such server", status(w.n1).rejection)
+        assert.matches("there is no such node", status(w.n1).rejection)
       end
     end
     assert.equal("n1 voter, n2 voter, n3 voter", roles(w.n1))

@@ -180,7 +180,7 @@ describe("a policy's answer to a review", function()
       base.pack { { "evict", "n8" }, { "evict", "n9" } }
     )
     assert.equal(2, status(w.n1).rejected)
-    assert.equal("evict n9: there is no such server", status(w.n1).rejection)
+    assert.equal("evict n9: there is no such node", status(w.n1).rejection)
   end)
 
   it("is ignored by a deposed leader, even before its next event loop iteration", function()

@@ -109,7 +109,7 @@ describe("a policy's view", function()
     local says, policy = fake_policy()
     local w <close> = cluster(policy)
     w:advance(20000)
-    newcomer(w, "n4").held = true -- Its disk is stalled, so it does not answer.
+    newcomer(w, "n4").held = true -- Its disk is stalled, so it does not respond.
     w:connect_all()
     w:advance(100)
     w:connect_all()
@@ -180,7 +180,7 @@ describe("labels", function()
         "bad_request",
         "reserved",
       },
-      { { id = "n9", labels = { zone = "a" } }, "not_found", "there is no server n9" },
+      { { id = "n9", labels = { zone = "a" } }, "not_found", "there is no node n9" },
     } do
       local code, body = done(w, w.n1, w.n1:admin("labels", row[1]))
       assert.are.equal(row[2], code)
@@ -276,7 +276,7 @@ describe("a server that joins", function()
     assert.are.equal("n1 voter, n2 voter, n3 voter, n4 learner", roles(w.n1))
   end)
 
-  it("waits if the policy does not answer, and the policy is called again", function()
+  it("waits if the policy does not respond, and the policy is called again", function()
     local asked, answers = 0, false
     local w <close> = cluster(function(view)
       if not view.server then return {} end
@@ -336,7 +336,7 @@ describe("an operator's choice of role", function()
   end)
 end)
 
-describe("a request to add a server", function()
+describe("a request to add a node", function()
   it("is answered when its entry is committed, however long that takes", function()
     local _, policy = fake_policy()
     local w <close> = cluster(policy)
@@ -408,14 +408,14 @@ describe("the host rejects a policy's request, and logs the reason,", function()
       3,
       {},
       { { "evict", "n9" } },
-      "evict n9: there is no such server",
+      "evict n9: there is no such node",
     },
     {
       "to remove a server with an empty id",
       3,
       {},
       { { "evict", "" } },
-      "there is no such server",
+      "there is no such node",
     },
     {
       "to evict a voter below policy_voters_min",
@@ -762,7 +762,7 @@ describe("a request to join", function()
       local code, body = w.n1:reply_to(request_id)
       assert.are.equal("unavailable", code)
       local text =
-        "the membership policy has failed, so no server can join: it is to admit or to reject"
+        "the membership policy has failed, so no node can join: it is to admit or to reject"
       assert.is_truthy(body.message:find(text, 1, true), body.message)
       assert.are.equal(3, #w.n1.host:members())
     end
@@ -824,7 +824,7 @@ describe("a rejected action of a policy", function()
     )
     w:advance(1000)
     assert.are.equal(
-      "evict " .. ("x"):rep(80) .. ": there is no such server",
+      "evict " .. ("x"):rep(80) .. ": there is no such node",
       status(w.n1).rejection
     )
   end)

@@ -244,7 +244,7 @@ describe("a command in the log", function()
     w:advance(150)
     assert.are.equal("n2", w.n1.leader)
     assert.are.equal("unavailable", w.n1:answer(t))
-    assert.is_truthy(w.n1.replies[t].body:find("not done", 1, true))
+    assert.is_truthy(w.n1.replies[t].body:find("not applied", 1, true))
     for _, node in ipairs(w.nodes) do
       assert.are.equal(0, #node.machine.commands)
     end

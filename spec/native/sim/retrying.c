@@ -28,7 +28,7 @@
 #define OVERRUNS  60  /* permille of turns with a full window */
 #define MISTAKES  15  /* permille of commands: with a number or key used before */
 #define ONCE_MORE 150 /* permille of answers after which the command is repeated */
-#define GIVES_UP  500 /* permille of rejections of commands that were certainly not done */
+#define GIVES_UP  500 /* permille of rejections of commands that were certainly not applied */
 #define INTRUDES  30  /* permille of commands and of turns: in the session of another owner */
 #define BRANCHES  100 /* permille of a handler's attempts: its inputs have changed */
 #define KEY_PARTS 4   /* of a key's lifetime: after that it is not used any more */

@@ -23,7 +23,7 @@ describe("msgpack-RPC messages", function()
       (base.unpack(wire.rpc_error_code(7, 3, "late")))
     )
     assert.equal(
-      "no outcome in time: it may or may not have been done",
+      "no outcome in time: it may or may not have been applied",
       base.unpack(wire.rpc_error_code(7, 3))[3].message
     )
   end)

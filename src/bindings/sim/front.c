@@ -27,8 +27,8 @@
 /* The event loop runs until about this many iterations were idle. The closing of a socket needs two
  * to arrive. */
 #define QUIET_ROUNDS 3
-/* How long attempts may go on after a deploy. This is the default of stop_timeout_ms, because the
- * simulator's own value of that setting is much shorter. */
+/* How long attempts may continue after a deploy. This is the default of stop_timeout_ms, because
+ * the simulator's own value of that setting is much shorter. */
 #define DRAIN_MS 10000
 
 struct front {
@@ -103,7 +103,7 @@ static struct job *job_take(const struct front *front, uint64_t exchange)
     return NULL;
 }
 
-/* A handler that has sent a command goes on until it returns. Any other may be running now, so it
+/* A handler that has sent a command continues until it returns. Any other may be running now, so it
  * is cancelled later, by an event of the simulator. */
 static void job_cancelled(void *context)
 {
@@ -133,8 +133,8 @@ static void serve(void *front, struct web_connection *connection, const struct h
 
 /* ---- the ports of api.lua ---- */
 
-/* The server would cache an answer of api.authenticate for some seconds of real time, so no answer
- * is marked as current. */
+/* The server would cache a response of api.authenticate for some seconds of real time, so no
+ * response is marked as current. */
 static void respond(void *front, uint64_t exchange, const struct http_response *response)
 {
     struct job *job = job_take(front, exchange);

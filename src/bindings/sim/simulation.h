@@ -4,7 +4,7 @@
  * functions it calls. So an unused simulation is collected even if its functions refer to it.
  *
  * Callbacks run inside the object's methods, which keep the object at stack index 1. An error in a
- * callback must not jump through the simulator. It is caught, the simulation goes on without
+ * callback must not jump through the simulator. It is caught, the simulation continues without
  * further callbacks, and the method raises the error at its end.
  */
 #ifndef MOONCLAVE_BINDINGS_SIM_SIMULATION_H

@@ -2,7 +2,7 @@
  * A backup is a snapshot that operators copy from a node. Any node can take one. For a linearizable
  * backup the node first confirms, like a query, that it has applied everything acknowledged before
  * the request. For a stale backup it first applies everything that it has committed, including
- * entries from before its last start. The answer has all data for the header of the backup file.
+ * entries from before its last start. The response has all data for the header of the backup file.
  * The owner of the host reads the contents from the snapshot file.
  */
 #include "host/backup/internal.h"

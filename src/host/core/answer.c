@@ -25,7 +25,7 @@ void suspend(struct host *host, struct waiter *waiter, uint64_t wake_us)
 {
     assert(waiter->state != WAITER_ANSWERED);
     waiter->code = ERROR_UNAVAILABLE;
-    waiter->message = "no leader with the app was found in time: it was not done";
+    waiter->message = "no leader with the app was found in time: it was not applied";
     waiter_move(&host->waiters, waiter, WAITER_SUSPENDED);
     waiter_wake_at(&host->waiters, waiter, wake_us);
 }
@@ -90,7 +90,7 @@ void answer(struct host *host, struct waiter *waiter, enum error_code code, stru
     if (waiter->uncertain && is_rejection(&reply)) {
         char text[128];
         snprintf(text, sizeof text,
-                 "the last attempt was rejected (%s), but an earlier one may have been done",
+                 "the last attempt was rejected (%s), but an earlier one may have been applied",
                  error_name(code));
         code = code == ERROR_DISK_FULL ? ERROR_COMMIT_UNKNOWN : ERROR_TIMEOUT;
         reply_write_error(scratch_clear(host), code, text);
@@ -131,7 +131,7 @@ void answer_superseded(struct host *host, struct waiter *waiter)
         arrive_again(host, waiter); /* It goes to the new leader, or its fence rejects it. */
     } else {
         answer_error(host, waiter, ERROR_UNAVAILABLE,
-                     "another leader's entry took its place: it was not done");
+                     "another leader's entry took its place: it was not applied");
     }
 }
 

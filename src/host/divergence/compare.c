@@ -2,8 +2,8 @@
  * Members compare the hashes of their states. Each node decides only about its own state.
  *
  * A node has one open question: "my hash after entry `index` is `hash`; what is yours?". Once per
- * heartbeat it sends each member a note with that question, and with its answer to the member's
- * question. A question has a number, `round`, that is never used again, so an answer from before a
+ * heartbeat it sends each member a note with that question, and with its response to the member's
+ * question. A question has a number, `round`, that is never used again, so a response from before a
  * repair or a restart does not count. A member that lags answers when it reaches the index. A
  * member that is ahead has kept the hash. A node that knows its state to be wrong gives no hash.
  *
@@ -13,7 +13,7 @@
  * The note is {answer?, answers?, chosen?, diverged, hash, index, round, history?}:
  *   hash, index, round  the sender's question
  *   answers, answer     the round that the sender answers, and its hash if it knows it
- *   history             with an answer that differs: the hashes before that index, newest first
+ *   history             with a response that differs: the hashes before that index, newest first
  *   diverged            1 if the sender knows that its state is wrong
  *   chosen              the id of the node whose state an operator has chosen
  */
@@ -138,7 +138,7 @@ static void accept_outvoted(struct host *host, const struct member *member)
     forget_differences(host);
 }
 
-/* Draws the conclusion from the answers to the open question, and closes it. Without a majority
+/* Draws the conclusion from the responses to the open question, and closes it. Without a majority
  * for this node's hash, the question stays open for an election timeout while a voter that is heard
  * has not answered. */
 static void evaluate(struct host *host)
@@ -236,7 +236,7 @@ static void trace_back(const struct host *host, struct comparison *comparison, s
     }
 }
 
-/* Takes a member's note: its question, its answer to this node's question, and a choice. */
+/* Takes a member's note: its question, its response to this node's question, and a choice. */
 static void on_question(struct host *host, struct member *member, struct slice note)
 {
     struct divergence *divergence = host->divergence;

@@ -157,8 +157,8 @@ static void leave_service(struct host *host, raft_index index, const char *how)
         divergence_reject(host, asked->first);
 }
 
-/* Logs the answers that came from the wrong state. The ring is then emptied, so that a relapse does
- * not report the same answers again. */
+/* Logs the responses that came from the wrong state. The ring is then emptied, so that a relapse
+ * does not report the same responses again. */
 static void log_undone(struct host *host, uint64_t first)
 {
     struct divergence *divergence = host->divergence;

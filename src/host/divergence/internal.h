@@ -27,7 +27,7 @@ void repair_serve(struct host *host, const struct raft_id *to, struct slice note
 void repair_on_note(struct host *host, const struct raft_id *from, struct slice note);
 
 /* ---- undone.c ---- */
-/* Finds the answers that came from a wrong state, and summarizes them in report.undone. Takes the
+/* Finds the responses that came from a wrong state, and summarizes them in report.undone. Takes the
  * arguments of divergence_outvoted. Returns the number of the first such answer in the ring, or
  * answer_count if there is none. */
 uint64_t undone_find(struct divergence *divergence, raft_index index, bool exact);

@@ -126,7 +126,7 @@ void repair_end(struct host *host)
     buffer_deinit(&repair->theirs);
 }
 
-/* Requests the next chunk. The request is repeated less often the longer it has no answer. */
+/* Requests the next chunk. The request is repeated less often the longer it has no response. */
 static void ask(struct host *host)
 {
     struct repair *repair = &host->divergence->repair;
@@ -138,7 +138,7 @@ static void ask(struct host *host)
 }
 
 /* Each request makes the leader send a chunk, so a request is not repeated while a slow link
- * delivers its answer. */
+ * delivers its response. */
 void repair_arriving(struct host *host, const char *from)
 {
     struct repair *repair = &host->divergence->repair;

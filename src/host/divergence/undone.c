@@ -1,8 +1,8 @@
 /*
- * Finds the answers that a repair undoes. A leader answers a command when it has applied the entry,
- * before the members compare their states. If its state is then outvoted, clients have answers that
- * the rest of the cluster would not have given. Those clients cannot be reached any more, so the
- * node tells the operator in its log and in `health`.
+ * Finds the responses that a repair undoes. A leader answers a command when it has applied the
+ * entry, before the members compare their states. If its state is then outvoted, clients have
+ * answers that the rest of the cluster would not have given. Those clients cannot be reached any
+ * more, so the node tells the operator in its log and in `health`.
  */
 #include "host/divergence/internal.h"
 
@@ -35,7 +35,7 @@ void undone_note(struct divergence *divergence, const struct raft_entry *entry,
     answer->command[size] = '\0';
 }
 
-/* Without the exact entry, every answer since the last agreement is in doubt. */
+/* Without the exact entry, every response since the last agreement is in doubt. */
 uint64_t undone_find(struct divergence *divergence, raft_index index, bool exact)
 {
     const raft_index since = exact ? index : divergence->report.agreed + 1;

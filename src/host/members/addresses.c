@@ -231,9 +231,9 @@ void address_on_conflict(struct host *host, const char *text)
                  host_now(host) < host->heard_us + timeouts_us(host, PATIENCE_TIMEOUTS);
     if ((host->role == RAFT_LEADER && host->member_count > 1) || heard) return;
     host_fail(host, ERROR_CONFLICT,
-              "%s. The cluster goes on with that one, so this one stops. Each node needs a data "
+              "%s. The cluster continues with that one, so this one stops. Each node needs a data "
               "folder of its own: to "
-              "add a server, start one with another --id, --join and an empty folder",
+              "add a node, start one with another --id, --join and an empty folder",
               text);
 }
 

@@ -3,10 +3,10 @@
  * arguments]; the table below has the actions, and the guide describes them.
  *
  * A change of membership edits a copy of the effective configuration and passes it to the core with
- * the index of the original. It is answered when its entry is applied, like a command. A new server
+ * the index of the original. It is answered when its entry is applied, like a command. A new node
  * starts as a learner. If it is to vote, it has the label WANTS, and whichever node is the leader
  * when it has caught up promotes it. The membership policy (policy.c), if there is one, is asked
- * before a server joins, and decides when servers that join by themselves vote.
+ * before a node joins, and decides when nodes that join by themselves vote.
  */
 #include "host/members/internal.h"
 
@@ -64,7 +64,7 @@ static bool read_address(struct task *task)
     return false;
 }
 
-/* An operator may not give a server the address of another server. This check does not apply to the
+/* An operator may not give a node the address of another node. This check does not apply to the
  * address that a node itself reports, so nodes can swap addresses. */
 static enum error_code check_address_unused(struct task *task)
 {
@@ -113,7 +113,7 @@ static enum error_code take_labels(struct task *task)
 
 /* ---- changes of the configuration ---- */
 
-/* Asks the policy whether the server may join and, unless an operator adds it, whether it will
+/* Asks the policy whether the node may join and, unless an operator adds it, whether it will
  * vote. */
 static enum error_code ask_policy(struct task *task, bool by_itself, const char **wants)
 {
@@ -139,7 +139,7 @@ static enum error_code add_server(struct task *task, uint64_t incarnation, bool 
     return code;
 }
 
-/* An operator adds a server. Its incarnation comes from its hello, so it must be running with
+/* An operator adds a node. Its incarnation comes from its hello, so it must be running with
  * --join. */
 static enum error_code edit_add(struct task *task)
 {
@@ -203,7 +203,7 @@ static enum error_code edit_promote(struct task *task)
 {
     const struct raft_server *server = find_server(task, task->id);
     if (server == NULL)
-        return error_set(&task->error, ERROR_NOT_FOUND, "there is no server %s", task->id);
+        return error_set(&task->error, ERROR_NOT_FOUND, "there is no node %s", task->id);
     if (server->role == RAFT_VOTER) return ERROR_OK;
     task->forced = mp_is_true(task->arguments, "force");
     if (!task->forced && !peer_status(&task->host->status, task->id)->caught_up)
@@ -242,14 +242,14 @@ static enum error_code edit_labels(struct task *task)
 {
     struct slice value;
     if (find_server(task, task->id) == NULL)
-        return error_set(&task->error, ERROR_NOT_FOUND, "there is no server %s", task->id);
+        return error_set(&task->error, ERROR_NOT_FOUND, "there is no node %s", task->id);
     if (!argument(task, "labels", &value))
         return error_set(&task->error, ERROR_BAD_REQUEST,
                          "`labels` is a map of names to texts, or to null");
     return take_labels(task);
 }
 
-/* Makes exactly these servers voters, by joint consensus. */
+/* Makes exactly these nodes voters, by joint consensus. */
 static enum error_code edit_set(struct task *task)
 {
     struct slice list = {0};
@@ -267,7 +267,7 @@ static enum error_code edit_set(struct task *task)
             return error_set(&task->error, ERROR_BAD_REQUEST, "`voters` is a list of ids");
         if (raft_configuration_set_role(task->wanted, text, RAFT_VOTER, NULL) != ERROR_OK)
             return error_set(&task->error, ERROR_NOT_FOUND,
-                             "there is no server %s: it joins as a learner first", text);
+                             "there is no node %s: it joins as a learner first", text);
         raft_configuration_set_label(task->wanted, text, WANTS, NULL, NULL);
     }
     for (size_t i = task->wanted->server_count; i > 0; i--) {
@@ -295,7 +295,7 @@ void admin_follow_transfer(struct host *host, struct waiter *waiter)
         answer_text(host, waiter, "leader", host->leader.text);
     } else if (host->role == RAFT_LEADER && raft_id_none(&host->status.transfer_target)) {
         answer_error(host, waiter, ERROR_UNAVAILABLE,
-                     "no other server took over in time: the leader is the same");
+                     "no other node took over in time: the leader is the same");
     } else {
         suspend(host, waiter, waiter->deadline_us);
         waiter->code = ERROR_TIMEOUT;
@@ -390,7 +390,7 @@ static const char *wrong_argument(struct task *task, bool names_server)
     bool is,
         named = mp_get_text(task->arguments, "id", task->id, sizeof task->id) && id_valid(task->id);
     if (!named && (names_server || argument(task, "id", &value)))
-        return "`id` must name a server: 1 to 64 letters, digits, - _ .";
+        return "`id` must name a node: 1 to 64 letters, digits, - _ .";
     for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
         if (!argument(task, rows[i].key, &value)) continue;
         struct mp_reader reader = mp_reader_of(value);
@@ -418,7 +418,7 @@ static const char *unknown_argument(struct task *task, const char *known)
     return NULL;
 }
 
-/* A change that removes voters must leave a majority that is responding. A silent server may have
+/* A change that removes voters must leave a majority that is responding. A silent node may have
  * just started, or this leader may be new, so the request waits an election timeout for responses
  * before it is rejected. */
 static enum error_code check_majority(struct task *task)
@@ -512,7 +512,7 @@ static void run_edit(struct task *task, enum error_code (*edit)(struct task *tas
     } else if (code == ERROR_UNAVAILABLE && !task->final) {
         suspend(host, task->waiter, retry_at(host));
         task->waiter->message =
-            "the server to add did not answer in time: start it with --join, then try again";
+            "the node to add did not respond in time: start it with --join, then try again";
     } else {
         answer_error(host, task->waiter, code, task->error.text);
     }
@@ -556,7 +556,7 @@ const char *server_wants(const struct raft_server *server)
     return "";
 }
 
-/* Without a policy, servers that wait for its decision become voters, too. */
+/* Without a policy, nodes that wait for its decision become voters, too. */
 static bool wants_vote(const struct host *host, const struct raft_server *server)
 {
     const char *wants = server_wants(server);

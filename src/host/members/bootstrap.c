@@ -268,7 +268,7 @@ static void stop_gathering(struct host *host, const char *by)
     members_update_peers(host);
 }
 
-/* A node that may join keeps asking: the server that had its id may be removed at any time. */
+/* A node that may join keeps asking: the node that had its id may be removed at any time. */
 void bootstrap_on_wiped(struct host *host, const char *by)
 {
     if (host->bootstrap->joining)

@@ -4,9 +4,9 @@
  * - An uninitialized node that asks to join is answered over a connection that this node opens.
  * - A node that has just joined knows only the first members of its cluster, and learns the current
  *   ones from their hellos.
- * - A new server may connect before the entry that adds it has arrived here, even under the id of a
- *   removed server.
- * - A removed server must be told of its removal.
+ * - A new node may connect before the entry that adds it has arrived here, even under the id of a
+ *   removed node.
+ * - A removed node must be told of its removal.
  *
  * Contacts that are silent for long are forgotten.
  */
@@ -114,8 +114,8 @@ void contact_expect(struct host *host, const char *id, const char *address)
     contact_note(host, &hello);
 }
 
-/* Keeps a removed server as a contact, so that the leader can tell it of its removal. If a contact
- * already has the same id, that contact is the server's successor (contacts_prune), and is kept
+/* Keeps a removed node as a contact, so that the leader can tell it of its removal. If a contact
+ * already has the same id, that contact is the node's successor (contacts_prune), and is kept
  * instead. */
 void contact_keep(struct host *host, const struct member *left)
 {

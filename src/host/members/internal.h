@@ -164,7 +164,7 @@ struct bootstrap {
     bool joining;          /* --join or --auto-join: the node may ask a cluster to add it */
     struct raft_id target; /* JOINING: the member to ask; "": none has answered yet */
     uint64_t ask_us;       /* when to ask next */
-    /* ask the same member again, once, because its answer may have been lost */
+    /* ask the same member again, once, because its response may have been lost */
     bool ask_again, asked_again;
     uint64_t request_id;  /* of the pending request; 0: none */
     uint64_t rejected;    /* hash of the last temporary rejection, which is not logged again */
@@ -216,9 +216,9 @@ const char *server_wants(const struct raft_server *server);
 
 enum policy_decision { POLICY_ASKED, POLICY_LEARNER, POLICY_VOTER, POLICY_REJECTED, POLICY_FAILED };
 
-/* A server that asks to join, and the answer of the policy. */
+/* A node that asks to join, and the response of the policy. */
 struct admission {
-    uint64_t hash;       /* of everything that the policy is shown about the server */
+    uint64_t hash;       /* of everything that the policy is shown about the node */
     uint64_t request_id; /* 0: a free slot */
     uint64_t asked_us;
     enum policy_decision decision;
@@ -227,10 +227,10 @@ struct admission {
 
 struct policy {
     bool leads;           /* this node is the leader, and the next two times are valid */
-    uint64_t review_us;   /* when to ask about all servers next */
+    uint64_t review_us;   /* when to ask about all nodes next */
     uint64_t transfer_us; /* the policy may not transfer leadership before this time */
     uint64_t last_request_id;
-    uint64_t request_id, asked_us; /* the pending request about all servers; 0: none */
+    uint64_t request_id, asked_us; /* the pending request about all nodes; 0: none */
     struct admission admissions[ADMISSIONS_MAX];
     uint64_t logged[POLICY_LOGGED]; /* hashes of the last log messages, which are not repeated */
     size_t logged_at;
@@ -244,33 +244,33 @@ void policy_poll(struct host *host);
 void policy_on_answer(struct host *host, uint64_t request_id, struct slice actions,
                       const struct error *problem);
 uint64_t policy_wakes_us(const struct host *host);
-/* Asks the policy whether a new server may join. Requires a fresh host->status. On OK the server
+/* Asks the policy whether a new node may join. Requires a fresh host->status. On OK the node
  * joins as a learner, and if *votes is set it becomes a voter once it has caught up. UNAVAILABLE
- * means that there is no answer yet or, if *failed is set, that the policy has failed.
- * MEMBERSHIP_DENIED means that the policy rejects the server. */
+ * means that there is no response yet or, if *failed is set, that the policy has failed.
+ * MEMBERSHIP_DENIED means that the policy rejects the node. */
 enum error_code policy_admit(struct host *host, const struct raft_server *server, bool *votes,
                              bool *failed, struct error *error);
 
 /* ---- policy_view.c ---- */
-/* Writes the view of all servers in host->status, and of `candidate`, which asks to join and may be
+/* Writes the view of all nodes in host->status, and of `candidate`, which asks to join and may be
  * null. */
 void policy_write_view(const struct host *host, const struct raft_server *candidate,
                        struct buffer *out);
-/* Writes the server's labels as a map, without the reserved labels. */
+/* Writes the node's labels as a map, without the reserved labels. */
 void policy_write_labels(const struct raft_server *server, struct buffer *out);
 void policy_write_status(const struct host *host, struct buffer *out);
 /* Returns true for a label that is reserved for the program. */
 bool label_is_own(const struct raft_label *label);
-/* Returns true if the server is this leader, or has answered it within an election timeout. */
+/* Returns true if the node is this leader, or has answered it within an election timeout. */
 bool policy_heard(const struct host *host, const char *id);
-/* Returns true if a node without data has taken the server's place. */
+/* Returns true if a node without data has taken the node's place. */
 bool policy_wiped(const struct host *host, const char *id);
 /* Returns whether the peer is connected, and has answered within an election timeout. */
 bool policy_answers(const struct host *host, const struct raft_peer_status *peer);
 /* Returns the number of voters other than `without`, and sets *heard to the number of them for
  * which policy_heard is true. */
 size_t policy_voters(const struct host *host, const struct raft_server *without, size_t *heard);
-/* Returns the status of that peer, which is all zero if the server is not a peer. */
+/* Returns the status of that peer, which is all zero if the node is not a peer. */
 const struct raft_peer_status *peer_status(const struct raft_status *status, const char *id);
 
 #endif

@@ -3,11 +3,11 @@
  *
  * A leader has all entries that were committed before its term (§5.4.3), unless a majority of the
  * disks has lost data, for example because data folders were replaced by older copies. Those
- * servers cannot notice it, but a server that kept its data can: its hello has its commit index and
+ * nodes cannot notice it, but a node that kept its data can: its hello has its commit index and
  * its term. A leader of the same or a later term without that entry reports the loss.
  *
- * The other server keeps its entries and stops, so that an operator can restore them. Usually it
- * stops because an append contradicts its log (raft/follower.c). But the servers with old data may
+ * The other node keeps its entries and stops, so that an operator can restore them. Usually it
+ * stops because an append contradicts its log (raft/follower.c). But the nodes with old data may
  * elect a leader in a term that existed before, so that two logs have the same term at an index but
  * different entries. Therefore a leader's hello also has the end of its log. If that is before the
  * index that was committed here when this process started, this node stops.
@@ -66,7 +66,7 @@ void loss_check(struct host *host, struct member *member)
              "folder of %s says how to "
              "bring them back",
              member->id.text, index, member->id.text);
-    /* This sends a new hello, so that the other server learns of the loss. */
+    /* This sends a new hello, so that the other node learns of the loss. */
     members_update_peers(host);
 }
 

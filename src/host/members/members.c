@@ -1,5 +1,5 @@
 /*
- * The servers of the effective configuration, and which hellos are accepted. A server that returns
+ * The nodes of the effective configuration, and which hellos are accepted. A node that returns
  * with another incarnation has lost its disk and the votes and entries on it, so its votes and
  * acknowledgements must not count.
  */
@@ -202,9 +202,9 @@ bool host_votes(const struct host *host)
 }
 
 /*
- * A new node may have replaced a server of this node's configuration under the same id. The core
+ * A new node may have replaced a node of this node's configuration under the same id. The core
  * accepts requests and appends from any node, so those are accepted from it. Its responses would
- * count as those of the previous server, so they are dropped.
+ * count as those of the previous node, so they are dropped.
  */
 bool member_may_send(struct host *host, const struct identity *from, enum raft_message_type type)
 {
@@ -215,7 +215,7 @@ bool member_may_send(struct host *host, const struct identity *from, enum raft_m
            contact->incarnation == from->incarnation;
 }
 
-/* A server that is not yet in this node's configuration may send messages too, because the core
+/* A node that is not yet in this node's configuration may send messages too, because the core
  * decides which of them count. */
 bool member_is_accepted(struct host *host, const struct identity *from)
 {
@@ -320,7 +320,7 @@ const char *host_foreign_address(const struct host *host)
     return lately ? roster->foreign_address : NULL;
 }
 
-/* Returns true if the sender was added under the id of a removed server. In that case it is a
+/* Returns true if the sender was added under the id of a removed node. In that case it is a
  * member of a configuration that this node does not know to be committed. The sender may even be
  * the leader, which is the only node from which this node can learn that. */
 static bool succeeds(struct host *host, const struct hello *hello)
@@ -466,7 +466,7 @@ static void check_silence(struct host *host)
     for (size_t i = 0; i < host->status.peer_count; i++) {
         const struct raft_peer_status *peer = &host->status.peers[i];
         struct member *member = member_find(host, peer->id.text);
-        if (member == NULL) continue; /* the server was removed */
+        if (member == NULL) continue; /* the node was removed */
         if (member->contact_us == 0) member->contact_us = host->now_us;
         if (peer->contact_us > member->contact_us) {
             if (member->silent)

@@ -41,7 +41,7 @@ struct comparison {
     bool exact; /* the states were equal before that entry */
 };
 
-/* A server of the effective configuration, this node included. */
+/* A node of the effective configuration, this node included. */
 struct member {
     struct raft_id id;
     uint64_t incarnation;
@@ -62,7 +62,7 @@ struct member {
     struct comparison comparison;
 
     /* Only a leader uses these. */
-    /* when it last answered, or else when the leader began to wait for an answer */
+    /* when it last answered, or else when the leader began to wait for a response */
     uint64_t contact_us;
     /* the progress of the last copy of the SQL tables that it has fetched for a snapshot */
     uint64_t copied_bytes, copy_bytes;

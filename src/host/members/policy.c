@@ -160,7 +160,7 @@ enum error_code policy_admit(struct host *host, const struct raft_server *server
     *failed = one->decision == POLICY_FAILED;
     if (*failed)
         return error_set(error, ERROR_UNAVAILABLE,
-                         "the membership policy has failed, so no server can join: %.400s",
+                         "the membership policy has failed, so no node can join: %.400s",
                          one->error.text);
     if (one->decision == POLICY_REJECTED)
         return error_set(error, ERROR_MEMBERSHIP_DENIED, "the membership policy rejects %s: %.400s",
@@ -354,7 +354,7 @@ static bool policy_act(struct host *host, struct slice verb, struct slice text, 
     if (v == VERBS) {
         UNSAFE(&action, "it was not asked to admit a server");
     } else if (action.server == NULL) {
-        UNSAFE(&action, "there is no such server");
+        UNSAFE(&action, "there is no such node");
     } else {
         action.id = action.server->id;
         verbs[v].check(&action);

@@ -174,7 +174,8 @@ enum error_code apply_reject(struct host *host, enum error_code code, const char
 /* A retry of the skipped command gets the same reply. */
 enum error_code reject_skipped(struct host *host)
 {
-    return apply_reject(host, ERROR_COMMAND_FAILED, "an operator had it skipped: it was not done");
+    return apply_reject(host, ERROR_COMMAND_FAILED,
+                        "an operator had it skipped: it was not applied");
 }
 
 /* The `session` of a keyed entry holds the hash of its idempotency key, which the app must not see

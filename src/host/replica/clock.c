@@ -3,7 +3,7 @@
  *
  * Every node advances it by its monotonic clock, from the latest stamp applied (a leader: from the
  * latest stamp in its log). So a new leader continues it, and no wall clock can stop it. Wall
- * clocks only correct it, never backwards, and only by majority. Each answer to an append has the
+ * clocks only correct it, never backwards, and only by majority. Each response to an append has the
  * wall clock of its sender. `min` is the latest time that the clocks of a majority of the voters
  * have reached, `max` the earliest time that the clocks of a majority have not passed. If the
  * clocks of a majority are right, the true time is between the two.

@@ -210,7 +210,7 @@ void propose_poll(struct host *host)
  * Terms never decrease along a log. So once an entry of a later term is applied, the proposals
  * after it are lost, even if no entry has taken their index yet. The list is in the order of terms.
  *
- * The other servers commit or replace the entries of a previous leader. If the disk of this node is
+ * The other nodes commit or replace the entries of a previous leader. If the disk of this node is
  * full or stalled, the node cannot apply the result. So its clients are told at once that the
  * outcome is unknown, and deduplicated commands go to the next leader.
  */
@@ -231,7 +231,7 @@ void propose_give_up(struct host *host)
         } else {
             answer_error(host, waiter, ERROR_TIMEOUT,
                          "the previous leader's disk does not respond: the command may or may not "
-                         "have been done");
+                         "have been applied");
         }
     }
 }

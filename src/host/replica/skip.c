@@ -104,7 +104,7 @@ static void halt(struct host *host, const struct raft_entry *entry)
         host->timers_due_ms <= entry->time_ms || host->timers_due_ms <= host->system->clock_ms;
     host_log(host, LOG_LEVEL_ERROR,
              "entry %" PRIu64
-             ", a %s, crashed this node while it was applied, %d times in a row: it goes on "
+             ", a %s, crashed this node while it was applied, %d times in a row: it continues "
              "without applying. Give it what it lacks (memory?) and restart it, which tries again; "
              "or, where every "
              "node dies of it, `moonclave repair skip %" PRIu64 "`",
@@ -172,7 +172,7 @@ void skip_ask(struct host *host, struct waiter *waiter, raft_index index)
                  "only a leader that has halted before that entry can have it skipped: this one "
                  "has applied up to "
                  "%" PRIu64 "%s",
-                 host->applied, host->halted ? ", and has halted there" : " and goes on");
+                 host->applied, host->halted ? ", and has halted there" : " and continues");
         answer_error(host, waiter, ERROR_CONFLICT, text);
     } else if (skips->crash_type != RAFT_COMMAND && skips->crash_type != RAFT_DEPLOY &&
                !skips->crash_timers) {

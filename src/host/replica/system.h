@@ -86,7 +86,7 @@ void system_note_app_error(struct system *system, const char *text);
 /* These two record and look up entries that were skipped (skip.c). */
 void system_note_skipped(struct system *system, raft_index index);
 bool system_has_skipped(const struct system *system, raft_index index);
-/* These two record and look up the servers that are or were learners, so that a removed one cannot
+/* These two record and look up the nodes that are or were learners, so that a removed one cannot
  * join again. */
 void system_note_learner(struct system *system, const char *id, uint64_t incarnation);
 bool system_has_learner(const struct system *system, const char *id, uint64_t incarnation);

@@ -10,7 +10,7 @@
  * again, and a query has no effect, so these are sent again to the current leader with a new
  * request id. From then on such a command is marked `uncertain`, because the rejection of one
  * attempt says nothing about the others. A request is never sent again only because a slow link
- * delays the answer.
+ * delays the response.
  */
 #include "host/requests/internal.h"
 
@@ -22,7 +22,7 @@
 #define ATTEMPTS_COUNTED 8
 
 /* Returns the timeout to send with the request. An admin request may wait at the leader until its
- * deadline, so its timeout is shortened by a heartbeat. The leader's answer, which gives the
+ * deadline, so its timeout is shortened by a heartbeat. The leader's response, which gives the
  * reason, then arrives in time. */
 static uint32_t remaining_ms(const struct host *host, const struct waiter *waiter)
 {
@@ -34,8 +34,8 @@ static uint32_t remaining_ms(const struct host *host, const struct waiter *waite
     return left_ms > 0 ? (uint32_t)left_ms : 1;
 }
 
-/* If the leader does not answer, the request is sent again after an election timeout, because there
- * may be a new leader by then. Each attempt of a command may add an entry to the log, so its
+/* If the leader does not respond, the request is sent again after an election timeout, because
+ * there may be a new leader by then. Each attempt of a command may add an entry to the log, so its
  * waiting time doubles with each attempt. */
 static void send_request(struct host *host, struct waiter *waiter)
 {
@@ -116,7 +116,7 @@ void forward_answered(struct host *host, const struct identity *from, uint64_t r
 {
     struct waiter *waiter =
         waiter_index_find(&host->waiters, WAITERS_BY_NUMBER, request_id, WAITER_FORWARDED);
-    /* A late answer, or an answer to an earlier attempt, matches no waiter. */
+    /* A late response, or a response to an earlier attempt, matches no waiter. */
     if (waiter == NULL || strcmp(waiter->peer.text, from->id) != 0) return;
     if (reply->code == ERROR_NOT_LEADER || reply->code == ERROR_SHUTTING_DOWN) {
         waiter_move(&host->waiters, waiter, WAITER_ARRIVED);
@@ -203,8 +203,8 @@ void forward_overdue(struct host *host, struct waiter *waiter)
         waiter_wake_at(&host->waiters, waiter, member->slow_until_us);
     } else if (waiter->kind == REQUEST_QUERY && host_runs(host) &&
                raft_id_equal(&waiter->peer, &host->leader)) {
-        /* The request id stays the same, because the query may still be running, or its answer may
-         * be on the way. */
+        /* The request id stays the same, because the query may still be running, or its response
+         * may be on the way. */
         send_request(host, waiter);
     } else if (may_ask_again(host, waiter)) {
         if (waiter->kind != REQUEST_QUERY) waiter->uncertain = true;

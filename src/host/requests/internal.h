@@ -12,7 +12,7 @@ struct reads {
     struct round *first, *last; /* read rounds, in the order in which they began */
     struct round *open[2]; /* by raft_read_mode: the rounds that collect queries until reads_ask */
     uint64_t context;      /* the context of the newest round */
-    uint64_t leader_time_ms; /* the time in the leader's last answer to this follower */
+    uint64_t leader_time_ms; /* the time in the leader's last response to this follower */
 };
 
 /* The highest recent use of each limit by a single request. */
@@ -88,7 +88,7 @@ struct waiter *long_running(const struct host *host);
 /* Records the end of a long query, so that other work runs before the next. */
 void long_query_ended(struct host *host);
 /* Returns the waiter of a query that another node has forwarded, if it is queued or running in the
- * background here, or null. That node repeats the query while it waits for the answer. */
+ * background here, or null. That node repeats the query while it waits for the response. */
 struct waiter *long_find_forwarded(const struct host *host, const struct raft_id *from,
                                    uint64_t request_id);
 /* Starts or interrupts a call in the background. `more` is true if short queries or a snapshot have
@@ -141,12 +141,12 @@ void forward_answered(struct host *host, const struct identity *from, uint64_t r
 void forward_lost(struct host *host, const struct raft_id *id);
 /* Called when that node's process has ended. */
 void forward_gone(struct host *host, const struct raft_id *id);
-/* Records that the answers of that node may never come. It only sets wake times, so it may be
+/* Records that the responses of that node may never come. It only sets wake times, so it may be
  * called within effects. */
 void forward_doubt(struct host *host, const struct raft_id *id);
 /* Notes that a link to or from that node is slow. */
 void forward_slow(struct host *host, const char *id);
-/* Handles a forwarded request whose wake_us has come without an answer. */
+/* Handles a forwarded request whose wake_us has come without a response. */
 void forward_overdue(struct host *host, struct waiter *waiter);
 /* Sends again the requests that a previous leader has not answered, where that is safe. */
 void forward_reconsider(struct host *host);

@@ -262,7 +262,7 @@ static void route(struct host *host, struct waiter *waiter)
         answer_later(host, waiter, ERROR_SHUTTING_DOWN, NULL);
     } else if (fenced_off(host, waiter)) {
         answer_later(host, waiter, ERROR_NOT_LEADER,
-                     "this node does not lead in the request's term: it was not done");
+                     "this node does not lead in the request's term: it was not applied");
     } else if (waiter->live) {
         live_route(host, waiter);
     } else if (waiter->uncertain && !may_ask_again(host, waiter)) {
@@ -320,15 +320,15 @@ static void send_rejection(struct host *host, struct waiter *waiter)
 static const char *why_late(const struct host *host, const struct waiter *waiter)
 {
     switch (waiter->state) {
-    case WAITER_ARRIVED: return "no leader could take it in time: it was not done";
+    case WAITER_ARRIVED: return "no leader could take it in time: it was not applied";
     case WAITER_COMMAND:
         return sql_let_propose(host)
                    ? "the leader was still waiting for its disk or for earlier commands: it was "
-                     "not done"
-                   : "the leader's SQL tables were still behind its log: it was not done";
+                     "not applied"
+                   : "the leader's SQL tables were still behind its log: it was not applied";
     case WAITER_FORWARDED:
         if (waiter->kind != REQUEST_QUERY) return NULL;
-        return "the leader did not answer in time: if the query is long, give it a longer timeout";
+        return "the leader did not respond in time: if the query is long, give it a longer timeout";
     case WAITER_READING:
         if (host->sql_full && waiter->consistency != CONSISTENCY_STALE)
             return "this node's disk is full, so it cannot write its SQL tables: free some space, "

@@ -254,12 +254,12 @@ static uint64_t share_used(const struct idempotency_keys *keys, uint64_t sharer)
 bool idempotency_share_is_full(const struct idempotency_keys *keys, const struct settings *settings,
                                uint64_t sharer)
 {
-    uint64_t room = settings->idempotency_bytes_max;
+    uint64_t capacity = settings->idempotency_bytes_max;
     uint64_t needed = sharer == 0 ? 0 : share_used(keys, sharer) * USER_PARTS;
     uint64_t together = OWNER_IS_ADDRESS(sharer) ? share_used(keys, OWNER_ANONYMOUS) : 0;
     if (needed < together) needed = together;
-    return needed > 0 && needed + idempotency_bytes(keys) > room &&
-           needed + idempotency_promised_bytes(keys) > room;
+    return needed > 0 && needed + idempotency_bytes(keys) > capacity &&
+           needed + idempotency_promised_bytes(keys) > capacity;
 }
 
 bool idempotency_overdue(const struct idempotency_keys *keys, const struct settings *settings)

@@ -181,7 +181,7 @@ static struct session *use(struct sessions *sessions, const struct raft_entry *e
     else
         reject(code, reply, ERROR_SESSION_EXPIRED,
                "session %" PRIu64 " is not open: it has expired, was closed, was evicted "
-               "to make room for other sessions, or was opened with a token of another name",
+               "to free memory for other sessions, or was opened with a token of another name",
                entry->session);
     return session;
 }
@@ -272,7 +272,7 @@ static bool close_idle(struct sessions *sessions, uint64_t idle_ms_min)
 
 /* Evicts idle sessions until they hold less than `bytes_max`. Returns false if too few sessions are
  * idle. */
-static bool make_room(struct sessions *sessions, uint64_t bytes_max)
+static bool free_space(struct sessions *sessions, uint64_t bytes_max)
 {
     while (sessions->bytes >= bytes_max) {
         if (!close_idle(sessions, SESSION_IDLE_MS)) return false;
@@ -350,17 +350,18 @@ static bool reject_reuse(const struct raft_entry *entry, enum error_code *code,
                          struct buffer *reply)
 {
     if (entry->provenance.inputs_hash != 0)
-        return reject(code, reply, ERROR_IDEMPOTENCY_CONFLICT,
-                      "this idempotency key was used for another request, or the handler "
-                      "sent another command in an earlier attempt: what was done then stands, and "
-                      "this command was "
-                      "not done. A retry must have the same URL, headers and body. If the handler "
-                      "queries what its "
-                      "command changes, make random values and times in the command, with "
-                      "ctx.random() and ctx.time");
+        return reject(
+            code, reply, ERROR_IDEMPOTENCY_CONFLICT,
+            "this idempotency key was used for another request, or the handler "
+            "sent another command in an earlier attempt: what was applied then stands, and "
+            "this command was "
+            "not applied. A retry must have the same URL, headers and body. If the handler "
+            "queries what its "
+            "command changes, make random values and times in the command, with "
+            "ctx.random() and ctx.time");
     return reject(code, reply, ERROR_IDEMPOTENCY_CONFLICT,
                   "this %s was used for another command: that one stands, and this one was "
-                  "not done",
+                  "not applied",
                   entry->flags & RAFT_ENTRY_KEYED ? "idempotency key" : "sequence");
 }
 
@@ -399,11 +400,12 @@ static bool admit_keyed(struct sessions *sessions, const struct settings *settin
         return reject(code, reply, ERROR_OVERLOADED,
                       "this client's recent idempotency keys fill its share of "
                       "idempotency_bytes_max: the command was "
-                      "not done. Send fewer commands");
+                      "not applied. Send fewer commands");
     if (!idempotency_full(&sessions->keys, settings)) return true;
     return reject(code, reply, ERROR_OVERLOADED,
                   "the idempotency keys of the last %" PRIu64
-                  " s fill idempotency_bytes_max, %" PRIu64 " bytes: the command was not done. %s",
+                  " s fill idempotency_bytes_max, %" PRIu64
+                  " bytes: the command was not applied. %s",
                   sessions->keys.min_ms / 1000, settings->idempotency_bytes_max,
                   limit_way_out(LIMIT_IDEMPOTENCY_KEYS));
 }
@@ -413,7 +415,7 @@ static bool reject_bytes(const struct settings *settings, enum error_code *code,
 {
     return reject(code, reply, ERROR_OVERLOADED,
                   "the replies kept in busy sessions fill session_bytes_max, %" PRIu64
-                  " bytes: it was not done. %s",
+                  " bytes: it was not applied. %s",
                   settings->session_bytes_max, limit_way_out(LIMIT_SESSION_REPLIES));
 }
 
@@ -437,13 +439,13 @@ static bool admit_in_session(struct sessions *sessions, const struct settings *s
     if (sequence <= session->floor)
         return reject(code, reply, ERROR_SEQUENCE_TOO_OLD,
                       "session %" PRIu64 " keeps no replies up to sequence %" PRIu64 ": %" PRIu64
-                      " was not done now",
+                      " was not applied now",
                       entry->session, session->floor, sequence);
     if (sessions->bytes < settings->session_bytes_max) return true;
     uint64_t highest = sequence > session->highest ? sequence : session->highest;
     uint64_t window = settings->session_window;
     size_t freed = highest > window ? bytes_below(session, highest - window) : 0;
-    return make_room(sessions, settings->session_bytes_max + freed) ||
+    return free_space(sessions, settings->session_bytes_max + freed) ||
            reject_bytes(settings, code, reply);
 }
 
@@ -536,7 +538,7 @@ static bool open_session(struct sessions *sessions, const struct settings *setti
                       ". %s",
                       sessions->count, settings->sessions_max, limit_way_out(LIMIT_SESSIONS));
     }
-    if (!make_room(sessions, settings->session_bytes_max))
+    if (!free_space(sessions, settings->session_bytes_max))
         return reject_bytes(settings, code, reply);
     /* A session from before a recovery was opened with another offset, so it may already have this
      * id. */

@@ -89,8 +89,8 @@ void sessions_advance(struct sessions *sessions, const struct settings *settings
 void sessions_extend(struct sessions *sessions, uint64_t by_ms);
 
 /* Returns true if the COMMAND may run: run it, then pass its reply to sessions_keep at once.
- * Otherwise *code and what was appended to `reply` are the answer. A command without a session or a
- * key may always run. */
+ * Otherwise *code and what was appended to `reply` are the response. A command without a session or
+ * a key may always run. */
 bool sessions_admit(struct sessions *sessions, const struct settings *settings,
                     const struct raft_entry *entry, enum error_code *code, struct buffer *reply);
 void sessions_keep(struct sessions *sessions, const struct settings *settings,
@@ -100,8 +100,8 @@ void sessions_keep(struct sessions *sessions, const struct settings *settings,
 bool sessions_is_retry(struct sessions *sessions, const struct raft_entry *entry);
 
 /* Applies a SESSION entry, which opens, renews or closes a session (protocol/request.h), and
- * appends the answer. Returns VERSION, and changes nothing, for an action that only a newer program
- * knows. */
+ * appends the response. Returns VERSION, and changes nothing, for an action that only a newer
+ * program knows. */
 enum error_code sessions_apply(struct sessions *sessions, const struct settings *settings,
                                const struct raft_entry *entry, uint64_t id_offset,
                                struct buffer *reply);

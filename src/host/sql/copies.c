@@ -28,7 +28,7 @@
 
 #define PIECE_BYTES_MIN 4096
 #define COPY_TIMEOUTS   10 /* election timeouts of silence after which both nodes abandon a copy */
-#define FIRST_TIMEOUTS  4  /* election timeouts that a source has for its first answer */
+#define FIRST_TIMEOUTS  4  /* election timeouts that a source has for its first response */
 /* election timeouts after which a node without space for a copy asks the same members again */
 #define SHORTAGE_TIMEOUTS 30
 
@@ -154,7 +154,7 @@ static bool has_witness(const struct host *host)
            !raft_id_equal(&fetch->witness, &fetch->source);
 }
 
-/* Returns false while the disk has no space for a copy, unless an answer from this source would
+/* Returns false while the disk has no space for a copy, unless a response from this source would
  * allow the node to delete its old file. Each request makes its source's WAL grow for a while. */
 static bool is_worth_asking(const struct host *host)
 {
@@ -224,7 +224,7 @@ static void ask(struct host *host, raft_index min)
 }
 
 /* Each request makes the source send a window, so a request is not repeated while a slow link
- * delivers its answer. */
+ * delivers its response. */
 void copies_arriving(struct host *host, const char *from)
 {
     struct fetch *fetch = &host->sql->fetch;

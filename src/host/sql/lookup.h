@@ -1,6 +1,6 @@
 /*
  * How the state machine reads rows from the file of the SQL tables. It asks only for rows in the
- * order of their primary key, so an answer does not depend on SQLite's query planner.
+ * order of their primary key, so a response does not depend on SQLite's query planner.
  *
  * A key is encoded so that memcmp orders keys as SQLite does: the name of the table and a zero
  * byte, and then for each column of the key either KEY_INTEGER and eight big-endian bytes with the
@@ -36,7 +36,8 @@ struct row_answer {
     struct error error; /* TIMEOUT or UNAVAILABLE: try again. CORRUPT: the file is damaged */
 };
 
-/* Fills in the answer, whose buffer is empty. It may be called on the machine's background thread.
+/* Fills in the response, whose buffer is empty. It may be called on the machine's background
+ * thread.
  */
 typedef void row_reader(void *context, const struct row_lookup *lookup, struct row_answer *answer);
 

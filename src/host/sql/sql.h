@@ -54,7 +54,7 @@ bool sql_let_propose(const struct host *host);
  * Otherwise it schedules a sync. */
 bool sql_sync(struct host *host, raft_index index);
 /* For a node that lacks a read record: returns true if its file is synced up to this index.
- * Otherwise a copy is fetched, as long as the calls go on. */
+ * Otherwise a copy is fetched, as long as the calls continue. */
 bool sql_fetch_up_to(struct host *host, raft_index index);
 /* Returns true if no file of the SQL tables has a row that was deleted before host->purging.
  * Otherwise it starts the work, unless a copy or a queue is still in use: call it again later. */

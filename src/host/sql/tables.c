@@ -31,7 +31,7 @@
  * meanwhile. There is one at a time, and nodes and backups share it. It is abandoned when the pages
  * added since would take half of the free disk space. A backup freezes the file when its snapshot
  * begins, so that the state and the rows have the same index. The file cannot be frozen during a
- * long SELECT, so backups and other nodes wait for its end, while writes and SELECTs go on.
+ * long SELECT, so backups and other nodes wait for its end, while writes and SELECTs continue.
  */
 #include "host/sql/internal.h"
 

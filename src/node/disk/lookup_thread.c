@@ -1,8 +1,8 @@
 /*
  * The thread that reads rows for commands and queries (host_ports.look_up).
  *
- * The event loop waits for the answer, which takes microseconds if the pages are cached. The thread
- * exists so that the loop can stop waiting after WAIT_NS. The call is then repeated in the
+ * The event loop waits for the response, which takes microseconds if the pages are cached. The
+ * thread exists so that the loop can stop waiting after WAIT_NS. The call is then repeated in the
  * background, where it reads the file itself. So a slow or stalled disk never blocks Raft.
  */
 #include "node/internal.h"

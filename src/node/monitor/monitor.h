@@ -21,7 +21,7 @@ bool metrics_write(void *node, struct buffer *out);
  * timers. */
 void overview_open(struct node *node);
 void overview_close(struct node *node);
-void overview_begin(void *node, uint64_t request_id); /* the answer follows later */
+void overview_begin(void *node, uint64_t request_id); /* the response follows later */
 /* Frames from another node. Only a leader answers a request, and only the leader's reply is
  * used. */
 void overview_receive_request(struct node *node, const struct raft_id *from);

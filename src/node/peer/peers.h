@@ -14,13 +14,13 @@
  * A node that gets a new IP address connects to the others at once, while their resolvers may still
  * return the old address. The others therefore also try the source address of that connection, and
  * the hello shows whether the right node is there. Two nodes that start together may both fail to
- * resolve the other's name. For that case, each answer to a hello is followed by SEEN frames with
+ * resolve the other's name. For that case, each response to a hello is followed by SEEN frames with
  * the source addresses of the other nodes.
  *
  * On a slow link, heartbeats wait behind large frames. incoming.c then tells the host that bytes
  * are still arriving, which counts as a sign of life (raft/slow_link.c). Raft marks its heartbeats
- * and their answers as urgent, and they overtake the data by using the idle direction of the other
- * connection.
+ * and their responses as urgent, and they overtake the data by using the idle direction of the
+ * other connection.
  */
 #ifndef MOONCLAVE_NODE_PEER_PEERS_H
 #define MOONCLAVE_NODE_PEER_PEERS_H

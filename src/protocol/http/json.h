@@ -39,7 +39,7 @@ struct json_cost json_decoding_cost(struct slice json);
  * event loop for too long. */
 #define JSON_FLOATS_MAX 262144
 #define JSON_FLOATS_TEXT \
-    "the request was done, but its result has more than 262144 floats, which is too many for " \
+    "the request was applied, but its result has more than 262144 floats, which is too many for " \
     "JSON: " \
     "fetch it in pages, or over msgpack-RPC"
 bool json_has_too_many_floats(struct slice value);

@@ -6,7 +6,7 @@
  *
  * The texts of the head are in one buffer, the body in another; both are reused for the next
  * request of the connection. The parser is paused after each complete message, so pipelined bytes
- * stay with the caller until the answer is sent.
+ * stay with the caller until the response is sent.
  *
  * A request is rejected if two readers could disagree about its end (RFC 9112, sections 6.1 and
  * 6.3): both lengths given, two lengths, an encoding that is not exactly "chunked", a chunked

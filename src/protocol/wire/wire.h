@@ -110,7 +110,7 @@ struct wire_frame {
         struct {
             struct slice note; /* one msgpack value, checked to be one */
         } state_note;
-        /* The leader's answer to an OVERVIEW_REQUEST, which has no fields
+        /* The leader's response to an OVERVIEW_REQUEST, which has no fields
          * (node/monitor/overview.c). */
         struct {
             struct slice overview; /* one msgpack value, checked to be one */

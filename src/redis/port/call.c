@@ -186,7 +186,7 @@ void redis_await(struct redis_call *call)
     else if (!call->again)
         resp_error(
             &call->out,
-            "CLUSTERDOWN this node has not found a leader in time: the command was not done");
+            "CLUSTERDOWN this node has not found a leader in time: the command was not applied");
     else if (call->client->steps.size == 0)
         redis_begin_wait(call->client, 0);
 }

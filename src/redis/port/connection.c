@@ -182,8 +182,8 @@ static void blocked_query_answered(struct redis_client *client, struct reply rep
     /* The wait survives an election, but not an immediate rejection, which would be repeated
      * without a pause. A request whose wait is nearly over can time out within the event loop
      * iteration in which it was made, which does not count as an immediate rejection. */
-    bool prompt = now_ms == wait->asked_ms && net_now_us() / 1000 <= wait->until_ms;
-    bool leaderless = (reply.code == ERROR_UNAVAILABLE || reply.code == ERROR_TIMEOUT) && !prompt;
+    bool in_time = now_ms == wait->asked_ms && net_now_us() / 1000 <= wait->until_ms;
+    bool leaderless = (reply.code == ERROR_UNAVAILABLE || reply.code == ERROR_TIMEOUT) && !in_time;
     auth_recheck(client->redis->server, &client->base.principal);
     if (connection_is_anonymous(&client->base)) /* its token has become invalid meanwhile */
         send_reply(client, &(struct reply){.code = ERROR_UNAUTHORIZED});

@@ -1,4 +1,4 @@
-/* The commands with which Redis clients ask about the server. Each answer describes only this
+/* The commands with which Redis clients ask about the server. Each response describes only this
  * node. */
 #include "redis/port/redis.h"
 

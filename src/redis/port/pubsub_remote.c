@@ -8,7 +8,7 @@
  * one before it, and a peer that finds a gap asks for the whole list again.
  *
  * The reply to SUBSCRIBE or UNSUBSCRIBE is held until the peers have acknowledged the change. So
- * whatever the client does next, every node already counts correctly. A peer that does not answer
+ * whatever the client does next, every node already counts correctly. A peer that does not respond
  * delays the reply by about a second, and is not waited for again until it has answered.
  *
  * A peer's subscriptions are dropped when its connection ends, or when it has been silent for five

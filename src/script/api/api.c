@@ -111,7 +111,8 @@ bool api_is_request(uint64_t id)
 
 /* ---- running a handler ---- */
 
-/* The exchange ends before its answer is given, because the answer may lead to the next request. */
+/* The exchange ends before its response is given, because the response may lead to the next
+ * request. */
 static void finish(struct api *api, struct exchange *exchange)
 {
     struct buffer body = api->scratch;
@@ -157,7 +158,7 @@ static void respond_error(struct api *api, uint64_t id, enum error_code code, co
     buffer_deinit(&body);
 }
 
-/* Ends an exchange without an answer; returns its id. */
+/* Ends an exchange without a response; returns its id. */
 static uint64_t abandon(struct api *api, struct exchange *exchange, bool interrupted)
 {
     const struct exchange ended = exchange_remove(api, exchange);

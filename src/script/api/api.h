@@ -56,7 +56,7 @@ struct api_ports {
     /* Reports which handler or task runs from now on. `name` is its route, or "task NAME". 0 and ""
      * mean none. */
     void (*runs)(void *context, uint64_t exchange, const char *name);
-    /* Starts an HTTP request (worker/http_client.h). If it returns OK, the answer comes through
+    /* Starts an HTTP request (worker/http_client.h). If it returns OK, the response comes through
      * api_reply. */
     enum error_code (*fetch)(void *context, uint64_t request_id, struct slice options,
                              struct error *error);
@@ -96,12 +96,12 @@ enum error_code api_load(struct api *api, struct slice bundle, struct slice conf
 
 /* Runs the handler of the route that matches, and answers through ports.respond, possibly before it
  * returns. Returns false if no route matches; *path_known is then true if one matches with another
- * method (405). `exchange` is the caller's number, unique until the answer. The first `literals`
+ * method (405). `exchange` is the caller's number, unique until the response. The first `literals`
  * segments of the path must be literals of the route, so that a route for any path does not hide
  * /metrics, which the node answers itself. */
 bool api_serve(struct api *api, uint64_t exchange, const struct http_request *request,
                size_t literals, bool *path_known);
-/* Runs api.authenticate like a handler. server/users.h describes its answer. Returns false if the
+/* Runs api.authenticate like a handler. server/users.h describes its response. Returns false if the
  * app has none. */
 bool api_authenticate(struct api *api, uint64_t exchange, const struct http_request *request);
 /* Resumes the handler that waits for this request id. Does nothing if its exchange was
@@ -109,7 +109,7 @@ bool api_authenticate(struct api *api, uint64_t exchange, const struct http_requ
 void api_reply(struct api *api, uint64_t request_id, const struct reply *reply);
 /* Returns true while the request of a user or anonymous client runs. The port `log` may call it. */
 bool api_runs_for_user(const struct api *api);
-/* Ends a handler without an answer, because its client has disconnected. */
+/* Ends a handler without a response, because its client has disconnected. */
 void api_cancel(struct api *api, uint64_t exchange);
 /* Returns true if the id is that of api_serve or api_authenticate, and not of a task or a spawned
  * function. */

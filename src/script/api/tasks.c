@@ -43,7 +43,7 @@ static int sleep_ms(lua_State *L)
 }
 
 /* suspend(list, work): appends an id to the list, and waits for wake(id). `work` is nil, or a
- * function that runs meanwhile, and goes on if the caller is cancelled. */
+ * function that runs meanwhile, and continues if the caller is cancelled. */
 static int suspend(lua_State *L)
 {
     if (!exchange_can_wait(L))

@@ -14,7 +14,7 @@
 #define HEALTH_STEPS 100000
 
 /* The result is nested in the node's status, which must remain readable whatever the app returns.
- * The depth leaves room for wrong results that app.lua can describe better than mp_check. */
+ * The depth leaves space for wrong results that app.lua can describe better than mp_check. */
 static const struct mp_limits result_limits = {.depth = 8, .elements = 1 << 14, .bytes = 1 << 16};
 
 /* ---- health functions ---- */

@@ -36,7 +36,7 @@ static void count_charges(struct fsm_observer *observer)
 }
 
 /* Calls the handler with the event, the steps, and the values that were pushed after it. Returns
- * its answer. */
+ * its response. */
 static bool report(struct fsm_observer *observer, const char *event)
 {
     lua_State *L = observer->L;

@@ -134,7 +134,7 @@ void budget_begin_work(struct budget *budget);
 void budget_collect(struct budget *budget);
 /* Limits a part of a command to `steps`, if more are left. Call budget_end_share after the
  * part's protected call, and before budget_rethrow. If the part has run out of steps or stack, it
- * has used its share, and the command goes on. */
+ * has used its share, and the command continues. */
 struct budget_share {
     int64_t withheld;
     uint64_t outer;

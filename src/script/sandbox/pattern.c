@@ -158,7 +158,7 @@ static bool single(struct pattern *p, const uint8_t *s, const uint8_t *t, const 
     }
 }
 
-/* ---- special forms: each returns where the match goes on, or null ---- */
+/* ---- special forms: each returns where the match continues, or null ---- */
 
 static const uint8_t *match_capture(struct pattern *p, const uint8_t *s, const uint8_t *t)
 {

@@ -2,8 +2,8 @@
  * HTTP connections: one request at a time each, so that pipelined answers stay in order.
  *
  * A client is bounded in three ways. Its next request is read only when at most ANSWERS_AHEAD bytes
- * of answers wait. Reading stops while more than INPUT_AHEAD bytes of requests wait. A connection
- * that completes no request, or takes no answer, for http_idle_ms is closed by a sweep over all
+ * of responses wait. Reading stops while more than INPUT_AHEAD bytes of requests wait. A connection
+ * that completes no request, or takes no response, for http_idle_ms is closed by a sweep over all
  * connections. A large body is rejected if the memory for clients is used up
  * (server/client_memory.h).
  */
@@ -285,7 +285,7 @@ void web_accept(struct server *server, struct net_stream *stream, web_handler *h
 
 /* ---- answers ---- */
 
-/* Returns true if another request can follow this answer. */
+/* Returns true if another request can follow this response. */
 static bool keeps_alive(const struct web_connection *connection)
 {
     const struct server *server = connection->base.server;
@@ -469,7 +469,7 @@ enum error_code web_may_administer(struct web_connection *connection, struct sli
     return connection_admit(&connection->base, operation, needed, slice_text(method), error);
 }
 
-/* ---- an answer in pieces ---- */
+/* ---- a response in pieces ---- */
 
 void web_begin_body(struct web_connection *connection, const char *headers, uint64_t size)
 {

@@ -12,7 +12,7 @@ typedef void web_handler(struct web_connection *connection, const struct http_re
 /* The producer of a body that comes in pieces. */
 struct web_source {
     void (*wanted)(void *context); /* all that was written has been sent; may be null */
-    void (*gone)(void *context);   /* the connection has ended before the answer; may be null */
+    void (*gone)(void *context);   /* the connection has ended before the response; may be null */
     void *context;
 };
 
@@ -22,23 +22,23 @@ struct web_connection {
     web_handler *handler;
     bool busy;    /* a request is being answered */
     bool live;    /* that request is a live query, which ends when the client sends no more */
-    bool endless; /* its answer is a stream of events, so no other request follows */
+    bool endless; /* its response is a stream of events, so no other request follows */
     bool pumping; /* input is being served, so the connection must not be freed yet */
-    struct web_source source; /* zero unless the answer comes in pieces */
+    struct web_source source; /* zero unless the response comes in pieces */
     uint64_t quiet_since_ms;  /* when the last whole request arrived or was answered */
     uint64_t began_us;        /* when the current request was complete */
     enum metrics_route route; /* under which the metrics count that request */
     struct stats *stats;      /* of that request's route of api.lua; null: it has none */
     uint64_t stats_outline;   /* `stats` is valid while server_app.outlines has this value */
     uint64_t deposit_key;     /* the rate limit that has paid for its call of api.authenticate */
-    char *cors;               /* owned; for http_response.cors of that request's answer */
+    char *cors;               /* owned; for http_response.cors of that request's response */
 };
 
 /* ---- connection.c ---- */
 
 /* Serves an HTTP connection, and takes ownership of the stream. */
 void web_accept(struct server *server, struct net_stream *stream, web_handler *handler);
-void web_close(void *connection); /* closes at once: the rest of the answer is not sent */
+void web_close(void *connection); /* closes at once: the rest of the response is not sent */
 /* Sets the client's identity from the request, and records a rejection. See auth_identify_http. */
 enum error_code web_identify(struct web_connection *connection, const struct http_request *http,
                              bool for_app, struct error *error);
@@ -51,7 +51,7 @@ void web_send_error(struct web_connection *connection, int status, const char *a
  * and traceback. */
 const struct reply *web_hide_failure(const struct web_connection *connection, struct slice failure);
 
-/* Begins an answer whose body comes from connection->source. `headers` are whole lines. `size` is
+/* Begins a response whose body comes from connection->source. `headers` are whole lines. `size` is
  * that of the body, or WEB_ENDLESS if the body ends with the connection. */
 #define WEB_ENDLESS UINT64_MAX
 void web_begin_body(struct web_connection *connection, const char *headers, uint64_t size);
@@ -87,7 +87,8 @@ struct slice address_find(struct connection *connection, const struct http_reque
 
 /* ---- cors.c ---- */
 
-/* Sets connection->cors for the answer to this request, which is null if its head is not known. */
+/* Sets connection->cors for the response to this request, which is null if its head is not known.
+ */
 void cors_prepare(struct web_connection *connection, const struct http_request *http);
 bool cors_is_preflight(const struct http_request *http);
 void cors_answer_preflight(struct web_connection *connection);

@@ -1,4 +1,4 @@
-/* GET /v1/backup: a backup as the body of an answer, sent as fast as the client takes it. */
+/* GET /v1/backup: a backup as the body of a response, sent as fast as the client takes it. */
 #include "server/http/connection.h"
 
 #include "base/memory.h"
@@ -10,7 +10,7 @@ struct download {
     const struct server_ports *ports;
     struct web_connection *connection;
     struct backup *backup;
-    uint64_t left; /* bytes of the body still to come; 0: the answer has not begun */
+    uint64_t left; /* bytes of the body still to come; 0: the response has not begun */
 };
 
 static void end(void *context)

@@ -1,7 +1,7 @@
 /*
  * How code outside server/ answers an HTTP request that the server has passed to it.
  *
- * A connection serves one request at a time, which gets exactly one answer. An answer may free the
+ * A connection serves one request at a time, which gets exactly one answer. A response may free the
  * connection. Code that keeps the connection beyond the current call must use web_hold or web_wait,
  * because the client may leave.
  */
@@ -33,16 +33,16 @@ void web_submit(struct web_connection *connection, const struct request *request
 /* Answers with the live query that a handler has returned. `query` is its body. */
 void web_relay_live(struct web_connection *connection, const struct http_request *http,
                     struct slice query);
-/* Begins or continues an answer of server-sent events, and calls `wanted` when the text has been
+/* Begins or continues a response of server-sent events, and calls `wanted` when the text has been
  * sent. Any other answer ends the stream, and an error is sent as the event `failed`. If this
- * function fails, the caller must give such an answer. It fails as web_still_valid does, or with
+ * function fails, the caller must give such a response. It fails as web_still_valid does, or with
  * OVERLOADED if the user has too many streams. */
 enum error_code web_write_events(struct web_connection *connection, struct slice text,
                                  void (*wanted)(void *context), void *context, struct error *error);
 /* Fails with UNAUTHORIZED if the request's credentials have expired or were revoked. */
 enum error_code web_still_valid(struct web_connection *connection, struct error *error);
-/* Continues a request for which api.authenticate has given this answer (server/users.h).
- * `current` is false if the answer may come from an earlier version of the app. */
+/* Continues a request for which api.authenticate has given this response (server/users.h).
+ * `current` is false if the response may come from an earlier version of the app. */
 void web_authenticated(struct web_connection *connection, const struct http_request *http,
                        struct slice answer, bool current);
 /* Checks the client's role and routes its request, from the beginning. */

@@ -372,7 +372,8 @@ static enum error_code admit(struct web_connection *connection, const struct htt
     if (rule != ROLE_UNSET) {
         needed = connection_needs(&connection->base, rule, usual);
     } else if (operation == NULL || operation_calls_app(operation)) {
-        /* Either the answer is 404 or 405, or connection_may_call applies the rule of the name. */
+        /* Either the response is 404 or 405, or connection_may_call applies the rule of the name.
+         */
         if (outline_authenticates(outline)) needed = ROLE_USER;
         if (outline_is_public(outline) || app->api_loading) needed = ROLE_ANYBODY;
     }

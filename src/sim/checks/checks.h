@@ -54,7 +54,7 @@ bool judge_is_busy(const struct sim *sim, const struct reply *reply);
  */
 enum sim_outcome judge_failure(struct sim_node *node, const struct sim_op *op,
                                const struct reply *reply);
-/* Returns whether the reply is the state machine's answer: a result, or the app's own error. */
+/* Returns whether the reply is the state machine's response: a result, or the app's own error. */
 bool judge_is_answer(const struct sim *sim, const struct sim_op *op, const struct reply *reply);
 /* Checks a reply. Returns the outcome that it reports, and sets *shown to the index that it shows.
  */

@@ -4,7 +4,7 @@
  * The applied commands, in the order of their indexes, are the one history that a linearizable
  * service may show. history.c checks that all nodes apply the same commands with the same
  * replies and states, so no search is needed here. An answered command must be in that history with
- * that reply. A query's answer must be what the machine returned on some node for that operation.
+ * that reply. A query's response must be what the machine returned on some node for that operation.
  * Neither may lie before anything that an earlier finished request has shown (the `floor`). A
  * command that was definitely rejected must never be in the history.
  *

@@ -409,7 +409,7 @@ void clients_applied(struct sim_node *node, raft_index index, uint64_t number, s
                 index);
         return;
     }
-    if (node->machine.rejected_busy) return; /* it was not done */
+    if (node->machine.rejected_busy) return; /* it was not applied */
     if (op->applied &&
         op->kind != REQUEST_KEYED) { /* which may run again once its key is forgotten */
         violate(sim, NULL, "command_once",
@@ -419,7 +419,7 @@ void clients_applied(struct sim_node *node, raft_index index, uint64_t number, s
     if (op->live_attempts == 0) {
         violate(sim, NULL, "definite_means_never",
                 "command %" PRIu64 " is applied at %" PRIu64
-                "; its client was told it was not done",
+                "; its client was told it was not applied",
                 number, index);
     }
     op->applied = index;

@@ -467,7 +467,7 @@ uint64_t node_clock_us(const struct sim_node *node)
     return node->clock_base_us + lived * node->clock_rate_ppm / 1000000 + node->clock_spent_us;
 }
 
-/* The clock goes on from its present value; a pending timer moves with the new rate. */
+/* The clock continues from its present value; a pending timer moves with the new rate. */
 void node_clock_rate(struct sim_node *node, uint64_t rate_ppm)
 {
     node->rate_change++;

@@ -395,7 +395,7 @@ int sql_change(struct sql_connection *writer, struct slice changes, size_t *done
 
 /* ---- looking up rows ---- */
 
-#define PAGE_BYTES_MAX (256u << 10) /* An answer ends with the row that reaches this size. */
+#define PAGE_BYTES_MAX (256u << 10) /* A response ends with the row that reaches this size. */
 
 struct bound {
     struct mp_item values[ROWS_KEY_MAX];

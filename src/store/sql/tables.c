@@ -4,7 +4,7 @@
  * A commit is not synced unless the job says so: a crash takes the file back to an earlier commit,
  * and the log has the rest. After a complete checkpoint, the database file alone has all rows, and
  * it does not change until the next one. That is how the file is frozen: its bytes are a copy,
- * while writes go on in the WAL. Other programs may make checkpoints too, so a read transaction
+ * while writes continue in the WAL. Other programs may make checkpoints too, so a read transaction
  * stays open on a frozen file. No checkpoint goes beyond the version that a reader sees.
  *
  * A checkpoint must wait for readers of older versions. No write happens meanwhile, so new SELECTs
@@ -273,7 +273,7 @@ static uint64_t free_space(const struct store_sql *tables)
  * The WAL must hold every page that a transaction changes. So a batch of scattered rows might never
  * fit, nor the very delete that is to free space. Such a write takes several transactions.
  * Meanwhile the file is at no index of the log, so no SELECT runs. After a full disk the host
- * repeats the same write, which goes on where it has stopped. For the next process, the first row
+ * repeats the same write, which continues where it has stopped. For the next process, the first row
  * of the table `_unfinished` has the write, and each further row says how far it has come. */
 
 /* Returns the number of pages after which a transaction should end, or 0 if the disk has space for

@@ -16,12 +16,12 @@ local process = require "moonclave.process"
 -- The interval between rounds. It is longer with --via, because object stores charge for each write
 -- and limit the rate of writes to one name.
 local ROUND_S, ROUND_S_VIA = 0.5, 1.0
--- The initial timeouts for a node's answers. They grow if the network is slower.
-local ANSWER_S, READ_S = 0.5, 2.0
+-- The initial timeouts for a node's responses. They grow if the network is slower.
+local RESPONSE_S, READ_S = 0.5, 2.0
 -- How often to refresh the member list, and how long a problem must last before it is printed.
 local MEMBERS_S, QUIET_S = 5.0, 5.0
 local ANSWER_S_MAX, RETRY_S_MAX = 8.0, 60.0
--- How long to wait for a node that does not answer, if the others no longer have the next entry.
+-- How long to wait for a node that does not respond, if the others no longer have the next entry.
 local GAP_WAIT_S = 60.0
 local SHORT_BYTES = 1 << 19 -- a shorter answer means that the node has no more entries
 local FILE_BYTES = 16 << 20
@@ -126,16 +126,16 @@ function Archiver:start_snapshot(nodes)
   local address = nodes[self.failures % #nodes + 1].address
   self.child = process.start(function(send)
     local err = failure_of(take_snapshot, self, address, send)
-    self:make_room(err)
+    self:free_space(err)
     if err then error(err.message, 0) end
   end)
 end
 
 -- Old files are normally deleted after a new snapshot. A full disk has no space for that snapshot,
 -- so a failed write also triggers the deletion.
-function Archiver:make_room(err)
-  if not err or err.code ~= "io_error" or self.made_room or self.child then return end
-  self.made_room = not failure_of(delete_old, self)
+function Archiver:free_space(err)
+  if not err or err.code ~= "io_error" or self.freed_space or self.child then return end
+  self.freed_space = not failure_of(delete_old, self)
 end
 
 -- Reads which gaps the archive still has, because they are deleted with the other old files.
@@ -215,7 +215,7 @@ function Archiver:report()
       keep_after = keep_after,
     },
   }
-  local answers = retry.ask_each(
+  local responses = retry.ask_each(
     self.client,
     addresses,
     "backup/archived",
@@ -223,12 +223,12 @@ function Archiver:report()
     params
   )
   self.answer_s = math.min(self.answer_s * 2, ANSWER_S_MAX)
-  for i, answer in ipairs(answers) do
-    local node = answer.result
-    reasons[#reasons + 1] = answer.err and answer.err.message
+  for i, response in ipairs(responses) do
+    local node = response.result
+    reasons[#reasons + 1] = response.err and response.err.message
     if node then
       node.address = addresses[i]
-      self.answer_s = math.min(self.answer_s, math.max(ANSWER_S, 4 * answer.seconds))
+      self.answer_s = math.min(self.answer_s, math.max(RESPONSE_S, 4 * response.seconds))
       table.insert(nodes, node.leads and #nodes + 1 or 1, node)
       goal = node.leads and math.max(node.committed, goal or 0) or goal
     end
@@ -405,7 +405,7 @@ function Archiver:__close()
   if self.child then self.child:kill() end
 end
 
--- Repeats `action` while no node answers or the storage command fails, and returns its result. A
+-- Repeats `action` while no node responds or the storage command fails, and returns its result. A
 -- signal or any other error ends the attempts.
 local function persist(options, action)
   local said, result
@@ -433,7 +433,7 @@ local function connect(options)
   cluster.client:close()
   fail(
     "unavailable",
-    "%s does not belong to a cluster yet, or does not answer",
+    "%s does not belong to a cluster yet, or does not respond",
     cluster.address
   )
 end
@@ -457,7 +457,7 @@ return function(options)
     failures = 0,
     retry_at = 0,
     members_at = 0,
-    answer_s = ANSWER_S,
+    answer_s = RESPONSE_S,
     read_s = READ_S,
   }, Archiver)
   persist(options, function()
@@ -476,7 +476,7 @@ return function(options)
     local err = failure_of(function() hurries = self:round() end)
     if err and (stops or err.code == "conflict") then error(err, 0) end
     self:note(err)
-    self:make_room(err)
+    self:free_space(err)
     if not hurries and not stops then pause(next_at - channel.clock()) end
   until stops
   if self.snapshot.index < self.due then

@@ -92,7 +92,7 @@ local MODULES = {
     { "failing", "waiting", "invalid" },
     "schedules",
     "schedule",
-    "will go on, and each that is overdue runs at once",
+    "will continue, and each that is overdue runs at once",
   },
 }
 local OPEN_WORKFLOWS = { "running", "compensating" }
@@ -128,7 +128,7 @@ local function has_tasks(reader)
 end
 
 -- Looks at the backup in `reader` and `about` (../backups.lua), and at the cluster with this status
--- and this answer to the method `app`. Returns { code, erased, overdue, repeats, revoked,
+-- and this response to the method `app`. Returns { code, erased, overdue, repeats, revoked,
 -- tasks }:
 --   code      { before, after }, each with the app's hash and version; nil if the app is the same
 --   erased    true if the backup is of this cluster, and older than its last purge
@@ -203,7 +203,7 @@ local function describe_overdue(overdue, note)
   end
 end
 
-local CONSEQUENCES = { workflow = "will go on from the backup, and repeat later steps" }
+local CONSEQUENCES = { workflow = "will continue from the backup, and repeat later steps" }
 for _, row in ipairs(MODULES) do
   CONSEQUENCES[row[3]] = row[4]
 end

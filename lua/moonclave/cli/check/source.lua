@@ -31,17 +31,17 @@ local function sandbox()
     { index = 1, term = 1 }
   )
   assert(code == "ok", text)
-  local answers = {}
+  local responses = {}
   return function(path)
-    if answers[path] == nil then
-      local _, answer = machine:query("ask", path)
-      local problem_text = answer.problem and tostring(answer.problem):gsub("^.-:%d+: ", "")
-      if not problem_text and not answer.is_there then
+    if responses[path] == nil then
+      local _, response = machine:query("ask", path)
+      local problem_text = response.problem and tostring(response.problem):gsub("^.-:%d+: ", "")
+      if not problem_text and not response.is_there then
         problem_text = path .. " does not exist in a state machine"
       end
-      answers[path] = problem_text or false
+      responses[path] = problem_text or false
     end
-    return answers[path] or nil
+    return responses[path] or nil
   end
 end
 

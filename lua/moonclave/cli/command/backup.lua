@@ -8,7 +8,7 @@ local readers = require "moonclave.cli.archive.reader"
 local terminal = require "moonclave.cli.shell.terminal"
 local tty = require "moonclave.tty"
 
-local ANSWER_S = 5.0
+local RESPONSE_S = 5.0
 local UNIT_S = { s = 1, m = 60, h = 3600, d = 86400 }
 
 local function seconds_of(flag, text)
@@ -36,7 +36,7 @@ end
 local function unfollow(cluster)
   local members, failures = cluster:members(), {}
   for _, member in ipairs(members) do
-    local where = { address = member.address, timeout = ANSWER_S }
+    local where = { address = member.address, timeout = RESPONSE_S }
     local _, err = cluster.client:rpc("backup/archived", { { unfollow = true } }, where)
     failures[#failures + 1] = err and ("%s (%s)"):format(member.id, err.message)
   end

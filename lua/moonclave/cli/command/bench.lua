@@ -97,7 +97,7 @@ local function connect(options)
   if state.rejected then
     fail(
       "unavailable",
-      "%s: no node answers (%s): start the nodes first; --addr A,B,C names them%s",
+      "%s: no node responds (%s): start the nodes first; --addr A,B,C names them%s",
       options.servers[state.server].address,
       state.why,
       options.http and ", by their HTTP addresses" or ""

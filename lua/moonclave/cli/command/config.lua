@@ -47,10 +47,10 @@ local function aligned(rows)
   return table.concat(lines, "\n")
 end
 
-local function scope_text(answer, scope, changed)
+local function scope_text(response, scope, changed)
   local rows, ignored = { COLUMNS }, {}
-  for _, name in ipairs(printer.sorted_keys(answer.settings)) do
-    local setting = answer.settings[name]
+  for _, name in ipairs(printer.sorted_keys(response.settings)) do
+    local setting = response.settings[name]
     if setting.scope == scope then
       if not changed or setting.value ~= setting.default then
         rows[#rows + 1] = row_of(name, setting)
@@ -58,17 +58,17 @@ local function scope_text(answer, scope, changed)
       if setting.started_with then
         ignored[#ignored + 1] = string.format(
           "\n%s was started with %s = %s, which has no effect: the cluster's applies",
-          answer.id,
+          response.id,
           name,
           shown(name, setting.started_with)
         )
       end
     end
   end
-  local head = scope == "node" and ("\nsettings of %s"):format(answer.id)
+  local head = scope == "node" and ("\nsettings of %s"):format(response.id)
     or ("settings of the cluster, as %s has them at index %d"):format(
-      answer.id,
-      answer.applied_index
+      response.id,
+      response.applied_index
     )
   if #rows == 1 then return head .. ": the defaults" end
   return head .. "\n" .. aligned(rows) .. table.concat(ignored)
@@ -76,7 +76,7 @@ end
 
 -- ---- one setting ----
 
-local function setting_text(answer, name, setting)
+local function setting_text(response, name, setting)
   local value, lines = shown(name, setting.value), {}
   local plain = value ~= tostring(setting.value) and setting.value .. " " or ""
   lines[1] = ("%s = %s (%s%s)"):format(name, value, plain, setting.unit)
@@ -94,7 +94,7 @@ local function setting_text(answer, name, setting)
   )
   if setting.started_with then
     lines[5] = ("  %s was started with %s, which has no effect: the cluster's applies"):format(
-      answer.id,
+      response.id,
       shown(name, setting.started_with)
     )
   end
@@ -105,16 +105,17 @@ local function setting_text(answer, name, setting)
 end
 
 local function get(options, cluster)
-  local answer, texts = cluster:rpc "config", {}
+  local response, texts = cluster:rpc "config", {}
   for i = 2, #options do
     local name = options[i]:gsub("-", "_")
-    local setting = answer.settings[name]
+    local setting = response.settings[name]
     if not setting then
-      local meant = program.nearest(name, printer.sorted_keys(answer.settings))
+      local meant = program.nearest(name, printer.sorted_keys(response.settings))
       if meant then flags.usage("there is no setting %s: did you mean %s?", name, meant) end
       flags.usage("there is no setting %s: `%s config list` shows them all", name, arg[0])
     end
-    texts[i - 1] = options.json and printer.json(setting) or setting_text(answer, name, setting)
+    texts[i - 1] = options.json and printer.json(setting)
+      or setting_text(response, name, setting)
   end
   return nil, table.concat(texts, "\n")
 end
@@ -140,22 +141,22 @@ local function set(options, cluster)
   for i = 2, #options do
     changes[options[i][1]] = options[i][2]
   end
-  local answer = cluster:admin("config", changes)
+  local response = cluster:admin("config", changes)
   for i = 2, #options do
     local name, text = table.unpack(options[i])
     local value = program.setting(name, text)
     lines[i - 1] = ("%s is %s %s"):format(
       name,
       value and program.format(name, value) or text,
-      answer.index and ("in the cluster, from index %d on"):format(answer.index)
+      response.index and ("in the cluster, from index %d on"):format(response.index)
         or ("on %s until it is restarted; to keep it, add to its config file:\n  %s = %s"):format(
-          answer.id,
+          response.id,
           name,
           value or ""
         )
     )
   end
-  return answer, table.concat(lines, "\n")
+  return response, table.concat(lines, "\n")
 end
 
 return {
@@ -208,10 +209,10 @@ config file and the flags of `start` accept the same.
   run = function(options, cluster)
     if options[1] == "get" then return get(options, cluster) end
     if options[1] == "set" then return set(options, cluster) end
-    local answer = cluster:rpc "config"
-    return answer,
-      scope_text(answer, "cluster", options.changed) .. "\n" .. scope_text(
-        answer,
+    local response = cluster:rpc "config"
+    return response,
+      scope_text(response, "cluster", options.changed) .. "\n" .. scope_text(
+        response,
         "node",
         options.changed
       )

@@ -192,7 +192,7 @@ local function explain(found, err, unsure)
       .. ": nothing has changed; run `moonclave deploy` again to compare with the app that runs now"
   elseif unsure then
     text = text
-      .. ": the app may or may not be deployed: repeat the command, nothing is done twice"
+      .. ": the app may or may not be deployed: repeat the command, nothing is applied twice"
   elseif err.code == "too_large" then
     text = (
       "%s: the app has %d bytes, and the nodes take entries of entry_bytes_max "
@@ -209,12 +209,12 @@ local function send(options, cluster, found)
   local deadline, unsure = channel.clock() + (options.timeout or 60), false
   while true do
     local _, address = cluster.client:leader()
-    local answer, err = cluster.client:admin(
+    local response, err = cluster.client:admin(
       "deploy",
       body,
       { address = address, timeout = math.max(deadline - channel.clock(), 0.1) }
     )
-    if answer then return answer end
+    if response then return response end
     unsure = unsure or RETRYABLE[err.code]
     if RETRYABLE[err.code] == nil or channel.clock() + PAUSE_S >= deadline then
       explain(found, err, unsure)
@@ -223,20 +223,20 @@ local function send(options, cluster, found)
   end
 end
 
--- Completes the report after the deploy. `answer.from` is nil if an earlier attempt was applied.
-local function describe_result(found, answer, unconfirmed)
+-- Completes the report after the deploy. `response.from` is nil if an earlier attempt was applied.
+local function describe_result(found, response, unconfirmed)
   local report = found.report
   report.deployed, report.index, report.unconfirmed =
-    true, answer.index, unconfirmed[1] and unconfirmed
+    true, response.index, unconfirmed[1] and unconfirmed
   local rest = unconfirmed[1]
     and ("\nnot confirmed by %s: a node serves the new version when it has caught up"):format(
       table.concat(unconfirmed, ", ")
     )
-  if answer.from then report.version = { from = answer.from, to = answer.to } end
+  if response.from then report.version = { from = response.from, to = response.to } end
   local version = report.version
   return report,
     ("deployed at index %d: %s (app %s)"):format(
-      answer.index,
+      response.index,
       not version and "an earlier attempt had done it"
         or version.from == version.to and "version " .. version.to
         or ("version %d -> %d"):format(version.from, version.to),
@@ -335,7 +335,7 @@ is never applied twice.
     review(options, found)
     if options.dry_run then return found.report, "dry run: nothing was sent" end
     if not options.yes then cluster:confirm "it changes the app of the whole cluster" end
-    local answer = send(options, cluster, found)
-    return describe_result(found, answer, cluster:await_applied(answer.index))
+    local response = send(options, cluster, found)
+    return describe_result(found, response, cluster:await_applied(response.index))
   end,
 }

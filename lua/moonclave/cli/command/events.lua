@@ -23,19 +23,19 @@ local function line(event)
   return table.concat(parts, " ")
 end
 
-local function print_answer(cursor, answer, options)
-  if cursor.boot_id and answer.boot_id ~= cursor.boot_id then
+local function print_answer(cursor, response, options)
+  if cursor.boot_id and response.boot_id ~= cursor.boot_id then
     io.stderr:write(
       "moonclave: events: the node has restarted: the last events before that "
         .. "may be missing\n"
     )
-  elseif (answer.lost or 0) > 0 and (cursor.after or 0) > 0 then
+  elseif (response.lost or 0) > 0 and (cursor.after or 0) > 0 then
     io.stderr:write(
-      ("moonclave: events: %d are lost: the node keeps only the newest\n"):format(answer.lost)
+      ("moonclave: events: %d are lost: the node keeps only the newest\n"):format(response.lost)
     )
   end
-  cursor.boot_id, cursor.after = answer.boot_id, answer.next
-  for _, event in ipairs(answer.events) do
+  cursor.boot_id, cursor.after = response.boot_id, response.next
+  for _, event in ipairs(response.events) do
     io.stdout:write(options.json and printer.json(event) or line(event), "\n")
   end
   if not io.stdout:flush() then
@@ -82,13 +82,13 @@ slow_apply, divergence, timer_failed, worker_failed, disk_full, disk_recovered, 
     local cursor, reached, warned =
       { types = options.type, after = not options.new and 0 or nil }, false, false
     while true do
-      -- For --new, the first request does not wait: its answer tells the number of the newest
+      -- For --new, the first request does not wait: its response tells the number of the newest
       -- event.
       cursor.wait_ms = (options.once or not cursor.after) and 0 or WAIT_S * 1000
-      local answer, err = cluster.client:rpc("events", { cursor }, cluster:where(WAIT_S + 5))
-      if answer then
-        print_answer(cursor, answer, options)
-        if options.once and #answer.events == 0 then return end
+      local response, err = cluster.client:rpc("events", { cursor }, cluster:where(WAIT_S + 5))
+      if response then
+        print_answer(cursor, response, options)
+        if options.once and #response.events == 0 then return end
         reached, warned = true, false
       elseif not reached or options.once or not RETRYABLE[err.code] then
         error(err, 0)

@@ -180,7 +180,7 @@ then compares the two. That needs the role `admin`. `moonclave help migrating` d
     if options.table and counts.value == 0 and not names[1] then
       fail(
         "not_found",
-        "the state has no %s: `state` at the prompt shows what it has",
+        "the state has no %s: `state` in the REPL shows what it has",
         printer.path(options.keys)
       )
     end

@@ -2,11 +2,11 @@ local channel = require "moonclave.channel"
 local health = require "moonclave.monitor.health"
 local view = require "moonclave.cli.shell.view"
 
-local ANSWER_S = 2.0
+local RESPONSE_S = 2.0
 local STATUS = { healthy = 0, degraded = 1, unavailable = 3, app_degraded = 4 }
 
 local function ask(cluster, address)
-  return cluster.client:rpc("health", nil, { address = address, timeout = ANSWER_S })
+  return cluster.client:rpc("health", nil, { address = address, timeout = RESPONSE_S })
 end
 
 -- Returns true if this problem is already listed. Without `code`, looks for any problem that
@@ -37,7 +37,7 @@ end
 -- Asks the leader through the connected node, for a user who can reach only that node, for example
 -- through a tunnel.
 local function ask_through_node(cluster)
-  local overview = cluster.client:rpc("cluster/overview", nil, cluster:where(ANSWER_S))
+  local overview = cluster.client:rpc("cluster/overview", nil, cluster:where(RESPONSE_S))
   return overview and type(overview.leader) == "table" and overview.leader.health
 end
 
@@ -72,36 +72,36 @@ local function ask_members(cluster, report)
       ids[#ids + 1], addresses[#ids + 1] = server.id, server.address
     end
   end
-  local answers = { { id = report.id, result = report } }
-  for i, answer in ipairs(cluster.client:ask_each(addresses, "health", ANSWER_S)) do
-    answers[i + 1] = { id = ids[i], result = answer.result, err = answer.err }
+  local responses = { { id = report.id, result = report } }
+  for i, response in ipairs(cluster.client:ask_each(addresses, "health", RESPONSE_S)) do
+    responses[i + 1] = { id = ids[i], result = response.result, err = response.err }
   end
-  return answers
+  return responses
 end
 
 -- Adds the members' answers to the report. If the leader can reach a member that this program
 -- cannot, the fault is local, such as a tunnel or a resolver.
-local function add_answers(report, answers)
+local function add_answers(report, responses)
   local unasked = {}
-  for _, answer in ipairs(answers) do
+  for _, response in ipairs(responses) do
     for _, problem in
-      ipairs(answer.id ~= report.id and answer.result and answer.result.problems or {})
+      ipairs(response.id ~= report.id and response.result and response.result.problems or {})
     do
       -- The app's problems are taken from one node, because the others may be behind.
       local is_shared = problem.id == "" and not problem.severity
-      if problem.id == answer.id or is_shared then add(report, problem) end
+      if problem.id == response.id or is_shared then add(report, problem) end
     end
-    if not answer.result and not is_listed(report, nil, answer.id) then
+    if not response.result and not is_listed(report, nil, response.id) then
       if report.leads then
-        unasked[#unasked + 1] = answer.id
+        unasked[#unasked + 1] = response.id
       else
         add_silent(
           report,
           "no_answer",
-          answer.id,
+          response.id,
           true,
           "cannot be reached from here",
-          answer.err
+          response.err
         )
       end
     end
@@ -139,16 +139,16 @@ The exit code describes the result. During a rolling restart, it is safe to stop
   connects = true,
   flags = { { "json", "one JSON object, with every problem" } },
   unreachable = function(err)
-    local text = "unavailable: no node answers: " .. err.failures
+    local text = "unavailable: no node responds: " .. err.failures
     return { state = "unavailable", text = text }, text, STATUS.unavailable
   end,
   run = function(_, cluster)
     local first = cluster:rpc "health"
-    local answers = ask_members(cluster, first)
+    local responses = ask_members(cluster, first)
     -- The leader is asked last: by then it has noticed a member that hangs.
     local report =
-      ask_leader(cluster, cluster.client:rpc("health", nil, cluster:where(ANSWER_S)) or first)
-    add_answers(report, answers)
+      ask_leader(cluster, cluster.client:rpc("health", nil, cluster:where(RESPONSE_S)) or first)
+    add_answers(report, responses)
     health.evaluate(report, channel.null)
     local lines = { report.text }
     for _, problem in ipairs(report.problems) do

@@ -86,7 +86,7 @@ local function stop(job, code, why, first, unsure)
     code,
     "%s. %s",
     why,
-    done and ("%s. To go on, add --from %d%s"):format(done, first, job.warning)
+    done and ("%s. To continue, add --from %d%s"):format(done, first, job.warning)
       or "Nothing was imported"
   )
 end
@@ -168,7 +168,7 @@ This needs the role `admin`.
     { "table", "only the lines of this table: items, or dbs[1].keys", value = "PATH" },
     {
       "from",
-      "begin at this line, to go on with an import that has stopped",
+      "begin at this line, to continue with an import that has stopped",
       value = "LINE",
       min = 1,
       max = math.maxinteger,
@@ -189,7 +189,7 @@ This needs the role `admin`.
     },
     { "dry-run", "only check FILE, and print what the import would do" },
     redis.DB,
-    { "json", "print the answer as JSON; needs --yes" },
+    { "json", "print print the result as JSON; needs --yes" },
     {
       "timeout",
       "give up after this long without an answer (60)",
@@ -223,9 +223,10 @@ This needs the role `admin`.
     end
     check_timers(plan, options, name)
     local lines = ("%d line%s"):format(plan.lines, plan.lines == 1 and "" or "s")
-    local answer = { lines = plan.lines, plan = channel.array(review(plan, options, cluster)) }
+    local response =
+      { lines = plan.lines, plan = channel.array(review(plan, options, cluster)) }
     if options.dry_run then
-      return answer, ("dry run: nothing has changed; the import would write %s"):format(lines)
+      return response, ("dry run: nothing has changed; the import would write %s"):format(lines)
     end
     if not options.yes then cluster:confirm(("this writes %s into the state"):format(lines)) end
     if plan.fence then send_fence(cluster.client, plan.fence, options.timeout) end
@@ -244,6 +245,6 @@ This needs the role `admin`.
     for batch in plan:batches() do
       send(job, batch, 1, #batch.numbers)
     end
-    return answer, ("imported %s from %s"):format(lines, name)
+    return response, ("imported %s from %s"):format(lines, name)
   end,
 }

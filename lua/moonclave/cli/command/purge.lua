@@ -4,7 +4,7 @@ local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
 local progress = require "moonclave.monitor.purge"
 
-local ANSWER_S, POLL_S = 2.0, 0.1
+local RESPONSE_S, POLL_S = 2.0, 0.1
 
 local NOT_REACHED = [[
 Older backups, archives and exports, the nodes' log output, and the folders of removed nodes may
@@ -47,11 +47,11 @@ local function ask(cluster, members, index)
   for i, member in ipairs(members) do
     addresses[i] = member.address
   end
-  for i, answer in ipairs(cluster.client:ask_each(addresses, "status", ANSWER_S)) do
-    local id, status = members[i].id, answer.result
+  for i, response in ipairs(cluster.client:ask_each(addresses, "status", RESPONSE_S)) do
+    local id, status = members[i].id, response.result
     if not status then
-      local state = answer.err.code == "timeout" and "pending" or "down"
-      nodes[i] = { id = id, state = state, reason = "no answer: " .. answer.err.message }
+      local state = response.err.code == "timeout" and "pending" or "down"
+      nodes[i] = { id = id, state = state, reason = "no answer: " .. response.err.message }
     elseif status.id ~= id then
       nodes[i] = { id = id, state = "down", reason = status.id .. " answers at its address" }
     else
@@ -75,7 +75,7 @@ end
 local function await(cluster, members, index)
   local deadline = channel.clock() + cluster:left()
   while true do
-    local now = cluster.client:rpc("members", nil, cluster:where(ANSWER_S))
+    local now = cluster.client:rpc("members", nil, cluster:where(RESPONSE_S))
     members = now and now[1] and now or members
     local nodes = ask(cluster, members, index)
     local pending = ids_in(nodes, "pending")
@@ -128,7 +128,7 @@ Backups and archives that were made earlier are not changed. See `moonclave help
       or "The purge is NOT complete. Each node finishes it by itself when it can: run this command "
         .. "again to confirm that."
     lines[#lines + 1] = NOT_REACHED
-    local answer = { index = index, complete = complete, nodes = nodes }
-    return answer, table.concat(lines, "\n"), complete and 0 or 1
+    local response = { index = index, complete = complete, nodes = nodes }
+    return response, table.concat(lines, "\n"), complete and 0 or 1
   end,
 }

@@ -33,36 +33,36 @@ local RETRYABLE = {
   disk_full = false,
 }
 
--- Sends one step until there is a final answer. Returns the answer; or nil, err. An interrupt is
--- checked only between attempts, so an answer that has arrived counts.
+-- Sends one step until there is a final answer. Returns the response; or nil, err. An interrupt is
+-- checked only between attempts, so a response that has arrived counts.
 local function ask(job, ...)
   while true do
     if process.take_signal() then
       return nil, { code = "unavailable", message = "interrupted: the cluster is as it was" }
     end
     local left = job.answered_at + job.timeout - channel.clock()
-    local answer, err = job.client:admin(
+    local response, err = job.client:admin(
       "restore",
       { ... },
       { again = true, timeout = math.max(0.1, math.min(left, ATTEMPT_S)) }
     )
-    if answer then job.answered_at = channel.clock() end
+    if response then job.answered_at = channel.clock() end
     if err and RETRYABLE[err.code] then job.unsure = true end
     local timed_out = channel.clock() > job.answered_at + job.timeout
-    if answer or RETRYABLE[err.code] == nil or timed_out then return answer, err end
+    if response or RETRYABLE[err.code] == nil or timed_out then return response, err end
     terminal.sleep(PAUSE_S)
   end
 end
 
-local function must(answer, err) return answer or error(err, 0) end
+local function must(response, err) return response or error(err, 0) end
 
 -- Sends data in pieces, until less than `bytes_min` bytes are left. If a node rejects a piece as
 -- too large, all further pieces are smaller. Returns the unsent data, and its offset.
 local function send(job, data, offset, bytes_min)
   while #data >= bytes_min do
     local piece = data:sub(1, job.piece)
-    local answer, err = ask(job, "chunk", job.id, offset, piece)
-    if answer then
+    local response, err = ask(job, "chunk", job.id, offset, piece)
+    if response then
       data, offset = data:sub(#piece + 1), offset + #piece
     elseif err.code == "too_large" and job.piece > PIECE_BYTES_MIN then
       job.piece = job.piece // 2
@@ -150,8 +150,8 @@ end
 
 local function commit(job)
   job.unsure = false
-  local answer, err = ask(job, "commit", job.id)
-  if answer or not job.unsure then return must(answer, err) end
+  local response, err = ask(job, "commit", job.id)
+  if response or not job.unsure then return must(response, err) end
   fail(
     err.code,
     "%s; the cluster may or may not have switched: check with `%s status`",
@@ -358,7 +358,7 @@ The exit code is 70 if a file is damaged.
     { "abort", "cancel the restore in progress, no matter who began it; takes no FILE" },
     { "dry-run", "only print what the restore would replace, and what is overdue" },
     { "force", "even if a node lacks disk space, or a secret of the backup's app" },
-    { "json", "print the answer as JSON; needs --yes" },
+    { "json", "print print the result as JSON; needs --yes" },
     offline.TO,
     { "output", "with --to: only write that moment as a backup; asks no node", value = "FILE" },
     files.VIA,
@@ -445,16 +445,16 @@ The exit code is 70 if a file is damaged.
       check_secrets(cluster, options.reader:system())
       check_space(cluster, about, job.without_rows)
     end
-    local answer =
+    local response =
       { from_index = about.index, items = about.items, settings = settings, preview = preview }
-    if options.dry_run then return answer, "dry run: nothing has changed" end
+    if options.dry_run then return response, "dry run: nothing has changed" end
     if not options.yes then cluster:confirm "this replaces all data of the cluster" end
     if about.tables and not job.without_rows then send_tables(job, cluster, path) end
     job.answered_at = channel.clock()
-    answer.index = restore(job, cluster, path, options.reader).index
-    return answer,
+    response.index = restore(job, cluster, path, options.reader).index
+    return response,
       ("restored at index %d: %s, as of index %d of the backup"):format(
-        answer.index,
+        response.index,
         backups.items(about),
         about.index
       )

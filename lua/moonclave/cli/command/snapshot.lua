@@ -10,7 +10,7 @@ this by themselves when the log is long (snapshot_log_bytes), and sooner when th
 ]],
   connects = true,
   run = function(_, cluster)
-    local answer = cluster:snapshot()
-    return answer, ("snapshot at index %d, %d bytes"):format(answer.index, answer.size)
+    local response = cluster:snapshot()
+    return response, ("snapshot at index %d, %d bytes"):format(response.index, response.size)
   end,
 }

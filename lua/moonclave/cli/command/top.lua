@@ -6,7 +6,7 @@ local screens = require "moonclave.cli.top.screen"
 local terminal = require "moonclave.cli.shell.terminal"
 local tty = require "moonclave.tty"
 
-local ANSWER_S = 60 -- how long a question waits for its answer
+local ANSWER_S = 60 -- how long a question waits for its response
 
 -- ---- questions, in the last line ----
 
@@ -43,7 +43,7 @@ end
 local function perform(top, doing, id, operation)
   show_message(top, ("%s %s ..."):format(doing, id))
   local done, err = tty.interruptible(operation)
-  if err == tty.interrupted then err = "stopped waiting; it may still be done" end
+  if err == tty.interrupted then err = "stopped waiting; it may still be applied" end
   show_message(
     top,
     ("%s %s: %s"):format(
@@ -151,7 +151,7 @@ scripts, use `moonclave status` instead.
   flags = {
     {
       "addr",
-      "addresses of nodes; asks the first that answers (127.0.0.1:5001)",
+      "addresses of nodes; asks the first that responds (127.0.0.1:5001)",
       value = "HOST:PORT,...",
       default = "127.0.0.1:5001",
     },

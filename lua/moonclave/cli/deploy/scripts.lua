@@ -6,7 +6,7 @@ local source = require "moonclave.cli.check.source"
 
 local M = {}
 
-local ANSWER_S = 2
+local RESPONSE_S = 2
 
 -- Adds to report.problems each secret that a node lacks, because that node could not load api.lua.
 function M.check_secrets(report, cluster, secrets)
@@ -17,9 +17,9 @@ function M.check_secrets(report, cluster, secrets)
   end
   for _, name in ipairs(secrets) do
     local lacking, silent = {}, {}
-    for i, answer in ipairs(cluster.client:ask_each(addresses, "secret/" .. name, ANSWER_S)) do
-      if not answer.result then
-        table.insert(answer.err and silent or lacking, members[i].id)
+    for i, response in ipairs(cluster.client:ask_each(addresses, "secret/" .. name, RESPONSE_S)) do
+      if not response.result then
+        table.insert(response.err and silent or lacking, members[i].id)
       end
     end
     if lacking[1] then

@@ -5,7 +5,7 @@ local sql = require "moonclave.cli.sql"
 
 local M = {}
 
-local ANSWER_S = 2
+local RESPONSE_S = 2
 local INDEX_COPIES = 3 -- in the files of the sort, in the WAL, and in the database
 local ROW_BYTES = 8 -- the overhead of a row, in addition to its values
 local OF_STRING = 'length(CAST("%s" AS BLOB))'
@@ -67,15 +67,15 @@ local function needed_bytes(cluster, tables, timeout)
 end
 
 -- Returns a text that names the members with less than `needed` bytes of free disk space, or nil
--- if there are none. `what` needs that space. Adds a warning for each member that does not answer.
+-- if there are none. `what` needs that space. Adds a warning for each member that does not respond.
 function M.shortage(cluster, what, needed, warnings)
   local needs = ("%s needs about %s of free disk space"):format(what, backups.bytes(needed))
   local members, addresses, short = cluster:members(), {}, {}
   for i, member in ipairs(members) do
     addresses[i] = member.address
   end
-  for i, answer in ipairs(cluster.client:ask_each(addresses, "status", ANSWER_S)) do
-    local free = answer.result and answer.result.disk_free_bytes
+  for i, response in ipairs(cluster.client:ask_each(addresses, "status", RESPONSE_S)) do
+    local free = response.result and response.result.disk_free_bytes
     if not free then
       table.insert(
         warnings,

@@ -68,9 +68,9 @@ local function restored(app, settings, each)
   return machine, size
 end
 
--- Returns a function that answers lookups with the cluster's present rows. It repeats its answers,
--- so that both versions get the same rows for the same reads while clients write. `remote` has the
--- `select`, and gets the `seconds` spent waiting and the `failure`.
+-- Returns a function that answers lookups with the cluster's present rows. It repeats its
+-- responses, so that both versions get the same rows for the same reads while clients write.
+-- `remote` has the `select`, and gets the `seconds` spent waiting and the `failure`.
 local function row_reader(remote, tables)
   local answers = {}
   return lookups.reader(remote, function(lookup)
@@ -129,7 +129,7 @@ local function apply_each(machine, log, last, note)
   end
 end
 
--- Tries the log's commands on both machines. `log` is the answer of the RPC method log/commands.
+-- Tries the log's commands on both machines. `log` is the response of the RPC method log/commands.
 -- Both states already include these commands, so a command that both machines reject now does not
 -- count as failed. Returns a list of { name, tried, before, after, error }: `before` and `after`
 -- count the failures with each version, and `error` is the first error. The list itself has the

@@ -1,6 +1,6 @@
 -- Looks up which keys and rows a running cluster has, for the plan of an import. Commands continue
--- meanwhile, so an answer may be out of date when the import writes. The writes of `--mode missing`
--- therefore check again when they are applied (src/script/fsm/import.c).
+-- meanwhile, so a response may be out of date when the import writes. The writes of `--mode
+-- missing` therefore check again when they are applied (src/script/fsm/import.c).
 local channel = require "moonclave.channel"
 local sql = require "moonclave.cli.sql"
 

@@ -14,7 +14,7 @@ local M = {}
 
 -- The interval for polling whether the nodes are ready, or the REPL has a request.
 local POLL_S = 0.05
-local ASK_S = 1.0 -- how long to wait for a node's answer
+local ASK_S = 1.0 -- how long to wait for a node's response
 local KILL_AFTER_S = 5.0 -- added to the nodes' own stop_timeout_ms
 local SIGINT, SIGTERM = 2, 15
 

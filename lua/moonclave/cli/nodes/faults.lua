@@ -84,7 +84,7 @@ function M.pause(_, nodes)
     signal(node, "STOP")
     node.is_paused = true
   end
-  return ("paused %s; heal() lets %s go on"):format(ids_of(nodes), nodes[2] and "them" or "it")
+  return ("paused %s; heal() resumes %s"):format(ids_of(nodes), nodes[2] and "them" or "it")
 end
 
 -- The named nodes become a side of their own, also if there is a partition already.

@@ -14,7 +14,7 @@ local workflows = require "moonclave.cli.repl.workflows"
 
 local M = {}
 
-local ANSWER_S = 1.0
+local RESPONSE_S = 1.0
 local HEALTH_COLUMNS =
   { "id", "address", "role", "state", "ready", "term", "applied", "behind" }
 
@@ -48,11 +48,11 @@ function M.health(session, members)
   for i, member in ipairs(members) do
     addresses[i] = member.address
   end
-  local answers = session.client:ask_each(addresses, "status", ANSWER_S)
-  local healths = session.client:ask_each(addresses, "health", ANSWER_S)
+  local responses = session.client:ask_each(addresses, "status", RESPONSE_S)
+  local healths = session.client:ask_each(addresses, "health", RESPONSE_S)
   for i, member in ipairs(members) do
     local row = { id = member.id, address = member.address, role = member.role, ready = false }
-    local status, health = answers[i].result, healths[i].result
+    local status, health = responses[i].result, healths[i].result
     if status then
       row.state, row.ready, row.term, row.applied =
         status.role, status.ready, status.term, status.applied_index
@@ -60,7 +60,7 @@ function M.health(session, members)
     else
       row.state = "gone"
       -- "127.0.0.1:5004: Connection refused"
-      says[member.id] = { answers[i].err.message:sub(#member.address + 3) }
+      says[member.id] = { responses[i].err.message:sub(#member.address + 3) }
     end
     if status and health then
       add_problems(says, health)
@@ -80,9 +80,9 @@ end
 
 local CONFIG_COLUMNS = { "name", "value", "default", "scope", "source" }
 
-local function config_rows(answer)
+local function config_rows(response)
   local rows = {}
-  for name, setting in pairs(answer.settings) do
+  for name, setting in pairs(response.settings) do
     local source = setting.source == "changed" and setting.index and "index " .. setting.index
       or setting.source
     rows[#rows + 1] = {
@@ -102,18 +102,18 @@ end
 
 -- Describes a change, as in "trailing_entries becomes 5000 on n1 only, until it restarts". The node
 -- itself rejects unknown settings.
-local function consequence_of_config(changes, answer)
+local function consequence_of_config(changes, response)
   local lines, names = {}, {}
   for name in pairs(changes) do
     names[#names + 1] = tostring(name)
   end
   table.sort(names)
   for i, name in ipairs(names) do
-    local setting = answer.settings[name] or {}
+    local setting = response.settings[name] or {}
     lines[i] = ("%s becomes %s %s"):format(
       name,
       printer.lua(changes[name]),
-      setting.scope == "node" and ("on %s only, until it restarts"):format(answer.id)
+      setting.scope == "node" and ("on %s only, until it restarts"):format(response.id)
         or "in the whole cluster"
     )
   end
@@ -141,12 +141,12 @@ end
 
 -- ---- commands of the program ----
 
--- Runs a command and prints its text; with options.json, returns its answer instead.
+-- Runs a command and prints its text; with options.json, returns its response instead.
 local function run_command(session, name, options)
   local command = require("moonclave.cli.command." .. name)
   command.check(options)
-  local answer, text = command.run(options, session)
-  if options.json then return answer end
+  local response, text = command.run(options, session)
+  if options.json then return response end
   if text then session:print(text) end
 end
 
@@ -270,16 +270,16 @@ function M.install(session, env)
 
   function env.config(changes)
     if changes == nil then
-      local answer = session:rpc "config"
-      session:hint(answer, { rows = config_rows, columns = CONFIG_COLUMNS })
-      return answer
+      local response = session:rpc "config"
+      session:hint(response, { rows = config_rows, columns = CONFIG_COLUMNS })
+      return response
     end
     if type(changes) ~= "table" or next(changes) == nil then
       fail("usage", "config takes a table, as in config{ session_timeout_ms = 7200000 }")
     end
-    local answer = session:ask_leader "config"
-    session:confirm(consequence_of_config(changes, answer))
-    return session:on(answer.id, function() return session:admin("config", changes) end)
+    local response = session:ask_leader "config"
+    session:confirm(consequence_of_config(changes, response))
+    return session:on(response.id, function() return session:admin("config", changes) end)
   end
 
   function env.events(count)
@@ -335,7 +335,7 @@ function M.install(session, env)
       session:confirm("all nodes will switch to the app in " .. app)
     end
     local json = session.style.format == "json" and (dry or session.yes)
-    local answer = run_command(session, "deploy", {
+    local response = run_command(session, "deploy", {
       app,
       dry_run = dry,
       yes = session.yes,
@@ -343,7 +343,7 @@ function M.install(session, env)
       drop_data = options and options.drop_data,
     })
     if not dry then session:ask_app { timeout = 2.0 } end
-    if answer then return answer end
+    if response then return response end
   end
 
   function env.backup(file, options)

@@ -65,13 +65,13 @@ function commands.use(console, rest)
       return console.print("everything goes to " .. rest)
     end
   end
-  usage("\\use: there is no server %s; the members are %s", rest, table.concat(ids, ", "))
+  usage("\\use: there is no node %s; the members are %s", rest, table.concat(ids, ", "))
 end
 
 function commands.all(console, rest)
   if rest == "" then
     console.session.every = true
-    return console.print "everything is done on every member; \\use ends that"
+    return console.print "every input runs on every member; \\use ends that"
   end
   console.run("all(" .. printer.quote(rest) .. ")")
 end

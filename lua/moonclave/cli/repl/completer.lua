@@ -3,7 +3,7 @@ local keywords = require "moonclave.cli.printer".keywords
 
 local M = {}
 
--- These functions take the id of a server.
+-- These functions take the id of a node.
 local TAKES_ID = {
   ["member.remove"] = true,
   ["member.promote"] = true,

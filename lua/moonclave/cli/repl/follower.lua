@@ -1,13 +1,13 @@
 -- Keeps the REPL's prompt up to date with the leader, its term and its applied index. Polls one
 -- node's status over a separate non-blocking connection, so that the user can keep typing while
--- nodes fail. Follows other nodes' hints to the leader. If the node does not answer, tries all
+-- nodes fail. Follows other nodes' hints to the leader. If the node does not respond, tries all
 -- known nodes in turn.
 local channel = require "moonclave.channel"
 local credentials = require "moonclave.client.credentials"
 
 local EVERY_S = 0.25 -- the pause between two polls
-local ANSWER_S = 1.0 -- how long to wait for an answer before asking another node
-local GRACE_S = 0.5 -- how much longer the last status is shown if there is no answer
+local ANSWER_S = 1.0 -- how long to wait for a response before asking another node
+local GRACE_S = 0.5 -- how much longer the last status is shown if there is no response
 local AGAIN_S = 0.15 -- the pause between two attempts to connect
 local HINT_AGAIN_S = 1.0 -- the pause before following a hint to the same leader again
 local NO_PARAMS = "\x90"
@@ -16,7 +16,7 @@ local follower = {}
 follower.__index = follower
 
 -- `addresses` are the first nodes to ask. `fixed` (optional) is the only address to ask, a control
--- socket. `cluster` is the id of the cluster to follow; without it, the first that answers is
+-- socket. `cluster` is the id of the cluster to follow; without it, the first that responds is
 -- followed.
 function follower.new(addresses, fixed, cluster)
   local self = setmetatable({

@@ -72,7 +72,7 @@ function M.install(session, env, folder)
     mailbox:send("requests", name .. " " .. table.concat(ids, " "))
     while unanswered > 0 do
       if channel.clock() > deadline then
-        cluster.fail("timeout", "the process that runs the nodes does not answer")
+        cluster.fail("timeout", "the process that runs the nodes does not respond")
       end
       reply = mailbox:receive "replies"
       if reply then
@@ -113,7 +113,7 @@ function M.install(session, env, folder)
         local text = news(mailbox)
         show(text)
         if channel.clock() > deadline or text and text:find(id .. " ended ", 1, true) then
-          cluster.fail("unavailable", "%s does not answer after its start", id)
+          cluster.fail("unavailable", "%s does not respond after its start", id)
         end
         cluster.sleep(POLL_S)
       end

@@ -28,12 +28,12 @@ local function keys(count) return ("%d key%s"):format(count, count == 1 and "" o
 local function page(about, options)
   local session = about.session
   options.path = about.path
-  local answer, err =
+  local response, err =
     session.client:rpc("state/page", options, { node = session.target, again = true })
   if err and err.code == "not_found" and err.message:find "no table" then
     cluster.fail("not_found", "%s no longer exists: the state has changed", name_of(about))
   end
-  return answer or cluster.explain_call(err, "state/page")
+  return response or cluster.explain_call(err, "state/page")
 end
 
 local function child(about, key, count, copy)
@@ -75,8 +75,8 @@ local function scan(about, range)
     if left <= 0 then return nil end
     if at == #items and more then
       asked.after, asked.limit = after, math.min(left, PAGE_MAX)
-      local answer = page(about, asked)
-      items, at, more = answer.items, 0, answer.more
+      local response = page(about, asked)
+      items, at, more = response.items, 0, response.more
     end
     if at == #items then return nil end
     at, left = at + 1, left - 1
@@ -161,8 +161,8 @@ local cut_string = { __tostring = function(self) return self.text end }
 function M.render(value, style, after, before)
   if not is_handle(value) then return nil end
   local about, shown = value[ABOUT], {}
-  local answer = page(about, { after = after, limit = PAGE_SHOWN })
-  for _, item in ipairs(answer.items) do
+  local response = page(about, { after = after, limit = PAGE_SHOWN })
+  for _, item in ipairs(response.items) do
     if item.bytes then
       local text = ("%s (the start of %d bytes)"):format(
         printer.quote(item.value:sub(1, 60)),
@@ -173,14 +173,14 @@ function M.render(value, style, after, before)
     if item.value == nil then item.value = child(about, item.key, item.count) end
     shown[item.key], after = item.value, item.key
   end
-  local last = (before or 0) + #answer.items
-  about.session.next_page = answer.more and { value, after, last } or nil
-  if not answer.more and not before then return printer.show(shown, style) end
+  local last = (before or 0) + #response.items
+  about.session.next_page = response.more and { value, after, last } or nil
+  if not response.more and not before then return printer.show(shown, style) end
   local note = ("-- keys %d to %d of %d%s"):format(
     (before or 0) + 1,
     last,
-    answer.count,
-    answer.more and "; `more` shows the next" or ""
+    response.count,
+    response.more and "; `more` shows the next" or ""
   )
   return printer.lua(shown, style) .. "\n" .. printer.painter(style.colours)(note, "dim")
 end
@@ -192,12 +192,12 @@ function M.names_at(session, text, prefix)
   for key in text:gmatch "%.([^.]+)" do
     path[#path + 1] = key
   end
-  local answer = session.client:rpc(
+  local response = session.client:rpc(
     "state/page",
     { path = path, prefix = prefix, limit = 200 },
     { node = session.target, timeout = 0.5 }
   )
-  for _, item in ipairs(answer and answer.items or {}) do
+  for _, item in ipairs(response and response.items or {}) do
     if type(item.key) == "string" and item.key:find "^[%a_][%w_]*$" then
       list[#list + 1] = item.key
     end

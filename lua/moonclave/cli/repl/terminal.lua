@@ -37,7 +37,7 @@ end
 
 local function prompt(console)
   local id, what, term, index = console.follower:view()
-  if not id then return painted(console, "no node answers", "1;31") .. "> " end
+  if not id then return painted(console, "no node responds", "1;31") .. "> " end
   local inside = console.session.is_inside and " inside"
     or console.session.every and " all"
     or ""
@@ -184,7 +184,7 @@ end
 
 -- Asks the user for confirmation. The terminal is in its normal mode here.
 local function ask(question)
-  io.stdout:write(help.wrap(question, (tty.size())), "\ngo on? [y/N] ")
+  io.stdout:write(help.wrap(question, (tty.size())), "\ncontinue? [y/N] ")
   io.stdout:flush()
   local answer = io.stdin:read "l"
   if not answer then

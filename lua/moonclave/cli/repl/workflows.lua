@@ -176,13 +176,13 @@ end
 local function show_as(session, functions, name, text)
   local call = functions[name]
   functions[name] = function(...)
-    local arguments, answer = ..., call(...)
+    local arguments, response = ..., call(...)
     local app = session:ask_app { timeout = APP_S } -- a deploy may just have moved the lines
     session:hint(
-      answer,
+      response,
       { text = function(value, style) return text(app, arguments or {}, value, style) end }
     )
-    return answer
+    return response
   end
 end
 

@@ -89,7 +89,7 @@ function M.find(select, schema, lookup, filter)
   return select_page(select, statement, arguments, lookup.limit)
 end
 
--- Converts the results of M.find to the answer for the machine.
+-- Converts the results of M.find to the response for the machine.
 function M.with_rows(lookup, rows, has_more)
   local pieces = {}
   for i, row in ipairs(rows) do
@@ -98,7 +98,7 @@ function M.with_rows(lookup, rows, has_more)
   return lookup.base, table.concat(pieces), has_more
 end
 
--- Returns the answer that makes the next entry take its rows from this read record.
+-- Returns the response that makes the next entry take its rows from this read record.
 function M.with_record(lookup, record) return lookup.applied + 1, record end
 
 -- Adds the read records of the entries after `index`, up to `last`, to a table by index.

@@ -8,7 +8,7 @@ local lookups = require "moonclave.cli.rows.lookups"
 local replicas = require "moonclave.replica"
 local writer = require "moonclave.cli.archive.writer"
 
-local ANSWER_S, PIECE_S, POLL_S = 3.0, 60.0, 0.2
+local RESPONSE_S, PIECE_S, POLL_S = 3.0, 60.0, 0.2
 local ROWS_SCHEMA = "\x92\x00" -- the beginning of that change (src/host/sql/rows.h)
 local LAST = math.maxinteger
 
@@ -19,9 +19,9 @@ local function last_of_majority(node, status)
   for _, server in ipairs(status.configuration) do
     addresses[#addresses + 1] = server.votes and server.current_address or nil
   end
-  for _, answer in ipairs(node.client:ask_each(addresses, "status", ANSWER_S)) do
-    if answer.result and answer.result.cluster == status.cluster then
-      answered, last = answered + 1, math.max(last, answer.result.last_index)
+  for _, response in ipairs(node.client:ask_each(addresses, "status", RESPONSE_S)) do
+    if response.result and response.result.cluster == status.cluster then
+      answered, last = answered + 1, math.max(last, response.result.last_index)
     end
   end
   return answered > #addresses // 2 and last or nil

@@ -14,13 +14,13 @@
 --   connects            true if the command talks to a cluster, which adds the flags --addr, --json
 --                       and --timeout; or a function(options) that decides for each run
 --   check(options)      runs before connecting, and raises an error if the options are invalid. If
---                       it returns an answer, `run` is not called.
---   unreachable(err)    runs instead of `run` if no node answers
+--                       it returns a response, `run` is not called.
+--   unreachable(err)    runs instead of `run` if no node responds
 --   run(options, cluster)
 --                       executes the command, and raises errors as { code, message }
 --
 -- `options` has the flags by name and the arguments by number. `cluster` (../cluster.lua) is given
--- if the command connects. `run` returns the answer for --json, the readable text, the exit code
+-- if the command connects. `run` returns the response for --json, the readable text, the exit code
 -- (default 0), and an action for the C code to take after the Lua state is closed:
 -- `{ start = the options of a node }`.
 --
@@ -72,11 +72,11 @@ append(BUILT_IN, M.UNLISTED)
 local CONNECTION_FLAGS = {
   {
     "addr",
-    "addresses of nodes; asks the first that answers (127.0.0.1:5001)",
+    "addresses of nodes; asks the first that responds (127.0.0.1:5001)",
     value = "HOST:PORT,...",
     default = "127.0.0.1:5001",
   },
-  { "json", "the answer as JSON" },
+  { "json", "print the result as JSON" },
   flags.SECRET,
   flags.CONFIG,
   { "timeout", "how long to wait (60)", value = "SECONDS", min = 1, max = 86400, default = 60 },

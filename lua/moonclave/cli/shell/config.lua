@@ -53,11 +53,11 @@ local function run(path)
       error(path .. " runs for too long: is there an endless loop?", 0)
     end
   end, "", STEPS_PER_CALL)
-  local answer = chunk()
-  if type(answer) ~= "table" then
-    error(("%s must return a table, it returned %s"):format(path, type(answer)), 0)
+  local response = chunk()
+  if type(response) ~= "table" then
+    error(("%s must return a table, it returned %s"):format(path, type(response)), 0)
   end
-  return answer
+  return response
 end
 
 -- Returns the file's table. Errors name the file and the line.
@@ -66,20 +66,20 @@ function M.read(path)
   if not file then error(errors.new("not_found", "cannot read the config file " .. why), 0) end
   local text = file:read "a" or ""
   file:close()
-  local done, answer = pcall(run, path)
+  local done, response = pcall(run, path)
   debug.sethook()
   -- Lua's message may quote any part of the file.
   if not done and (credentials.holds_secret(text) or credentials.redact(text) ~= text) then
-    answer = (
+    response = (
       "%s holds a secret, a token or a private key, so Lua's message is not shown: "
       .. "a config file returns a "
       .. "table, and names the secret's file in secret_file"
     ):format(path)
   end
   if not done then
-    error(errors.new("script_error", "the config file is not valid: " .. tostring(answer)), 0)
+    error(errors.new("script_error", "the config file is not valid: " .. tostring(response)), 0)
   end
-  return answer
+  return response
 end
 
 return M

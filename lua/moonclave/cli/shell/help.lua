@@ -12,7 +12,7 @@ local FLAG_COLUMN = 28 -- the description of a flag begins in this column
 local FOUND_MAX = 10
 
 M.EXIT_CODES = {
-  { 0, "done" },
+  { 0, "success" },
   { 1, "failed; the last line says why" },
   { 2, "wrong usage" },
   {

@@ -72,11 +72,11 @@ local function connect(command, options)
 end
 
 local function answer_of(command, options)
-  local answer, text
+  local response, text
   if command.check then
-    answer, text = command.check(options)
+    response, text = command.check(options)
   end
-  if answer ~= nil then return answer, text end
+  if response ~= nil then return response, text end
   local connected, cluster = pcall(connect, command, options)
   if connected then
     local _ <close> = cluster
@@ -99,9 +99,9 @@ local function run(name, command, words)
   end
   local options = flags.parse(name, command, words)
   if options.secret_file then credentials.use(options.secret_file) end
-  local answer, text, status, next = answer_of(command, options)
-  if options.json and answer ~= nil then
-    write(require "moonclave.cli.printer".json(answer))
+  local response, text, status, next = answer_of(command, options)
+  if options.json and response ~= nil then
+    write(require "moonclave.cli.printer".json(response))
   elseif text and text ~= "" then
     write(text)
   end

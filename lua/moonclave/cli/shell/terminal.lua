@@ -33,14 +33,14 @@ function terminal:confirm(what)
   self:print(what)
   if self.yes then return end
   io.stdout:flush()
-  io.stderr:write "go on? [y/N] "
+  io.stderr:write "continue? [y/N] "
   if not (io.read() or ""):find "^[yY]" then fail("usage", "not done") end
 end
 
 terminal.__close = function(self) self.client:close() end
 
--- Connects to one node. Returns nil and the reason if the node does not answer. If the node rejects
--- the credentials, the third result is an error that says so.
+-- Connects to one node. Returns nil and the reason if the node does not respond. If the node
+-- rejects the credentials, the third result is an error that says so.
 local function open(address, seconds)
   flags.check_address(address)
   local client, err =
@@ -49,7 +49,7 @@ local function open(address, seconds)
   if err.code == "unauthorized" then
     return nil, err.message, cluster.explain_rejection(err, address)
   end
-  local why = err.message:match "^no node answers %((.*)%)$" or err.message
+  local why = err.message:match "^no node responds %((.*)%)$" or err.message
   return nil, why:sub(1, #address + 2) == address .. ": " and why:sub(#address + 3) or why
 end
 
@@ -73,7 +73,7 @@ local function open_any(addresses)
   if fallback then return fallback, fallback_address end
   local all = table.concat(failures, ", ")
   local nobody = failures[2] and ("none of %d addresses answers: %s"):format(#failures, all)
-    or all:gsub(" %(", ": no node answers (", 1)
+    or all:gsub(" %(", ": no node responds (", 1)
   local err = errors.new(
     "unavailable",
     nobody .. ": is a node running there? --addr HOST:PORT names another"

@@ -61,7 +61,7 @@ end
 local function take_answer(self, node, answer)
   local status, now = answer.result, channel.clock()
   if status and node.silent > 0 then event(self, "%s answers again", node.id) end
-  if not status and node.silent == 0 then event(self, "%s does not answer", node.id) end
+  if not status and node.silent == 0 then event(self, "%s does not respond", node.id) end
   node.status, node.seconds, node.silent =
     status, answer.seconds, status and 0 or node.silent + 1
   if not status then
@@ -144,7 +144,7 @@ local function ask_app(self)
   table.sort(self.tables, function(a, b) return a.bytes > b.bytes end)
 end
 
--- Notices elections. Returns the highest term, or nil if no node answers.
+-- Notices elections. Returns the highest term, or nil if no node responds.
 local function notice_leader(self)
   local leader, term
   for _, node in ipairs(self.nodes) do

@@ -112,7 +112,7 @@ local function draw_node(self, top, node, chosen, width, last, window)
     return line(
       self,
       chosen and "7" or "31",
-      "%s %-10.10s %-8.8s does not answer   %s",
+      "%s %-10.10s %-8.8s does not respond  %s",
       pointer,
       node.id,
       member.role,

@@ -17,7 +17,7 @@ async function send(path, body, { headers, signal }) {
   const answer = await fetch(path, {
     method: body === undefined ? "GET" : "POST", body: JSON.stringify(body), cache: "no-store", signal,
     headers: { "content-type": "application/json", ...token && { authorization: `Bearer ${token}` }, ...headers },
-  }).catch(() => { throw new Error("The node did not answer.") });
+  }).catch(() => { throw new Error("The node did not respond.") });
   if (answer.ok) return answer;
   const { error } = await answer.text().then(parse).catch(() => ({}));
   throw Object.assign(new Error(error?.message ?? answer.statusText), { status: answer.status, error });

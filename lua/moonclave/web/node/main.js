@@ -1,4 +1,4 @@
-// The frame of the page: sections, theme, token, and the question to the node once a second.
+// The frame of the dashboard: sections, theme, token, and the question to the node once a second.
 import { $, clock, facts, h, millis, show } from "./dom.js";
 import { ask, holder, role, sleep, token } from "./http.js";
 import * as app from "./app.js";
@@ -44,12 +44,12 @@ async function refresh() {
 }
 
 function showGone(error) {
-  const name = status ? `${status.id}, the node of this page,` : "The node of this page";
+  const name = status ? `${status.id}, the node of this dashboard,` : "The node of this page";
   const others = status?.configuration.map(server => server.id).filter(id => id !== status.id) ?? [];
   document.title = "No answer · Moonclave";
-  show($("gone"), h("h2", {}, name, error.status ? ` rejects: ${error.message}` : " does not answer"),
+  show($("gone"), h("h2", {}, name, error.status ? ` rejects: ${error.message}` : " does not respond"),
     heardAt && `What you see is from ${clock(heardAt)}. `,
-    others.length > 0 && `The cluster may be fine: open the page of ${others.join(" or ")}. `,
+    others.length > 0 && `The cluster may be fine: open the dashboard of ${others.join(" or ")}. `,
     "This page keeps trying.");
 }
 

@@ -52,7 +52,7 @@ function way(fields) {
 }
 const ASKS = ["command", "query", "request about a session", "command under a key"];
 const asked = (fields) => (fields.query ? (CONSISTENCY[fields.consistency] + " query").trim() : ASKS[fields.asks]);
-const SETTLED = { pending: "is pending", answered: "is answered", definite: "is certainly not done",
+const SETTLED = { pending: "is pending", answered: "is answered", definite: "is certainly not applied",
   unknown: "has an unknown outcome" };
 
 const WORDS = {

@@ -346,7 +346,7 @@ function drawLegend() {
       row((pen) => { pen.fillStyle = color("--fault"); pen.fill(new Path2D("M18 5h9l-4.5 7z")); }, "a fault"),
       element("h2", { text: "clients" }),
       row(bar(color("--o-yes"), .85), "command answered (paler: a query)"),
-      row(bar(color("--o-no"), .85), "certainly not done"),
+      row(bar(color("--o-no"), .85), "certainly not applied"),
       row(bar((pen) => hatch(pen, "legend3", color("--o-unknown"), 4, color("--o-unknown"))), "outcome unknown")),
     element("div", {},
       element("h2", { text: "messages" }),

@@ -1,6 +1,6 @@
 /*
  * The membership that a healed cluster converges to, and what must hold then: every member has the
- * same state, no other server takes part, no acknowledged command is missing, and the preferred
+ * same state, no other node takes part, no acknowledged command is missing, and the preferred
  * server leads.
  */
 #include "native/sim/extension.h"

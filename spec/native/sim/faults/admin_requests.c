@@ -159,7 +159,7 @@ static void settle(struct sim *sim, struct sim_admin_request *admin, enum sim_ou
         sim->extra->deploys.unsure = true;
 }
 
-/* A dead node does not answer. */
+/* A dead node does not respond. */
 void sim_admin_node_died(struct sim_node *node)
 {
     struct sim *sim = node->sim;

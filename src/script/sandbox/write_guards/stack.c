@@ -35,8 +35,8 @@ static bool is_shallow(lua_State *L)
 }
 
 /* Only the count of slots decides, but counting is slow. The free space on Lua's stack depends on
- * the VM's history, but by less than SLOTS_SLACK. So that space gives the answer wherever it is far
- * enough from the limit. */
+ * the VM's history, but by less than SLOTS_SLACK. So that space gives the response wherever it is
+ * far enough from the limit. */
 bool stack_is_too_deep(lua_State *L, bool had_large_block)
 {
     lua_Debug frame;

@@ -280,7 +280,7 @@ function Run:answer(outcome)
   return (outcome.code == "ok" and "" or outcome.code .. " ") .. self:text(outcome.answer)
 end
 
--- The answer to a batch of the Redis port becomes a list, with the answer to each call that has
+-- The response to a batch of the Redis port becomes a list, with the response to each call that has
 -- run.
 local function unpack_batch(entry, outcome)
   if not outcome or outcome.code ~= "ok" or type(entry.payload) ~= "table" then return end
@@ -480,7 +480,7 @@ function Run:migrate(index)
   io.write(printer.json { type = "migrate", index = index, changes = changes }, "\n")
 end
 
--- Compares the answers, the rows, and the values that either app has changed.
+-- Compares the responses, the rows, and the values that either app has changed.
 function Run:compare(entry, outcome, changes, other)
   local differences = {}
   for _, list in ipairs { changes, self.next_copy:update(other.written) } do
@@ -808,7 +808,7 @@ examples. --query also works on a backup that has no history.
     { "folded", "write the profile as folded stacks, for other tools", value = "FILE" },
     {
       "debug",
-      "open a prompt inside the command of this entry",
+      "open the debugger inside the command of this entry",
       value = "INDEX",
       min = 1,
       max = math.maxinteger,

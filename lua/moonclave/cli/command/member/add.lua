@@ -25,13 +25,13 @@ instead.
   },
   check = function(options) flags.check_address(options[2]) end,
   run = function(options, cluster)
-    local answer = cluster:add {
+    local response = cluster:add {
       id = options[1],
       address = options[2],
       learner = options.learner or false,
       force = options.force or false,
       labels = labels.read("--label", options.label),
     }
-    return answer, ("%s is a %s"):format(options[1], options.learner and "learner" or "voter")
+    return response, ("%s is a %s"):format(options[1], options.learner and "learner" or "voter")
   end,
 }

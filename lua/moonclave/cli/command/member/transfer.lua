@@ -11,7 +11,7 @@ election timeout, the leader stays the same.
   connects = true,
   arguments = { "ID" },
   run = function(options, cluster)
-    local answer = cluster:transfer(options[1])
-    return answer, answer.leader .. " leads"
+    local response = cluster:transfer(options[1])
+    return response, response.leader .. " leads"
   end,
 }

@@ -13,7 +13,7 @@ local view = require "moonclave.cli.shell.folder"
 local ONLY_VOTER =
   "this node is the only voter: the rows on intact pages and in the log can be saved"
 
-local CONNECT_S, ANSWER_S = 1.5, 3.0
+local CONNECT_S, RESPONSE_S = 1.5, 3.0
 local MIB = 1 << 20
 
 -- For each part of the folder, the consequence of damage to that part.
@@ -84,12 +84,12 @@ local function ask(about, peer)
     moonclave.connect { addresses = { peer.address }, timeout = CONNECT_S, session = false }
   local status
   if client then
-    status, err = client:rpc("status", nil, { address = peer.address, timeout = ANSWER_S })
+    status, err = client:rpc("status", nil, { address = peer.address, timeout = RESPONSE_S })
   end
   if not status then
     peer.rejection = err.code == "unauthorized"
       and cluster.explain_rejection(err, peer.address).message
-    peer.why = err.message:match "^no node answers %(.-: (.*)%)$" or err.message
+    peer.why = err.message:match "^no node responds %(.-: (.*)%)$" or err.message
     return peer
   end
   peer.id, peer.status = status.id, status

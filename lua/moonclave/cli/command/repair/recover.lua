@@ -6,7 +6,7 @@ local folders = require "moonclave.folders"
 local moonclave = require "moonclave"
 local view = require "moonclave.cli.shell.folder"
 
-local ANSWER_S = 1.5
+local RESPONSE_S = 1.5
 
 -- Raises an error if the folder cannot be recovered.
 local function check(folder, about, id)
@@ -101,11 +101,11 @@ local function compare_running(about, others)
     local client <close> = server.address
       and moonclave.connect {
         addresses = { server.address },
-        timeout = ANSWER_S,
+        timeout = RESPONSE_S,
         session = false,
       }
     local status = client
-      and client:rpc("status", nil, { address = server.address, timeout = ANSWER_S })
+      and client:rpc("status", nil, { address = server.address, timeout = RESPONSE_S })
     if status and status.cluster == about.cluster then
       check_not_ahead(
         ("%s, which runs at %s,"):format(status.id, server.address),

@@ -16,7 +16,7 @@ local terminals = require "moonclave.cli.shell.terminal"
 local view = require "moonclave.cli.shell.folder"
 local writer = require "moonclave.cli.archive.writer"
 
-local ANSWER_S = 2.0
+local RESPONSE_S = 2.0
 local KEYS_SHOWN = 20 -- of the lost rows of one table
 
 -- ---- the plan (see salvage/rows.lua) ----
@@ -238,11 +238,11 @@ local function check_running(sources)
     local client <close> = server.address
       and moonclave.connect {
         addresses = { server.address },
-        timeout = ANSWER_S,
+        timeout = RESPONSE_S,
         session = false,
       }
     local status = client
-      and client:rpc("status", nil, { address = server.address, timeout = ANSWER_S })
+      and client:rpc("status", nil, { address = server.address, timeout = RESPONSE_S })
     if status and status.cluster == sources.cluster and status.tables == "ok" then
       fail(
         "conflict",
@@ -284,7 +284,7 @@ local function replace_tables(plan, tables, options, terminal, scratch)
     fail(
       "conflict",
       "nothing was changed: %s may have the lost rows. Stop each, and give its folder, or a copy, "
-        .. "with --from. To go on without them, move tables.* out of their folders and add --force",
+        .. "with --from. To continue without them, move tables.* out of their folders and add --force",
       table.concat(absent, ", ")
     )
   end
@@ -388,7 +388,7 @@ For an archive, make a backup first: `moonclave restore DIR --to latest --output
       "where rows are missing, also take those that may have changed since",
     },
     { "force", "even if rows are lost and the folders of some members were not given" },
-    { "json", "print the answer as JSON; needs --yes if rows are lost" },
+    { "json", "print print the result as JSON; needs --yes if rows are lost" },
     { "yes", "do not ask for confirmation" },
   },
   run = function(options)

@@ -1,6 +1,6 @@
 local flags = require "moonclave.cli.shell.flags"
 
-local ANSWER_S = 5.0
+local RESPONSE_S = 5.0
 
 -- Raises an error if a member has applied the entry. In that case the entry does not crash every
 -- node, and that member would have to stop after a skip.
@@ -8,7 +8,7 @@ local function ask_members(cluster, index, force)
   local unknown = 0
   for _, member in ipairs(cluster:rpc "members") do
     local status, err =
-      cluster.client:rpc("status", nil, { address = member.address, timeout = ANSWER_S })
+      cluster.client:rpc("status", nil, { address = member.address, timeout = RESPONSE_S })
     if not status then
       io.stderr:write(("%s cannot be asked: %s\n"):format(member.id, err.message))
       unknown = unknown + 1
@@ -53,8 +53,8 @@ member instead.
   arguments = { "INDEX" },
   needs = 1,
   flags = {
-    { "force", "even if some members do not answer" },
-    { "json", "print the answer as JSON; needs --yes" },
+    { "force", "even if some members do not respond" },
+    { "json", "print print the result as JSON; needs --yes" },
     { "yes", "do not ask for confirmation" },
   },
   check = function(options)

@@ -30,15 +30,16 @@ app has stored in its state do not change, so they may lie in the future afterwa
 ]],
   connects = true,
   flags = {
-    { "json", "print the answer as JSON; needs --yes" },
+    { "json", "print print the result as JSON; needs --yes" },
     { "yes", "do not ask for confirmation" },
   },
   run = function(options, cluster)
     if not options.yes then cluster:confirm(consequence(cluster)) end
-    local answer = cluster:admin "rewind"
-    if answer.back_ms == 0 then
-      return answer, "the replicated time is not ahead: there is nothing to do"
+    local response = cluster:admin "rewind"
+    if response.back_ms == 0 then
+      return response, "the replicated time is not ahead: there is nothing to do"
     end
-    return answer, ("the replicated time is set back by %.1f s"):format(answer.back_ms / 1000)
+    return response,
+      ("the replicated time is set back by %.1f s"):format(response.back_ms / 1000)
   end,
 }
