@@ -74,7 +74,7 @@ describe("the commands", function()
       assert(list:find("\n  " .. last .. "  +[^\n]+") or list:find("`" .. last .. "[ `]"), name)
     end
     local exits =
-      { [0] = "done", [1] = "failed", [2] = "wrong usage", [70] = "damaged", [74] = "disk" }
+      { [0] = "success", [1] = "failed", [2] = "wrong usage", [70] = "damaged", [74] = "disk" }
     for status, meaning in pairs(exits) do
       assert.matches(("\n  %d +[^\n]*%s"):format(status, meaning), text)
     end
@@ -405,7 +405,7 @@ _moonclave
     assert.same({}, offered("sim", "one.lua", ""))
     assert.same({ "get", "list", "set" }, offered("config", ""))
     assert.same({ "an app", "data" }, offered("repair", "doctor", "--json", ""))
-    assert.same({ "start", "status" }, offered("help", "sta"))
+    assert.same({ "start", "start-a-cluster", "status" }, offered("help", "sta"))
     assert.same({ "add", "address" }, offered("help", "member", "ad"))
     assert.same({ "one.lua" }, offered("sim", "--", "on"))
   end)

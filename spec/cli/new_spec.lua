@@ -91,7 +91,8 @@ describe("moonclave new", function()
     local bare <close> = shell.folder()
     shell.must("cp '%s' '%s/moonclave'", shell.program, bare.path)
     local code, text = shell.run(
-      "cd '%s/shop' && unset LUA_PATH LUA_CPATH LUA_PATH_5_4 LUA_CPATH_5_4 && MOONCLAVE='%s/moonclave' busted",
+      "cd '%s/shop' && unset LUA_PATH LUA_CPATH LUA_PATH_5_4 LUA_CPATH_5_4 "
+        .. "&& MOONCLAVE='%s/moonclave' busted",
       folder.path,
       bare.path
     )

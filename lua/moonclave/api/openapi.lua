@@ -290,7 +290,7 @@ return {
     responses = {
       Failure = {
         content = json { ["$ref"] = "#/components/schemas/Failure" },
-        description = "429, 503: not applied; try again. 504: perhaps applied; try again with the same "
+        description = "429, 503: not applied; retry. 504: perhaps applied; retry with the same "
           .. "Idempotency-Key.",
       },
     },

@@ -476,7 +476,8 @@ function M.answer(world, answer, lease_ms)
   if not is_current and not counts_late(call, answer) then
     return nil,
       "lease_ended",
-      "the attempt was answered before, or its lease has ended: the call continues with the same key"
+      "the attempt was answered before, or its lease has ended: "
+        .. "the call continues with the same key"
   end
   if not is_well_formed(answer) then
     return nil,

@@ -458,7 +458,10 @@ describe("moonclave repl", function()
       )
       assert.equal(
         "n1\n0\n2\n{ 1 }\nfunction\n",
-        eval "status().id, events.counts{}.ready, repl.count{ 5, 6 }, repl.show{ 1 }, type(repl.member.add)"
+        eval(
+          "status().id, events.counts{}.ready, repl.count{ 5, 6 }, repl.show{ 1 }, "
+            .. "type(repl.member.add)"
+        )
       )
       assert.matches("^config{.*\nrepl%.config%(%)", eval 'help "config"')
       assert.matches("events%.push", eval 'help "events"')
@@ -720,7 +723,10 @@ error "not reached"
       assert.is_nil(text:find "\27")
       assert.matches("^id  address +role   state     match  lag  contact\nn1  ", text)
       assert.is_truthy(
-        text:find "  commands: append%b{}%s+cas%b{}%s+delete%b{}%s+put%b{}\n  queries:  get%b{}%s+list",
+        text:find(
+          "  commands: append%b{}%s+cas%b{}%s+delete%b{}%s+put%b{}\n"
+            .. "  queries:  get%b{}%s+list"
+        ),
         text
       )
     end)

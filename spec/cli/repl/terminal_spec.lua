@@ -253,8 +253,8 @@ n2 leader t3 #10>]]
       screen:type 'member.remove "n1"\n'
       shows [[
 n2 leader t3 #10> member.remove "n1"
-removing n1 leaves 3 voters: n4 does not respond, so the cluster will not survive
-a failure
+removing n1 leaves 3 voters: n4 does not respond, so the cluster will not
+survive a failure
 continue? [y/N] ]]
       screen:type "n\n"
       shows [[

@@ -284,7 +284,8 @@ local function replace_tables(plan, tables, options, terminal, scratch)
     fail(
       "conflict",
       "nothing was changed: %s may have the lost rows. Stop each, and give its folder, or a copy, "
-        .. "with --from. To continue without them, move tables.* out of their folders and add --force",
+        .. "with --from. To continue without them, move tables.* out of their "
+        .. "folders and add --force",
       table.concat(absent, ", ")
     )
   end
