@@ -694,6 +694,16 @@ describe("a workflow is suspended, and its wake-up is rolled back,", function()
       'flow:add_compensation("flows.cancel", {})',
       'step 3, compensation "flows.cancel", would fail: ',
     },
+    {
+      "by a string that it returns as an error",
+      'return nil, "no"',
+      "to reject, write error {",
+    },
+    {
+      "by returning false and an error",
+      'return false, { code = "no" }',
+      "to reject, write error {",
+    },
     { "by a wrong time", 'flow:sleep "1s"', "flow:sleep takes a number of milliseconds" },
     { "by a missing colon", 'flow.call "x"', "write flow:call(...), with a colon" },
   } do

@@ -593,6 +593,7 @@ describe("an app with users", function()
       for token, why in pairs {
         raises = "api.lua:%d+: private words",
         text = "it returned a string",
+        text_error = "to reject, write error {",
         no_id = "id is not a string",
         not_plain = "greet: a function",
         huge = "a user of %d+ bytes",

@@ -16,17 +16,16 @@ for name in ("say caller sweep_soon crash inbox inbox_of me echo notice broken")
 end
 
 local SPECIAL = {
-  rejected = function() return nil, { code = "unauthorized", message = "this token is forged" } end,
-  down = function() return nil, { code = "unavailable", message = "the key server is down" } end,
-  stopping = function()
-    return nil, { code = "shutting_down", message = "this node is stopping" }
-  end,
+  rejected = function() error { code = "unauthorized", message = "this token is forged" } end,
+  down = function() error { code = "unavailable", message = "the key server is down" } end,
+  stopping = function() error { code = "shutting_down", message = "this node is stopping" } end,
   unreachable = function() return require("moonclave.http").request { url = "private words" } end,
   sends_headers = function(request)
     return cluster.query("echo", request.headers) and { id = "ann" }
   end,
   raises = function() error "private words" end,
   text = function() return "ann" end,
+  text_error = function() return nil, "forged" end,
   no_id = function() return { id = 7 } end,
   not_plain = function() return { id = "ann", greet = print } end,
   huge = function() return { id = "ann", picture = ("x"):rep(5000) } end,
