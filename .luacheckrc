@@ -42,5 +42,6 @@ files["spec"] = { std = "+busted" }
 files["spec/workflows/mixed"] = { std = "fsm" }
 files["spec/clients/fsm.lua"] = { std = "fsm" }
 files["spec/support/ledger"] = { std = "fsm" }
+files["spec/sim/idle/fsm.lua"] = { std = "fsm" }
 files["spec/sim/timed/fsm.lua"] = { std = "fsm" }
 files["spec/sim/timed/alarms.lua"] = { std = "fsm" }

@@ -3,6 +3,7 @@
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local files = require "moonclave.cli.archive.files"
+local iso8601 = require "moonclave.iso8601"
 local shell = require "support.shell"
 local shim = require "support.shim"
 local uv = require "luv"
@@ -27,7 +28,8 @@ function fsm.commands.spin(_, _, ctx)
   log "burns"
   while true do end
 end
---fsm.sql = { tables = { items = { key = { "n" }, columns = { n = "integer", time = "integer" } } } }
+--fsm.sql = { tables = { items = { key = { "n" }, columns = { n = "integer", time = "integer" } } }
+--}
 return fsm]]
 
 -- A command with rclone's subcommands, for remote paths that begin with "far:". It fails while a
@@ -888,7 +890,7 @@ describe("the command line of an archive", function()
       ["2026-12-26T11:00:05-0330"] = 0,
       ["2026-12-26 14:30 UTC"] = -5000,
     } do
-      assert.equal(1798295405000 + ms, files.parse_time(text), text)
+      assert.equal(1798295405000 + ms, iso8601.parse(text), text)
     end
     for _, text in ipairs {
       "14:30",
@@ -899,7 +901,7 @@ describe("the command line of an archive", function()
       "2026-12-26T14:30:5",
       "2026-12-26T14:30.5",
     } do
-      assert.is_nil(files.parse_time(text), text)
+      assert.is_nil(iso8601.parse(text), text)
     end
   end)
 

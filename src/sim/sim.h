@@ -135,8 +135,9 @@ struct sim_front {
 struct sim_options {
     uint64_t seed;
     unsigned nodes; /* the size of the cluster, without the extension's spares; 0: drawn, 3 or 5 */
-    unsigned clients;                    /* 0: drawn, 1 to 20 */
-    uint64_t safety_us;                  /* virtual length of the safety phase; 0: drawn */
+    unsigned clients;   /* 0: drawn, 1 to 20 */
+    uint64_t safety_us; /* virtual length of the safety phase; 0: drawn */
+    uint64_t start_ms;  /* the wall time at the beginning, since 1970; 0: a fixed day in 2023 */
     uint64_t state_bytes_max;            /* the cluster's setting; 0: no limit */
     const struct sim_workload *workload; /* null: the extension's (extension.h) */
     const struct sim_front *front;       /* may be null */

@@ -11,11 +11,13 @@ local core = require "moonclave.simcore"
 local errors = require "moonclave.client.errors"
 local fronts = require "moonclave.sim.front"
 local fsm = require "moonclave.fsm"
+local iso8601 = require "moonclave.iso8601"
 local live = require "moonclave.client.live"
 local names = require "moonclave.sim.names"
 
 local M = {}
 
+local DEFAULT_START = "2023-11-14T22:13:20Z"
 local STEP_US = 500 -- how often to check for a response, in virtual time
 local PATIENCE_US = 600 * 1000000 -- a longer wait, in virtual time, counts as a hang
 
@@ -28,6 +30,7 @@ cluster.__index = cluster
 ---@field config? table    the app's config, which fsm.init and api.start get
 ---@field nodes? integer    1 to 7, named n1, n2 ...; default 3
 ---@field seed? integer     default 1
+---@field start? string     the date and time at which the nodes start: "2031-01-31T09:00:00Z"
 ---@field disk? "model"|"sqlite"  only for Moonclave's own specs
 ---@field model? moonclave.model  default: the one of the app's sim.lua
 ---@field settle? boolean   false: do not wait for a leader
@@ -47,6 +50,7 @@ local OPTIONS = {
   app = "string",
   nodes = "number",
   seed = "number",
+  start = "string",
   disk = "string",
   model = "table",
   settle = "boolean",
@@ -79,6 +83,15 @@ local function check_options(options)
   if not options.app then
     error("sim.cluster needs an app: a folder with an fsm.lua, or a .lua file", 3)
   end
+end
+
+local function parse_start(text)
+  local year = tonumber(text:sub(1, 4)) or 0
+  return year > 1970 and year < 2100 and iso8601.parse(text)
+    or error(
+      'sim.cluster: start must be a time from 1971 to 2099, like "2031-01-31T09:00:00Z"',
+      3
+    )
 end
 
 local function ended(self, reported)
@@ -118,6 +131,7 @@ function M.new(options)
     { operations = {}, served = {}, seed = options.seed or 1, names = {}, numbers = {} },
     cluster
   )
+  self.start_ms = parse_start(options.start or DEFAULT_START)
   self.model = options.model or app:scenario().model
   for i = 1, nodes do
     self.names[i] = "n" .. i
@@ -132,6 +146,7 @@ function M.new(options)
     bundle = app.bundle,
     nodes = nodes,
     seed = self.seed,
+    start_ms = self.start_ms,
     disk = options.disk,
     config = next(options.config or {}) and core.pack(options.config),
     ended = function(reported) ended(self, reported) end,
@@ -187,7 +202,11 @@ local function until_true(self, so, what, max_us)
   end
 end
 
----Returns the virtual time in seconds.
+---Returns the virtual date and time in milliseconds since 1970, the unit of `ctx.time`.
+---@return integer
+function cluster:time() return self.start_ms + open_box(self):now() // 1000 end
+
+---Returns the virtual seconds since the cluster was started.
 ---@return number
 function cluster:now() return open_box(self):now() / 1e6 end
 

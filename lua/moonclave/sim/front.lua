@@ -11,7 +11,7 @@ local secret = require "moonclave.secret"
 local M = {}
 
 local LEVELS = { [0] = "debug", "info", "warn", "error" }
-local TOKEN_UNTIL_S = 4102444800 -- the year 2100
+local TOKEN_UNTIL_S = 7258118400 -- the year 2200
 local STEP_S = 0.001 -- how often to check for an event of a stream, in virtual time
 local NOT_SERVED = '"message":"the test kit does not serve'
 

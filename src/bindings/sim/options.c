@@ -250,6 +250,7 @@ static void read_plain_options(lua_State *L, struct sim_options *options)
         {"clients", AT(clients)},
         {"duration_us", AT(safety_us)},
         {"state_bytes_max", AT(state_bytes_max)},
+        {"start_ms", AT(start_ms)},
         {"steps", AT(steps_max)},
         {"frequent", AT(frequent)},
         {"late", AT(late)},

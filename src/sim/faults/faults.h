@@ -45,8 +45,6 @@ void faults_split(struct sim *sim, uint64_t side, unsigned bridge);
 
 /* ---- clocks.c ---- */
 
-#define WALL_BEGAN_MS 1700000000000u /* what a correct wall clock shows when a run begins */
-
 struct sim_clocks {
     int64_t farthest_ms[SIM_NODES_MAX]; /* how far each node's clock has ever been ahead */
     raft_term term;                     /* the term of the last entry that a leader has stamped */

@@ -117,7 +117,8 @@ static uint64_t port_now_us(void *context)
 static uint64_t port_wall_ms(void *context)
 {
     const struct sim_node *node = context;
-    return WALL_BEGAN_MS + node->sim->world.now_us / 1000 + (uint64_t)node->wall_offset_ms;
+    return node->sim->options.start_ms + node->sim->world.now_us / 1000 +
+           (uint64_t)node->wall_offset_ms;
 }
 
 struct sim_node *node_port(void *context)

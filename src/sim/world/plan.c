@@ -156,7 +156,8 @@ static void draw_disk_and_nodes(struct sim *sim)
     plan->iteration_max_us = ONE_OF(sim, 0, 0, 50, plan->election_us / 40);
     plan->reading_clock_us = ONE_OF(sim, 0, 0, 3);
     plan->apply_slice_us = ONE_OF(sim, 0, 1, 500);
-    plan->clock_drift_ppm = (unsigned)ONE_OF(sim, 0, 200, 30000);
+    /* A drift of 3% is more than the replicated time corrects, so the test kit does not have it. */
+    plan->clock_drift_ppm = (unsigned)ONE_OF(sim, 0, 200, sim->options.manual ? 200 : 30000);
     plan->restart_max_us = plan->election_us * draw_between(sim, STREAM_PLAN, 1, 5) + 1000;
     if (chance(sim, STREAM_PLAN, 300)) plan->restart_max_us = plan->election_us / 8 + 1000;
     draw_leases(sim);

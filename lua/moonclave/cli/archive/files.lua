@@ -15,7 +15,7 @@
 -- have time_ms.
 local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
-local dates = require "moonclave.dates"
+local iso8601 = require "moonclave.iso8601"
 local fail = require "moonclave.cli.cluster".fail
 local folders = require "moonclave.folders"
 local program = require "moonclave.program"
@@ -40,33 +40,6 @@ function M.time_text(ms)
   return os.date("!%Y-%m-%dT%H:%M:%S", ms // 1000) .. (".%03dZ"):format(ms % 1000)
 end
 
--- Reads a time of ISO 8601, which is in UTC unless it has an offset. Returns milliseconds since
--- 1970, or nil.
-function M.parse_time(text)
-  local year, month, day, hour, min, rest =
-    text:match "^(%d%d%d%d)%-?(%d%d)%-?(%d%d)[T ](%d%d):?(%d%d)(.*)$"
-  if not year then return nil end
-  local sec, fraction, zone = rest:match "^:?(%d?%d?)(%.?%d*) ?(.*)$"
-  local sign, hours, minutes = (
-    (zone == "" or zone == "Z" or zone == "UTC") and "+0000" or zone
-  ):match "^([+-])([01]%d):?([0-5]%d)$"
-  if not sign or #sec == 1 or fraction ~= "" and (#sec < 2 or not fraction:find "^%.%d") then
-    return nil
-  end
-  local date = {
-    year = tonumber(year),
-    month = tonumber(month),
-    day = tonumber(day),
-    hour = tonumber(hour),
-    min = tonumber(min),
-    sec = tonumber(sec) or 0,
-  }
-  local seconds = dates.time(date)
-  if os.date("!%Y%m%d%H%M", seconds) ~= year .. month .. day .. hour .. min then return nil end
-  local offset = tonumber(sign .. hours) * 3600 + tonumber(sign .. minutes) * 60
-  return (seconds - offset) * 1000 + tonumber((fraction .. "0000"):sub(2, 4))
-end
-
 -- ---- the list of files ----
 
 local function cluster_of(name) return name:match("^cluster%-(" .. ("%x"):rep(16) .. ")$") end
@@ -80,7 +53,7 @@ function M:list()
     local cluster, index, time, kind =
       cluster_of(name), name:match("^(" .. ("%d"):rep(16) .. ")%-?(.-)%.(%l+)$")
     local has_time = kind == "backup" or kind == "rewind"
-    local time_ms = has_time and M.parse_time(time) or nil
+    local time_ms = has_time and iso8601.parse(time) or nil
     if cluster and cluster ~= (self.cluster or cluster) then
       fail(
         "conflict",

@@ -3,6 +3,7 @@
 local backups = require "moonclave.cli.backups"
 local fail = require "moonclave.cli.cluster".fail
 local files = require "moonclave.cli.archive.files"
+local iso8601 = require "moonclave.iso8601"
 local folders = require "moonclave.folders"
 local program = require "moonclave.program"
 local readers = require "moonclave.cli.archive.reader"
@@ -27,7 +28,7 @@ end
 function M.parse(text)
   local index = text == "latest" and LAST
     or text:find "^%d+$" and math.tointeger(tonumber(text))
-  local before_ms = not index and files.parse_time(text)
+  local before_ms = not index and iso8601.parse(text)
   return (index or before_ms) and { index = index or LAST, before_ms = before_ms or LAST }
     or nil
 end

@@ -22,7 +22,7 @@ static uint64_t max_shown_ms(const struct sim *sim)
             reached += farthest_ms[other] >= farthest_ms[n];
         if (reached >= majority && farthest_ms[n] > shown_ms) shown_ms = farthest_ms[n];
     }
-    return WALL_BEGAN_MS + sim->world.now_us / 1000 + (uint64_t)shown_ms;
+    return sim->options.start_ms + sim->world.now_us / 1000 + (uint64_t)shown_ms;
 }
 
 /* Entries that the core appends by itself take the time of the entry before them: a leader's first
