@@ -35,3 +35,56 @@ describe("the option start of the test kit", function()
     end
   end)
 end)
+
+describe("an idle month in the test kit", function()
+  for seed, nodes in ipairs { 3, 1, 5, 3, 7, 3 } do
+    it(("ends every wait on time, without downtime (seed %d)"):format(seed), function()
+      local cluster <close> = start { seed = seed, nodes = nodes }
+      local began = assert(cluster:command "begin")
+      local term = cluster:status("n1").term
+      cluster:run(30 * DAY_S)
+      -- Simulating every heartbeat would take a hundred million events.
+      assert.is_true(cluster.box:so_far().events < 500000)
+      local seen = times(cluster)
+      assert.near(began + 3 * DAY_MS, seen.timer[1], 5)
+      assert.near(seen.result[#seen.result] + 120000, seen.timeout[1], 2000)
+      for what, days in pairs { ["no offer"] = 5, job = 7, sleep = 9, workflow = 14 } do
+        assert.near(began + days * DAY_MS, seen[what][#seen[what]], 2000, what)
+      end
+      assert.equal(30, #seen.schedule)
+      for day, time in ipairs(seen.schedule) do
+        assert.near(START_MS - 3 * 3600000 + day * DAY_MS, time, 1000)
+      end
+      assert.near(cluster:time(), cluster:query("clock").time, 500)
+      assert.equal(0, cluster:query("clock").downtime)
+      assert.equal(term, cluster:status("n1").term)
+      assert.same({}, cluster:health())
+    end)
+  end
+
+  it("is skipped while a node is down, and a later election does not count it", function()
+    local cluster <close> = start {}
+    cluster:run(30 * DAY_S)
+    local old = cluster:leader()
+    cluster:crash(old)
+    cluster:run(30 * DAY_S)
+    cluster:restart(old)
+    assert(cluster:command("locks.acquire", { name = "a", owner = "ann", ttl_ms = DAY_MS }))
+    cluster:run(DAY_S - 5)
+    assert.equal("ann", cluster:query("locks.holder", { name = "a" }).owner)
+    cluster:run(10)
+    assert.is_nil((cluster:query("locks.holder", { name = "a" })))
+    assert.is_true(cluster:query("clock").downtime < 10000)
+    assert.is_true(cluster.box:so_far().events < 500000)
+  end)
+
+  it("does not hide the downtime of a cluster without a majority", function()
+    local cluster <close> = start { nodes = 2, api = false }
+    local follower = cluster:leader() == "n1" and "n2" or "n1"
+    cluster:crash(follower)
+    cluster:run(600)
+    cluster:restart(follower)
+    cluster:settle()
+    assert.near(600000, cluster:query("clock").downtime, 10000)
+  end)
+end)

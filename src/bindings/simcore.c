@@ -167,6 +167,14 @@ static int simulation_now(lua_State *L)
     return push_u64(L, sim_now_us(check_simulation(L)->sim));
 }
 
+/* skip_idle(quiet, max): see sim_skip_idle */
+static int simulation_skip_idle(lua_State *L)
+{
+    sim_skip_idle(check_simulation(L)->sim, (uint64_t)luaL_checkinteger(L, 2),
+                  (uint64_t)luaL_checkinteger(L, 3));
+    return 0;
+}
+
 static int simulation_nodes(lua_State *L)
 {
     return push_u64(L, sim_nodes(check_simulation(L)->sim));
@@ -342,6 +350,7 @@ int luaopen_moonclave_simcore(struct lua_State *L)
         {"advance", simulation_advance},
         {"finish", simulation_finish},
         {"now", simulation_now},
+        {"skip_idle", simulation_skip_idle},
         {"nodes", simulation_nodes},
         {"so_far", simulation_so_far},
         {"violated", simulation_violated},

@@ -233,6 +233,11 @@ uint64_t sim_now_us(const struct sim *sim);
 unsigned sim_nodes(const struct sim *sim);
 const struct sim_result *sim_so_far(struct sim *sim); /* the result until now */
 
+/* Moves the time forward by up to `max_us` without simulating it, if the cluster is healthy and has
+ * had no new entry for `quiet_us` (idle.c). The nodes must have had the time to notice any fault.
+ */
+void sim_skip_idle(struct sim *sim, uint64_t quiet_us, uint64_t max_us);
+
 /* Sends a request to a node. Returns the operation's number, or 0 if the node is down. The outcome
  * comes through workload->ended. */
 uint64_t sim_ask(struct sim *sim, unsigned node, const struct sim_ask *ask);

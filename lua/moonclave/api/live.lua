@@ -27,7 +27,8 @@ function cluster.live(...)
       arguments,
       tag or "",
       math.ceil(seconds * 1000),
-      options and options.immediate
+      options and options.immediate,
+      options and options.timeout
     )
   end
   local results = iterator(ask, null, typed, options and options.timeout)

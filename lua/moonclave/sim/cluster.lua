@@ -19,6 +19,8 @@ local M = {}
 
 local DEFAULT_START = "2023-11-14T22:13:20Z"
 local STEP_US = 500 -- how often to check for a response, in virtual time
+local NOTICE_US = 5 * 1000000 -- the nodes notice a fault, or its end, within this time
+local QUIET_US = 500000 -- a cluster without a new entry for this long may be idle
 local PATIENCE_US = 600 * 1000000 -- a longer wait, in virtual time, counts as a hang
 
 ---@class moonclave.sim.cluster
@@ -210,12 +212,22 @@ function cluster:time() return self.start_ms + open_box(self):now() // 1000 end
 ---@return number
 function cluster:now() return open_box(self):now() / 1e6 end
 
----Lets virtual seconds pass. Timers run and keys expire meanwhile.
+---Lets virtual seconds pass. Timers run and keys expire meanwhile. Periods in which a healthy
+---cluster has nothing to do take almost no real time.
 ---@param seconds number
 function cluster:run(seconds)
-  open_box(self)
+  local box = open_box(self)
   if type(seconds) ~= "number" or seconds < 0 then error("run takes virtual seconds", 2) end
-  advance(self, math.floor(seconds * 1e6))
+  local until_us = box:now() + math.floor(seconds * 1e6)
+  local step_us = NOTICE_US
+  while box:now() + step_us + QUIET_US < until_us do
+    advance(self, step_us)
+    step_us = QUIET_US
+    if not (self.front and self.front:is_busy()) then
+      box:skip_idle(QUIET_US, until_us - QUIET_US - box:now())
+    end
+  end
+  advance(self, until_us - box:now())
 end
 
 ---Waits until there is a leader with the app, all running nodes have applied everything, and no

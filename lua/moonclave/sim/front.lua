@@ -184,6 +184,7 @@ function M.new(cluster, options)
     secrets = options.secrets or {},
     exchanges = {},
     sent = 0,
+    busy_until = 0, -- in virtual seconds
     lines = {},
     task_rows = {},
   }, front)
@@ -222,6 +223,12 @@ end
 
 ---Returns the `tasks` field of a node's status. Only the leader runs tasks.
 function front:tasks(node, status) return status.role == "leader" and self.task_rows[node] or {} end
+
+---Returns true while a request is open, or a live query of api.lua waits with a timeout. Nodes
+---measure those waits on their monotonic clocks, which stand still when idle time is skipped.
+function front:is_busy()
+  return next(self.exchanges) ~= nil or self.cluster:now() < self.busy_until
+end
 
 local function fail(exchange, outcome, code, message)
   exchange.done, exchange.outcome = true, outcome
@@ -329,6 +336,11 @@ function told:report(node, now_ms, what)
   end
   if what == "clock" then
     return core.pack { ms = now_ms, seed = self.cluster.seed * 1000003 + now_ms * 8 + node }
+  end
+  local wait_ms = what:match "^waits/(%d+)"
+  if wait_ms then
+    self.busy_until = math.max(self.busy_until, self.cluster:now() + wait_ms / 1000 + 1)
+    return core.pack(true)
   end
   local value = self.secrets[what:match "^secret/(.*)"]
   return value and core.pack(value)

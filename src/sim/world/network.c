@@ -514,6 +514,16 @@ void network_on_peer_lost(struct sim *sim, struct sim_event *event)
     notify_lost(&sim->nodes[event->node], (unsigned)event->number);
 }
 
+void network_packet_shift(void *memory, uint64_t ms)
+{
+    struct sim_packet *packet = memory;
+    struct raft_message *message = &packet->message;
+    assert(packet->references == 1);
+    if (message->type == RAFT_APPEND && message->append.clock_ms != 0)
+        message->append.clock_ms += ms;
+    if (message->type == RAFT_APPEND_RESULT) message->append_result.clock_ms += ms;
+}
+
 void network_packet_drop(void *memory)
 {
     struct sim_packet *packet = memory;

@@ -124,6 +124,8 @@ void network_send_state_note(void *context, const struct raft_id *to, struct sli
 void network_send_clock_request(void *context, const struct raft_id *to);
 void network_peers(void *context, const struct host_peer *peers, size_t count);
 
+/* Moves the wall time in a packet forward. The packet must not have been duplicated. */
+void network_packet_shift(void *packet, uint64_t ms);
 void network_packet_drop(void *packet);                      /* the data of a DELIVER event */
 void network_break(struct sim *sim, unsigned a, unsigned b); /* both notice after a while */
 /* Breaks the connection, and makes both nodes refuse new ones for `length_us`. */
