@@ -155,7 +155,8 @@ local function context_of(mount, calls, ctx)
   for _, field in ipairs { "at", "after", "every" } do
     local set = ctx[field]
     own[field] = function(time, command, ...)
-      return set(time, type(command) == "string" and name .. "." .. command or command, ...)
+      if type(command) == "string" then command = name .. "." .. command end
+      return raise_in_module(pcall(set, time, command, ...))
     end
   end
   for _, field in ipairs { "get", "put", "update", "delete", "range" } do

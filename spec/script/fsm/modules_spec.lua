@@ -105,6 +105,15 @@ describe("a module", function()
     end
   )
 
+  it("gets errors of its timers with its own file and line", function()
+    local machine = new(A)
+    local wrong = "function M.commands.wrong(_, name, ctx) ctx[name](1000, 'ad') end"
+    assert.is_true(deploy(machine, A, wrong))
+    for _, name in ipairs { "at", "after", "every" } do
+      assert.matches("^tally.lua:16: .*a%.ad", reply(machine, "a.wrong", name).message)
+    end
+  end)
+
   it("gets errors of ctx.sql with its own file and line", function()
     local machine = new(A)
     local wrong =
