@@ -123,6 +123,18 @@ local function find_open_work(machine, state)
   return list
 end
 
+-- Returns the names of the modules that run workflows. Those without an open workflow count too,
+-- because clients may repeat a start that the restore has undone.
+local function find_workflow_modules(machine, state)
+  local names = fsm.array {}
+  for name in entries(machine, state, "_modules") do
+    if find(machine, state, name, "runs") and find(machine, state, name, "lanes") then
+      table.insert(names, name)
+    end
+  end
+  return names
+end
+
 local function has_tasks(reader)
   return (fsm.files(reader:system().bundle)["api.lua"] or ""):find "%f[%w_]tasks%f[^%w_]" ~= nil
 end
@@ -130,7 +142,8 @@ end
 -- Looks at the backup in `reader` and `about` (../backups.lua), and at the cluster with this status
 -- and this response to the method `app`. Returns { code, erased, overdue, repeats, revoked,
 -- tasks }:
---   code      { before, after }, each with the app's hash and version; nil if the app is the same
+--   code      { before, after }, each with the app's hash and version, and `workflows`, the result
+--             of find_workflow_modules; nil if the app is the same
 --   erased    true if the backup is of this cluster, and older than its last purge
 --   overdue   the result of find_overdue
 --   repeats   the result of find_open_work
@@ -148,6 +161,7 @@ function M.make(reader, about, status, app, without_rows)
     code = app and status.app.hash ~= about.app and {
       before = { hash = status.app.hash, version = app.version },
       after = { hash = about.app, version = machine:version() },
+      workflows = find_workflow_modules(machine, state),
     } or nil,
     erased = status.cluster == about.cluster and status.purge_index > about.index,
     overdue = find_overdue(machine, timers, sql_tables, now_ms),
@@ -220,6 +234,13 @@ function M.lines(preview)
       code.before.version,
       code.before.hash
     )
+    for _, name in ipairs(code.workflows) do
+      note(
+        "warning:  %s: the code changes, so calls of open or repeated workflows may get new "
+          .. "idempotency keys, and another service may execute them twice",
+        name
+      )
+    end
   end
   if preview.revoked[1] then
     note(
