@@ -669,6 +669,7 @@ describe("an archive with three snapshots and three log files", function()
         follow()
       end
       logs, snapshots = names "log", names "backup"
+      assert.matches(", 5 shown", must("inspect", "replay", place, "--last=5"))
       local text = must("inspect", "replay", place, "--key=[1]")
       assert.matches("%[1%]: %(none%) %-> %d+", text)
       assert.matches(

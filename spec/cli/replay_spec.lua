@@ -142,6 +142,27 @@ describe("moonclave inspect replay", function()
     )
   end)
 
+  cluster.it("selects the newest commands, or changes of a key, with --last", function()
+    local function last(...) return expect.exit(0, replay(data, "--last", ...)) end
+    has(last "1", "prices[8]: (none) -> 1", ", 1 shown")
+    has(last "2", "mix", ", 2 shown")
+    has(last "1000", "replayed entries 1 to")
+    local text = last("2", "--key=prices.7")
+    assert.matches("10 %-> 100.*100 %-> 10.*, 2 shown", text)
+    assert.not_matches("%(none%) %-> 10", text)
+    has(last("1", "--to", text:match "\n(%d+) [^\n]*by = 90"), "10 -> 100", ", 1 shown")
+    assert.not_matches("mix", last("1", "--profile"))
+    has(last("1", "--app", app(3, 0)), "prices[8]: 1, next app: 0", ", 1 with differences")
+    has(
+      shell.must("echo c | %s inspect replay %s --debug last", cluster.program, data),
+      "-- command add",
+      "prices[8]"
+    )
+    has(expect.exit(2, replay(data, "--last=1", "--debug=3")), "--debug last")
+    has(expect.exit(2, replay(data, "--debug=first")), "--debug")
+    has(expect.exit(2, replay(data, "--last=1", "--from=3")), "cannot be used with")
+  end)
+
   cluster.it("filters by key and by index", function()
     has(expect.exit(0, replay(data, "--key", "prices.7")), ", 3 shown")
     has(expect.exit(0, replay(data, "--key", "box.inner.n")), "box.inner.n: 1 -> (none)")

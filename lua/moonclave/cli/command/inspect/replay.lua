@@ -228,6 +228,31 @@ local function read_archived(kept, file)
   return base
 end
 
+-- Returns the index of the first of the newest `count` commands among the entries from `first` to
+-- `last`, or nil if there are fewer.
+local function find_last(source, first, last, count)
+  local indexes = {}
+  local backwards = source.storage ~= nil -- An archive may be too long to read from its start.
+  source:entries(first, last, function(entry)
+    if entry.type == "command" then table.insert(indexes, entry.index) end
+    return backwards and #indexes == count
+  end, backwards, true)
+  return indexes[backwards and count or #indexes - count + 1]
+end
+
+-- Turns --last and `--debug last` into --from and --to. With --key, Run:print applies --last.
+local function select_last(source, first, last, options)
+  last = math.min(options.to or last, last)
+  if options.debug == "last" then
+    options.to = options.query and last
+      or find_last(source, first, last, 1)
+      or fail("not_found", "there is no command to debug after index %d", first - 1)
+    options.from = options.to
+  elseif options.last and not options.key then
+    options.from = find_last(source, first, last, options.last) or first
+  end
+end
+
 -- Describes an archive like a data folder. Also returns its newest snapshot before the first entry
 -- to show. Without --from, a search for a key begins at the oldest snapshot.
 local function open_archive(kept, options)
@@ -235,6 +260,8 @@ local function open_archive(kept, options)
     fail("usage", "--backup needs a data folder, and %s is an archive", options[1])
   end
   local file, about = kept.snapshots[1], kept:about()
+  about.last_entry = math.max(about.last_entry or 0, kept.snapshots[#kept.snapshots].index)
+  select_last(kept, file.index + 1, about.last_entry, options)
   local first = options.from or options.key and 0 or options.to or math.maxinteger
   for _, later in ipairs(kept.snapshots) do
     if later.index < first then file = later end
@@ -242,7 +269,6 @@ local function open_archive(kept, options)
   local base = read_archived(kept, file)
   base.more = file ~= kept.snapshots[1]
     and ("--from can go back to %d"):format(kept.snapshots[1].index + 1)
-  about.last_entry = math.max(about.last_entry or 0, kept.snapshots[#kept.snapshots].index)
   about.committed = about.last_entry
   return about, base
 end
@@ -270,6 +296,12 @@ Run.__index = Run
 
 function Run:note(format, ...)
   (self.options.json and io.stderr or io.stdout):write("-- ", format:format(...), "\n")
+end
+
+-- Writes a part of an entry to stdout, or to the entry that Run:print holds back.
+function Run:write(...)
+  if not self.parts then return io.write(...) end
+  table.insert(self.parts, table.concat { ... })
 end
 
 function Run:text(value)
@@ -305,9 +337,9 @@ end
 function Run:print_changes(changes, between)
   for i, change in ipairs(changes) do
     if i > SHOWN and not self.options.all then
-      return io.write("    and ", #changes - SHOWN, " more (--all)\n")
+      return self:write("    and ", #changes - SHOWN, " more (--all)\n")
     end
-    io.write(
+    self:write(
       "    ",
       change.path,
       ": ",
@@ -359,9 +391,9 @@ end
 function Run:print_rows(rows, title)
   for i, one in ipairs(rows) do
     if i > SHOWN and not self.options.all then
-      return io.write("    and ", #rows - SHOWN, " more rows (--all)\n")
+      return self:write("    and ", #rows - SHOWN, " more rows (--all)\n")
     end
-    io.write(
+    self:write(
       ("    %s: %s %s %s%s\n"):format(
         title,
         one.change,
@@ -373,15 +405,15 @@ function Run:print_rows(rows, title)
   end
 end
 
-local function print_logged(outcome, title)
+function Run:print_logged(outcome, title)
   for _, line in ipairs(outcome.logged) do
-    io.write("    ", title, ": ", line, "\n")
+    self:write("    ", title, ": ", line, "\n")
   end
 end
 
--- Prints an entry. With --app, `other` is the outcome with the next app, and `changes` are the
+-- Writes an entry. With --app, `other` is the outcome with the next app, and `changes` are the
 -- differences between the two apps.
-function Run:print(entry, outcome, changes, other)
+function Run:write_entry(entry, outcome, changes, other)
   local command, committed = entry.type == "command", entry.index <= self.committed
   local rows, next_rows =
     rows_of(outcome), other and other.rows_differ and rows_of(other) or nil
@@ -391,7 +423,7 @@ function Run:print(entry, outcome, changes, other)
   unpack_batch(entry, other)
   if self.options.json then
     local payload = command and type(entry.payload) == "table" and entry.payload or {}
-    return io.write(
+    return self:write(
       printer.json {
         index = entry.index,
         term = entry.term,
@@ -433,13 +465,13 @@ function Run:print(entry, outcome, changes, other)
     )
   end
   local took = self.debugger and "" or ("  [%.3f ms]"):format(outcome.took_us / 1000)
-  io.write(log.line_of(entry, 0, self.options.all), took, "\n")
+  self:write(log.line_of(entry, 0, self.options.all), took, "\n")
   for i, one in ipairs(outcome.timers) do
     if i > SHOWN and not self.options.all then
-      io.write("    and ", #outcome.timers - SHOWN, " more timers (--all)\n")
+      self:write("    and ", #outcome.timers - SHOWN, " more timers (--all)\n")
       break
     end
-    io.write(
+    self:write(
       ("    timer %d, %d ms late: %s %s => %s\n"):format(
         one.timer,
         one.late_ms,
@@ -449,10 +481,10 @@ function Run:print(entry, outcome, changes, other)
       )
     )
   end
-  print_logged(outcome, "log")
-  if other then print_logged(other, "log of the next app") end
+  self:print_logged(outcome, "log")
+  if other then self:print_logged(other, "log of the next app") end
   if outcome.bytes ~= "" or outcome.code ~= "ok" then
-    io.write(
+    self:write(
       "    => ",
       self:answer(outcome),
       other and other.differs and ", next app: " .. self:answer(other) or "",
@@ -463,6 +495,21 @@ function Run:print(entry, outcome, changes, other)
   self:print_changes(changes, other and ", next app: " or " -> ")
   if next_rows or not other and not self.key then self:print_rows(rows, "sql") end
   if next_rows then self:print_rows(next_rows, "sql of the next app") end
+end
+
+-- Prints an entry. With --key and --last, keeps the newest entries for Run:print_held instead.
+function Run:print(...)
+  if not self.held then return self:write_entry(...) end
+  self.parts = {}
+  self:write_entry(...)
+  self.held[self.shown], self.parts = table.concat(self.parts), nil
+  self.held[self.shown - self.options.last] = nil
+end
+
+function Run:print_held()
+  local count = math.min(self.shown, self.options.last)
+  io.write(table.concat(self.held, "", self.shown - count + 1, self.shown))
+  self.shown = count
 end
 
 -- ---- applying ----
@@ -580,7 +627,7 @@ function Run:ask(index)
     )
   end
   if self.options.json then return io.write(printer.json(outcome), "\n") end
-  print_logged(outcome, "log")
+  self:print_logged(outcome, "log")
   io.write("    => ", self:answer(outcome), "\n")
 end
 
@@ -674,8 +721,16 @@ end
 
 -- Raises an error if mutually exclusive flags are given.
 local function check(options)
+  if options.debug and options.last then
+    fail("usage", "--debug opens one command: write `--debug last` for the newest one")
+  end
+  if options.debug and options.debug ~= "last" then
+    options.debug = options.debug:find "^[1-9]%d*$" and math.tointeger(tonumber(options.debug))
+      or fail("usage", "--debug takes the index of an entry, or `last`")
+  end
   for flag, others in pairs {
     debug = "from to key json profile flame folded",
+    last = "from query",
     query = "from key",
     profile = "key",
     flame = "key",
@@ -691,11 +746,13 @@ end
 
 local function replay(options, cluster)
   options.all = options.all or not tty.isatty(1)
-  options.to = options.debug or options.to
-  options.from = options.debug or options.from
+  if math.type(options.debug) then
+    options.from, options.to = options.debug, options.debug
+  end
   local run = setmetatable({
     options = options,
     shown = 0,
+    held = options.key and options.last and {},
     missed = 0, -- entries in the gaps of an archive
     key = options.key and parse_key(options.key),
     bundle = options.app and read_app(options.app),
@@ -720,6 +777,7 @@ local function replay(options, cluster)
   else
     source, about, base = open_history(options, cluster)
   end
+  if not kept then select_last(source, base.index + 1, about.last_entry, options) end
   local later = cluster and source.later
     or kept and {}
     or folder and { path = about.folder .. "/tables.db" }
@@ -740,6 +798,7 @@ local function replay(options, cluster)
   else
     run:apply(source, base, snapshot)
   end
+  if run.held then run:print_held() end
   if run.profile then
     run:print_profile()
   elseif run.debugger then
@@ -764,7 +823,7 @@ end
 
 return {
   summary = "run the log again: show its changes, profile it, or debug a command",
-  usage = "[DATA] [--from INDEX] [--to INDEX] [--key PATH] [--profile] [--debug INDEX] [flags]",
+  usage = "[DATA] [--last N] [--from INDEX] [--key PATH] [--profile] [--debug INDEX] [flags]",
   help = [[
 Replays a node's log in this process, and prints each command with its result, the values that it
 changed, and its CPU time. Without DATA, the history is fetched from a running node, which keeps
@@ -780,6 +839,7 @@ last shows which were replayed.
 breakpoints inside one command. See `moonclave help profiling` and `moonclave help debugging` for
 examples. --query also works on a backup that has no history.
 
+  moonclave inspect replay --last 10
   moonclave inspect replay data/n1 --key prices.7
   moonclave inspect replay data/n1 --app shop-v2 --from 5000
   moonclave inspect replay --addr 127.0.0.1:5002 --profile --flame steps.svg
@@ -797,6 +857,13 @@ examples. --query also works on a backup that has no history.
       max = math.maxinteger,
     },
     { "to", "stop after this index", value = "INDEX", min = 1, max = math.maxinteger },
+    {
+      "last",
+      "only the newest N commands; with --key, its newest N changes",
+      value = "N",
+      min = 1,
+      max = math.maxinteger,
+    },
     { "key", "only changes at or below this key of the state", value = "PATH" },
     {
       "app",
@@ -808,10 +875,8 @@ examples. --query also works on a backup that has no history.
     { "folded", "write the profile as folded stacks, for other tools", value = "FILE" },
     {
       "debug",
-      "open the debugger inside the command of this entry",
+      "debug the command of this entry; `last` is the newest command",
       value = "INDEX",
-      min = 1,
-      max = math.maxinteger,
     },
     {
       "query",
