@@ -335,18 +335,48 @@ describe("a cluster's state", function()
     assert.equal("2", eval "count(state.items)")
   end)
 
-  it("has exactly the lines before a rejected one, and --from resumes the import", function()
-    local lines = records(1, 3000) .. '{"path":["none","a"],"value":1}\n' .. records(3001, 3010)
+  it("rejects a path without a table before it imports anything, also in a dry run", function()
+    local first = records(1, 1) .. '{"path":["new"],"value":{"a":{},"n":1}}\n'
+    for keys, name in pairs {
+      ['"itmes"'] = "state.itmes",
+      ['"new","b"'] = "state.new.b",
+      ['"new","n"'] = "state.new.n",
+      ['"items","k00001","n"'] = "state.items.k00001.n",
+    } do
+      for _, flag in ipairs { "--dry-run", "--mode=replace" } do
+        local text =
+          complaint(1, import(first .. ('{"path":[%s,"x"],"value":1}'):format(keys), flag))
+        assert.matches("line 3: " .. name .. " is not a table.*Nothing was imported", text)
+      end
+    end
+    local mistyped = '{"path":["itmes","x"],"value":1}'
+    assert.matches("state.itmes", complaint(1, import(mistyped, "--mode=missing", "--dry-run")))
+    must(import(first .. '{"path":["new","a","x"],"value":1}'))
+  end)
+
+  it("is not overwritten by an import without a note in the dry run", function()
+    assert.not_matches("overwrites", complaint(0, import(records(1, 2))))
     assert.matches(
-      "line 3001: the state has no table at key 1 of the path. The lines before line 3001 are "
-        .. "imported, and no others. To continue, add --from 3001",
+      "overwrites: any present values of 2 keys in state.items",
+      complaint(0, import(records(2, 3), "--dry-run"))
+    )
+  end)
+
+  it("has exactly the lines before a rejected one, and --from resumes the import", function()
+    local lines = '{"path":["gone"],"value":{},"expires":1}\n'
+      .. records(1, 2999)
+      .. '{"path":["gone","a"],"value":1}\n'
+      .. records(3000, 3009)
+    assert.matches(
+      "line 3001: the state has no table at the key 'gone' of the path. The lines before "
+        .. "line 3001 are imported, and no others. To continue, add --from 3001",
       complaint(1, import(lines)),
       1,
       true
     )
-    assert.equal("3000", eval "count(state.items)")
+    assert.equal("2999", eval "count(state.items)")
     assert.matches("^imported 10 lines", must(import(lines, "--from=3002")))
-    assert.equal("3010", eval "count(state.items)")
+    assert.equal("3009", eval "count(state.items)")
   end)
 
   it("loses imported keys that have already expired, with their contents", function()

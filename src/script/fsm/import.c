@@ -93,9 +93,12 @@ static bool find_parent(lua_State *L, struct slice path, bool is_optional, struc
     check_form(L, mp_read_array(&keys, &depth));
     parent->table = state_root(fsm_of(L)->state);
     for (uint32_t i = 1; i < depth; i++) {
-        parent->table = state_get_table(parent->table, read_key(L, &keys));
-        if (!parent->table && is_optional) return false;
-        if (!parent->table) luaL_error(L, "the state has no table at key %d of the path", (int)i);
+        const struct state_key key = read_key(L, &keys);
+        parent->table = state_get_table(parent->table, key);
+        if (parent->table) continue;
+        if (is_optional) return false;
+        tree_push_key(L, key);
+        luaL_error(L, "the state has no table at the key '%s' of the path", lua_tostring(L, -1));
     }
     parent->path = slice_of(path.data, (size_t)(keys.at - path.data));
     return true;

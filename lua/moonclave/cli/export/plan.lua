@@ -13,6 +13,7 @@ local existing = require "moonclave.cli.export.existing"
 local fail = require "moonclave.cli.cluster".fail
 local printer = require "moonclave.cli.printer"
 local reader = require "moonclave.cli.export.reader"
+local shapes = require "moonclave.cli.export.shape"
 
 local BATCH_BYTES, BATCH_LINES = 131072, 2000 -- a batch takes some milliseconds to apply
 local COMMAND_BYTES = 50 -- the overhead of a command, in addition to the writes of its lines
@@ -77,6 +78,7 @@ function M.new(cluster, options)
     top_keys = {}, -- the keys at the top of the state for which the file has lines, as a set
     replaced = {}, -- the paths of the first roots that are assigned
     not_shown = 0, -- the number of further roots
+    overwritten = {}, -- by root: the number of lines that write into tables which have keys
     emptied = {}, -- the SQL tables that have an opening line, as a set
     rows = {}, -- the number of rows that are written to each SQL table
     expired = 0,
@@ -94,6 +96,7 @@ function M.new(cluster, options)
   for _, name in ipairs(self.existing:keys { MODULES }) do
     self.modules[name] = true
   end
+  self.shape = shapes.new(self.existing)
   self.spool = spooled(io.tmpfile())
   return self
 end
@@ -199,6 +202,7 @@ end
 
 local function add_assignment(self, line, writes, count)
   local path = line.path
+  local may_overwrite = line.value ~= nil and self.shape:assign(path, line.value)
   if
     line.value ~= nil and (#path <= self.root_depth or self.lines == 0 and is_opening(line))
   then
@@ -207,6 +211,8 @@ local function add_assignment(self, line, writes, count)
     else
       self.not_shown = self.not_shown + 1
     end
+  elseif may_overwrite then
+    self.overwritten[path[1]] = (self.overwritten[path[1]] or 0) + 1
   end
   note_expiry(self, line)
   write(self, self.number, writes, count)
@@ -265,6 +271,7 @@ local function add_if_missing(self, line, writes, count)
     self.kept_record, self.kept_keys = is_opening(line) and path, self.kept_keys + 1
     return
   end
+  self.shape:assign(path, line.value)
   if not outer or depth <= self.root_depth then count_addition(self, path) end
   for i = 1, depth or 0 do
     local id = id_of(path, i)
@@ -465,6 +472,13 @@ local function describe_replacements(self, note, needs_mode)
   if self.not_shown > 0 then
     note("may replace: %d more at the top of the state", self.not_shown)
   end
+  for _, key in ipairs(printer.sorted_keys(self.overwritten)) do
+    note(
+      "overwrites: any present values of %s in %s. --mode missing keeps them",
+      plural(self.overwritten[key], "key"),
+      name_of { key }
+    )
+  end
   for _, key in ipairs(self.later_keys) do
     needs_mode("deletes: %s, which the export does not have", name_of { key })
   end
@@ -476,7 +490,7 @@ local function describe_replacements(self, note, needs_mode)
       needs_mode("replaces: the SQL table %s, which has %s, by %d", name, rows, written or 0)
     elseif rows and written then
       note(
-        "puts: %s into the SQL table %s, which has %s and keeps those with other keys",
+        "puts: %s into the SQL table %s, which has %s, and overwrites those with the same keys",
         plural(written, "row"),
         name,
         rows
