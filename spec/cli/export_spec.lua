@@ -335,6 +335,32 @@ describe("a cluster's state", function()
     assert.equal("2", eval "count(state.items)")
   end)
 
+  it("is imported from a non-blocking stdin", function()
+    local uv = require "luv"
+    local pipe = uv.pipe({ nonblock = true }, {})
+    -- libuv would make the child's descriptor 0 blocking, so the pipe is passed as number 3.
+    local script = "cd %s && exec %s import - --yes --secret-file=secret --addr=%s <&3"
+    script = script:format(shell.quote(folder.path), shell.quote(shell.program), c:address "n1")
+    local code
+    local child = uv.spawn(
+      "sh",
+      { args = { "-c", script }, stdio = { nil, nil, nil, pipe.read } },
+      function(status) code = status end
+    )
+    uv.fs_write(pipe.write, records(1, 3))
+    cluster.run(function()
+      cluster.eventually("the import has ended, or waits for more", function()
+        local flags = shell.read("/proc/self/fdinfo/" .. pipe.read):match "flags:%s*(%d+)"
+        return code or tonumber(flags, 8) & uv.constants.O_NONBLOCK == 0
+      end)
+      uv.fs_close(pipe.write)
+      cluster.eventually("the import has ended", function() return code end)
+    end)
+    uv.fs_close(pipe.read)
+    child:close()
+    assert.same({ 0, "3" }, { code, eval "count(state.items)" })
+  end)
+
   it("rejects a path without a table before it imports anything, also in a dry run", function()
     local first = records(1, 1) .. '{"path":["new"],"value":{"a":{},"n":1}}\n'
     for keys, name in pairs {

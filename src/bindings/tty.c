@@ -2,6 +2,8 @@
  * moonclave.tty: the terminal, for the REPL, `top` and questions.
  *
  *   isatty(fd) -> boolean
+ *   stdin() -> file                 Returns io.stdin, after making it blocking. A parent process
+ *                                   may pass a non-blocking one, on which Lua's reads would fail.
  *   size(fd) -> columns, rows       The default fd is standard output. Returns 80 and 24 if it is
  *                                   not a terminal.
  *   raw(on) -> boolean              Turns raw mode on or off. In raw mode keys arrive one by one
@@ -19,6 +21,7 @@
 #include "bindings/modules.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <locale.h>
 #include <poll.h>
 #include <signal.h>
@@ -160,10 +163,20 @@ static int width(lua_State *L)
     return push_u64(L, columns < 0 ? 1 : (uint64_t)columns);
 }
 
+static int blocking_stdin(lua_State *L)
+{
+    int flags = fcntl(STDIN_FILENO, F_GETFL);
+    if (flags >= 0) fcntl(STDIN_FILENO, F_SETFL, flags & ~O_NONBLOCK);
+    lua_getglobal(L, "io");
+    lua_getfield(L, -1, "stdin");
+    return 1;
+}
+
 int luaopen_moonclave_tty(lua_State *L)
 {
     static const luaL_Reg functions[] = {
         {"isatty", is_terminal},
+        {"stdin", blocking_stdin},
         {"size", size},
         {"raw", raw},
         {"keys", keys},

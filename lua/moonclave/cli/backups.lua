@@ -10,6 +10,7 @@ local readers = require "moonclave.cli.archive.reader"
 local replay_state = require "moonclave.cli.salvage.state"
 local storages = require "moonclave.cli.archive.storage"
 local temporary_rows = require "moonclave.cli.export.rows"
+local tty = require "moonclave.tty"
 
 local M = {}
 
@@ -191,8 +192,10 @@ end
 -- input. `take` returns nil, an error code and a message if a piece is invalid. `what` is the label
 -- of the progress bar.
 function M.each_piece(cluster, what, path, take)
-  local file, problem, number = io.stdin, nil, nil
-  if path ~= "-" then
+  local file, problem, number
+  if path == "-" then
+    file = tty.stdin()
+  else
     file, problem, number = io.open(path, "rb")
   end
   if not file then fail(number == 2 and "not_found" or "io_error", "%s", problem) end

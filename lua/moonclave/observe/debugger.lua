@@ -362,7 +362,7 @@ end
 -- like a session. At a terminal, an empty line repeats a step.
 function M:read()
   if not self.is_terminal then
-    local text = io.stdout:flush() and io.stdin:read()
+    local text = io.stdout:flush() and tty.stdin():read()
     if text then say("%s%s", PROMPT, text) end
     return text
   end

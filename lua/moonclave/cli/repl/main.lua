@@ -134,7 +134,7 @@ function M.main(options)
       { colours = colours, version = version }
     )
   else
-    status = batch.lines(session, io.stdin)
+    status = batch.lines(session, tty.stdin())
   end
   io.stdout:flush()
   made.follower:close()

@@ -186,7 +186,7 @@ end
 local function ask(question)
   io.stdout:write(help.wrap(question, (tty.size())), "\ncontinue? [y/N] ")
   io.stdout:flush()
-  local answer = io.stdin:read "l"
+  local answer = tty.stdin():read "l"
   if not answer then
     io.stdout:write "\n"
     return false

@@ -5,6 +5,7 @@ local fail = require "moonclave.cli.cluster".fail
 local folders = require "moonclave.folders"
 local moonclave = require "moonclave"
 local view = require "moonclave.cli.shell.folder"
+local tty = require "moonclave.tty"
 
 local RESPONSE_S = 1.5
 
@@ -174,7 +175,7 @@ end
 local function confirm(id)
   io.write(("To continue, type the node's id (%s): "):format(id))
   io.stdout:flush()
-  local line = io.read()
+  local line = tty.stdin():read()
   if not line then print() end
   if line ~= id then fail("usage", "not done: nothing was changed") end
 end
