@@ -358,19 +358,22 @@ local function debugging_reader(folder)
         table.concat(inputs, " "),
         command:gsub("%d+$", log:match "(%d+) [^\n]* close ")
       )
-      shown, varies =
-        shown:gsub("ctx = [^\n]*", "ctx = ..."):gsub("fsm.lua:%d+", "fsm.lua:..."), false
+      varies = false
     end
     return reader.type(self, command, shown, varies)
   end
   return someone
 end
 
-cluster.it("the steps of the debugging guide find a slow command and a wrong one", function()
-  cluster.in_folder(function(folder)
-    shell.must("mkdir %s/examples && cp -r examples/bank %s/examples", folder, folder)
-    local someone <close> = debugging_reader(folder)
-    assert.is_true(someone:follow "lua/moonclave/guide/howto/debugging.md" >= 10)
-    has(cluster.read_file(folder .. "/lcov.info"), "SF:bank/fsm.lua\n", "FNDA:0,paid_today:")
-  end)
-end)
+for topic, commands in pairs { debugging = 5, profiling = 8 } do
+  cluster.it(
+    ("the commands of the %s guide print the output that it shows"):format(topic),
+    function()
+      cluster.in_folder(function(folder)
+        shell.must("mkdir %s/examples && cp -r examples/bank %s/examples", folder, folder)
+        local someone <close> = debugging_reader(folder)
+        assert.equal(commands, someone:follow(reader.path(topic)))
+      end)
+    end
+  )
+end

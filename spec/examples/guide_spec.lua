@@ -33,6 +33,8 @@ describe("the commands of", function()
     "api-keys",
     "public-pages",
     "rate-limit",
+    "test",
+    "testing",
   } do
     follows(reader.path(topic))
   end
