@@ -210,8 +210,8 @@ local function draw_app(self, top, spared)
   end
   line(self, "0", "%s", sizes[1] and "  tables: " .. table.concat(sizes, "   ") or "")
   if not top.calls[1] then return end
-  local width = math.max(math.min(self.columns - 57, 60), 12)
-  local row = ("%%-%d.%ds %%6s %%7s %%6s %%7s %%8s %%8s %%5s"):format(width + 3, width + 3)
+  local width = math.max(math.min(self.columns - 58, 60), 12)
+  local row = ("%%-%d.%ds %%6s %%7s %%6s %%8s %%8s %%8s %%5s"):format(width + 3, width + 3)
   line(self, "0", "")
   line(
     self,
