@@ -138,9 +138,10 @@ describe("every client library #extra", function()
     "has types that tsc accepts, in JavaScript",
     function()
       shell.must(
-        "cd '%s' && cp node_modules/moonclave/client.js source.mjs && cp node_modules/moonclave/client.d.ts ."
-          .. " && '%s/build/typescript/node_modules/.bin/tsc' --noEmit --module nodenext --target es2022"
-          .. " --skipDefaultLibCheck --allowJs --checkJs --strict false types.mts source.mjs",
+        "cd '%s' && cp node_modules/moonclave/client.* . && mv client.js source.mjs"
+          .. " && '%s/build/typescript/node_modules/.bin/tsc' --noEmit --module nodenext"
+          .. " --target es2022 --skipDefaultLibCheck --allowJs --checkJs --strict false"
+          .. " types.mts source.mjs",
         folder,
         shell.here
       )
@@ -173,6 +174,7 @@ describe("every client library #extra", function()
     end)
     assert.equal(1, t.start("command", "add", { name = t.name }, nil, proxy.url):await "result")
     assert.same({}, losses)
+    assert.is_true(#proxy.connections < #proxy.requests, "connections are used again")
   end)
 
   scenario("reports an unknown outcome with its key, but not if nothing was sent", function(t)

@@ -29,7 +29,8 @@ end
 ---Lets JavaScript and Python programs in a folder import their packages from the source tree.
 function M.link(folder)
   shell.must(
-    "cd '%s' && mkdir -p node_modules moonclave && ln -sfn '%s/lua/moonclave/web/client' node_modules/moonclave"
+    "cd '%s' && mkdir -p node_modules moonclave"
+      .. " && ln -sfn '%s/lua/moonclave/web/client' node_modules/moonclave"
       .. " && ln -sf '%s'/examples/clients/python/moonclave/*.py moonclave",
     folder,
     shell.here,

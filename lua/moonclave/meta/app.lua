@@ -24,12 +24,12 @@ local fsm = {}
 function fsm.use(name, module, options) end
 
 ---Declares a feed: a query that returns the rows of an SQL table in the order in which they were
----written, for the `feed` method of the [client libraries](clients.md#feeds). Call it while fsm.lua
----loads.
----@param name string  the name of the query
----@param options { table: string, columns?: string, where?: string } `columns` is an SQL list of
----  the columns to return, by default all. `where` is an SQL condition, which may use `:user` and
----  the arguments in `fsm.arguments[name]`
+---written, for the `feed` method of the [client libraries](clients.md#feeds). Call it at the top
+---level of `fsm.lua`.
+---@param name string The name of the query.
+---@param options { table: string, columns?: string, where?: string } `table` names the SQL table.
+---  `columns` is an SQL list of the columns to return, by default all. `where` is an SQL condition,
+---  which may use `:user` and the arguments in `fsm.arguments[name]`.
 function fsm.feed(name, options) end
 
 ---Runs a command of the app or a module within the current transaction. If that command rejects the
