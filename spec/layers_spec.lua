@@ -513,7 +513,9 @@ describe("the rules for text", function()
     local list = {}
     local found =
       lines_of [[find src lua examples spec -type f \( -name '*.[ch]' -o -name '*.lua' \) | sort]]
-    for _, path in ipairs(lines_of "find scripts .ci -type f ! -name '*.md' | sort") do
+    for _, path in
+      ipairs(lines_of "find scripts .ci -type f ! -name '*.md' ! -name '*.png' | sort")
+    do
       found[#found + 1] = path
     end
     for _, path in ipairs(found) do

@@ -179,7 +179,7 @@ describe("a silent node", function()
       end
       local answers = client:ask_each(addresses, "members", 0.3)
       assert.is_true(seconds() - began < 0.55)
-      assert.matches("^127.0.0.1:1: .*rejected", answers[1].err.message)
+      assert.matches("^127.0.0.1:1: .*refused", answers[1].err.message)
       for i = 2, 3 do
         assert.equal(addresses[i] .. ": it does not respond in time", answers[i].err.message)
       end
