@@ -7,6 +7,7 @@
 --   ```console varies         in this block, numbers, hashes and the width of columns may differ
 --   ```text                   needs a fault or a package: the spec that has it uses `quotes` and
 --                             `command`
+--   ```lua fragment           is not a part of the example, and only has to compile
 --   moonclave dev APP         in a ```sh block or in the text, starts three nodes. It may have the
 --                             flags --no-reload and --redis-port 6380. Without --no-reload, each
 --                             command waits until the nodes serve the app's present files
@@ -243,7 +244,11 @@ function reader:follow(page)
       self.nodes, self.app, self.served = nil, nil, nil
     end
     if app then self:start(app, flags, head:match "^[%u%d_]+=.* " or "") end
-    assert(self:save(before, block) or kind ~= "lua", "this snippet is not saved:\n" .. block)
+    if note == "fragment" then
+      assert(load(block))
+    else
+      assert(self:save(before, block) or kind ~= "lua", "this snippet is not saved:\n" .. block)
+    end
     local typed = kind == "text" and "" or "\n" .. block:gsub("\\\n", "")
     for command, shown in typed:gsub("\n%$ ", "\0"):gmatch "\0([^\n\0]+)([^\0]*)" do
       self:type(command, shown:match "^%s*(.-)%s*$", note == "varies")

@@ -22,7 +22,7 @@ function M.topics()
   for line in (read_file "README.md" or ""):gmatch "[^\n]+" do
     part, group = line:match "^## (.*)" or part, line:match "^###? (.*)" or group
     local title, path, name = line:match "^%- %[(.*)%]%((%l+/([%l-]+)%.md)%)$"
-    if title and read_file(path) then
+    if title then
       listed[name] = { name = name, title = title, path = path, part = part, group = group }
       listed[#listed + 1] = listed[name]
     end
