@@ -320,7 +320,7 @@ function moonclave.as_app() end
 
 ---Calls a function in a [savepoint](#moonclavesavepoint) that has its own step limit. If the
 ---function exceeds this limit or overflows the stack, its changes are rolled back, and the call
----returns false and a message without running the handler. The steps also count toward the
+---returns false and a message without running the handler. The steps also count towards the
 ---command's own limit, which cannot be caught.
 ---@param steps integer The maximum number of steps that `f` may take. It must be at least 1,000.
 ---@param f function The function to call.

@@ -31,7 +31,7 @@ when a node is removed. Apps without this file use the default policy.
 ---  Returns true if a voter should become a learner. The node can be promoted again later.
 ---@field evict? fun(server: moonclave.policy.server, view: moonclave.policy.view): boolean? Returns
 ---  true if a node should be removed from the cluster. The node can then rejoin only with an empty
----  data directory.
+---  data folder.
 ---@field replace? fun(server: moonclave.policy.server, view: moonclave.policy.view): boolean?
 ---  Returns true if a node that has lost its data should be removed, so that it can join again. It
 ---  is called only for nodes that are `wiped`.

@@ -72,7 +72,7 @@ function sha256.hex(bytes) end
 function os.date(format, time) end
 
 ---Converts a date to a time like Lua's standard `os.time`, but always in UTC. Fields can be outside
----their normal range, so day 0 is the last day of the previous month. The function normalizes the
+---their normal range, so day 0 is the last day of the previous month. The function normalises the
 ---fields of the table in place, unless the table is in the state or was created while `fsm.lua` was
 ---loading.
 ---@param date? table A table with `year`, `month` and `day`, and optionally `hour` (12 by default),

@@ -68,7 +68,7 @@ as JSON, and are limited to 256 KiB each.
 ---  32 hexadecimal digits in a workflow, and the id of the job in a queue.
 ---@field attempt integer The number of this attempt, starting at 1. Attempts that were released or
 ---  lost are also counted.
----@field failures integer The number of earlier attempts that count toward the `attempts` limit.
+---@field failures integer The number of earlier attempts that count towards the `attempts` limit.
 ---@field id string|integer The id of the workflow or queue job that has made the call.
 ---@field timeout_ms integer The time limit of this attempt, in milliseconds.
 
@@ -163,7 +163,7 @@ function flow:map(name, items, options) end
 ---its id and any unread signals.
 ---@param input? any The input for the restarted workflow.
 ---@param options? { compensations: "keep"|"drop" } Required if compensations are registered. With
----  "keep", they still run if the restarted workflow fails or is cancelled, and they count toward
+---  "keep", they still run if the restarted workflow fails or is cancelled, and they count towards
 ---  `steps_max`. With "drop", they are discarded. The compensations of child workflows can only be
 ---  dropped.
 function flow:restart(input, options) end
