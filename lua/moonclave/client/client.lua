@@ -348,7 +348,7 @@ function client:members(options)
   return members, err
 end
 
----Calls a read-only RPC method without params on several nodes at once, without retries.
+---Calls a read-only RPC method without parameters on several nodes at once, without retries.
 ---@param addresses string[] The addresses of the nodes to ask.
 ---@param method string The name of the RPC method, such as "status" or "health".
 ---@param timeout number How long to wait for the responses, in seconds.

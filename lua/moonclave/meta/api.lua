@@ -87,15 +87,19 @@ not available. Besides the app's files, `require` finds the rocks that are insta
 ---The argument of a function in `api.tasks`. A [task](routes.md#tasks) starts in one worker process
 ---when its node has become the leader and is ready.
 ---
----A task is cancelled when its node loses leadership or stops, when you deploy, and when its worker
----is replaced. Cancellation happens while the task is waiting, and closes its to-be-closed
----variables, whose handlers cannot wait. A task that raises an error is restarted after a delay
----that doubles from 100 ms to 30 seconds. A task that returns does not run again until all tasks
----are restarted.
+---A background task is cancelled when its node loses leadership or stops, when you deploy, and when
+---the process that runs `api.lua` is replaced. The task stops at a point where it is waiting, for
+---example in `sleep`. Its to-be-closed variables are then closed, but their `__close` functions
+---cannot wait.
 ---
----The commands of a task are fenced: each is applied before any command of a later leader, or not
----at all. Its HTTP requests have no such protection, so include `task.term` or a job id for the
----other service to check. A task has no role, and therefore cannot use `cluster.admin`.
+---If a background task raises an error, it is restarted after a delay that doubles from 100 ms to
+---30 seconds. If it returns normally, it does not run again until all tasks are restarted, for
+---example by a deploy.
+---
+---A background task on a former leader cannot overwrite the work of its successor, because each of
+---its commands is applied before any command of a later leader, or not at all. Its HTTP requests
+---have no such protection, so include `task.term` or a job id for the other service to check. A
+---task has no role, and therefore cannot use `cluster.admin`.
 ---@class moonclave.task
 ---@field name string The name of the task in `api.tasks`.
 ---@field term integer The election term in which this node is the leader. It is comparable with

@@ -50,9 +50,10 @@ function crypto.equal(a, b) end
 ---quarter of a second and 16 MiB of memory. It runs on another thread, so other handlers are not
 ---delayed.
 ---
----When several password hashes are waiting, they are scheduled fairly among users and anonymous
----addresses. If 64 are waiting in one worker, the last in line raises an error, which its client
----receives as status 503.
+---Because hashing is slow, concurrent calls wait in a queue, which serves clients in rotation so
+---that one client cannot hold up the others. Each worker process queues up to 64 calls. When the
+---queue is full, the call that would be served last raises an error, and its client receives status
+---503.
 ---@param password string The password to hash. More than 4,096 bytes raise an error with status
 ---  400.
 ---@return string hash The hash with its salt and parameters, in the form

@@ -12,10 +12,13 @@ when a node is removed. Apps without this file use the default policy.
 ---taken from the default policy, which is also available as `require "moonclave.policy"`. An
 ---unknown field causes the app to be rejected.
 ---
----A policy makes its decisions only from the `view` argument. It has no access to files, clocks,
----the network or random numbers, and it iterates over tables in key order. If it raises an error,
----returns an invalid value, or takes more than 500,000 steps for one view, the membership stays
----unchanged. The problem is logged, and shown as `policy.problem` in the status.
+---The functions in `policy.lua` decide on the cluster's membership using only their `view`
+---argument, a table that describes the nodes. They have no access to files, clocks, the network or
+---random numbers, and they iterate over tables in key order.
+---
+---If the membership policy raises an error, returns an invalid value, or takes more than 500,000
+---steps (roughly, Lua instructions) in one run, the members stay unchanged. The leader logs the
+---problem, and shows it as `policy.problem` in its status.
 ---
 ---The leader checks every decision of the policy, and rejects unsafe changes. It makes one change
 ---at a time, and the next view reflects the result.

@@ -70,7 +70,7 @@ function random:unique()
   return "v" .. self.given
 end
 
----Restarts the generator with another seed. The values of unique() still do not repeat.
+---Restarts the generator with another seed. The values of `random:unique` still do not repeat.
 ---@param seed integer The new seed for the generator.
 function random:reseed(seed) self.state = seed end
 

@@ -36,15 +36,16 @@ local CLIENT = {
 }
 
 local CLIENT_HEAD = [[
-## The Lua client
+## The Lua RPC client
 
-Lua 5.4 programs connect to a cluster with the [client library](clients.md), which they load with
+Scripts that operate a cluster use the [RPC client](clients.md#the-rpc-client-for-lua-54), which is
+separate from the [Lua client library](clients.md#lua) for applications. Load it in Lua 5.4 with
 `require "moonclave"`. When one of its functions fails, it returns nil and an error.]]
 
 local HEAD = [[
 # Lua API
 
-This page lists the functions, tables and fields that apps and the Lua client can use.
+This page lists the functions, tables and fields that apps and the Lua RPC client can use.
 
 To look up a single entry, run `moonclave help expire` in a shell, or `help "expire"` in the REPL.
 A `?` after a name or type means that the value is optional or can be nil. The page is generated
@@ -69,7 +70,7 @@ end
 local function add_tag(entry, tag, rest)
   local name, kind
   if tag == "class" then
-    entry.name, entry.class = rest:match "^%S+", true
+    entry.name, entry.class = rest:match "^[^%s:]+", true
   elseif tag == "private" then
     entry.is_private = true
   elseif tag == "alias" then
