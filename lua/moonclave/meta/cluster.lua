@@ -76,9 +76,10 @@ function cluster.sql(statement, arguments, options) end
 ---then waits for each change. A handler can also return the iterator to
 ---[stream the results](routes.md#streaming-responses) to its client.
 ---
----So that a `for` loop does not end early, the iterator returns `null` for a nil result, and
----`null, err` if the query rejects. It raises all other errors. If the cluster is unavailable, it
----keeps trying for three times `request_timeout_ms` before it raises `unavailable`.
+---A nil would end a `for` loop, so the iterator of `cluster.live` returns `null` if the query's
+---result is nil, and `null, err` if the query rejects the request. It raises all other errors. If
+---the cluster is unavailable, it keeps trying for three times `request_timeout_ms` before it raises
+---`unavailable`.
 ---
 ---A live query normally waits for a minimum interval between runs. The option `immediate` removes
 ---this interval for a query that takes less than 1 ms, so it can run after every command. Use it in
