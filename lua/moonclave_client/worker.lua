@@ -111,12 +111,12 @@ end
 
 -- ---- slots ----
 
-local function send_in_session(self, slot, arguments)
+local function send_in_session(self, slot, arguments, seconds)
   local client = self.client
   if not slot.session then
     local open = retry.call(client, "command", "opening a session")
     open.path = "/v1/sessions"
-    local opened, err = retry.ask(client, open, client.timeout)
+    local opened, err = retry.ask(client, open, seconds)
     if err then return nil, err end
     slot.session = opened.session
   end
@@ -125,7 +125,7 @@ local function send_in_session(self, slot, arguments)
     slot.session,
     slot.sequence
   )
-  return retry.ask(client, call, client.timeout)
+  return retry.ask(client, call, seconds)
 end
 
 -- Reports an answer, if there is one, and returns the next call, if there is one. An answer that
@@ -137,8 +137,12 @@ local function exchange(self, slot, answer)
     take = self.stopped and 0 or 1,
     lease_ms = self.lease_ms,
   }
+  -- A silent node must be left before the lease ends.
+  local seconds = (answer and slot.lease_ms or self.lease_ms or math.huge) / 1000
   while not has_ended(self) do
-    local reply, err = send_in_session(self, slot, arguments)
+    local reply, err =
+      send_in_session(self, slot, arguments, math.min(seconds, self.client.timeout))
+    seconds = seconds * 2
     if reply or err.status then slot.sequence = slot.sequence + 1 end
     if reply then
       for _, one in ipairs(reply.rejected) do
@@ -183,6 +187,7 @@ local function serve(self, slot)
     local call = exchange(self, slot, answer)
     if call then
       slot.attempt = { call = call, age = age, elapsed = clock.stopwatch(host) }
+      slot.lease_ms = call.lease_ms
       answer = perform(self, slot.attempt)
       slot.attempt, answer.key, answer.attempt = nil, call.key, call.attempt
       if answer.failure then

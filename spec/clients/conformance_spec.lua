@@ -364,6 +364,21 @@ describe("every client library #extra", function()
     end
   )
 
+  scenario("leaves a silent node before a lease of the app's length ends", function(t)
+    local proxy <close> = support.proxy(c)
+    local id = call(t, { wait = true }, { lease_ms = 2000 })
+    local worker = t.start("worker", t.name, nil, nil, proxy.url)
+    await_requests(proxy, '"renew"', 1)
+    worker:open_gate()
+    outcome(id)
+    local seconds = {}
+    for _, request in ipairs(proxy.requests) do
+      local kind = request.body:match '"(renew)"' or request.body:match '"(result)"' or "other"
+      seconds[kind] = seconds[kind] or tonumber(request.path:match "timeout=([^&]+)")
+    end
+    assert.is_true(seconds.renew <= 1 and seconds.result <= 1, json.encode(seconds))
+  end)
+
   -- ---- failures of the cluster ----
 
   scenario("rejects a cursor from before a restore, and offers one for new rows", function(t)

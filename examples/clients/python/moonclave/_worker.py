@@ -268,7 +268,11 @@ class Worker:
 
     def _send(self, args: dict[str, Any]) -> Any:
         """Repeats one command until it has an outcome. In a session, that is always safe."""
-        ask, timeout = self._transport.ask, min(self._transport.timeout, self._lease or math.inf)
+        ask, longest = self._transport.ask, self._transport.timeout
+        with self._changed:  # A silent node must be left before the shortest lease ends.
+            calls = [*self._running, *(one.call for one in self._posted)]
+        leases = [call._fields["lease_ms"] / 1000 for call in calls]
+        timeout = min(longest, self._lease or math.inf, *leases)
         self._sequence += 1
         once = {"moonclave-sequence": str(self._sequence)}
         while True:
@@ -280,3 +284,4 @@ class Worker:
                 if error.status or self._ended.is_set():
                     raise
                 self._log(f"still trying to send {self._module}.work: {error}")
+                timeout = min(timeout * 2, longest)

@@ -660,10 +660,13 @@ class Worker {
   }
 
   // Repeats one command until it has an outcome. In a session, that is safe for any length of time.
+  // The first time limit is the shortest lease, so that a silent node is left before that lease ends.
   async #send(args) {
     const { ask, log, timeout } = this.#core, { module, lease = timeout } = this.#options;
-    const options = { timeout: Math.min(timeout, lease), signal: this.#ending.signal }, sequence = ++this.#sequence;
-    for (;;) {
+    const leases = [...this.#attempts, ...this.#answers].map(({ call }) => call.lease_ms / 1000);
+    const sequence = ++this.#sequence;
+    for (let seconds = Math.min(lease, ...leases); ; seconds *= 2) {
+      const options = { timeout: Math.min(timeout, seconds), signal: this.#ending.signal };
       try {
         this.#session ??= (await ask({ path: "/v1/sessions" }, {}, options)).session;
         const once = { "moonclave-session": this.#session, "moonclave-sequence": sequence };
