@@ -86,6 +86,9 @@ local function acquire(self, deadline)
   local client = self.client
   while true do
     local lease, err, age = request(self)
+    if lease and age() >= self.ttl / 2 then -- After a slow failover, this renews the lease.
+      lease, err, age = request(self)
+    end
     if lease and age() < self.ttl / 2 then
       self.token, self.age = lease.token, age
       return true
@@ -95,7 +98,10 @@ local function acquire(self, deadline)
         code = "timeout",
         message = "acquiring the lock took more than half of its ttl",
       }
-    if client.host.now() >= deadline then return nil, err end
+    if client.host.now() >= deadline then
+      if err.code == "timeout" then self:release() end -- The lock may have been granted.
+      return nil, err
+    end
     if err.code == "held" then
       err = wait_until_free(self, deadline)
       if err then return nil, err end

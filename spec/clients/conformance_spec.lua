@@ -268,6 +268,29 @@ describe("every client library #extra", function()
     assert.equal("lock_lost", t.start("lock", t.name, nil, { ttl = 1 }, proxy.url):await "lost")
   end)
 
+  scenario("renews a lock whose grant was slow, even without time to wait", function(t)
+    local proxy <close> = support.proxy(c, function(_, forward)
+      cluster.sleep(50)
+      return forward()
+    end)
+    cluster.wait(t.start("lock", t.name, nil, { ttl = 0.01, wait = 0 }, proxy.url).process)
+    assert.equal(2, count_requests(proxy, "locks.acquire"))
+  end)
+
+  scenario("releases a lock that it may have acquired when it gives up", function(t)
+    local is_granted = false
+    local proxy <close> = support.proxy(c, function(request, forward)
+      if request.path:find "release" then return forward() end
+      if is_granted then return error_response(401, "unauthorized") end
+      is_granted = forward()
+      return false
+    end)
+    local driver = t.start("lock", t.name, nil, { ttl = 600, wait = 0 }, proxy.url)
+    cluster.wait(driver.process)
+    assert.equal("timeout", driver:await "error".code)
+    t.start("lock", t.name, nil, { ttl = 600, wait = 0 }):await "token"
+  end)
+
   -- ---- workers ----
 
   scenario("reports results, rejections, failures, timeouts and unusable results", function(t)

@@ -9,20 +9,31 @@ from ._follow import checked
 from ._transport import MoonclaveError, Transport, error_of
 
 
+def release(transport: Transport, module: str, args: dict[str, Any]) -> bool:
+    lease = {"name": args["name"], "owner": args["owner"]}
+    try:
+        return transport.command(module + ".release", lease, min(args["ttl_ms"] / 1000, 5))
+    except MoonclaveError:
+        return False
+
+
 def acquire(
     transport: Transport, module: str, args: dict[str, Any], wait: float
 ) -> tuple[int, Stopwatch]:
     """Waits for a lock. Returns its token, and the age of its lease."""
     waited, name = stopwatch(), args["name"]
     while True:
-        age = stopwatch()  # The lease cannot begin before its request is sent.
         try:
-            token = transport.command(module + ".acquire", args)["token"]
-            if age() < args["ttl_ms"] / 2000:
-                return token, age
+            for _ in range(2):  # After a slow failover, the second request renews the lease.
+                age = stopwatch()  # The lease cannot begin before its request is sent.
+                token = transport.command(module + ".acquire", args)["token"]
+                if age() < args["ttl_ms"] / 2000:
+                    return token, age
             raise error_of("timeout", "acquiring the lock took more than half of its ttl")
         except MoonclaveError as error:
             if waited() >= wait or error.status and error.code != "held":
+                if error.code == "timeout":  # The lock may have been granted.
+                    release(transport, module, args)
                 raise
             if not error.status:
                 transport.log(f"moonclave: still trying to acquire {name}: {error}")
@@ -70,11 +81,7 @@ class Lock:
     def release(self) -> bool:
         """Returns whether the cluster has confirmed the release. Otherwise the lease expires."""
         self._end(None)
-        args = {"name": self._args["name"], "owner": self.owner}
-        try:
-            return self._transport.command(self._module + ".release", args, min(self._ttl, 5))
-        except MoonclaveError:
-            return False
+        return release(self._transport, self._module, self._args)
 
     def __enter__(self) -> Lock:
         return self

@@ -416,20 +416,27 @@ async function* feed({ poll }, name, args, { cursor = undefined, signal = undefi
 
 // ---- locks ----
 
+const release = (command, module, { name, owner, ttl_ms }) =>
+  command(module + ".release", { name, owner }, { timeout: Math.min(ttl_ms / 1000, 5) }).catch(() => false);
+
 async function lock(core, name, options) {
   const { ttl = 10, wait = Infinity, owner = "client", module = "locks", signal, onLost } = options;
   // The owner is unique, because the module would let two programs with the same owner both hold the lock.
   const args = { name, owner: `${owner}/${randomText()}`, ttl_ms: Math.ceil(ttl * 1000) };
   const waited = stopwatch(), leftMs = () => wait * 1000 - waited();
   for (;;) {
-    const age = stopwatch(); // the lease cannot begin before its request is sent
     try {
-      const { token } = await core.command(module + ".acquire", args, { signal });
-      if (age() < args.ttl_ms / 2) return hold(core, module, { ...args, token }, age, onLost);
+      for (let i = 0; i < 2; i++) { // after a slow failover, the second request renews the lease
+        const age = stopwatch(); // the lease cannot begin before its request is sent
+        const { token } = await core.command(module + ".acquire", args, { signal });
+        if (age() < args.ttl_ms / 2) return hold(core, module, { ...args, token }, age, onLost);
+      }
       throw new MoonclaveError({ code: "timeout", message: "acquiring the lock took more than half of its ttl" });
     } catch (error) {
+      const isOver = signal?.aborted || leftMs() <= 0;
+      if (isOver && error.code === "timeout") release(core.command, module, args); // it may have been granted
       signal?.throwIfAborted();
-      if (leftMs() <= 0 || error.code !== "held" && !isOutage(error)) throw error;
+      if (isOver || error.code !== "held" && !isOutage(error)) throw error;
       if (error.code !== "held") {
         core.log(`moonclave: still trying to acquire ${name}: ${error.message}`);
         continue;
@@ -487,8 +494,7 @@ function hold({ command, closed }, module, args, age, onLost) {
     sleep: seconds => sleep(seconds * 1000, signal).then(held),
     release() {
       ending.abort();
-      const options = { timeout: Math.min(args.ttl_ms / 1000, 5) };
-      return command(module + ".release", { name: args.name, owner: args.owner }, options).catch(() => false);
+      return release(command, module, args);
     },
   };
 }
