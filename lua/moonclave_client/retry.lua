@@ -142,6 +142,7 @@ function M.ask(client, call, timeout_s)
     math.min(math.max(timeout_s / 4, ATTEMPT_S_MIN), ATTEMPT_S_MAX), PAUSE_S
   local number, reasons, maybe_done, left_s = client.current, {}, false, timeout_s
   local first = number
+  timeout_s = timeout_s + call.wait_s
   repeat
     local began, seconds = host.now(), math.min(attempt_s, left_s)
     local meaning, value = attempt(client, call, nodes[number], seconds)

@@ -207,6 +207,22 @@ describe("every client library #extra", function()
     assert.same({ true, 1 }, { driver:await "error".outcome_unknown, #proxy.requests })
   end)
 
+  it("does not count a long poll's wait towards its timeout, in Lua", function()
+    local client = require "moonclave_client".connect { addresses = { "http://a", "http://b" } }
+    local now = 0
+    client.host = { now = function() return now end }
+    function client.host.post(node, request, deadline)
+      if request.path:find "after=$" then
+        return 200, '{"changed":true,"result":1,"tag":"1"}'
+      end
+      if node.name == "b" then return 200, '{"changed":true,"result":2,"tag":"2"}' end
+      now = deadline
+      return nil, "timeout", true
+    end
+    local next_result = client:live("count", {}, { timeout = 5 })
+    assert.same({ 1, 2 }, { next_result(), next_result() })
+  end)
+
   -- ---- feeds ----
 
   scenario("reads a feed in pages that fit, and resumes within a command's rows", function(t)

@@ -179,6 +179,7 @@ class Transport:
         attempt_s, pause_s = min(max(timeout / 4, ATTEMPT_S_MIN), ATTEMPT_S_MAX), 0.02
         elapsed, unknown, reasons = stopwatch(), False, {}
         first = number = self.current
+        timeout += wait
         while left >= min(0.05, timeout / 10):  # a shorter attempt's outcome could only be unknown
             node, seconds, took = self.nodes[number], min(attempt_s, left), stopwatch()
             target = f"{path}?timeout={max(seconds * NODE_SHARE, 0.001):.3f}{parameters}"
