@@ -81,8 +81,9 @@ end
 local function failure_of(err)
   local fields = type(err) == "table" and err or {}
   local ms = tonumber(fields.retry_after_ms) or 0
+  local fine, text = pcall(tostring, fields.message or fields.code or err)
   return {
-    failure = tostring(fields.message or fields.code or err),
+    failure = fine and text or "the action's error cannot be converted to text",
     retry_after_ms = ms > 0 and math.ceil(math.min(ms, 3600000)) or nil,
   }
 end
@@ -103,7 +104,8 @@ local function perform(self, attempt)
     or is_rejection(err) and { error = err }
     or attempt.verdict
     or failure_of(err)
-  local is_data, text = pcall(json.encode, answer, "answer")
+  -- The answer is nested as in its request, because the depth of a request is limited.
+  local is_data, text = pcall(json.encode, { answers = { answer } }, "work")
   if is_data and #text <= VALUE_BYTES_MAX then return answer end
   local why = is_data and ("it has %d bytes, and %d are allowed"):format(#text, VALUE_BYTES_MAX)
   return { failure = "the result cannot be sent: " .. (why or text) }

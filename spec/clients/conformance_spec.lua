@@ -316,6 +316,9 @@ describe("every client library #extra", function()
     local failures = {
       [call(t, { fail = 1 }, once)] = "broken",
       [call(t, { cycle = true }, once)] = "cannot be sent",
+      [call(t, { depth = 23 }, once)] = "cannot be sent",
+      [call(t, { unprintable = true }, once)] = "cannot be converted to text",
+      [call(t, { garbled = true }, once)] = "garbled",
       [call(t, { size = 300000 }, once)] = "262144 are allowed",
       [call(t, { size = 66000 }, once)] = "cannot be sent", -- the node rejects the whole request
       [call(t, { wait = true }, { attempts = 1, timeout_ms = 50 })] = "timeout_ms of 50",

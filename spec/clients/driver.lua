@@ -69,6 +69,9 @@ function verbs.worker()
     end
     if input.reject then error { code = input.reject, detail = 7 } end
     if call.attempt <= (input.fail or 0) then error "broken" end
+    if input.unprintable then error(setmetatable({}, { __tostring = error })) end
+    if input.garbled then error "garbled\255" end
+    if input.depth then return json.decode(("["):rep(input.depth) .. ("]"):rep(input.depth)) end
     input.cycle = input.cycle and input
     return input.cycle or input.size and ("x"):rep(input.size) or call.attempt
   end

@@ -38,6 +38,9 @@ await {
       }
       if (input.reject) throw new Rejection(input.reject, { detail: 7 });
       if (call.attempt <= input.fail) throw Object.assign(new Error("broken"), { code: "ECONNRESET" });
+      if (input.unprintable) throw Object.create(null);
+      if (input.garbled) throw new Error("garbled" + "😀".repeat(600));
+      if (input.depth) return JSON.parse("[".repeat(input.depth) + "]".repeat(input.depth));
       if (input.cycle) return input.cycle = input;
       return input.size ? "x".repeat(input.size) : call.attempt;
     }

@@ -32,6 +32,12 @@ def action(given, call):
         raise moonclave.Rejection(given["reject"], detail=7)
     if call.attempt <= given.get("fail", 0):
         raise ConnectionError("broken")
+    if "unprintable" in given:
+        raise type("Unprintable", (Exception,), {"__str__": lambda self: self.missing})
+    if "garbled" in given:
+        raise OSError(os.fsdecode(b"garbled\xff"))
+    if "depth" in given:
+        return json.loads("[" * given["depth"] + "]" * given["depth"])
     if "cycle" in given:
         given["cycle"] = given
         return given

@@ -78,9 +78,13 @@ class Posted:
 
 
 def failure_of(error: BaseException) -> dict[str, Any]:
-    ms = getattr(error, "retry_after_ms", 0)
+    try:
+        text = str(error).encode(errors="replace").decode()  # File names may have surrogates.
+        ms = getattr(error, "retry_after_ms", 0)
+    except Exception:
+        text, ms = "the action's error cannot be converted to text", 0
     ms = math.ceil(min(ms, 3600000)) if isinstance(ms, (int, float)) and ms > 0 else 0
-    return {"failure": f"{type(error).__name__}: {error}"[:1000], "retry_after_ms": ms}
+    return {"failure": f"{type(error).__name__}: {text}"[:1000], "retry_after_ms": ms}
 
 
 class Worker:

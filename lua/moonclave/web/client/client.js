@@ -509,6 +509,16 @@ const UNACCEPTABLE = ["bad_request", "too_large", "command_failed"]; // one answ
 
 const unsendable = error => ({ failure: `the result cannot be sent: ${error.message}` });
 
+function failureOf(error) {
+  try {
+    // A node rejects half of a surrogate pair, which the cut may leave.
+    const failure = String(error?.message || error).slice(0, 1000).replace(/\p{Surrogate}/gu, "?");
+    return { failure, retry_after_ms: Math.min(Math.ceil(error?.retry_after_ms) || 0, 3_600_000) };
+  } catch {
+    return { failure: "the action's error cannot be converted to text" };
+  }
+}
+
 // A worker has one command `work` in flight at a time, which reports outcomes, renews leases and takes calls. It uses a
 // session instead of idempotency keys, under which the cluster would keep the inputs of all calls for minutes.
 class Worker {
@@ -594,9 +604,7 @@ class Worker {
       const context = { ...call, signal, cancelled: () => signal.aborted };
       answer = { result: await this.#actions[call.action](call.input, context) };
     } catch (error) {
-      const ms = Math.ceil(error?.retry_after_ms);
-      answer = error instanceof Rejection ? { error: error.fields } : attempt.cancelled?.answer ??
-        { failure: String(error?.message || error).slice(0, 1000), retry_after_ms: Math.min(ms || 0, 3_600_000) };
+      answer = error instanceof Rejection ? { error: error.fields } : attempt.cancelled?.answer ?? failureOf(error);
     }
     this.#finish(attempt, answer);
   }
