@@ -34,6 +34,7 @@ build = {
       ["moonclave_client.pool"] = "lua/moonclave_client/pool.lua",
       ["moonclave_client.retry"] = "lua/moonclave_client/retry.lua",
       ["moonclave_client.tarantool"] = "lua/moonclave_client/tarantool.lua",
+      ["moonclave_client.try"] = "lua/moonclave_client/try.lua",
       ["moonclave_client.worker"] = "lua/moonclave_client/worker.lua",
     },
   },

@@ -1,6 +1,8 @@
 -- The JSON of the HTTP interface, with {"$bytes": BASE64} and {"$float": "inf"}. A value is passed
 -- on exactly, or an error is raised. The stock libraries round numbers silently
 -- (spec/lua/plain/surroundings_spec.lua), so none is used.
+local try = require "moonclave_client.try"
+
 local M = {}
 
 -- The null of nginx or Neovim, if there is one, so that their own libraries understand it.
@@ -240,7 +242,7 @@ end
 ---@return any value
 ---@return string? integer
 function M.decode(text)
-  local fine, value, after = pcall(read, text, 1)
+  local fine, value, after = try(read, text, 1)
   if not fine then return nil, type(value) == "table" and value.integer or nil end
   if not text:find("%S", after) then return value end
 end

@@ -8,6 +8,7 @@ local clock = require "moonclave_client.clock"
 local follow = require "moonclave_client.follow"
 local json = require "moonclave_client.json"
 local retry = require "moonclave_client.retry"
+local try = require "moonclave_client.try"
 
 local REPORT_S = 10 -- after its grace period, a stopping worker has this long to report outcomes
 local IDLE_S = 1 -- an idle slot notices a stop after this time
@@ -96,7 +97,7 @@ local function perform(self, attempt)
     if not self.client.host.spawn then renew_if_due(self, attempt) end
     return verdict_of(self, attempt) ~= nil
   end
-  local fine, result, err = pcall(self.actions[call.action], call.input, call)
+  local fine, result, err = try(self.actions[call.action], call.input, call)
   if not fine then
     result, err = nil, result or "nil was raised"
   end
@@ -105,7 +106,7 @@ local function perform(self, attempt)
     or attempt.verdict
     or failure_of(err)
   -- The answer is nested as in its request, because the depth of a request is limited.
-  local is_data, text = pcall(json.encode, { answers = { answer } }, "work")
+  local is_data, text = try(json.encode, { answers = { answer } }, "work")
   if is_data and #text <= VALUE_BYTES_MAX then return answer end
   local why = is_data and ("it has %d bytes, and %d are allowed"):format(#text, VALUE_BYTES_MAX)
   return { failure = "the result cannot be sent: " .. (why or text) }

@@ -421,6 +421,18 @@ describe("every client library #extra", function()
     assert.is_true(seconds.renew <= 1 and seconds.result <= 1, json.encode(seconds))
   end)
 
+  scenario("ends at Ctrl-C during an action", function(t)
+    call(t, { wait = true })
+    local worker = t.start("worker", t.name)
+    worker:await "began"
+    cluster.signal(worker.process, "sigint")
+    cluster.eventually(
+      "the worker reacts",
+      function() return worker.process.exited or worker:events "began"[2] end
+    )
+    assert.equal(1, #worker:events "began")
+  end)
+
   -- ---- failures of the cluster ----
 
   scenario("rejects a cursor from before a restore, and offers one for new rows", function(t)
