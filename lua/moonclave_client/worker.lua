@@ -137,12 +137,13 @@ local function exchange(self, slot, answer)
   local arguments = {
     answers = { answer },
     actions = self.names,
-    take = self.stopped and 0 or 1,
+    take = (self.stopped or self.error) and 0 or 1,
     lease_ms = self.lease_ms,
   }
   -- A silent node must be left before the lease ends.
   local seconds = (answer and slot.lease_ms or self.lease_ms or math.huge) / 1000
-  while not has_ended(self) do
+  -- An action may block until after the worker's end, so its answer is sent at least once.
+  repeat
     local reply, err =
       send_in_session(self, slot, arguments, math.min(seconds, self.client.timeout))
     seconds = seconds * 2
@@ -168,7 +169,8 @@ local function exchange(self, slot, answer)
           and { key = sent.key, attempt = sent.attempt, failure = failure }
         or nil
     end
-  end
+  until has_ended(self)
+  if answer then log(self, "the outcome of the call %s was not reported", answer.key) end
 end
 
 local function wait_for_calls(self)
@@ -185,7 +187,7 @@ end
 
 local function serve(self, slot)
   local host, answer = self.client.host, nil
-  while not has_ended(self) and (answer or not self.stopped) do
+  while answer or not (self.stopped or self.error) do
     local age = clock.stopwatch(host)
     local call = exchange(self, slot, answer)
     if call then

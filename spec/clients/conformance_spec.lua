@@ -433,6 +433,27 @@ describe("every client library #extra", function()
     assert.equal(1, #worker:events "began")
   end)
 
+  it("reports an action that has blocked beyond the grace period, in Lua", function()
+    local client = require "moonclave_client".connect { addresses = { "http://a" } }
+    local now, last, worker = 0, nil, nil
+    local calls =
+      { { action = "job", key = "k", attempt = 1, lease_ms = 1e6, timeout_ms = 1e6 } }
+    client.host = { now = function() return now end }
+    function client.host.post(_, request)
+      last = request.body
+      return 200, json.encode { session = 1, rejected = {}, calls = now == 0 and calls or {} }
+    end
+    worker = client:worker {
+      job = function()
+        worker:stop()
+        now = 60
+        return "late"
+      end,
+    }
+    worker:run()
+    assert.matches('"result":"late"', last)
+  end)
+
   -- ---- failures of the cluster ----
 
   scenario("rejects a cursor from before a restore, and offers one for new rows", function(t)
