@@ -21,6 +21,15 @@ local function uptime()
 end
 M.monotonic = pcall(uptime) and uptime or nil
 
+-- Returns the id of this process, or nil on a system that does not show it in a file.
+local function process_id()
+  local file = io.open "/proc/self/stat"
+  if not file then return nil end
+  local id = file:read "*n"
+  file:close()
+  return id
+end
+
 local connection = { keep = pool.keep }
 connection.__index = connection
 
@@ -57,6 +66,8 @@ function connection:receive(deadline)
 end
 
 function connection:is_quiet()
+  -- After a fork, two processes could receive each other's responses.
+  if self.process ~= process_id() then return false end
   local _, why = self.socket:receive(1)
   return why == "timeout" or why == "wantread"
 end
@@ -138,7 +149,7 @@ local function connect(node, deadline)
     tcp, why = socket.tcp()
     if not tcp then break end
     tcp:settimeout(0)
-    local self = setmetatable({ socket = tcp, node = node }, connection)
+    local self = setmetatable({ socket = tcp, node = node, process = process_id() }, connection)
     fine, why = self:open(address.addr, M.now() + (deadline - M.now()) / (#addresses - i + 1))
     if fine then return self end
     self:close()

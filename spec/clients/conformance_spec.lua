@@ -223,6 +223,20 @@ describe("every client library #extra", function()
     assert.same({ 1, 2 }, { next_result(), next_result() })
   end)
 
+  cluster.it("shares no connection with a forked child, in Lua", function()
+    if not hosts.has "luajit" then return end
+    local proxy <close> = support.proxy(c)
+    local script = [[
+      local ffi = require "ffi"
+      ffi.cdef "int fork(void); int wait(int *);"
+      local client = require "moonclave_client".connect { addresses = { %q }, timeout = 60 }
+      assert(client:query("count", { name = "" }))
+      if ffi.C.fork() > 0 then ffi.C.wait(nil) end
+      assert(client:query("count", { name = "" }))]]
+    hosts.run("luajit", script:format(proxy.url))
+    assert.same({ 3, 2 }, { #proxy.requests, #proxy.connections })
+  end)
+
   -- ---- feeds ----
 
   scenario("reads a feed in pages that fit, and resumes within a command's rows", function(t)
@@ -305,6 +319,16 @@ describe("every client library #extra", function()
     cluster.wait(driver.process)
     assert.equal("timeout", driver:await "error".code)
     t.start("lock", t.name, nil, { ttl = 600, wait = 0 }):await "token"
+  end)
+
+  cluster.it("keeps a lock when a forked child leaves its `with` block, in Python", function()
+    local order = { verb = "fork", name = unique(), addresses = addresses() }
+    local driver <close> = support.driver("python", folder, order)
+    driver:join()
+    assert.same(
+      { { false, true }, { true } },
+      { driver:events "held", driver:events "released" }
+    )
   end)
 
   -- ---- workers ----

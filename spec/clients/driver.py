@@ -67,6 +67,12 @@ try:
             say("released", lock.release())
         else:
             time.sleep(60)  # on_lost runs on another thread
+    elif verb == "fork":
+        with client.lock(name, ttl=600) as lock:
+            is_parent = os.fork() and os.wait()
+            say("held", lock.held())
+            if is_parent:
+                say("released", lock.release())
     elif verb == "worker":
         worker = client.worker({name: action}, **options)
         worker.run()

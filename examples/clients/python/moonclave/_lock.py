@@ -1,6 +1,7 @@
 """A lock of the module moonclave.locks, whose lease is renewed in the background."""
 from __future__ import annotations
 
+import os
 import threading
 from typing import Any, Callable
 
@@ -59,7 +60,7 @@ class Lock:
         self.token, self._age = acquire(transport, module, args, wait)
         self._transport, self._module, self._args = transport, module, args
         self._ttl, self._mutex = args["ttl_ms"] / 1000, threading.Lock()
-        self._ended = threading.Event()
+        self._ended, self._pid = threading.Event(), os.getpid()
         self._loss: str | None = None
         threading.Thread(target=self._renew, daemon=True).start()
         if on_lost:  # This has its own thread, because a name lookup can delay a renewal for long.
@@ -67,6 +68,8 @@ class Lock:
 
     def held(self) -> bool:
         """Reads the clock, so it is correct after a suspension too. Once false, it stays false."""
+        if os.getpid() != self._pid:  # A forked child would not learn of a release or a loss.
+            return False
         if self._left() <= 0:
             self._end("its lease was not renewed in time")
         return not self._ended.is_set()
@@ -80,6 +83,8 @@ class Lock:
 
     def release(self) -> bool:
         """Returns whether the cluster has confirmed the release. Otherwise the lease expires."""
+        if os.getpid() != self._pid:  # The parent still relies on the lock.
+            return False
         self._end(None)
         return release(self._transport, self._module, self._args)
 
