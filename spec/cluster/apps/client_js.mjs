@@ -116,6 +116,12 @@ test("gives each live query its own errors", async t => {
   assert.deepEqual(seen.sort(), ["command_failed", "forbidden", "me"]);
 });
 
+test("reads any result that contains a long number", async t => {
+  const value = { startsWith: "a", sum: 0.1 + 0.2, quoted: '\\"' + "9".repeat(20), lines: "\n".repeat(4e6) };
+  t.mock.method(globalThis, "fetch", async () => Response.json(value));
+  assert.deepEqual(await client(t).query("echo"), value);
+});
+
 test("signs in again when the sign-in expires, once for all requests", async t => {
   const asked = [], results = [];
   const app = client(t, { token: async reason => `bob.${Date.now() + (asked.push(reason) === 1 ? 500 : 600_000)}` });

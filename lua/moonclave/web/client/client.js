@@ -60,9 +60,13 @@ const stringify = value => JSON.stringify(value, (_, item) => typeof item === "b
 
 function parse(text) {
   if (!/\d{16}/.test(text)) return JSON.parse(text);
-  const marked = text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|[-+.\de]+/gi, part =>
-    /^-?\d+$/.test(part) && !Number.isSafeInteger(Number(part)) ? `"${BIG}${part}"` : part);
-  return JSON.parse(marked, (_, item) => item?.startsWith?.(BIG) ? BigInt(item.slice(BIG.length)) : item);
+  let inString = false; // a pattern for a whole string would need stack space for each escape
+  const marked = text.replace(/\\.|"|-?\d[-+.\de]*/gi, part => {
+    if (part === '"') inString = !inString;
+    return !inString && /^-?\d+$/.test(part) && !Number.isSafeInteger(Number(part)) ? `"${BIG}${part}"` : part;
+  });
+  return JSON.parse(marked, (_, item) =>
+    typeof item === "string" && item.startsWith(BIG) ? BigInt(item.slice(BIG.length)) : item);
 }
 
 async function errorOf(response) {
