@@ -347,6 +347,10 @@ describe("every client library #extra", function()
       [call(t, { size = 66000 }, once)] = "cannot be sent", -- the node rejects the whole request
       [call(t, { wait = true }, { attempts = 1, timeout_ms = 50 })] = "timeout_ms of 50",
     }
+    if t.client ~= "lua" then -- Lua has no larger integers, and sends NaN exactly.
+      failures[call(t, { bits = 63 }, once)] = "64 bits"
+      failures[call(t, { nan = true }, once)] = "cannot be sent"
+    end
     t.start("worker", t.name)
     assert.equal(3, outcome(retried))
     assert.same({ "no", 7 }, { outcome(rejected).code, outcome(rejected).detail })

@@ -41,6 +41,8 @@ await {
       if (input.unprintable) throw Object.create(null);
       if (input.garbled) throw new Error("garbled" + "😀".repeat(600));
       if (input.depth) return JSON.parse("[".repeat(input.depth) + "]".repeat(input.depth));
+      if (input.bits) return 1n << BigInt(input.bits);
+      if (input.nan) return NaN;
       if (input.cycle) return input.cycle = input;
       return input.size ? "x".repeat(input.size) : call.attempt;
     }

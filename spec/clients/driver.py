@@ -38,6 +38,10 @@ def action(given, call):
         raise OSError(os.fsdecode(b"garbled\xff"))
     if "depth" in given:
         return json.loads("[" * given["depth"] + "]" * given["depth"])
+    if "bits" in given:
+        return 1 << given["bits"]
+    if "nan" in given:
+        return float("nan")
     if "cycle" in given:
         given["cycle"] = given
         return given

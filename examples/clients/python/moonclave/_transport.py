@@ -6,6 +6,7 @@ import json
 import math
 import os
 import random
+import re
 import selectors
 import ssl
 import time
@@ -69,8 +70,16 @@ def path_of(kind: str, name: str) -> str:
     return f"/v1/{kind}/{quote(name, safe='')}"
 
 
+def check_integer(digits: str) -> None:
+    if not -(2**63) <= int(digits) < 2**63:  # A node would round it.
+        raise ValueError(f"{digits} does not fit in 64 bits: send it as a string")
+
+
 def encode(value: Any) -> bytes:
-    return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
+    text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+    if re.search("[0-9]{19}", text):
+        json.loads(text, parse_int=check_integer)
+    return text.encode()
 
 
 def decode(status: int, body: bytes) -> Any:

@@ -55,8 +55,15 @@ const randomText = () => crypto.getRandomValues(new Uint32Array(4)).join("-");
 // Integers that a Number cannot hold are BigInts. They pass JSON's functions as strings with this prefix.
 const BIG = randomText() + ":";
 
-const stringify = value => JSON.stringify(value, (_, item) => typeof item === "bigint" ? BIG + item : item)
-  .replace(new RegExp(`"${BIG}(-?\\d+)"`, "g"), "$1");
+// JSON.stringify would turn NaN into null, and a node would round an integer of more than 64 bits.
+function exactly(_, item) {
+  if (typeof item === "number" && !Number.isFinite(item)) throw new RangeError(`JSON has no number ${item}`);
+  if (typeof item !== "bigint") return item;
+  if (BigInt.asIntN(64, item) !== item) throw new RangeError(`${item} does not fit in 64 bits: send it as a string`);
+  return BIG + item;
+}
+
+const stringify = value => JSON.stringify(value, exactly).replace(new RegExp(`"${BIG}(-?\\d+)"`, "g"), "$1");
 
 function parse(text) {
   if (!/\d{16}/.test(text)) return JSON.parse(text);
