@@ -122,6 +122,22 @@ test("reads any result that contains a long number", async t => {
   assert.deepEqual(await client(t).query("echo"), value);
 });
 
+test("keeps its live queries when the node cannot read the arguments of a new one", async t => {
+  const app = client(t), seen = [];
+  app.live("inbox_of", { id: "kept" }, lines => seen.push(lines.length), error => seen.push(error.code));
+  await until(() => seen.length === 1);
+  await new Promise(resume => app.live("echo", { text: "😀".slice(0, 1) }, assert.fail, resume));
+  await app.command("say", { to: "kept", text: "x" });
+  await until(() => seen.length === 2);
+  assert.deepEqual(seen, [0, 1]);
+});
+
+test("retries live queries after a proxy's 408, and logs that they are not served", async t => {
+  t.mock.method(globalThis, "fetch", async () => new Response("", { status: 408 }));
+  const message = await new Promise((log, fail) => client(t, { log }).live("me", {}, fail, fail));
+  assert.match(message, /still trying.*408/);
+});
+
 test("signs in again when the sign-in expires, once for all requests", async t => {
   const asked = [], results = [];
   const app = client(t, { token: async reason => `bob.${Date.now() + (asked.push(reason) === 1 ? 500 : 600_000)}` });

@@ -31,7 +31,7 @@ export interface Options {
   timeout?: number;
   /** Is told whether the live queries are being served, and why not. The client connects again by itself. */
   onStatus?: (connected: boolean, error?: Error) => void;
-  /** Receives the problems that feeds, locks and workers handle by themselves. The default is console.error. */
+  /** Receives the problems that the client handles by itself. The default is console.error. */
   log?: (message: string) => void;
 }
 

@@ -338,8 +338,12 @@ export function connect(settings = {}) {
         if (error.status === 401 && typeof token === "function" && !renewed) {
           renewed = true;
           signIn(used);
-        } else if (error.status < 500 && error.status !== 429) {
-          for (const query of queries) end(query, error);
+        } else if (error.status < 500 && error.status !== 408 && error.status !== 429) {
+          // If the node cannot read the request, the queries that it has served before are not the cause.
+          const suspects = [...queries].filter(query => [400, 413].includes(error.status) && !query.request.after);
+          for (const query of suspects.length > 0 ? suspects : queries) end(query, error);
+        } else if (!onStatus && failures % 16 === 4) { // not for a quick failover, and then about twice a minute
+          log(`moonclave: still trying to follow the live queries: ${error.message}`);
         }
         await pause(failures, signal, error);
       }
