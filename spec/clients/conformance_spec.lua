@@ -237,6 +237,15 @@ describe("every client library #extra", function()
     assert.same({ 3, 2 }, { #proxy.requests, #proxy.connections })
   end)
 
+  scenario("does not follow a redirect, which would drop the arguments", function(t)
+    local moved = { { status = 301, body = "", location = addresses()[1] .. "/v1/status" } }
+    local proxy <close> = support.proxy(
+      c,
+      function(_, forward) return table.remove(moved) or forward() end
+    )
+    assert.equal(1, t.start("command", "add", { name = t.name }, nil, proxy.url):await "result")
+  end)
+
   -- ---- feeds ----
 
   scenario("reads a feed in pages that fit, and resumes within a command's rows", function(t)

@@ -86,8 +86,9 @@ function M.proxy(c, on_request)
     local response = (on_request or forward)(request, forward)
     if response == false then return close(socket) end
     if not response or socket:is_closing() then return end
-    local format = "HTTP/1.1 %d X\r\ncontent-length: %d\r\n\r\n%s"
-    socket:write(format:format(response.status, #response.body, response.body))
+    local location = response.location and "location: " .. response.location .. "\r\n" or ""
+    local format = "HTTP/1.1 %d X\r\n%scontent-length: %d\r\n\r\n%s"
+    socket:write(format:format(response.status, location, #response.body, response.body))
   end
 
   assert(listener:bind("127.0.0.1", 0))

@@ -184,8 +184,9 @@ export function connect(settings = {}) {
   async function send({ path, body, once = {}, bearer, signal, ms = ATTEMPT_MS_MAX }, read) {
     const asked = turn, headers = { "content-type": "application/json", ...once };
     if (bearer) headers["authorization"] = "Bearer " + bearer;
+    // After a redirect, fetch would send a GET without the arguments.
     const request = new Request(urls[asked % urls.length] + path,
-      { method: "POST", body, headers, credentials: cookies ? "include" : "same-origin" });
+      { method: "POST", body, headers, redirect: "manual", credentials: cookies ? "include" : "same-origin" });
     const attempt = new AbortController(), abort = () => attempt.abort(signal.reason);
     let timer;
     const allow = ms => {
