@@ -246,6 +246,12 @@ describe("every client library #extra", function()
     assert.equal(1, t.start("command", "add", { name = t.name }, nil, proxy.url):await "result")
   end)
 
+  scenario("rejects a misspelled option", function(t)
+    local driver = t.start("command", "add", { name = t.name }, { idempotency_key = "k" })
+    assert.equal(1, cluster.wait(driver.process))
+    assert.matches("idempotency_key", driver:output())
+  end)
+
   -- ---- feeds ----
 
   scenario("reads a feed in pages that fit, and resumes within a command's rows", function(t)

@@ -52,6 +52,13 @@ const networkError = cause =>
 const pathOf = (kind, name) => `/v1/${kind}/${encodeURIComponent(name)}`;
 const randomText = () => crypto.getRandomValues(new Uint32Array(4)).join("-");
 
+// Returns the options. A misspelled `key` or `onLost` would otherwise go unnoticed until a failure.
+function checked(options, ...known) {
+  const wrong = Object.keys(options).find(name => !known.includes(name));
+  if (wrong) throw new TypeError(`there is no option ${wrong}: the options are ${known.join(", ")}`);
+  return options;
+}
+
 // Integers that a Number cannot hold are BigInts. They pass JSON's functions as strings with this prefix.
 const BIG = randomText() + ":";
 
@@ -367,14 +374,16 @@ export function connect(settings = {}) {
 
   const core = { ask, command, poll, log, timeout, closed: closing.signal };
   return {
-    command,
-    query(name, args, options = {}) {
+    command: async (name, args, options = {}) => command(name, args, checked(options, "key", "timeout", "signal")),
+    async query(name, args, options = {}) {
+      checked(options, "consistency", "timeout", "signal");
       const parameters = options.consistency && "&consistency=" + options.consistency;
       return ask({ path: pathOf("query", name), parameters }, args, options);
     },
-    feed: (name, args, options = {}) => feed(core, name, args, options),
+    feed: (name, args, options = {}) => feed(core, name, args, checked(options, "cursor", "signal")),
     lock: (name, options = {}) => lock(core, name, options),
-    worker: (actions, options = {}) => new Worker(core, actions, options),
+    worker: (actions, options = {}) =>
+      new Worker(core, actions, checked(options, "module", "concurrency", "lease", "grace")),
     live(name, args, onResult, onError = console.error) {
       if (typeof name !== "string" || typeof onResult !== "function") {
         throw new TypeError("live takes a name, arguments, and a function for the results");
@@ -436,6 +445,7 @@ const release = (command, module, { name, owner, ttl_ms }) =>
   command(module + ".release", { name, owner }, { timeout: Math.min(ttl_ms / 1000, 5) }).catch(() => false);
 
 async function lock(core, name, options) {
+  checked(options, "ttl", "wait", "owner", "module", "signal", "onLost");
   const { ttl = 10, wait = Infinity, owner = "client", module = "locks", signal, onLost } = options;
   // The owner is unique, because the module would let two programs with the same owner both hold the lock.
   const args = { name, owner: `${owner}/${randomText()}`, ttl_ms: Math.ceil(ttl * 1000) };
