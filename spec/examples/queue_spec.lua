@@ -23,6 +23,17 @@ describe("a queue", function()
     assert.same(body, app:query "jobs.dead"[1].body)
   end)
 
+  it("without an action accepts only bodies that the command work can return", function()
+    local app, body = queue "{}", {}
+    for i = 1, 500000 do
+      body[i] = 1
+    end
+    local code = app:rejection("jobs.push", { body = body })
+    app:must("jobs.push", { body = "next" })
+    assert.equal("next", app:must("jobs.work", { actions = { "job" } }).calls[1].input)
+    assert.equal("too_large", code)
+  end)
+
   describe("whose jobs have filled the state", function()
     local function full(options)
       local app = queue(options, { state_bytes_max = 100000 })

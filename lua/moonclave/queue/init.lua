@@ -126,10 +126,9 @@ return function(name, given)
 
   -- Adds a job, and returns its id. No other job gets that id, even after a restore.
   function M.commands.push(state, command, ctx)
-    if limits.action then
-      local _, wrong, code = values.encode(command.body)
-      if wrong then reject(code, "the body " .. wrong) end
-    end
+    -- A body that `work` cannot return would block all jobs behind it.
+    local _, wrong, code = values.encode(command.body)
+    if wrong then reject(code, "the body " .. wrong) end
     local id = ctx.new_id()
     calls.add(
       world(state, ctx),
