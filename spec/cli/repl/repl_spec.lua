@@ -463,6 +463,7 @@ describe("moonclave repl", function()
             .. "type(repl.member.add)"
         )
       )
+      assert.equal("2\n_modules\n", eval "count(repl.state), (next(repl.state))")
       assert.matches("^config{.*\nrepl%.config%(%)", eval 'help "config"')
       assert.matches("events%.push", eval 'help "events"')
       local text = eval "help()"

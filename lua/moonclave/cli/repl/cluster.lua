@@ -437,12 +437,18 @@ local function check_call(app, kind, name, ...)
 end
 
 -- Returns the function for a name that both the REPL and the app define. The app's functions always
--- take a table, so calls such as status() and kill "n2" keep their meaning with every app.
+-- take a table, so calls such as status() and kill "n2" keep their meaning with every app. So do
+-- calls such as next(state.items), because reading the state must never run a command.
 local function shared(own, builtin)
   return function(...)
-    if type((...)) == "table" then return own(...) end
+    if type((...)) == "table" and not state.is_handle((...)) then return own(...) end
     return builtin(...)
   end
+end
+
+-- Like `shared`, for count, range and the like. These need arguments, so count() calls the app.
+local function shared_with_range(own, builtin)
+  return function(...) return (state.is_handle((...)) and builtin or own)(...) end
 end
 
 -- Returns an empty table for the functions of a module. A node does not list the internal ones.
@@ -481,7 +487,9 @@ function M.install_app(session, env, app)
   workflows.install(session, env, app)
   for _, kind in ipairs { "query", "command" } do
     for name, f in pairs(reserved[kind]) do
-      globals[name] = type(reserved[name]) == "function" and shared(f, reserved[name]) or f
+      globals[name] = type(reserved[name]) == "function" and shared(f, reserved[name])
+        or state.ranges[name] and shared_with_range(f, state.ranges[name])
+        or f
       local module, own = name:match "^([%a_][%w_]*)%.(.+)$"
       if module and not (reserved.query[module] or reserved.command[module]) then
         globals[module] = globals[module] or module_table(module)

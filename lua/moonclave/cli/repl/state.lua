@@ -20,6 +20,7 @@ local ABOUT = {}
 local handle = {}
 
 local function is_handle(value) return type(value) == "table" and rawget(value, ABOUT) ~= nil end
+M.is_handle = is_handle
 
 local function name_of(about) return printer.path { "state", table.unpack(about.path) } end
 
