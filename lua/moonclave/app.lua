@@ -509,7 +509,7 @@ local function add_feed(app, name, feed)
   app.arguments[name], app.sql.queries = arguments, app.sql.queries or {}
   if app.sql.queries[name] then fail("%s is both a feed and a SELECT: rename one", name) end
   app.sql.queries[name] = FEED_SELECT:format(
-    feed.columns or table.concat(columns, ", "),
+    feed.columns ~= "*" and feed.columns or table.concat(columns, ", "),
     feed.table,
     feed.where or "1"
   )

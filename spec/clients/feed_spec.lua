@@ -33,6 +33,14 @@ describe("fsm.feed", function()
     assert.same({ rows[2] }, c:query("rows", after, as_ann))
   end)
 
+  it("accepts * for all columns", function()
+    local folder <close> = shell.folder()
+    local app = app_with(folder, 'fsm.feed("rows", { table = "order", columns = "*" })')
+    local c <close> = sim.cluster { app = app }
+    c:command("add", { "zoe" })
+    assert.equal("zoe", assert(c:query "rows")[1].from)
+  end)
+
   it("rejects a wrong declaration when the app loads", function()
     local folder <close> = shell.folder()
     for declaration, message in pairs {
