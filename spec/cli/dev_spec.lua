@@ -229,9 +229,20 @@ describe("moonclave dev", function()
         assert.equal(30, tonumber(author.asks("/v1/command/bump", "{}")))
         author.sees "bump 3"
         assert.not_matches("bump%s+[12]%s", author.screen:text())
+        assert.not_matches("the local app", author.screen:text())
       end)
     end
   )
+
+  it("rejects a number of nodes with which the cluster in --data cannot start", function()
+    local folder <close> = shell.folder()
+    shell.must("cd '%s' && mkdir n1 n2 n3", folder.path)
+    for _, nodes in ipairs { 1, 4 } do
+      local command = "timeout 20 '%s' dev examples/counter.lua --nodes=%d --data='%s'"
+      local _, text = shell.run(command, shell.program, nodes, folder.path)
+      assert.matches("give --nodes 3", text, 1, true)
+    end
+  end)
 
   it(
     "shows a line that all nodes log only once, and an error at most every two seconds",

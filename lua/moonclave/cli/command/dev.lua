@@ -186,6 +186,7 @@ data was last used, they are deployed as soon as the cluster is ready, except wi
     local bundle, code, problem = fsm.bundle(options[1])
     if not bundle then cluster.fail(code, "%s", problem) end
     setup.read_config(options)
+    setup.check_node_count(options)
     local show = shows.new(options[1], io.stdout, options)
     local at_terminal = tty.isatty(0) and tty.isatty(1)
     local self = setmetatable({

@@ -81,6 +81,8 @@ end
 -- Returns the label for a line of a log, or nil if the line is not shown.
 function show:label_of(node, level, component, text)
   if text == "the app is loaded" then return end
+  -- This warning compares the files with the first version in the log, which may be long replaced.
+  if text:find "^the local app .* differs from the cluster's" then return end
   -- The reloader is about to deploy the files.
   if text:find "^the app in .* is not the cluster's" and not self.options.no_reload then
     return

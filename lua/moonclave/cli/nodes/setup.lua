@@ -84,6 +84,22 @@ function M.choose_ports(options)
   return ports, http_ports
 end
 
+-- Raises an error if the cluster in --data would never become ready with --nodes: either a node
+-- would not be a member, or the nodes would not be a majority.
+function M.check_node_count(options)
+  local count = 0
+  for _, name in ipairs(options.data and program.folder(options.data) or {}) do
+    count = math.max(count, tonumber(name:match "^n(%d)$") or 0)
+  end
+  if count == 0 or options.nodes <= count and options.nodes > count // 2 then return end
+  fail(
+    "usage",
+    "%s has the data of a cluster of another size: give --nodes %d, or another --data",
+    options.data,
+    count
+  )
+end
+
 -- Deletes a file, or a folder with its contents; links are not followed.
 function M.remove(path)
   if os.remove(path) then return end
