@@ -1,7 +1,7 @@
 -- A client of the key-value store (examples/kv): connects, writes, reads.
---   build/moonclave dev examples/kv                        starts a cluster, and prints its
---   addresses LUA_PATH='lua/?.lua;lua/?/init.lua' LUA_CPATH='build/lua/?.so' lua5.4
---   examples/client.lua 127.0.0.1:5001 ...
+-- Start a cluster with `build/moonclave dev examples/kv`. Then run this in another terminal:
+--   export LUA_PATH='lua/?.lua;lua/?/init.lua' LUA_CPATH='build/lua/?.so'
+--   lua5.4 examples/client.lua [ADDRESS ...]
 local moonclave = require "moonclave"
 
 local addresses = #arg > 0 and { table.unpack(arg) }

@@ -20,7 +20,7 @@ local NAMES = {
   "a new leader ignores an uncommitted configuration that it inherits",
   "single-server changes by successive leaders",
   "a campaign with a configuration that is not applied",
-  "a promoted learner that does not know it rejects to vote",
+  "a promoted learner that does not know it declines to vote",
   "pre-vote deadlocks",
   "followers reject their own leader's pre-vote; granting one resets the timer",
   "a demoted server with a higher term topples the leader",

@@ -124,7 +124,7 @@ bool server_ready(const struct server *server);
 /* From now on, the server is not ready, and closes each HTTP connection after its response. It
  * still serves. */
 void server_leave(struct server *server);
-/* From now on, the server rejects new connections, and closes each HTTP connection after its
+/* From now on, the server refuses new connections, and closes each HTTP connection after its
  * answer. */
 void server_stop(struct server *server);
 /* Closes all connections and cancels their requests. The host must still exist. */

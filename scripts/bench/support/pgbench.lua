@@ -143,7 +143,7 @@ M.programs = shell
   .output "ls -dv /usr/lib/postgresql/*/bin/postgres 2>/dev/null"
   :match "([^\n]+/)postgres\n$"
 
--- Returns the program and the arguments that run a program of Postgres. The server rejects to run
+-- Returns the program and the arguments that run a program of Postgres. The server does not run
 -- as root.
 local function command(name, ...)
   local program = assert(M.programs, "Postgres is not installed: run scripts/deps --bench")

@@ -23,7 +23,7 @@ enter_cgroups() {
     for group in $cgroups; do echo 0 >"$group/cgroup.procs" || return; done
 }
 
-# The kernel rejects to remove a group until its last process has ended.
+# The kernel does not remove a group until its last process has ended.
 remove_cgroups() {
     for group in $cgroups; do
         for _ in $(seq 100); do

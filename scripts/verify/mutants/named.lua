@@ -667,7 +667,7 @@ return {
   },
   {
     "learner_rejects",
-    "17: one who knows itself as a learner rejects to vote",
+    "17: one who knows itself as a learner declines to vote",
     "if (ignores_candidate(raft, message)) return ERROR_OK;",
     "... if (ON && !raft_configuration_is_voter(raft_effective(raft), &raft->id)) return ERROR_OK;",
   },

@@ -6,7 +6,7 @@
  *
  *   committed_kept   no node cuts off what its own disk marks as committed (invariants.c, in every
  *                    run)
- *   loss_named       a node that has committed entries which the leader lacks rejects to follow it
+ *   loss_named       a node that has committed entries which the leader lacks declines to follow it
  *                    (it stops after every start), and the leader reports the loss
  */
 #include "native/sim/extension.h"

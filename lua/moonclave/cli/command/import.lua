@@ -189,7 +189,7 @@ This needs the role `admin`.
     },
     { "dry-run", "only check FILE, and print what the import would do" },
     redis.DB,
-    { "json", "print print the result as JSON; needs --yes" },
+    { "json", "print the result as JSON; needs --yes" },
     {
       "timeout",
       "give up after this long without an answer (60)",

@@ -358,7 +358,7 @@ The exit code is 70 if a file is damaged.
     { "abort", "cancel the restore in progress, no matter who began it; takes no FILE" },
     { "dry-run", "only print what the restore would replace, and what is overdue" },
     { "force", "even if a node lacks disk space, or a secret of the backup's app" },
-    { "json", "print print the result as JSON; needs --yes" },
+    { "json", "print the result as JSON; needs --yes" },
     offline.TO,
     { "output", "with --to: only write that moment as a backup; asks no node", value = "FILE" },
     files.VIA,

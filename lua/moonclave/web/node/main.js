@@ -44,7 +44,7 @@ async function refresh() {
 }
 
 function showGone(error) {
-  const name = status ? `${status.id}, the node of this dashboard,` : "The node of this page";
+  const name = status ? `${status.id}, the node of this dashboard,` : "The node of this dashboard";
   const others = status?.configuration.map(server => server.id).filter(id => id !== status.id) ?? [];
   document.title = "No answer · Moonclave";
   show($("gone"), h("h2", {}, name, error.status ? ` rejects: ${error.message}` : " does not respond"),

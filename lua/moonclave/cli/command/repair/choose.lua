@@ -20,7 +20,7 @@ node: it then trusts its state again.
   arguments = { "ID" },
   needs = 1,
   flags = {
-    { "json", "print print the result as JSON; needs --yes" },
+    { "json", "print the result as JSON; needs --yes" },
     { "yes", "do not ask for confirmation" },
   },
   run = function(options, cluster)

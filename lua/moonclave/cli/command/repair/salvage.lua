@@ -389,7 +389,7 @@ For an archive, make a backup first: `moonclave restore DIR --to latest --output
       "where rows are missing, also take those that may have changed since",
     },
     { "force", "even if rows are lost and the folders of some members were not given" },
-    { "json", "print print the result as JSON; needs --yes if rows are lost" },
+    { "json", "print the result as JSON; needs --yes if rows are lost" },
     { "yes", "do not ask for confirmation" },
   },
   run = function(options)

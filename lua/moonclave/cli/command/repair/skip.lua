@@ -54,7 +54,7 @@ member instead.
   needs = 1,
   flags = {
     { "force", "even if some members do not respond" },
-    { "json", "print print the result as JSON; needs --yes" },
+    { "json", "print the result as JSON; needs --yes" },
     { "yes", "do not ask for confirmation" },
   },
   check = function(options)

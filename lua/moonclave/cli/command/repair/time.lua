@@ -30,7 +30,7 @@ app has stored in its state do not change, so they may lie in the future afterwa
 ]],
   connects = true,
   flags = {
-    { "json", "print print the result as JSON; needs --yes" },
+    { "json", "print the result as JSON; needs --yes" },
     { "yes", "do not ask for confirmation" },
   },
   run = function(options, cluster)
