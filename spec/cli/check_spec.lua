@@ -478,6 +478,32 @@ describe("moonclave check", function()
     )
   end)
 
+  it("does not call api.actions unread when fsm.lua fails to load its modules", function()
+    local _, lines =
+      check { ["fsm.lua"] = "error 'oops'", ["api.lua"] = "return { actions = {} }" }
+    assert.same({ "app/fsm.lua:1: oops [loading]", "check: 2 files, 1 finding" }, lines)
+  end)
+
+  it("only notes an internal command that fails on generated calls", function()
+    local app = {
+      ["fsm.lua"] = machine "return ctx.due // 1000",
+      ["api.lua"] = "return { access = { run = 'internal' } }",
+    }
+    local lines = expect.exit(0, check(app, "--entries 20"))
+    assert.matches("note: every command run fails", lines[1])
+    app["sim.lua"] = "return { commands = { run = function() return {} end } }"
+    expect.exit(1, check(app, "--entries 20"))
+  end)
+
+  it("names sim.lua once in a finding about it", function()
+    local app =
+      { ["fsm.lua"] = machine "", ["sim.lua"] = "return { commands = { gone = print } }" }
+    assert.matches(
+      "^app/sim.lua: commands.gone: ",
+      expect.exit(1, check(app, "--entries 20"))[1]
+    )
+  end)
+
   it("names fields that nothing reads", function()
     local app = { ["fsm.lua"] = "local f = { commands = {}, querys = {} }\nreturn f" }
     local _, lines = check(app, "--entries 0")

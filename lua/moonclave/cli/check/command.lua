@@ -106,7 +106,8 @@ local function check_loading(bundle, files, findings)
     findings[#findings + 1] = finding_of("fsm.lua", "loading", (text:gsub("^fsm%.lua: ", "")))
   end
   local function log(line)
-    if line:find "^api%.lua: nothing reads" then
+    -- Modules read fields such as `actions`, and are known only if fsm.lua has loaded.
+    if code == "ok" and line:find "^api%.lua: nothing reads" then
       findings[#findings + 1] = finding_of("api.lua", "unread", line)
     end
   end
@@ -124,8 +125,14 @@ local function check_loading(bundle, files, findings)
   return code == "ok", rules
 end
 
+-- `what` is "command NAME" or "query NAME". `rules` is nil if api.lua does not load.
+local function is_internal(rules, what)
+  local kind, name = what:match "^(%a+) (.*)$"
+  return rules ~= nil and rules[kind == "query" and "queries" or "commands"][name] == "internal"
+end
+
 -- Reports commands and queries that never succeeded: they were not really checked.
-local function check_done(app, tally, findings)
+local function check_done(app, rules, tally, findings)
   for _, one in ipairs(tallies.never_done(tally)) do
     local finding = finding_of("fsm.lua", "never done", one.text)
     finding.text = ("every %s %s, %d of %d: %s%s"):format(
@@ -136,8 +143,8 @@ local function check_done(app, tally, findings)
       finding.text,
       app.scenario_path and "" or ". Its arguments are made up: write real ones in a sim.lua"
     )
-    -- rejecting made-up arguments may be right
-    finding.note = not one.raised and not app.scenario_path
+    -- Rejecting made-up arguments may be right, and an internal function may trust its callers.
+    finding.note = not app.scenario_path and (not one.raised or is_internal(rules, one.what))
     if not forbidden(one.text, findings) then findings[#findings + 1] = finding end
   end
 end
@@ -181,11 +188,12 @@ local function check_json_types(app, results, findings)
   end
 end
 
-local function check_replay(path, options, findings)
+local function check_replay(path, rules, options, findings)
   local app, problem = apps.load(path)
   if not app then
     local file = path:match "%.lua$" and "fsm.lua" or "sim.lua"
     if problem:sub(1, #path + 2) == path .. ": " then problem = problem:sub(#path + 3) end
+    problem = problem:gsub("^[^:]*/sim%.lua: ", "")
     findings[#findings + 1] = finding_of(file, "sim.lua", problem)
     return 0
   end
@@ -206,7 +214,7 @@ local function check_replay(path, options, findings)
       findings[#findings + 1] = finding_of("fsm.lua", "raises", failures[name])
     end
   end
-  check_done(app, tally, findings)
+  check_done(app, rules, tally, findings)
   check_statuses(tally, findings)
   check_json_types(app, results, findings)
   return options.entries
@@ -287,7 +295,7 @@ function M.find(bundle, options)
     loads, rules = check_loading(bundle, files, findings)
   end
   if loads and options.entries > 0 then
-    entries = check_replay(options.app, options, findings)
+    entries = check_replay(options.app, rules, options, findings)
   end
   local left_out = source.left_out(options.app)
   findings[#findings + 1] = left_out
