@@ -127,6 +127,22 @@ describe("moonclave health", function()
     assert.matches("^unavailable: no node responds: ", text)
   end)
 
+  cluster.it("asks the peers of a config file that has no address", function()
+    cluster.in_folder(function(folder)
+      for _, peers in ipairs {
+        '{ "a=127.0.0.1:1", "b=127.0.0.1:2" }',
+        '"a=127.0.0.1:1,b=127.0.0.1:2"',
+      } do
+        require("support.shell").write(
+          folder .. "/node.lua",
+          "return { peers = " .. peers .. " }"
+        )
+        local _, text = moonclave("health", "--config", folder .. "/node.lua")
+        assert.matches("responds: 127.0.0.1:1%D.*127.0.0.1:2%D", text)
+      end
+    end)
+  end)
+
   cluster.it("rejects invalid arguments with exit code 2", function()
     for _, row in ipairs {
       { "health", "--addr", "nowhere" },

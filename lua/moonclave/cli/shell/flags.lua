@@ -130,16 +130,27 @@ local function short(command, letter)
   end
 end
 
+-- Returns the addresses in a config file's `peers`, separated by commas, or nil if there are none.
+local function addresses_of(peers)
+  local addresses = {}
+  for i, peer in ipairs(type(peers) == "table" and peers or { peers }) do
+    addresses[i] = tostring(peer):gsub("[^,=]*=", "")
+  end
+  return addresses[1] and table.concat(addresses, ",")
+end
+
 -- Takes the secret and the address from a node's config file, unless flags have given them.
 local function read_config(options)
-  local file = {}
-  for name, value in pairs(require "moonclave.cli.shell.config".read(options.config)) do
+  local config, file = require "moonclave.cli.shell.config".read(options.config), {}
+  for name, value in pairs(config) do
     file[dashed(tostring(name))] = tostring(value)
   end
   local address = file.advertise or file.addr
   if options.http then -- `bench --http` needs the node's HTTP address
     address = file.http
       or address and file["http-port"] and address:gsub("%d+$", "") .. file["http-port"]
+  elseif not address then -- a file that all nodes share
+    address = addresses_of(config.peers)
   end
   options.addr, options.secret_file =
     options.addr or address, options.secret_file or file["secret-file"]
