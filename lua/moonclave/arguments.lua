@@ -127,9 +127,10 @@ local function normal(place, declared, depth)
   if declared.type == "list" then
     declared.items =
       normal(place .. ".items", declared.items == nil and "any" or declared.items, depth + 1)
-    if declared.items.required ~= nil or declared.items.default ~= nil then
+    if declared.items.required == false or declared.items.default ~= nil then
       fail(place, ".items: an item cannot be missing, so leave out required and default")
     end
+    declared.items.required = nil
   end
   declared.text = text_of(declared)
   return declared

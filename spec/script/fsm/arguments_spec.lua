@@ -27,6 +27,18 @@ describe("declared arguments", function()
     return told(machine:apply({ index = 2 }, name, arguments))
   end
 
+  it("may use a required argument's declaration for the items of a list", function()
+    local shared = support.machine [[
+      local NAME = { type = "string", required = true }
+      return {
+        commands = {},
+        queries = { find = function() return true end },
+        arguments = { find = { name = NAME, others = { type = "list", items = NAME } } },
+      }]]
+    assert.is_true(told(shared:query("find", { name = "a", others = { "b" } })))
+    assert.matches("'name' is missing", told(shared:query("find", { others = {} })))
+  end)
+
   it("are converted to their types, also from the strings of a URL", function()
     assert.same({ from = 10, to = -3 }, ask("range", { from = "10", to = "-3" }))
     assert.equal("integer", math.type(ask("range", { from = "10" }).from))
