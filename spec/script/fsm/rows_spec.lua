@@ -332,7 +332,7 @@ describe("ctx.sql.delete", function()
     ["{ account = 'a' }, { n = { from = nil, to = 1 } }"] = "both `from` and `to`",
     ["{ account = 'a' }, { n = { from = math.huge, to = 1 } }"] = "must be an integer",
     ["{ n = 1 }, { to = 'z' }"] = "entries.account is missing",
-    ["{ account = 'a', memo = 'x' }, {}"] = "entries.n is missing",
+    ["{ account = 'a', memo = 'x' }, {}"] = "entries.n is missing: ctx.sql finds rows only by",
     ["{ account = 'a', n = 1, memo = 'x' }"] = "rows are found by their key",
     ["{ account = 'a', n = 1 }, {}"] = "a whole key is one row",
     ["{ account = 'a', n = { to = 5 } }"] = "entries.n must be an integer, but it is a table",

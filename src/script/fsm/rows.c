@@ -521,7 +521,12 @@ uint32_t rows_check_key(lua_State *L, const struct sql_table *table, const struc
             luaL_error(L,
                        "%s: a whole key is one row: use ctx.sql.get, or delete it without a range",
                        name);
-    } else if (!has_range || given > count) {
+    } else if (given > count) {
+        luaL_error(L,
+                   "%s.%s is missing: ctx.sql finds rows only by their key or its first columns, "
+                   "and only a SELECT can search other columns or use an index",
+                   name, value_push_text(L, table->columns[table->key[count]].name));
+    } else if (!has_range) {
         luaL_error(
             L, "%s.%s is missing: give the whole key, or its first columns and a range of the next",
             name, value_push_text(L, table->columns[table->key[count]].name));
