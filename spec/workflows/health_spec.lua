@@ -39,7 +39,7 @@ describe("the health of workflows", function()
       function fsm.commands.refund() error "no account" end
       function flows.define.order(flow) flow:add_compensation "refund" error { code = "sold_out" } end]]
     begin(c, "order", "ann")
-    assert.matches("^ann. ann: .*refund.*no account", select(2, problems.of(c)).detail)
+    assert.matches("^ann: .*refund.*no account", select(2, problems.of(c)).detail)
     assert(c:command("flows.retry", { id = "ann", skip = true }))
     assert.equal("", (problems.of(c)))
   end)

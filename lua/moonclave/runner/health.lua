@@ -33,6 +33,7 @@ function M.detail(ids, total, reason)
     is_shown[id] = true
   end
   local text = table.concat(shown, ", ") .. (total > #ids and " and others" or "")
+  if reason and text == shown[1] then return ("%s: %s"):format(text, reason) end
   return reason and ("%s. %s: %s"):format(text, shown[1], reason) or text
 end
 
