@@ -548,7 +548,8 @@ describe("moonclave repl", function()
       assert.equal(1, code)
       assert.equal("1\n", text)
       assert.equal(
-        'moonclave: repl: there is no name foo: assign it first, or write "foo" if it is a text\n'
+        'moonclave: repl: there is no name foo: assign it first, or write "foo" if it is a text. '
+          .. "The REPL cannot call internal commands and queries\n"
           .. "  1 | foo()\n",
         complaint
       )
@@ -709,7 +710,8 @@ error "not reached"
       assert.equal(
         '{"error":{"code":"lua_error","line":1,"message":"there is no name foo: '
           .. "assign it first, or "
-          .. 'write \\"foo\\" if it is a text"}}\n',
+          .. 'write \\"foo\\" if it is a text. '
+          .. 'The REPL cannot call internal commands and queries"}}\n',
         complaint
       )
       complaint = select(3, run { address, "--json", "-e", 'delete{ key = "none" }' })
@@ -952,6 +954,14 @@ error "not reached"
         )
         assert.matches("stdout cannot be written", text)
       end
+    end)
+
+    it("says how to run a SELECT that is typed without quotes", function()
+      for _, input in ipairs { "select * from events", "SELECT id FROM events" } do
+        local _, complaint = expect.exit(1, run { address, "-e", input })
+        assert.is_truthy(complaint:find('write sql "' .. input .. '"', 1, true), complaint)
+      end
+      assert.same({ 0, "1\n", "" }, { run { address, "-e", "select ('#', 5)" } })
     end)
 
     it("runs Lua on a node as a query, which cannot write and has limits", function()

@@ -48,6 +48,10 @@ function M.meant(session, text)
   if rest == "" and known and session.shell[name] == lookup(environment, name) then
     return ("help(%q)"):format(name)
   end
+  local is_sql = name:lower() == "select" and rest:lower():find "%sfrom%s"
+  if is_sql and not reader.compile(text, environment) then
+    usage("write sql %q", name .. " " .. rest)
+  end
   if not rest:find "^[%w%?]" or reader.compile(text, environment) then return text end
   local query, arguments = rest:match "^([%a_][%w_.]*)%s*(.*)$"
   if name == "live" and query then

@@ -96,7 +96,8 @@ local function advice(name, known)
     meant = swapped[other] and other or meant
   end
   return meant and ("did you mean %s?"):format(meant)
-    or ('assign it first, or write "%s" if it is a text'):format(name)
+    or ('assign it first, or write "%s" if it is a text. '):format(name)
+      .. "The REPL cannot call internal commands and queries"
 end
 
 -- Gives the environment its `fallbacks`, which are the globals that the app's own names replace.
