@@ -105,6 +105,21 @@ describe("api.lua in the test kit", function()
     return response.status .. " " .. response:json().error.code
   end
 
+  it("computes the same signature as moonclave.sim.crypto does in the test", function()
+    local crypto = require "moonclave.sim.crypto"
+    local c <close> = start [[
+      local crypto = require "moonclave.crypto"
+      return { routes = { ["POST /sign"] = function(request)
+        return 200, crypto.hex(crypto.hmac(request.body, "event"))
+      end } }]]
+    for _, key in ipairs { "short", ("long"):rep(20) } do
+      assert.equal(
+        crypto.hex(crypto.hmac(key, "event")),
+        c:request { path = "/sign", body = key }.body
+      )
+    end
+  end)
+
   it("routes and decodes a request as a node does", function()
     local c <close> = start(API)
     assert.same(

@@ -1,6 +1,7 @@
 -- Workflows in the simulator. The simulated clients start, signal and cancel workflows, and send
 -- the requests of unreliable workers (../sim/workers). guide/reference/testing.md describes the
 -- settings.
+local crypto = require "moonclave.sim.crypto"
 local fronts = require "moonclave.sim.front"
 local history = require "moonclave.workflows.history"
 local json = require "moonclave.json"
@@ -37,15 +38,6 @@ local function http_module(http)
   )
 end
 
--- RFC 2104.
-local function hmac(key, text)
-  local block = ("c64"):pack(#key > 64 and sha256.digest(key) or key)
-  local function masked(mask)
-    return (block:gsub(".", function(byte) return string.char(byte:byte() ~ mask) end))
-  end
-  return sha256.digest(masked(0x5c) .. sha256.digest(masked(0x36) .. text))
-end
-
 -- The random bytes are the same in each run, so that a seed can be repeated.
 local function crypto_module(missing)
   local last = ""
@@ -54,7 +46,7 @@ local function crypto_module(missing)
     return last:sub(1, 1)
   end
   return api_module("crypto", {
-    hmac = hmac,
+    hmac = crypto.hmac,
     equal = rawequal,
     random = function(size) return (("."):rep(size):gsub(".", next_byte)) end,
     scrypt = function() missing "a password function of moonclave.crypto" end,
