@@ -70,6 +70,12 @@ end
 
 -- Returns command, try, query, has and check. `host` is filled when the app is assembled.
 local function calls_of(host)
+  -- Returns why the state machine cannot run the query `name` if it is a SELECT, and otherwise nil.
+  local function select_objection(name)
+    return host.selects[name]
+      and ("the query `%s` is a SELECT, which fsm.lua cannot run: "):format(name)
+        .. "call it with cluster.query in an action or a route"
+  end
   local function attempt(kind, name, arguments)
     if not host.ctx then
       fail("fsm.lua calls `%s` while it loads: call it in a command, a query or init", name)
@@ -82,7 +88,8 @@ local function calls_of(host)
       return nil,
         {
           code = "no_such_command",
-          message = ("the app has no %s '%s'"):format(kind, tostring(name)),
+          message = select_objection(name)
+            or ("the app has no %s '%s'"):format(kind, tostring(name)),
         }
     end
     local state, checked = host.prepare(kind == "query", name, arguments)
@@ -122,6 +129,9 @@ local function calls_of(host)
       return hide_failure(name, attempt("command", name, arguments))
     end,
     has = function(name)
+      if host.selects[name] and not host.bodies.command[name] then
+        return nil, select_objection(name)
+      end
       return host.bodies.command[name] and "command"
         or host.bodies.query[name] and "query"
         or nil
@@ -592,6 +602,7 @@ return function(app)
     end
     host.ctx, host.prepare, host.read_only = ctx, prepare, read_only
     host.bodies = { command = app.commands, query = app.queries or {} }
+    host.selects = type(app.sql) == "table" and app.sql.queries or {}
     function assembly.on_deploy(state) return finish(app, mounts, state, ctx) end
     function assembly.init(config, _, state)
       finish(app, mounts, start(app, mounts, state, nil, ctx, config), ctx)

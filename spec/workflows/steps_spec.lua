@@ -721,6 +721,18 @@ describe("a workflow is suspended, and its wake-up is rolled back,", function()
     end)
   end
 
+  it("by a query that is a SELECT, and says how to run one", function()
+    local app = main 'flow:wait "go"'
+    assert(app:deploy [[
+      fsm.sql = {
+        tables = { sales = { columns = { id = "integer" }, key = { "id" } } },
+        queries = { total = "SELECT count(*) AS n FROM sales" },
+      }
+      function flows.define.main(flow) flow:query "total" end]])
+    app:start "w"
+    has(app:get "w".problem, "the query `total` is a SELECT")
+  end)
+
   it("and shows the signal that woke it, and the step that failed", function()
     local app = main 'flow:wait "go" flow:command("note", 5)'
     app:start "w"

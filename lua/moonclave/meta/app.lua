@@ -68,6 +68,7 @@ function fsm.query(name, arguments) end
 ---@param name string The full name of a command or query.
 ---@return "command"|"query"|nil kind The kind of function that has this name, or nil if there is
 ---  none.
+---@return string? objection If the name is that of a SELECT, explains why it cannot be called.
 function fsm.has(name) end
 
 ---Checks that a command exists and accepts the given arguments, without running it. Use it in

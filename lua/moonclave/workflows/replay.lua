@@ -269,7 +269,9 @@ end
 local function app_step(flow, kind, action, name, arguments)
   local pass, step, is_new = named_step(flow, kind, name, arguments)
   if is_new then
-    if pass.world.ctx.has(name) ~= kind then bug(pass, "the app has no %s %s", kind, name) end
+    local found, objection = pass.world.ctx.has(name)
+    if objection then bug(pass, "%s", objection) end
+    if found ~= kind then bug(pass, "the app has no %s %s", kind, name) end
     perform(pass, step, pass.world.ctx[action], name, arguments)
   end
   return outcome(pass, step)

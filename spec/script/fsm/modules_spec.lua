@@ -53,6 +53,11 @@ local function deploy(machine, uses, tally)
   return code == "ok" or text
 end
 
+it("fsm.query explains that it cannot run a SELECT", function()
+  local err = reply(new(A), "run", "return select(2, fsm.query 'a.all')")
+  assert.matches("`a.all` is a SELECT.*cluster.query", err.message)
+end)
+
 describe("an app without modules", function()
   it("has state._modules only from its first module until its last is removed", function()
     local machine = new "function fsm.init() return { own = 1 } end"
