@@ -315,8 +315,8 @@ describe("a deploy of an app with modules", function()
 
   it("runs on_deploy each time, which may change the state or reject the deploy", function()
     local machine = new(A)
-    local HOOK =
-      'function M.on_deploy(s) s.sum = s.sum + 1 if s.sum > 2 then error { code = "enough", message = "enough" } end end'
+    local HOOK = "function M.on_deploy(s) s.sum = s.sum + 1 "
+      .. 'if s.sum > 2 then error { code = "enough", message = "enough" } end end'
     assert.same(
       { true, true, "enough" },
       { deploy(machine, A, HOOK), deploy(machine, A, HOOK), deploy(machine, A, HOOK) }
