@@ -1,4 +1,5 @@
 local commands = require "moonclave.cli.shell.commands"
+local guide = require "moonclave.cli.docs.guide"
 local help = require "moonclave.cli.shell.help"
 local tty = require "moonclave.tty"
 
@@ -21,7 +22,7 @@ end
 
 -- Returns a topic, a section, or the result of a search; nil if nothing is found.
 local function from_guide(words)
-  local guide, text = require "moonclave.cli.docs.guide", require "moonclave.cli.docs.text"
+  local text = require "moonclave.cli.docs.text"
   local width = math.min(
     tty.isatty(1) and tty.size() or tonumber(os.getenv "COLUMNS" or "") or WIDTH_MAX,
     WIDTH_MAX
@@ -85,7 +86,8 @@ This command can also print manual pages and completion scripts, in case they ar
     if words == "settings" then
       return nil, manual and manual.settings() or paged(help.settings())
     end
-    local name = commands.load(words) and words or commands.full_name(words)
+    local is_topic = guide.has_topic((words:gsub("^guide/", "")))
+    local name = commands.load(words) and words or not is_topic and commands.full_name(words)
     if name then return nil, manual and manual.page(name) or help.command(name) end
     local text = (manual and manual.topic or from_guide)(words)
     local setting = not manual and help.setting(words)
