@@ -23,6 +23,13 @@ describe("a queue", function()
     assert.same(body, app:query "jobs.dead"[1].body)
   end)
 
+  it(
+    "rejects a worker that asks for an action other than job",
+    function()
+      assert.equal("bad_request", queue("{}"):rejection("jobs.work", { actions = { "send" } }))
+    end
+  )
+
   it("without an action accepts only bodies that the command work can return", function()
     local app, body = queue "{}", {}
     for i = 1, 500000 do

@@ -121,6 +121,9 @@ return function(name, given)
     sim = "moonclave.queue.sim",
   }
   runner.mount(M, worker_world, on_end)
+  -- A worker that asked for any other action would wait for ever.
+  M.arguments.work = copy(M.arguments.work)
+  M.arguments.work.actions.items = { type = "string", one_of = { ACTION } }
 
   function M.on_deploy(state, ctx) calls.apply_limits(world(state, ctx)) end
 
