@@ -364,6 +364,7 @@ describe("every client library #extra", function()
     }
     if t.client ~= "lua" then -- Lua has no larger integers, and sends NaN exactly.
       failures[call(t, { bits = 63 }, once)] = "64 bits"
+      failures[call(t, { set = true }, once)] = "cannot be sent"
       failures[call(t, { nan = true }, once)] = "cannot be sent"
     end
     t.start("worker", t.name)

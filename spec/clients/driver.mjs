@@ -42,6 +42,7 @@ await {
       if (input.garbled) throw new Error("garbled" + "😀".repeat(600));
       if (input.depth) return JSON.parse("[".repeat(input.depth) + "]".repeat(input.depth));
       if (input.bits) return 1n << BigInt(input.bits);
+      if (input.set) return new Set([1]);
       if (input.nan) return NaN;
       if (input.cycle) return input.cycle = input;
       return input.size ? "x".repeat(input.size) : call.attempt;

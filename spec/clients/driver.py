@@ -40,6 +40,8 @@ def action(given, call):
         return json.loads("[" * given["depth"] + "]" * given["depth"])
     if "bits" in given:
         return 1 << given["bits"]
+    if "set" in given:
+        return {1}
     if "nan" in given:
         return float("nan")
     if "cycle" in given:

@@ -62,8 +62,9 @@ function checked(options, ...known) {
 // Integers that a Number cannot hold are BigInts. They pass JSON's functions as strings with this prefix.
 const BIG = randomText() + ":";
 
-// JSON.stringify would turn NaN into null, and a node would round an integer of more than 64 bits.
+// JSON.stringify would turn NaN into null and a Map into {}, and a node would round an integer of more than 64 bits.
 function exactly(_, item) {
+  if (item instanceof Map || item instanceof Set) throw new TypeError("send a Map or a Set as an object or an array");
   if (typeof item === "number" && !Number.isFinite(item)) throw new RangeError(`JSON has no number ${item}`);
   if (typeof item !== "bigint") return item;
   if (BigInt.asIntN(64, item) !== item) throw new RangeError(`${item} does not fit in 64 bits: send it as a string`);
