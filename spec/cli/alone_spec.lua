@@ -70,7 +70,8 @@ describe("the program alone in an empty " .. (rooted and "root" or "folder"), fu
     assert.equal(200, one:http("n1", "PUT", "/kv/a", "1").status)
     assert.equal('"1"\n', alone("repl", address, "--json", "-e", "get{ key = 'a' }.value"))
     -- Each file that is compiled into the program equals the file in the source tree.
-    local files = shell.must "cd lua && find moonclave -type f ! -name README.md | sort"
+    local files =
+      shell.must "cd lua && find moonclave -type f ! -name README.md ! -name package.json | sort"
     local read = {
       "repl",
       address,

@@ -315,7 +315,8 @@ describe("an archive of three nodes", function()
         assert(i == 1 or os.remove(without .. "/" .. name))
       end
       assert.matches(
-        "entry %d+ restores a backup, whose SQL tables are not in the log. The last whole moment",
+        "entry %d+ restores a backup, whose SQL tables are not in the log. The last "
+          .. "restorable moment",
         expect.exit(1, cluster.moonclave("restore", without, "--to=latest", "--verify"))
       )
       assert.matches(
@@ -338,7 +339,7 @@ describe("an archive of three nodes", function()
           "problem   [^\n]*" .. pattern,
           expect.exit(status, cluster.moonclave("restore", "--verify", damaged))
         )
-        local index = text:match "The last whole moment is index %d+ %b(): %-%-to (%d+)"
+        local index = text:match "The last restorable moment is index %d+ %b(): %-%-to (%d+)"
         assert.equal(hash(moment(index), "checksum"), hash(moment(index, damaged), "checksum"))
         return tonumber(index)
       end
@@ -474,7 +475,7 @@ describe("an archive of one node #extra", function()
       assert.matches("gap from entry " .. last + 1, c:http("n1", "GET", "/v1/health").body)
       assert.matches("no node has entry " .. last + 1, expect.exit(0, end_archiver "sigterm"))
       assert.matches(
-        ("not in the archive. The last whole moment is index %d .* The next snapshot"):format(
+        ("not in the archive. The last restorable moment is index %d .* The next snapshot"):format(
           last
         ),
         expect.exit(1, cluster.moonclave("restore", place, "--to=" .. last + 2, "--verify"))

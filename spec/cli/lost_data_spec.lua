@@ -238,7 +238,7 @@ describe("data that an expiry, a timer and keep_ms have removed", function()
         "repeats:  flows: 1 call of workflows will be made",
         "repeats:  flows: 1 workflow will continue",
         "warning:  flows: the code changes, so calls of open or repeated workflows may get new",
-        "repeats:  jobs: 1 job will be given to workers",
+        "repeats:  jobs: 1 job will run",
         "repeats:  cron: 1 schedule will continue",
       } do
         assert_has(text, wanted)

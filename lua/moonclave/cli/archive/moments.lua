@@ -116,7 +116,12 @@ local function announce_skips(kept, base, log, applied)
     if missing and entry.payload.index > applied then
       base.replica:skip(bytes)
     elseif missing and entry.payload.index > base.index then
-      fail("corrupt", "%s. The last whole moment is --to %d", missing, entry.payload.index - 1)
+      fail(
+        "corrupt",
+        "%s. The last restorable moment is --to %d",
+        missing,
+        entry.payload.index - 1
+      )
     end
   end
 end
@@ -191,7 +196,7 @@ function M.make_backup(terminal, kept, to, folder, verifies)
     local later = snapshot_after(kept, moment.index)
     fail(
       err.code,
-      "%s. The last whole moment is %s: --to %d%s",
+      "%s. The last restorable moment is %s: --to %d%s",
       err.message,
       text_of(moment),
       moment.index,

@@ -87,7 +87,7 @@ end
 -- recognised, the key of its open work, and what happens to that work.
 local MODULES = {
   { { "runs", "lanes" }, "calls", "call", "of workflows will be made, even if made since" },
-  { { "lanes", "dead" }, "calls", "job", "will be given to workers, even if done since" },
+  { { "lanes", "dead" }, "calls", "job", "will run, even if completed since" },
   {
     { "failing", "waiting", "invalid" },
     "schedules",
