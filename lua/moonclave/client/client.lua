@@ -200,8 +200,8 @@ local function in_session(self, name, arguments, user, deadline)
 end
 
 ---Sends a command, and waits for its result. The client retries automatically, and the command is
----applied only once, however often it is sent. If you disable the session and pass no `key`, the
----client retries only when the command was certainly not applied.
+---applied only once, however often it is sent. With `session = false` and no `key`, the cluster
+---cannot detect duplicates, so the client retries only when the command was certainly not applied.
 ---@param name string The name of the command.
 ---@param arguments? any The command's arguments, as plain data. The default is an empty table.
 ---@param options? moonclave.client.command_options The timeout, idempotency key and other options.
@@ -259,9 +259,10 @@ end
 ---
 ---    for top in client:live("top", { n = 10 }) do ... end
 ---
----The first result arrives at once, and another whenever the result changes. If a node fails, the
----iteration continues on another node, and never returns an older result. A nil result is returned
----as `null`, and a rejection by the query as `null, err`. Any other error is raised.
+---`client:live` returns the query's first result at once, and another whenever the result changes.
+---If a node fails, the iteration continues on another node, and never returns an older result. A
+---nil result is returned as `null`, and a rejection by the query as `null, err`. Any other error is
+---raised.
 ---@param name string The name of the query.
 ---@param arguments? any The query's arguments, as plain data.
 ---@param options? moonclave.client.query_options With `timeout`, the loop ends after that many
@@ -387,8 +388,8 @@ end
 ---
 ---    for event in client:events() do ... end
 ---
----The events come from one node, and from another if that node fails. The iterator returns nil, err
----when there is no next event.
+---`client:events` reads events, such as elections, from one node, and from another if that node
+---fails. The iterator returns nil, err when there is no next event.
 ---@param options? moonclave.client.events_options The types of events, the node to ask, and where
 ---  to start.
 ---@return fun(): moonclave.client.event?, moonclave.client.error?

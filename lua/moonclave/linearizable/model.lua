@@ -19,10 +19,13 @@ local M = {}
 ---A simplified implementation of a service that executes one operation at a time. The
 ---linearizability checker uses it to decide whether the results of the real service are correct.
 ---
----A model's `step` function can modify the state in place, or return the next state as a second
----result, which replaces the state even if it is nil. For queries and rejected commands, only the
----first result is used. If an operation is marked `unknown`, it has no result to check: return true
----and the state after the operation, or false if it could not have taken effect.
+---A model's `step` function returns whether a request's result is correct. It can modify the state
+---in place, or return the next state as a second result, which replaces the state even if it is
+---nil. For queries and rejected commands, only the first result is used.
+---
+---A request that got no response is marked `unknown`, and has no result to check. The model's
+---`step` function should then return true and the state after the operation, or false if it could
+---not have taken effect.
 ---@class moonclave.model
 ---@field init? fun(): any Returns the initial state of the model, as plain data. By default, the
 ---  state is nil.

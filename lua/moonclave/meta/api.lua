@@ -4,7 +4,8 @@
 ## In api.lua
 
 The code in [`api.lua`](routes.md) is ordinary Lua 5.4, except that `os.exit` and `os.setlocale` are
-not available. Besides the app's files, `require` finds the rocks that are installed on the node.
+not available. Besides the app's files, `require` finds the LuaRocks packages that are installed on
+the node.
 ]]
 
 ---The table that `api.lua` returns, which defines an app's [routes](routes.md) and access rules.
@@ -48,8 +49,9 @@ not available. Besides the app's files, `require` finds the rocks that are insta
 ---@alias moonclave.role "read"|"write"|"operate"|"admin"
 
 ---The identity of the sender of a request, which is available as `ctx.caller` and `request.caller`.
----On a node without a secret, every client has the role "admin" and an empty name, except for the
----users and anonymous visitors of an app that defines `api.authenticate`.
+---On a node that has no secret and so checks no tokens, every client has the role "admin" and an
+---empty name. However, if the app defines `api.authenticate`, its users and anonymous visitors are
+---still treated as such.
 ---@class moonclave.caller
 ---@field role moonclave.role|"user"|"anonymous"|"internal" The role of the caller's token, or the
 ---  kind of caller. The role "internal" means the app itself, as in a timer or task.
@@ -57,7 +59,7 @@ not available. Besides the app's files, `require` finds the rocks that are insta
 ---  that has the cluster's secret. For other callers, it is empty.
 
 ---A signed-in user, as returned by `api.authenticate`. You can add fields of your own, up to a
----total of 4 KiB of plain data. Keep the table small, because it is written to the log with each of
+---total of 4 KiB of plain data. Keep the table small, because it is written to disk with each of
 ---the user's commands.
 ---@class moonclave.user
 ---@field id string The unique id of the user, from 1 to 255 bytes long.
@@ -67,25 +69,26 @@ not available. Besides the app's files, `require` finds the rocks that are insta
 ---A function that handles the HTTP requests for a [route](routes.md). It returns the status, the
 ---body, and optionally a table of headers, whose values are strings, numbers or lists of strings.
 ---
----If a handler returns a table as the body, it is sent as JSON. A string is sent as plain text or
----as binary data, depending on its content, so an HTML page needs the header
+---If an HTTP handler returns a table as the body, it is sent as JSON. A string is sent as plain
+---text or as binary data, depending on its content, so an HTML page needs the header
 ---`["content-type"] = "text/html"`. With status 200 and no headers, the body can also be
 ---[a stream](routes.md#streaming-responses).
 ---
----To respond with an error, a handler raises a table such as
+---To respond with an error, an HTTP handler raises a table such as
 ---`{ code = "sold_out", status = 410, message = "none left" }`. Without a `status`,
----`cluster.http_status` chooses one. Any other error is logged, and results in status 500. The
----message and traceback of a `command_failed` error are also logged, and a client needs the
----`operate` role to see them.
+---`cluster.http_status` chooses one. Any other error is logged, and results in status 500. If a
+---command has a bug (`command_failed`), its message and traceback are also logged, and a client
+---needs the `operate` role to see them.
 ---
----Each request runs in its own coroutine. Other handlers can run while it waits in a function such
----as `cluster.command` or `sleep`, or in `coroutine.yield()` for a luv callback. If a handler
----computes or blocks for `api_stall_ms` (5 seconds by default), its
+---In `api.lua`, each HTTP request runs in its own coroutine. Other handlers can run while it waits
+---in a function such as `cluster.command` or `sleep`, or in `coroutine.yield()` for a luv callback.
+---If a handler computes or blocks for `api_stall_ms` (5 seconds by default), its
 ---[worker process is replaced](routes.md#when-a-worker-crashes-or-hangs).
 ---@alias moonclave.handler fun(request: moonclave.request): integer, any, table?
 
----The argument of a function in `api.tasks`. A [task](routes.md#tasks) starts in one worker process
----when its node has become the leader and is ready.
+---The argument of a function in `api.tasks`. A [task](routes.md#tasks) is a background function
+---that runs on the leader. It starts once its node has become the leader and is ready, in one of
+---the processes that run `api.lua`.
 ---
 ---A background task is cancelled when its node loses leadership or stops, when you deploy, and when
 ---the process that runs `api.lua` is replaced. The task stops at a point where it is waiting, for
@@ -96,16 +99,18 @@ not available. Besides the app's files, `require` finds the rocks that are insta
 ---30 seconds. If it returns normally, it does not run again until all tasks are restarted, for
 ---example by a deploy.
 ---
----A background task on a former leader cannot overwrite the work of its successor, because each of
----its commands is applied before any command of a later leader, or not at all. Its HTTP requests
----have no such protection, so include `task.term` or a job id for the other service to check. A
----task has no role, and therefore cannot use `cluster.admin`.
+---After a change of leader, a background task may briefly run on both the old and the new leader.
+---The old task's commands are safe: each is applied before any command of the new leader, or not at
+---all. Its HTTP requests have no such protection, so include `task.term`, which increases with each
+---election, or a job id for the other service to check.
+---
+---A background task cannot use `cluster.admin`, which needs the permissions of a client's token.
 ---@class moonclave.task
 ---@field name string The name of the task in `api.tasks`.
 ---@field term integer The election term in which this node is the leader. It is comparable with
 ---  `ctx.term`.
 
----An event on this node, as passed to `api.on_event`.
+---Something that has happened on this node, such as an election, as passed to `api.on_event`.
 ---[The monitoring reference](monitoring.md#events) lists all types of events.
 ---@class moonclave.event
 ---@field id integer The sequence number of the event. The numbering starts over when the node
@@ -146,7 +151,7 @@ local request = {}
 ---  status 400.
 function request:json() end
 
----Pauses the current handler, action or task. Other handlers keep running in the meantime.
+---Pauses the calling function in `api.lua`. Other handlers keep running in the meantime.
 ---@param ms number The minimum time to wait, in milliseconds.
 function sleep(ms) end
 
@@ -157,10 +162,10 @@ moonclave = {}
 ---@type userdata
 moonclave.null = nil
 
----Returns the value of a [secret](routes.md#secrets). The value comes from the node's environment
----variable of that name, or otherwise from a file in the `--app-secrets` directory. You can call
----this function while `api.lua` loads. In `moonclave check` and the dry run of a deploy, it returns
----a placeholder.
+---Returns the value of a [secret](routes.md#secrets), such as the key for a payment provider. The
+---value comes from the node's environment variable of that name, or otherwise from a file in the
+---`--app-secrets` directory. You can call this function while `api.lua` loads. In `moonclave check`
+---and the test that precedes a deploy, it returns a placeholder.
 ---@param name string A name that is listed in `api.secrets`, in uppercase letters, digits and
 ---  underscores.
 ---@return string

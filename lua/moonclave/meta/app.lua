@@ -44,9 +44,9 @@ function fsm.feed(name, options) end
 function fsm.command(name, arguments) end
 
 ---Runs a command as `fsm.command` does, but also catches unexpected Lua errors. Such an error is
----returned with the code `command_failed` and a `traceback` that has one "FILE:LINE" per line. If
----the client is a user or is anonymous, the real message is logged, and the returned error has a
----generic message and no traceback.
+---returned with the code `command_failed` and a `traceback` that has one "FILE:LINE" per line. To
+---hide such details from signed-in users and anonymous clients, their requests get a generic
+---message and no traceback, and the real message is logged.
 ---@param name string The full name of the command, such as "tickets.push".
 ---@param arguments? any The command's arguments, which are copied and validated like those of a
 ---  client.

@@ -3,8 +3,8 @@
 --[[
 ## The cluster, from api.lua
 
-The module `moonclave.cluster` sends commands and queries from handlers, actions and tasks. When one
-of its functions fails, it returns nil and an [error](#moonclaveerror). Functions that wait for the
+The module `moonclave.cluster` sends commands and queries from the code in `api.lua`. When one of
+its functions fails, it returns nil and an [error](#moonclaveerror). Functions that wait for the
 cluster cannot be called while `api.lua` is loading.
 
     local cluster = require "moonclave.cluster"
@@ -81,10 +81,10 @@ function cluster.sql(statement, arguments, options) end
 ---the cluster is unavailable, it keeps trying for three times `request_timeout_ms` before it raises
 ---`unavailable`.
 ---
----A live query normally waits for a minimum interval between runs. The option `immediate` removes
----this interval for a query that takes less than 1 ms, so it can run after every command. Use it in
----a task that waits for work, but not if a client chooses the arguments. It has no effect on an
----iterator that is returned as a stream.
+---To react to changes sooner, pass the option `immediate` to `cluster.live`. A query that takes
+---less than 1 ms can then run after every command, without the usual pause between runs. Use it in
+---a background task that waits for work, but not if a client chooses the arguments. It has no
+---effect on an iterator that is returned as a stream.
 ---@async
 ---@param query string The name of the query.
 ---@param arguments? any The query's arguments, as plain data.
@@ -94,19 +94,20 @@ function cluster.sql(statement, arguments, options) end
 ---@return fun(): any, moonclave.error? iterator An iterator over the query's results.
 function cluster.live(query, arguments, options) end
 
----Performs an administrative operation on the cluster, and waits until it is complete. Only a
+---Performs an administrative operation on the cluster, and waits until it is complete. Only an HTTP
 ---handler can call this function, and the handler's client must have the [role](security.md#roles)
 ---that the operation requires.
 ---
----The membership operations take the `id` of a node. "add" also takes an `address`, and optionally
----`learner` and `labels`. "remove", "promote" and "demote" need nothing else, while "address",
----"priority" and "labels" take the new value in a field of the same name. "set" takes a list of
----`voters` instead of an id. The operations that add or remove nodes or votes also accept `force`.
+---The operations of `cluster.admin` that change the cluster's members take the `id` of a node.
+---"add" also takes an `address`, and optionally `learner` and `labels`. "remove", "promote" and
+---"demote" need nothing else, while "address", "priority" and "labels" take the new value in a
+---field of the same name. "set" takes a list of `voters` instead of an id. The operations that add
+---or remove nodes or votes also accept `force`.
 ---
----The operation "transfer" hands leadership to another node, which you can choose with `id`.
----"snapshot" takes a snapshot on this node. "config" takes new values by setting name, as numbers
----or as text such as "64MiB". A change to a per-node setting applies only to this node, until it
----restarts.
+---In `cluster.admin`, the operation "transfer" hands leadership to another node, which you can
+---choose with `id`. "snapshot" saves this node's state to disk. "config" changes settings, and
+---takes new values by setting name, as numbers or as text such as "64MiB". A change to a per-node
+---setting applies only to this node, until it restarts.
 ---@async
 ---@param action string The name of the operation, such as "add" or "transfer".
 ---@param arguments? table<string, any> The arguments of the operation, by name.

@@ -10,8 +10,8 @@ OpenSSL. All of its functions accept binary strings.
 ]]
 local crypto = {}
 
----Returns cryptographically secure random bytes. In the test kit, the bytes are derived from the
----seed instead, so that tests are repeatable.
+---Returns cryptographically secure random bytes. In a simulated cluster, the bytes are derived from
+---the test's random seed instead, so that tests are repeatable.
 ---@param size integer The number of bytes, at most 65,536.
 ---@return string
 function crypto.random(size) end
@@ -50,10 +50,10 @@ function crypto.equal(a, b) end
 ---quarter of a second and 16 MiB of memory. It runs on another thread, so other handlers are not
 ---delayed.
 ---
----Because hashing is slow, concurrent calls wait in a queue, which serves clients in rotation so
----that one client cannot hold up the others. Each worker process queues up to 64 calls. When the
----queue is full, the call that would be served last raises an error, and its client receives status
----503.
+---Because password hashing is slow, concurrent calls of `crypto.hash_password` wait in a queue,
+---which serves clients in rotation so that one client cannot hold up the others. Each process that
+---runs `api.lua` queues up to 64 calls. When the queue is full, the call that would be served last
+---raises an error, and its client receives status 503.
 ---@param password string The password to hash. More than 4,096 bytes raise an error with status
 ---  400.
 ---@return string hash The hash with its salt and parameters, in the form

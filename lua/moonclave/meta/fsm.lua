@@ -79,7 +79,8 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---  In a statement, `:name` stands for an argument of the query.
 
 ---The declaration of one table in `fsm.sql.tables`. Besides the declared columns, every row has
----`_index` and `_number`, which identify the position in the log at which the row was written.
+---`_index` and `_number`, which identify the position in the cluster's log of commands at which the
+---row was written.
 ---@class moonclave.sql_table
 ---@field columns table<string, string|{ type: string, default: any }> The type of each column:
 ---  "boolean", "bytes", "integer", "number" or "string". A question mark, as in "string?", makes
@@ -111,15 +112,18 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---The `ctx` parameter of commands and queries, which describes the current request. In a command,
 ---its values are the same on every node.
 ---
----`ctx.time` follows real time, even if a minority of the nodes have wrong clocks, and it catches
----up after the cluster has been stopped. Small errors are corrected gradually, by running up to 1%
----faster or slower. The time never decreases unless an operator runs `moonclave repair time`. In a
----query without stale consistency, it is at most 10 ms behind, which can require a write to the
----log.
+---`ctx.time` is the cluster's clock. It follows real time, even if a minority of the nodes have
+---wrong clocks, and it catches up after the cluster has been stopped. Small errors are corrected
+---gradually, by running up to 1% faster or slower. The time never decreases unless an operator runs
+---`moonclave repair time`.
 ---
----`ctx.index` and `ctx.term` never decrease, so you can use them as revision numbers and fencing
----tokens. They match the index and term of the Raft log until you restore a backup or recover the
----cluster. Both then jump far ahead, so always store them as 64-bit integers.
+---In a query, `ctx.time` is at most 10 ms behind the cluster's clock, unless the client has asked
+---for `consistency=stale`. Keeping it that accurate can make a query wait for a write to disk.
+---
+---`ctx.index` is a command's position in the cluster's log, and `ctx.term` counts leader elections.
+---They never decrease, so you can use them as revision numbers and fencing tokens. When you restore
+---a backup or recover the cluster, both jump far ahead of the log's own numbers, so always store
+---them as 64-bit integers.
 ---@class moonclave.context
 ---@field index integer The position of the current log entry. Several timers and a command can
 ---  share an entry, so use `ctx.new_id` for unique ids.
@@ -176,9 +180,9 @@ function ctx.cancel(id) end
 ---@param message string The message that subscribers receive.
 function ctx.publish(channel, message) end
 
----Allows the current command to grow the state beyond `state_bytes_max`, and to add data while disk
----space is low. Use it in commands that help to free space but have to add a little data first,
----such as a command that sets an expiry time.
+---Allows the current command to grow the state beyond its size limit, `state_bytes_max`, and to add
+---data while disk space is low. Use it in commands that help to free space but have to add a little
+---data first, such as a command that sets an expiry time.
 ---@param percent integer The percentage by which the state may exceed its limit, from 0 to 100.
 function ctx.overdraw(percent) end
 
@@ -240,8 +244,8 @@ function ctx.sql.delete(table, key, range) end
 
 ---Generates a [unique id](apps.md#unique-ids) for a record, a row or a job. Each id is higher than
 ---all earlier ids of the cluster, even after a restore, so it can also serve as a fencing token. If
----the command or savepoint is rolled back, its ids are handed out again. Queries cannot call this
----function.
+---a command's changes are rolled back, the ids generated with them are handed out again. Queries
+---cannot call this function.
 ---@return integer id A positive integer below 2^53. The sequence of ids has gaps.
 function ctx.new_id() end
 
@@ -293,7 +297,8 @@ function moonclave.array(table) end
 
 ---Calls a function as `xpcall` does, and rolls back its changes if it raises an error. The rollback
 ---covers the state, expiry times, timers, SQL rows and published messages, but not Lua variables.
----Restoring a value costs as many steps as writing it. Savepoints can be nested.
+---Restoring a value counts towards the command's instruction limit as much as writing it. Such a
+---call is a *savepoint*, and savepoints can be nested.
 ---@param f function The function to call.
 ---@param handler fun(err: any): any The error handler, which runs before the rollback.
 ---@param ... any The arguments to pass to `f`.
@@ -304,24 +309,24 @@ function moonclave.savepoint(f, handler, ...) end
 ---Registers a function that repeats a change after a rollback. Use it for a change that must
 ---survive a rejected command, such as counting a wrong password.
 ---
----The registered function is called whenever the current command, or an enclosing savepoint or
----nested call, is rolled back. This includes a command that exceeds its step limit or the size
----limit of the state. Several functions run in the order of their registration. If one fails, the
----caller receives its error.
+---A function that you pass to `moonclave.on_rollback` is called whenever the current command, or an
+---enclosing `moonclave.savepoint` or nested call, is rolled back. This includes a command that
+---exceeds its instruction limit or the size limit of the state. Several functions run in the order
+---of their registration. If one fails, the caller receives its error.
 ---@param f fun(state: table) The function that repeats the change. It receives the app's whole
 ---  state, and must not use references to the state from before the rollback.
 function moonclave.on_rollback(f) end
 
----Runs the code that follows on behalf of the app instead of the client, as in a timer or a
----workflow step. `ctx.user` becomes nil, and the role of `ctx.caller` becomes "internal". Call it
----inside `moonclave.savepoint` or `moonclave.limited`, which restore the original caller when they
----return.
+---Makes a command continue on behalf of the app instead of the client, as if a timer had run it.
+---`ctx.user` becomes nil, and the role of `ctx.caller` becomes "internal". Call it inside
+---`moonclave.savepoint` or `moonclave.limited`, which restore the original caller when they return.
 function moonclave.as_app() end
 
----Calls a function in a [savepoint](#moonclavesavepoint) that has its own step limit. If the
+---Calls a function with a limit on its steps (roughly, Lua instructions), so that a command can
+---survive an endless loop in it. The function runs in a [savepoint](#moonclavesavepoint). If the
 ---function exceeds this limit or overflows the stack, its changes are rolled back, and the call
----returns false and a message without running the handler. The steps also count towards the
----command's own limit, which cannot be caught.
+---returns false and a message without running the error handler. The steps also count towards the
+---command's own limit, and exceeding that limit always fails the command.
 ---@param steps integer The maximum number of steps that `f` may take. It must be at least 1,000.
 ---@param f function The function to call.
 ---@param handler fun(err: any): any The handler for errors that `f` raises.
@@ -341,13 +346,13 @@ function moonclave.limited(steps, f, handler, ...) end
 function moonclave.stoppable(f, handler, ...) end
 
 ---Exits from the innermost call of `moonclave.stoppable`. Unlike an error, this cannot be caught by
----`pcall` or `xpcall`, and runs no error handler. Savepoints that it exits are rolled back, and
----to-be-closed variables are closed.
+---`pcall` or `xpcall`, and runs no error handler. The changes of any `moonclave.savepoint` calls
+---that it exits are rolled back, and to-be-closed variables are closed.
 function moonclave.stop() end
 
----Turns pure mode on or off. In pure mode, `math.random` and nested calls of commands and queries
----raise an error. This protects code that is replayed and must behave identically each time, such
----as a workflow. The setting lasts until the innermost `moonclave.stoppable` returns.
+---Guards code that runs repeatedly and must behave identically each time, such as a workflow
+---function. While this *pure mode* is on, `math.random` and nested calls of commands and queries
+---raise an error. The setting lasts until the innermost `moonclave.stoppable` returns.
 ---@param on? boolean The new setting. Omit it to read the setting without changing it.
 ---@return boolean is_on True if pure mode is on.
 function moonclave.pure(on) end
@@ -395,8 +400,9 @@ function rank(table, k) end
 ---first part, then by their second, and so on. Numbers sort by value and come before strings, which
 ---sort by their bytes.
 ---
----`key(a, b)` is equal to `key(a) .. key(b)`. In `range`, `prefix = key(a)` therefore selects all
----keys whose first part is `a`, whereas `to = key(a)` stops before `key(a, b)`.
+---To loop over all compound keys whose first part is `a`, pass `prefix = key(a)` to `range`. This
+---works because `key(a, b)` is equal to `key(a) .. key(b)`. In contrast, `to = key(a)` stops before
+---`key(a, b)`.
 ---@param ... number|string The parts of the key, with the most significant part first.
 ---@return string key The compound key. It is valid UTF-8 if all of its parts are.
 function key(...) end
@@ -426,8 +432,8 @@ function expire(table, key, time) end
 function expires(table, key) end
 
 ---Writes a line to the log output of each node, as `print` also does. The line has the level WARN
----if it begins with `warning: `, and INFO otherwise. Logging costs the same number of steps
----regardless of the node's log level.
+---if it begins with `warning: `, and INFO otherwise. Logging counts equally towards a command's
+---instruction limit, regardless of the node's log level.
 ---@param ... any The values to write, separated by spaces. A table is written in Lua syntax, and
 ---  truncated to 50 entries, 5 levels and 100 bytes per string.
 function log(...) end

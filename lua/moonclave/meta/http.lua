@@ -3,7 +3,7 @@
 --[[
 ## HTTP requests, from api.lua
 
-The module `moonclave.http` sends HTTP requests to other services from handlers, actions and tasks.
+The module `moonclave.http` sends HTTP requests to other services from the code in `api.lua`.
 
     local http = require "moonclave.http"
 ]]

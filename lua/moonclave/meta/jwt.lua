@@ -42,10 +42,10 @@ local jwt = {}
 ---`Authorization: Bearer` header. The user's `id` is the token's `sub` claim, and `expires` is its
 ---`exp` claim plus the allowed clock skew.
 ---
----The verifier treats a request without a token as anonymous. It does the same for an invalid token
----in a cookie, so that the user can sign in again. Other kinds of credentials, such as Basic
----authentication or a bearer token that is not shaped like a JSON Web Token, are ignored, so that
----the handler of a public webhook can check them itself.
+---The function from `jwt.verifier` treats a request without a token as anonymous. It does the same
+---for an invalid token in a cookie, so that the user can sign in again. Other kinds of credentials,
+---such as Basic authentication or a bearer token that is not shaped like a JSON Web Token, are
+---ignored, so that the handler of a public webhook can check them itself.
 ---@param options moonclave.jwt.options The provider or key with which to verify tokens.
 ---@return fun(request: moonclave.request): table?, moonclave.error? authenticate The function to
 ---  assign to `api.authenticate`.
@@ -54,8 +54,9 @@ function jwt.verifier(options) end
 ---Verifies the signature of a JSON Web Token and its `iss`, `aud`, `nbf` and `exp` claims. A token
 ---without an `exp` claim is rejected.
 ---
----Each worker caches a provider's keys for five minutes, or for up to a day while the provider is
----down. A token with an unknown key makes the worker fetch the keys again, unless such a fetch was
+---To verify tokens from an OpenID provider, each process that runs `api.lua` fetches the provider's
+---public keys. It caches them for five minutes, or for up to a day while the provider is down. A
+---token with an unknown key makes the process fetch the keys again, unless such a fetch was
 ---unsuccessful within the last ten seconds. The statically linked build of Moonclave cannot use a
 ---provider, because it has no HTTP client.
 ---@param token string The encoded token to verify.

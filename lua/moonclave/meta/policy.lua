@@ -7,8 +7,9 @@ An app's optional `policy.lua` decides which nodes may join the cluster, which o
 when a node is removed. Apps without this file use the default policy.
 ]]
 
----The [membership policy](operating.md#the-membership-policy) that `policy.lua` returns. The leader
----runs it every `policy_interval_ms`, and whenever a node asks to join. Functions that you omit are
+---The [membership policy](operating.md#the-membership-policy) that `policy.lua` returns: a table of
+---functions that decide which nodes belong to the cluster and which of them vote. The leader runs
+---it every `policy_interval_ms`, and whenever a node asks to join. Functions that you omit are
 ---taken from the default policy, which is also available as `require "moonclave.policy"`. An
 ---unknown field causes the app to be rejected.
 ---
@@ -16,12 +17,13 @@ when a node is removed. Apps without this file use the default policy.
 ---argument, a table that describes the nodes. They have no access to files, clocks, the network or
 ---random numbers, and they iterate over tables in key order.
 ---
----If the membership policy raises an error, returns an invalid value, or takes more than 500,000
----steps (roughly, Lua instructions) in one run, the members stay unchanged. The leader logs the
----problem, and shows it as `policy.problem` in its status.
+---If a function in `policy.lua` raises an error, returns an invalid value, or takes more than
+---500,000 steps (roughly, Lua instructions) in one run, the cluster's members stay unchanged. The
+---leader logs the problem, and shows it as `policy.problem` in its status.
 ---
----The leader checks every decision of the policy, and rejects unsafe changes. It makes one change
----at a time, and the next view reflects the result.
+---When `policy.lua` asks for a change to the cluster's members, the leader checks the change, and
+---rejects it if it is unsafe. The leader makes one change at a time, and `policy.lua` sees the
+---result the next time it runs.
 ---@class moonclave.policy
 ---@field admit? fun(server: moonclave.policy.server, view: moonclave.policy.view): string?, string?
 ---  Decides whether a node may join. It returns "learner" for a node without a vote, "voter" for a
@@ -41,7 +43,8 @@ when a node is removed. Apps without this file use the default policy.
 ---@field prefer_leader? fun(view: moonclave.policy.view): string? Returns the id of the node that
 ---  should be the leader, or nil to keep the current leader.
 
----The information that a membership policy receives about one node, as observed by the leader.
+---The information that the functions in `policy.lua` receive about one node, as observed by the
+---leader.
 ---@class moonclave.policy.server
 ---@field id string The id of the node.
 ---@field address string The address at which other nodes reach this node, as HOST:PORT.
@@ -65,8 +68,8 @@ when a node is removed. Apps without this file use the default policy.
 ---@field labels table<string, string> The labels that an operator has given to the node, by name.
 ---@field zone? string The node's `zone` label, if it has one.
 
----The information that a membership policy receives about the whole cluster, as observed by the
----leader.
+---The information that the functions in `policy.lua` receive about the whole cluster, as observed
+---by the leader.
 ---@class moonclave.policy.view
 ---@field servers moonclave.policy.server[] All members of the cluster, sorted by id.
 ---@field voters moonclave.policy.server[] The members that have a vote.
@@ -81,7 +84,8 @@ when a node is removed. Apps without this file use the default policy.
 ---@field time number The cluster's replicated time, in seconds since 1970.
 ---@field settings moonclave.policy.settings The settings that the default policy uses.
 
----The settings of the default membership policy, which your own policy can also use.
+---The settings that control how the leader manages the cluster's members by default. Your own
+---`policy.lua` can also use them.
 ---@class moonclave.policy.settings
 ---@field stable_for number How long a learner must be healthy before it is promoted. This is
 ---  `policy_stable_ms`, in seconds.
@@ -92,6 +96,6 @@ when a node is removed. Apps without this file use the default policy.
 ---@field voters_min integer The minimum number of voters (`policy_voters_min`). The leader rejects
 ---  a decision that would leave fewer.
 
----Writes a line to the leader's log output from a membership policy, as `print` also does.
+---Writes a line to the leader's log output from `policy.lua`, as `print` also does.
 ---@param ... any The values to write, separated by spaces.
 function log(...) end

@@ -3,9 +3,10 @@
 --[[
 ## JSON, base64, SHA-256 and dates
 
-The following functions are available in both `fsm.lua` and `api.lua`. In the state machine, they
-return the same result on every node, and cost steps in proportion to the size of their input.
-Tests, `sim.lua` and the REPL can also require the three modules.
+The functions for JSON, base64, SHA-256 and dates are available in both `fsm.lua` and `api.lua`. In
+the state machine, they return the same result on every node, and count towards a command's
+instruction limit in proportion to the size of their input. Tests, `sim.lua` and the REPL can also
+require the three modules.
 
     local base64 = require "moonclave.base64"
     local json = require "moonclave.json"
@@ -62,8 +63,8 @@ function sha256.digest(bytes) end
 ---@return string
 function sha256.hex(bytes) end
 
----Formats a time like Lua's standard `os.date`, but always in UTC, and only for the years 1000 to
----9999. For example, `os.date("!%FT%TZ", ctx.time // 1000)` returns a string such as
+---Formats a time like Lua's standard `os.date`, but always in UTC, and only for the years
+---1000 to 9999. For example, `os.date("!%FT%TZ", ctx.time // 1000)` returns a string such as
 ---"2031-05-17T09:30:00Z". For other time zones, use `timezones.date`.
 ---@param format? string A `strftime` format without the `%E` and `%O` modifiers, or "*t" to get a
 ---  table.

@@ -26,8 +26,9 @@ as JSON, and are limited to 256 KiB each.
 ---@field check_max? integer The number of steps that a deploy replays to check running workflows
 ---  against the new code, 100,000 by default. Beyond that, it checks only a sample.
 
----The retry options and limits of an [action](actions.md). If a deploy changes them, the new values
----also apply to calls that are already waiting.
+---The retry options and limits of an [action](actions.md), a function through which a workflow
+---calls another service. If a deploy changes them, the new values also apply to calls that are
+---already waiting.
 ---@class moonclave.workflows.action_options
 ---@field concurrency? integer The maximum number of calls that can run at once in each group. By
 ---  default, there is no limit.
@@ -44,7 +45,7 @@ as JSON, and are limited to 256 KiB each.
 ---  delay doubles after each failure, up to one minute or 120 times this value, whichever is
 ---  longer.
 
----The options of a single `flow:call`, which override the options of its action.
+---The options of a single `flow:call`, which override the options of the action that it calls.
 ---@class moonclave.workflows.call_options
 ---@field group? string The group that the call belongs to, such as a customer id. The action's
 ---  concurrency and rate limits apply to each group separately.
@@ -55,14 +56,14 @@ as JSON, and are limited to 256 KiB each.
 ---  its lease, in milliseconds.
 ---@field retry_ms? integer The delay before the first retry, in milliseconds.
 
----The options of `flow:add_compensation`. If the compensation is an action, you can also set the
----options of `flow:call`.
+---The options of `flow:add_compensation`, which registers work that undoes a step of a workflow. If
+---that work is an action rather than a command, you can also set the options of `flow:call`.
 ---@class moonclave.workflows.compensation_options: moonclave.workflows.call_options
 ---@field compensates? string The name of the command, action or child workflow that the
 ---  compensation reverses. Set it if you do not add the compensation directly after that step.
 
----Information about the current attempt of an action. A function in `api.actions` receives it as
----its second argument.
+---Information about the current attempt to run background work, such as sending an email. A
+---function in `api.actions` receives it as its second argument.
 ---@class moonclave.workflows.call
 ---@field key string An idempotency key to send to other services. It is the same in every attempt:
 ---  32 hexadecimal digits in a workflow, and the id of the job in a queue.
@@ -94,9 +95,10 @@ function flow:command(name, arguments) end
 ---@return any
 function flow:query(name, arguments) end
 
----Calls an [action](actions.md), waits for it, and returns its result. Failed attempts are retried,
----so the action can run more than once. This method raises the action's rejection, or `call_failed`
----if no attempts are left.
+---Calls an [action](actions.md), such as a function in `api.actions` that charges a card, waits for
+---it, and returns its result. Failed attempts are retried, so the action can run more than once. If
+---the action rejects the call, this method raises that error. If no attempts are left, it raises
+---`call_failed`.
 ---@param action string The name of the action.
 ---@param input? any The value that the action receives as its first argument.
 ---@param options? moonclave.workflows.call_options The group, timeout and retry options for this
@@ -138,9 +140,10 @@ function flow:all(branches) end
 ---@return any result The value that this branch returned.
 function flow:first(branches) end
 
----Starts a child workflow, waits for it, and returns its result. If the child fails, its error is
----raised with the child's id in the field `child`. Cancelling the parent also cancels the child,
----and the child's compensations run if the parent fails.
+---Starts another workflow as a child of this one, waits for it, and returns its result. If the
+---child fails, its error is raised with the child's id in the field `child`. Cancelling the parent
+---also cancels the child. If the parent fails, the child's work is undone by the compensations that
+---the child has registered.
 ---@param name string The name of the workflow to start.
 ---@param input? any The input for the child workflow.
 ---@param options? { id: string? } The `id` of the child, which by default is derived from the
@@ -159,8 +162,8 @@ function flow:child(name, input, options) end
 function flow:map(name, items, options) end
 
 ---Starts the workflow over with the newest version of its code, and does not return. Use it to keep
----a long-running loop below `steps_max`. The recorded steps are discarded, but the workflow keeps
----its id and any unread signals.
+---a long-running loop below `steps_max`, the limit on a workflow's recorded steps. The recorded
+---steps are discarded, but the workflow keeps its id and any unread signals.
 ---@param input? any The input for the restarted workflow.
 ---@param options? { compensations: "keep"|"drop" } Required if compensations are registered. With
 ---  "keep", they still run if the restarted workflow fails or is cancelled, and they count towards
@@ -169,12 +172,12 @@ function flow:map(name, items, options) end
 function flow:restart(input, options) end
 
 ---Returns the current time in milliseconds since 1970. The value is recorded, so it is the same
----whenever the workflow is replayed.
+---whenever the workflow's function runs again to resume after a wait.
 ---@return integer
 function flow:now() end
 
----Returns a random number, like `math.random`. The value is the same whenever the workflow is
----replayed.
+---Returns a random number, like `math.random`. The value is the same whenever the workflow's
+---function runs again to resume after a wait.
 ---@param m? integer The lowest possible result. If `n` is omitted, the result is between 1 and `m`
 ---  instead.
 ---@param n? integer The highest possible result.

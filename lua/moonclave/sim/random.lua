@@ -32,7 +32,7 @@ function random.__call(self, m, n)
   return m + below(self, n - m + 1)
 end
 
----Returns one of a few short keys, so that clients often use the same key.
+---Returns one of a few short keys, so that simulated clients often use the same key.
 ---@return string
 function random:key() return KEYS[1 + below(self, #KEYS)] end
 
@@ -62,15 +62,16 @@ end
 ---@return boolean
 function random:boolean(share) return self() < (share or 0.5) end
 
----Returns a string that is unique within the run, so that a value that is read identifies the write
----that stored it.
+---Returns a string that is unique within the simulated run, so that a value that is read identifies
+---the write that stored it.
 ---@return string
 function random:unique()
   self.given = self.given + 1
   return "v" .. self.given
 end
 
----Restarts the generator with another seed. The values of `random:unique` still do not repeat.
+---Restarts the random number generator with another seed. The values of `random:unique` still do
+---not repeat.
 ---@param seed integer The new seed for the generator.
 function random:reseed(seed) self.state = seed end
 
