@@ -62,20 +62,17 @@ describe("moonclave dev", function()
           folder .. "/node.lua",
           ("return { secret_file = %q }"):format(folder .. "/secret")
         )
-        local screen <close> = screens.open(
-          {
-            cluster.program,
-            "dev",
-            "--no-open",
-            "examples/kv",
-            "--config=" .. folder .. "/node.lua",
-          },
-          {
-            columns = 200,
-            rows = 100,
-            environment = { TMPDIR = folder, MOONCLAVE_HISTORY = "" },
-          }
-        )
+        local screen <close> = screens.open({
+          cluster.program,
+          "dev",
+          "--no-open",
+          "examples/kv",
+          "--config=" .. folder .. "/node.lua",
+        }, {
+          columns = 200,
+          rows = 100,
+          environment = { TMPDIR = folder, MOONCLAVE_HISTORY = "" },
+        })
         local function ask(text, pattern)
           screen:type(text .. "\n")
           return screen:expect(pattern):match(pattern)
