@@ -56,21 +56,16 @@ local function hashes_of(build, options)
 end
 
 describe("a seed #extra", function()
-  for build in variants:gmatch "%S+" do
-    local name = build:match "[^/]+$"
-    it(
-      "gives the same run in the build " .. name,
-      function() assert.are.same(hashes_here {}, hashes_of(build, {})) end
-    )
-
-    it("gives the same run in the build " .. name .. ", with a state machine in Lua", function()
-      local options = { machine = "lua", app = "spec/sim/app" }
-      assert.are.same(hashes_here(options), hashes_of(build, options))
-    end)
-
-    it("gives the same run in the build " .. name .. ", on the real store", function()
-      local options = { disk = "sqlite" }
-      assert.are.same(hashes_here(options), hashes_of(build, options))
+  for setting, options in pairs {
+    ["with a state machine in C"] = {},
+    ["with a state machine in Lua"] = { machine = "lua", app = "spec/sim/app" },
+    ["on the real store"] = { disk = "sqlite" },
+  } do
+    it("gives the same run in every build, " .. setting, function()
+      local expected = hashes_here(options)
+      for build in variants:gmatch "%S+" do
+        assert.are.same(expected, hashes_of(build, options), build)
+      end
     end)
   end
 end)
