@@ -357,7 +357,7 @@ describe("an archive of three nodes", function()
           >= first
       )
       assert.matches(
-        "ends before that moment. The last whole",
+        "ends before that moment. The last restorable",
         expect.exit(1, cluster.moonclave("restore", place, "--to=2999-01-01 00:00", "--verify"))
       )
       assert.matches(
