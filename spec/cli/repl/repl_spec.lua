@@ -515,7 +515,7 @@ describe("moonclave repl", function()
     local c, address, data
     lazy_setup(function()
       cluster.run(function()
-        c = cluster.new():start()
+        c = cluster.started { flags = { "--query-memory-max=16MiB" } }
         address = "127.0.0.1:" .. c.nodes.n1.port
         data = c.nodes.n2.data
       end)
