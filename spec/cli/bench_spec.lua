@@ -141,7 +141,9 @@ describe("the benchmarks #extra", function()
     end)
   end)
 
-  it("measure the instructions and the latency of a workflow", function()
+  -- Valgrind cannot run a program that was built with AddressSanitizer.
+  local with_valgrind = (os.getenv "SANITIZE" or "") == "" and it or pending
+  with_valgrind("measure the instructions and the latency of a workflow", function()
     cluster.in_folder(function(folder)
       local text = expect.exit(0, run("workflows", folder, "--only=cost"))
       assert.matches("\n| this build +| [%d,]+ +| [%d.]+ +| [%d.]+ ", text)
