@@ -1,5 +1,5 @@
 std = "lua54"
-max_line_length = false -- spec/layers_spec.lua checks the width
+max_line_length = false -- spec/rules/layers_spec.lua checks the width
 exclude_files = { "build", "build-*" }
 
 -- State machines run in a sandbox: no clock, io, coroutine or debug, and a few functions of their own.
@@ -39,9 +39,9 @@ files["examples/orders/sim.lua"] = { read_globals = { "count" } }
 files["lua/moonclave_client"] = { std = "min", read_globals = { "ngx", "vim", math = { fields = { "type" } } } }
 files["lua/moonclave_client/neovim.lua"] = { std = "luajit" }
 files["spec"] = { std = "+busted" }
-files["spec/workflows/mixed"] = { std = "fsm" }
-files["spec/clients/fsm.lua"] = { std = "fsm" }
+files["spec/search/workflows/mixed"] = { std = "fsm" }
+files["spec/system/clients/fsm.lua"] = { std = "fsm" }
 files["spec/support/ledger"] = { std = "fsm" }
-files["spec/sim/idle/fsm.lua"] = { std = "fsm" }
-files["spec/sim/timed/fsm.lua"] = { std = "fsm" }
-files["spec/sim/timed/alarms.lua"] = { std = "fsm" }
+files["spec/unit/kit/idle/fsm.lua"] = { std = "fsm" }
+files["spec/search/sim/timed/fsm.lua"] = { std = "fsm" }
+files["spec/search/sim/timed/alarms.lua"] = { std = "fsm" }

@@ -88,9 +88,10 @@ ARCHIVE      := $(BUILD)/libmoonclave.a
 SHARED_OBJ   := $(patsubst src/%.c,$(BUILD)/%.o,$(wildcard src/bindings/*/*.c))
 MODULES      := $(patsubst src/bindings/%.c,$(BUILD)/lua/moonclave/%.so,$(wildcard src/bindings/*.c))
 # The C modules that only specs require. Their simulator has a workload of its own.
-NATIVES      := $(patsubst spec/native/%.c,$(BUILD)/spec/native/%.so,$(wildcard spec/native/*.c)) $(BUILD)/spec/moonclave/simcore.so
-SIM_OBJ      := $(patsubst spec/%.c,$(BUILD)/%.o,$(wildcard spec/native/sim/*.c spec/native/sim/*/*.c))
-EXPLORE_OBJ  := $(patsubst spec/%.c,$(BUILD)/%.o,$(wildcard spec/native/explore/*.c))
+NATIVES      := $(patsubst spec/support/native/%.c,$(BUILD)/spec/native/%.so,$(wildcard spec/support/native/*.c)) \
+                $(BUILD)/spec/moonclave/simcore.so
+SIM_OBJ      := $(patsubst spec/support/%.c,$(BUILD)/%.o,$(wildcard spec/support/native/sim/*.c spec/support/native/sim/*/*.c))
+EXPLORE_OBJ  := $(patsubst spec/support/%.c,$(BUILD)/%.o,$(wildcard spec/support/native/explore/*.c))
 # Compiled into the program as they are: the Lua library, and the app for nodes that are started without one. The folders
 # are in the list because their times change when a file is removed.
 EMBEDDED     := $(sort $(shell find lua/moonclave examples/kv ! -name README.md ! -path examples/kv/sim.lua) \
@@ -185,9 +186,9 @@ $(BUILD)/spec/native/explore.so: override LDFLAGS += -Wl,--wrap=__assert_fail
 # The node's threads, for their spec: all of the node that a module may know.
 $(BUILD)/spec/native/threads.so: $(addprefix $(BUILD)/node/,memory_limit.o disk/log_thread.o disk/snapshot_thread.o disk/retention.o)
 
-# The fuzz targets, around a whole node (spec/fuzz/README.md).
+# The fuzz targets, around a whole node (spec/search/fuzz/README.md).
 FUZZ_WRAPS := uv_run uv_tcp_connect uv_getaddrinfo hash_header raft_chunk_checksum
-$(BUILD)/spec/fuzz: spec/fuzz/fuzz.c $(filter-out $(BUILD)/main.o,$(PROGRAM_OBJ)) $(BUILD)/embedded.o
+$(BUILD)/spec/fuzz: spec/search/fuzz/fuzz.c $(filter-out $(BUILD)/main.o,$(PROGRAM_OBJ)) $(BUILD)/embedded.o
 	@mkdir -p $(@D)
 	$(CC) $(CFLAGS) $(LDFLAGS) $(FUZZ_WRAPS:%=-Wl,--wrap=%) -o $@ $^ $(FUZZER) $(LUA_LIBS) $(LIBS) $(CURL_LIBS) -ldl
 
@@ -202,9 +203,9 @@ $(BUILD)/%.o: $(SOURCE)/%.c | needs
 	@mkdir -p $(@D)
 	$(CC) $(CFLAGS) -MMD -MP -c -o $@ $<
 
-$(BUILD)/native/%.o: spec/native/%.c | needs
+$(BUILD)/native/%.o: spec/support/native/%.c | needs
 	@mkdir -p $(@D)
-	$(CC) $(CFLAGS) -Ispec -MMD -MP -c -o $@ $<
+	$(CC) $(CFLAGS) -Ispec/support -MMD -MP -c -o $@ $<
 
 -include $(PROGRAM_OBJ:.o=.d) $(BUILD)/static/http_client.d $(SIM_OBJ:.o=.d) $(EXPLORE_OBJ:.o=.d) \
     $(NATIVES:$(BUILD)/spec/%.so=$(BUILD)/%.d)
@@ -219,9 +220,8 @@ unexport LUA_PATH_5_4 LUA_CPATH_5_4
 release:
 	./scripts/package/release
 
-# The specs that start no node, except the slow ones of the sandbox, and 100 simulated seeds.
-QUICK_SPECS = $(addprefix spec/,base formats host protocol raft secure state layers_spec.lua sim/seeds_spec.lua) \
-              $(filter-out spec/script/sandbox,$(wildcard spec/script/*))
+# The specs that start no process, the rules, and 100 simulated seeds.
+QUICK_SPECS = spec/unit spec/rules spec/search/sim/seeds_spec.lua
 check:
 	@MOONCLAVE_SEEDS=100 BUILD=$(BUILD) ./scripts/test $(QUICK_SPECS)
 
@@ -247,20 +247,20 @@ bench: all natives
 	@$(MAKE) -s -j"$$(nproc)" BUILD=$(BUILD)/optimized RELEASE=1 $(BUILD)/optimized/moonclave
 	@ulimit -n $(if $(filter scale,$(WHAT)),12000,4096); $(RUN_LUA) scripts/bench/$(WHAT).lua $(ARGS)
 
-# Searches all states of small clusters of real Raft cores (spec/explore/README.md).
+# Searches all states of small clusters of real Raft cores (spec/search/explore/README.md).
 explore: $(BUILD)/spec/native/explore.so
-	@$(RUN_LUA) spec/explore/run.lua $(ARGS)
+	@$(RUN_LUA) spec/search/explore/run.lua $(ARGS)
 
 explore-mutants:
 	@$(MAKE) -s BUILD=$(BUILD)/mutants MUTANTS=1 CFLAGS= $(BUILD)/mutants/spec/native/explore.so
-	@LUA_PATH='spec/?.lua;;' LUA_CPATH='$(BUILD)/mutants/spec/?.so;;' lua5.4 spec/explore/mutants.lua $(BUILD)/mutants $(ARGS)
+	@LUA_PATH='spec/?.lua;;' LUA_CPATH='$(BUILD)/mutants/spec/?.so;;' lua5.4 spec/search/explore/mutants.lua $(BUILD)/mutants $(ARGS)
 
 # ARGS='REQUESTS FIRST_SEED' (scripts/verify/redis-diff/README.md)
 compare-redis: all
 	@./scripts/deps --test
 	$(RUN_LUA) scripts/verify/redis-diff/run.lua $(ARGS)
 
-# Each target of spec/fuzz for a given time: make fuzz MINUTES=60
+# Each target of spec/search/fuzz for a given time: make fuzz MINUTES=60
 fuzz:
 	./scripts/deps --fuzz
 	$(MAKE) BUILD=$(BUILD)/fuzz CC=clang SANITIZE=1 OPTIMIZE='-O1 -fsanitize=fuzzer-no-link' $(BUILD)/fuzz/spec/fuzz \
@@ -298,9 +298,9 @@ lint-lua:
 # cppcheck reads no system header by itself, and takes the operand of _Generic for a dereference.
 QUEUE_HEADER = $(firstword $(wildcard /usr/include/sys/queue.h /usr/include/*/sys/queue.h))
 lint-c:
-	cppcheck --quiet --std=c11 --enable=warning,portability --inline-suppr -Isrc -Ispec --include=$(QUEUE_HEADER) \
+	cppcheck --quiet --std=c11 --enable=warning,portability --inline-suppr -Isrc -Ispec/support --include=$(QUEUE_HEADER) \
 	    -DMOONCLAVE_WITHOUT_CURL '--suppress=nullPointer:src/bindings/sim/options.c' \
-	    '--suppress=nullPointer:spec/native/sim/module.c' --error-exitcode=1 src spec/native
+	    '--suppress=nullPointer:spec/support/native/sim/module.c' --error-exitcode=1 src spec/support/native
 lint-format:
 	@clang-format --dry-run --Werror $(C_FILES)
 	@$(STYLUA) --check lua spec scripts examples

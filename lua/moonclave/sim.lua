@@ -25,10 +25,10 @@ local M = {}
 ---@field duration? number    virtual seconds with faults; default: random
 ---@field steps? integer      ends the run after so many core steps, without checking progress
 ---@field app? string a folder or file; its sim.lua defines the clients' requests. Only Moonclave's
----  own specs run without an app (spec/native/sim); the fields marked * are for those specs
+---  own specs run without an app (spec/support/native/sim); the fields marked * are for those specs
 ---@field deploy? string      the app's next version, deployed at some moment of the run
 ---@field replay? string      what to leave out of the run, as printed after a failure
----@field machine? "c"|"lua"  * "lua": the app follows the contract of spec/native/sim/workload.c
+---@field machine? "c"|"lua"  * "lua": the app follows the contract of spec/support/native/sim/workload.c
 ---@field outcome_only? boolean  * check only the effects that are visible to clients and on disk
 ---@field poison? boolean * a command crashes every node that applies it, until it is skipped (only
 ---  without an app)

@@ -1,6 +1,6 @@
 -- The JSON of the HTTP interface, with {"$bytes": BASE64} and {"$float": "inf"}. A value is passed
 -- on exactly, or an error is raised. The stock libraries round numbers silently
--- (spec/lua/plain/surroundings_spec.lua), so none is used.
+-- (spec/system/clients/plain/surroundings_spec.lua), so none is used.
 local try = require "moonclave_client.try"
 
 local M = {}

@@ -6,7 +6,7 @@
 -- violation it prints the command that replays it, and continues. The last line has the totals. The
 -- exit code is 1 if there was a violation.
 local build = os.getenv "BUILD" or "build"
-local search = require "sim.search"
+local search = require "search.sim.search"
 local sim = require "moonclave.sim"
 
 local minutes = tonumber(arg[1] or 10)

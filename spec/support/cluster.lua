@@ -286,7 +286,7 @@ end
 -- Runs `moonclave` with these arguments, as M.execute does.
 function M.moonclave(...) return M.execute(M.program, { ... }) end
 
--- Starts a Node.js program that may use the packages of spec/redis/package.json.
+-- Starts a Node.js program that may use the packages of spec/system/redis/package.json.
 function M.nodejs(arguments, options)
   return M.process(
     "env",

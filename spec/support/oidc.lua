@@ -1,4 +1,4 @@
--- The programs of spec/oidc, which need `scripts/deps --all`. Call these functions within
+-- The programs of spec/support/oidc, which need `scripts/deps --all`. Call these functions within
 -- cluster.run.
 --
 --   local provider <close> = oidc.start { audience = "chat" }
@@ -18,7 +18,7 @@ end
 
 -- Runs tokens.js with these arguments, and returns what it has printed.
 function M.jose(...)
-  local code, text = cluster.execute(nodejs("spec/oidc/tokens.js", ...))
+  local code, text = cluster.execute(nodejs("spec/support/oidc/tokens.js", ...))
   assert(code == 0, text)
   return text
 end
@@ -32,7 +32,7 @@ function M.start(options)
   self.issuer = "http://127.0.0.1:" .. self.port
   self.process = cluster.process(
     nodejs(
-      "spec/oidc/provider.js",
+      "spec/support/oidc/provider.js",
       tostring(self.port),
       options.audience,
       table.unpack(options.redirect_uris or {})

@@ -1,8 +1,8 @@
 /*
  * Every limit that a running service can grow into, in one table. A row yields the metrics
  * `limit_used` and `limit_max`, an entry in the status, a warning in the health report from
- * LIMIT_WARN_PERCENT on, and the end of the error message. spec/cluster/limits has a scenario for
- * each row.
+ * LIMIT_WARN_PERCENT on, and the end of the error message. spec/system/cluster/limits has a
+ * scenario for each row.
  *
  * A limit on a single call reports the most that a successful call has used recently. A call that
  * exceeds the limit gets its own error, so a bad request does not make the cluster look unhealthy.

@@ -1,7 +1,7 @@
 /*
  * The steps of a run that an extension can replace. Moonclave's own specs use this to add the
- * checks and faults that test Moonclave rather than an app (spec/native/sim). The program has no
- * extension, and always uses sim_defaults.
+ * checks and faults that test Moonclave rather than an app (spec/support/native/sim). The program
+ * has no extension, and always uses sim_defaults.
  *
  * Each member names its default. A replacement usually calls the default and does more before or
  * after it. Most of what an extension observes, it observes by wrapping the ports and the state

@@ -17,7 +17,7 @@ const connection = {
   maxRetriesPerRequest: null,
   ...(system === "sentinel"
     ? { sentinels: [{ host: "127.0.0.1", port: Number(port) }], name: "jobs", sentinelRetryStrategy: retry }
-    : { host: require("../../../spec/redis/clients/name")(Number(node)), port: Number(port) }),
+    : { host: require("../../../spec/system/redis/clients/name")(Number(node)), port: Number(port) }),
 };
 const open = () => new Queue("jobs", { connection }).on("error", () => {});
 

@@ -6,9 +6,9 @@
 --
 -- A mutant with `killed_by` puts back a bug that Moonclave once had. The field is the beginning of
 -- the title of its regression test, which must fail when the mutant is on
--- (spec/raft/mutants_spec.lua).
+-- (spec/search/raft/mutants_spec.lua).
 -- All other mutants must be found by the simulator's seeds, or are exempted in
--- spec/sim/mutants_spec.lua.
+-- spec/search/sim/mutants_spec.lua.
 return {
   {
     "counted_prior_term",

@@ -25,10 +25,10 @@ local LONG = 40000000 -- any other spec that meets more conditions is left to --
 local SLOWER = 5 -- times as many conditions met as without a mutant: an endless loop
 local WANTED = 0.95
 local NAMED_SEEDS, HARM_SEEDS, STORE_SEEDS = 2000, 800, 100
-local STORIES = "spec/raft/bugs_spec.lua spec/host/sessions/sessions_spec.lua "
-  .. "spec/host/requests/retry_spec.lua "
-  .. "spec/store/snapshot_spec.lua spec/store/journal_spec.lua"
-local SPECS = { "spec/raft", "spec/host", "spec/formats" }
+local STORIES = "spec/unit/raft/bugs_spec.lua spec/unit/host/sessions/sessions_spec.lua "
+  .. "spec/unit/host/requests/retry_spec.lua "
+  .. "spec/unit/store/snapshot_spec.lua spec/unit/store/journal_spec.lua"
+local SPECS = { "spec/unit/raft", "spec/search/raft", "spec/unit/host", "spec/rules/formats" }
 
 -- ---- options ----
 
@@ -342,7 +342,7 @@ end
 -- The options that the mutant's seeds need, as arguments for seeds.lua.
 local function needed(name)
   local words = {}
-  for option, value in pairs(dofile "spec/sim/mutants_need.lua"[name] or {}) do
+  for option, value in pairs(dofile "spec/search/sim/mutants_need.lua"[name] or {}) do
     words[#words + 1] = (" %s=%s"):format(option, value)
   end
   return table.concat(words)

@@ -1,5 +1,5 @@
 -- Sends the same requests to a real Redis and to a node that runs examples/redis, and compares what
--- they answer. `pair` is from spec/redis/pair_support.lua.
+-- they answer. `pair` is from spec/system/redis/pair_support.lua.
 local first_difference = require "redis-diff.judge"
 local generate = require "redis-diff.generate"
 local resp = require "support.resp"

@@ -6,7 +6,7 @@ package.path = "scripts/verify/?.lua;" .. package.path
 
 local cluster = require "support.cluster"
 local compare = require "redis-diff.compare"
-local pair_support = require "redis.pair_support"
+local pair_support = require "system.redis.pair_support"
 local report = require "redis-diff.report"
 
 local FULL, PAGE = 1000000, "examples/redis/COMMANDS.md"

@@ -1,7 +1,7 @@
 /*
  * A state machine as a Lua object, for fsm.c and for the methods that specs add
- * (spec/native/machine.c). Arguments and replies are Lua values, and go through msgpack as they do
- * in a node.
+ * (spec/support/native/machine.c). Arguments and replies are Lua values, and go through msgpack as
+ * they do in a node.
  */
 #ifndef MOONCLAVE_BINDINGS_COMMON_MACHINE_H
 #define MOONCLAVE_BINDINGS_COMMON_MACHINE_H

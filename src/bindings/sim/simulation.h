@@ -49,7 +49,7 @@ void simulation_check_ask(lua_State *L, int at, struct buffer *body, struct sim_
 uint64_t simulation_tell(struct simulation *self, unsigned node, const char *what, uint64_t number,
                          struct slice bytes, struct buffer *out);
 
-/* ---- extension.c, which Moonclave's own specs replace (spec/native/sim/module.c) ---- */
+/* ---- extension.c, which Moonclave's own specs replace (spec/support/native/sim/module.c) ---- */
 extern const struct sim_extension *const simulation_extension;
 /* Reads the extension's options at stack index 2, and sets options->extra. The simulation at index
  * 1 keeps that memory as its user value USER_EXTRA. */

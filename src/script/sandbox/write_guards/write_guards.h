@@ -22,7 +22,7 @@
  * plain C functions.
  *
  * self_test.h checks only that the guards catch writes. For a new release of Lua, read its changes
- * against this list, and run spec/script/sandbox and scripts/verify/lua-diff with it.
+ * against this list, and run spec/unit/script/sandbox and scripts/verify/lua-diff with it.
  */
 #ifndef MOONCLAVE_SCRIPT_SANDBOX_WRITE_GUARDS_WRITE_GUARDS_H
 #define MOONCLAVE_SCRIPT_SANDBOX_WRITE_GUARDS_WRITE_GUARDS_H

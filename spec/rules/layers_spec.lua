@@ -1,0 +1,714 @@
+-- Checks the layers that src/README.md describes: which folder may include which folder or library,
+-- that the Raft core links with nothing, and the rules for the text of files.
+local read = require "support.shell".read
+
+local BUILD = os.getenv "MOONCLAVE_BUILD" or "build"
+
+-- ---- the rules ----
+
+local RAFT_TYPES = {
+  "raft/types.h",
+  "raft/entry.h",
+  "raft/configuration.h",
+  "raft/snapshot_meta.h",
+  "raft/identity.h",
+}
+-- The interfaces of the host that other folders implement: the machine, and the SQL tables' file.
+local HOST_MACHINE = {
+  "host/machine.h",
+  "host/settings.h",
+  "host/sql/lookup.h",
+  "host/sql/rows.h",
+  "host/sql/select.h",
+}
+local BELOW =
+  { "base", "raft", "state", "protocol", "store", "secure", "net", "script", "host" }
+
+-- The public headers of server/. None of them shows struct server or a connection.
+local SERVER_AND_BELOW = {
+  "server/server.h",
+  "server/auth.h",
+  "server/events.h",
+  "server/pending.h",
+  "server/http/exchange.h",
+  table.unpack(BELOW),
+}
+
+-- What a folder includes besides itself: folders, or single headers.
+local MAY_INCLUDE = {
+  base = {},
+  raft = { "base" },
+  state = { "base" },
+  protocol = {
+    "base",
+    "secure/base64.h",
+    "secure/digests.h",
+    "secure/access.h",
+    "raft/provenance.h",
+    table.unpack(RAFT_TYPES),
+  },
+  store = {
+    "base",
+    "protocol/request.h",
+    "host/sql/jobs.h",
+    "host/sql/lookup.h",
+    "host/sql/rows.h",
+    "host/sql/select.h",
+    table.unpack(RAFT_TYPES),
+  },
+  net = { "secure", "base", "raft/identity.h" },
+  secure = { "base", "raft/provenance.h" },
+  script = {
+    "state",
+    "base",
+    "secure/digests.h",
+    "secure/crypto.h",
+    "secure/base64.h",
+    "secure/access.h",
+    "protocol/http/json.h",
+    "protocol/request.h",
+    "protocol/import.h",
+    table.unpack(HOST_MACHINE),
+  },
+  host = {
+    "raft",
+    "state",
+    "base",
+    "protocol/request.h",
+    "protocol/import.h",
+    "secure/access.h",
+  },
+  sim = { "host", "store", "script", "raft", "state", "base", "protocol/request.h" },
+  server = BELOW,
+  redis = { "server", table.unpack(BELOW) },
+  worker = { "server/operations.h", table.unpack(SERVER_AND_BELOW) },
+  node = { "worker/pool.h", "redis/redis.h", table.unpack(SERVER_AND_BELOW) },
+  bindings = {
+    "sim",
+    "server/operations.h",
+    "worker/protocol.h",
+    "redis/machine/batch.h",
+    table.unpack(SERVER_AND_BELOW),
+  },
+  cli = { "node", "worker/pool.h", "bindings", "sim", table.unpack(BELOW) },
+  ["main.c"] = { "cli", "base" },
+  native = {
+    "bindings",
+    "sim",
+    "node/memory_limit.h",
+    "node/disk/log_thread.h",
+    "node/disk/snapshot_thread.h",
+    table.unpack(BELOW),
+  },
+}
+
+-- The topics of host that know no others. `core` is what all topics share.
+local HOST_LEAVES = { core = true, sessions = true }
+
+-- Which files may include a library's header, by the beginnings of their paths.
+local LIBRARIES = {
+  ["sqlite3.h"] = { "store/", "sim/disk/vfs" },
+  ["lua.h"] = { "script/", "redis/", "bindings/", "native/" },
+  ["lauxlib.h"] = { "script/", "redis/", "bindings/", "native/" },
+  ["lualib.h"] = { "script/", "redis/", "bindings/", "native/" },
+  ["luaconf.h"] = { "script/", "redis/", "bindings/", "native/" },
+  ["uv.h"] = { "net/", "node/", "server/", "worker/", "cli/" },
+  ["msgpack.h"] = { "base/msgpack/write.c" },
+  ["xxhash.h"] = { "base/hash.c" },
+  ["jansson.h"] = { "protocol/http/json.c" },
+  ["mpfr.h"] = { "script/sandbox/math.c" },
+  ["curl/curl.h"] = { "worker/http_client.c" },
+  ["zlib.h"] = { "protocol/http/parser.c" },
+  ["http_parser.h"] = { "protocol/http/parser.c" },
+  ["llhttp.h"] = { "protocol/http/parser.c" },
+}
+local LIBRARY_FOLDERS = {
+  ["openssl/"] = { "secure/" },
+  ["msgpack/"] = { "base/msgpack/write.c" },
+}
+
+-- The C library, as far as it neither waits nor touches the world.
+local PLAIN = {}
+for name in
+  (
+    "assert ctype errno float inttypes limits math stdalign stdarg stdbool stddef "
+    .. "stdatomic stdint stdio stdlib "
+    .. "string strings"
+  ):gmatch "%S+"
+do
+  PLAIN[name .. ".h"] = true
+end
+-- These folders do no I/O themselves, and include no other header of the system.
+local PURE = { raft = true, state = true, protocol = true, host = true }
+-- The other folders may also include these headers.
+local SYSTEM = {}
+for name in
+  (
+    "arpa/inet dirent dlfcn fcntl fnmatch ftw getopt glob grp libgen link locale malloc "
+    .. "netdb netinet/in "
+    .. "poll pthread pwd setjmp signal spawn sys/epoll sys/file sys/ioctl "
+    .. "sys/mman sys/prctl sys/queue "
+    .. "sys/random sys/vfs netinet/tcp sched sys/platform/x86 "
+    .. "sys/resource sys/socket sys/stat sys/statvfs sys/time sys/types sys/uio sys/un "
+    .. "sys/utsname sys/wait termios "
+    .. "threads time unistd wchar"
+  ):gmatch "%S+"
+do
+  SYSTEM[name .. ".h"] = true
+end
+
+-- The most C that each folder of src may have, in tokens (see count_tokens). Before you raise a
+-- budget, look for a simpler design; then give the reason in the commit message.
+local TOKENS_MAX = {
+  base = 18100,
+  bindings = 41600,
+  cli = 1500,
+  host = 146200,
+  ["main.c"] = 100,
+  net = 15900,
+  node = 40500,
+  protocol = 16900,
+  raft = 44400,
+  redis = 54600,
+  script = 122600,
+  secure = 7100,
+  server = 47600,
+  sim = 56700,
+  state = 39200,
+  store = 68000,
+  worker = 17800,
+}
+local MARKDOWN_FILES_MAX = 20
+
+local CODE_COLUMNS_MAX, SCRIPT_COLUMNS_MAX = 100, 120
+local UNFINISHED = { "TO" .. "DO", "FIX" .. "ME", "XX" .. "X", "HA" .. "CK" }
+
+-- ---- reading ----
+
+local function lines_of(command)
+  local pipe = assert(io.popen(command))
+  local list = {}
+  for line in pipe:lines() do
+    list[#list + 1] = line
+  end
+  pipe:close()
+  return list
+end
+
+local function begins_with_any(text, beginnings)
+  for _, beginning in ipairs(beginnings) do
+    if text:sub(1, #beginning) == beginning then return true end
+  end
+  return false
+end
+
+local function contains(list, value)
+  for _, one in ipairs(list) do
+    if one == value then return true end
+  end
+  return false
+end
+
+-- ---- checking ----
+
+-- Why `file` (its path under src/ or spec/support/) may not include `header`; nil when it may.
+local function objection(file, bracket, header)
+  local folder = file:match "^([^/]+)/" or file
+  local own = header:match "^([^/]+)/"
+  if bracket == '"' then
+    if not own then return "does not name its folder" end
+    if not MAY_INCLUDE[folder] then return "is in a folder that the table does not have" end
+    local part, other = file:match "^host/(%a+)/", header:match "^host/(%a+)/"
+    local private = header:find "^host/.*internal%.h$" and other ~= part
+    if part and private then return part .. " may not include the state of another topic" end
+    if HOST_LEAVES[part] and other and other ~= part then
+      return part .. " may not include " .. other
+    end
+    if
+      own == folder
+      or contains(MAY_INCLUDE[folder], own)
+      or contains(MAY_INCLUDE[folder], header)
+    then
+      return nil
+    end
+    return folder .. " may not include " .. own
+  end
+  local allowed = LIBRARIES[header]
+  for beginning, files in pairs(LIBRARY_FOLDERS) do
+    if header:sub(1, #beginning) == beginning then allowed = files end
+  end
+  if allowed then
+    return not begins_with_any(file, allowed)
+        and "may only be included by: " .. table.concat(allowed, ", ")
+      or nil
+  end
+  if PLAIN[header] or (SYSTEM[header] and not PURE[folder]) then return nil end
+  if SYSTEM[header] then return folder .. " does no I/O" end
+  return "is a library that the table does not have"
+end
+
+local function below_root(path) return (path:gsub("^src/", ""):gsub("^spec/support/", "")) end
+
+-- A list of what a file's includes do against the rules.
+local function include_objections(path, text)
+  local list, number = {}, 0
+  for line in (text .. "\n"):gmatch "(.-)\n" do
+    number = number + 1
+    local bracket, header = line:match '^%s*#%s*include%s*([<"])([^>"]+)[>"]'
+    local why = header and objection(below_root(path), bracket, header)
+    if why then list[#list + 1] = string.format("%s:%d: %s: %s", path, number, header, why) end
+  end
+  return list
+end
+
+-- Returns whether a line is a row of an X macro, a field whose key is a string, or an annotation
+-- for the language server. These may be wider than the limit, and so may lines in long strings.
+local function cannot_be_wrapped(line)
+  return line:find "^%s+X%(" or line:find "^%s*%[[\"']" or line:find "^%s*%-%-%-@"
+end
+
+-- Returns a list of the places where a file breaks the rules for text.
+local function text_objections(path, text)
+  local list, number = {}, 0
+  local is_code = path:find "%.[ch]$" or path:find "%.lua$"
+  local columns_max = is_code and CODE_COLUMNS_MAX or SCRIPT_COLUMNS_MAX
+  local closing -- the bracket that ends the long string which is open at this line
+  local function object(what) list[#list + 1] = string.format("%s:%d: %s", path, number, what) end
+  if #text > 0 and text:sub(-1) ~= "\n" then object "no newline at the end" end
+  for line in text:gmatch "([^\n]*)\n" do
+    number = number + 1
+    if line:find "\t" then object "a tab" end
+    if line:find "\r" then object "a carriage return" end
+    if line:find "[ \t]$" then object "spaces at the end" end
+    local opening = path:find "%.lua$" and not closing and line:match "%[(=*)%["
+    local is_data = closing or opening or cannot_be_wrapped(line)
+    closing = opening and "]" .. opening .. "]" or closing
+    if closing and line:find(closing, 1, true) then closing = nil end
+    local columns = utf8.len(line)
+    if not columns or (columns > columns_max and not is_data) then
+      object("more than " .. columns_max .. " columns")
+    end
+    for _, word in ipairs(UNFINISHED) do
+      if line:find("%f[%w]" .. word .. "%f[%W]") then object("unfinished: " .. word) end
+    end
+  end
+  return list
+end
+
+-- What C files also owe: a purpose at the top and, in headers, a guard named after the path.
+local function c_objections(path, text)
+  local list = {}
+  if text:sub(1, 2) ~= "/*" then
+    list[#list + 1] = path .. ": does not open with its purpose"
+  end
+  if path:match "%.h$" then
+    local guard = "MOONCLAVE_" .. below_root(path):upper():gsub("[^%w]", "_")
+    if not text:find("\n#ifndef " .. guard .. "\n#define " .. guard .. "\n", 1, true) then
+      list[#list + 1] = path .. ": no include guard " .. guard
+    end
+  end
+  return list
+end
+
+-- nm's "U" names that none of the defined ones nor the C library answers.
+local LIBC = {}
+for name in
+  (
+    "memcpy memmove memset memcmp memchr strlen strcmp strncmp strchr strrchr strnlen "
+    .. "qsort snprintf "
+    .. "vsnprintf abort __assert_fail __assert_rtn __stack_chk_fail __memcpy_chk "
+    .. "__memmove_chk __memset_chk "
+    .. "__snprintf_chk __vsnprintf_chk _GLOBAL_OFFSET_TABLE_"
+  ):gmatch "%S+"
+do
+  LIBC[name] = true
+end
+
+local function foreign_symbols(undefined, defined)
+  local list = {}
+  for _, name in ipairs(undefined) do
+    local instrument =
+      begins_with_any(name, { "__asan_", "__ubsan_", "__sanitizer_", "__tsan_", "__gcov_" })
+    if not defined[name] and not LIBC[name] and not instrument then list[#list + 1] = name end
+  end
+  return list
+end
+
+-- Returns C source without its comments, and with the word `literal` for each string or character.
+local function without_comments_and_literals(source)
+  local parts, at = {}, 1
+  for start in source:gmatch "()[/\"']" do
+    if start >= at then
+      local opening, last = source:match("^/[*/]", start) or source:sub(start, start), nil
+      if opening == "/*" then
+        last = select(2, source:find("*/", start + 2, true))
+      elseif opening == "//" then
+        last = source:find("\n", start, true)
+      elseif opening ~= "/" then
+        last = start
+        repeat
+          last = source:find("[\\" .. opening .. "]", last + 1)
+          local is_escape = source:sub(last, last) == "\\"
+          if is_escape then last = last + 1 end
+        until not is_escape
+      end
+      if last then
+        parts[#parts + 1] = source:sub(at, start - 1) .. (#opening == 1 and " literal " or " ")
+        at = last + 1
+      end
+    end
+  end
+  return table.concat(parts) .. source:sub(at)
+end
+
+-- Returns the size of C source: the number of its names, literals and punctuation marks. Comments,
+-- assertions, layout, and the length of names and messages do not count, so clarity costs nothing.
+local function count_tokens(source)
+  local code = without_comments_and_literals(source):gsub("%f[%w_]assert%s*%b()%s*;", "")
+  local count, previous = select(2, code:gsub("[^%w_%s]", "")), nil
+  for word, after in code:gmatch "([%w_]+)%s*([^%w_]?)" do
+    local continues_literal = word == "literal" and previous == "literal"
+    if not continues_literal then count = count + 1 end
+    previous = after == "" and word or nil
+  end
+  return count
+end
+
+local function report(list) return "\n  " .. table.concat(list, "\n  ") end
+
+local SOURCES = lines_of "find src spec/support/native -name '*.[ch]' | sort"
+
+describe("the layers", function()
+  it("include only what their line in the table names, also of libraries", function()
+    assert.is_true(#SOURCES > 30, "no sources found: run from the top of the tree")
+    local list = {}
+    for _, path in ipairs(SOURCES) do
+      for _, one in ipairs(include_objections(path, read(path))) do
+        list[#list + 1] = one
+      end
+    end
+    assert(#list == 0, report(list))
+  end)
+
+  it("each have a README in their top folder", function()
+    local folders = {}
+    for _, path in ipairs(SOURCES) do
+      folders[path:match "^(src/%a+)/" or path:match "^spec/support/native" or "src"] = true
+    end
+    folders["src"] = nil
+    local list = {}
+    for folder in pairs(folders) do
+      local readme = io.open(folder .. "/README.md")
+      local text = readme and readme:read "a" or ""
+      if readme then readme:close() end
+      if #text < 200 then
+        list[#list + 1] = folder .. "/README.md is missing or says nothing"
+      end
+    end
+    assert(#list == 0, report(list))
+  end)
+
+  it("mention Redis in at most six C files outside src/redis", function()
+    local list = {}
+    for _, path in ipairs(SOURCES) do
+      local is_outside = path:find "^src/" and not path:find "^src/redis/"
+      if is_outside and read(path):lower():find "redis" then list[#list + 1] = path end
+    end
+    assert(#list <= 6, report(list))
+  end)
+
+  it("stay within their budgets of C tokens", function()
+    local tokens, list = {}, {}
+    for _, path in ipairs(SOURCES) do
+      local folder = path:match "^src/([^/]+)"
+      if folder then tokens[folder] = (tokens[folder] or 0) + count_tokens(read(path)) end
+    end
+    for folder, count in pairs(tokens) do
+      local budget = TOKENS_MAX[folder] or 0
+      if count > budget then
+        list[#list + 1] = ("src/%s has %d tokens; its budget is %d"):format(
+          folder,
+          count,
+          budget
+        )
+      end
+    end
+    assert(#list == 0, report(list))
+  end)
+
+  it("have at most 20 Markdown files", function()
+    local list = lines_of "find src -name '*.md' | sort"
+    assert(#list <= MARKDOWN_FILES_MAX, report(list))
+  end)
+
+  it("open every C file with its purpose, and guard every header", function()
+    local list = {}
+    for _, path in ipairs(SOURCES) do
+      for _, one in ipairs(c_objections(path, read(path))) do
+        list[#list + 1] = one
+      end
+    end
+    assert(#list == 0, report(list))
+  end)
+end)
+
+describe("the core's objects", function()
+  local objects = lines_of("ls " .. BUILD .. "/raft/*.o 2>/dev/null")
+  local bases = lines_of("find " .. BUILD .. "/base -name '*.o'")
+
+  it("are all built", function()
+    assert(#objects > 0, "no objects in " .. BUILD .. "/raft: build first")
+    for _, path in ipairs(SOURCES) do
+      local name = path:match "^src/(raft/.*)%.c$" or path:match "^src/(base/.*)%.c$"
+      if name then
+        local file = io.open(BUILD .. "/" .. name .. ".o")
+        assert(file, BUILD .. "/" .. name .. ".o is missing")
+        file:close()
+      end
+    end
+  end)
+
+  it("need nothing but each other, base, and a few functions on memory", function()
+    local defined = {}
+    local all = table.concat(objects, " ") .. " " .. table.concat(bases, " ")
+    for _, line in ipairs(lines_of("nm --defined-only " .. all)) do
+      local name = line:match "^%x+ [A-Z] (%S+)"
+      if name then defined[name] = true end
+    end
+    assert.is_true(defined.raft_entry_encode and defined.error_set and defined.hash_bytes)
+    local list = {}
+    for _, object in ipairs(objects) do
+      local undefined = {}
+      for _, line in ipairs(lines_of("nm -u " .. object)) do
+        undefined[#undefined + 1] = line:match "^%s+[Uwv] (%S+)"
+      end
+      for _, name in ipairs(foreign_symbols(undefined, defined)) do
+        list[#list + 1] = object .. ": " .. name
+      end
+    end
+    assert(#list == 0, report(list))
+  end)
+
+  it("keep no variables of their own: everything is in struct raft", function()
+    local list = {}
+    for _, object in ipairs(objects) do
+      local lines = lines_of("nm --format=sysv --defined-only " .. object)
+      local instrumented = false
+      for _, line in ipairs(lines) do
+        instrumented = instrumented or line:find("__asan", 1, true)
+      end
+      for _, line in ipairs(lines) do
+        local name, section = line:match "^(%S+)%s*|.*|(%S+)%s*$"
+        if not instrumented and contains({ ".data", ".bss", ".tbss", ".tdata" }, section) then
+          list[#list + 1] = object .. ": " .. name .. " in " .. section
+        end
+      end
+    end
+    assert(#list == 0, report(list))
+  end)
+end)
+
+describe("the rules for text", function()
+  it("hold in every file: no tabs, no spaces at ends, no unfinished words", function()
+    local list = {}
+    local found =
+      lines_of [[find src lua examples spec -type f \( -name '*.[ch]' -o -name '*.lua' \) | sort]]
+    for _, path in
+      ipairs(lines_of "find scripts .ci -type f ! -name '*.md' ! -name '*.png' | sort")
+    do
+      found[#found + 1] = path
+    end
+    for _, path in ipairs(found) do
+      for _, one in ipairs(text_objections(path, read(path))) do
+        list[#list + 1] = one
+      end
+    end
+    assert(#list == 0, report(list))
+  end)
+
+  it("reject a build without assertions", function()
+    local output =
+      lines_of "cc -DNDEBUG -Isrc -fsyntax-only src/base/error.c 2>&1 || echo failed"
+    assert.matches("remove %-DNDEBUG.*failed$", table.concat(output, "\n"))
+  end)
+end)
+
+-- A checker that finds nothing proves nothing: each rule is shown something made up that breaks it.
+describe("the checker itself", function()
+  local function objects_to(file, line)
+    return include_objections("src/" .. file, "/* x */\n" .. line .. "\n")[1]
+  end
+
+  it("objects to includes across the layers", function()
+    for _, row in ipairs {
+      {
+        "raft/raft.c",
+        '#include "store/store.h"',
+        "src/raft/raft.c:2: store/store.h: raft may not include store",
+      },
+      { "raft/raft.c", '#include "host/host.h"', "raft may not include host" },
+      { "base/msgpack/write.c", '#include "raft/types.h"', "base may not include raft" },
+      { "protocol/wire/wire.c", '#include "raft/raft.h"', "protocol may not include raft" },
+      { "store/store.c", '  #  include "raft/raft.h"', "store may not include raft" },
+      { "store/store.c", '#include "protocol/wire/wire.h"', "store may not include protocol" },
+      { "host/host.c", '#include "script/fsm/fsm.h"', "host may not include script" },
+      { "script/fsm/fsm.c", '#include "raft/types.h"', "script may not include raft" },
+      { "protocol/http/json.c", '#include "secure/tls.h"', "protocol may not include secure" },
+      { "sim/sim.c", '#include "protocol/wire/wire.h"', "sim may not include protocol" },
+      { "node/node.c", '#include "sim/sim.h"', "node may not include sim" },
+      { "node/node.c", '#include "server/internal.h"', "node may not include server" },
+      { "server/rpc.c", '#include "node/internal.h"', "server may not include node" },
+      { "server/rpc.c", '#include "worker/pool.h"', "server may not include worker" },
+      { "worker/pool.c", '#include "node/node.h"', "worker may not include node" },
+      { "bindings/x.c", '#include "node/disk/log_thread.h"', "bindings may not include node" },
+      { "bindings/x.c", '#include "native/mutants.h"', "bindings may not include native" },
+      { "native/x.c", '#include "node/node.h"', "native may not include node" },
+      { "main.c", '#include "node/node.h"', "main.c may not include node" },
+      {
+        "host/core/core.c",
+        '#include "host/replica/replica.h"',
+        "core may not include replica",
+      },
+      {
+        "host/sql/tables.c",
+        '#include "host/members/internal.h"',
+        "the state of another topic",
+      },
+      { "host/sql/tables.c", '#include "host/internal.h"', "the state of another topic" },
+      {
+        "host/sessions/idempotency.c",
+        '#include "host/core/core.h"',
+        "sessions may not include core",
+      },
+      { "base/msgpack/write.c", '#include "mp.h"', "does not name its folder" },
+      {
+        "attic/x.c",
+        '#include "base/msgpack/mp.h"',
+        "is in a folder that the table does not have",
+      },
+    } do
+      assert.matches(row[3], objects_to(row[1], row[2]) or "nothing", 1, true)
+    end
+  end)
+
+  it("objects to libraries in the wrong file, and to unknown libraries", function()
+    for _, row in ipairs {
+      { "host/host.c", "#include <sqlite3.h>" },
+      { "node/node.c", "#include <lua.h>" },
+      { "store/store.c", "#include <uv.h>" },
+      { "protocol/request.c", "#include <msgpack.h>" },
+      { "protocol/request.c", "#include <msgpack/pack.h>" },
+      { "raft/entry.c", "#include <xxhash.h>" },
+      { "protocol/http/parser.c", "#include <jansson.h>" },
+      { "protocol/http/json.c", "#include <http_parser.h>" },
+      { "node/node.c", "#include <openssl/ssl.h>" },
+      { "sim/world/world.c", "#include <sqlite3.h>" },
+    } do
+      assert.matches(
+        "may only be included by",
+        objects_to(row[1], row[2]) or "nothing",
+        1,
+        true
+      )
+    end
+    assert.matches(
+      "the table does not have",
+      objects_to("base/msgpack/write.c", "#include <yaml.h>"),
+      1,
+      true
+    )
+    assert.matches(
+      "raft does no I/O",
+      objects_to("raft/raft.c", "#include <unistd.h>"),
+      1,
+      true
+    )
+    assert.matches("host does no I/O", objects_to("host/host.c", "#include <time.h>"), 1, true)
+  end)
+
+  it("does not object to what is allowed", function()
+    for _, row in ipairs {
+      { "raft/raft.c", '#include "base/error.h"' },
+      { "raft/raft.c", '#include "raft/types.h"' },
+      { "protocol/wire/wire.c", '#include "raft/entry.h"' },
+      { "store/store.c", "#include <sqlite3.h>" },
+      { "base/hash.c", "#include <xxhash.h>" },
+      { "base/log.c", "#include <time.h>" },
+      { "bindings/tty.c", "#include <lua.h>" },
+      { "bindings/x.c", '#include "sim/sim.h"' },
+      { "native/x.c", '#include "node/disk/log_thread.h"' },
+      { "raft/raft.c", "#include <string.h>" },
+      { "raft/raft.c", '// "store/store.h"' },
+      { "main.c", '#include "cli/cli.h"' },
+      { "host/host.c", '#include "host/core/core.h"' },
+    } do
+      assert.is_nil(objects_to(row[1], row[2]))
+    end
+  end)
+
+  it(
+    "objects to foreign symbols and not to the known ones",
+    function()
+      assert.same(
+        { "malloc", "time" },
+        foreign_symbols(
+          { "memcpy", "malloc", "raft_new", "time", "__asan_init" },
+          { raft_new = true }
+        )
+      )
+    end
+  )
+
+  it("objects to badly formatted text, and says where", function()
+    for _, row in ipairs {
+      { "a\n\tb\n", "x.c:2: a tab" },
+      { "a \n", "x.c:1: spaces at the end" },
+      { "a\r\n", "x.c:1: a carriage return" },
+      { "// " .. UNFINISHED[1] .. " later\n", "x.c:1: unfinished: TO" },
+      { "/* " .. UNFINISHED[2] .. ": */\n", "x.c:1: unfinished: FIX" },
+      { "a", "no newline at the end" },
+      { ("x"):rep(101) .. "\n", "x.c:1: more than 100 columns" },
+      { "\xff\n", "columns" },
+    } do
+      assert.matches(row[2], report(text_objections("x.c", row[1])), 1, true)
+    end
+    assert.same({}, text_objections("x.c", "    X(" .. ("x"):rep(200) .. ")\n"))
+    local longest = ("é"):rep(100) .. "\n"
+    assert.same(
+      {},
+      text_objections("x.c", longest .. 'mkstemp("aXXXXXX")\n' .. UNFINISHED[1] .. "S\n")
+    )
+  end)
+
+  it("objects to C files without purpose or guard", function()
+    assert.matches("purpose", report(c_objections("src/base/x.c", "#include <a.h>\n")), 1, true)
+    local unguarded = "/* x */\n#ifndef X\n#define X\n"
+    assert.matches(
+      "MOONCLAVE_BASE_X_H",
+      report(c_objections("src/base/x.h", unguarded)),
+      1,
+      true
+    )
+    assert.matches(
+      "MOONCLAVE_NATIVE_X_H",
+      report(c_objections("spec/support/native/x.h", unguarded)),
+      1,
+      true
+    )
+    assert.same(
+      {},
+      c_objections(
+        "src/base/x.h",
+        "/* x */\n#ifndef MOONCLAVE_BASE_X_H\n#define MOONCLAVE_BASE_X_H\n"
+      )
+    )
+  end)
+
+  it("counts tokens, but not comments, assertions or the parts of a split string", function()
+    assert.equal(7, count_tokens "size_t half = whole / 2;")
+    assert.equal(3, count_tokens '/* it\'s "a" */ a // b /* c\n = b')
+    assert.equal(7, count_tokens [[f("a \" /* b" "c\\", '"');]])
+    assert.equal(3, count_tokens "assert(f(a) && b); return 0;")
+    assert.equal(5, count_tokens "static_assert(a);")
+  end)
+end)

@@ -1,0 +1,190 @@
+-- The guide's reference lists exactly the names that scripts can use.
+local api_node = require "support.api"
+local fsm = require "support.fsm"
+local reference = require "moonclave.cli.docs.reference"
+local shell = require "support.shell"
+
+local META = "lua/moonclave/meta"
+
+local function set_of(text, pattern, set)
+  set = set or {}
+  for name in text:gmatch(pattern or "%S+") do
+    set[name] = true
+  end
+  return set
+end
+
+-- Returns the set of functions and values that an annotation file documents. `objects` maps a class
+-- to the name under which its fields are added as well.
+local function documented(file, objects, set)
+  set = set or {}
+  for _, entry in ipairs(reference.entries(shell.read(("%s/%s.lua"):format(META, file)))) do
+    local is_alias = entry.signature and not entry.signature:find(entry.name .. "(", 1, true)
+    if not entry.class and not is_alias then
+      assert(entry.text ~= "", entry.name .. " is not explained")
+      set[entry.name:gsub(":", ".")] = true
+    end
+    for _, part in ipairs(objects[entry.name] and entry.parts or {}) do
+      set[objects[entry.name] .. "." .. part.name:gsub("%?", "")] = true
+    end
+  end
+  return set
+end
+
+local function assert_same(real, written)
+  local wrong = {}
+  for name in pairs(real) do
+    wrong[#wrong + 1] = not written[name] and name .. " is not documented" or nil
+  end
+  for name in pairs(written) do
+    wrong[#wrong + 1] = not real[name] and name .. " does not exist" or nil
+  end
+  assert(#wrong == 0, table.concat(wrong, "\n"))
+end
+
+-- Lua that collects the names of all globals, and of the fields of global tables.
+local WALK = [[
+local names = {}
+local function walk(prefix, t) for name in pairs(t) do names[#names + 1] = prefix .. name end end
+walk("", _G)
+for name, value in pairs(_G) do if type(value) == "table" and name ~= "_G" then walk(name .. ".", value) end end
+]]
+local STOCK = shell.must(
+  "lua5.4 -e %s",
+  shell.quote("arg = nil " .. WALK .. "print(table.concat(names, ' '))")
+)
+
+describe("the guide's reference", function()
+  it(
+    "is up to date with the annotations",
+    function()
+      assert(
+        reference.page(META) == shell.read "lua/moonclave/guide/reference/lua-api.md",
+        "out of date: run `make reference`"
+      )
+    end
+  )
+
+  -- The sandbox cannot be listed. So a script tries each name of Lua, and each word in quotes in
+  -- the sandbox's source.
+  it("lists exactly the names in the sandbox", function()
+    local words = set_of(
+      shell.must "find src/script -name '*.c' -exec cat {} +",
+      '"([%a_][%w_]*)"',
+      set_of(STOCK, "[%w_]+")
+    )
+    local real = fsm.value(
+      [[
+      local found = {}
+      local function try(prefix, t)
+        for word in pairs(command) do
+          local there, value = pcall(function() return t[word] end)
+          if there and type(value) == "table" and word ~= "_G" then
+            try(prefix .. word .. ".", value)
+          elseif there and value ~= nil then
+            found[prefix .. word] = true
+          end
+        end
+      end
+      try("", _G)
+      try("ctx.", ctx)
+      return found]],
+      { arguments = words }
+    )
+    real["ctx.due"], real["ctx.timer"] = true, true -- nil unless a timer has called
+    -- The fields of ctx.caller are documented with its class.
+    real["ctx.caller"], real["ctx.caller.name"], real["ctx.caller.role"] = true, nil, nil
+    real["ctx.user"] = true -- nil unless a user has called
+    real["ctx.denied"] = true -- nil unless the Redis port has given names
+    local written = documented("fsm", { ["moonclave.context"] = "ctx" })
+    for library, names in shell.read(META .. "/fsm.lua"):gmatch "\n%- (%w+): `(.-)`" do
+      for name in names:gmatch "%S+" do
+        written[(library == "globals" and "" or library .. ".") .. name] = true
+      end
+    end
+    assert_same(real, written)
+  end)
+
+  it("lists exactly the names in moonclave.lua51", function()
+    local real = fsm.value(
+      "local set = {} for name in pairs(lua51) do set['lua51.' .. name] = true end return set",
+      { before = 'local lua51 = require "moonclave.lua51"' }
+    )
+    assert_same(real, documented("lua51", {}))
+  end)
+
+  it(
+    "lists exactly the names in the pure modules",
+    function()
+      assert_same(
+        fsm.value [[
+      local set = { ["os.date"] = true, ["os.time"] = true }
+      for _, module in ipairs { "json", "base64", "sha256" } do
+        for name in pairs(require("moonclave." .. module)) do set[module .. "." .. name] = true end
+      end
+      return set]],
+        documented("pure", {})
+      )
+    end
+  )
+
+  it("lists exactly the names in moonclave.timezones", function()
+    local real = {}
+    for name in pairs(require "moonclave.timezones") do
+      real["timezones." .. name] = true
+    end
+    assert_same(real, documented("timezones", {}))
+  end)
+
+  it("lists exactly the names that a handler has beyond standard Lua", function()
+    local node = api_node.new('return { routes = { ["GET /"] = function(request) ' .. WALK .. [[
+      walk("cluster.", require "moonclave.cluster")
+      walk("http.", require "moonclave.http")
+      walk("request.", request)
+      walk("request.", { json = request.json, cookies = request.cookies }) -- its metatable gives these
+      return 200, table.concat(names, " ") end } }]])
+    local exchange = node:request "GET /"
+    local written = set_of(STOCK .. " null moonclave")
+    written["os.exit"], written["os.setlocale"] = nil, nil
+    for _, file in ipairs { "api", "cluster", "http" } do
+      documented(file, { ["moonclave.request"] = "request" }, written)
+    end
+    written["request.user"] = nil -- nil unless a user has called
+    assert_same(set_of((node.answers[exchange].body:gsub("%S+%.__%S+", ""))), written)
+  end)
+
+  it(
+    "lists exactly the fields that sim.lua may return",
+    function()
+      assert_same(
+        set_of(
+          shell.read "lua/moonclave/sim/app.lua":match "local FIELDS = (%b{})",
+          "([%w_]+) ="
+        ),
+        set_of(
+          reference.page(META):match "### moonclave.sim.scenario\n(.-)###",
+          "\n%- %[?`([%w_]+)"
+        )
+      )
+    end
+  )
+
+  it("lists exactly the fields that api.lua and policy.lua may return", function()
+    for file, real in pairs {
+      api = set_of(
+        shell.read "lua/moonclave/api/load.lua":match "local fields = (%b{})",
+        '{ "([%w_]+)"'
+      ),
+      policy = set_of(
+        shell.read "lua/moonclave/policy/run.lua":match "FUNCTIONS = (%b{})",
+        "([%w_]+) ="
+      ),
+    } do
+      local written = {}
+      for name in pairs(documented(file, { ["moonclave." .. file] = "" })) do
+        set_of(name, "%f[^\0]%.(.*)", written)
+      end
+      assert_same(real, written)
+    end
+  end)
+end)

@@ -1,0 +1,211 @@
+-- Random commands on SQL tables against a plain Lua model. Each entry is applied by a node with a
+-- real file, again after restarts, and in every fourth seed by a machine that keeps all changes in
+-- memory. Each must give the model's results, and the same steps, hash, changes and read record.
+--
+-- A seed has 1,000 commands. ROWS_SEEDS=1-1000 runs a million.
+local draw = require "search.script.rows_model.draw"
+local fsm = require "native.machine"
+local pack = require "moonclave.channel".pack
+local new_model = require "search.script.rows_model.model"
+local new_node = require "search.script.rows_model.node"
+local run = require "search.script.rows_model.run"
+local shell = require "support.shell"
+
+local random = math.random
+local COMMANDS = 1000
+local RUN = shell.must "cat spec/search/script/rows_model/run.lua"
+local APP = [[
+local run, app = require "run", %s
+local fsm = { version = app.version, sql = { tables = app.schema }, commands = {}, queries = {} }
+local function env(ctx) return { sql = ctx.sql, savepoint = moonclave.savepoint, null = null } end
+function fsm.queries.run(_, program, ctx) return run(program, env(ctx)) end
+function fsm.commands.run(state, a, ctx)
+  if a.timer then ctx.after(1, "run", { program = a.timer }) end
+  if a.endless then
+    local rounds = 0
+    moonclave.limited(2000, function()
+      while pcall(run, a.endless, env(ctx)) ~= nil do rounds = rounds + 1 end
+    end, tostring)
+    state.rounds = rounds
+  end
+  return run(a.program, env(ctx))
+end
+function fsm.migrate(_, _, ctx) return { read = run(app.migrate, env(ctx)) } end
+fsm.rollback = { [app.version] = function(_, ctx) return { read = run(app.rollback, env(ctx)) } end }
+return fsm]]
+
+local function literal(value)
+  if type(value) ~= "table" then return ("%q"):format(value) end
+  local fields = {}
+  for key, field in pairs(value) do
+    fields[#fields + 1] = ("[%q]=%s"):format(key, literal(field))
+  end
+  table.sort(fields)
+  return "{" .. table.concat(fields, ",") .. "}"
+end
+
+local function draw_app(version, old_schema)
+  local app = { version = version, schema = draw.schema(old_schema) }
+  app.migrate, app.rollback = draw.program(app.schema), draw.program(app.schema)
+  app.bundle = fsm.bundle { ["fsm.lua"] = APP:format(literal(app)), ["run.lua"] = RUN }
+  return app
+end
+
+local function check(what, wanted, found)
+  if wanted ~= found then
+    error(("%s: expected\n%s\ngot\n%s"):format(what, literal(wanted), literal(found)), 0)
+  end
+end
+
+-- Returns the lines that a call has read, or nil if it has failed as planned.
+local function outcome(code, reply)
+  if code == "ok" or not literal(reply):find "planned failure" then return reply end
+end
+
+local function predict(model, program)
+  return (select(2, model.savepoint(run, nil, program, model)))
+end
+
+-- Each of these three draws an entry, and applies it to the model. It returns a function that
+-- applies the entry to a machine.
+
+local function command(world, entry)
+  local schema = world.model.schema
+  local arguments = {
+    program = draw.program(schema),
+    timer = random(10) == 1 and draw.program(schema) or nil,
+    endless = random(40) == 1 and draw.program(schema) or nil,
+  }
+  local wanted, body = predict(world.model, arguments.program), fsm.body("run", arguments)
+  world.timer, world.commands = wanted and arguments.timer, world.commands + 1
+  return function(machine) check("command", wanted, outcome(machine:apply_bytes(entry, body))) end
+end
+
+local function import(world, entry)
+  local name, lines = draw.table(world.model.schema), {}
+  for i = 1, random(60) do
+    lines[i] = { table = name, row = draw.row(world.model.schema[name]), absent = true }
+    world.model.sql.put(name, lines[i].row, true)
+  end
+  local body = pack { ["$import"] = pack(lines) }
+  return function(machine) check("import", "ok", machine:apply_bytes(entry, body)) end
+end
+
+local function deploy(world, entry)
+  local model, old, goes_back = world.model, world.app, random(2) == 1
+  local app = draw_app(old.version + (goes_back and -1 or 1), old.schema)
+  local accepted, wanted = model.savepoint(function()
+    local read = goes_back and run(old.rollback, model)
+    model.declare(app.schema)
+    return read or run(app.migrate, model)
+  end)
+  if accepted then world.app = app end
+  return function(machine)
+    local code, text = machine:upgrade(app.bundle, entry)
+    check("deploy", wanted, outcome(code, text or machine:state().read))
+  end
+end
+
+local function next_step(world, entry)
+  local model, timer, first = world.model, world.timer, nil
+  model.begin(entry)
+  model.expire()
+  local of_timer = timer and predict(model, timer)
+  local deploys = random(world.kind == deploy and 2 or 200) == 1
+  world.timer, world.kind = nil, deploys and deploy or random(30) == 1 and import or command
+  local apply = world.kind(world, entry)
+  return function(machine)
+    machine:steps()
+    local fired = machine:advance(entry)[1]
+    check("timer", of_timer, fired and outcome(fired.code, fired.reply))
+    apply(machine)
+    local found =
+      { steps = machine:steps(), hash = machine:hash(), batch = machine:batch(entry.index) }
+    first = first or found
+    for what, value in pairs(found) do
+      check(what, first[what], value)
+    end
+  end
+end
+
+local function play(seed, folder, counts)
+  math.randomseed(seed)
+  local world = { model = new_model(), app = draw_app(1000, {}), commands = 0 }
+  local entry = { index = 1, time = 0 }
+  local function loaded()
+    local machine = fsm.new()
+    assert.same({ "ok" }, { machine:load(world.app.bundle, {}, entry) })
+    return machine
+  end
+  local in_memory = seed % 4 == 1 and loaded()
+  local node <close> = new_node(folder, loaded(), counts)
+  world.model.declare(world.app.schema)
+  while world.commands < COMMANDS do
+    entry = { index = entry.index + 1, time = entry.time + 10, may_drop = true }
+    local step = next_step(world, entry)
+    if in_memory then step(in_memory) end
+    node:apply(step)
+    if world.kind == deploy then node:count "deploys" end
+    if random(150) == 1 then node:take_snapshot(world.app.bundle, entry) end
+    if random(400) == 1 then node:replace_file() end
+    if random(300) == 1 and node.snapshot then node:restart() end
+    if random(10) == 1 then
+      local query = draw.query(world.model.schema)
+      check("query", run(query, world.model), outcome(node.machine:query("run", query)))
+    end
+  end
+  node:count("commands", world.commands)
+end
+
+describe("random commands on SQL tables", function()
+  it("give the results of a Lua model, in the same steps wherever the rows are", function()
+    local folder, counts = shell.must("mktemp -d"):match "%S+", {}
+    finally(function() shell.must("rm -r '%s'", folder) end)
+    local first, last = (os.getenv "ROWS_SEEDS" or "1-2"):match "(%d+)-(%d+)"
+    for seed = tonumber(first), tonumber(last) do
+      local passed, why = xpcall(play, debug.traceback, seed, folder, counts)
+      assert(passed, ("seed %d: %s"):format(seed, why))
+      shell.must("rm '%s'/*", folder)
+    end
+    if os.getenv "ROWS_SEEDS" then print(literal(counts)) end
+    for what in ("copies deploys interrupted lookups overtaken replayed restarts"):gmatch "%l+" do
+      assert.is_true((counts[what] or 0) > 0, what)
+    end
+  end)
+end)
+
+describe("a range of more bytes than the machine keeps from the file", function()
+  it("has each row once, in both directions and with other reads in the loop", function()
+    local folder, machine = shell.must("mktemp -d"):match "%S+", fsm.new()
+    finally(function() shell.must("rm -r '%s'", folder) end)
+    local app = [[
+local fsm = { commands = {} }
+fsm.sql = { tables = { t = { columns = { id = "integer", data = "bytes" }, key = { "id" } } } }
+function fsm.init(_, ctx)
+  local data = ("x"):rep(50000)
+  for id = 1, 100 do ctx.sql.put("t", { id = id, data = data }) end
+  return {}
+end
+function fsm.commands.count(_, reverse, ctx)
+  local count = 0
+  for row in ctx.sql.range("t", "all", { reverse = reverse }) do
+    count = count + 1
+    assert(row.id == (reverse and 101 - count or count))
+    assert(ctx.sql.get("t", { id = 101 - row.id }).id == 101 - row.id)
+  end
+  return count
+end
+return fsm]]
+    assert.same({ "ok" }, { machine:load(fsm.bundle { ["fsm.lua"] = app }, {}, { index = 1 }) })
+    local node <close> = new_node(folder, machine, {})
+    node.base = 1
+    node:follow()
+    for index = 2, 3 do
+      node:apply(
+        function()
+          assert.same(100, (select(2, machine:apply({ index = index }, "count", index == 3))))
+        end
+      )
+    end
+  end)
+end)

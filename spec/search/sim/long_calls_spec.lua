@@ -1,0 +1,42 @@
+-- Slow commands and queries in simulated clusters. The seeds of seeds_spec.lua have them too, under
+-- all other faults.
+local record = require "moonclave.sim.record"
+local search = require "search.sim.search"
+local trims = require "moonclave.sim.trim"
+
+describe("commands and queries that take up to eight election timeouts #seeds", function()
+  it("cause no election when there is no other fault", function()
+    local calm, long = {}, 0
+    for _, name in ipairs(trims.calm_names) do
+      calm[name] = name ~= "long_calls" or nil
+    end
+    for seed = 1, 8 do
+      local options =
+        { seed = seed, long_calls = true, policy = "none", duration_us = 3000000, trace = true }
+      trims.apply({ calm = calm, faults = {} }, options)
+      local result = record.run(options, {})
+      assert.is_nil(result.violation)
+      local _, elections =
+        result.trace:match "^(.-)%-%-%- majority phase":gsub(" is leader of term ", "")
+      if result.coverage.divergences == 0 then assert.equal(1, elections, "seed " .. seed) end
+      long = long + result.coverage.long_commands + result.coverage.long_queries
+    end
+    assert.is_true(long > 100, long)
+  end)
+
+  it(
+    "leave no trace of their first attempts in a Lua state machine, under all faults #extra",
+    function()
+      local count = math.max(1, search.budget() // 500)
+      local found = search.seeds {
+        first = 1,
+        last = count,
+        machine = "lua",
+        app = "spec/search/sim/app",
+        long_calls = true,
+      }
+      assert.same({}, found.violations)
+      assert.is_true(found.sums["coverage.long_commands"] > 0)
+    end
+  )
+end)

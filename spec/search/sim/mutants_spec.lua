@@ -1,0 +1,209 @@
+-- The simulator must find known bugs. Each named mutant is Moonclave with one check switched off,
+-- and must be killed within a budget of seeds: once by any rule, and once by harm that a client or
+-- a disk could notice, unless RULE_ONLY lists it. This needs a build with MUTANTS=1. scripts/test
+-- makes one and names it in MOONCLAVE_MUTANTS_BUILD; MOONCLAVE_MUTANTS_CPATH may give its cpath
+-- instead. `make mutants` runs the generated mutants.
+local merged = require "support.merged"
+local need = require "search.sim.mutants_need"
+local search = require "search.sim.search"
+
+local BUDGET = 800
+-- For the mutants that take many seeds to kill: the seed in which a rule failed, and the seed in
+-- which harm was done, when this spec last printed them. They are tried first, which saves minutes.
+local LIKELY = {
+  ack_not_durable = { rule = 97, harm = 338 },
+  body_not_compared = { rule = 32, harm = 32 },
+  clock_of_leader = { rule = 54, harm = 54 },
+  clock_stands = { rule = 14, harm = 14 },
+  commit_past_append = { rule = 34, harm = 5 },
+  committed_cut = { rule = 11, harm = 11 },
+  configuration_outlives_install = { rule = 9, harm = 9 },
+  counted_prior_term = { rule = 120, harm = 121 },
+  deploy_bundle_kept = { rule = 9, harm = 9 },
+  deploy_not_skipped = { rule = 37, harm = 37 },
+  deploy_over_restore = { rule = 9 },
+  deploy_stamps_kept = { rule = 9, harm = 9 },
+  deploy_twice = { rule = 9, harm = 9 },
+  deploy_uncompared = { rule = 9, harm = 9 },
+  divergence_forgotten = { rule = 27, harm = 27 },
+  divergence_unseen = { rule = 11, harm = 11 },
+  early_election_breaks_lease = { rule = 11 },
+  expiry_outlives = { rule = 9, harm = 9 },
+  failed_write_ignored = { rule = 15, harm = 15 },
+  full_disk_campaigns = { rule = 44 },
+  full_disk_leads = { rule = 12 },
+  install_overtakes = { rule = 98, harm = 98 },
+  keys_by_clock = { rule = 138, harm = 138 },
+  keys_shared = { rule = 28, harm = 28 },
+  learner_rejects = { rule = 9, harm = 31 },
+  lease_after_transfer = { rule = 5, harm = 43 },
+  lease_in_transfer = { rule = 106, harm = 618 },
+  migrate_half_kept = { rule = 9, harm = 9 },
+  no_check_quorum = { rule = 258, harm = 258 },
+  no_pre_vote = { rule = 1, harm = 21 },
+  old_read_index = { rule = 46, harm = 46 },
+  old_round_echoed = { rule = 21 },
+  old_term_result = { rule = 34 },
+  old_timeout_now = { rule = 11 },
+  old_vote_counted = { rule = 34, harm = 82 },
+  own_promise_counted = { rule = 33 },
+  policy_believed = { rule = 194 },
+  pre_vote_restarts = { rule = 13, harm = 13 },
+  progress_kept = { rule = 565, harm = 350 },
+  rejoined_trusted = { rule = 148 },
+  salt_compared = { rule = 51, harm = 51 },
+  session_outlives = { rule = 40, harm = 88 },
+  settings_checked_once = { rule = 34, harm = 193 },
+  stale_read = { rule = 56, harm = 72 },
+  stranger_heeded = { rule = 131 },
+  timers_half_seen = { rule = 117, harm = 117 },
+  truncate_without_conflict = { rule = 53, harm = 1 },
+  two_changes = { rule = 9, harm = 18 },
+  unapplied_ignored = { rule = 3, harm = 9 },
+  ungated_vote = { rule = 482, harm = 482 },
+  ungated_vote_request = { rule = 87, harm = 74 },
+  unsure_vote_counted = { rule = 207, harm = 207 },
+  word_forgotten = { rule = 42 },
+}
+
+-- Those that only break a rule in so many seeds, and why: another check backs them up, or they cost
+-- time.
+local RULE_ONLY = {
+  transfer_outlives = "the transfer ends at its deadline: a moment without proposals "
+    .. "in a later term",
+  transfer_under_load = "the transfer fails, and the leader leads on",
+  old_timeout_now = "an election more",
+  rejoined_trusted = "its answers show that it has not what it is trusted with: "
+    .. "it is found to have forgotten that",
+  old_round_echoed = "a read must be asked in just that round, by a leader that is deposed and "
+    .. "does not know it",
+  stranger_heeded = "an election more",
+  word_forgotten = "a lease has to be read in just the moment in which a voter restarts "
+    .. "and elects another",
+  early_election_breaks_lease = "the other voters keep their promises, unless they have not heard "
+    .. "the leader for long",
+  gone_ends_promise = "a lease has to be read in what is left of it after an election "
+    .. "and a newer write",
+  own_promise_counted = "a lease has to be read between the voters' time and the leader's, "
+    .. "after a newer write",
+  changed_too_early = "Ongaro's figure of 2015 has to happen to the letter",
+  read_joins_round = "it takes a deposed leader that does not know it and late echoes of "
+    .. "just that round",
+  silent_rejection = "someone else mostly can win, or the silent one's timer runs out "
+    .. "with a better log",
+  own_leader_rejected = "the follower's own timer ends it",
+  no_stickiness = "pre-vote and the leader's next word stand behind it",
+  vote_to_spare = "the term's leader has the votes of a majority: one more elects nobody",
+  old_term_result = "acknowledged entries are mostly still there, "
+    .. "and a new term begins with a probe",
+  stray_rejection = "a probe more, and what was sent is sent again",
+  sent_snapshot_forgotten = "the transfer begins anew, with a newer one",
+  full_disk_campaigns = "its vote requests wait for the disk",
+  removed_leads_on = "it counts the others only, and those let it",
+  policy_believed = "what nobody can commit is undone by the next leader, "
+    .. "or those who were not heard come back",
+  full_disk_leads = "it can acknowledge nothing of its own",
+  deploy_over_restore = "the backup replaces it all the same, whole",
+  settings_not_passed_on = "the simulator's own machine has no budget to exceed",
+}
+
+-- Those that the simulated hosts cannot show, and why. Each has its story in spec/unit/raft or
+-- spec/unit/host, and raft/mutants_spec.lua has it fail.
+local unreached = {
+  fence_ignored = "only tasks send a term, and the simulator does not run api.lua",
+  fence_any_term = "the same",
+  proposed_too_late = "a host looks at its role in the very turn in which it proposes",
+  transfer_to_learner = "the transfer is given up in the same step: only the rejection differs",
+  forgetting_believed = "a node whose disk has lost its end, and cannot tell, "
+    .. "stays down (spec/support/native/sim/disk/rot.c)",
+  older_snapshot_installed = "a leader whose snapshot is older does not send it: "
+    .. "all of it would have to be late",
+  stalled_disk_leads = "no rule says who leads; and a simulated disk seldom stands for so long",
+  stalled_disk_campaigns = "it takes a transfer to one whose disk stands: an election more",
+  clock_jumps = "when clocks are all wrong, and for how long, only the host knows",
+  stamped_unheard = "no cluster is down for long enough to notice that its first entries are late",
+  demotion_sent_early = "the majority that is healed in the end can elect by every configuration "
+    .. "that may be in a log",
+  new_voter_missed = "an election more, and those are for operators to bear",
+  word_dies_with_term = "a late answer has to tell a voter of a higher term that its leader "
+    .. "does not hear of",
+}
+local OF_THE_STORE = { unsynced_snapshot = true } -- as those called store_...: disk_spec.lua
+
+-- A seed that kills it: by any rule, or (outcome_only) by harm.
+local function kill(cpath, mutant, outcome_only)
+  local options = merged({
+    first = 1,
+    last = BUDGET,
+    cpath = cpath,
+    mutant = mutant,
+    stop = true,
+    outcome_only = outcome_only,
+  }, need[mutant])
+  local likely = LIKELY[mutant] and LIKELY[mutant][outcome_only and "harm" or "rule"]
+  local first = likely
+      and search.seeds(merged(options, { first = likely, last = likely })).violations[1]
+    or search.seeds(options).violations[1]
+  if first and options.frequent then -- No other spec runs the product with these faults.
+    local alone = merged(options, { first = first.seed, last = first.seed })
+    alone.mutant = nil
+    assert.same({}, search.seeds(alone).violations)
+  end
+  return first and ("seed %d %s"):format(first.seed or 0, first.invariant)
+end
+
+describe("mutants #extra", function()
+  local cpath = search.mutants_cpath()
+  if not cpath then
+    pending "die within their seeds (no build with mutants: MOONCLAVE_MUTANTS_BUILD)"
+    return
+  end
+  local names = {}
+  for _, mutant in ipairs(dofile "scripts/verify/mutants/named.lua") do
+    -- A mutant that has its own regression test is run by raft/mutants_spec.lua.
+    if not mutant.killed_by then names[#names + 1] = mutant[1] end
+  end
+
+  it(
+    "in the lists of this spec, and those of the well-known Raft bugs, all exist in named.lua",
+    function()
+      local known = {}
+      for _, name in ipairs(names) do
+        known[name] = true
+      end
+      for name in pairs(RULE_ONLY) do
+        assert.is_true(known[name], name)
+      end
+      for name in pairs(unreached) do
+        assert.is_true(known[name], name)
+      end
+      for _, name in ipairs {
+        "ungated_vote",
+        "ungated_vote_request",
+        "counted_prior_term",
+        "double_vote",
+        "stale_read",
+        "truncate_without_conflict",
+        "wiped_believed",
+        "ack_not_durable",
+        "heartbeat_at_match",
+        "vote_forgotten",
+      } do
+        assert.is_true(known[name], name)
+      end
+    end
+  )
+
+  for _, mutant in ipairs(names) do
+    local spec = unreached[mutant] and pending or it
+    -- those of the store: disk_spec.lua
+    if mutant:find "^store_" or OF_THE_STORE[mutant] then spec = function() end end
+    spec(("%s dies within %d seeds"):format(mutant, BUDGET), function()
+      local rule = kill(cpath, mutant, false)
+      assert.is_truthy(rule, mutant .. " survives")
+      local harm = RULE_ONLY[mutant] == nil and kill(cpath, mutant, true)
+      print(("    %-26s %-34s %s"):format(mutant, rule, harm or "by rule only"))
+      assert.is_truthy(harm or RULE_ONLY[mutant], mutant .. " breaks a rule, but does no harm")
+    end)
+  end
+end)

@@ -1,0 +1,80 @@
+-- Membership policies in simulated clusters. Whatever a policy asks for, a majority of the voters
+-- stays reachable, and all nodes agree in the end.
+local cluster = require "support.cluster"
+local search = require "search.sim.search"
+local sim = require "moonclave.sim"
+
+local SEEDS = 60
+
+local function sound(policy)
+  local found = search.seeds { first = 1, last = SEEDS, jobs = 2, policy = policy }
+  local first = found.violations[1]
+  assert.are.equal(
+    0,
+    #found.violations,
+    first and ("seed %s: %s"):format(first.seed, first.text)
+  )
+  return function(name) return found.sums["coverage.policy_" .. name] end
+end
+
+describe("a simulated cluster", function()
+  it("promotes servers by the default policy, which never raises an error", function()
+    local met = sound "script"
+    assert.is_true(met "promotions" > 0)
+    assert.are.equal(0, met "failed")
+  end)
+
+  it("carries out only the safe actions of a policy that asks for random changes", function()
+    local met = sound "dice"
+    for _, name in ipairs { "promotions", "losses", "transfers", "rejected", "failed" } do
+      assert.is_true(met(name) > 0, name .. " was never met")
+    end
+    assert.is_true(met "rejected" > met "done")
+  end)
+
+  it("calls no policy if the option `policy` is none", function()
+    for seed = 1, 10 do
+      local result = sim.run { seed = seed, policy = "none" }
+      assert.is_true(result.ok, sim.report(result))
+      assert.are.equal(0, result.coverage.policy_asked)
+    end
+  end)
+
+  it("plays the same run with the same policy, and a different run with another", function()
+    local seen = {}
+    for _, policy in ipairs { "script", "dice", "none" } do
+      local first, again =
+        sim.run { seed = 5, policy = policy }, sim.run { seed = 5, policy = policy }
+      assert.are.equal(first.trace_hash, again.trace_hash)
+      assert.is_nil(seen[first.trace_hash])
+      seen[first.trace_hash] = true
+    end
+  end)
+
+  it("reports a violation if the app's own policy raises an error", function()
+    local folder = cluster.folder()
+    cluster.write_file(folder .. "/fsm.lua", cluster.read_file "spec/search/sim/app/fsm.lua")
+    cluster.write_file(
+      folder .. "/policy.lua",
+      "return { promote = function(server) return server.zone.name end }"
+    )
+    local failed
+    for seed = 1, 60 do
+      local result = sim.run { seed = seed, policy = "script", machine = "lua", app = folder }
+      failed = failed or result.violation
+      if failed then break end
+    end
+    cluster.remove(folder)
+    assert.are.equal("policy_runs", failed.invariant)
+    assert.is_truthy(
+      failed.detail:find("policy.lua:1: attempt to index a nil value (field 'zone')", 1, true)
+    )
+  end)
+
+  it("rejects an unknown value of the option `policy`", function()
+    assert.has_error(
+      function() sim.run { seed = 1, policy = "whim" } end,
+      "policy is 'none', 'script' or 'dice', not 'whim'"
+    )
+  end)
+end)

@@ -1,0 +1,232 @@
+-- Timers, expiry and the time in queries, on virtual time.
+local search = require "search.sim.search"
+local sim = require "moonclave.sim"
+
+local APP, NODES = "spec/search/sim/timed/alarms.lua", { "n1", "n2", "n3" }
+
+describe("a cluster with timers", function()
+  local c
+  before_each(function() c = sim.cluster { app = APP } end)
+  after_each(function() c:close() end)
+
+  local function status() return c:status(c:leader()) end
+  local function everywhere(expected, name)
+    for _, node in ipairs(NODES) do
+      assert.same({ expected }, { c:query(name, {}, { node = node }) })
+    end
+  end
+  local function next_version(change)
+    local file <close> = assert(io.open(APP))
+    return { ["fsm.lua"] = file:read "a":gsub("return fsm", change .. " return fsm") }
+  end
+
+  for _, query in ipairs { "held", "held_by_time" } do
+    it(
+      "ends a lease of 2 s on every node, and it never returns, as seen by the query " .. query,
+      function()
+        c:command("lease", { ms = 2000, expires = query == "held" })
+        local began, leader = c:now(), c:leader()
+        c:run(1.5)
+        everywhere(true, query)
+        c:run(began + 2.1 - c:now())
+        everywhere(false, query)
+        for _, node in ipairs(NODES) do
+          c:clock_jump(node, -3600)
+        end
+        c:crash(leader)
+        c:settle()
+        c:restart(leader)
+        everywhere(false, query)
+      end
+    )
+  end
+
+  it(
+    "appends no entry while nothing is due, and one for all queries that read the time",
+    function()
+      c:command("set", { ms = 100000 })
+      local last, asked = status().last_index, {}
+      c:run(70)
+      everywhere(false, "held")
+      assert(c:query("time", {}, { consistency = "stale" }))
+      assert.equal(last, status().last_index)
+      for i = 1, 30 do
+        asked[i] = c:start_query "time"
+      end
+      for _, op in ipairs(asked) do
+        assert(c:wait(op))
+      end
+      assert.equal(last + 1, status().last_index)
+      c:run(40)
+      assert.same({ last + 2, 1 }, { status().last_index, c:state("n1").rung })
+      assert.is_true(c:state("n1").late < 10)
+    end
+  )
+
+  it(
+    "runs the timers of 10 s without a leader before the first query, and says how late they are",
+    function()
+      c:command("set", { ms = 2000, count = 3 })
+      c:command("lease", { ms = 2000, expires = true })
+      for _, node in ipairs(NODES) do
+        c:crash(node)
+      end
+      c:run(10)
+      for _, node in ipairs(NODES) do
+        c:restart(node)
+      end
+      local state = assert(c:query "state")
+      assert.same({ 3, {} }, { state.rung, state.leases })
+      assert.is_true(state.late > 7000 and state.late < 13000, state.late)
+    end
+  )
+
+  it(
+    "runs timers that are due during a deploy in the new version, which must have their commands",
+    function()
+      c:command("set", { how = "every", ms = 1 })
+      local _, err = c:deploy(next_version "fsm.commands.ring = nil")
+      assert.matches("1 of the pending timers would fail", err.message)
+      local deployed = assert(c:deploy(next_version [[
+      fsm.version = 2
+      function fsm.migrate(state, _, ctx)
+        for _ = 1, 1000000 do end
+        return { before = state.rung, began = ctx.time }
+      end
+      function fsm.commands.ring(state, _, ctx)
+        state.due, state.index = ctx.due, ctx.index
+        ctx.cancel(ctx.timer)
+      end]]))
+      c:run(1)
+      local state = c:query "state"
+      assert.same({ state.began + 1, true }, { state.due, state.index > deployed.index })
+      local timers = status().timers
+      assert.same({ 0, state.before + 1 }, { timers.pending, timers.run - timers.failed })
+    end
+  )
+
+  it(
+    "runs a timer that sets itself for now at most once a millisecond, "
+      .. "and serves clients meanwhile",
+    function()
+      local began = c:query "time"
+      c:command "again"
+      c:run(1)
+      c:settle()
+      local rung = assert(c:query "state").rung
+      assert.is_true(rung > 20 and rung <= c:query "time" - began + 2, rung)
+    end
+  )
+
+  -- Sets timers that are all due 10 ms before a lease ends, and waits until the first has run.
+  local function begin_burst(count)
+    c:command("lease", { ms = 1000, expires = true })
+    c:command("set", { how = "at", ms = c:query("state").ends - 10, count = count })
+    repeat
+      c:run(0.001)
+    until c:state(c:leader()).rung > 0
+  end
+  local function await_timers()
+    for _ = 1, 600 do
+      if status().timers.pending == 0 then return c:settle() end
+      c:run(0.1)
+    end
+    error "the timers do not end"
+  end
+
+  it(
+    "runs the timers that are due before a command, while they are within their budget",
+    function()
+      c:command("set", { ms = 0, count = 400 })
+      local first, second =
+        c:start_command("set", { ms = 0, count = 50 }), c:start_command "look"
+      assert.same({ nil, 450 }, { c:wait(first), c:wait(second).rung })
+    end
+  )
+
+  it(
+    "serves commands and queries during a burst of timers, and lets keys expire on time",
+    function()
+      begin_burst(20000)
+      c:run(0.02)
+      local seen, read = c:command "look", c:query "state"
+      assert.same({ false, {} }, { seen.held, read.leases })
+      assert.is_true(seen.rung > 0 and read.rung < 20000, read.rung)
+      assert.is_true(status().timers.late_ms >= 20)
+      await_timers()
+      assert.same({ 20000, 0 }, { c:query("state").rung, status().timers.late_ms })
+    end
+  )
+
+  it("does not run a slow periodic timer before each command", function()
+    c:command("set", { how = "every", ms = 1, name = "work" })
+    c:run(0.01)
+    local leader, asked = c:leader(), {}
+    for _, node in ipairs(NODES) do
+      if node ~= leader then c:pause(node, 0.3) end
+    end
+    for i = 1, 50 do -- Each of these entries has its own time, and they are committed together.
+      asked[i] = c:start_command("look", nil, { node = leader, client = i })
+      c:run(0.002)
+    end
+    assert.is_true(c:wait(asked[50]).rung - c:wait(asked[1]).rung <= 1)
+  end)
+
+  it("charges the same on every node for a timer that runs out of steps in a walk", function()
+    local due = c:query "time" + 1000
+    c:command("set", { how = "at", ms = due, name = "exhaust" })
+    c:command("set", { how = "at", ms = due + 5000 })
+    c:run(2)
+    assert.equal(1, status().timers.failed)
+    for _, node in ipairs(NODES) do
+      -- All 10,000,000 steps are charged. They cost 10,001 ms, of which the budget holds 500.
+      assert.equal(9501, c:status(node).timers.next_ms - due)
+    end
+  end)
+
+  it("keeps the budget of timers in a snapshot that is taken during a burst", function()
+    begin_burst(20000)
+    local leader = c:leader()
+    local follower = leader == "n1" and "n2" or "n1"
+    for i = 1, 100 do -- The entry after the snapshot is most likely one of these commands.
+      c:start_command("look", nil, { client = i })
+      c:run(0.0005)
+      if i == 50 then assert(c:snapshot(follower)) end
+    end
+    assert.is_true(c:state(follower).rung < 20000)
+    c:crash(follower)
+    c:restart(follower)
+    await_timers()
+    assert.same({ 20000, c:query "state" }, { c:state(follower).rung, c:state(follower) })
+  end)
+
+  it(
+    "runs 100,000 timers of one millisecond identically on all nodes, even if a node crashes",
+    function()
+      local due, term = c:query "time" + 1000, status().term
+      local victim = c:leader() == "n1" and "n2" or "n1"
+      for _ = 1, 10 do
+        c:command("set", { how = "at", ms = due, count = 10000 })
+      end
+      assert.equal(100000, status().timers.pending)
+      repeat
+        c:run(0.0001)
+      until c:state(victim).rung > 0
+      assert.is_true(c:state(victim).rung < 100000)
+      c:crash(victim)
+      c:restart(victim)
+      await_timers()
+      local state = assert(c:query "state")
+      assert.same({ 100000, term, state }, { state.rung, status().term, c:state(victim) })
+    end
+  )
+end)
+
+describe("timers under all faults #seeds", function()
+  it("do not run twice or early, are not lost, and no query goes back in time", function()
+    local seeds = math.max(search.budget() // 80, 1)
+    local found =
+      search.seeds { first = 1, last = seeds, app = "spec/search/sim/timed", divergence = true }
+    assert.same({ {}, seeds }, { found.violations, found.sums.seeds })
+  end)
+end)

@@ -1,0 +1,130 @@
+-- The simulator's workers (lua/moonclave/sim/workers) accept the runner, and find each of the
+-- mistakes that are put into a copy of it.
+local shell = require "support.shell"
+local sim = require "moonclave.sim"
+
+local APP = "spec/search/workflows/busy"
+
+-- Each row has the mistake, the file in runner/, the right text, the wrong text, and a pattern for
+-- the simulator's report.
+local MISTAKES = {
+  {
+    "rejects a late success",
+    "calls",
+    "not is_current and not counts_late(call, answer)",
+    "not is_current",
+    "repeats a call whose success was reported",
+  },
+  {
+    "does not renew leases",
+    "worker",
+    "now_ms >= running.renew_ms and #answers",
+    "false and #answers",
+    "was healthy, but was stopped",
+    or_else = "overlaps",
+  },
+  {
+    "ignores renewals",
+    "calls",
+    "  world.ctx.cancel(call.timer)\n  lease(world, call_key, call, lease_ms or call.granted_ms)\n",
+    "",
+    "overlaps",
+  },
+  {
+    "lets an attempt with a concurrency limit outlive its lease",
+    "worker",
+    "return running.call.limited and",
+    "return false and",
+    "of limited .* overlaps",
+    tag = " #extra",
+  },
+  {
+    "has one limit for all actions",
+    "worker",
+    "capacity[action] = M.held_max - held",
+    "local all = self.held.first + self.held.second + self.held.limited "
+      .. "capacity[action] = math.max(M.held_max - all, 0)",
+    "starves",
+  },
+  {
+    "has no timeout",
+    "worker",
+    "timeout_ms = call.timeout_ms,",
+    "",
+    "still hangs after its timeout",
+  },
+  {
+    "does not drain at a deploy",
+    "worker",
+    "attempts.hold(is_busy)",
+    "",
+    "was neither answered nor handed back",
+  },
+  {
+    "stops its attempts as soon as a deploy begins",
+    "worker",
+    "worker.is_leading = false",
+    "worker.is_leading = false for _, one in pairs(worker.running) do one.attempt:stop() end",
+    "was healthy, but was stopped",
+  },
+  {
+    "counts an attempt that a deploy has cut off",
+    "worker",
+    "return { release = true }, 0\n  end",
+    "return { failure = outcome }, 0\n  end",
+    "counted as failed",
+  },
+  {
+    "counts the attempts of a node that has died",
+    "worker",
+    "supervised = true,",
+    "",
+    "counted as failed",
+  },
+}
+
+local function run(app, seed, nodes, replay)
+  return sim.run { app = app, seed = seed, nodes = nodes, duration = 20, replay = replay }
+end
+
+-- Returns a temporary copy of an app, with a changed file of the runner.
+local function with_mistake(app, file, right, wrong)
+  local copy = shell.folder()
+  local folder = shell.quote(copy.path)
+  shell.must("cp -r %s/. %s && mkdir -p %s/moonclave/runner", app, folder, folder)
+  local name = ("/moonclave/runner/%s.lua"):format(file)
+  local text, found = shell.read("lua" .. name):gsub(right:gsub("%p", "%%%0"), wrong)
+  assert.equal(1, found)
+  shell.write(copy.path .. name, text) -- The app's own files come before the program's.
+  return copy
+end
+
+-- The cluster has no faults here, because most checks demand a runner that is connected.
+local function first_violation(app)
+  for seed = 1, 100 do
+    local result = run(app, seed, 1, "calm=all faults=none")
+    if not result.ok then return result.violation.detail end
+  end
+  return "no seed has found the mistake"
+end
+
+describe("with workers that are slow, hang and die,", function()
+  it("healthy work finishes, and a seed can be repeated", function()
+    for seed = 1, 3 do
+      local result = run(APP, seed, 3)
+      assert(result.ok, sim.report(result))
+      assert.equal(assert(result.trace_hash), run(APP, seed, 3).trace_hash)
+    end
+  end)
+
+  for _, row in ipairs(MISTAKES) do
+    local mistake, file, right, wrong, expected = table.unpack(row)
+    it(("a runner that %s is caught%s"):format(mistake, row.tag or ""), function()
+      local copy <close> = with_mistake(APP, file, right, wrong)
+      local detail = first_violation(copy.path)
+      if not (row.or_else and detail:find(row.or_else)) then
+        assert.matches(expected, detail)
+      end
+    end)
+  end
+end)

@@ -1,0 +1,700 @@
+-- `moonclave check`: which mistakes it finds, where it locates them, and which code it accepts.
+local cluster = require "support.cluster"
+local expect = require "support.expect"
+local shell = require "support.shell"
+local shim = require "support.shim"
+
+local folder = shell.folder()
+
+-- Writes the app's files, and returns the exit code of check and its lines without the access
+-- rules. `environment`: a list of NAME=VALUE.
+local function check(files, flags, environment)
+  shell.must("rm -rf '%s/app' && mkdir '%s/app'", folder.path, folder.path)
+  for path, text in pairs(files) do
+    shell.write(folder.path .. "/app/" .. path, text)
+  end
+  local code, text = shell.run(
+    "cd '%s' && env %s '%s' check app %s",
+    folder.path,
+    table.concat(environment or {}, " "),
+    shell.program,
+    flags or "--entries 0"
+  )
+  text = shell.without_access(text)
+  return code, shell.lines(text), text
+end
+
+-- Returns a state machine with `body` as its command. The body begins in line 1.
+local function machine(body, before)
+  return ([[%slocal function run(state, command, ctx) %s end
+local function init() return { list = {}, items = {} } end
+return { init = init, commands = { run = run } }]]):format(before or "", body)
+end
+
+describe("moonclave check", function()
+  teardown(function() folder.remove() end)
+
+  it("notes a result that is an array in one call and an object in another", function()
+    local app = [[
+      local function toggle(state) state.on = not state.on end
+      local function users(state)
+        local online = %s
+        if state.on then online.ann = true end
+        return { { online = online } }
+      end
+      return { commands = { toggle = toggle }, queries = { users = users } }]]
+    local code, lines = check({ ["fsm.lua"] = app:format "{}" }, "--entries 20")
+    assert.same({
+      0,
+      "app/fsm.lua: note: users: result[].online is a JSON array in one call and an object in "
+        .. "another: make it with moonclave.object {} or moonclave.array {} [json type]",
+    }, { code, lines[1] })
+    assert.equal(
+      1,
+      #select(2, check({ ["fsm.lua"] = app:format "moonclave.object {}" }, "--entries 20"))
+    )
+  end)
+
+  it("notes a mistyped action, but not one whose worker may be elsewhere", function()
+    local fsm = require "support.workflows".source(
+      'function flows.define.a(f) f:call "mail"\nf:call("charge") end'
+    )
+    local api = "local api = { actions = {} } function api.actions.%s() end return api"
+    local code, lines = check { ["fsm.lua"] = fsm, ["api.lua"] = api:format "chrage" }
+    assert.same({
+      0,
+      2,
+      "app/fsm.lua:2: note: api.actions has no `charge`, and nothing calls its `chrage`: correct "
+        .. "the name [action]",
+    }, { code, #lines, lines[1] })
+    assert.equal(1, #select(2, check { ["fsm.lua"] = fsm, ["api.lua"] = api:format "charge" }))
+  end)
+
+  it("notes a compensation whose name resembles that of an unused command", function()
+    local function lines_for(name)
+      local source =
+        'function flows.define.a(f) f:add_compensation "%s" end function fsm.commands.release() end'
+      return select(
+        2,
+        check { ["fsm.lua"] = require "support.workflows".source(source:format(name)) }
+      )
+    end
+    assert.matches("no command or action `relaese`, .* `release`", lines_for "relaese"[1])
+    assert.equal(1, #lines_for "release")
+  end)
+
+  it("rejects an invalid SELECT, and notes one that scans a whole table", function()
+    local ARGUMENTS =
+      '{ q = { index = "integer", number = "integer", at = "integer", keys = "string" } }'
+    local function findings(statement, arguments)
+      local code, lines = check {
+        ["fsm.lua"] = ([=[return { commands = {}, arguments = %s, sql = { queries = {
+        q = [[%s]] },
+        tables = { t = { columns = { k = "string", v = "integer", at = "integer" }, key = { "k" },
+          indexes = { { "at" } } } } } }]=]):format(arguments, statement),
+      }
+      return code, #lines > 1 and lines[1] or nil
+    end
+    for statement, text in pairs {
+      ["SELEKT 1"] = 'near "SELEKT": syntax error',
+      ["SELECT nope FROM t"] = "no such column: nope",
+      ['SELECT "nope" FROM t'] = "no such column: ",
+      ["DELETE FROM t"] = "only SELECT is allowed",
+      ["SELECT 1; SELECT 2"] = "give one statement",
+      ["SELECT k, k FROM t"] = "two columns of the result are named k",
+    } do
+      local code, line = findings(statement)
+      assert.equal(1, code, statement)
+      assert.matches("app/fsm.lua:2: sql.queries.q: " .. text, line, 1, true)
+    end
+    for _, statement in ipairs {
+      "SELECT k FROM t WHERE v = 1 ORDER BY k LIMIT 1",
+      "SELECT count(*) FROM t",
+      "SELECT k FROM t ORDER BY v LIMIT 1",
+    } do
+      local code, line = findings(statement)
+      assert.equal(0, code)
+      assert.matches("note: sql.queries.q: it reads all of t,", line, 1, true)
+    end
+    for _, statement in ipairs {
+      "SELECT v FROM t WHERE k = :user",
+      "SELECT v FROM t ORDER BY at DESC LIMIT 5",
+      "SELECT v FROM t WHERE (_index, _number) > (:index, :number) ORDER BY _index, "
+        .. "_number LIMIT 9",
+      "SELECT 1",
+      "SELECT * FROM (SELECT v FROM t WHERE at < :at ORDER BY at DESC LIMIT 5) ORDER BY v",
+      "SELECT v FROM t WHERE k IN (SELECT value FROM json_each(:keys))",
+    } do
+      assert.same({ 0 }, { findings(statement, ARGUMENTS) }, statement)
+    end
+  end)
+
+  it("prints the access rules, and notes an open command with undeclared arguments", function()
+    local code, lines = check {
+      ["fsm.lua"] = [[local function f() end
+        return { commands = { bid = f, join = f, put = f, tick = f }, queries = { top = f, put = f },
+          arguments = { join = {} } }]],
+      ["api.lua"] = [[return { authenticate = function() end, routes = { ["GET /"] = print },
+        access = { bid = "user", join = "public", top = "public", tick = "internal" } }]],
+    }
+    assert.same({ 0, 2 }, { code, #lines })
+    assert.matches(
+      "note: every user may call `bid` with any arguments.*%[undeclared%]$",
+      lines[1]
+    )
+    local _, text = shell.run("'%s' check '%s/app' --entries 0", shell.program, folder.path)
+    assert.same({
+      "access    public    join, top",
+      "          user      bid",
+      "          read      put (the query), GET /",
+      "          write     put",
+      "          internal  tick",
+    }, { table.unpack(shell.lines(text), 1, 5) })
+  end)
+
+  it("shortens a long list of access rules only if its names need a token", function()
+    local function text_of(rule)
+      local rules = { commands = {}, queries = {}, routes = {} }
+      for i = 101, 200 do
+        rules.commands["c" .. i] = rule
+      end
+      return table.concat(require "moonclave.cli.check.access".lines(rules), "\n")
+    end
+    assert.matches("c130,%s+and 70 more", text_of "write")
+    assert.equal(100, select(2, text_of("user"):gsub("c%d+", "")))
+  end)
+
+  it("has no findings for the examples", function()
+    for app, files in pairs { ["examples/kv"] = "3 files", ["examples/counter.lua"] = "1 file" } do
+      local code, text = shell.run("'%s' check %s --entries 300", shell.program, app)
+      assert.same({
+        0,
+        ("check: %s, 0 findings; 300 entries applied alike by three machines\n"):format(files),
+      }, { code, shell.without_access(text) })
+    end
+  end)
+
+  -- Each row has a command's body, the line of the finding, its rule, and words of its text.
+  for _, row in ipairs {
+    { "key = command.key return key", 1, "global", "key is a global here" },
+    { "count = 1", 1, "global", "count is a global here" },
+    { "return state.items[key]", 1, "not there", "there is no variable key here" },
+    { "return key:upper()", 1, "not there", "there is no variable key here" },
+    {
+      "do local count = 1 end\nreturn count + 1",
+      2,
+      "not there",
+      "there is no variable count here",
+    },
+    { "local m = { __lt = rawequal }", 1, "order", "define __le too" },
+    { "local m = {} function m.__lt() end", 1, "order", "define __le too" },
+    {
+      "\n\nreturn os.time()",
+      3,
+      "not there",
+      "os.time() is not available in a state machine: use ctx.time",
+    },
+    { "return os.date '!%F'", 1, "not there", "os.date without a time is not available" },
+    {
+      "return io.open 'x'",
+      1,
+      "not there",
+      "io.open is not available in a state machine: a state machine touches no",
+    },
+    { "warn(1)", 1, "not there", "warn is not available in a state machine: use log(...)" },
+    { "return math.pow(1, 2)", 1, "not there", "math.pow is not available" },
+    {
+      "return unpack {}",
+      1,
+      "not there",
+      "unpack does not exist in a state machine: use table.unpack",
+    },
+    { "return stat or 1", 1, "not there", "stat does not exist" },
+    { "return ctx.n or math.pow(1, 2)", 1, "not there", "math.pow is not available" },
+    { "return coroutine.wrap(1)", 1, "not there", "coroutine.wrap is not available" },
+    { "return stat.list", 1, "not there", "stat does not exist in a state machine" },
+    { "return nothing", 1, "not there", "nothing does not exist in a state machine" },
+    { "count_of = 1", 1, "global", "count_of is a global here" },
+    { "\nfunction helper() end", 2, "global", "helper is a global here" },
+    { "string.trim = 1", 1, "global", "string.trim cannot be set" },
+    {
+      "last = last + 1",
+      2,
+      "kept outside",
+      "this assignment changes last",
+      "local last = 0\n",
+    },
+    {
+      "cache[1] = 2",
+      2,
+      "kept outside",
+      "`cache[...] = ...` changes cache",
+      "local cache = {}\n",
+    },
+    {
+      "cache.a.b = 2",
+      2,
+      "kept outside",
+      "`cache.a.b = ...` changes cache",
+      "local cache = { a = {} }\n",
+    },
+    {
+      "table.insert(cache, 1)",
+      2,
+      "kept outside",
+      "`table.insert` changes cache",
+      "local cache = {}\n",
+    },
+    {
+      "table.sort(cache)",
+      2,
+      "kept outside",
+      "`table.sort` changes cache",
+      "local cache = {}\n",
+    },
+    {
+      "local c = cache c.n = 1",
+      2,
+      "kept outside",
+      "`c.n = ...` changes cache",
+      "local cache = {}\n",
+    },
+    {
+      "local c = cache.x or {} c.n = 1",
+      2,
+      "kept outside",
+      "changes cache",
+      "local cache = {}\n",
+    },
+    {
+      "for _, c in pairs(cache) do c.n = 1 end",
+      2,
+      "kept outside",
+      "changes cache",
+      "local cache = {}\n",
+    },
+    {
+      "local function f() last = 1 end f()",
+      2,
+      "kept outside",
+      "changes last",
+      "local last\n",
+    },
+  } do
+    it(("finds the mistake in: %s"):format(row[1]:gsub("\n", " ")), function()
+      local lines, text = expect.exit(1, check { ["fsm.lua"] = machine(row[1], row[5]) })
+      local found
+      for _, line in ipairs(lines) do
+        if
+          line:match "^app/fsm.lua:(%d+): " == tostring(row[2])
+          and line:find(row[4], 1, true)
+          and line:find("[" .. row[3] .. "]", 1, true)
+        then
+          found = true
+        end
+      end
+      assert.is_true(found, text)
+      assert.matches("^check: 1 file, %d+ findings?$", lines[#lines])
+    end)
+  end
+
+  -- These bodies resemble mistakes, but are correct.
+  for _, row in ipairs {
+    {
+      "state.x = 1 state.items.y = { z = 1 } table.insert(state.list, 1) table.sort(state.list)",
+    },
+    { "local items = state.items items.a = 1 items.b = { c = 1 } items.b.c = 2" },
+    { "local item = state.items.a or {} item.n = 1 state.items.a = item" },
+    { "for _, item in pairs(state.items) do item.n = 1 end" },
+    { "local t = {} t.y = 1 state.x = t" },
+    { "local t = {} state.x = t t = {} t.y = 1" },
+    { "local t = {} t.y = 1 table.insert(t, 1) table.move(state.list, 1, 1, 1, t) return t" },
+    { "local last = 0 last = last + 1 return last", "local last = 7\n" },
+    {
+      "return limits.most + #limits + get(limits)",
+      "local limits = { most = 3 } local function get() return 1 end\n",
+    },
+    {
+      "return step[command.kind]",
+      "local step = {} for i = 1, 3 do step[i] = i end step.x = function() end\n",
+    },
+    {
+      "return range(state.items), count(state.items), log 'x', math.floor(1.5), "
+        .. "string.rep('x', 3), ctx.time",
+    },
+    {
+      "return pairs, ipairs, next, tostring, utf8.char(65), table.unpack, setmetatable, "
+        .. "moonclave.object {}",
+    },
+    { "local m = { __lt = rawequal, __le = rawequal } return math.sin(2 ^ 0.3)" },
+    {
+      "return range(state), nth(state, 1), rank(state, 1), unkey(key 'a'), pcall(key, 1)",
+      "local nth = at\n",
+    },
+    { "return #{ 1, nil, 3 }, table.unpack { nil, 2 }" },
+    { "local m = {} setmetatable({}, m) m.__mode = 'k'" },
+    { "return '2 ^ 3', [[os.time()]] -- x ^ y\n" },
+    { "goto done ::done:: return 1 << 2 | 3 // 2 ~ 1" },
+    { "return os.date('!%F', os.time { year = 2031, month = 5, day = 17 })" },
+    { "return os.time() -- check: ignore\n" },
+  } do
+    it(("has no finding for: %s"):format(row[1]), function()
+      local code, _, text = check { ["fsm.lua"] = machine(row[1], row[2]) }
+      assert.same({ 0, "check: 1 file, 0 findings\n" }, { code, text })
+    end)
+  end
+
+  it("locates syntax errors and load errors in each file of an app", function()
+    local good = machine "return 1"
+    for _, row in ipairs {
+      {
+        { ["fsm.lua"] = "return {\n" },
+        "app/fsm.lua:2: unexpected symbol near <eof> [syntax]",
+      },
+      {
+        { ["fsm.lua"] = "return 7" },
+        "app/fsm.lua: fsm.lua must return a table with `commands` [loading]",
+      },
+      { { ["fsm.lua"] = "\nerror 'at once'" }, "app/fsm.lua:2: at once [loading]" },
+      {
+        { ["fsm.lua"] = good, ["api.lua"] = "return {\n" },
+        "app/api.lua:2: unexpected symbol near <eof> [syntax]",
+      },
+      {
+        { ["fsm.lua"] = good, ["api.lua"] = "\nerror 'no api'" },
+        "app/api.lua:2: no api [loading]",
+      },
+      {
+        { ["fsm.lua"] = good, ["policy.lua"] = "\nreturn { admitt = function() end }" },
+        "admitt",
+      },
+      {
+        { ["fsm.lua"] = good, ["sim.lua"] = "return { comands = {} }" },
+        "no field comands: did you mean commands?",
+      },
+    } do
+      local _, text = expect.exit(1, check(row[1], "--entries 5"))
+      assert.matches(row[2], text, 1, true)
+      assert.is_nil(text:find("traceback", 1, true))
+    end
+  end)
+
+  it("applies its rules to modules that fsm.lua requires, but not to api.lua", function()
+    local code, lines, text = check {
+      ["fsm.lua"] = machine("return require('helper').next()", ""),
+      ["helper.lua"] = "local M = { n = 0 }\nfunction M.next() M.n = M.n + 1 return "
+        .. "M.n end\nreturn M",
+      ["api.lua"] = "local n = os.time()\nlocal function start() n = n + 1 return 2 ^ n end\n"
+        .. "return { start = start }",
+    }
+    assert.equal(1, code)
+    assert.equal(2, #lines, text)
+    assert.matches(
+      "^app/helper.lua:2: `M.n = ...` changes M, which is not in the state",
+      lines[1]
+    )
+    assert.equal("check: 3 files, 1 finding", lines[2])
+  end)
+
+  it("finds the globals that handlers set, except those of api.globals", function()
+    local code, lines, text = check {
+      ["fsm.lua"] = machine "",
+      ["aid.lua"] = "Aid = {}\nreturn function() hits = 1\nlast = 1 end",
+      ["api.lua"] = [[local api = { routes = { ["GET /aid"] = require "aid" } } n = 0
+        local function connect() db = {} end
+        function api.start() connect() started = true end
+        api.routes["GET /n"] = function(request) hits = 1
+          n = tonumber(request.query.n) end
+        api.globals = { "hits" }
+        return api]],
+    }
+    assert.same({ 1, 3 }, { code, #lines }, text)
+    assert.matches("^app/aid.lua:3: last is a global", lines[1])
+    assert.matches("^app/api.lua:5: n is a global.*declare it `local`.*%[global%]$", lines[2])
+  end)
+
+  it(
+    "lets a module probe for features as it loads, and honours `check: ignore file`",
+    function()
+      local library = "local unpack = table.unpack or unpack\nlocal M, n = {}, 0\n"
+        .. "function M.f() n = n + 1 return os.clock(unpack {}) end\nreturn M"
+      local files = {
+        ["fsm.lua"] = machine("return library.f()", "local library = require 'library' "),
+        ["library.lua"] = library,
+      }
+      local _, lines, text = check(files)
+      assert.equal(3, #lines, text)
+      assert.matches("^app/library.lua:3: os.clock", lines[1])
+      assert.matches("^app/library.lua:3: this assignment changes n", lines[2])
+      files["library.lua"] = "-- Somebody's. check: ignore file\n" .. library
+      assert.equal("check: 2 files, 0 findings\n", select(3, check(files)))
+    end
+  )
+
+  it(
+    "replays a log, and finds machines that disagree after queries and after a restore",
+    function()
+      -- Each entry goes to the plain machine, then to the one that answers queries, then to the
+      -- restored one.
+      local function replay(body, expression)
+        local source = ("return { commands = { sell = function(state, _, ctx) %s end } }"):format(
+          body
+        )
+        local scratch = cluster.folder()
+        local _ <close> = setmetatable({}, { __close = function() cluster.remove(scratch) end })
+        return check(
+          { ["fsm.lua"] = source },
+          "--entries 50",
+          shim.wrong_modulo(scratch .. "/modulo", expression)
+        )
+      end
+      local _, lines, text = replay("return math.floor(ctx.index % 12345.0)", "calls % 3 == 2")
+      assert.equal(2, #lines, text)
+      assert.matches(
+        "^app/fsm.lua: entry %d+, sell {}: it answers 0, but 1 on a node that answers queries",
+        lines[1]
+      )
+      assert.equal("check: 1 file, 1 finding; machines differ", lines[2])
+      _, lines, text = replay("state.n = ctx.index % 12345.0", "calls % 3 == 0")
+      assert.equal(2, #lines, text)
+      assert.matches(
+        "^app/fsm.lua: entry %d+, sell {}: its state differs on a node that was restored",
+        lines[1]
+      )
+    end
+  )
+
+  it("reports an error raised by a command from sim.lua, with its line", function()
+    local code, _, text = check({
+      ["fsm.lua"] = machine "\nreturn command.key .. 1",
+      ["sim.lua"] = "return { commands = { run = function() return {} end } }",
+    }, "--entries 20")
+    assert.equal(1, code)
+    assert.matches(
+      "app/fsm.lua:2: attempt to concatenate a nil value (field 'key') [raises]",
+      text,
+      1,
+      true
+    )
+  end)
+
+  it("does not call api.actions unread when fsm.lua fails to load its modules", function()
+    local _, lines =
+      check { ["fsm.lua"] = "error 'oops'", ["api.lua"] = "return { actions = {} }" }
+    assert.same({ "app/fsm.lua:1: oops [loading]", "check: 2 files, 1 finding" }, lines)
+  end)
+
+  it("only notes an internal command that fails on generated calls", function()
+    local app = {
+      ["fsm.lua"] = machine "return ctx.due // 1000",
+      ["api.lua"] = "return { access = { run = 'internal' } }",
+    }
+    local lines = expect.exit(0, check(app, "--entries 20"))
+    assert.matches("note: every command run fails", lines[1])
+    app["sim.lua"] = "return { commands = { run = function() return {} end } }"
+    expect.exit(1, check(app, "--entries 20"))
+  end)
+
+  it("names sim.lua once in a finding about it", function()
+    local app =
+      { ["fsm.lua"] = machine "", ["sim.lua"] = "return { commands = { gone = print } }" }
+    assert.matches(
+      "^app/sim.lua: commands.gone: ",
+      expect.exit(1, check(app, "--entries 20"))[1]
+    )
+  end)
+
+  it("names fields that nothing reads", function()
+    local app = { ["fsm.lua"] = "local f = { commands = {}, querys = {} }\nreturn f" }
+    local _, lines = check(app, "--entries 0")
+    assert.equal(
+      "app/fsm.lua: nothing reads `querys`: write `queries`, or make it a local [loading]",
+      lines[1]
+    )
+    _, lines = check { ["fsm.lua"] = "return { commands = {}, limits = {} }" }
+    assert.equal(
+      "app/fsm.lua: nothing reads `limits`: a state machine has version, init, commands, queries, "
+        .. "arguments, sql, redis, migrate and rollback [unread]",
+      lines[1]
+    )
+  end)
+
+  for _, row in ipairs { -- a field of api.lua, a field of fsm.lua, and the expected message
+    {
+      "access = { Audit = 'admin' }",
+      "",
+      "the app has no such command or query: did you mean `audit`",
+    },
+    { "access = { flushall = 'admin' }", "", "did you mean `FLUSHALL`" },
+    { "access = { ['GET /audit'] = 'admin' }", "", "the app has no such route" },
+    { "access = { [''] = 'admin' }", "", "correct or remove the name" },
+    { "access = { ['GET /reports/*'] = 'admin' }", "", "the app has no such route" },
+    { "access = { ['flows.*'] = 'write' }", "", "the app has no such module" },
+    {
+      "access = { audit = 'everybody' }",
+      "",
+      "the rule of `audit` is not one of public, user",
+    },
+    { "access = { FLUSHALL = 'read' }", "", "the role read, which cannot write" },
+    { "access = { SUBSCRIBE = 'public' }", "", "the Redis port always needs a token" },
+    { "ACCESS = { audit = 'admin' }", "", "an api has no `ACCESS`: it has `access`" },
+    { "arguments = { audit = {} }", "", "declare them in fsm.lua" },
+    {
+      "start = function() api.access = { audit = 'admin' } end",
+      "",
+      "set it outside start()",
+    },
+    {
+      "",
+      "access = { audit = 'admin' }",
+      "`access`: move it to the table that api.lua returns [loading]",
+    },
+    { "", "Redis = { FLUSHALL = 'command' }", "write `redis`, or make it a local [loading]" },
+    { "", "redis = { FLUSHALL = { 'command', arty = 1 } }", "redis['FLUSHALL'] is not valid" },
+  } do
+    it("rejects a declaration that would have no effect: " .. row[1] .. row[2], function()
+      local code, _, text = check {
+        ["api.lua"] = "local api api = { " .. row[1] .. " } return api",
+        ["fsm.lua"] = "return { commands = { FLUSHALL = type }, queries = { audit = type }, "
+          .. row[2]
+          .. " }",
+      }
+      assert.equal(1, code)
+      assert.matches(row[3], text, 1, true)
+    end)
+  end
+
+  it("generates users for an app that reads ctx.user, unless sim.lua provides them", function()
+    local files = {
+      ["fsm.lua"] = [[
+return { commands = { visit = function(state, _, ctx) state[ctx.user.id] = true end },
+  queries = { known = function(state, _, ctx) return state[ctx.user.id] end } }]],
+    }
+    assert.matches(
+      "^check: 1 file, 0 findings",
+      expect.exit(0, check(files, "--entries 60"))[1]
+    )
+    files["sim.lua"] = "return { user = function() return nil end }"
+    assert.matches(
+      "nil value %(field .user.%)",
+      expect.exit(1, check(files, "--entries 60"))[1]
+    )
+  end)
+
+  it("names the code of a rejection that has no message", function()
+    local fsm = "return { commands = { a = function() end }, queries = { q = function() error { "
+      .. 'code = "%s" } end } }'
+    for _, code in ipairs { "forbidden", "bad_request" } do
+      assert.matches(
+        "every query q is rejected, 9 of 9: " .. code,
+        expect.exit(0, check({ ["fsm.lua"] = fsm:format(code) }, "--entries 9"))[1]
+      )
+    end
+  end)
+
+  it("reports commands and queries that always fail, since they were not tested", function()
+    local fsm = [[
+local fsm = { commands = {}, queries = {}, arguments = { add = { by = "integer" } } }
+function fsm.init() return { n = 0 } end
+function fsm.commands.put(state, command) state.totals.n = command.n end
+function fsm.commands.no() error { code = "no", message = "never", status = 200 } end
+function fsm.commands.add(state, command) state.n = state.n + (command.by or 1) end
+function fsm.queries.get(state, query) return state.items[query.key] end
+return fsm]]
+    local lines = expect.exit(1, check({ ["fsm.lua"] = fsm }, "--entries 60"))
+    assert.matches(
+      "^app/fsm.lua: note: every command no is rejected, (%d+) of %1: never. "
+        .. "Its arguments are made up",
+      lines[1]
+    )
+    assert.matches(
+      "^app/fsm.lua:3: every command put fails, (%d+) of %1: attempt to index a nil value "
+        .. "%(field 'totals'%)",
+      lines[2]
+    )
+    assert.matches(
+      "^app/fsm.lua:6: every query get fails, (%d+) of %1: .* %[never done%]$",
+      lines[3]
+    )
+    assert.equal(
+      "app/fsm.lua: command no: an error has the status 200: it is a whole number from 400 to 599, "
+        .. "or the client gets 409 [status]",
+      lines[4]
+    )
+    -- A rejection may well be correct, so it is only a note.
+    assert.matches("^check: 1 file, 3 findings; 60 entries applied", lines[5])
+    assert.equal(5, #lines)
+  end)
+
+  it("prints JSON with --json, and the same output for the same seed", function()
+    local _, text = expect.exit(
+      1,
+      check({ ["fsm.lua"] = machine "local m = { __lt = 1 }" }, "--json --entries 10")
+    )
+    assert.matches(
+      '^{"access":%b{},"entries":10,"files":1,'
+        .. '"findings":%[{"file":"fsm.lua","line":1,"rule":"order","text":"only',
+      text
+    )
+    assert.equal(
+      text,
+      select(
+        3,
+        check({ ["fsm.lua"] = machine "local m = { __lt = 1 }" }, "--json --entries 10")
+      )
+    )
+    assert.same({
+      0,
+      '{"access":{"commands":{"add":"write"},"queries":{"get":"read"},"routes":{}},'
+        .. '"entries":0,"files":1,"findings":[]}\n',
+    }, { shell.run("'%s' check examples/counter.lua --json --entries 0", shell.program) })
+  end)
+
+  it("reports a missing app or an invalid flag in one line", function()
+    for arguments, row in pairs {
+      [""] = { 2, "check: which app?" },
+      ["/nowhere"] = { 1, "check: there is no app at /nowhere" },
+      ["examples"] = { 1, "has no fsm.lua" },
+      ["examples/kv --entries many"] = { 2, "not a whole number" },
+    } do
+      local code, text = shell.run("'%s' check %s", shell.program, arguments)
+      assert.equal(row[1], code)
+      assert.matches(row[2], text, 1, true)
+      assert.matches("^moonclave: [^\n]+\n$", text)
+    end
+  end)
+end)
+
+describe("the Lua parser of `moonclave check`", function()
+  it("parses every Lua file of the project, and tells globals from locals", function()
+    local reader = require "moonclave.cli.check.reader"
+    local count = 0
+    for _, path in
+      ipairs(shell.lines(shell.must "find lua spec examples scripts -name '*.lua'"))
+    do
+      local fine, problem = pcall(reader.read, shell.read(path), {})
+      assert.is_true(fine, path .. ": " .. tostring(problem))
+      count = count + 1
+    end
+    assert.is_true(count > 100)
+    local globals, assigned = {}, {}
+    reader.read(
+      [==[#!/usr/bin/lua
+      local a <const>, b = 1, [[
+        x = 1]]
+      function f(a, ...) local function g() return a, h end c.d["e"], b = g() end --[=[ y = 1 ]=] z = 0x1p-4 .. '\'w\''
+      for i, v in next, {} do i = v end repeat local r until r
+      goto l ::l::]==],
+      {
+        name = function(_, node)
+          if not node.variable then globals[#globals + 1] = node.name .. node.line end
+        end,
+        assign = function(_, target)
+          assigned[#assigned + 1] = (target.name or target.key) .. target.line
+        end,
+      }
+    )
+    assert.same({ "f4", "h4", "c4", "z4", "next5" }, globals)
+    assert.same({ "e4", "b4", "f4", "z4", "i5" }, assigned)
+  end)
+end)

@@ -1,0 +1,274 @@
+-- The rockspec must agree with the source, and the rock must install the same files as
+-- `make install`. A full build by luarocks takes minutes, so only `scripts/package/release --check`
+-- runs one.
+local cluster = require "support.cluster"
+local expect = require "support.expect"
+local shell = require "support.shell"
+
+local path = "moonclave-scm-1.rockspec"
+local rockspec = {}
+assert(loadfile(path, "t", rockspec))()
+
+-- Returns the libraries' headers and folders of headers, from the tables in
+-- spec/rules/layers_spec.lua.
+local function library_headers()
+  local text = shell
+    .read("spec/rules/layers_spec.lua")
+    :match "local LIBRARIES = (%b{}.-local LIBRARY_FOLDERS = %b{})"
+  local list = {}
+  for name in text:gmatch '%["([^"]+)"%] = {' do
+    if not name:match "^lua" and not name:match "^lauxlib" then list[#list + 1] = name end
+  end
+  assert.is_true(#list >= 8)
+  return list
+end
+
+-- Maps each library's header that the source includes to a file that includes it.
+local function libraries_included()
+  local list = {}
+  for _, file in ipairs(shell.lines(shell.must "find src -name '*.[ch]' | sort")) do
+    for header in shell.read(file):gmatch "\n%s*#%s*include%s*<([^>]+)>" do
+      for _, prefix in ipairs(library_headers()) do
+        if header:sub(1, #prefix) == prefix then list[header] = file end
+      end
+    end
+  end
+  return list
+end
+
+describe("the rockspec", function()
+  it("is of format 3.0, builds with make and needs no other rock", function()
+    assert.equal("3.0", rockspec.rockspec_format)
+    assert.equal("make", rockspec.build.type)
+    assert.same({ "lua >= 5.4, < 5.5" }, rockspec.dependencies)
+    assert.equal("command", rockspec.test.type)
+    assert.equal(path, ("%s-%s.rockspec"):format(rockspec.package, rockspec.version))
+  end)
+
+  it(
+    "names the same license as the LICENSE file",
+    function()
+      assert.matches("^" .. rockspec.description.license .. " License\n", shell.read "LICENSE")
+    end
+  )
+
+  it("passes `luarocks lint`", function()
+    if not shell.has "luarocks" then return pending "luarocks is not installed" end
+    assert.same({ 0, "" }, { shell.run("luarocks --lua-version 5.4 lint %s", path) })
+  end)
+
+  it("names the headers of exactly the C libraries that the source includes", function()
+    local files, named = libraries_included(), {}
+    for name, one in pairs(rockspec.external_dependencies) do
+      local header = name == "CURL" and "curl/curl.h" or one.header
+      assert.is_truthy(files[header], ("%s: %s is not included in src"):format(name, header))
+      named[header:match "^[^/]+/" or header] = true
+    end
+    for header, file in pairs(files) do
+      -- make looks for either llhttp or http-parser, and msgpack.h implies the headers in its
+      -- folder.
+      if header == "curl/curl.h" then
+        -- LuaRocks would not find this header on Debian, so the build checks for it itself.
+        assert.matches('#error "curl/curl.h is missing: install', shell.read(file), 1, true)
+      elseif
+        header ~= "llhttp.h"
+        and header ~= "http_parser.h"
+        and not header:match "^msgpack/"
+      then
+        assert.is_true(
+          named[header:match "^[^/]+/" or header] == true,
+          ("%s, which %s includes, is in no external dependency of %s"):format(
+            header,
+            file,
+            path
+          )
+        )
+      end
+    end
+  end)
+
+  it("names every library that the program is linked with", function()
+    local known = { llhttp = true, http_parser = true } -- make asks for one of these
+    for _, one in pairs(rockspec.external_dependencies) do
+      if one.library then known[one.library] = true end
+    end
+    local text = shell.must("readelf -d '%s'", shell.program)
+    local count = 0
+    for name in text:gmatch "%(NEEDED%)[^\n]*%[lib([^%]]+)%.so" do
+      local of_system = name:match "^lua"
+        or ({
+          c = true,
+          m = true,
+          dl = true,
+          pthread = true,
+          rt = true,
+          gcc_s = true,
+          asan = true,
+          ubsan = true,
+        })[name]
+      assert.is_true(of_system ~= nil or known[name] == true, "lib" .. name)
+      if known[name] then count = count + 1 end
+    end
+    assert.is_true(count >= 4, text)
+  end)
+
+  it("passes only variables that the Makefile defines", function()
+    local makefile = shell.read "Makefile"
+    for _, list in ipairs { rockspec.build.build_variables, rockspec.build.install_variables } do
+      for name in pairs(list) do
+        assert.is_truthy(("\n" .. makefile):find("\n" .. name .. " *%?="), name)
+      end
+    end
+    assert.matches("\n" .. rockspec.build.build_target .. ":", makefile, 1, true)
+  end)
+end)
+
+describe("the rock", function()
+  local folder, stage, tree
+  -- luarocks installs into a folder of the rock, and then moves bin, lua and lib to where they are
+  -- found.
+  setup(function()
+    folder = shell.folder()
+    tree = folder.path .. "/a tree"
+    stage = tree .. "/lib/luarocks/rocks-5.4/moonclave/scm-1"
+    local variables = {
+      PREFIX = stage,
+      BINDIR = stage .. "/bin",
+      LUADIR = stage .. "/lua",
+      LIBDIR = stage .. "/lib",
+    }
+    local words = {}
+    for name, value in pairs(rockspec.build.install_variables) do
+      words[#words + 1] = ("'%s=%s'"):format(name, (value:gsub("%$%(([%w_]+)%)", variables)))
+    end
+    shell.must(
+      "mkdir -p '%s' && make -s BUILD='%s' install %s",
+      stage,
+      shell.build,
+      table.concat(words, " ")
+    )
+    shell.must("make -s BUILD='%s' install PREFIX='%s/usr'", shell.build, folder.path)
+    folder.staged = shell.tree(stage)
+    shell.must(
+      [[cd '%s' && mkdir -p share/lua lib/lua bin && cp '%s/bin/moonclave' bin/ &&
+      mv '%s/lua' share/lua/5.4 && mv '%s/lib' lib/lua/5.4]],
+      tree,
+      stage,
+      stage,
+      stage
+    )
+  end)
+  teardown(function() folder.remove() end)
+
+  it("installs exactly the program, library, modules and examples of `make install`", function()
+    local folders = {
+      bin = "bin",
+      lua = "share/lua/5.4",
+      lib = "lib/lua/5.4",
+      examples = "share/moonclave/examples",
+      doc = "share/doc/moonclave",
+    }
+    local wanted = {}
+    for staged, installed in pairs(folders) do
+      wanted[#wanted + 1] = staged .. "/"
+      for _, one in ipairs(shell.tree(folder.path .. "/usr/" .. installed)) do
+        wanted[#wanted + 1] = staged .. "/" .. one
+      end
+    end
+    table.sort(wanted)
+    assert.is_true(#wanted > 50)
+    assert.same(wanted, folder.staged)
+  end)
+
+  it("installs identical files, none of which contains the staging path", function()
+    shell.must("diff -r '%s/share/lua/5.4' '%s/usr/share/lua/5.4'", tree, folder.path)
+    shell.must("cmp '%s/bin/moonclave' '%s/usr/bin/moonclave'", tree, folder.path)
+    local code, text = shell.run("grep -rlF '%s' '%s'", stage, tree)
+    assert.same({ 1, "" }, { code, text })
+  end)
+
+  it("works in its tree: Lua can require moonclave.sim, and a new app passes `sim`", function()
+    local clean = (
+      "cd '%s' && LUA_PATH= LUA_CPATH= && eval " .. "\"$('%s/bin/moonclave' env)\" && "
+    ):format(folder.path, tree)
+    shell.write(
+      folder.path .. "/elsewhere.lua",
+      [[
+      local sim = require "moonclave.sim"
+      local cluster <close> = sim.cluster { app = "shop", nodes = 3, seed = 7 }
+      io.write(cluster:command("add", { name = "apple", count = 3 }).count)]]
+    )
+    assert.equal(
+      "3",
+      shell.must(clean .. "moonclave new shop >/dev/null && lua5.4 elsewhere.lua")
+    )
+    assert.matches(
+      "sim: 3 seeds, 0 violations",
+      shell.must(clean .. "moonclave sim shop --seeds 3"),
+      1,
+      true
+    )
+  end)
+
+  cluster.it("runs the key-value example if no app is named", function()
+    local one <close> = cluster.new { nodes = 1, app = false }
+    local spec_program = cluster.program
+    cluster.program = tree .. "/bin/moonclave"
+    local fine, problem = pcall(one.start, one)
+    cluster.program = spec_program
+    assert(fine, problem)
+    assert.equal(200, one:http("n1", "PUT", "/kv/a", "1").status)
+  end)
+end)
+
+describe("scripts/package/release", function()
+  it("rejects unknown arguments", function()
+    local code, text = shell.run "./scripts/package/release --upload"
+    assert.same(
+      { 1, "scripts/package/release: usage: scripts/package/release [--check] [--url URL]\n" },
+      { code, text }
+    )
+  end)
+
+  it("stops if the tree is not clean, or its version is already tagged", function()
+    local folder <close> = shell.folder()
+    local git = "git -c user.name=a -c user.email=a@localhost -c init.defaultBranch=main"
+    shell.must("cd '%s' && mkdir -p scripts/package", folder.path)
+    shell.must(
+      "cp scripts/package/release '%s/scripts/package' && cp Makefile %s '%s'",
+      folder.path,
+      path,
+      folder.path
+    )
+    shell.must(
+      "cd '%s' && %s init -q && git add . && %s commit -qm one && echo >more",
+      folder.path,
+      git,
+      git
+    )
+    local text =
+      expect.exit(1, shell.run("cd '%s' && ./scripts/package/release --check", folder.path))
+    assert.matches(
+      "scripts/package/release: the tree is not clean: commit first",
+      text,
+      1,
+      true
+    )
+    local tag = "v" .. shell.read "Makefile":match "\nVERSION +%?= (%S+)"
+    shell.must(
+      "cd '%s' && %s tag %s && git add . && %s commit -qm two",
+      folder.path,
+      git,
+      tag,
+      git
+    )
+    text =
+      expect.exit(1, shell.run("cd '%s' && ./scripts/package/release --check", folder.path))
+    assert.matches(
+      tag .. " is tagged already, at another commit: raise VERSION in the Makefile",
+      text,
+      1,
+      true
+    )
+  end)
+end)

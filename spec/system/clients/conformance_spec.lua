@@ -1,0 +1,557 @@
+-- The behavior that all client libraries share. Each scenario runs for all clients at the same
+-- time, on one cluster.
+local clients = require "support.clients"
+local cluster = require "support.cluster"
+local hosts = require "system.clients.plain.hosts_support"
+local json = require "moonclave.json"
+local shell = require "support.shell"
+local support = require "system.clients.conformance_support"
+local uv = require "luv"
+
+local PACKAGES = { "javascript", "python", "lua" }
+-- Only locks and workers behave differently in the Lua hosts that have threads.
+local WITH_THREADS = { table.unpack(PACKAGES) }
+for _, host in ipairs { "nginx", "neovim", "tarantool" } do
+  if hosts.has(host) then table.insert(WITH_THREADS, host) end
+end
+
+local function error_response(status, code)
+  return { status = status, body = json.encode { error = { code = code, message = code } } }
+end
+
+describe("every client library #extra", function()
+  local c, folder, sigpipe
+  local serial = 0
+
+  setup(function()
+    folder, sigpipe = cluster.folder(), uv.new_signal()
+    sigpipe:start("sigpipe", function() end) -- a proxy may write to a driver that has ended
+    clients.install(folder)
+    shell.must("cp spec/system/clients/driver.* spec/system/clients/types.mts '%s'", folder)
+    local flags = {
+      "--heartbeat-ms=50",
+      "--election-timeout-ms=500",
+      "--block-bytes-max=1MiB",
+      "--http-body-bytes-max=64KiB",
+    }
+    cluster.run(
+      function() c = cluster.started { app = "spec/system/clients/fsm.lua", flags = flags } end
+    )
+  end)
+  teardown(function()
+    cluster.run(function()
+      sigpipe:close()
+      c:close()
+    end)
+    cluster.remove(folder)
+  end)
+
+  local function unique()
+    serial = serial + 1
+    return "name" .. serial
+  end
+
+  -- Sends a command or query without any of the clients.
+  local function ask(path, args)
+    local options = { headers = { ["idempotency-key"] = unique() } }
+    local response = cluster.eventually(path, function()
+      local one = c:http(c:leader(), "POST", "/v1/" .. path, json.encode(args), options)
+      return one and one.status <= 500 and one
+    end)
+    assert.equal(200, response.status, response.body)
+    return (json.decode(response.body))
+  end
+
+  local function addresses()
+    local leader, list = c:leader(), {}
+    for i, name in ipairs { leader, table.unpack(c:others(leader)) } do
+      list[i] = "http://127.0.0.1:" .. c.nodes[name].http_port
+    end
+    return list
+  end
+
+  -- Runs body(t) for each client. `t.name` is unique, t.start(verb, name, args, options, URL...)
+  -- starts a driver, and t.together(step) runs a step once, when all clients have come to it.
+  local function scenario(title, body)
+    local names = title:find "#threads" and WITH_THREADS or PACKAGES
+    cluster.it(title, function()
+      local bodies, arrivals, steps = {}, 0, 0
+      local function together(step)
+        local before = steps
+        arrivals = arrivals + 1
+        if arrivals % #names == 0 then
+          step()
+          steps = steps + 1
+        end
+        cluster.eventually("all clients are ready", function() return steps > before end)
+      end
+      for i, client in ipairs(names) do
+        local t, drivers = { client = client, name = unique(), together = together }, {}
+        function t.start(verb, name, args, options, ...)
+          local order = { verb = verb, name = name, args = args, options = options }
+          order.addresses = ... and { ... } or addresses()
+          table.insert(drivers, support.driver(client, folder, order))
+          return drivers[#drivers]
+        end
+        bodies[i] = function()
+          local fine, problem = xpcall(body, debug.traceback, t)
+          for _, driver in ipairs(drivers) do
+            local _ <close> = driver
+          end
+          if not fine then error(client .. ": " .. tostring(problem), 0) end
+        end
+      end
+      cluster.all(bodies)
+    end)
+  end
+
+  -- Starts a workflow that calls the scenario's action once, and returns its id.
+  local function call(t, input, options)
+    local id, args = unique(), { action = t.name, input = input, options = options }
+    ask("command/flows.start", { name = "one", id = id, input = args })
+    return id
+  end
+
+  local function outcome(id)
+    return cluster.eventually("the workflow has ended", function()
+      local workflow = ask("query/flows.get", { id = id })
+      return workflow.result or workflow.error, json.encode(workflow)
+    end)
+  end
+
+  local function count_requests(proxy, text)
+    local count = 0
+    for _, request in ipairs(proxy.requests) do
+      if (request.path .. request.body):find(text, 1, true) then count = count + 1 end
+    end
+    return count
+  end
+
+  local function await_requests(proxy, text, count)
+    cluster.eventually(
+      text .. " is sent",
+      function() return count_requests(proxy, text) >= count end
+    )
+  end
+
+  it(
+    "has types that tsc accepts, in JavaScript",
+    function()
+      shell.must(
+        "cd '%s' && cp node_modules/moonclave/client.* . && mv client.js source.mjs"
+          .. " && '%s/build/typescript/node_modules/.bin/tsc' --noEmit --module nodenext"
+          .. " --target es2022 --skipDefaultLibCheck --allowJs --checkJs --strict false"
+          .. " types.mts source.mjs",
+        folder,
+        shell.here
+      )
+    end
+  )
+
+  -- ---- retries ----
+
+  scenario("returns an app's rejection at once, even with the status 429", function(t)
+    local proxy <close> = support.proxy(c)
+    local fields = { code = "exhausted", status = 429, detail = "grüß\n" }
+    local err = t.start("command", "reject", fields, nil, proxy.url):await "error"
+    err.message = nil
+    assert.same(fields, err)
+    assert.equal(1, #proxy.requests)
+  end)
+
+  scenario("applies a command once although its responses are lost", function(t)
+    local losses = {
+      false,
+      error_response(504, "timeout"),
+      { status = 502, body = "<html>" },
+      error_response(429, "overloaded"),
+      error_response(500, "internal"),
+    }
+    local proxy <close> = support.proxy(c, function(_, forward)
+      local response = forward()
+      if #losses == 0 then return response end
+      return table.remove(losses)
+    end)
+    assert.equal(1, t.start("command", "add", { name = t.name }, nil, proxy.url):await "result")
+    assert.same({}, losses)
+    assert.is_true(#proxy.connections < #proxy.requests, "connections are used again")
+  end)
+
+  scenario("reports an unknown outcome with its key, but not if nothing was sent", function(t)
+    local args, is_revoked = { name = t.name }, false
+    local proxy <close> = support.proxy(c, function(_, forward)
+      if is_revoked then return error_response(401, "unauthorized") end
+      is_revoked = forward()
+      return false
+    end)
+    local err = t.start("command", "add", args, nil, proxy.url):await "error"
+    assert.same({ "timeout", true }, { err.code, err.outcome_unknown })
+    assert.equal(1, t.start("command", "add", args, { key = err.key }):await "result")
+
+    -- On a busy machine, a short time may end before the connection is refused.
+    local down, timeout = "http://127.0.0.1:" .. cluster.free_port(c.claims), 0.15
+    repeat
+      timeout = timeout * 2
+      err = t.start("command", "add", args, { timeout = timeout }, down):await "error"
+    until err.code ~= "timeout" or timeout > 10
+    assert.same({ "unavailable" }, { err.code, err.outcome_unknown })
+  end)
+
+  scenario("does not retry a command after the computer has slept for a day", function(t)
+    local driver
+    local proxy <close> = support.proxy(c, function()
+      driver:open_gate()
+      return false
+    end)
+    driver = t.start("suspend", "add", { name = t.name }, nil, proxy.url)
+    assert.same({ true, 1 }, { driver:await "error".outcome_unknown, #proxy.requests })
+  end)
+
+  it("does not count a long poll's wait towards its timeout, in Lua", function()
+    local client = require "moonclave_client".connect { addresses = { "http://a", "http://b" } }
+    local now = 0
+    client.host = { now = function() return now end }
+    function client.host.post(node, request, deadline)
+      if request.path:find "after=$" then
+        return 200, '{"changed":true,"result":1,"tag":"1"}'
+      end
+      if node.name == "b" then return 200, '{"changed":true,"result":2,"tag":"2"}' end
+      now = deadline
+      return nil, "timeout", true
+    end
+    local next_result = client:live("count", {}, { timeout = 5 })
+    assert.same({ 1, 2 }, { next_result(), next_result() })
+  end)
+
+  cluster.it("shares no connection with a forked child, in Lua", function()
+    if not hosts.has "luajit" then return end
+    local proxy <close> = support.proxy(c)
+    local script = [[
+      local ffi = require "ffi"
+      ffi.cdef "int fork(void); int wait(int *);"
+      local client = require "moonclave_client".connect { addresses = { %q }, timeout = 60 }
+      assert(client:query("count", { name = "" }))
+      if ffi.C.fork() > 0 then ffi.C.wait(nil) end
+      assert(client:query("count", { name = "" }))]]
+    hosts.run("luajit", script:format(proxy.url))
+    assert.same({ 3, 2 }, { #proxy.requests, #proxy.connections })
+  end)
+
+  scenario("does not follow a redirect, which would drop the arguments", function(t)
+    local moved = { { status = 301, body = "", location = addresses()[1] .. "/v1/status" } }
+    local proxy <close> = support.proxy(
+      c,
+      function(_, forward) return table.remove(moved) or forward() end
+    )
+    assert.equal(1, t.start("command", "add", { name = t.name }, nil, proxy.url):await "result")
+  end)
+
+  scenario("rejects a misspelled option", function(t)
+    local driver = t.start("command", "add", { name = t.name }, { idempotency_key = "k" })
+    assert.equal(1, cluster.wait(driver.process))
+    assert.matches("idempotency_key", driver:output())
+  end)
+
+  -- ---- feeds ----
+
+  scenario("reads a feed in pages that fit, and resumes within a command's rows", function(t)
+    ask("command/add", { name = t.name, times = 505 })
+    ask("command/add", { name = t.name, times = 3, size = 400000 })
+    local feed = t.start("feed", "events", { name = t.name })
+    assert.equal(508, feed:await("row", 508)[1])
+    local resumed = t.start(
+      "feed",
+      "events",
+      { name = t.name },
+      { cursor = feed:await("row", 3)[2] }
+    )
+    assert.equal(4, resumed:await "row"[1])
+    assert.equal("bad_feed", t.start("feed", "count", { name = t.name }):await "error".code)
+  end)
+
+  -- ---- locks ----
+
+  scenario("waits for a lock that has the same label, and gets a higher token", function(t)
+    local proxy <close> = support.proxy(c)
+    local options = { ttl = 600, owner = "same" }
+    local first = t.start("lock", t.name, nil, options)
+    local token = first:await "token"
+    local second = t.start("lock", t.name, nil, options, proxy.url)
+    assert.equal("held", t.start("lock", t.name, nil, { wait = 0.01 }):await "error".code)
+    await_requests(proxy, "locks.holder", 2)
+    assert.same({}, second:events "token")
+    first:open_gate()
+    first:await "released"
+    first:join()
+    assert.is_true(second:await "token" > token)
+  end)
+
+  -- A stalled machine may lose a short lease, or report that late. So the lease is doubled until
+  -- the run shows what a faulty client would never show.
+  scenario("renews a lock, and reports its loss before the lease ends #threads", function(t)
+    local function is_shown(ttl)
+      local name, granted = unique(), 0
+      local proxy <close> = support.proxy(c, function(_, forward)
+        granted = granted + 1
+        return granted <= 3 and forward() or nil
+      end)
+      local holder = t.start("lock", name, nil, { ttl = ttl }, proxy.url)
+      assert.equal("lock_lost", holder:await "lost")
+      local lease = ask("query/locks.holder", { name = name })
+      return granted > 3 and type(lease) == "table" and lease.token == holder:await "token"
+    end
+    assert.is_true(is_shown(1) or is_shown(4) or is_shown(16))
+  end)
+
+  scenario("loses a lock that was released for it, and does not take it again", function(t)
+    local proxy <close> = support.proxy(c, function(request, forward)
+      local response, args =
+        forward(), { name = t.name, owner = json.decode(request.body).owner }
+      c:http(c:leader(), "POST", "/v1/command/locks.release", json.encode(args))
+      return response
+    end)
+    assert.equal("lock_lost", t.start("lock", t.name, nil, { ttl = 1 }, proxy.url):await "lost")
+  end)
+
+  scenario("renews a lock whose grant was slow, even without time to wait", function(t)
+    local proxy <close> = support.proxy(c, function(_, forward)
+      cluster.sleep(50)
+      return forward()
+    end)
+    cluster.wait(t.start("lock", t.name, nil, { ttl = 0.01, wait = 0 }, proxy.url).process)
+    assert.equal(2, count_requests(proxy, "locks.acquire"))
+  end)
+
+  scenario("releases a lock that it may have acquired when it gives up", function(t)
+    local is_granted = false
+    local proxy <close> = support.proxy(c, function(request, forward)
+      if request.path:find "release" then return forward() end
+      if is_granted then return error_response(401, "unauthorized") end
+      is_granted = forward()
+      return false
+    end)
+    local driver = t.start("lock", t.name, nil, { ttl = 600, wait = 0 }, proxy.url)
+    cluster.wait(driver.process)
+    assert.equal("timeout", driver:await "error".code)
+    t.start("lock", t.name, nil, { ttl = 600, wait = 0 }):await "token"
+  end)
+
+  cluster.it("keeps a lock when a forked child leaves its `with` block, in Python", function()
+    local order = { verb = "fork", name = unique(), addresses = addresses() }
+    local driver <close> = support.driver("python", folder, order)
+    driver:join()
+    assert.same(
+      { { false, true }, { true } },
+      { driver:events "held", driver:events "released" }
+    )
+  end)
+
+  -- ---- workers ----
+
+  scenario("reports results, rejections, failures, timeouts and unusable results", function(t)
+    local once = { attempts = 1 }
+    local retried, rejected =
+      call(t, { fail = 2 }, { retry_ms = 1 }), call(t, { reject = "no" })
+    local failures = {
+      [call(t, { fail = 1 }, once)] = "broken",
+      [call(t, { cycle = true }, once)] = "cannot be sent",
+      [call(t, { depth = 23 }, once)] = "cannot be sent",
+      [call(t, { unprintable = true }, once)] = "cannot be converted to text",
+      [call(t, { garbled = true }, once)] = "garbled",
+      [call(t, { size = 300000 }, once)] = "262144 are allowed",
+      [call(t, { size = 66000 }, once)] = "cannot be sent", -- the node rejects the whole request
+      [call(t, { wait = true }, { attempts = 1, timeout_ms = 50 })] = "timeout_ms of 50",
+    }
+    if t.client ~= "lua" then -- Lua has no larger integers, and sends NaN exactly.
+      failures[call(t, { bits = 63 }, once)] = "64 bits"
+      failures[call(t, { set = true }, once)] = "cannot be sent"
+      failures[call(t, { nan = true }, once)] = "cannot be sent"
+    end
+    t.start("worker", t.name)
+    assert.equal(3, outcome(retried))
+    assert.same({ "no", 7 }, { outcome(rejected).code, outcome(rejected).detail })
+    for id, reason in pairs(failures) do
+      assert.matches(reason, outcome(id).message)
+    end
+  end)
+
+  scenario(
+    "renews a slow action's lease, and cancels it with its workflow #threads",
+    function(t)
+      local proxy <close> = support.proxy(c)
+      local id = call(t, { wait = true })
+      local worker = t.start("worker", t.name, nil, { lease = 1 }, proxy.url)
+      await_requests(proxy, '"renew"', 2)
+      ask("command/flows.cancel", { id = id, force = true })
+      worker:await "cancelled"
+    end
+  )
+
+  scenario(
+    "cancels an action with a concurrency limit if it cannot renew its lease",
+    function(t)
+      local worker
+      local proxy <close> = support.proxy(
+        c,
+        function(_, forward) return not worker:events "began"[1] and forward() end
+      )
+      t.name = t.client
+      call(t, { wait = true })
+      worker = t.start("worker", t.name, nil, { lease = 0.5 }, proxy.url)
+      worker:await "cancelled"
+    end
+  )
+
+  scenario("runs `concurrency` actions, and finishes them at a stop #threads", function(t)
+    local ids, concurrency = {}, t.client == "lua" and 1 or 3
+    local worker = t.start("worker", t.name, nil, { concurrency = concurrency, grace = 600 })
+    for i = 1, concurrency do
+      ids[i] = call(t, { wait = true, stop = i == concurrency or nil })
+      worker:await("began", i)
+    end
+    call(t, { fail = 0 })
+    worker:open_gate()
+    worker:join()
+    assert.equal(concurrency, #worker:events "began")
+    for _, id in ipairs(ids) do
+      assert.equal(1, ask("query/flows.get", { id = id }).result)
+    end
+  end)
+
+  scenario("loses no job with a response or a session, and releases one at a stop", function(t)
+    local sent = 0
+    local proxy <close> = support.proxy(c, function(request, forward)
+      if not request.path:find "%.work" then return forward() end
+      sent = sent + 1
+      if sent == 1 then
+        c:http(c:leader(), "DELETE", "/v1/sessions/" .. request.headers["moonclave-session"])
+      end
+      local response = forward()
+      return sent ~= 2 and response
+    end)
+    for _, body in ipairs { { fail = 0 }, { wait = true, stop = true } } do
+      ask("command/" .. t.client .. ".push", { body = body, attempts = 1 })
+    end
+    local options = { module = t.client, concurrency = 1, lease = 600, grace = 0 }
+    t.start("worker", "job", nil, options, proxy.url):join()
+    assert.same(
+      { pushed = 2, done = 1, ready = 1, dead = 0 },
+      ask("query/" .. t.client .. ".counts", {})
+    )
+  end)
+
+  scenario(
+    "ends a worker after an error that no retry can fix #threads",
+    function(t)
+      assert.equal(
+        "no_such_command",
+        t.start("worker", "job", nil, { module = "typo" }):await "error".code
+      )
+    end
+  )
+
+  scenario("leaves a silent node before a lease of the app's length ends", function(t)
+    local proxy <close> = support.proxy(c)
+    local id = call(t, { wait = true }, { lease_ms = 2000 })
+    local worker = t.start("worker", t.name, nil, nil, proxy.url)
+    await_requests(proxy, '"renew"', 1)
+    worker:open_gate()
+    outcome(id)
+    local seconds = {}
+    for _, request in ipairs(proxy.requests) do
+      local kind = request.body:match '"(renew)"' or request.body:match '"(result)"' or "other"
+      seconds[kind] = seconds[kind] or tonumber(request.path:match "timeout=([^&]+)")
+    end
+    assert.is_true(seconds.renew <= 1 and seconds.result <= 1, json.encode(seconds))
+  end)
+
+  scenario("ends at Ctrl-C during an action", function(t)
+    call(t, { wait = true })
+    local worker = t.start("worker", t.name)
+    worker:await "began"
+    cluster.signal(worker.process, "sigint")
+    cluster.eventually(
+      "the worker reacts",
+      function() return worker.process.exited or worker:events "began"[2] end
+    )
+    assert.equal(1, #worker:events "began")
+  end)
+
+  it("reports an action that has blocked beyond the grace period, in Lua", function()
+    local client = require "moonclave_client".connect { addresses = { "http://a" } }
+    local now, last, worker = 0, nil, nil
+    local calls =
+      { { action = "job", key = "k", attempt = 1, lease_ms = 1e6, timeout_ms = 1e6 } }
+    client.host = { now = function() return now end }
+    function client.host.post(_, request)
+      last = request.body
+      return 200, json.encode { session = 1, rejected = {}, calls = now == 0 and calls or {} }
+    end
+    worker = client:worker {
+      job = function()
+        worker:stop()
+        now = 60
+        return "late"
+      end,
+    }
+    worker:run()
+    assert.matches('"result":"late"', last)
+  end)
+
+  -- ---- failures of the cluster ----
+
+  scenario("rejects a cursor from before a restore, and offers one for new rows", function(t)
+    local args = { name = t.name }
+    local function operate(...)
+      local code, text = cluster.moonclave(...)
+      assert.equal(0, code, text)
+    end
+    local file, address = folder .. "/backup", "--addr=" .. c:address "n1"
+    ask("command/add", args)
+    t.together(function() operate("backup", file, address) end)
+    ask("command/add", args)
+    local first = t.start("feed", "events", args)
+    first:await("row", 2)
+    t.together(function() operate("restore", file, address, "--yes") end)
+    ask("command/add", args)
+    local err = first:await "error"
+    assert.same({ "cursor_invalid", 2 }, { err.code, #first:events "row" })
+    assert.equal(2, t.start("feed", "events", args, { cursor = err.cursor }):await "row"[1])
+  end)
+
+  scenario("loses and repeats nothing when its node, the leader, is killed", function(t)
+    local args, slow = { name = t.name }, call(t, { wait = true })
+    local live, feed = t.start("live", "count", args), t.start("feed", "events", args)
+    local lock = t.start("lock", t.name, nil, { ttl = 600 })
+    local worker = t.start("worker", t.name, nil, { lease = 600 })
+    live:await "result"
+    lock:await "token"
+    worker:await "began"
+    t.together(function() end) -- Busy writers would delay the start of the other drivers.
+    local writer = t.start("repeat", "add", args)
+    feed:await("row", 3)
+    t.together(function() c:kill(c:leader()) end)
+    writer:await("result", #writer:events "result" + 5)
+    for _, driver in ipairs { writer, lock, worker } do
+      driver:open_gate()
+    end
+    writer:join()
+
+    local total = ask("query/count", args)
+    feed:await("row", total)
+    local results, rows = writer:events "result", feed:events "row"
+    assert.same({ total, total }, { #results, #rows })
+    for n = 1, total do
+      assert(results[n] == n and rows[n][1] == n, "a gap or a repeat at " .. n)
+    end
+    local counts = cluster.eventually("the live query has the total", function()
+      local seen = live:events "result"
+      return seen[#seen] == total and seen
+    end)
+    for i = 2, #counts do
+      assert.is_true(counts[i] > counts[i - 1])
+    end
+    lock:await "released"
+    assert.same({ 1, 1 }, { outcome(slow), outcome(call(t, { fail = 0 })) })
+  end)
+end)
