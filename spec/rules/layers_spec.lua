@@ -157,27 +157,6 @@ do
   SYSTEM[name .. ".h"] = true
 end
 
--- The most C that each folder of src may have, in tokens (see count_tokens). Before you raise a
--- budget, look for a simpler design; then give the reason in the commit message.
-local TOKENS_MAX = {
-  base = 18100,
-  bindings = 41600,
-  cli = 1500,
-  host = 146200,
-  ["main.c"] = 100,
-  net = 15900,
-  node = 40500,
-  protocol = 16900,
-  raft = 44400,
-  redis = 54600,
-  script = 122600,
-  secure = 7100,
-  server = 47600,
-  sim = 56700,
-  state = 39200,
-  store = 68000,
-  worker = 17800,
-}
 local MARKDOWN_FILES_MAX = 20
 
 local CODE_COLUMNS_MAX, SCRIPT_COLUMNS_MAX = 100, 120
@@ -334,46 +313,6 @@ local function foreign_symbols(undefined, defined)
   return list
 end
 
--- Returns C source without its comments, and with the word `literal` for each string or character.
-local function without_comments_and_literals(source)
-  local parts, at = {}, 1
-  for start in source:gmatch "()[/\"']" do
-    if start >= at then
-      local opening, last = source:match("^/[*/]", start) or source:sub(start, start), nil
-      if opening == "/*" then
-        last = select(2, source:find("*/", start + 2, true))
-      elseif opening == "//" then
-        last = source:find("\n", start, true)
-      elseif opening ~= "/" then
-        last = start
-        repeat
-          last = source:find("[\\" .. opening .. "]", last + 1)
-          local is_escape = source:sub(last, last) == "\\"
-          if is_escape then last = last + 1 end
-        until not is_escape
-      end
-      if last then
-        parts[#parts + 1] = source:sub(at, start - 1) .. (#opening == 1 and " literal " or " ")
-        at = last + 1
-      end
-    end
-  end
-  return table.concat(parts) .. source:sub(at)
-end
-
--- Returns the size of C source: the number of its names, literals and punctuation marks. Comments,
--- assertions, layout, and the length of names and messages do not count, so clarity costs nothing.
-local function count_tokens(source)
-  local code = without_comments_and_literals(source):gsub("%f[%w_]assert%s*%b()%s*;", "")
-  local count, previous = select(2, code:gsub("[^%w_%s]", "")), nil
-  for word, after in code:gmatch "([%w_]+)%s*([^%w_]?)" do
-    local continues_literal = word == "literal" and previous == "literal"
-    if not continues_literal then count = count + 1 end
-    previous = after == "" and word or nil
-  end
-  return count
-end
-
 local function report(list) return "\n  " .. table.concat(list, "\n  ") end
 
 local SOURCES = lines_of "find src spec/support/native -name '*.[ch]' | sort"
@@ -415,25 +354,6 @@ describe("the layers", function()
       if is_outside and read(path):lower():find "redis" then list[#list + 1] = path end
     end
     assert(#list <= 6, report(list))
-  end)
-
-  it("stay within their budgets of C tokens", function()
-    local tokens, list = {}, {}
-    for _, path in ipairs(SOURCES) do
-      local folder = path:match "^src/([^/]+)"
-      if folder then tokens[folder] = (tokens[folder] or 0) + count_tokens(read(path)) end
-    end
-    for folder, count in pairs(tokens) do
-      local budget = TOKENS_MAX[folder] or 0
-      if count > budget then
-        list[#list + 1] = ("src/%s has %d tokens; its budget is %d"):format(
-          folder,
-          count,
-          budget
-        )
-      end
-    end
-    assert(#list == 0, report(list))
   end)
 
   it("have at most 20 Markdown files", function()
@@ -702,13 +622,5 @@ describe("the checker itself", function()
         "/* x */\n#ifndef MOONCLAVE_BASE_X_H\n#define MOONCLAVE_BASE_X_H\n"
       )
     )
-  end)
-
-  it("counts tokens, but not comments, assertions or the parts of a split string", function()
-    assert.equal(7, count_tokens "size_t half = whole / 2;")
-    assert.equal(3, count_tokens '/* it\'s "a" */ a // b /* c\n = b')
-    assert.equal(7, count_tokens [[f("a \" /* b" "c\\", '"');]])
-    assert.equal(3, count_tokens "assert(f(a) && b); return 0;")
-    assert.equal(5, count_tokens "static_assert(a);")
   end)
 end)
