@@ -10,6 +10,7 @@
 --
 -- Nothing here waits for a fixed time: each wait is for a condition, with a limit that is only
 -- reached if something hangs.
+local shell = require "support.shell"
 local uv = require "luv"
 
 local M = {}
@@ -170,21 +171,7 @@ function M.folder()
   return assert(uv.fs_mkdtemp((os.getenv "TMPDIR" or "/tmp") .. "/moonclave-spec-XXXXXX"))
 end
 
-function M.remove(path)
-  local stat = uv.fs_lstat(path)
-  if not stat then return end
-  if stat.type == "directory" then
-    local scan = uv.fs_scandir(path)
-    while scan do
-      local name = uv.fs_scandir_next(scan)
-      if not name then break end
-      M.remove(path .. "/" .. name)
-    end
-    uv.fs_rmdir(path)
-  else
-    uv.fs_unlink(path)
-  end
-end
+M.remove = shell.remove
 
 -- Calls `body` with a new folder, and removes the folder afterwards, also after an error.
 function M.in_folder(body)

@@ -1,4 +1,6 @@
 -- Shell commands, files and temporary folders for specs.
+local uv = require "luv"
+
 local M = {}
 
 -- Runs a command. Returns its exit code and its output.
@@ -70,12 +72,45 @@ function M.write(path, text)
   file:close()
 end
 
+-- Creates a folder, and its parents if they are missing.
+function M.make_folders(path)
+  if path == "" or uv.fs_stat(path) then return end
+  M.make_folders(path:match "^(.*)/" or "")
+  assert(uv.fs_mkdir(path, tonumber("777", 8)))
+end
+
+-- Writes a table of texts by their relative paths below a folder, and creates the missing folders.
+function M.write_files(folder, files)
+  M.make_folders(folder)
+  for path, text in pairs(files) do
+    M.make_folders((folder .. "/" .. path):match "^(.*)/")
+    M.write(folder .. "/" .. path, text)
+  end
+end
+
+-- Removes a file, or a folder with everything in it. The path need not exist.
+function M.remove(path)
+  local stat = uv.fs_lstat(path)
+  if not stat then return end
+  if stat.type == "directory" then
+    local scan = uv.fs_scandir(path)
+    while scan do
+      local name = uv.fs_scandir_next(scan)
+      if not name then break end
+      M.remove(path .. "/" .. name)
+    end
+    uv.fs_rmdir(path)
+  else
+    uv.fs_unlink(path)
+  end
+end
+
 -- Returns a new temporary folder, which a `<close>` variable removes. Its name contains a space,
 -- and its path has no symbolic links.
 function M.folder()
-  local path = M.must 'cd "${TMPDIR:-/tmp}" && mktemp -d "$(pwd -P)/moonclave spec XXXXXX"'
-    :sub(1, -2)
-  local function remove() M.run("rm -rf '%s'", path) end
+  local parent = assert(uv.fs_realpath(os.getenv "TMPDIR" or "/tmp"))
+  local path = assert(uv.fs_mkdtemp(parent .. "/moonclave spec XXXXXX"))
+  local function remove() M.remove(path) end
   return setmetatable(
     { path = path, remove = remove },
     { __close = remove, __tostring = function() return path end }
@@ -92,7 +127,7 @@ function M.tree(path)
 end
 
 -- The absolute paths of the build folder and the program.
-M.here = M.must "pwd -P":sub(1, -2)
+M.here = uv.cwd()
 M.build = os.getenv "MOONCLAVE_BUILD" or "build"
 if not M.build:match "^/" then M.build = M.here .. "/" .. M.build end
 M.program = M.build .. "/moonclave"

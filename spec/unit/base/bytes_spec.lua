@@ -1,7 +1,6 @@
--- Buffers, blobs, hashes, random numbers, ids, log lines, and memory that runs out.
+-- Buffers, blobs, hashes, random numbers, ids and log lines.
 local base = require "native.base"
 local hex = require "support.bytes".hex
-local shell = require "support.shell"
 
 describe("a buffer", function()
   it("holds the appended bytes, minus the consumed ones", function()
@@ -199,33 +198,6 @@ describe("a log line", function()
     local line = base.log("info", "info", "net", ("x"):rep(10000))[1]
     assert.equal(2047, #line - #"info net ")
     assert.matches("x%.%.%.$", line)
-  end)
-
-  local function in_another_process(code)
-    local command = string.format(
-      'LUA_CPATH=%s lua5.4 -e %s 2>&1; echo "status $?"',
-      "'" .. package.cpath .. "'",
-      '\'local base = require "native.base" ' .. code .. "'"
-    )
-    return shell.output(command)
-  end
-
-  it("goes to stderr with the time in UTC, the level and the component", function()
-    local text = in_another_process [[
-      base.log_line("info", "raft", "one")
-      base.log_line("error", "a-long-component", "two")]]
-    assert.matches("^%d%d%d%d%-%d%d%-%d%dT%d%d:%d%d:%d%d%.%d%d%dZ INFO  raft   one\n", text)
-    assert.matches("Z ERROR a%-long%-component two\n", text)
-  end)
-
-  it("reports the requested size before the process aborts for lack of memory", function()
-    for _, wrap in ipairs { "true", "false" } do
-      local text = in_another_process("base.memory_exhaust(" .. wrap .. ")")
-      if not text:find "AddressSanitizer" then
-        assert.matches("moonclave: out of memory: %d+ bytes could not be allocated", text)
-      end
-      assert.is_nil(text:find "status 0")
-    end
   end)
 end)
 

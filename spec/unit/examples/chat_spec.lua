@@ -25,15 +25,13 @@ local function person(c, name)
 end
 
 describe("the chat example", function()
-  it(
-    "has at most 246 lines of Lua, as the formatter lays it out",
-    function()
-      assert.is_true(
-        tonumber((shell.must "cd examples/chat && cat fsm.lua api.lua config.lua | wc -l"))
-          <= 246
-      )
+  it("has at most 246 lines of Lua, as the formatter lays it out", function()
+    local lines = 0
+    for _, file in ipairs { "fsm.lua", "api.lua", "config.lua" } do
+      lines = lines + select(2, shell.read("examples/chat/" .. file):gsub("\n", ""))
     end
-  )
+    assert.is_true(lines <= 246)
+  end)
 
   it("signs people up and in, and limits password guesses", function()
     local c <close> = new_cluster()

@@ -85,13 +85,8 @@ describe("api.lua in the test kit", function()
   local function start(api, options, files)
     apps, options = apps + 1, options or {}
     options.app = folder.path .. "/" .. apps
-    shell.must("mkdir '%s'", options.app)
-    shell.write(options.app .. "/fsm.lua", FSM)
-    if api then shell.write(options.app .. "/api.lua", api) end
-    for path, text in pairs(files or {}) do
-      shell.must("mkdir -p \"$(dirname '%s/%s')\"", options.app, path)
-      shell.write(options.app .. "/" .. path, text)
-    end
+    shell.write_files(options.app, { ["fsm.lua"] = FSM, ["api.lua"] = api or nil })
+    shell.write_files(options.app, files or {})
     return sim.cluster(options)
   end
 

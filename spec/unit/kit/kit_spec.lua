@@ -1,6 +1,5 @@
 -- The test kit, used as in the spec of an app.
 local merged = require "support.merged"
-local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
 local function kv(options)
@@ -370,16 +369,6 @@ describe("a cluster of the test kit", function()
 end)
 
 describe("assert.linearizable", function()
-  it("is not registered in plain Lua, where the kit also sets no globals", function()
-    local pipe =
-      assert(io.popen [[lua5.4 -e 'local before = {} for k in pairs(_G) do before[k] = true end
-      require "moonclave.sim"
-      for k in pairs(_G) do if not before[k] then print("a global " .. k) end end
-      print(package.loaded.luassert)' 2>&1]])
-    assert.equal("nil\n", pipe:read "a")
-    pipe:close()
-  end)
-
   it("needs a history and a model, and accepts a model as its second argument", function()
     assert.error_matches(function() assert.linearizable {} end, "needs a model")
     assert.error_matches(function() assert.linearizable(7) end, "takes a history")
@@ -400,15 +389,5 @@ describe("sim.check", function()
       1,
       true
     )
-  end)
-end)
-
-describe("the users of a sim.lua", function()
-  it("reach the app and the model, in `sim` and in `check`", function()
-    assert.matches(
-      " 0 violations",
-      shell.must("'%s' sim spec/support/inboxes --seeds 1", shell.program)
-    )
-    assert.matches(" 0 findings", shell.must("'%s' check spec/support/inboxes", shell.program))
   end)
 end)

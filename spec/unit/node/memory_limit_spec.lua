@@ -1,18 +1,15 @@
 -- How much memory a node may use: the machine's memory, or less if control groups limit it.
-local cluster = require "support.cluster"
+local shell = require "support.shell"
 local threads = require "native.threads"
 
 local MIB = 1 << 20
 
 -- Returns the allowed memory on a fake root file system that has these files.
 local function allowed(files)
-  local folder = cluster.folder()
-  for path, text in pairs(files) do
-    os.execute(("mkdir -p '%s/%s'"):format(folder, path:match "^(.*)/"))
-    cluster.write_file(folder .. "/" .. path, text)
-  end
+  local folder = shell.folder().path
+  shell.write_files(folder, files)
   local bytes = threads.memory_allowed(folder)
-  cluster.remove(folder)
+  shell.remove(folder)
   return bytes
 end
 

@@ -4,15 +4,9 @@ local fsm = require "native.machine"
 local shell = require "support.shell"
 
 local function folder(files)
-  local root = os.tmpname()
-  os.remove(root)
-  assert(os.execute(("mkdir -p '%s'"):format(root)))
-  for path, contents in pairs(files) do
-    local parent = path:match "^(.*)/"
-    if parent then assert(os.execute(("mkdir -p '%s/%s'"):format(root, parent))) end
-    shell.write(root .. "/" .. path, contents)
-  end
-  return root, function() os.execute(("rm -rf '%s'"):format(root)) end
+  local root = shell.folder()
+  shell.write_files(root.path, files)
+  return root.path, root.remove
 end
 
 describe("a bundle", function()

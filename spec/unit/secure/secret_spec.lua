@@ -1,12 +1,13 @@
 -- The cluster's secret: its file, and the keys and tokens that are derived from it.
 local secure = require "native.secure"
 local shell = require "support.shell"
+local uv = require "luv"
 
 local function read(text, mode)
   local folder <close> = shell.folder()
   local path = folder.path .. "/secret"
   shell.write(path, text)
-  shell.must("chmod %s '%s'", mode or "600", path)
+  assert(uv.fs_chmod(path, tonumber(mode or "600", 8)))
   return path, secure.read(path)
 end
 
@@ -51,7 +52,7 @@ describe("a secret file", function()
         "usage",
         "the secret file FILE is accessible to other users (mode 640): chmod 600 FILE",
       }, { rejected(secret, "640") })
-      local as_root = shell.must "id -u; id -g":find "^0\n0" ~= nil -- as systemd lends a credential
+      local as_root = uv.getuid() == 0 and uv.getgid() == 0 -- as systemd lends a credential
       assert.equal(as_root, select(2, read(secret, "440")) ~= nil)
       assert.same(
         { "usage", "FILE: more than 8 secrets: remove those that no node uses any more" },

@@ -1,12 +1,13 @@
 -- TLS with pre-shared keys derived from the cluster's secret. Both ends run in memory.
 local secure = require "native.secure"
 local shell = require "support.shell"
+local uv = require "luv"
 
 local function secrets_of(...)
   local folder <close> = shell.folder()
   local path = folder.path .. "/secret"
   shell.write(path, table.concat({ ... }, "\n"))
-  shell.must("chmod 600 '%s'", path)
+  assert(uv.fs_chmod(path, tonumber("600", 8)))
   return assert(secure.read(path))
 end
 

@@ -1,4 +1,5 @@
 -- Tests that an inspection reports a data folder as intact exactly when the store can open it.
+local shell = require "support.shell"
 local support = require "support.store"
 local store = require "native.store"
 local cluster = require "support.cluster"
@@ -70,7 +71,7 @@ describe("an inspection of a data folder", function()
     it("agrees with a real start after a " .. (killed and "kill" or "clean stop"), function()
       local top = cluster.folder()
       local folder = top .. "/n1"
-      assert(os.execute("mkdir " .. folder))
+      shell.make_folders(folder)
       local image = image_of(killed)
       assert.is_true(compare(folder, image, "untouched"))
       local random, damaged = 1, 0

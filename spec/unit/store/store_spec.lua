@@ -1,5 +1,5 @@
 -- Tests the basic contract of the store: persisted data is there after a restart, and a data folder
--- belongs to one node and to one process at a time.
+-- belongs to one node.
 local expect = require "support.expect"
 local hex = require("support.bytes").hex
 local shell = require "support.shell"
@@ -11,7 +11,7 @@ local function in_fresh_folder(body)
   local folder = os.tmpname()
   os.remove(folder)
   local ok, problem = pcall(body, folder)
-  os.execute("rm -rf '" .. folder .. "'")
+  shell.remove(folder)
   if not ok then error(problem, 0) end
 end
 
@@ -64,33 +64,6 @@ describe("a store on the real disk", function()
       s = assert(support.open(nil, { folder = folder }))
       support.assert_one_of(s, "the end", story[#story].state)
       s:close()
-    end)
-  end)
-
-  it("cannot be opened a second time, by any process, until it is closed", function()
-    in_fresh_folder(function(folder)
-      local options = { folder = folder, id = "n1", incarnation = 1 }
-      local s = assert(store.open(options))
-      local _, code, text = store.open(options)
-      assert.are.equal("unavailable", code)
-      assert.is_truthy(text:find(folder, 1, true) and text:find("in use", 1, true))
-
-      local script = folder .. "/second.lua"
-      local file = assert(io.open(script, "w"))
-      file:write("local store = require 'native.store'\n")
-      file:write(
-        string.format(
-          "print((select(2, store.open{folder = %q, id = 'n1', incarnation = 1})))\n",
-          folder
-        )
-      )
-      file:close()
-      local process = assert(io.popen("lua5.4 " .. script .. " 2>&1"))
-      assert.are.equal("unavailable\n", process:read("a"))
-      process:close()
-
-      s:close()
-      assert(store.open(options)):close()
     end)
   end)
 

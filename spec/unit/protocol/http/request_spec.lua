@@ -1,7 +1,7 @@
 -- Parses HTTP requests. However the bytes are split, the result is the same requests or the same
 -- rejection.
 local http = require "native.http"
-local shell = require "support.shell"
+local unhex = require "support.bytes".unhex
 
 local LIMITS = { head_bytes_max = 4096, body_bytes_max = 1000 }
 
@@ -279,13 +279,22 @@ describe("the HTTP parser's limits", function()
 end)
 
 describe("a request body compressed with gzip", function()
-  local function gzip(text)
-    local path = os.tmpname()
-    shell.write(path, text)
-    local packed = shell.output("gzip -nc " .. path)
-    os.remove(path)
-    return packed
-  end
+  -- The output of `gzip -n` for some texts, after the header that they all have.
+  local COMPRESSED = {
+    [""] = "03000000000000000000",
+    a = "4b040043beb7e801000000",
+    one = "cbcf4b0500f1866c7a03000000",
+    two = "2b29cf0700668aca1103000000",
+    something = "2bcecf4d2dc9c8cc4b0700fb31da0909000000",
+    ["in chunks"] = "cbcc5348ce28cdcb2e060052cd9a6a09000000",
+    ['{"a":1}'] = "ab564a54b232ac0500afac1b5607000000",
+    [("x"):rep(1000)] = "aba81805a360140c770000e6c9413be8030000",
+    [("x"):rep(1001)] = "aba81805a360140c7b000007108ec5e9030000",
+    [("x"):rep(200000)] = "edc13101000000c2a0da8b6f067fa0"
+      .. ("00"):rep(193)
+      .. "80d7007202bf51400d0300",
+  }
+  local function gzip(text) return unhex("1f8b0800000000000003" .. COMPRESSED[text]) end
 
   local function with(encoding, body)
     return string.format(

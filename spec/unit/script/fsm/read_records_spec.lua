@@ -19,12 +19,12 @@ return fsm]],
 
 describe("the read record of another history", function()
   local folder
-  before_each(function() folder = shell.must("mktemp -d"):match "%S+" end)
-  after_each(function() shell.must("rm -r '%s'", folder) end)
+  before_each(function() folder = shell.folder().path end)
+  after_each(function() shell.remove(folder) end)
 
   -- Returns a file with these commands from entry 2 on, and the machine that has applied them.
   local function history(value, ...)
-    shell.must("mkdir '%s/%s'", folder, value)
+    shell.make_folders(folder .. "/" .. value)
     local file, machine = sql_file.new(folder .. "/" .. value), fsm.new()
     assert.equal("ok", machine:load(APP, {}, { index = 1 }))
     local batches = { machine:batch(1) }

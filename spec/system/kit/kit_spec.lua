@@ -1,0 +1,24 @@
+-- The test kit outside of busted: in plain Lua, and in the program.
+local shell = require "support.shell"
+
+describe("assert.linearizable", function()
+  it("is not registered in plain Lua, where the kit also sets no globals", function()
+    local pipe =
+      assert(io.popen [[lua5.4 -e 'local before = {} for k in pairs(_G) do before[k] = true end
+      require "moonclave.sim"
+      for k in pairs(_G) do if not before[k] then print("a global " .. k) end end
+      print(package.loaded.luassert)' 2>&1]])
+    assert.equal("nil\n", pipe:read "a")
+    pipe:close()
+  end)
+end)
+
+describe("the users of a sim.lua", function()
+  it("reach the app and the model, in `sim` and in `check`", function()
+    assert.matches(
+      " 0 violations",
+      shell.must("'%s' sim spec/support/inboxes --seeds 1", shell.program)
+    )
+    assert.matches(" 0 findings", shell.must("'%s' check spec/support/inboxes", shell.program))
+  end)
+end)
