@@ -1,0 +1,36 @@
+-- The size of every search. The environment variable MOONCLAVE_DEPTH chooses it:
+--
+--   quick     the default
+--   deep      as `scripts/test --all` does
+--   10        ten times as deep as that
+--   seed=17   only this seed, in the searches that use depth.each_seed
+--
+-- `depth(quick, deep)` returns one of the two counts, or the multiple of `deep`:
+--
+--   for seed = 1, depth(10, 200) do ... end
+local setting = os.getenv "MOONCLAVE_DEPTH" or "quick"
+local factor = setting == "deep" and 1 or tonumber(setting:match "^[1-9]%d*$")
+local only_seed = tonumber(setting:match "^seed=(%d+)$")
+if not (setting == "quick" or factor or only_seed) then
+  local choices = "quick, deep, a factor such as 10, or a seed such as seed=17"
+  error(("MOONCLAVE_DEPTH is '%s', but must be %s"):format(setting, choices), 0)
+end
+
+local depth = {}
+
+-- True at the deep depth and beyond. Only such a search is sure to meet the rare situations.
+depth.is_deep = factor ~= nil
+
+-- Calls play(seed) for the seeds from 1 to `count`. An error says how to replay its seed. After a
+-- replay the rest of the test is skipped, because one seed cannot meet what all of them must.
+function depth.each_seed(count, play)
+  for seed = only_seed or 1, only_seed or count do
+    local ok, problem = xpcall(play, function(e) return debug.traceback(tostring(e), 2) end, seed)
+    if not ok then error(("replay with MOONCLAVE_DEPTH=seed=%d: %s"):format(seed, problem), 0) end
+  end
+  if only_seed then require("busted").pending(("seed %d alone has passed"):format(only_seed)) end
+end
+
+return setmetatable(depth, {
+  __call = function(_, quick, deep) return factor and factor * deep or quick end,
+})
