@@ -25,10 +25,18 @@ depth.is_deep = factor ~= nil
 -- replay the rest of the test is skipped, because one seed cannot meet what all of them must.
 function depth.each_seed(count, play)
   for seed = only_seed or 1, only_seed or count do
-    local ok, problem = xpcall(play, function(e) return debug.traceback(tostring(e), 2) end, seed)
-    if not ok then error(("replay with MOONCLAVE_DEPTH=seed=%d: %s"):format(seed, problem), 0) end
+    local ok, problem = xpcall(
+      play,
+      function(e) return debug.traceback(tostring(e), 2) end,
+      seed
+    )
+    if not ok then
+      error(("replay with MOONCLAVE_DEPTH=seed=%d: %s"):format(seed, problem), 0)
+    end
   end
-  if only_seed then require("busted").pending(("seed %d alone has passed"):format(only_seed)) end
+  if only_seed then
+    require("busted").pending(("seed %d alone has passed"):format(only_seed))
+  end
 end
 
 return setmetatable(depth, {
