@@ -34,7 +34,6 @@ files["scripts/bench/workflows/fsm.lua"] = { std = "fsm" }
 files["lua/moonclave/workflows"] = { std = "fsm", read_globals = { "debug" } }
 files["lua/moonclave/runner"] = { std = "fsm" }
 files["lua/moonclave/runner/worker.lua"] = { std = "lua54", read_globals = { "moonclave", "sleep" } }
-files["lua/moonclave/workflows/sim.lua"] = { std = "lua54" }
 files["examples/orders/sim.lua"] = { read_globals = { "count" } }
 files["lua/moonclave_client"] = { std = "min", read_globals = { "ngx", "vim", math = { fields = { "type" } } } }
 files["lua/moonclave_client/neovim.lua"] = { std = "luajit" }

@@ -1,4 +1,4 @@
--- Locks as leases. The module is lua/moonclave/locks/init.lua.
+-- Locks as leases. The shipped module does all the work.
 local fsm = require "moonclave.app" { version = 1 }
 
 fsm.use("locks", require "moonclave.locks")

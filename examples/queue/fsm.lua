@@ -1,4 +1,4 @@
--- A job queue. The module is lua/moonclave/queue/init.lua.
+-- A job queue. The shipped module does all the work.
 local fsm = require "moonclave.app" { version = 1 }
 
 fsm.use("queue", require "moonclave.queue")

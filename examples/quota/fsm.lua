@@ -1,4 +1,4 @@
--- Quotas that many servers share. The module is lua/moonclave/limiter/init.lua.
+-- Quotas that many servers share. The shipped module does all the work.
 local fsm = require "moonclave.app" { version = 1 }
 
 fsm.use("quota", require "moonclave.limiter")

@@ -1,5 +1,5 @@
 -- A membership policy: only servers with a zone may join. For functions that are not defined here,
--- the default policy applies (lua/moonclave/policy.lua): voters are spread over zones, and dead
+-- the default policy applies (moonclave.policy): voters are spread over zones, and dead
 -- servers are replaced before they are removed.
 local default = require "moonclave.policy"
 

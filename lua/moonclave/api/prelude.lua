@@ -104,7 +104,7 @@ end
 loaded["moonclave.cluster"] = library "moonclave/api/cluster.lua"(native, error_text)
 loaded["moonclave.http"] =
   library "moonclave/api/http.lua"(native.fetch, native.json, error_text)
-loaded["moonclave.api.attempts"], registry["moonclave.receive"] =
+loaded["moonclave.worker.attempts"], registry["moonclave.receive"] =
   library "moonclave/api/attempts.lua"(native)
 package.preload["moonclave.crypto"] = function()
   return library "moonclave/api/crypto.lua"(native)

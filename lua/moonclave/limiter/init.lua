@@ -64,6 +64,6 @@ return function(name, options)
     queries = queries,
     options = { "limit", "window_ms", "refund" },
     arguments = { take = take, used = { name = NAME } },
-    sim = "moonclave.limiter.sim",
+    sim = "moonclave.kit.workloads.limiter",
   }
 end

@@ -4,8 +4,13 @@
 -- An expiry cannot be extended after its time, so a timer deletes the lease instead. Timers may be
 -- late, so until then the time decides. The lease's field `fresh` expires at the planned end, which
 -- lets a query answer without ctx.time until then: reading that could cost a write to the log.
-local M =
-  { version = 1, commands = {}, queries = {}, options = {}, sim = "moonclave.locks.sim" }
+local M = {
+  version = 1,
+  commands = {},
+  queries = {},
+  options = {},
+  sim = "moonclave.kit.workloads.locks",
+}
 
 M.access = { end_lease = "internal" }
 

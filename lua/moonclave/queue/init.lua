@@ -118,7 +118,7 @@ return function(name, given)
     queries = {},
     api = limits.action and "moonclave.queue.api",
     access = { work = limits.action and "internal" },
-    sim = "moonclave.queue.sim",
+    sim = "moonclave.kit.workloads.queue",
   }
   runner.mount(M, worker_world, on_end)
   -- A worker that asked for any other action would wait for ever.

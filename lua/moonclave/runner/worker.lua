@@ -8,7 +8,7 @@
 -- The task only decides whether calls are taken. The attempts, the sender and the renewals run
 -- outside it, so that they continue after a deploy, a signal or a change of leader has cancelled
 -- it.
-local attempts = require "moonclave.api.attempts"
+local attempts = require "moonclave.worker.attempts"
 local cluster = require "moonclave.cluster"
 local run_action = require "moonclave.runner.action"
 local sleep = sleep -- the app may have a global of that name

@@ -248,7 +248,7 @@ return function(name, options)
     queries = queries,
     arguments = ARGUMENTS,
     options = { "commands", "timezones" },
-    sim = "moonclave.scheduler.sim",
+    sim = "moonclave.kit.workloads.scheduler",
     access = { run = "internal", wake = "internal" },
   }
 end

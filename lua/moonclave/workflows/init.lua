@@ -87,7 +87,7 @@ return function(name, given)
     access = {},
     exports = { define = define, versions = versions },
     api = "moonclave.workflows.api",
-    sim = "moonclave.workflows.sim",
+    sim = "moonclave.kit.workloads.workflows",
   }
   module.checks = {
     start = function(command)

@@ -136,7 +136,7 @@ function M.new(now_ms, files, loaded)
   local chunk = M.api_chunk "attempts"
   debug.setupvalue(chunk, 1, self.globals)
   local attempts, receive = chunk(native)
-  loaded["moonclave.api.attempts"] = attempts
+  loaded["moonclave.worker.attempts"] = attempts
   function self.drain(ms) receive(0, ms) end
   return self
 end

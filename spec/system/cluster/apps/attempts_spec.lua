@@ -5,7 +5,7 @@ local cluster = require "support.cluster"
 local json = require "moonclave.json"
 
 local API = [[
-local attempts = require "moonclave.api.attempts"
+local attempts = require "moonclave.worker.attempts"
 local started, ends = {}, moonclave.object {}
 local function path(name) return FOLDER .. "/" .. name end
 local function exists(name) return os.rename(path(name), path(name)) end

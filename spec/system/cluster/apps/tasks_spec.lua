@@ -60,7 +60,7 @@ describe("a task", function()
       1,
       [[
       function api.tasks.work(task)
-        local spawn = require "moonclave.api.attempts".spawn
+        local spawn = require "moonclave.worker.attempts".spawn
         local is_spinning, rounds = true, 0
         local function spin()
           rounds = rounds + 1

@@ -36,7 +36,7 @@ local flooding, full
 route("POST /flood", function()
   flooding = true
   for _ = 1, 65 do
-    require "moonclave.api.attempts".spawn(function()
+    require "moonclave.worker.attempts".spawn(function()
       while flooding and check(8) do end
       full = true
     end)
