@@ -27,7 +27,7 @@ files["lua/moonclave/scheduler/health.lua"] = { std = "fsm" }
 for _, file in ipairs { "scheduler/cron", "scheduler/times", "scheduler/webhooks", "scheduler/workflows", "timezones/init", "timezones/rules" } do
   files["lua/moonclave/" .. file .. ".lua"] = { std = "fsm" }
 end
-files["lua/moonclave/cli/new"] = { std = "+fsm+busted" }
+files["src/template"] = { std = "+fsm+busted" }
 files["scripts/bench/apps/tarantool.lua"] = { std = "luajit", read_globals = { "box" } }
 files["scripts/bench/apps/tpcb"] = { std = "fsm" }
 files["scripts/bench/workflows/fsm.lua"] = { std = "fsm" }

@@ -92,10 +92,10 @@ NATIVES      := $(patsubst spec/support/native/%.c,$(BUILD)/spec/native/%.so,$(w
                 $(BUILD)/spec/moonclave/simcore.so
 SIM_OBJ      := $(patsubst spec/support/%.c,$(BUILD)/%.o,$(wildcard spec/support/native/sim/*.c spec/support/native/sim/*/*.c))
 EXPLORE_OBJ  := $(patsubst spec/support/%.c,$(BUILD)/%.o,$(wildcard spec/support/native/explore/*.c))
-# Compiled into the program as they are: the Lua library, and the app for nodes that are started without one. The folders
-# are in the list because their times change when a file is removed.
-EMBEDDED     := $(sort $(shell find lua/moonclave examples/kv ! -name README.md ! -path examples/kv/sim.lua) \
-                  lua/moonclave/guide/README.md)
+# Compiled into the program as they are: the Lua library, the files that the program serves or writes, and the app for
+# nodes that are started without one. The folders are in the list because their times change when a file is removed.
+EMBEDDED_DIRS := lua/moonclave src/guide src/web src/template src/clients/javascript examples/kv
+EMBEDDED     := $(sort $(shell find $(EMBEDDED_DIRS) ! -name README.md ! -path examples/kv/sim.lua) src/guide/README.md)
 
 .PHONY: needs all program modules natives release static check test asan mutants fuzz bench compare-redis compare-lua \
         explore explore-mutants seeds soak reference format lint lint-lua lint-c lint-format clean help install uninstall
@@ -282,19 +282,20 @@ soak: all
 	@ulimit -n 4096; $(RUN_LUA) scripts/bench/soak.lua $(MINUTES)
 
 reference:
-	cd lua && lua5.4 -e 'io.write(dofile("moonclave/cli/docs/reference.lua").page "moonclave/meta")' >moonclave/guide/reference/lua-api.md
+	lua5.4 -e 'io.write(dofile("lua/moonclave/cli/docs/reference.lua").page "lua/moonclave/meta")' >src/guide/reference/lua-api.md
 	lua5.4 scripts/list-metrics.lua
 
 C_FILES = $(shell find src spec scripts -name '*.[ch]')
+LUA_DIRS = lua spec scripts examples src/template
 # scripts/deps --all installs StyLua.
 STYLUA ?= build/format/node_modules/.bin/stylua
 format:
 	@clang-format -i $(C_FILES)
-	@$(STYLUA) lua spec scripts examples
+	@$(STYLUA) $(LUA_DIRS)
 
 lint: lint-lua lint-c lint-format
 lint-lua:
-	luacheck --quiet lua spec scripts examples
+	luacheck --quiet $(LUA_DIRS)
 # cppcheck reads no system header by itself, and takes the operand of _Generic for a dereference.
 QUEUE_HEADER = $(firstword $(wildcard /usr/include/sys/queue.h /usr/include/*/sys/queue.h))
 lint-c:
@@ -303,7 +304,7 @@ lint-c:
 	    '--suppress=nullPointer:spec/support/native/sim/module.c' --error-exitcode=1 src spec/support/native
 lint-format:
 	@clang-format --dry-run --Werror $(C_FILES)
-	@$(STYLUA) --check lua spec scripts examples
+	@$(STYLUA) --check $(LUA_DIRS)
 
 # scripts/package/install knows what goes where; a folder that is set to nothing gets nothing.
 PUT = BUILD='$(BUILD)' DESTDIR='$(DESTDIR)' BINDIR='$(BINDIR)' LUADIR='$(LUADIR)' \

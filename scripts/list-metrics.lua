@@ -1,7 +1,7 @@
 -- Rewrites the table of metrics in the guide from lua/moonclave/monitor/metrics.lua.
 -- `make reference`
 -- runs this script in the root of the project.
-local PAGE = "lua/moonclave/guide/reference/monitoring.md"
+local PAGE = "src/guide/reference/monitoring.md"
 
 package.path = "lua/?.lua;" .. package.path
 

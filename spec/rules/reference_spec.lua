@@ -59,7 +59,7 @@ describe("the guide's reference", function()
     "is up to date with the annotations",
     function()
       assert(
-        reference.page(META) == shell.read "lua/moonclave/guide/reference/lua-api.md",
+        reference.page(META) == shell.read "src/guide/reference/lua-api.md",
         "out of date: run `make reference`"
       )
     end

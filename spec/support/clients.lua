@@ -13,13 +13,13 @@ function M.install(folder)
     shell.must("install -D '%s' '%s/%s'", path, folder, path)
   end
   shell.must(
-    "npm install --prefix '%s' --install-links --offline --no-audit '%s/lua/moonclave/web/client'",
+    "npm install --prefix '%s' --install-links --offline --no-audit '%s/src/clients/javascript'",
     folder,
     shell.here
   )
   -- pip builds inside the source folder, which other specs may be reading.
   shell.must(
-    "cp -r examples/clients/python '%s/source' && cd '%s' && rm -rf source/build && "
+    "cp -r src/clients/python '%s/source' && cd '%s' && rm -rf source/build && "
       .. "/usr/bin/python3 -m pip install --no-index --no-build-isolation --target python ./source",
     folder,
     folder
@@ -30,8 +30,8 @@ end
 function M.link(folder)
   shell.must(
     "cd '%s' && mkdir -p node_modules moonclave"
-      .. " && ln -sfn '%s/lua/moonclave/web/client' node_modules/moonclave"
-      .. " && ln -sf '%s'/examples/clients/python/moonclave/*.py moonclave",
+      .. " && ln -sfn '%s/src/clients/javascript' node_modules/moonclave"
+      .. " && ln -sf '%s'/src/clients/python/moonclave/*.py moonclave",
     folder,
     shell.here,
     shell.here

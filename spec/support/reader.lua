@@ -32,7 +32,7 @@ local UNITS = { us = "", ms = "", s = "", bytes = "", kB = "", MB = "" }
 
 -- Returns the path of a topic of the guide, such as "http".
 function reader.path(topic)
-  return (shell.must("ls lua/moonclave/guide/*/%s.md", topic):gsub("\n", ""))
+  return (shell.must("ls src/guide/*/%s.md", topic):gsub("\n", ""))
 end
 
 function reader.new(folder)

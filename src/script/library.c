@@ -105,7 +105,8 @@ bool library_read(const char *file, struct buffer *out)
     const char *name;
     struct slice text;
     if (source_folder(folder)) {
-        snprintf(path, sizeof path, "%s/%s", folder, file);
+        const bool is_outside = strncmp(file, "src/", 4) == 0;
+        snprintf(path, sizeof path, "%s/%s%s", folder, is_outside ? "../" : "", file);
         return library_read_path(path, SIZE_MAX, out);
     }
     for (const char *at = library_files; next_file(&at, &name, &text);) {
@@ -166,6 +167,11 @@ bool library_push(lua_State *L, const char *file)
     return true;
 }
 
+int library_text(lua_State *L)
+{
+    return push_text(L, luaL_checkstring(L, 1));
+}
+
 int library_chunk(lua_State *L)
 {
     return library_push(L, luaL_checkstring(L, 1));
@@ -219,12 +225,6 @@ const char *library_lua_release(void)
 
 /* ---- commands in Lua ---- */
 
-/* read(file) -> the text of a file of the library, or nothing */
-static int read_text(lua_State *L)
-{
-    return push_text(L, luaL_checkstring(L, 1));
-}
-
 static int run(lua_State *L)
 {
     const struct library_command *command = lua_touserdata(L, 1);
@@ -239,7 +239,7 @@ static int run(lua_State *L)
     lua_pushstring(L, command->program);
     lua_pushstring(L, command->module);
     if (!value_push_bytes(L, command->options)) return luaL_error(L, "the options are not a value");
-    lua_pushcfunction(L, read_text);
+    lua_pushcfunction(L, library_text);
     lua_pushstring(L, library_commit);
     lua_call(L, 5, 2);
     return 2;

@@ -47,10 +47,12 @@ int library_traceback(struct lua_State *L);
 /* Appends the contents of any file. Returns false and sets errno if that fails. Stops once it has
  * read more than `bytes_max` bytes. */
 bool library_read_path(const char *path, size_t bytes_max, struct buffer *out);
-/* Appends the text of a file of this library. Returns false if the file does not exist. In another
- * program (a stock lua5.4 that has loaded one of our modules) this is the file that `require`
- * finds. */
+/* Appends the text of a file of this library, such as "moonclave/sim.lua", or of another file that
+ * is compiled in, such as "src/guide/README.md". Returns false if the file does not exist. A module
+ * in C that is not linked with the files reads them where `require` finds the library. */
 bool library_read(const char *file, struct buffer *out);
+/* library_read as a Lua function: (file) -> text, or nothing */
+int library_text(struct lua_State *L);
 
 /* Appends the bundle of an app that is compiled in, as examples/kv is. Returns false if `path` does
  * not name such an app. */

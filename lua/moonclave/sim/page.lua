@@ -6,6 +6,8 @@
 --
 -- Keys, errors and log lines of the run are untrusted text. They are escaped, as HTML or within
 -- JSON, and the page's script inserts them only as text.
+local fsm = require "moonclave.fsm"
+
 local M = {}
 
 ---@class moonclave.sim.page.options
@@ -79,15 +81,7 @@ end
 
 local SCRIPTS = { "model.js", "describe.js", "lanes.js", "strips.js", "panel.js", "input.js" }
 
--- Returns the contents of a file in moonclave/web/trace. The file is embedded in the program; any
--- other Lua interpreter reads it from the folder of this library.
-local function read(name)
-  local in_program, library = pcall(require, "moonclave.library")
-  if in_program then return assert(library.read("moonclave/web/trace/" .. name), name) end
-  local folder = debug.getinfo(1, "S").source:match "^@(.*)sim/page%.lua$"
-  local file <close> = assert(io.open(folder .. "web/trace/" .. name, "rb"))
-  return file:read "a"
-end
+local function read(name) return assert(fsm.library_text("src/web/trace/" .. name), name) end
 
 local function outcome(result)
   local violation = result.violation

@@ -98,7 +98,7 @@ describe("moonclave dev", function()
       assert.matches('"count":8', author.asks "/items/fig")
       for line in
         shell
-          .read "lua/moonclave/guide/howto/develop.md"
+          .read "src/guide/howto/develop.md"
           :match "```text\n(.-)```"
           :gmatch "[^\n]+"
       do

@@ -7,7 +7,7 @@ local secret = require "moonclave.secret"
 local shell = require "support.shell"
 local uv = require "luv"
 
-local GUIDE = "lua/moonclave/guide/"
+local GUIDE = "src/guide/"
 
 local function help(words, columns)
   return shell.must("COLUMNS=%d '%s' help %s", columns or 100, shell.program, words)

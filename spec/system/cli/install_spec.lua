@@ -45,7 +45,6 @@ describe("make install", function()
       for _, path in ipairs {
         "bin/moonclave",
         "share/lua/5.4/moonclave/sim.lua",
-        "share/lua/5.4/moonclave/cli/new/fsm.lua",
         "lib/lua/5.4/moonclave/simcore.so",
         "lib/lua/5.4/moonclave/process.so",
         "share/moonclave/examples/kv/fsm.lua",
@@ -124,7 +123,7 @@ describe("make install", function()
         script[#script + 1] = ("assert(loadfile(tree .. '/share/lua/5.4/moonclave/%s'))\n"):format(
           path
         )
-      elseif name and not name:match "^meta/" and not name:match "^cli/new/" then
+      elseif name and not name:match "^meta/" then
         script[#script + 1] = ("require 'moonclave.%s'\n"):format(
           (name:gsub("/init$", ""):gsub("/", "."))
         )

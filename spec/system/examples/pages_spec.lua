@@ -7,7 +7,7 @@ local uv = require "luv"
 describe("the commands of", function()
   cluster.it("the installation guide print the version that it describes", function()
     local someone <close> = reader.new(uv.cwd())
-    assert.equal(1, someone:follow "lua/moonclave/guide/howto/install.md")
+    assert.equal(1, someone:follow "src/guide/howto/install.md")
   end)
 
   cluster.it("the README of chat print the output that it shows", function()
@@ -22,7 +22,7 @@ describe("the commands of", function()
     function()
       cluster.in_folder(function(folder)
         local someone <close> = reader.new(folder)
-        assert.equal(7, someone:follow "lua/moonclave/guide/reference/sql.md")
+        assert.equal(7, someone:follow "src/guide/reference/sql.md")
       end)
     end
   )

@@ -168,7 +168,7 @@ describe("the metrics", function()
     local c <close> = cluster.started { nodes = 1 }
     local families, order = metrics(c, "n1")
     local section = cluster
-      .read_file("lua/moonclave/guide/reference/monitoring.md")
+      .read_file("src/guide/reference/monitoring.md")
       :match "\n## Metrics\n(.-)\n## "
     local told = {}
     for row in section:gmatch "\n(|[^\n]*)" do

@@ -473,7 +473,7 @@ describe("the real library #extra", function()
         .. '["esnext"], "types": [], '
         .. '"skipLibCheck": true }, "tstl": { "luaTarget": "5.4", "noImplicitSelf": true } }',
       ["fsm.ts"] = shell
-        .read "lua/moonclave/guide/reference/libraries.md"
+        .read "src/guide/reference/libraries.md"
         :match "```ts\n(.-)```"
         .. [[
         class Sized extends Error { get size() { return 1; } }

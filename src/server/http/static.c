@@ -1,6 +1,6 @@
 /*
- * Serves the static files for browsers: the app's public/, the dashboard (lua/moonclave/web/node)
- * and the guide (lua/moonclave/guide). None of them needs a token. A path is only looked up among
+ * Serves the static files for browsers: the app's public/, the dashboard (src/web/node)
+ * and the guide (src/guide). None of them needs a token. A path is only looked up among
  * the names of the bundle or of the library, so it cannot lead to another file.
  *
  * Lua turns a topic of the guide into HTML when it is first asked for. That happens on a thread of
@@ -234,7 +234,7 @@ static bool topic_exists(const char *name)
     struct buffer text = {0};
     bool found = false;
     for (size_t i = 0; !found && i < sizeof parts / sizeof *parts; i++) {
-        snprintf(file, sizeof file, "moonclave/guide/%s/%s.md", parts[i], name);
+        snprintf(file, sizeof file, "src/guide/%s/%s.md", parts[i], name);
         found = library_read(file, &text);
     }
     buffer_deinit(&text);
@@ -254,7 +254,7 @@ static bool send_file(struct web_connection *connection, const char *folder, str
     }
     if (*name == 0) strcpy(name, "index.html");
     const char *type = type_of(name);
-    snprintf(file, sizeof file, "moonclave/%s/%s", folder, name);
+    snprintf(file, sizeof file, "src/%s/%s", folder, name);
     struct buffer text = {0};
     bool found = type != NULL && library_read(file, &text);
     if (found) send_text(connection, type, buffer_slice(&text));
@@ -275,7 +275,8 @@ static bool send_client(struct web_connection *connection, struct slice path)
         {slice_text("access-control-allow-origin"), slice_text("*")},
     };
     struct buffer text = {0};
-    library_read(is_module ? "moonclave/web/client/client.js" : "moonclave/web/client/client.d.ts",
+    library_read(is_module ? "src/clients/javascript/client.js"
+                           : "src/clients/javascript/client.d.ts",
                  &text);
     size_t count = connection->cors == NULL ? 3 : 2; /* browsers reject two origins */
     web_send(connection, &(struct http_response){200, headers, count, HTTP_BODY_BYTES,

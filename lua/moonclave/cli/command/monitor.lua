@@ -7,7 +7,7 @@ local metric_groups = require "moonclave.monitor.metrics"
 -- Returns the cells of each row of the table under a heading.
 local function rows_of(heading)
   local page, rows =
-    require "moonclave.library".read "moonclave/guide/reference/monitoring.md", {}
+    require "moonclave.library".read "src/guide/reference/monitoring.md", {}
   for line in page:match("\n## " .. heading .. "\n.-\n|%-[-|]+\n(.-\n)\n"):gmatch "[^\n]+" do
     local cells = {}
     for cell in line:gmatch " ([^|]*) |" do

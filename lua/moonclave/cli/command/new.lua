@@ -1,8 +1,8 @@
 local flags = require "moonclave.cli.shell.flags"
 local program = require "moonclave.program"
 
--- The templates in ../new, and their names in the app. The templates have no dot in front, so that
--- they are visible.
+-- The templates in src/template, and their names in the app. The templates have no dot in front, so
+-- that they are visible.
 local FILES = {
   { "README.txt", "README.md" },
   { "fsm.lua", "fsm.lua" },
@@ -93,7 +93,7 @@ local function make_files(path, name)
   for _, row in ipairs(FILES) do
     make_file(
       path .. "/" .. row[2],
-      (library.read("moonclave/cli/new/" .. row[1]):gsub("@(%u+)@", words))
+      (library.read("src/template/" .. row[1]):gsub("@(%u+)@", words))
     )
   end
   make_folder(path .. "/.types")

@@ -1,5 +1,5 @@
 -- The topics of the guide, their sections, and the search in them. A topic is the file
--- moonclave/guide/PART/TOPIC.md, and its name is unique among all parts. The guide's README.md
+-- src/guide/PART/TOPIC.md, and its name is unique among all parts. The guide's README.md
 -- lists the topics in the order of reading.
 local markdown = require "moonclave.cli.docs.markdown"
 
@@ -8,7 +8,7 @@ local M = {}
 -- Only the program has the guide. In another Lua interpreter there are no topics.
 local function read_file(path)
   local there, library = pcall(require, "moonclave.library")
-  return there and library.read("moonclave/guide/" .. path) or nil
+  return there and library.read("src/guide/" .. path) or nil
 end
 
 local listed
@@ -78,7 +78,7 @@ function M.target(link)
   if link:find "^#" then return "topic", link end
   local name, anchor = link:gsub("^%.%./", ""):gsub("^%l+/", ""):match "^([%l-]+)%.md(.*)"
   if name then return "topic", name .. anchor end
-  local path, ups = "lua/moonclave/guide/part/" .. link:gsub("#.*", ""), 1
+  local path, ups = "src/guide/part/" .. link:gsub("#.*", ""), 1
   while ups > 0 do
     path, ups = path:gsub("%w+/%.%./", "", 1)
   end

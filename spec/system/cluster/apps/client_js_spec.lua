@@ -32,7 +32,7 @@ describe("/v1/client.js", function()
       c:start()
       local options = { headers = { origin = "https://shop.test" } }
       local module = c:http("n1", "GET", "/v1/client.js", nil, options)
-      assert.equal(cluster.read_file "lua/moonclave/web/client/client.js", module.body)
+      assert.equal(cluster.read_file "src/clients/javascript/client.js", module.body)
       assert.matches("^text/javascript", module.headers["content-type"])
       assert.equal("*", module.headers["access-control-allow-origin"])
       assert.matches(

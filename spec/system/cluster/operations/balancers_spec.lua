@@ -5,7 +5,7 @@ local resp = require "support.resp"
 local shell = require "support.shell"
 
 local UNPACKED = shell.here .. "/build/unpacked"
-local PAGE = shell.read "lua/moonclave/guide/howto/balancers.md"
+local PAGE = shell.read "src/guide/howto/balancers.md"
 
 local FSM = [[
 local fsm = { commands = {}, queries = {} }
