@@ -17,23 +17,13 @@ files["examples/**/fsm.lua"] = { std = "fsm" }
 files["examples/chat"] = { read_globals = { "key", "moonclave" } }
 files["examples/redis"] = { std = "fsm" }
 files["examples/counter"] = { std = "fsm" }
-files["lua/moonclave/failures.lua"] = { std = "fsm" }
-files["lua/moonclave/app.lua"] = { std = "fsm", read_globals = { debug = { fields = { "traceback" } } } }
-for _, module in ipairs { "limiter", "locks", "queue", "scheduler" } do
-  files["lua/moonclave/" .. module .. "/init.lua"] = { std = "fsm" }
-end
-files["lua/moonclave/queue/health.lua"] = { std = "fsm" }
-files["lua/moonclave/scheduler/health.lua"] = { std = "fsm" }
-for _, file in ipairs { "scheduler/cron", "scheduler/times", "scheduler/webhooks", "scheduler/workflows", "timezones/init", "timezones/rules" } do
-  files["lua/moonclave/" .. file .. ".lua"] = { std = "fsm" }
-end
+files["lua/moonclave/modules"] = { std = "fsm", read_globals = { debug = { fields = { "traceback" } } } }
 files["src/template"] = { std = "+fsm+busted" }
 files["scripts/bench/apps/tarantool.lua"] = { std = "luajit", read_globals = { "box" } }
 files["scripts/bench/apps/tpcb"] = { std = "fsm" }
 files["scripts/bench/workflows/fsm.lua"] = { std = "fsm" }
-files["lua/moonclave/workflows"] = { std = "fsm", read_globals = { "debug" } }
-files["lua/moonclave/runner"] = { std = "fsm" }
-files["lua/moonclave/runner/worker.lua"] = { std = "lua54", read_globals = { "moonclave", "sleep" } }
+files["lua/moonclave/modules/workflows"] = { std = "fsm", read_globals = { "debug" } }
+files["lua/moonclave/modules/runner/worker.lua"] = { std = "lua54", read_globals = { "moonclave", "sleep" } }
 files["examples/orders/sim.lua"] = { read_globals = { "count" } }
 files["lua/moonclave_client"] = { std = "min", read_globals = { "ngx", "vim", math = { fields = { "type" } } } }
 files["lua/moonclave_client/neovim.lua"] = { std = "luajit" }

@@ -282,7 +282,7 @@ soak: all
 	@ulimit -n 4096; $(RUN_LUA) scripts/bench/soak.lua $(MINUTES)
 
 reference:
-	lua5.4 -e 'io.write(dofile("lua/moonclave/cli/docs/reference.lua").page "lua/moonclave/meta")' >src/guide/reference/lua-api.md
+	lua5.4 -e 'io.write(dofile("lua/moonclave/cli/docs/reference.lua").page "lua/moonclave/kit/meta")' >src/guide/reference/lua-api.md
 	lua5.4 scripts/list-metrics.lua
 
 C_FILES = $(shell find src spec scripts -name '*.[ch]')
@@ -330,7 +330,7 @@ help:
 	@echo '  make test           every feature on real processes (./scripts/test)'
 	@echo '  make format         format the C with clang-format, and the Lua with StyLua'
 	@echo '  make lint           luacheck, cppcheck, and a check of the format'
-	@echo '  make reference      write the reference of the guide, after a change in lua/moonclave/meta or of a metric'
+	@echo '  make reference      write the reference of the guide, after a change in lua/moonclave/kit/meta or of a metric'
 	@echo 'Verify (scripts/README.md)'
 	@echo '  make asan           all specs under AddressSanitizer and UndefinedBehaviorSanitizer'
 	@echo '  make seeds          simulated clusters for MINUTES=$(MINUTES)'

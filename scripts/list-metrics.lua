@@ -1,4 +1,4 @@
--- Rewrites the table of metrics in the guide from lua/moonclave/monitor/metrics.lua.
+-- Rewrites the table of metrics in the guide from lua/moonclave/node/monitor/metrics.lua.
 -- `make reference`
 -- runs this script in the root of the project.
 local PAGE = "src/guide/reference/monitoring.md"
@@ -6,7 +6,7 @@ local PAGE = "src/guide/reference/monitoring.md"
 package.path = "lua/?.lua;" .. package.path
 
 local rows = {}
-for i, group in ipairs((require "moonclave.monitor.metrics")) do
+for i, group in ipairs((require "moonclave.node.monitor.metrics")) do
   local names = {}
   for j, metric in ipairs(group) do
     names[j] = ("`%s%s`"):format(metric[1], metric.labels and "{" .. metric.labels .. "}" or "")

@@ -16,8 +16,17 @@
 -- If luassert is already loaded, as in a spec, requiring this module registers assert.linearizable.
 -- Elsewhere call sim.busted().
 local core = require "moonclave.simcore"
+local fsm = require "moonclave.fsm"
+
+-- The files of some modules, such as moonclave.timezones, are not where Lua's own searchers look.
+if package.searchers[#package.searchers] ~= fsm.library_search then
+  table.insert(package.searchers, fsm.library_search)
+end
 
 local M = {}
+
+---The functions `sha256`, `hmac` and `hex` of moonclave.crypto, with which a test signs a request.
+M.crypto = require "moonclave.kit.sim.crypto"
 
 ---@class moonclave.sim.options
 ---@field seed integer        the seed of all random numbers
@@ -73,7 +82,7 @@ local M = {}
 ---@field coverage table<string, integer> which situations occurred, and how often
 ---@field states? table<string, integer> * how often each state of Raft occurred
 ---@field reachable? table<string, boolean> * whether the code can reach each of those states
----@field record? string      JSON: lua/moonclave/sim/record.lua
+---@field record? string      JSON: lua/moonclave/kit/sim/record.lua
 
 ---JSON's null in arguments, results and states.
 M.null = core.null
@@ -97,7 +106,7 @@ local function page_of(options)
 end
 
 local function bundle_of(path)
-  local bundle, _, problem = require "moonclave.fsm".bundle(path)
+  local bundle, _, problem = fsm.bundle(path)
   return bundle or error(problem, 0)
 end
 
@@ -114,13 +123,13 @@ local function faults_mask(list)
 end
 
 local function run_app(options)
-  local app = assert(require("moonclave.sim.app").load(options.app))
+  local app = assert(require("moonclave.kit.sim.app").load(options.app))
   if options.deploy then app = assert(app:followed_by(options.deploy)) end
-  local trim = require("moonclave.sim.trim").parse(options.replay or "")
+  local trim = require("moonclave.kit.sim.trim").parse(options.replay or "")
   trim.nodes = options.nodes or trim.nodes
   if options.duration then trim.us = math.floor(options.duration * 1000000) end
   local page = page_of(options)
-  local result = require("moonclave.sim.seed").run(app, {
+  local result = require("moonclave.kit.sim.seed").run(app, {
     seed = options.seed or 1,
     trim = trim,
     disk = options.disk,
@@ -132,9 +141,13 @@ local function run_app(options)
     record_rows = options.record_rows,
   })
   if page then
-    local replay = require("moonclave.sim.story").replay_command(options, result.seed, trim)
-    local schedule = not result.ok and require("moonclave.sim.words").steps(result) or nil
-    require("moonclave.sim.page").write(page, result, { replay = replay, schedule = schedule })
+    local replay = require("moonclave.kit.sim.story").replay_command(options, result.seed, trim)
+    local schedule = not result.ok and require("moonclave.kit.sim.words").steps(result) or nil
+    require("moonclave.kit.sim.page").write(
+      page,
+      result,
+      { replay = replay, schedule = schedule }
+    )
   end
   return result
 end
@@ -163,7 +176,7 @@ function M.run(options)
   if options.replay then error("replay belongs to an app without a machine", 2) end
   if options.deploy then error("deploy belongs to an app without a machine", 2) end
   local page = page_of(options)
-  local result = require("moonclave.sim.record").run({
+  local result = require("moonclave.kit.sim.record").run({
     seed = options.seed,
     nodes = options.nodes,
     duration_us = options.duration and math.floor(options.duration * 1000000),
@@ -186,7 +199,11 @@ function M.run(options)
     trace = not page and options.trace or nil,
   }, { record = options.record or page, record_rows = options.record_rows })
   if page then
-    require("moonclave.sim.page").write(page, result, { replay = M.replay_command(options) })
+    require("moonclave.kit.sim.page").write(
+      page,
+      result,
+      { replay = M.replay_command(options) }
+    )
   end
   return result
 end
@@ -235,10 +252,10 @@ function M.report(result)
     )
 end
 
--- Starts a cluster that the caller drives step by step. See lua/moonclave/sim/cluster.lua.
+-- Starts a cluster that the caller drives step by step. See lua/moonclave/kit/sim/cluster.lua.
 ---@param options moonclave.sim.cluster_options
 ---@return moonclave.sim.cluster
-function M.cluster(options) return require("moonclave.sim.cluster").new(options) end
+function M.cluster(options) return require("moonclave.kit.sim.cluster").new(options) end
 
 ---@class moonclave.sim.check_options
 ---@field seeds? integer  number of seeds; default 20
@@ -253,10 +270,10 @@ function M.cluster(options) return require("moonclave.sim.cluster").new(options)
 ---@param app string
 ---@param options? moonclave.sim.check_options
 ---@return { seeds: integer, steps: integer, requests: integer, virtual_us: integer }
-function M.check(app, options) return require("moonclave.sim.check").run(app, options or {}) end
+function M.check(app, options) return require("moonclave.kit.sim.check").run(app, options or {}) end
 
 -- Registers assert.linearizable(history [, model]) with luassert.
-function M.busted() require("moonclave.sim.assertions").register(require "luassert") end
+function M.busted() require("moonclave.kit.sim.assertions").register(require "luassert") end
 
 -- Runs one seed from a shell, prints its report, and exits with 1 on a violation.
 ---@param options moonclave.sim.options

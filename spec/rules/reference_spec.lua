@@ -1,10 +1,12 @@
 -- The guide's reference lists exactly the names that scripts can use.
+require "moonclave.sim" -- lets `require` find the deployed modules
+
 local api_node = require "support.api"
 local fsm = require "support.fsm"
 local reference = require "moonclave.cli.docs.reference"
 local shell = require "support.shell"
 
-local META = "lua/moonclave/meta"
+local META = "lua/moonclave/kit/meta"
 
 local function set_of(text, pattern, set)
   set = set or {}
@@ -158,7 +160,7 @@ describe("the guide's reference", function()
     function()
       assert_same(
         set_of(
-          shell.read "lua/moonclave/sim/app.lua":match "local FIELDS = (%b{})",
+          shell.read "lua/moonclave/kit/sim/app.lua":match "local FIELDS = (%b{})",
           "([%w_]+) ="
         ),
         set_of(
@@ -172,11 +174,11 @@ describe("the guide's reference", function()
   it("lists exactly the fields that api.lua and policy.lua may return", function()
     for file, real in pairs {
       api = set_of(
-        shell.read "lua/moonclave/api/load.lua":match "local fields = (%b{})",
+        shell.read "lua/moonclave/worker/load.lua":match "local fields = (%b{})",
         '{ "([%w_]+)"'
       ),
       policy = set_of(
-        shell.read "lua/moonclave/policy/run.lua":match "FUNCTIONS = (%b{})",
+        shell.read "lua/moonclave/node/policy/run.lua":match "FUNCTIONS = (%b{})",
         "([%w_]+) ="
       ),
     } do

@@ -5,7 +5,7 @@
 --   load:finish()   -- stops the clients, and raises unless their history is linearizable
 local cluster = require "support.cluster"
 local generator = require "support.generator"
-local linearizable = require "moonclave.linearizable"
+local linearizable = require "moonclave.kit.linearizable"
 local uv = require "luv"
 
 local KEYS = { "a", "b", "c" }

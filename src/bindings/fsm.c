@@ -2,7 +2,8 @@
  * moonclave.fsm: state machines and bundles, for `moonclave check`, `sim` and specs. What a state
  * machine logs is kept until `logged` is called. `ranges` has the functions of script/ranges.h, for
  * plain tables, and `pure` the modules of script/pure.h. `observe`, `inside` and `lines` are
- * described in lua/moonclave/observe/README.md, and the functions `library_*` in script/library.h.
+ * described in lua/moonclave/kit/observe/README.md, `library_*` in script/library.h, and
+ * `public_names` in script/names.h.
  */
 #include "redis/machine/batch.h"
 #include "bindings/common/lookups.h"
@@ -10,6 +11,7 @@
 #include "bindings/modules.h"
 #include "script/bundle.h"
 #include "script/library.h"
+#include "script/names.h"
 #include "script/pure.h"
 #include "script/ranges.h"
 #include "script/tree.h"
@@ -432,10 +434,15 @@ int luaopen_moonclave_fsm(lua_State *L)
         {"__gc", machine_gc},
         {NULL, NULL},
     };
-    static const luaL_Reg functions[] = {
-        {"new", new_machine}, {"bundle", make_bundle},        {"verify", verify},
-        {"files", files},     {"library_text", library_text}, {"batch_replies", replies_of_batch},
-        {NULL, NULL}};
+    static const luaL_Reg functions[] = {{"new", new_machine},
+                                         {"bundle", make_bundle},
+                                         {"verify", verify},
+                                         {"files", files},
+                                         {"library_text", library_text},
+                                         {"library_search", library_search},
+                                         {"public_names", names_public},
+                                         {"batch_replies", replies_of_batch},
+                                         {NULL, NULL}};
     define_type(L, MACHINE, methods);
     define_type(L, "moonclave.fsm.buffer", (const luaL_Reg[]){{"__gc", free_buffer}, {NULL, NULL}});
     new_object(L, "moonclave.fsm.buffer", sizeof(struct buffer), 0);

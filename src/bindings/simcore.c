@@ -1,5 +1,5 @@
 /*
- * moonclave.simcore: the simulator, for lua/moonclave/sim.lua and lua/moonclave/sim/. Times are
+ * moonclave.simcore: the simulator, for lua/moonclave/sim.lua and lua/moonclave/kit/sim/. Times are
  * virtual microseconds, and nodes count from 0.
  *
  *   run(options) -> result      Runs a simulation to its end.

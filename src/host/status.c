@@ -1,6 +1,6 @@
 /*
  * The host's part of the status tree, and the list of members. The guide (http.md) lists the keys.
- * The health rules and the metrics in lua/moonclave/monitor read these keys by name.
+ * The health rules and the metrics in lua/moonclave/node/monitor read these keys by name.
  */
 #include "host/internal.h"
 #include "host/sql/sql.h"

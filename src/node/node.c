@@ -39,7 +39,7 @@
 /* A stopping leader whose attempts take longer than this hands its leadership over meanwhile. */
 #define HAND_OVER_MS 200
 /* How much longer than its attempts a stopping node waits for a worker. This is more than
- * ANSWERS_MS in lua/moonclave/api/attempts.lua. */
+ * ANSWERS_MS in lua/moonclave/worker/attempts.lua. */
 #define ANSWERS_MS 4000
 
 /* null unless the program is linked with a leak checker */

@@ -9,6 +9,7 @@
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "script/library.h"
+#include "script/names.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -21,9 +22,6 @@
 
 #define FOLDERS_DEEP_MAX 12
 #define MAIN_FILE        "fsm.lua"
-/* These modules are in lua/moonclave. */
-#define SHIPPED_MODULES \
-    "app, dates, failures, limiter, locks, queue, runner, scheduler, timezones, workflows"
 #define KEPT_SECRETS \
     "would go into the log and into every backup: name secrets in api.secrets, or rename the " \
     "file if it has none"
@@ -141,28 +139,37 @@ static void files_deinit(struct files *files)
  * text raises an error which says so. */
 static bool read_shipped(const char *file, struct buffer *out)
 {
-    if (strcmp(file, "moonclave/timezones/data.lua") != 0) return library_read(file, out);
+    if (strcmp(file, "moonclave/modules/timezones/data.lua") != 0) return library_read(file, out);
     const struct library_command compile = {
-        .module = "moonclave.timezones.compile", .options = slice_text("\x80"), .text = out};
+        .module = "moonclave.node.tzdata", .options = slice_text("\x80"), .text = out};
     return library_run(&compile, &(int){0}, &(struct error){0}) == ERROR_OK;
 }
 
-/* Adds the library's file for the name of a module, such as "moonclave.locks", unless it is there
- * already. */
-static void add_shipped(struct files *files, struct slice name)
+static bool has_file(const struct files *files, const char *path)
+{
+    for (size_t i = 0; i < files->count; i++) {
+        if (strcmp(files->list[i].path, path) == 0) return true;
+    }
+    return false;
+}
+
+/* Adds a module such as "moonclave.locks", if it is one that is deployed with apps. Its path in the
+ * bundle follows from its name, wherever the library keeps the file. */
+static void add_shipped(struct files *files, struct slice quoted)
 {
     static const char *const forms[] = {".lua", "/init.lua"};
+    char name[NAME_MAX + 1], stem[2 * NAME_MAX];
+    snprintf(name, sizeof name, "%.*s", SLICE_PRINTF(quoted));
+    if (!names_is_deployed(name)) return;
+    names_locate(name, stem, sizeof stem);
+    for (char *dot = name; (dot = strchr(dot, '.')) != NULL;)
+        *dot = '/';
     for (size_t form = 0; form < 2; form++) {
-        char path[PATH_MAX], *file = path + strlen(ROCKS_FOLDER);
+        char path[PATH_MAX], file[PATH_MAX];
         struct buffer contents = {0};
-        snprintf(path, sizeof path, ROCKS_FOLDER "%.*s%s", SLICE_PRINTF(name), forms[form]);
-        for (size_t i = 0; i < name.size; i++)
-            file[i] = file[i] == '.' ? '/' : file[i];
-        const char *part = file + strlen("moonclave/");
-        bool is_wanted = slice_is_listed(slice_of(part, strcspn(part, "./")), SHIPPED_MODULES);
-        for (size_t i = 0; i < files->count; i++)
-            is_wanted &= strcmp(files->list[i].path, path) != 0;
-        if (is_wanted && read_shipped(file, &contents))
+        snprintf(path, sizeof path, ROCKS_FOLDER "%s%s", name, forms[form]);
+        snprintf(file, sizeof file, "%s%s", stem, forms[form]);
+        if (!has_file(files, path) && read_shipped(file, &contents))
             add_file(files, path, buffer_slice(&contents));
     }
 }
@@ -200,10 +207,7 @@ enum error_code bundle_read(const char *path, struct buffer *out, struct buffer 
     }
     struct files files = {.root_size = strlen(path) + 1, .left_out = left_out};
     enum error_code code = read_path(path, 0, &files, error);
-    bool has_main = false;
-    for (size_t i = 0; i < files.count; i++)
-        has_main |= strcmp(files.list[i].path, MAIN_FILE) == 0;
-    if (!code && !has_main)
+    if (!code && !has_file(&files, MAIN_FILE))
         code = error_set(error, ERROR_SCRIPT,
                          "%s has no " MAIN_FILE ": an app is a folder with one", path);
     if (!code) bundle_make(files.list, files.count, out);

@@ -2,6 +2,7 @@
 #include "script/library.h"
 
 #include "script/bundle.h"
+#include "script/names.h"
 #include "script/values.h"
 
 #include <lauxlib.h>
@@ -39,11 +40,27 @@ static bool program_folder(char *folder)
 void library_open(lua_State *L)
 {
     char folder[PATH_MAX];
-    library_push(L, "moonclave/searchers.lua");
+    library_push(L, "moonclave/node/searchers.lua");
     lua_pushstring(L, program_folder(folder) ? folder : NULL);
     lua_pushboolean(L, _DYNAMIC == NULL);
-    if (library_files != NULL) lua_pushcfunction(L, library_chunk);
-    lua_call(L, library_files != NULL ? 3 : 2, 0);
+    lua_pushcfunction(L, library_search);
+    lua_call(L, 3, 0);
+}
+
+int library_search(lua_State *L)
+{
+    static const char *const forms[] = {"%s.lua", "%s/init.lua"};
+    const char *name = luaL_checkstring(L, 1);
+    char stem[PATH_MAX];
+    if (!slice_is(slice_of(name, strcspn(name, ".")), "moonclave")) return 0;
+    names_locate(name, stem, sizeof stem);
+    for (size_t i = 0; i < sizeof forms / sizeof *forms; i++) {
+        if (!library_push(L, lua_pushfstring(L, forms[i], stem))) continue;
+        lua_insert(L, -2);
+        return 2;
+    }
+    lua_pushfstring(L, "no file '%s.lua' in the program", stem);
+    return 1;
 }
 
 /* ---- the files ---- */
@@ -54,7 +71,7 @@ static bool installed_folder(char *folder)
     lua_State *L = luaL_newstate();
     luaL_openlibs(L);
     bool found = !luaL_dostring(
-        L, "return package.searchpath('moonclave.policy', package.path):match '(.*)moonclave/'");
+        L, "return package.searchpath('moonclave.sim', package.path):match '(.*)moonclave/'");
     if (found) snprintf(folder, PATH_MAX, "%s.", lua_tostring(L, -1));
     lua_close(L);
     return found;
@@ -178,7 +195,7 @@ int library_chunk(lua_State *L)
 }
 
 /* Its address is the function's key in the registry. */
-static const char log_file[] = "moonclave/api/log.lua";
+static const char log_file[] = "moonclave/sandbox/log.lua";
 
 void library_open_log(lua_State *L)
 {

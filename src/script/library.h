@@ -21,6 +21,8 @@ struct lua_State;
 /* Lets `require` find the library, and after it modules that are installed beside the program,
  * those in C included. */
 void library_open(struct lua_State *L);
+/* A function for Lua's package.searchers, which finds a module of the library (script/names.h). */
+int library_search(struct lua_State *L);
 
 /* Opens Lua's base, string, table, math and utf8. With `global` it also sets their global names. */
 void library_open_pure(struct lua_State *L, bool global);
@@ -28,7 +30,7 @@ void library_open_pure(struct lua_State *L, bool global);
 /* Finds the module `name` of an app: "a.b" is a/b.lua or a/b/init.lua, in its folder or else among
  * its rocks. Pushes its path. Returns false if the module does not exist. */
 bool library_find(struct lua_State *L, struct slice bundle, const char *name, struct slice *text);
-/* Pushes a file of this library, such as "moonclave/policy.lua", as a function. Returns false if
+/* Pushes a file of this library, such as "moonclave/sim.lua", as a function. Returns false if
  * the file does not exist. */
 bool library_push(struct lua_State *L, const char *file);
 /* library_push as a Lua function: (file) -> function, or nothing */

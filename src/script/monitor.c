@@ -1,4 +1,4 @@
-/* See monitor.h. Between calls, the stack holds only the module moonclave.monitor. */
+/* See monitor.h. Between calls, the stack holds only the module moonclave.node.monitor. */
 #include "script/monitor.h"
 
 #include "base/log.h"
@@ -16,7 +16,7 @@ lua_State *monitor_vm_new(void)
     luaL_openlibs(L);
     library_open(L);
     lua_getglobal(L, "require");
-    lua_pushliteral(L, "moonclave.monitor");
+    lua_pushliteral(L, "moonclave.node.monitor");
     lua_call(L, 1, 1);
     return L;
 }

@@ -1,6 +1,6 @@
 /*
  * The Lua state that derives the health report and the metrics from a node's status. The rules and
- * the names of the metrics are tables in lua/moonclave/monitor.
+ * the names of the metrics are tables in lua/moonclave/node/monitor.
  *
  * This state runs no code of the app and shares nothing with the other Lua states, so it answers
  * while the state machine is busy, a worker hangs or the app does not load.

@@ -1,6 +1,6 @@
 /*
  * The policy VM. It runs in the sandbox, so that a policy's answer depends on its view alone.
- * lua/moonclave/policy/run.lua checks the app's policy and calls its functions.
+ * lua/moonclave/node/policy/run.lua checks the app's policy and calls its functions.
  */
 #include "script/policy.h"
 
@@ -81,15 +81,15 @@ static int open_vm(lua_State *L)
     lua_rawseti(L, LUA_REGISTRYINDEX, LUA_RIDX_GLOBALS);
     library_open_log(L);
     lua_pushcfunction(L, definition_of);
-    run_library(L, "moonclave/policy/run.lua", 1, 2);
+    run_library(L, "moonclave/node/policy/run.lua", 1, 2);
     vm->decide = luaL_ref(L, LUA_REGISTRYINDEX);
     vm->load = luaL_ref(L, LUA_REGISTRYINDEX);
     lua_newtable(L);
     lua_pushvalue(L, -1);
     vm->modules = luaL_ref(L, LUA_REGISTRYINDEX);
-    run_library(L, "moonclave/policy.lua", 0, 1);
+    run_library(L, "moonclave/node/policy/init.lua", 0, 1);
     lua_setfield(L, -2, DEFAULT);
-    run_library(L, "moonclave/policy/statefulset.lua", 0, 1);
+    run_library(L, "moonclave/node/policy/statefulset.lua", 0, 1);
     lua_setfield(L, -2, DEFAULT ".statefulset");
     return 0;
 }

@@ -1,7 +1,7 @@
 /*
- * The policy VM: runs an app's policy.lua, or the default policy (lua/moonclave/policy.lua), which
- * decides who may be a member and who votes. One call turns a view of the cluster into actions,
- * both as bytes (host/members/policy.c).
+ * The policy VM: runs an app's policy.lua, or the default policy
+ * (lua/moonclave/node/policy/init.lua), which decides who may be a member and who votes. One call
+ * turns a view of the cluster into actions, both as bytes (host/members/policy.c).
  *
  * A policy knows only the view: it has no files, clock or network, and tables are walked in order,
  * so that equal views get equal answers, in the simulator too. The default policy provides the

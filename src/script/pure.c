@@ -138,8 +138,9 @@ static int hash(lua_State *L)
 
 /* ---- dates ---- */
 
-/* Calls the function of lua/moonclave/dates.lua that is the second upvalue. That function returns
- * its errors, so that they are raised here with the line of the script, even after a tail call. */
+/* Calls the function of lua/moonclave/sandbox/dates.lua that is the second upvalue. That function
+ * returns its errors, so that they are raised here with the line of the script, even after a tail
+ * call. */
 static int call_dates(lua_State *L)
 {
     const bool is_replicated = host_of(L)->is_replicated;
@@ -159,8 +160,8 @@ static void add_dates(lua_State *L, const struct pure_host *host)
 {
     static const char *const names[] = {"date", "time"};
     luaL_getsubtable(L, -1, "os");
-    if (!library_push(L, "moonclave/dates.lua"))
-        luaL_error(L, "moonclave/dates.lua was not found in Lua's path");
+    if (!library_push(L, "moonclave/sandbox/dates.lua"))
+        luaL_error(L, "moonclave/sandbox/dates.lua was not found in Lua's path");
     lua_call(L, 0, 1);
     for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
         lua_pushlightuserdata(L, (void *)(uintptr_t)host);

@@ -29,7 +29,7 @@ enum role {
 
 #define ACCESS_NAME_MAX     64
 #define ACCESS_IDENTITY_MAX 96   /* bytes of an identity */
-#define ACCESS_USER_MAX     4096 /* bytes of a user; as in lua/moonclave/api/authenticate.lua */
+#define ACCESS_USER_MAX     4096 /* bytes of a user; as in lua/moonclave/worker/authenticate.lua */
 
 struct access {
     enum role role;

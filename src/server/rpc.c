@@ -24,7 +24,7 @@
  *   secret/NAME      true if this node has that one of api.secrets, or else false. No client gets a
  *                    value
  *   console/eval     a stale query that runs Lua, over the node's unix socket only. Its argument is
- *                    the request of lua/moonclave/console.lua
+ *                    the request of lua/moonclave/node/console.lua
  *
  * An error is the same map as in every protocol: {"code", "message", ...}. The app's own rejections
  * also have "rejected": true, because their codes may have the names of ours. (HTTP has its status

@@ -2,7 +2,7 @@
  * The users of an app: the recent answers of api.authenticate, and the number of streams of each
  * user and anonymous address.
  *
- * api.authenticate runs in a worker (lua/moonclave/api/authenticate.lua), and its response is a
+ * api.authenticate runs in a worker (lua/moonclave/worker/authenticate.lua), and its response is a
  * msgpack map:
  *   {"code", "message"}    the request is rejected
  *   {"user", "headers"}    `user` is a string with a msgpack map, or is missing for an anonymous

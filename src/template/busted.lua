@@ -16,5 +16,6 @@ return {
       .. lpath,
     cpath = cpath,
     lua = "lua5.4",
+    helper = "moonclave.sim", -- lets `require` find modules such as moonclave.timezones
   },
 }

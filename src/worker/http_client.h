@@ -1,6 +1,6 @@
 /*
  * The HTTP client of api.lua: libcurl's transfers on a worker's loop.
- * lua/moonclave/api/http.lua checks the options and reads the responses.
+ * lua/moonclave/worker/http.lua checks the options and reads the responses.
  */
 #ifndef MOONCLAVE_WORKER_HTTP_CLIENT_H
 #define MOONCLAVE_WORKER_HTTP_CLIENT_H

@@ -1,8 +1,8 @@
 /*
  * Isolated workers run the attempts of actions, so that an attempt that blocks or crashes cannot
  * harm the routes, or the runner that renews its lease. The worker with the runner is their parent.
- * The parent decides which processes exist and what they run (lua/moonclave/api/isolated.lua), and
- * numbers them and the attempts in ascending order. The node only does what the parent asks:
+ * The parent decides which processes exist and what they run (lua/moonclave/worker/isolated.lua),
+ * and numbers them and the attempts in ascending order. The node only does what the parent asks:
  *
  *   API_SEND     passes a value on, and starts the process if its number is new. An isolated worker
  *                knows its parent as process 0

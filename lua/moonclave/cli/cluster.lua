@@ -12,8 +12,8 @@
 --   print(text)       prints a message
 --   wait_text(text)   shows what the operation waits for; nil removes the text
 local channel = require "moonclave.channel"
-local errors = require "moonclave.client.errors"
-local credentials = require "moonclave.client.credentials"
+local errors = require "moonclave.cli.client.errors"
+local credentials = require "moonclave.cli.client.credentials"
 local voters = require "moonclave.cli.voters"
 
 local cluster = {}

@@ -1,6 +1,6 @@
 -- Ad hoc SQL, for `moonclave sql` and the REPL. `cluster` is the object of cluster.lua, and the
 -- functions raise the same errors.
-local errors = require "moonclave.client.errors"
+local errors = require "moonclave.cli.client.errors"
 local null = require "moonclave.channel".null
 local object = require "moonclave.fsm".object
 local printer = require "moonclave.cli.printer"

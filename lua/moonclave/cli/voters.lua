@@ -1,5 +1,5 @@
 -- Describes the consequence of a change of voters in one sentence, for the user to confirm.
-local errors = require "moonclave.client.errors"
+local errors = require "moonclave.cli.client.errors"
 
 local M = {}
 

@@ -1,7 +1,7 @@
 -- Tests the linearizability checker with known histories, and compares it with a search of all
 -- orders on small random ones.
 local generator = require "support.generator"
-local linearizable = require "moonclave.linearizable"
+local linearizable = require "moonclave.kit.linearizable"
 
 -- "w1 a 0 2" is a write of "1" by client a from time 0 to 2; "r1", "r-" reads of "1" and of
 -- nothing; "c1>2", "c1>2!" a cas that was done and one that did not apply ("-" for nothing); "p1"

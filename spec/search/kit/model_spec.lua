@@ -1,7 +1,7 @@
 -- Tests the checker for a user's model with known histories, with small random ones against a
 -- search of all orders, and with long ones of a correct service and of one that gives one wrong
 -- answer.
-local checker = require "moonclave.linearizable.model"
+local checker = require "moonclave.kit.linearizable.model"
 local generator = require "support.generator"
 
 -- A register: commands set, queries get.

@@ -110,7 +110,7 @@ describe("under the simulator's faults", function()
       if MODULES[app] then -- The app's own files come before the program's.
         path = ("%s/moonclave/%s.lua"):format(folder, MODULES[app])
         shell.must(
-          "mkdir %s/moonclave && cp lua/moonclave/%s/init.lua %s",
+          "mkdir %s/moonclave && cp lua/moonclave/modules/%s/init.lua %s",
           shell.quote(folder),
           MODULES[app],
           shell.quote(path)

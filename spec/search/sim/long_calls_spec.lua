@@ -1,8 +1,8 @@
 -- Slow commands and queries in simulated clusters. The seeds of seeds_spec.lua have them too, under
 -- all other faults.
-local record = require "moonclave.sim.record"
+local record = require "moonclave.kit.sim.record"
 local search = require "search.sim.search"
-local trims = require "moonclave.sim.trim"
+local trims = require "moonclave.kit.sim.trim"
 
 describe("commands and queries that take up to eight election timeouts #seeds", function()
   it("cause no election when there is no other fault", function()

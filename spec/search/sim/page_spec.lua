@@ -1,10 +1,10 @@
 -- The record of a run, and the web page that is made from it.
 local base = require "native.base"
-local body = require "moonclave.sim.body"
+local body = require "moonclave.kit.sim.body"
 local browser = require "support.browser"
 local cluster = require "support.cluster"
 local http = require "native.http"
-local page = require "moonclave.sim.page"
+local page = require "moonclave.kit.sim.page"
 local search = require "search.sim.search"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"

@@ -1,5 +1,5 @@
 -- `moonclave check` and the test kit, with an app that reads rows.
-local apps = require "moonclave.sim.app"
+local apps = require "moonclave.kit.sim.app"
 local replay = require "moonclave.cli.check.replay"
 local sim = require "moonclave.sim"
 

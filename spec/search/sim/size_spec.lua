@@ -1,8 +1,8 @@
 -- An app with a small state_bytes_max, under faults. A command that would exceed the limit is
 -- rejected on every node, is not applied, and may succeed when it is sent again.
-local apps = require "moonclave.sim.app"
+local apps = require "moonclave.kit.sim.app"
 local core = require "moonclave.simcore"
-local workload = require "moonclave.sim.workload"
+local workload = require "moonclave.kit.sim.workload"
 
 local SEEDS = 25
 

@@ -2,7 +2,7 @@
 local core = require "moonclave.simcore"
 local search = require "search.sim.search"
 local sim = require "moonclave.sim"
-local trims = require "moonclave.sim.trim"
+local trims = require "moonclave.kit.sim.trim"
 
 describe("slow links #seeds", function()
   local count = math.max(4, search.budget() // 20)

@@ -72,7 +72,7 @@ describe("the source lines that /v1/app shows for workflows", function()
       ["bank.lua"] = 'bank:call("login", "password")',
     }
     local function find() return "lua_modules/share/lua/5.4/moonclave/workflows/init.lua" end
-    local about = assert(loadfile "lua/moonclave/api/about.lua")(
+    local about = assert(loadfile "lua/moonclave/worker/about.lua")(
       find,
       function() return {} end,
       files

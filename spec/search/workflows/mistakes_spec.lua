@@ -1,4 +1,4 @@
--- The simulator's workers (lua/moonclave/sim/workers) accept the runner, and find each of the
+-- The simulator's workers (lua/moonclave/kit/sim/workers) accept the runner, and find each of the
 -- mistakes that are put into a copy of it.
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
@@ -93,7 +93,9 @@ local function with_mistake(app, file, right, wrong)
   local folder = shell.quote(copy.path)
   shell.must("cp -r %s/. %s && mkdir -p %s/moonclave/runner", app, folder, folder)
   local name = ("/moonclave/runner/%s.lua"):format(file)
-  local text, found = shell.read("lua" .. name):gsub(right:gsub("%p", "%%%0"), wrong)
+  local text, found = shell
+    .read(("lua/moonclave/modules/runner/%s.lua"):format(file))
+    :gsub(right:gsub("%p", "%%%0"), wrong)
   assert.equal(1, found)
   shell.write(copy.path .. name, text) -- The app's own files come before the program's.
   return copy

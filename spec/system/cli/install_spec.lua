@@ -111,6 +111,7 @@ describe("make install", function()
       [[
       package.path = tree .. "/share/lua/5.4/?.lua;" .. tree .. "/share/lua/5.4/?/init.lua"
       package.cpath = tree .. "/lib/lua/5.4/?.so"
+      require "moonclave.sim"
       -- The modules of fsm.use run in a node, which provides these.
       moonclave = {}
       for _, name in ipairs { "http", "cluster", "sha256" } do package.loaded["moonclave." .. name] = {} end
@@ -123,7 +124,7 @@ describe("make install", function()
         script[#script + 1] = ("assert(loadfile(tree .. '/share/lua/5.4/moonclave/%s'))\n"):format(
           path
         )
-      elseif name and not name:match "^meta/" then
+      elseif name and not name:match "^kit/meta/" then
         script[#script + 1] = ("require 'moonclave.%s'\n"):format(
           (name:gsub("/init$", ""):gsub("/", "."))
         )

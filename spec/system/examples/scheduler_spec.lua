@@ -1,3 +1,5 @@
+require "moonclave.sim" -- lets `require` find the deployed modules
+
 local bundle = require "native.machine".bundle
 local cluster = require "support.cluster"
 local machines = require "support.fsm"

@@ -1,4 +1,6 @@
 -- When the scheduler runs a schedule: in time zones, after outages, and beside earlier workflows.
+require "moonclave.sim" -- lets `require` find the deployed modules
+
 local fsm = require "native.machine"
 local next_time = require "moonclave.scheduler.cron"
 local shell = require "support.shell"

@@ -4,7 +4,7 @@
 -- with +Inf.
 local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
-local health = require "moonclave.monitor.health"
+local health = require "moonclave.node.monitor.health"
 local json = require "moonclave.json"
 
 local TYPES = { counter = true, gauge = true, histogram = true }
@@ -167,9 +167,8 @@ describe("the metrics", function()
   cluster.it("match the table in the guide exactly", function()
     local c <close> = cluster.started { nodes = 1 }
     local families, order = metrics(c, "n1")
-    local section = cluster
-      .read_file("src/guide/reference/monitoring.md")
-      :match "\n## Metrics\n(.-)\n## "
+    local section =
+      cluster.read_file("src/guide/reference/monitoring.md"):match "\n## Metrics\n(.-)\n## "
     local told = {}
     for row in section:gmatch "\n(|[^\n]*)" do
       for name in row:gmatch "`([%l_]+)[^`]*`" do

@@ -1,5 +1,7 @@
 -- moonclave.timezones: the rules against zdump, the functions, and their way into an app's bundle.
-local compile = require "moonclave.timezones.compile"
+require "moonclave.sim" -- lets `require` find the deployed modules
+
+local compile = require "moonclave.node.tzdata"
 local machines = require "support.fsm"
 local native = require "native.machine"
 local rules = require "moonclave.timezones.rules"

@@ -1,5 +1,5 @@
 -- The health of a cluster, evaluated from its servers and problems.
-local health = require "moonclave.monitor.health"
+local health = require "moonclave.node.monitor.health"
 
 local NOTE = { code = "joint", id = "", text = "changing", disables = false, note = true }
 local SLOW = { code = "slow", id = "n1", text = "is slow", disables = false, note = false }

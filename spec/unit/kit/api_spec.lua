@@ -100,8 +100,8 @@ describe("api.lua in the test kit", function()
     return response.status .. " " .. response:json().error.code
   end
 
-  it("computes the same signature as moonclave.sim.crypto does in the test", function()
-    local crypto = require "moonclave.sim.crypto"
+  it("computes the same signature as sim.crypto does in the test", function()
+    local crypto = sim.crypto
     local c <close> = start [[
       local crypto = require "moonclave.crypto"
       return { routes = { ["POST /sign"] = function(request)

@@ -1,8 +1,8 @@
 -- The small Lua modules under `moonclave sim`: trims, made-up arguments and random numbers.
-local fields = require "moonclave.sim.fields"
-local names = require "moonclave.sim.names"
-local randoms = require "moonclave.sim.random"
-local trims = require "moonclave.sim.trim"
+local fields = require "moonclave.kit.sim.fields"
+local names = require "moonclave.kit.sim.names"
+local randoms = require "moonclave.kit.sim.random"
+local trims = require "moonclave.kit.sim.trim"
 
 describe("a trim, which lists the parts to leave out of a run,", function()
   it("is unchanged after it is parsed and printed", function()

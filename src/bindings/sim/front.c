@@ -5,7 +5,7 @@
  * loop runs only within the node's event loop iterations, and never sleeps. Whatever api.lua waits
  * for comes as an event of the simulator, on virtual time.
  *
- * The rest is in lua/moonclave/sim/front.lua, which simulation_tell calls.
+ * The rest is in lua/moonclave/kit/sim/front.lua, which simulation_tell calls.
  */
 #include "base/memory.h"
 #include "base/msgpack/mp.h"

@@ -1,5 +1,5 @@
 /*
- * The moments of a simulated run (sim/moment.h) as values for lua/moonclave/sim/record.lua.
+ * The moments of a simulated run (sim/moment.h) as values for lua/moonclave/kit/sim/record.lua.
  */
 #include "bindings/sim/simulation.h"
 #include "raft/types.h"

@@ -44,8 +44,8 @@ void simulation_read_options(lua_State *L, struct simulation *self);
  * `at` on. Without a user, the default caller is a write token. The request's body is in `body`. */
 void simulation_check_ask(lua_State *L, int at, struct buffer *body, struct sim_ask *ask);
 
-/* Calls the option `front` (lua/moonclave/sim/front.lua). Appends its first result to `out`, and
- * returns its second. */
+/* Calls the option `front` (lua/moonclave/kit/sim/front.lua). Appends its first result to `out`,
+ * and returns its second. */
 uint64_t simulation_tell(struct simulation *self, unsigned node, const char *what, uint64_t number,
                          struct slice bytes, struct buffer *out);
 

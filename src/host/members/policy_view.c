@@ -1,6 +1,6 @@
 /*
  * The view for the membership policy: the cluster as its leader sees it, as one canonical map.
- * lua/moonclave/meta/policy.lua explains its keys to authors of policies. Times are in seconds.
+ * lua/moonclave/kit/meta/policy.lua explains its keys to authors of policies. Times are in seconds.
  */
 #include "host/members/internal.h"
 

@@ -4,8 +4,8 @@
  * not sorted.
  *
  * GET /v1/status returns the tree. The health report and the metrics are derived from it by the Lua
- * tables in lua/moonclave/monitor, so a new figure needs one line here or in its owner, and one row
- * there.
+ * tables in lua/moonclave/node/monitor, so a new figure needs one line here or in its owner, and
+ * one row there.
  *
  * Nothing here may wait for the disk or for the state machine, because operators need these reports
  * most when one of them is stuck. So the app's health functions run only if the machine is free,
@@ -128,8 +128,8 @@ static struct mp_map write_tree(struct node *node, struct buffer *out)
     return map;
 }
 
-/* Writes the tree with `app_health`, for lua/moonclave/monitor/app.lua. GET /v1/status must not
- * have that key, because it may contain the data of users. */
+/* Writes the tree with `app_health`, for lua/moonclave/node/monitor/app.lua. GET /v1/status must
+ * not have that key, because it may contain the data of users. */
 static struct mp_map write_tree_with_app(struct node *node, struct buffer *out)
 {
     struct buffer *results = &node->app_health;

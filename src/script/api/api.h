@@ -73,7 +73,7 @@ struct api_ports {
      * stack traceback: ...". This port must not return, because the script may have left its data
      * half changed. */
     void (*fault)(void *context, const char *text);
-    /* The time is virtual: get_report also knows "clock" (lua/moonclave/api/simulated.lua). */
+    /* The time is virtual: get_report also knows "clock" (lua/moonclave/worker/simulated.lua). */
     bool is_simulated;
 };
 
@@ -122,7 +122,7 @@ bool api_is_command(const struct request *request);
  * ports.tasks. */
 void api_lead(struct api *api, uint64_t term);
 
-/* Passes a message to lua/moonclave/api/attempts.lua, in an exchange with the number `attempt`.
+/* Passes a message to lua/moonclave/worker/attempts.lua, in an exchange with the number `attempt`.
  * `value` is one msgpack value, or empty. Needs ports.sleep. */
 void api_receive(struct api *api, uint64_t process, uint64_t attempt, struct slice value);
 
@@ -172,9 +172,10 @@ bool outline_is_public(const struct outline *outline);
 bool outline_authenticates(const struct outline *outline);
 /* Returns true if the app has api.on_event. */
 bool outline_hears_events(const struct outline *outline);
-/* Returns the map from api/cors.lua, or no bytes. */
+/* Returns the map from worker/cors.lua, or no bytes. */
 struct slice outline_cors(const struct outline *outline);
-/* Returns what api/load.lua has reported, as one msgpack value: nil for an app without api.lua. */
+/* Returns what worker/load.lua has reported, as one msgpack value: nil for an app without api.lua.
+ */
 struct slice outline_report(const struct outline *outline);
 /* Appends the OpenAPI description of an app as one msgpack value. Fails with SCRIPT, and then
  * appends nothing. */

@@ -1,7 +1,7 @@
 /*
  * moonclave.cluster: the cluster for api.lua. command and query pass a request to the host and
  * yield; the reply resumes them (cluster_push_reply). Misuse raises an error. Failures at run time
- * return nil and an error value: a table with code and message. lua/moonclave/meta/cluster.lua
+ * return nil and an error value: a table with code and message. lua/moonclave/kit/meta/cluster.lua
  * documents every function for scripts.
  */
 #include "script/api/internal.h"
@@ -260,7 +260,7 @@ static int write_log(lua_State *L)
     return 0;
 }
 
-/* ---- what cluster.live needs of the host (lua/moonclave/api/live.lua) ---- */
+/* ---- what cluster.live needs of the host (lua/moonclave/worker/live.lua) ---- */
 
 /* poll(name, arguments, tag, wait_ms, immediate) -> the host's reply; or nil, err */
 static int poll_live(lua_State *L)
@@ -273,7 +273,7 @@ static int poll_live(lua_State *L)
     return submit(L, &request, "live");
 }
 
-/* ---- what streams need of the node (lua/moonclave/api/stream.lua) ---- */
+/* ---- what streams need of the node (lua/moonclave/worker/stream.lua) ---- */
 
 /* relay_live(name, arguments): lets the node answer the running handler's request with this live
  * query */

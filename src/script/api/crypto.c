@@ -1,4 +1,4 @@
-/* Exposes secure/crypto.h to crypto.lua and jwt.lua in lua/moonclave/api, which check the
+/* Exposes secure/crypto.h to crypto.lua and jwt.lua in lua/moonclave/worker, which check the
  * arguments. */
 #include "script/api/internal.h"
 

@@ -21,7 +21,7 @@
 #define IDLE_THREADS_MAX       64
 #define VM_INTERRUPTED         "interrupted: it computed for more than %d ms without waiting"
 
-/* Keys in the registry. lua/moonclave/api/prelude.lua and cluster.lua set their values. */
+/* Keys in the registry. lua/moonclave/worker/prelude.lua and cluster.lua set their values. */
 /* maps the threads that await a callback of luv to their exchanges */
 #define AWAITING_CALLBACK "moonclave.awaiting_callback"
 /* converts any value that a script may raise to text */
@@ -40,7 +40,7 @@
  * differs decides: a literal wins over a parameter, a parameter over the rest. The order in api.lua
  * does not matter.
  */
-#define ROUTE_SEGMENTS_MAX 16 /* as in lua/moonclave/api/load.lua */
+#define ROUTE_SEGMENTS_MAX 16 /* as in lua/moonclave/worker/load.lua */
 
 enum segment_kind { SEGMENT_LITERAL, SEGMENT_PARAMETER, SEGMENT_REST };
 
@@ -75,7 +75,7 @@ struct vm {
     struct routes tasks;        /* each has only a pattern, "task NAME", and a handler */
     struct routes authenticate; /* one route of the same form, or none */
     struct buffer bundle;       /* `require` searches this first. */
-    /* {"declared": {NAME: RULE}, "rules": ..., "routes": ...}, from api/load.lua */
+    /* {"declared": {NAME: RULE}, "rules": ..., "routes": ...}, from worker/load.lua */
     struct buffer access;
     int stop, on_event; /* references to the api's functions; LUA_REFNIL: it has none */
     int run_luv;        /* a reference to the function that runs the callbacks of luv */
@@ -197,8 +197,8 @@ extern const luaL_Reg modules_functions[];
 
 /* ---- routes.c ---- */
 void routes_deinit(struct routes *routes);
-/* Adds a route after the others. Copies the pattern, such as "GET /kv/:key", which api/load.lua has
- * checked. */
+/* Adds a route after the others. Copies the pattern, such as "GET /kv/:key", which worker/load.lua
+ * has checked. */
 void routes_add(struct routes *routes, const char *pattern, int handler);
 
 /* Returns the route for a request, or null. GET routes also serve HEAD, unless a HEAD route
@@ -243,7 +243,7 @@ void response_read(lua_State *L, const struct buffer *body,
                    struct http_header headers[API_HEADERS_MAX], struct http_response *response);
 
 /* ---- cluster.c ---- */
-/* Adds the functions that api/cluster.lua needs to the table on top. */
+/* Adds the functions that worker/cluster.lua needs to the table on top. */
 void cluster_add_functions(lua_State *L);
 /* Pushes the results of command or query for this reply. Returns how many. */
 int cluster_push_reply(lua_State *L, const struct reply *reply);

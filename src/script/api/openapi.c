@@ -1,4 +1,4 @@
-/* Collects the data from which lua/moonclave/api/openapi.lua writes the OpenAPI description. The
+/* Collects the data from which lua/moonclave/worker/openapi.lua writes the OpenAPI description. The
  * call is protected, because the outline comes from a worker. */
 #include "script/api/internal.h"
 
@@ -31,9 +31,9 @@ static int describe(lua_State *L)
     struct buffer *bytes = lua_touserdata(L, 1);
     struct mp_reader facts = mp_reader_of(buffer_slice(bytes));
     library_open_pure(L, true);
-    library_push(L, "moonclave/api/openapi.lua");
+    library_push(L, "moonclave/worker/openapi.lua");
     value_push_object_function(L);
-    library_push(L, "moonclave/api/about.lua");
+    library_push(L, "moonclave/worker/about.lua");
     for (int i = 0; i < 6; i++)
         value_push(L, &facts);
     lua_call(L, lua_gettop(L) - 2, 1);

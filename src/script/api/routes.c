@@ -1,6 +1,6 @@
 /*
- * Matches a request by trying all routes in order; api/load.lua has sorted the most specific ones
- * first. Apps have about a dozen routes, and trying that many costs less than creating the
+ * Matches a request by trying all routes in order; worker/load.lua has sorted the most specific
+ * ones first. Apps have about a dozen routes, and trying that many costs less than creating the
  * handler's first table. internal.h has the matching rules.
  */
 #include "script/api/internal.h"

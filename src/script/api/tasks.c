@@ -1,5 +1,5 @@
 /* The C functions through which api.tasks, attempts, sleep, moonclave.http and moonclave.jwt reach
- * the ports. The rest of those features is in lua/moonclave/api. */
+ * the ports. The rest of those features is in lua/moonclave/worker. */
 #include "script/api/internal.h"
 
 #include "script/values.h"

@@ -151,7 +151,7 @@ const char *vm_error_text(struct vm *vm, lua_State *from)
     return library_error_text(vm->L, from);
 }
 
-/* ---- what the Lua files of this VM call (lua/moonclave/api) ---- */
+/* ---- what the Lua files of this VM call (lua/moonclave/worker) ---- */
 
 /* distance(a, b) -> the number of characters that differ */
 static int distance(lua_State *L)
@@ -212,7 +212,7 @@ static void open_libraries(lua_State *L)
     library_open(L);
     value_name_null(L);
     library_open_log(L);
-    library_push(L, "moonclave/api/prelude.lua");
+    library_push(L, "moonclave/worker/prelude.lua");
     lua_newtable(L);
     lua_pushlightuserdata(L, (void *)(uintptr_t)&plain_tables);
     luaL_setfuncs(L, functions, 1);

@@ -4,10 +4,10 @@
  *   fsm.arguments = { range = { owner = "string", limit = { type = "integer", default = 10, min = 1
  *   } } }
  *
- * lua/moonclave/arguments.lua checks the declarations and makes rules of them. This file applies
- * the rules to each call, whatever interface it comes from. URLs and forms contain only text, so
- * text in the form of the declared number or boolean is converted. Null means missing, except for
- * the type "any". Commands without a declaration take anything.
+ * lua/moonclave/sandbox/arguments.lua checks the declarations and makes rules of them. This file
+ * applies the rules to each call, whatever interface it comes from. URLs and forms contain only
+ * text, so text in the form of the declared number or boolean is converted. Null means missing,
+ * except for the type "any". Commands without a declaration take anything.
  *
  * Of several mistakes in a table, every node reports the same: a wrong value before an unknown
  * name, and that before a missing one; of each kind, the first by name.
@@ -367,7 +367,7 @@ void fsm_take_arguments(lua_State *L, int module)
     fsm_encode_plain(L, lua_gettop(L), &fsm->types);
     struct mp_reader rows;
     struct slice row;
-    if (!fsm_convert("moonclave/arguments.lua", NULL, &fsm->types, &row))
+    if (!fsm_convert("moonclave/sandbox/arguments.lua", NULL, &fsm->types, &row))
         luaL_error(L, "%s", value_push_text(L, row));
     const uint32_t count = mp_get_array(buffer_slice(&fsm->types), "rules", &rows);
     for (uint32_t i = 0; i < count && mp_skip(&rows, &row); i++)

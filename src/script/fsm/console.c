@@ -1,6 +1,6 @@
 /*
  * The console: Lua that a person types at the REPL, and that runs on a node as an ad hoc query. It
- * has the sandbox, the limits and the read-only state of any query. lua/moonclave/console.lua
+ * has the sandbox, the limits and the read-only state of any query. lua/moonclave/node/console.lua
  * evaluates the input, and describes the request and the result.
  *
  * The body of such a query is a map, whereas the body of a call by name is an array. So no name
@@ -32,8 +32,8 @@ static int evaluate(lua_State *L)
     const struct fsm_call *call = lua_touserdata(L, 1);
     struct slice request = {0};
     (void)mp_map_get(call->arguments, FSM_CONSOLE_NAME, &request);
-    if (!library_push(L, "moonclave/console.lua"))
-        return luaL_error(L, "moonclave/console.lua was not found");
+    if (!library_push(L, "moonclave/node/console.lua"))
+        return luaL_error(L, "moonclave/node/console.lua was not found");
     value_push_bytes(L, request);
     fsm_push_table(call->fsm, state_root(call->fsm->state));
     lua_pushcfunction(L, path_of);

@@ -1,6 +1,6 @@
 /*
  * Extracts the documentation of an app's commands and queries from its source. No code of the app
- * is run: Lua knows where each function is defined, and lua/moonclave/api/about.lua reads the
+ * is run: Lua knows where each function is defined, and lua/moonclave/worker/about.lua reads the
  * source at that position.
  */
 #include "script/fsm/internal.h"
@@ -75,7 +75,7 @@ void fsm_about(struct fsm *fsm, struct slice bundle, struct slice api, struct bu
     /* The heap has no limit, so no call raises an error. */
     lua_State *reader = lua_newstate(heap_allocate, &heap);
     library_open_pure(reader, true);
-    library_push(reader, "moonclave/api/about.lua");
+    library_push(reader, "moonclave/worker/about.lua");
     lua_pushlightuserdata(reader, fsm);
     lua_pushcclosure(reader, find, 1);
     value_push_object_function(reader);

@@ -15,7 +15,7 @@ struct lua_State;
 struct state;
 
 /* The body of a query for the console is these bytes, followed by the request of
- * lua/moonclave/console.lua. It is the map {FSM_CONSOLE_NAME: request}. */
+ * lua/moonclave/node/console.lua. It is the map {FSM_CONSOLE_NAME: request}. */
 #define FSM_CONSOLE_NAME "$console"
 #define FSM_CONSOLE_HEAD "\x81\xa8" FSM_CONSOLE_NAME
 
@@ -109,8 +109,8 @@ void fsm_health(struct fsm *fsm, uint64_t time_ms, struct buffer *out);
  * error. */
 struct slice fsm_traceback(const struct fsm *fsm);
 
-/* Adds `observe`, `inside` and `lines` (lua/moonclave/observe/README.md) to the table on top of a
- * tool's Lua state. */
+/* Adds `observe`, `inside` and `lines` (lua/moonclave/kit/observe/README.md) to the table on top of
+ * a tool's Lua state. */
 void fsm_observe_functions(struct lua_State *L);
 
 /* For tests: makes the VM's allocations fail from the nth on, as if the system had no memory. 1 is

@@ -1,7 +1,7 @@
 /*
  * The problems that an app reports about itself: the results of fsm.health and of the modules'
- * health functions, and the commands whose timers have failed. lua/moonclave/monitor/app.lua checks
- * these results, and makes the problems of the health report from them.
+ * health functions, and the commands whose timers have failed. lua/moonclave/node/monitor/app.lua
+ * checks these results, and makes the problems of the health report from them.
  *
  * A health function runs like a query, but only when somebody asks for a report, and always on the
  * event loop. It therefore has a small budget of its own. Each function has a separate protected

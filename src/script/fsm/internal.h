@@ -129,7 +129,7 @@ struct fsm {
     struct buffer names;     /* The result of fsm_names. */
     struct fsm_functions commands, queries;
     struct buffer arguments;   /* The rules for all declared arguments (arguments.c). */
-    struct buffer types;       /* The result of lua/moonclave/arguments.lua, or empty. */
+    struct buffer types;       /* The result of lua/moonclave/sandbox/arguments.lua, or empty. */
     struct buffer sql;         /* The result of fsm_sql. */
     struct buffer tables;      /* The SQL tables, as rows.c keeps them. */
     struct buffer extension;   /* The data that fsm_extension.load has extracted from the app. */
@@ -332,11 +332,11 @@ void fsm_note_places(lua_State *L, int wrapped);
 void fsm_call_rollback_hooks(lua_State *L, int skipped);
 /* savepoint, limited, as_app, on_rollback, stoppable, stop and pure of `moonclave` */
 extern const luaL_Reg fsm_control_functions[];
-/* Pushes a new table, and returns its index. If lua/moonclave/app.lua has built the app, the table
- * has init(config, ctx, state), and fsm->on_deploy is set. If the app has modules, they are added
- * to it, and the table also has their description `modules`, the list `health`, the function that
- * each wrapper calls, migrate(state, from), and `rollback`: the app's functions by version, and
- * modules(state, the next app's fsm_names). */
+/* Pushes a new table, and returns its index. If lua/moonclave/modules/app.lua has built the app,
+ * the table has init(config, ctx, state), and fsm->on_deploy is set. If the app has modules, they
+ * are added to it, and the table also has their description `modules`, the list `health`, the
+ * function that each wrapper calls, migrate(state, from), and `rollback`: the app's functions by
+ * version, and modules(state, the next app's fsm_names). */
 int fsm_assemble(lua_State *L, int app);
 
 /* ---- snapshot.c, upgrade.c, timers.c, rows.c, selects.c: each fills its part of the machine's

@@ -1,7 +1,7 @@
 /*
  * The C support for an app's modules: savepoints, a stop that no pcall catches, and the functions
- * from which lua/moonclave/app.lua builds fsm.use. Each protected call here has the arguments and
- * the results of xpcall.
+ * from which lua/moonclave/modules/app.lua builds fsm.use. Each protected call here has the
+ * arguments and the results of xpcall.
  */
 #include "script/fsm/internal.h"
 
@@ -150,7 +150,7 @@ const luaL_Reg fsm_control_functions[] = {
     {"stoppable", stoppable},     {"stop", stop},       {"pure", pure},
     {"on_rollback", on_rollback}, {NULL, NULL}};
 
-/* ---- for lua/moonclave/app.lua ---- */
+/* ---- for lua/moonclave/modules/app.lua ---- */
 
 /* Works like xpcall, but the function can only do what a query can. */
 static int read_only(lua_State *L)

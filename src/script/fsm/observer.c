@@ -1,7 +1,7 @@
 /*
  * Lets another Lua state observe the calls of state machines. The profiler, the debugger and
- * coverage are built on this, and a node never uses it. lua/moonclave/observe/README.md describes
- * the three functions and the events.
+ * coverage are built on this, and a node never uses it. lua/moonclave/kit/observe/README.md
+ * describes the three functions and the events.
  *
  * An observed call has the same outcome as any other. The hook runs at every instruction, and
  * counts down to the budget's ticks in Lua's place. It only reads the VM, and the handler runs in

@@ -119,8 +119,8 @@ static enum error_code check_wait(const struct fsm *fsm, struct slice arguments,
         "with live. If the query has an argument named wait, declare it in fsm.arguments");
 }
 
-/* Rejects a command without a key or a session if api.require_key covers it. api/load.lua does the
- * same for routes. */
+/* Rejects a command without a key or a session if api.require_key covers it. worker/load.lua does
+ * the same for routes. */
 static enum error_code check_key(const struct outline *outline, const struct request *request,
                                  struct error *error)
 {

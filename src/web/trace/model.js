@@ -1,4 +1,4 @@
-// The page's script, first part: reads the record (lua/moonclave/sim/record.lua) into data for the other parts.
+// The page's script, first part: reads the record (lua/moonclave/kit/sim/record.lua) into data for the other parts.
 
 // ---- the record ----
 const $ = (id) => document.getElementById(id);

@@ -15,7 +15,7 @@
 -- have time_ms.
 local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
-local iso8601 = require "moonclave.iso8601"
+local iso8601 = require "moonclave.kit.iso8601"
 local fail = require "moonclave.cli.cluster".fail
 local folders = require "moonclave.folders"
 local program = require "moonclave.program"

@@ -9,7 +9,7 @@ local fail = require "moonclave.cli.cluster".fail
 local files = require "moonclave.cli.archive.files"
 local folders = require "moonclave.folders"
 local program = require "moonclave.program"
-local retry = require "moonclave.client.retry"
+local retry = require "moonclave.cli.client.retry"
 local terminal = require "moonclave.cli.shell.terminal"
 local process = require "moonclave.process"
 

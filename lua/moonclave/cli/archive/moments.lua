@@ -3,7 +3,7 @@
 local backups = require "moonclave.cli.backups"
 local fail = require "moonclave.cli.cluster".fail
 local files = require "moonclave.cli.archive.files"
-local iso8601 = require "moonclave.iso8601"
+local iso8601 = require "moonclave.kit.iso8601"
 local folders = require "moonclave.folders"
 local program = require "moonclave.program"
 local readers = require "moonclave.cli.archive.reader"

@@ -1,7 +1,7 @@
 -- Shows who may call what, for `moonclave check` and `deploy`. `rules` are an app's effective
--- access rules, from ../../api/access.lua: { commands, queries, routes }, each a rule by name.
-local LEVELS = require "moonclave.api.access".LEVELS
-local names = require "moonclave.sim.names"
+-- access rules, from ../../worker/access.lua: { commands, queries, routes }, each a rule by name.
+local LEVELS = require "moonclave.worker.access".LEVELS
+local names = require "moonclave.kit.sim.names"
 
 local M = {}
 

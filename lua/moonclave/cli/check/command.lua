@@ -1,16 +1,16 @@
 -- `moonclave check`: finds what is wrong with an app before it runs in a cluster. command/check.lua
 -- reads the flags and calls main.
 local access = require "moonclave.cli.check.access"
-local apps = require "moonclave.sim.app"
+local apps = require "moonclave.kit.sim.app"
 local core = require "moonclave.simcore"
 local fsm = require "moonclave.fsm"
 local json = require "moonclave.json"
 local json_types = require "moonclave.cli.check.json_types"
-local names = require "moonclave.sim.names"
+local names = require "moonclave.kit.sim.names"
 local replay = require "moonclave.cli.check.replay"
 local selects = require "moonclave.cli.check.selects"
 local source = require "moonclave.cli.check.source"
-local tallies = require "moonclave.sim.tally"
+local tallies = require "moonclave.kit.sim.tally"
 
 local M = {}
 

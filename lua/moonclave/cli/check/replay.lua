@@ -3,9 +3,9 @@
 -- three must give the same replies and the same state, or the nodes of a cluster would differ too.
 local fsm = require "moonclave.fsm"
 local lookups = require "moonclave.cli.rows.lookups"
-local randoms = require "moonclave.sim.random"
-local tallies = require "moonclave.sim.tally"
-local values = require "moonclave.linearizable.values"
+local randoms = require "moonclave.kit.sim.random"
+local tallies = require "moonclave.kit.sim.tally"
+local values = require "moonclave.kit.linearizable.values"
 
 local M = {}
 

@@ -353,7 +353,7 @@ end
 
 -- ---- api.lua ----
 
--- The functions of api.lua that may set globals (api/globals.lua).
+-- The functions of api.lua that may set globals (worker/globals.lua).
 local HOOKS = { start = true, stop = true, on_event = true }
 local api_listener =
   { name = listener.name, call = function(_, node) node.target.called = true end }

@@ -1,9 +1,9 @@
 -- Checks an app's source: compiles each file and applies the rules; and loads api.lua and
 -- policy.lua. For `moonclave check` and `moonclave deploy`.
-local access = require "moonclave.api.access"
+local access = require "moonclave.worker.access"
 local channel = require "moonclave.channel"
 local fsm = require "moonclave.fsm"
-local names = require "moonclave.sim.names"
+local names = require "moonclave.kit.sim.names"
 local scripts = require "moonclave.scripts"
 local rules = require "moonclave.cli.check.rules"
 

@@ -4,7 +4,7 @@ local engine = require "moonclave.load"
 local flags = require "moonclave.cli.shell.flags"
 local moonclave = require "moonclave"
 local printer = require "moonclave.cli.printer"
-local credentials = require "moonclave.client.credentials"
+local credentials = require "moonclave.cli.client.credentials"
 local tty = require "moonclave.tty"
 
 local CONNECT_S = 5

@@ -1,7 +1,7 @@
 local channel = require "moonclave.channel"
 local children = require "moonclave.cli.nodes.children"
 local cluster = require "moonclave.cli.cluster"
-local credentials = require "moonclave.client.credentials"
+local credentials = require "moonclave.cli.client.credentials"
 local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsm"
 local hints = require "moonclave.cli.dev.hints"

@@ -1,5 +1,5 @@
 local channel = require "moonclave.channel"
-local health = require "moonclave.monitor.health"
+local health = require "moonclave.node.monitor.health"
 local view = require "moonclave.cli.shell.view"
 
 local RESPONSE_S = 2.0

@@ -3,7 +3,7 @@
 -- batches, one after the other. Each batch is a command with an idempotency key.
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
-local errors = require "moonclave.client.errors"
+local errors = require "moonclave.cli.client.errors"
 local fail = require "moonclave.cli.cluster".fail
 local flags = require "moonclave.cli.shell.flags"
 local parse_path = require "moonclave.cli.export.path"

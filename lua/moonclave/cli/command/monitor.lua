@@ -2,12 +2,11 @@
 -- Grafana board from the metrics in monitor/metrics.lua.
 local flags = require "moonclave.cli.shell.flags"
 local json = require "moonclave.cli.printer".json
-local metric_groups = require "moonclave.monitor.metrics"
+local metric_groups = require "moonclave.node.monitor.metrics"
 
 -- Returns the cells of each row of the table under a heading.
 local function rows_of(heading)
-  local page, rows =
-    require "moonclave.library".read "src/guide/reference/monitoring.md", {}
+  local page, rows = require "moonclave.library".read "src/guide/reference/monitoring.md", {}
   for line in page:match("\n## " .. heading .. "\n.-\n|%-[-|]+\n(.-\n)\n"):gmatch "[^\n]+" do
     local cells = {}
     for cell in line:gmatch " ([^|]*) |" do

@@ -18,19 +18,19 @@ local FILES = {
 -- The annotations of these modules go into .types. That folder is hidden, so it is not a part of
 -- the deployed app.
 local TYPES = {
-  "meta.fsm",
-  "meta.api",
-  "meta.cluster",
-  "meta.http",
-  "meta.crypto",
-  "meta.jwt",
-  "meta.policy",
-  "meta.sim",
+  "kit.meta.fsm",
+  "kit.meta.api",
+  "kit.meta.cluster",
+  "kit.meta.http",
+  "kit.meta.crypto",
+  "kit.meta.jwt",
+  "kit.meta.policy",
+  "kit.meta.sim",
   "sim",
-  "sim.app",
-  "sim.cluster",
-  "sim.random",
-  "linearizable.model",
+  "kit.sim.app",
+  "kit.sim.cluster",
+  "kit.sim.random",
+  "kit.linearizable.model",
 }
 
 local function fail(text, ...) error({ code = "io_error", message = text:format(...) }, 0) end
@@ -100,7 +100,7 @@ local function make_files(path, name)
   for _, module in ipairs(TYPES) do
     local text = library.read(("moonclave/%s.lua"):format(module:gsub("%.", "/")))
     make_file(
-      ("%s/.types/%s.lua"):format(path, module:gsub("%.", "_")),
+      ("%s/.types/%s.lua"):format(path, module:gsub("^kit%.", ""):gsub("%.", "_")),
       declarations(module, text)
     )
   end

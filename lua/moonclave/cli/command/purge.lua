@@ -2,7 +2,7 @@
 -- follows their status.
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
-local progress = require "moonclave.monitor.purge"
+local progress = require "moonclave.node.monitor.purge"
 
 local RESPONSE_S, POLL_S = 2.0, 0.1
 

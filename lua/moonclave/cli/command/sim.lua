@@ -63,6 +63,6 @@ an invalid command line.
   },
   run = function(options)
     options.app = options[1]
-    return nil, nil, require "moonclave.sim.command".main(options)
+    return nil, nil, require "moonclave.kit.sim.command".main(options)
   end,
 }

@@ -92,7 +92,7 @@ local function check_forward(report, trial)
   table.insert(report.warnings, "rolling back and then forward again would change " .. text)
 end
 
--- Returns the release of tzdata in an app's files (../../timezones/compile.lua), or nil.
+-- Returns the release of tzdata in an app's files (../../node/tzdata.lua), or nil.
 local function tzdata_of(contents)
   local source = contents["lua_modules/share/lua/5.4/moonclave/timezones/data.lua"]
   return source and source:match '^return {version="(.-)"'

@@ -5,10 +5,10 @@
 local changes = require "moonclave.cli.deploy.changes"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
-local failures = require "moonclave.failures"
+local failures = require "moonclave.modules.failures"
 local fsm = require "moonclave.fsm"
 local lookups = require "moonclave.cli.rows.lookups"
-local schema = require "moonclave.schema"
+local schema = require "moonclave.sandbox.schema"
 local timers = require "moonclave.cli.deploy.timers"
 local workflows = require "moonclave.cli.deploy.workflows"
 

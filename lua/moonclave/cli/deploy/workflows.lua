@@ -27,7 +27,7 @@ local function tables_of(machine, name)
   return tables
 end
 
--- Returns the set of the actions that have open calls (lua/moonclave/runner/calls.lua).
+-- Returns the set of the actions that have open calls (lua/moonclave/modules/runner/calls.lua).
 local function awaited(machine)
   local actions = {}
   for _, calls in ipairs(tables_of(machine, "calls")) do
@@ -39,7 +39,8 @@ local function awaited(machine)
 end
 
 -- Returns the workflows that do not fit the version that `machine` has just switched to
--- (lua/moonclave/workflows/deploy.lua), as { count, first = { { id, problem }, ... } }, or nil.
+-- (lua/moonclave/modules/workflows/deploy.lua), as { count, first = { { id, problem }, ... } }, or
+-- nil.
 function M.unfit(machine)
   local found = { count = 0, first = {} }
   for _, unfit in ipairs(tables_of(machine, "unfit")) do

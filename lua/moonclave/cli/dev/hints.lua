@@ -1,6 +1,6 @@
 -- Builds the example commands that `moonclave dev` prints when the cluster is ready.
 local channel = require "moonclave.channel"
-local credentials = require "moonclave.client.credentials"
+local credentials = require "moonclave.cli.client.credentials"
 local moonclave = require "moonclave"
 local sleep = require "moonclave.cli.cluster".sleep
 

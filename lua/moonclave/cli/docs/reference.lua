@@ -1,5 +1,6 @@
--- Makes guide/reference/lua-api.md from the LuaLS annotations in moonclave/meta. The long comment
--- at the top of a file opens its chapter. Each function, value, class and alias gets an entry.
+-- Makes guide/reference/lua-api.md from the LuaLS annotations in moonclave/kit/meta. The long
+-- comment at the top of a file opens its chapter. Each function, value, class and alias gets an
+-- entry.
 local M = {}
 
 local FILES = {
@@ -28,11 +29,11 @@ local SIM = {
 
 -- The functions of the client library are also declared beside their code.
 local CLIENT = {
-  { "client/client", "^client[.:]", "^moonclave%.client$" },
-  { "client/arguments", "^moonclave%.client%." },
-  { "client/errors", "^moonclave%.client%." },
-  { "client/events", "^moonclave%.client%." },
-  { "client/addresses", "^moonclave%.client%." },
+  { "../cli/client/client", "^client[.:]", "^moonclave%.client$" },
+  { "../cli/client/arguments", "^moonclave%.client%." },
+  { "../cli/client/errors", "^moonclave%.client%." },
+  { "../cli/client/events", "^moonclave%.client%." },
+  { "../cli/client/addresses", "^moonclave%.client%." },
 }
 
 local CLIENT_HEAD = [[
@@ -49,7 +50,7 @@ This page lists the functions, tables and fields that apps and the Lua RPC clien
 
 To look up a single entry, run `moonclave help expire` in a shell, or `help "expire"` in the REPL.
 A `?` after a name or type means that the value is optional or can be nil. The page is generated
-from the annotations in `lua/moonclave/meta`, which editors also use for completion.]]
+from the annotations in `lua/moonclave/kit/meta`, which editors also use for completion.]]
 
 local function escape(text)
   return (

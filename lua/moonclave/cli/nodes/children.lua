@@ -2,7 +2,7 @@
 -- REPL when all are ready, and stops them. Each node stops when its standard input ends. That input
 -- is a pipe from this process, so no node outlives this process, even if this process is killed.
 local channel = require "moonclave.channel"
-local credentials = require "moonclave.client.credentials"
+local credentials = require "moonclave.cli.client.credentials"
 local faults = require "moonclave.cli.nodes.faults"
 local mailboxes = require "moonclave.cli.nodes.mailbox"
 local moonclave = require "moonclave"

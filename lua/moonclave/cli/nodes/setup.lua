@@ -1,7 +1,7 @@
 -- Prepares a cluster on this machine, for `moonclave dev`: the app, ports, a folder, the nodes'
 -- command lines.
 local config = require "moonclave.cli.shell.config"
-local credentials = require "moonclave.client.credentials"
+local credentials = require "moonclave.cli.client.credentials"
 local fsm = require "moonclave.fsm"
 local program = require "moonclave.program"
 local relay = require "moonclave.cli.nodes.relay"

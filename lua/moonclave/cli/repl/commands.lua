@@ -1,6 +1,6 @@
 -- The commands that begin with a backslash. Each gets the console (of terminal.lua or batch.lua)
 -- and the rest of its line, and raises { code = "usage", message } if that is wrong.
-local errors = require "moonclave.client.errors"
+local errors = require "moonclave.cli.client.errors"
 local help = require "moonclave.cli.repl.help"
 local printer = require "moonclave.cli.printer"
 

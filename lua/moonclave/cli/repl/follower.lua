@@ -3,7 +3,7 @@
 -- nodes fail. Follows other nodes' hints to the leader. If the node does not respond, tries all
 -- known nodes in turn.
 local channel = require "moonclave.channel"
-local credentials = require "moonclave.client.credentials"
+local credentials = require "moonclave.cli.client.credentials"
 
 local EVERY_S = 0.25 -- the pause between two polls
 local ANSWER_S = 1.0 -- how long to wait for a response before asking another node

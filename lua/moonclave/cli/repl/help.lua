@@ -332,7 +332,7 @@ M.commands = {
   },
 }
 
--- These are the globals of Lua on a node (lua/moonclave/console.lua).
+-- These are the globals of Lua on a node (lua/moonclave/node/console.lua).
 M.INSIDE = {
   "state",
   "ctx",

@@ -9,10 +9,10 @@
 -- session.is_inside is set, they run on the node whose control socket is attached (session.socket).
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
-local errors = require "moonclave.client.errors"
+local errors = require "moonclave.cli.client.errors"
 local functions = require "moonclave.cli.repl.cluster"
 local help = require "moonclave.cli.repl.help"
-local names = require "moonclave.sim.names"
+local names = require "moonclave.kit.sim.names"
 local hints = require "moonclave.cli.repl.hints"
 local printer = require "moonclave.cli.printer"
 local program = require "moonclave.program"
@@ -316,7 +316,7 @@ end
 -- ---- on a node ----
 
 -- Sends Lua to the attached node, with the globals of earlier inputs. Returns the result of
--- lua/moonclave/console.lua, or nil and an error.
+-- lua/moonclave/node/console.lua, or nil and an error.
 function session:eval_on_node(text, timeout)
   local options = { address = self.socket, timeout = timeout }
   local request = {

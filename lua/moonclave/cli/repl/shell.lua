@@ -4,7 +4,7 @@
 local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
 local commands = require "moonclave.cli.shell.commands"
-local credentials = require "moonclave.client.credentials"
+local credentials = require "moonclave.cli.client.credentials"
 local fail = require "moonclave.cli.cluster".fail
 local flags = require "moonclave.cli.shell.flags"
 local printer = require "moonclave.cli.printer"

@@ -9,7 +9,7 @@
 local channel = require "moonclave.channel"
 local databases = require "moonclave.cli.salvage.database"
 local fail = require "moonclave.cli.cluster".fail
-local look = require "moonclave.observe.look"
+local look = require "moonclave.cli.observe.look"
 local lookups = require "moonclave.cli.rows.lookups"
 local program = require "moonclave.program"
 local replicas = require "moonclave.replica"

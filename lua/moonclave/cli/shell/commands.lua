@@ -25,7 +25,7 @@
 -- `{ start = the options of a node }`.
 --
 -- A group is a table with `summary`, `help` and `subcommands`, the list of their names.
-local errors = require "moonclave.client.errors"
+local errors = require "moonclave.cli.client.errors"
 local flags = require "moonclave.cli.shell.flags"
 local program = require "moonclave.program"
 

@@ -4,7 +4,7 @@ local channel = require "moonclave.channel"
 local commands = require "moonclave.cli.shell.commands"
 local flags = require "moonclave.cli.shell.flags"
 local help = require "moonclave.cli.shell.help"
-local credentials = require "moonclave.client.credentials"
+local credentials = require "moonclave.cli.client.credentials"
 
 local M = {}
 

@@ -2,7 +2,7 @@
 -- --addr, and asks the user for confirmation if there is a terminal.
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
-local errors = require "moonclave.client.errors"
+local errors = require "moonclave.cli.client.errors"
 local flags = require "moonclave.cli.shell.flags"
 local moonclave = require "moonclave"
 local tty = require "moonclave.tty"

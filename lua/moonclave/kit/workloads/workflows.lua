@@ -1,15 +1,15 @@
 -- Workflows in the simulator. The simulated clients start, signal and cancel workflows, and send
 -- the requests of unreliable workers (../sim/workers). guide/reference/testing.md describes the
 -- settings.
-local crypto = require "moonclave.sim.crypto"
-local fronts = require "moonclave.sim.front"
+local crypto = require "moonclave.kit.sim.crypto"
+local fronts = require "moonclave.kit.sim.front"
 local history = require "moonclave.workflows.history"
 local json = require "moonclave.json"
-local names = require "moonclave.sim.names"
-local processes = require "moonclave.sim.workers.process"
+local names = require "moonclave.kit.sim.names"
+local processes = require "moonclave.kit.sim.workers.process"
 local sha256 = require "moonclave.sha256"
 local values = require "moonclave.runner.values"
-local workers = require "moonclave.sim.workers"
+local workers = require "moonclave.kit.sim.workers"
 
 local SETTINGS = { "actions", "ended", "http", "signals", "start" }
 -- The probability that an HTTP request is lost, and separately that its response is lost.

@@ -394,7 +394,7 @@ describe("the REPL's help", function()
       "cas{ key = ..., value = ... }    a command of the app\nOnly where it is expected.",
       help.topic("cas", app)
     )
-    app.types = loadfile "lua/moonclave/arguments.lua"(function() return {} end) {
+    app.types = loadfile "lua/moonclave/sandbox/arguments.lua"(function() return {} end) {
       cas = {
         key = { type = "string", required = true, max = 9 },
         value = {

@@ -1,6 +1,6 @@
--- Attempts on real nodes (lua/moonclave/api/attempts.lua): how they are stopped, and that one that
--- blocks or crashes its process harms no other. A route starts attempts, whose argument is their
--- Lua code. spec/system/workflows/draining_spec.lua covers deploys and stops.
+-- Attempts on real nodes (lua/moonclave/worker/attempts.lua): how they are stopped, and that one
+-- that blocks or crashes its process harms no other. A route starts attempts, whose argument is
+-- their Lua code. spec/system/workflows/draining_spec.lua covers deploys and stops.
 local cluster = require "support.cluster"
 local json = require "moonclave.json"
 

@@ -2,7 +2,7 @@
 -- checked for linearizability.
 local cluster = require "support.cluster"
 local generator = require "support.generator"
-local linearizable = require "moonclave.linearizable"
+local linearizable = require "moonclave.kit.linearizable"
 local outcome_of = require("support.history").outcome_of
 local uv = require "luv"
 

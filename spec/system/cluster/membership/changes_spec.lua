@@ -2,7 +2,7 @@
 -- no write may be lost.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local linearizable = require "moonclave.linearizable"
+local linearizable = require "moonclave.kit.linearizable"
 local uv = require "luv"
 
 local FLAGS = {

@@ -1,6 +1,6 @@
 describe("the queue of password hashes", function()
   it("starts a new client's job within one round while ten others keep it full", function()
-    local enter = require "moonclave.api.fair_queue"({}, 4, 64)
+    local enter = require "moonclave.worker.fair_queue"({}, 4, 64)
     local jobs = {}
     for i = 0, 639 do
       jobs[#jobs + 1] = enter(i // 64)

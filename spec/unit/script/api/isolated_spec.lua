@@ -1,4 +1,4 @@
--- How attempts get their processes (lua/moonclave/api/isolated.lua), on virtual time.
+-- How attempts get their processes (lua/moonclave/worker/isolated.lua), on virtual time.
 -- The node is a model in which an attempt's argument says what it does: "waits" until the spec ends
 -- it, or "blocks" its process until then. spec/system/cluster/apps/attempts_spec.lua has real
 -- processes.
@@ -49,7 +49,7 @@ local function new_world()
   end
 
   local attempts
-  attempts, receive = native.library "moonclave/api/attempts.lua"(native)
+  attempts, receive = native.library "moonclave/worker/attempts.lua"(native)
   attempts.define("action", error)
 
   function world.start(key, kind, timeout_ms)

@@ -1,11 +1,11 @@
 -- The observer hook that the debugger and the profiler use, and the profiles and coverage that are
 -- collected with it.
-local calls = require "moonclave.observe.calls"
-local coverages = require "moonclave.observe.coverage"
-local flame = require "moonclave.observe.flame"
+local calls = require "moonclave.kit.observe.calls"
+local coverages = require "moonclave.kit.observe.coverage"
+local flame = require "moonclave.cli.observe.flame"
 local fsm = require "moonclave.fsm"
 local printer = require "moonclave.cli.printer"
-local profiles = require "moonclave.observe.profile"
+local profiles = require "moonclave.cli.observe.profile"
 
 local function machine_of(source, settings)
   local machine = fsm.new(settings)

@@ -1,4 +1,4 @@
--- The parameters of named SELECTs (lua/moonclave/parameters.lua).
+-- The parameters of named SELECTs (lua/moonclave/sandbox/parameters.lua).
 local fsm = require "native.machine"
 
 -- Returns why an app with this query does not load, or nil.

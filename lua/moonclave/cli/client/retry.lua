@@ -1,0 +1,241 @@
+-- Sends one request until it has an outcome: decides which node to ask, how long to wait, and
+-- whether to retry.
+--
+-- A request that was certainly not executed may always be retried. A request that may have been
+-- executed is retried only if it is `safe` to repeat: a query, or a command with a session or an
+-- idempotency key. The deadline applies to the whole call.
+local channel = require "moonclave.channel"
+local errors = require "moonclave.cli.client.errors"
+
+local M = {}
+
+-- A silent node gets this share of the whole time, within these limits, before another node is
+-- asked. Each further attempt gets twice as long, for requests that are slow on every node.
+local ATTEMPT_SHARE, ATTEMPT_S_MIN, ATTEMPT_S_MAX = 4, 1.0, 3.0
+-- the pause between rounds over all nodes; it doubles, with jitter
+local PAUSE_S, PAUSE_S_MAX = 0.02, 0.5
+local MARGIN_S = 0.1 -- nodes give up this long before the client does
+
+-- No attempt begins in the last 0.05 s of a call, or in the last tenth of a short timeout, because
+-- the attempt could only end with an unknown outcome.
+local TIME_LEFT_MIN_S, TIME_LEFT_SHARE = 0.05, 10
+
+-- Returns the timeout to send to a node. It is shorter than the client's, so that the node's own
+-- reason still arrives.
+local function node_timeout(seconds)
+  return math.max(0.001, seconds - math.min(MARGIN_S, seconds / 10))
+end
+
+local function params_of(call, seconds)
+  if not call.options then return call.params end
+  local options = { timeout = node_timeout(seconds), user = call.user }
+  for name, value in pairs(call.options) do
+    options[name] = value
+  end
+  return "\x92" .. call.arguments .. channel.pack(options)
+end
+
+-- Waits for the response. Returns "answered"; or "unsent", "lost" or "late", and the reason. A
+-- request that is still unsent at the time `first` is cancelled. A command without a session or key
+-- cannot be cancelled once it is sent, so this waits for its response until the time `last`.
+local function await(client, connection, request, first, last)
+  local done = request.done or client.waiter:wait(request, first)
+  if not done and connection:cancel(request) then return "unsent", "it does not respond" end
+  if not done and last > first then done = client.waiter:wait(request, last) end
+  if done then return request.outcome, request.why end
+  return "late", "it does not respond in time"
+end
+
+-- Drops a request that nobody waits for, because it has timed out, its coroutine was closed, or a
+-- hook has raised an error.
+local abandoned = {
+  __close = function(request)
+    if not request.done and not request.connection:cancel(request) then
+      request.connection:forget(request)
+    end
+  end,
+}
+
+-- Sends the request once.
+local function attempt(client, call, address, deadline)
+  local now = channel.clock()
+  local first = now + call.attempt_s
+  if call.target or call.long_poll or deadline - first < MARGIN_S then first = deadline end
+  local last = call.safe and first or deadline
+  local connection, why = client:connection(address, first)
+  if not connection then return "unsent", why end
+  client:refresh(connection)
+  local request <close> = setmetatable(
+    { method = call.method, params = params_of(call, last - now), connection = connection },
+    abandoned
+  )
+  connection:submit(request)
+  local outcome, reason = await(client, connection, request, first, last + (call.wait or 0))
+  return outcome, reason, request
+end
+
+local function unavailable(call)
+  local list = {}
+  for address, why in pairs(call.reasons) do
+    list[#list + 1] = address .. ": " .. why
+  end
+  table.sort(list)
+  return errors.new(
+    "unavailable",
+    ("%s was not applied: no node accepted it in time (%s)"):format(
+      call.name,
+      #list > 0 and table.concat(list, "; ") or "no node is known"
+    )
+  )
+end
+
+local function unknown(call, why)
+  return errors.new(
+    "timeout",
+    ("%s %s (%s)"):format(
+      call.name,
+      call.effect == false and "was not answered in time" or "may or may not have been applied",
+      why
+    )
+  )
+end
+
+-- Returns nil and the error for a call that is abandoned. `call.maybe_done`, if set, says why the
+-- request may have been executed.
+local function give_up(call)
+  if call.maybe_done then return nil, unknown(call, call.maybe_done) end
+  return nil, call.last or unavailable(call)
+end
+
+-- Handles an error answer. Returns true and the error for the caller, or false if the request is to
+-- be sent again.
+local function handle_error(client, call, address, err)
+  local meaning = errors.meaning(err)
+  if meaning == "outcome" then return true, err end
+  if meaning == "rejected" or call.target then
+    return true,
+      call.maybe_done and unknown(call, call.maybe_done .. "; then: " .. tostring(err)) or err
+  end
+  client.address_book:suspect(address)
+  if meaning == "unknown" then
+    if not call.safe then return true, err end
+    call.maybe_done = call.maybe_done or (address .. ": " .. tostring(err))
+  end
+  call.last = err
+  return false
+end
+
+-- Records that no response came. Returns true if the request must not be sent again.
+local function handle_silence(client, call, address, outcome, why)
+  client.address_book:failed(address)
+  call.reasons[address], call.last = why, nil
+  if outcome == "late" then call.attempt_s = call.attempt_s * 2 end
+  if outcome == "unsent" then
+    if call.effect == false then call.maybe_done = nil end
+    return call.target ~= nil
+  end
+  call.maybe_done = address .. ": " .. why
+  local twice = call.lost
+  call.lost = true
+  return not call.safe or (call.target and (twice or outcome == "late"))
+end
+
+-- Makes one attempt. Returns true, the result and the error when the call is over, or false if it
+-- is to be repeated.
+local function try(client, call, address, deadline)
+  local outcome, why, request = attempt(client, call, address, deadline)
+  if outcome ~= "answered" then
+    if handle_silence(client, call, address, outcome, why) then return true, give_up(call) end
+    return false
+  end
+  client.address_book:answered(address)
+  if request.err == nil then return true, request.result end
+  local answer = errors.of(request.err)
+  if answer.code == "unauthorized" and client:renew(request.connection) then return false end
+  if
+    call.wait
+    and answer.code == "no_such_command"
+    and answer.message:find('"live/', 1, true)
+  then
+    answer = errors.new(
+      "unavailable",
+      address .. " runs a program without live queries: upgrade that node"
+    )
+  end
+  local final, err = handle_error(client, call, address, answer)
+  return final, nil, err
+end
+
+-- Waits between two rounds over all nodes.
+local function pause(client, round, deadline)
+  local pause_s = math.min(PAUSE_S * 2 ^ (round - 1), PAUSE_S_MAX)
+  client.waiter:wait(
+    {},
+    math.min(deadline, channel.clock() + pause_s * (0.5 + channel.random() / 2))
+  )
+end
+
+-- Sends a call until it has an outcome. Returns the result, or nil and an error. A call has these
+-- fields:
+--   name, method         the name for error messages, and the RPC method
+--   params               the packed params
+--   arguments, options   instead of `params`: the packed arguments, and a table of options to which
+--                        each attempt adds its timeout
+--   user                 with `options`: the user of the app as whom to call, or nil
+--   safe                 true if executing the call twice is harmless
+--   effect               false if the call changes nothing
+--   target               the address of the only node to ask, or nil
+--   long_poll            true if one attempt may take all of the time
+--   wait                 the seconds for which the node may delay its response, or nil
+function M.ask(client, call, deadline)
+  local tried, round, latest = {}, 0, deadline
+  call.began, call.reasons = channel.clock(), {}
+  call.attempt_s =
+    math.min(math.max((deadline - call.began) / ATTEMPT_SHARE, ATTEMPT_S_MIN), ATTEMPT_S_MAX)
+  while channel.clock() < latest and not client.closed do
+    local address = call.target or client.address_book:choose(tried)
+    if address then
+      tried[address] = true
+      local final, result, err = try(client, call, address, deadline)
+      if final then return result, err end
+      latest = deadline - math.min(TIME_LEFT_MIN_S, (deadline - call.began) / TIME_LEFT_SHARE)
+    else
+      round, tried = round + 1, {}
+      pause(client, round, deadline)
+    end
+  end
+  return give_up(call)
+end
+
+-- Sends a read-only request to all these addresses at once, without retries. Returns one answer per
+-- address, in the same order, as { result, err, seconds }. `params` are packed, or nil.
+function M.ask_each(client, addresses, method, deadline, params)
+  local requests, answers = {}, {}
+  for i, address in ipairs(addresses) do
+    local connection, why = client:connection(address, deadline)
+    requests[i] = {
+      method = method,
+      params = params or "\x90",
+      connection = connection,
+      began = channel.clock(),
+      done = not connection,
+      why = why,
+    }
+    if connection then connection:submit(requests[i]) end
+  end
+  for i, request in ipairs(requests) do
+    if not client.waiter:wait(request, deadline) then abandoned.__close(request) end
+    local err = request.err and errors.of(request.err)
+    if err and err.code == "unauthorized" then client:renew(request.connection) end
+    if request.outcome ~= "answered" then
+      local code = request.connection and request.connection.unauthorized and "unauthorized"
+        or "unavailable"
+      err =
+        errors.new(code, addresses[i] .. ": " .. (request.why or "it does not respond in time"))
+    end
+    answers[i] = { result = request.result, err = err, seconds = request.took }
+  end
+  return answers
+end
+
+return M

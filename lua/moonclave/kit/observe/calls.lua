@@ -1,0 +1,69 @@
+-- Follows the calls of state machines, and keeps the stack of their Lua functions.
+local fsm = require "moonclave.fsm"
+local sources = require "moonclave.kit.observe.sources"
+
+local M = {}
+
+---@class moonclave.observe.frame
+---@field fn table       the function (sources.lua)
+---@field line integer   the line that runs
+---@field depth integer  as in the events of the hook
+---@field caller? moonclave.observe.frame
+
+---A listener must have `begin`; the other methods are optional. It may add fields to frames.
+---@class moonclave.observe.listener
+---@field begin fun(self, kind: string, name: string, files: table): boolean  true: follow this call
+---@field spend? fun(self, frame: moonclave.observe.frame?, steps: integer)
+---  `frame` is nil for the steps that are spent on the arguments or the result
+---@field enter? fun(self, frame: moonclave.observe.frame)
+---@field line? fun(self, frame: moonclave.observe.frame)
+---@field leave? fun(self, frame: moonclave.observe.frame, returns: boolean)
+---  `returns` is false if the function is left by an error or a tail call
+---@field error? fun(self, frame: moonclave.observe.frame?, message: string)
+
+local function ignore() end
+
+---Calls `body`, and returns its first result. During the call, the listener receives the events of
+---all state machines.
+---@param listener moonclave.observe.listener
+function M.observe(listener, body)
+  local spend, enter, line =
+    listener.spend or ignore, listener.enter or ignore, listener.line or ignore
+  local leave, on_error = listener.leave or ignore, listener.error or ignore
+  local events, files_of, files, frame = {}, {}, nil, nil
+
+  local function unwind(depth, returns)
+    while frame and frame.depth >= depth do
+      leave(listener, frame, returns and frame.depth == depth)
+      frame = frame.caller
+    end
+  end
+
+  function events.begin(vm, kind, name)
+    if kind == "load" then
+      files_of[vm], name = sources.of(name), ""
+    end
+    files = files_of[vm] or {}
+    return listener:begin(kind, name, files)
+  end
+  function events.call(depth, path, defined)
+    unwind(depth, false)
+    local fn = (files[path] or sources.unknown(path)):function_at(defined)
+    frame = { fn = fn, line = defined, depth = depth, caller = frame }
+    enter(listener, frame)
+  end
+  function events.line(number)
+    frame.line = number
+    line(listener, frame)
+  end
+  function events.error(message) on_error(listener, frame, message) end
+  events["return"] = function(depth) unwind(depth, true) end
+  events["end"] = function() unwind(0, false) end
+
+  return fsm.observe(function(event, steps, a, b, c)
+    if steps > 0 then spend(listener, frame, steps) end
+    return events[event](a, b, c)
+  end, body)
+end
+
+return M

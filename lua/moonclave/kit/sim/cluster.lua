@@ -1,0 +1,799 @@
+-- The test kit: a cluster that a spec drives step by step, in virtual time. Faults happen only when
+-- the spec asks for them. The simulator's invariants are checked continuously, and a violation
+-- makes the current call raise an error.
+--
+-- Time passes only in calls that wait: command, query, request, wait, run, settle. The same calls
+-- with the same seed give the same run. Each node runs api.lua, with its handlers and tasks
+-- (front.lua).
+local app_health = require "moonclave.node.monitor.app"
+local apps = require "moonclave.kit.sim.app"
+local core = require "moonclave.simcore"
+local errors = require "moonclave.cli.client.errors"
+local fronts = require "moonclave.kit.sim.front"
+local fsm = require "moonclave.fsm"
+local iso8601 = require "moonclave.kit.iso8601"
+local live = require "moonclave.worker.live_iterator"
+local names = require "moonclave.kit.sim.names"
+
+local M = {}
+
+local DEFAULT_START = "2023-11-14T22:13:20Z"
+local STEP_US = 500 -- how often to check for a response, in virtual time
+local NOTICE_US = 5 * 1000000 -- the nodes notice a fault, or its end, within this time
+local QUIET_US = 500000 -- a cluster without a new entry for this long may be idle
+local PATIENCE_US = 600 * 1000000 -- a longer wait, in virtual time, counts as a hang
+
+---@class moonclave.sim.cluster
+local cluster = {}
+cluster.__index = cluster
+
+---@class moonclave.sim.cluster_options
+---@field app string        a folder or file
+---@field config? table    the app's config, which fsm.init and api.start get
+---@field nodes? integer    1 to 7, named n1, n2 ...; default 3
+---@field seed? integer     default 1
+---@field start? string     the date and time at which the nodes start: "2031-01-31T09:00:00Z"
+---@field disk? "model"|"sqlite"  only for Moonclave's own specs
+---@field model? moonclave.model  default: the one of the app's sim.lua
+---@field settle? boolean   false: do not wait for a leader
+---@field http? fun(call: moonclave.sim.call): moonclave.sim.answer? answers the app's calls of
+---   moonclave.http
+---@field secret? boolean true: the cluster has a secret, so requests need tokens, as in production
+---@field secrets? table<string, string>  the values of api.secrets; default: a stand-in for each
+---@field api? boolean      false: api.lua is not loaded, so no task runs, and `request` raises
+
+---A request and its outcome. `done` is set when the outcome is known.
+---@class moonclave.sim.operation: moonclave.model.operation
+---@field number integer
+---@field node string
+---@field done boolean
+
+local OPTIONS = {
+  app = "string",
+  nodes = "number",
+  seed = "number",
+  start = "string",
+  disk = "string",
+  model = "table",
+  settle = "boolean",
+  http = "function",
+  secret = "boolean",
+  secrets = "table",
+  api = "boolean",
+  config = "table",
+}
+
+local function new_error(fields, outcome)
+  if type(fields) ~= "table" then fields = { code = tostring(fields) } end
+  fields.outcome = outcome
+  return setmetatable(fields, errors.type)
+end
+
+local function check_options(options)
+  if type(options) ~= "table" then
+    error('sim.cluster takes a table: sim.cluster { app = "examples/kv" }', 3)
+  end
+  names.check("sim.cluster", options, names.of(OPTIONS), 3)
+  for name, value in pairs(options) do
+    if type(value) ~= OPTIONS[name] then
+      error(
+        ("sim.cluster: %s must be a %s, not a %s"):format(name, OPTIONS[name], type(value)),
+        3
+      )
+    end
+  end
+  if not options.app then
+    error("sim.cluster needs an app: a folder with an fsm.lua, or a .lua file", 3)
+  end
+end
+
+local function parse_start(text)
+  local year = tonumber(text:sub(1, 4)) or 0
+  return year > 1970 and year < 2100 and iso8601.parse(text)
+    or error(
+      'sim.cluster: start must be a time from 1971 to 2099, like "2031-01-31T09:00:00Z"',
+      3
+    )
+end
+
+local function ended(self, reported)
+  local op = self.operations[reported.number]
+  if not op then
+    -- Record a command from a handler, a task or an HTTP client, at the moment when it is applied.
+    op = {
+      kind = "command",
+      name = reported.name,
+      arguments = reported.arguments,
+      user = reported.user,
+      client = "api",
+      invoked = reported.returned_us / 1e6,
+    }
+    self.served[#self.served + 1] = op
+  end
+  op.done = true
+  op.outcome, op.returned, op.result =
+    reported.outcome, reported.returned_us / 1e6, reported.result
+  op.index, op.time = reported.index or op.index, reported.time or op.time
+  if reported.error ~= nil then op.error = new_error(reported.error) end
+end
+
+---Starts a cluster with all its nodes, and waits for a leader unless options.settle is false.
+---Raises an error if the app is invalid.
+---@param options moonclave.sim.cluster_options
+---@return moonclave.sim.cluster
+function M.new(options)
+  check_options(options)
+  local app, problem = apps.load(options.app, options.config)
+  if not app then error(problem, 2) end
+  local nodes = options.nodes or 3
+  if math.type(nodes) ~= "integer" or nodes < 1 or nodes > 7 then
+    error("sim.cluster: nodes: 1 to 7", 2)
+  end
+  local self = setmetatable(
+    { operations = {}, served = {}, seed = options.seed or 1, names = {}, numbers = {} },
+    cluster
+  )
+  self.start_ms = parse_start(options.start or DEFAULT_START)
+  self.model = options.model or app:scenario().model
+  for i = 1, nodes do
+    self.names[i] = "n" .. i
+    self.numbers["n" .. i] = i - 1
+  end
+  local front = options.api ~= false and fronts.new(self, options) or nil
+  self.front = front
+  self.box = core.new {
+    front = front and function(...) return front:take(...) end,
+    secret_file = front and front.secret_file,
+    manual = true,
+    bundle = app.bundle,
+    nodes = nodes,
+    seed = self.seed,
+    start_ms = self.start_ms,
+    disk = options.disk,
+    config = next(options.config or {}) and core.pack(options.config),
+    ended = function(reported) ended(self, reported) end,
+    applied = function(number, index, time)
+      self.operations[number].index, self.operations[number].time = index, time
+    end,
+  }
+  if options.settle ~= false then self:settle() end
+  return self
+end
+
+-- ---- time ----
+
+local function check_violation(self)
+  if self.front then self.front:raise() end
+  if not self.box:violated() then return end
+  local result = self.box:so_far()
+  error(
+    ("seed %d: %s does not hold at %.6f s\n  %s"):format(
+      self.seed,
+      result.violation.invariant,
+      result.violation.time_us / 1e6,
+      result.violation.detail
+    ),
+    0
+  )
+end
+
+local function open_box(self) return self.box or error("the cluster is closed", 3) end
+
+local function advance(self, us)
+  local box = self.box
+  box:advance(box:now() + us)
+  check_violation(self)
+end
+
+-- Lets time pass until a condition holds.
+local function until_true(self, so, what, max_us)
+  local box = open_box(self)
+  local deadline = box:now() + (max_us or PATIENCE_US)
+  while not so() do
+    if box:now() >= deadline then
+      error(
+        ("seed %d: %s within %.0f virtual seconds"):format(
+          self.seed,
+          what,
+          (max_us or PATIENCE_US) / 1e6
+        ),
+        3
+      )
+    end
+    advance(self, STEP_US)
+  end
+end
+
+---Returns the virtual date and time in milliseconds since 1970, the unit of `ctx.time`.
+---@return integer
+function cluster:time() return self.start_ms + open_box(self):now() // 1000 end
+
+---Returns the virtual seconds since the cluster was started.
+---@return number
+function cluster:now() return open_box(self):now() / 1e6 end
+
+---Lets virtual seconds pass. Timers run and keys expire meanwhile. Periods in which a healthy
+---cluster has nothing to do take almost no real time.
+---@param seconds number
+function cluster:run(seconds)
+  local box = open_box(self)
+  if type(seconds) ~= "number" or seconds < 0 then error("run takes virtual seconds", 2) end
+  local until_us = box:now() + math.floor(seconds * 1e6)
+  local step_us = NOTICE_US
+  while box:now() + step_us + QUIET_US < until_us do
+    advance(self, step_us)
+    step_us = QUIET_US
+    if not (self.front and self.front:is_busy()) then
+      box:skip_idle(QUIET_US, until_us - QUIET_US - box:now())
+    end
+  end
+  advance(self, until_us - box:now())
+end
+
+---Waits until there is a leader with the app, all running nodes have applied everything, and no
+---command or query is pending. Raises if that takes longer than `max` virtual seconds (60).
+---@param max? number
+function cluster:settle(max)
+  local function settled()
+    if not self.box:settled() then return false end
+    self.has_app = self.has_app or self.box:state(self.box:leader()) ~= nil
+    return self.has_app
+  end
+  until_true(self, settled, "the cluster did not settle", math.floor((max or 60) * 1e6))
+end
+
+-- ---- requests ----
+
+local function node_number(self, name)
+  open_box(self)
+  local number = self.numbers[name]
+  if not number then
+    error(
+      ("there is no node %s: there are %s"):format(
+        tostring(name),
+        table.concat(self.names, ", ")
+      ),
+      3
+    )
+  end
+  return number
+end
+
+-- Returns the number of the leader, or else of any running node, or nil if no node is running.
+local function any_node(self)
+  local leader = self.box:leader()
+  if leader then return leader end
+  for number = 0, #self.names - 1 do
+    if self.box:up(number) then return number end
+  end
+end
+
+local ROLES =
+  { anonymous = true, read = true, write = true, operate = true, admin = true, internal = true }
+
+-- Returns the caller of a call as the log has it, "ROLE.NAME", or nil for a user's own call.
+local function caller_of(options)
+  local caller = options.caller
+  if caller == nil then return not options.user and "write.test" or nil end
+  if
+    type(caller) ~= "table"
+    or not ROLES[caller.role]
+    or type(caller.name or "") ~= "string"
+  then
+    local text = 'a caller is like { role = "write", name = "billing" }, with one of the roles %s; '
+      .. "for a user, give the option `user`"
+    error(text:format(table.concat(names.of(ROLES), ", ")), 0)
+  end
+  return caller.role .. "." .. (caller.name or "")
+end
+
+local function start(self, kind, name, arguments, options)
+  open_box(self)
+  names.check(
+    "a " .. kind,
+    options,
+    { "client", "node", "timeout", "user", "caller", kind == "query" and "consistency" or nil },
+    3
+  )
+  options = options or {}
+  local node = options.node and node_number(self, options.node) or any_node(self)
+  local timeout_ms = options.timeout and math.max(1, math.floor(options.timeout * 1000)) or 5000
+  if arguments == nil then arguments = {} end
+  local op = {
+    kind = kind,
+    name = name,
+    arguments = core.unpack(core.pack(arguments)),
+    node = node and self.names[node + 1],
+    client = options.client or 1,
+    invoked = self:now(),
+    done = false,
+    consistency = options.consistency,
+    user = options.user and core.unpack(core.pack(options.user)),
+  }
+  local number = node
+    and self.box:ask(
+      node,
+      kind,
+      name,
+      arguments,
+      options.consistency,
+      timeout_ms,
+      options.user,
+      caller_of(options)
+    )
+  if number then
+    op.number = number
+    self.operations[number] = op
+  else
+    local what = node and op.node .. " is down" or "no node is up"
+    op.done, op.outcome, op.returned = true, "failed", op.invoked
+    op.error = new_error { code = "unavailable", message = what }
+  end
+  return op
+end
+
+---Sends a command without waiting. Pass the returned operation to `wait`.
+---@param name string
+---@param arguments? any
+---@param options? { node?: string, timeout?: number, client?: any, user?: table, caller?: table }
+---@return moonclave.sim.operation
+function cluster:start_command(name, arguments, options)
+  return start(self, "command", name, arguments, options)
+end
+
+---@param name string
+---@param arguments? any
+---@param options? { node?: string, timeout?: number, client?: any, user?: table, caller?: table,
+---  consistency?: string }
+---@return moonclave.sim.operation
+function cluster:start_query(name, arguments, options)
+  return start(self, "query", name, arguments, options)
+end
+
+---Waits until the operation has finished. Like the real client, returns the result, or nil and an
+---error. For the result of start_request, returns the same values as `request`.
+---@param op moonclave.sim.operation|moonclave.sim.exchange
+---@return any result
+---@return moonclave.error? err
+function cluster:wait(op)
+  if type(op) ~= "table" or op.done == nil then
+    error("wait takes what start_command, start_query or start_request returned", 2)
+  end
+  until_true(self, function() return op.done end, op.name .. " was not answered")
+  if op.response then return op.response end
+  if op.error == nil and op.outcome ~= "unknown" then return op.result end
+  local fields = {}
+  for key, value in
+    pairs(op.error or {
+      code = "timeout",
+      message = op.node .. " went down: it may or may not have been applied",
+    })
+  do
+    fields[key] = value
+  end
+  return nil, new_error(fields, op.outcome)
+end
+
+---Sends a command and waits for its result. Without options.node the leader is asked, or any
+---running node. options.user becomes ctx.user, as if api.authenticate had returned it.
+---options.caller becomes ctx.caller; without either, that is { role = "write", name = "test" }.
+---@param name string
+---@param arguments? any
+---@param options? { node?: string, timeout?: number, client?: any, user?: table, caller?: table }
+---@return any result
+---@return moonclave.error? err
+function cluster:command(name, arguments, options)
+  return self:wait(start(self, "command", name, arguments, options))
+end
+
+---@param name string
+---@param arguments? any
+---@param options? { node?: string, timeout?: number, client?: any, user?: table, caller?: table,
+---  consistency?: string }
+---@return any result
+---@return moonclave.error? err
+function cluster:query(name, arguments, options)
+  return self:wait(start(self, "query", name, arguments, options))
+end
+
+---Runs an ad hoc SELECT on the app's SQL tables.
+---@param statement string
+---@param arguments? table  a list for `?`, or the values by name for `:name`
+---@param options? { node?: string, timeout?: number, client?: any, consistency?: string }
+---@return table[]? rows
+---@return moonclave.error? err
+function cluster:sql(statement, arguments, options)
+  return self:wait(
+    start(self, "query", "$sql", { sql = statement, arguments = arguments }, options)
+  )
+end
+
+---Iterates over a live query, as the client's `live` does. Each call of the iterator advances time
+---until the result changes. The iterator returns nil after options.timeout virtual seconds (default
+---5) without a change.
+---@param name string
+---@param arguments? any
+---@param options? { node?: string, timeout?: number, user?: table, caller?: table }
+---@return fun(): any, moonclave.error?
+function cluster:live(name, arguments, options)
+  options = options or {}
+  local call = { name, arguments == nil and {} or arguments, options.user }
+  call[options.user and 4 or 3] = caller_of(options)
+  local query = core.pack(call)
+  return live(function(tag, seconds)
+    local box = open_box(self)
+    local node = options.node and node_number(self, options.node) or any_node(self)
+    if node and box:live(node, query, tag or "", math.ceil(seconds * 1000)) then
+      until_true(
+        self,
+        function() return box:live_reply() or not box:up(node) end,
+        name .. " was not answered"
+      )
+      local reply = box:live_reply()
+      if reply then return reply.result, reply.error and new_error(reply.error) end
+    end
+    self:run(1)
+    return nil, new_error { code = "unavailable", message = "the node is down or paused" }
+  end, core.null, new_error, options.timeout or 5)
+end
+
+-- ---- HTTP ----
+
+---@class moonclave.sim.request
+---@field method? string    default: POST if there is a body, otherwise GET
+---@field path string       as in a URL, so it may have a query string
+---@field query? table<string, string|number|boolean>  is encoded, and added to the path
+---@field headers? table<string, string|number>  for example ["idempotency-key"] or cookie
+---@field body? string
+---@field json? any         the body, as a value
+---@field token? string     is sent as `Authorization: Bearer TOKEN`
+---@field node? string      default: the leader, or any running node
+
+---@class moonclave.sim.response
+---@field status integer
+---@field headers table<string, string> names are in lower case; repeated headers are joined by ", "
+---@field cookies table<string, string>  the names and values that Set-Cookie sets
+---@field body string       for a stream, the data received so far
+---@field json fun(self: moonclave.sim.response): any  the body as a value; raises if it is not JSON
+---@field next_event fun(self: moonclave.sim.response, seconds?: number): moonclave.sim.event?
+---  waits for the next event of a stream, by default for 5 virtual seconds; if there is none,
+---  returns nil and "timeout" or "ended"
+
+---@alias moonclave.sim.event { event: string?, id: string?, data: string, json: fun(self: table):
+---  any }
+---@alias moonclave.sim.exchange { done: boolean, response: moonclave.sim.response? }
+
+---The request that api.lua has passed to http.request. Header names are in lower case.
+---@alias moonclave.sim.call { method: string, url: string, headers: table, body: string, json:
+---  fun(self: table): any }
+
+---@class moonclave.sim.answer
+---@field status? integer   default 200
+---@field headers? table<string, string>
+---@field body? string
+---@field json? any         the body, as a value
+---@field seconds? number the delay of the response in virtual time, which may make the call time
+---  out
+---@field error? string     the call fails with http_failed and this message
+
+local function front_of(self)
+  open_box(self)
+  return self.front
+    or error("this cluster runs no api.lua and serves no HTTP: leave out `api = false`", 3)
+end
+
+---Sends an HTTP request without waiting. Pass the result to `wait`.
+---@param request moonclave.sim.request
+---@return moonclave.sim.exchange
+function cluster:start_request(request)
+  local front = front_of(self)
+  local text, name = fronts.request_text(request)
+  return front:send(
+    request.node and node_number(self, request.node) or any_node(self),
+    text,
+    name
+  )
+end
+
+---Sends an HTTP request to a node, and waits for the response. The node serves api.lua's routes,
+---the app's files, and the routes under /v1/ for commands, queries and sessions. A route for
+---operators raises an error.
+---@param request moonclave.sim.request
+---@return moonclave.sim.response? response  nil: the node is down, or went down before it answered
+---@return moonclave.error? err
+function cluster:request(request)
+  local front = front_of(self)
+  local text, name = fronts.request_text(request)
+  return self:wait(
+    front:send(request.node and node_number(self, request.node) or any_node(self), text, name)
+  )
+end
+
+---Makes a token, as `moonclave token` does. The cluster needs the option `secret = true`.
+---@param role "read"|"write"|"operate"|"admin"
+---@param name? string  default: the role
+---@return string
+function cluster:token(role, name) return front_of(self):token(role, name or role) end
+
+---Returns the lines that api.lua has logged on all nodes, including the output of `print` and the
+---errors of handlers and tasks. For example: "n1 error: GET /a failed: api.lua:3: ...".
+---@return string[]
+function cluster:log()
+  local lines = front_of(self).lines
+  return table.move(lines, 1, #lines, 1, {})
+end
+
+---Returns all requests and the model, for assert.linearizable. Commands that came over HTTP or from
+---api.lua are listed last, each with the time at which it was applied. Queries from those sources
+---are omitted.
+---@return moonclave.model.operation[]
+function cluster:history()
+  local history = { model = self.model }
+  for i, op in ipairs(self.operations) do
+    history[i] = op
+  end
+  table.move(self.served, 1, #self.served, #history + 1, history)
+  return history
+end
+
+-- ---- faults ----
+
+---Crashes a node: unsynced writes may be lost. It stays down until `restart`.
+---@param node string
+function cluster:crash(node)
+  self.box:inject("crash", node_number(self, node))
+  check_violation(self)
+end
+
+---Stops a node gracefully, and waits until it is down.
+---@param node string
+function cluster:stop(node)
+  local number = node_number(self, node)
+  self.box:inject("stop", number)
+  until_true(self, function() return not self.box:up(number) end, node .. " did not stop")
+end
+
+---Starts a node that is down.
+---@param node string
+function cluster:restart(node)
+  local number = node_number(self, node)
+  if self.box:up(number) then error(node .. " is up: crash or stop it first", 2) end
+  self.box:inject("start", number)
+  until_true(self, function() return self.box:up(number) end, node .. " did not start")
+end
+
+local function length_us(seconds, what, default)
+  seconds = seconds or default
+  if type(seconds) ~= "number" or seconds < 0 then
+    error(what .. " takes a node and seconds", 3)
+  end
+  return math.floor(seconds * 1e6)
+end
+
+---Pauses a node's process, as SIGSTOP does.
+---@param node string
+---@param seconds? number  default 1
+function cluster:pause(node, seconds)
+  self.box:inject("pause", node_number(self, node), length_us(seconds, "pause", 1))
+end
+
+---Drops all messages in one direction.
+---@param from string
+---@param to string
+function cluster:cut(from, to)
+  self.box:inject("cut", node_number(self, from), node_number(self, to))
+end
+
+---Closes the connection between two nodes and refuses new connections until `heal`. To each node,
+---the other's process appears to have exited.
+---@param a string
+---@param b string
+function cluster:refuse(a, b)
+  self.box:inject("refuse", node_number(self, a), node_number(self, b))
+end
+
+---Ends a `cut` in one direction.
+---@param from string
+---@param to string
+function cluster:mend(from, to)
+  self.box:inject("mend", node_number(self, from), node_number(self, to))
+end
+
+---Splits the network into groups of nodes: messages between groups are dropped. Nodes in no group
+---reach all others.
+---@param ... string[]
+function cluster:partition(...)
+  local groups = { ... }
+  if #groups < 2 then
+    error('partition takes groups: partition({ "n1" }, { "n2", "n3" })', 2)
+  end
+  for i, group in ipairs(groups) do
+    if type(group) ~= "table" then error("partition takes groups of nodes, each a table", 2) end
+    for j, other in ipairs(groups) do
+      if i ~= j then
+        for _, a in ipairs(group) do
+          for _, b in ipairs(other) do
+            self.box:inject("cut", node_number(self, a), node_number(self, b))
+          end
+        end
+      end
+    end
+  end
+end
+
+---Cuts a node off from all others, in both directions.
+---@param node string
+function cluster:isolate(node)
+  local number = node_number(self, node)
+  for other = 0, #self.names - 1 do
+    if other ~= number then
+      self.box:inject("cut", number, other)
+      self.box:inject("cut", other, number)
+    end
+  end
+end
+
+---Repairs the network: no message is lost any more.
+function cluster:heal() open_box(self):inject("heal", 0) end
+
+---Drops this share of all messages between nodes.
+---@param share number  0 to 1
+function cluster:loss(share)
+  if type(share) ~= "number" or share < 0 or share > 1 then
+    error("loss takes a share, 0 to 1", 2)
+  end
+  open_box(self):inject("loss", 0, math.floor(share * 1000 + 0.5))
+end
+
+---Takes a snapshot on a node, and waits for it. The node starts from it after a restart, and sends
+---it to nodes that need entries which are not in the log any more.
+---@param node string
+---@return { index: integer, size: integer }? snapshot  its last index, and its size in bytes
+---@return moonclave.error? err
+function cluster:snapshot(node)
+  local number = node_number(self, node)
+  local asked = self.box:admin(number, "")
+  if not asked then
+    return nil, new_error({ code = "unavailable", message = node .. " is down" }, "failed")
+  end
+  until_true(
+    self,
+    function() return self.box:admin_done() end,
+    node .. " did not finish its snapshot"
+  )
+  local reply = self.box:admin_done()
+  if reply.result then return { index = reply.result.index, size = reply.result.size } end
+  local code = reply.error and reply.error.code or "unavailable"
+  return nil, new_error({ code = code, message = node .. " took no snapshot" }, "failed")
+end
+
+---Deploys another version of the app, and waits until it runs. If the running app has SQL tables,
+---this works like `moonclave deploy --drop-data`.
+---@param app string|table<string, string>  a folder or file, or { ["fsm.lua"] = text }
+---@return { index: integer, hash: string, from: integer?, to: integer? }? deployed
+---  `from` and `to` are the old and new versions; they are absent if this version already ran
+---@return moonclave.error? err "script_error" if the app does not load or the state cannot be
+---  converted, in which case nothing has changed
+function cluster:deploy(app)
+  open_box(self)
+  if type(app) ~= "table" and type(app) ~= "string" then
+    error("deploy takes an app: a folder with an fsm.lua, a .lua file, or a table of files", 2)
+  end
+  local bundle, _, problem = fsm.bundle(app)
+  if not bundle then error(problem, 2) end
+  local node = any_node(self)
+  local asked = node and self.box:admin(node, bundle)
+  if not asked then
+    return nil, new_error({ code = "unavailable", message = "no node is up" }, "failed")
+  end
+  until_true(self, function() return self.box:admin_done() end, "the deploy was not answered")
+  local reply = self.box:admin_done()
+  if reply.result then return reply.result end
+  local fields = reply.error or { code = "timeout" } -- the node that was asked has crashed
+  fields.message = fields.message or "it may or may not have been deployed"
+  return nil, new_error(fields, fields.code == "timeout" and "unknown" or "failed")
+end
+
+---@param node string
+---@param seconds? number  default 1
+function cluster:disk_full(node, seconds)
+  self.box:inject("disk_full", node_number(self, node), length_us(seconds, "disk_full", 1))
+end
+
+---@param node string
+---@param seconds? number  default 1
+function cluster:disk_slow(node, seconds)
+  self.box:inject("disk_slow", node_number(self, node), length_us(seconds, "disk_slow", 1))
+end
+
+---Stalls the node's disk, so that no operation completes. A leader then transfers its leadership.
+---@param node string
+---@param seconds? number  default 1
+function cluster:disk_stall(node, seconds)
+  self.box:inject("disk_stall", node_number(self, node), length_us(seconds, "disk_stall", 1))
+end
+
+---Makes the node's next disk write or read fail. The node stops, and is restarted.
+---@param node string
+function cluster:disk_fail(node) self.box:inject("disk_fail", node_number(self, node)) end
+
+---Makes the node's wall clock jump. `ctx.time` follows only if the clocks of a majority jump, and
+---then only after 60 election timeouts.
+---@param node string
+---@param seconds number  may be negative
+function cluster:clock_jump(node, seconds)
+  if type(seconds) ~= "number" then error("clock_jump takes a node and seconds", 2) end
+  self.box:inject("clock_jump", node_number(self, node), math.floor(seconds * 1000))
+end
+
+-- ---- the cluster's state ----
+
+---@return string? node  the leader of the highest term among the running nodes
+function cluster:leader()
+  local number = open_box(self):leader()
+  return number and self.names[number + 1]
+end
+
+---@param node string
+---@return boolean
+function cluster:up(node) return self.box:up(node_number(self, node)) end
+
+---Returns the node's status, as GET /v1/status does, or nil if the node is down.
+---@param node string
+---@return table<string, any>?
+function cluster:status(node)
+  local number = node_number(self, node)
+  local status = self.box:status(number)
+  if status and self.front then status.tasks = self.front:tasks(number, status) end
+  return status
+end
+
+---Returns the app's problems, as `moonclave health` lists them for an operator: those of the health
+---functions, and failing timers and tasks. Waits until the node is ready.
+---@param node? string  default: the leader
+---@return { code: string, severity: string, count: integer, text: string, detail: string? }[]
+function cluster:health(node)
+  local status
+  local function has_status()
+    local number = node and node_number(self, node) or not node and self.box:leader()
+    status = number and self.box:status(number, true)
+    if not (status and status.app_health) then return false end
+    status.tasks = self.front and self.front:tasks(number, status) or {}
+    return true
+  end
+  until_true(self, has_status, (node or "a leader") .. " was not ready", 60 * 1000000)
+  status.wall_ms = status.app_health.time_ms
+  return app_health.problems(status)
+end
+
+---Returns the app's whole state on a node as plain tables, or nil if the node is down or has no
+---state yet.
+---@param node string
+---@return table?
+function cluster:state(node) return self.box:state(node_number(self, node)) end
+
+---Shuts the cluster down and frees its memory. `<close>` and the garbage collector also do this.
+function cluster:close()
+  if not self.box then return end
+  local box = self.box
+  self.box = nil
+  local result = box:finish()
+  if self.front then self.front:close() end
+  if not result.ok then
+    error(
+      ("seed %d: %s does not hold\n  %s"):format(
+        self.seed,
+        result.violation.invariant,
+        result.violation.detail
+      ),
+      2
+    )
+  end
+end
+
+cluster.__close = function(self, problem)
+  if problem == nil then return self:close() end
+  pcall(self.close, self)
+end
+
+return M

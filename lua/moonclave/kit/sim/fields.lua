@@ -1,0 +1,206 @@
+-- Generates arguments for an app without a sim.lua. The fields that a command or query reads are
+-- found by searching its source for `PARAMETER.NAME`. Wrong guesses are harmless, because the app
+-- rejects them.
+local names = require "moonclave.kit.sim.names"
+
+local M = {}
+
+local HEADS = {
+  "function%s+[%w_.]-%f[%w_](commands)[.:]([%a_][%w_]*)%s*(%b())",
+  "function%s+[%w_.]-%f[%w_](queries)[.:]([%a_][%w_]*)%s*(%b())",
+  "%f[%w_](commands)%.([%a_][%w_]*)%s*=%s*function%s*(%b())",
+  "%f[%w_](queries)%.([%a_][%w_]*)%s*=%s*function%s*(%b())",
+}
+local LIBRARY = {
+  sub = true,
+  len = true,
+  byte = true,
+  upper = true,
+  lower = true,
+  find = true,
+  match = true,
+  format = true,
+  rep = true,
+  gsub = true,
+  gmatch = true,
+}
+
+local function second(parameters)
+  return parameters:match "^%(%s*[%a_][%w_]*%s*,%s*([%a_][%w_]*)"
+end
+
+-- Finds functions within `commands = { name = function(state, command) ... }`.
+local function literal_heads(text, kind, list)
+  for at, literal in text:gmatch("%f[%w_]" .. kind .. "%s*=%s*()(%b{})") do
+    local from = 1
+    while true do
+      local first, after, name, parameters =
+        literal:find("([%a_][%w_]*)%s*=%s*function%s*(%b())", from)
+      if not first then break end
+      list[#list + 1] = {
+        at = at + first - 1,
+        after = at + after - 1,
+        kind = kind,
+        name = name,
+        parameter = second(parameters),
+      }
+      from = after + 1
+    end
+  end
+end
+
+-- Returns where each command and query function begins, as { at, kind, name, parameter }, in source
+-- order.
+local function heads(text)
+  local list = {}
+  for _, pattern in ipairs(HEADS) do
+    local from = 1
+    while true do
+      local at, after, kind, name, parameters = text:find(pattern, from)
+      if not at then break end
+      list[#list + 1] =
+        { at = at, after = after, kind = kind, name = name, parameter = second(parameters) }
+      from = after + 1
+    end
+  end
+  literal_heads(text, "commands", list)
+  literal_heads(text, "queries", list)
+  table.sort(list, function(a, b) return a.at < b.at end)
+  return list
+end
+
+local function add(set, list, name)
+  if set[name] or LIBRARY[name] then return end
+  set[name] = true
+  list[#list + 1] = name
+end
+
+---@param files table<string, string>  the app's files
+---@return { commands: table<string, string[]>, queries: table<string, string[]> } fields
+---  the fields that each command and query reads; a name that is absent takes no arguments
+function M.of(files)
+  local found = { commands = {}, queries = {} }
+  local all, every = {}, {}
+  local paths = {}
+  for path in pairs(files) do
+    if path:find "%.lua$" and not path:find "^lua_modules/" then paths[#paths + 1] = path end
+  end
+  table.sort(paths)
+  for _, path in ipairs(paths) do
+    local text = files[path]:gsub("%-%-[^\n]*", "")
+    local list = heads(text)
+    for i, head in ipairs(list) do
+      local body = text:sub(head.after + 1, (list[i + 1] and list[i + 1].at or #text + 1) - 1)
+      local fields, set = {}, {}
+      if head.parameter then
+        for name in body:gmatch("%f[%w_]" .. head.parameter .. "%.([%a_][%w_]*)") do
+          add(set, fields, name)
+          add(all, every, name)
+        end
+        -- The function passes its arguments on as a whole, so any field that others read may be
+        -- used.
+        fields.unknown = #fields == 0
+          and body:find("%f[%w_]" .. head.parameter .. "%f[^%w_]") ~= nil
+      end
+      found[head.kind][head.name] = fields
+    end
+  end
+  for _, kind in pairs(found) do
+    for name, fields in pairs(kind) do
+      if fields.unknown then kind[name] = every end
+      fields.unknown = nil
+    end
+  end
+  return found
+end
+
+---Returns a function that generates users if the app's source reads `ctx.user`, and otherwise nil.
+---The users' ids also occur in generated arguments.
+---@param files table<string, string>  the app's files
+---@return (fun(random: moonclave.sim.random): table)?
+function M.users(files)
+  for path, text in pairs(files) do
+    if path:find "%.lua$" and text:gsub("%-%-[^\n]*", ""):find "%f[%w_]ctx%.user%f[^%w_]" then
+      return function(random) return { id = random:key() } end
+    end
+  end
+end
+
+-- Returns a plausible random value, which is sometimes nil.
+local function value(random)
+  local kind = random(20)
+  if kind <= 9 then return random:key() end
+  if kind <= 12 then return random:unique() end
+  if kind <= 16 then return random(0, 10) end
+  if kind == 17 then return random:boolean() end
+  if kind == 18 then return random:string() end
+  return nil
+end
+
+local function between(random, declared, min, span)
+  min = declared.min or math.min(min, declared.max or min)
+  local near = min <= math.maxinteger - span and min + span or math.maxinteger
+  return random(min, math.min(declared.max or near, near))
+end
+
+local OF_TYPE = { any = value, boolean = function(random) return random:boolean() end }
+
+-- Generates a value that satisfies a declaration in its long form (sandbox/arguments.lua).
+local function of_declared(random, declared)
+  if declared.one_of then return declared.one_of[random(#declared.one_of)] end
+  return OF_TYPE[declared.type](random, declared)
+end
+
+function OF_TYPE.integer(random, declared) return between(random, declared, 0, 10) end
+
+function OF_TYPE.number(random, declared)
+  local min = declared.min or math.min(0, declared.max or 0)
+  return math.min(min + random(0, 100) / 4, declared.max or math.huge)
+end
+
+function OF_TYPE.string(random, declared)
+  local text = random(3) == 1 and random:string() or random:key()
+  local length, min = utf8.len(text) or #text, declared.min or 0
+  if length >= min and length <= (declared.max or length) then return text end
+  return random:key():sub(-1):rep(length < min and min or declared.max)
+end
+
+function OF_TYPE.list(random, declared)
+  local items = {}
+  for i = 1, between(random, declared, 0, 3) do
+    repeat
+      items[i] = of_declared(random, declared.items)
+    until items[i] ~= nil
+  end
+  return items
+end
+
+function OF_TYPE.table(random, declared)
+  if not declared.fields then return { random:key(), random(0, 10) } end
+  local fields = {}
+  for _, name in ipairs(names.of(declared.fields)) do
+    local field = declared.fields[name]
+    if field.required or field.type == "any" or random(20) > 1 then
+      fields[name] = of_declared(random, field)
+    end
+  end
+  return fields
+end
+
+---Returns a function that generates arguments: of the `types` that the app declares in
+---fsm.arguments, or else with the given `fields`.
+---@param fields? string[]
+---@param types? table<string, table>
+---@return fun(random: moonclave.sim.random): table
+function M.generator(fields, types)
+  return function(random)
+    if types then return OF_TYPE.table(random, { fields = types }) end
+    local arguments = {}
+    for _, name in ipairs(fields or {}) do
+      arguments[name] = value(random)
+    end
+    return arguments
+  end
+end
+
+return M

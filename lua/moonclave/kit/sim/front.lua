@@ -1,0 +1,406 @@
+-- HTTP in the test kit. Each simulated node has the server of a real node, and runs api.lua
+-- (src/bindings/sim/front.c). This file is the client of those servers. It also provides the time,
+-- the secrets and the responses to moonclave.http that api.lua requests from its node. cluster.lua
+-- documents the interface for specs.
+local core = require "moonclave.simcore"
+local errors = require "moonclave.cli.client.errors"
+local json = require "moonclave.json"
+local names = require "moonclave.kit.sim.names"
+local secret = require "moonclave.secret"
+
+local M = {}
+
+local LEVELS = { [0] = "debug", "info", "warn", "error" }
+local TOKEN_UNTIL_S = 7258118400 -- the year 2200
+local STEP_S = 0.001 -- how often to check for an event of a stream, in virtual time
+local NOT_SERVED = '"message":"the test kit does not serve'
+
+local REQUEST = {
+  method = "string",
+  path = "string",
+  query = "table",
+  headers = "table",
+  body = "string",
+  json = true,
+  token = "string",
+  node = "string",
+}
+local ANSWER = {
+  status = "number",
+  headers = "table",
+  body = "string",
+  json = true,
+  seconds = "number",
+  error = "string",
+}
+
+local function check_fields(what, given, known, level)
+  if type(given) ~= "table" then
+    error(("%s is a table, not a %s"):format(what, type(given)), level)
+  end
+  names.check(what, given, names.of(known), level)
+  for name, value in pairs(given) do
+    if known[name] ~= true and type(value) ~= known[name] then
+      error(
+        ("%s: %s must be a %s, not a %s"):format(what, name, known[name], type(value)),
+        level
+      )
+    end
+  end
+  if given.body and given.json ~= nil then
+    error(what .. ": give body or json, not both", level)
+  end
+end
+
+-- ---- messages ----
+
+local function json_of(field)
+  return function(message)
+    local value, why = json.decode(message[field])
+    if why then error(why, 2) end
+    if value == core.null then return nil end
+    return value
+  end
+end
+
+local Call, Event =
+  { __index = { json = json_of "body" } }, { __index = { json = json_of "data" } }
+local Response = { __index = { json = json_of "body" } }
+
+-- Returns the header lines and the body of a request or a response. `headers` holds defaults, which
+-- the message may override.
+local function encode(message, headers)
+  local body = message.json ~= nil and json.encode(message.json) or message.body or ""
+  if message.json ~= nil then headers["content-type"] = "application/json" end
+  for name, value in pairs(message.headers or {}) do
+    headers[tostring(name):lower()] = value
+  end
+  headers["content-length"] = #body
+  local lines = {}
+  for i, name in ipairs(names.of(headers)) do
+    local value = headers[name]
+    if type(value) ~= "string" and type(value) ~= "number" or (name .. value):find "[\r\n]" then
+      error(("the header %s must be one line of text"):format(name), 0)
+    end
+    lines[i] = name .. ": " .. value .. "\r\n"
+  end
+  return table.concat(lines) .. "\r\n", body
+end
+
+local function add_header(headers, name, value)
+  name = name:lower()
+  headers[name] = headers[name] and headers[name] .. ", " .. value or value
+end
+
+local function escaped(text)
+  return (tostring(text):gsub("[^%w._~-]", function(c) return ("%%%02X"):format(c:byte()) end))
+end
+
+---Returns the bytes of a request, and a name for error messages. If the request is invalid, raises
+---an error at the line of the spec.
+---@param request moonclave.sim.request
+function M.request_text(request)
+  check_fields("a request", request, REQUEST, 4)
+  local path = request.path
+  if not path or not path:find "^/[^%c ]*$" then
+    error(
+      'a request needs a path that begins with / and has no blanks: { path = "/items/a%20b" }',
+      3
+    )
+  end
+  for _, name in ipairs(names.of(request.query or {})) do
+    path = ("%s%s%s=%s"):format(
+      path,
+      path:find "?" and "&" or "?",
+      escaped(name),
+      escaped(request.query[name])
+    )
+  end
+  local name = (request.method or (request.body or request.json ~= nil) and "POST" or "GET")
+    .. " "
+    .. path
+  local head, body = encode(request, {
+    host = "localhost",
+    connection = "close",
+    authorization = request.token and "Bearer " .. request.token,
+  })
+  return name .. " HTTP/1.1\r\n" .. head .. body, name
+end
+
+local function read_head(head)
+  local response =
+    { status = tonumber(head:match "^%S+ (%d+)"), headers = {}, cookies = {}, body = "" }
+  for name, value in head:gmatch "\n([^:]+): *([^\r]*)" do
+    add_header(response.headers, name, value)
+    local cookie, content = value:match "^([^=;]+)=([^;]*)"
+    if cookie and name:lower() == "set-cookie" then response.cookies[cookie] = content end
+  end
+  return setmetatable(response, Response)
+end
+
+-- ---- streams ----
+
+-- For each streaming response: its exchange, its cluster, and the read position.
+local streams = setmetatable({}, { __mode = "k" })
+
+-- Returns the next whole event that has data, or nil. The format is that of the HTML standard,
+-- section 9.2.
+local function take_event(body, stream)
+  local text, after = body:match("^(.-\n)\n()", stream.at)
+  if not text then return nil end
+  stream.at = after
+  local event = {}
+  for name, value in text:gmatch "([^:\n]*): ?([^\n]*)\n" do
+    if name == "data" then event.data = event.data and event.data .. "\n" .. value or value end
+    if name == "event" or name == "id" then event[name] = value end
+  end
+  return event.data and setmetatable(event, Event) or take_event(body, stream)
+end
+
+function Response.__index:next_event(seconds)
+  local stream = streams[self]
+    or error(("this response is not a stream: %d %s"):format(self.status, self.body), 2)
+  local deadline = stream.cluster:now() + (seconds or 5)
+  while true do
+    local event = take_event(self.body, stream)
+    if event then return event end
+    if stream.exchange.is_closed then return nil, "ended" end
+    if stream.cluster:now() >= deadline then return nil, "timeout" end
+    stream.cluster:run(STEP_S)
+  end
+end
+
+-- ---- the fronts of a cluster ----
+
+local front = {}
+front.__index = front
+
+---@param cluster moonclave.sim.cluster
+---@param options moonclave.sim.cluster_options
+function M.new(cluster, options)
+  local self = setmetatable({
+    cluster = cluster,
+    http = options.http,
+    secrets = options.secrets or {},
+    exchanges = {},
+    sent = 0,
+    busy_until = 0, -- in virtual seconds
+    lines = {},
+    task_rows = {},
+  }, front)
+  for name, value in pairs(self.secrets) do
+    if type(value) ~= "string" then
+      error(("sim.cluster: secrets.%s must be a string"):format(name), 3)
+    end
+  end
+  if options.secret then
+    self.secret_file = os.tmpname() -- readable only by its owner, as a node requires
+    assert(io.open(self.secret_file, "w")):write(secret.make(), "\n"):close()
+  end
+  return self
+end
+
+function front:close()
+  if self.secret_file then os.remove(self.secret_file) end
+  self.secret_file = nil
+end
+front.__gc = front.close
+
+function front:token(role, name)
+  if not self.secret_file then
+    error("this cluster has no secret: write sim.cluster { secret = true }", 2)
+  end
+  local token, _, problem = secret.token(self.secret_file, role, name, TOKEN_UNTIL_S)
+  return token or error(problem, 2)
+end
+
+---Raises the first error that was recorded while the simulator ran, and clears it.
+function front:raise()
+  local problem = self.problem
+  self.problem = nil
+  if problem then error(problem, 0) end
+end
+
+---Returns the `tasks` field of a node's status. Only the leader runs tasks.
+function front:tasks(node, status) return status.role == "leader" and self.task_rows[node] or {} end
+
+---Returns true while a request is open, or a live query of api.lua waits with a timeout. Nodes
+---measure those waits on their monotonic clocks, which stand still when idle time is skipped.
+function front:is_busy()
+  return next(self.exchanges) ~= nil or self.cluster:now() < self.busy_until
+end
+
+local function fail(exchange, outcome, code, message)
+  exchange.done, exchange.outcome = true, outcome
+  exchange.error = setmetatable({ code = code, message = message }, errors.type)
+end
+
+---Sends the bytes of a request to `node`, which is nil if no node is up. Returns the exchange.
+function front:send(node, text, name)
+  local exchange, box = { name = name, done = false, parts = {} }, self.cluster.box
+  self.sent = self.sent + 1
+  if not node or not box:up(node) then
+    fail(
+      exchange,
+      "failed",
+      "unavailable",
+      node and self.cluster.names[node + 1] .. " is down" or "no node is up"
+    )
+  elseif box:send(node, self.sent, text) then
+    self.exchanges[self.sent] = exchange
+  else
+    error("no socket is left for this request: raise the limit of open files (ulimit -n)", 0)
+  end
+  return exchange
+end
+
+-- ---- callbacks from the nodes: each receives the node, a number and bytes ----
+
+local told = {}
+
+-- The server closes the connection after a response. A streaming response is returned as soon as
+-- its headers have arrived.
+function told:received(_, number, bytes)
+  local exchange = self.exchanges[number]
+  if exchange.response then
+    exchange.response.body = exchange.response.body .. bytes
+    return
+  end
+  exchange.parts[#exchange.parts + 1] = bytes
+  local head, body = exchange.parts[1]:match "^(.-\r\n)\r\n(.*)"
+  if
+    not head
+    or not head:find "\ncontent%-type: text/event%-stream"
+    or head:find "\ncontent%-length:"
+  then
+    return
+  end
+  exchange.done, exchange.response = true, read_head(head)
+  exchange.response.body = body
+  streams[exchange.response] = { exchange = exchange, cluster = self.cluster, at = 1 }
+end
+
+function told:closed(node, number)
+  local exchange = self.exchanges[number]
+  self.exchanges[number], exchange.is_closed = nil, true
+  if exchange.done then return end
+  local head, body = table.concat(exchange.parts):match "^(.-\r\n)\r\n(.*)"
+  if not head then
+    return fail(
+      exchange,
+      "unknown",
+      "timeout",
+      self.cluster.names[node + 1]
+        .. " closed the connection: the request may or may not have been applied"
+    )
+  end
+  exchange.done, exchange.response, exchange.parts = true, read_head(head), nil
+  exchange.response.body = body
+  if exchange.response.status == 404 and body:find(NOT_SERVED, 1, true) then
+    error(
+      ("%s: %s: use the methods of the cluster, such as status and deploy"):format(
+        exchange.name,
+        json.decode(body).error.message
+      ),
+      0
+    )
+  end
+end
+
+function told:log(node, level, text)
+  self.lines[#self.lines + 1] = ("%s %s: %s"):format(
+    self.cluster.names[node + 1],
+    LEVELS[level],
+    text
+  )
+end
+
+function told:tasks(node, _, rows) self.task_rows[node] = core.unpack(rows) end
+
+function told.failed(_, _, _, text) error(text, 0) end
+
+function told.admin(_, _, _, call)
+  error(
+    (
+      'api.lua calls cluster.admin "%s", which the test kit does not do: '
+      .. "test that with real nodes"
+    ):format(core.unpack(call)[1]),
+    0
+  )
+end
+
+-- If this returns nothing for a secret, api.lua gets a placeholder value.
+function told:report(node, now_ms, what)
+  if what == "status" then
+    return core.pack(self.cluster:status(self.cluster.names[node + 1]))
+  end
+  if what == "clock" then
+    return core.pack { ms = now_ms, seed = self.cluster.seed * 1000003 + now_ms * 8 + node }
+  end
+  local wait_ms = what:match "^waits/(%d+)"
+  if wait_ms then
+    self.busy_until = math.max(self.busy_until, self.cluster:now() + wait_ms / 1000 + 1)
+    return core.pack(true)
+  end
+  local value = self.secrets[what:match "^secret/(.*)"]
+  return value and core.pack(value)
+end
+
+-- Returns the result of an HTTP call (see src/worker/http_client.h), and its delay in milliseconds.
+local function fetched(answer, options)
+  local ms = math.ceil((answer.seconds or 0.001) * 1000)
+  if ms > options.timeout_ms then
+    return {
+      code = "http_timeout",
+      message = ("no response within %d ms"):format(options.timeout_ms),
+    },
+      options.timeout_ms
+  end
+  if answer.error then return { code = "http_failed", message = answer.error }, ms end
+  local head, body = encode(answer, {})
+  if #body > options.bytes_max then return { code = "http_too_large" }, ms end
+  return { status = answer.status or 200, head = head, body = body }, ms
+end
+
+---Answers an outgoing HTTP call with the spec's function `http`. `options` are those that
+---api/http.lua passes to its `fetch`. Returns the same values as `fetched`.
+function M.fetch(http, options)
+  local headers = {}
+  for _, line in ipairs(options.headers) do -- "name:" is no header, and "name;" an empty one
+    local name, value = line:match "^([^:;]+): (.*)"
+    if name or line:find ";$" then add_header(headers, name or line:sub(1, -2), value or "") end
+  end
+  local body = options.json ~= nil and json.encode(options.json) or options.body or ""
+  local call = setmetatable(
+    { method = options.method, url = options.url, headers = headers, body = body },
+    Call
+  )
+  local answer = http and http(call)
+  if not answer then
+    error(
+      (
+        "api.lua calls %s %s, and the spec gives no answer: sim.cluster { http = "
+        .. "function(call) return { status = "
+        .. "200, json = {} } end }"
+      ):format(call.method, call.url),
+      0
+    )
+  end
+  check_fields("the answer of the option http", answer, ANSWER, 0)
+  return fetched(answer, options)
+end
+
+function told:fetch(_, _, bytes)
+  local value, ms = M.fetch(self.http, core.unpack(bytes))
+  return core.pack(value), math.max(ms, 1)
+end
+
+---The callback for the option `front` of moonclave.simcore. An error must not end the simulation,
+---so it is stored for `raise`.
+function front:take(node, what, number, bytes)
+  local fine, first, second = pcall(told[what], self, node, number, bytes)
+  if fine then return first, second end
+  self.problem = self.problem or first
+end
+
+return M

@@ -1,0 +1,120 @@
+-- Runs one seed of an app, and checks the app's model and invariants. The simulator's result is
+-- extended with the run's faults (`strikes`) and requests (`asks`).
+local records = require "moonclave.kit.sim.record"
+local trims = require "moonclave.kit.sim.trim"
+local workloads = require "moonclave.kit.sim.workload"
+
+local M = {}
+
+---@class moonclave.sim.seed_options
+---@field seed integer
+---@field trim? moonclave.sim.trim
+---@field disk? "model"|"sqlite"
+---@field trace? boolean|string
+---@field long_calls? boolean
+---@field divergence? boolean
+---@field steps? integer
+---@field record? boolean  store the data for the HTML trace in result.record
+---@field record_rows? integer
+---@field report? fun(what: table) called for each fault and request as it happens, since the run
+---  may be aborted
+
+-- Returns the requests, with only the fields that can be sent to another process.
+local function asks_of(workload)
+  local list = {}
+  for i, op in ipairs(workload:history()) do
+    list[i] = {
+      number = op.number,
+      client = op.client,
+      node = op.node,
+      kind = op.kind,
+      name = op.name,
+      arguments = op.arguments,
+      user = op.user,
+      outcome = op.outcome,
+      result = op.result,
+      error = op.error,
+      consistency = op.consistency,
+      invoked_us = op.invoked_us,
+      returned_us = op.returned_us,
+      index = op.index,
+    }
+  end
+  return list
+end
+
+-- Calls report() for each fault and request, except for requests that are left out of the run.
+local function report_live(given, report)
+  local struck, next_request, number = given.struck, given.next, 0
+  local made = {}
+  for _, one in ipairs(given.asks or {}) do
+    made[one] = true
+  end
+  function given.struck(...)
+    struck(...)
+    local at, kind, time_us, what = ...
+    report { strike = { number = at, kind = kind, time_us = time_us, what = what } }
+  end
+  function given.next(client, random)
+    local kind, name, arguments, consistency, timeout_ms, user = next_request(client, random)
+    if kind then number = number + 1 end
+    if kind and (made[number] or not given.only_asks) then
+      report {
+        ask = {
+          number = number,
+          client = client + 1,
+          kind = kind,
+          name = name,
+          arguments = arguments,
+          user = user,
+        },
+      }
+    end
+    return kind, name, arguments, consistency, timeout_ms, user
+  end
+end
+
+---Runs one seed. Errors of the app's sim.lua are raised, with file and line.
+---@param app moonclave.sim.app
+---@param options moonclave.sim.seed_options
+---@return moonclave.sim.result result has `strikes`; after a violation it has `asks` too, and
+---  `also` holds a second violation if there was one
+function M.run(app, options)
+  math.randomseed(options.seed, 0)
+  local workload = workloads.new(app:scenario())
+  local given = {
+    seed = options.seed,
+    bundle = app.bundle,
+    disk = options.disk,
+    trace = options.trace,
+    steps = options.steps,
+    next_bundle = app.next_bundle,
+    long_calls = options.long_calls,
+    divergence = options.divergence,
+  }
+  local deployed = {}
+  function given.deployed(time_us, index)
+    deployed[1] =
+      { time_us = time_us, text = ("the next version runs, at index %d"):format(index) }
+  end
+  trims.apply(options.trim or {}, given)
+  workload:attach(given)
+  if options.report then report_live(given, options.report) end
+  local result = records.run(given, options)
+  local violation = result.violation
+  if violation and violation.invariant == "app_invariant" and workload.broken then
+    violation.invariant = "app_invariant " .. workload.broken
+    result.also = workload:judge() -- one mistake may violate both the invariant and the model
+  end
+  if result.ok and not result.cut then
+    result.violation = workload:judge()
+    result.ok = result.violation == nil
+  end
+  result.requests, result.strikes, result.tally =
+    #workload.operations, workload.strikes, workload.tally
+  result.deployed = deployed
+  if not result.ok then result.asks = asks_of(workload) end
+  return result
+end
+
+return M

@@ -1,0 +1,16 @@
+-- The reports that a node derives from its status. src/script/monitor.c calls these functions, in a
+-- Lua state that runs nothing else. Each takes the status and the value `null`, and returns the
+-- report and whether HTTP should answer 200 instead of 503.
+local health = require "moonclave.node.monitor.health"
+local prometheus = require "moonclave.node.monitor.prometheus"
+
+local M = {}
+
+function M.health(status, null)
+  local report = health.report(status, null)
+  return report, report.state ~= "unavailable"
+end
+
+function M.metrics(status) return prometheus.text(status), true end
+
+return M

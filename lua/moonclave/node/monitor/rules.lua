@@ -1,0 +1,398 @@
+-- The rules of the health report. Each rule finds one kind of problem in a node's status, which is
+-- the value of GET /v1/status without its nulls. health.lua applies the rules in this order, and
+-- the order decides between problems of equal importance. app.lua finds the problems of the app.
+--
+-- A rule is { code, subject, severity, check }:
+--
+--   code      identifies the problem for programs
+--   subject   what the rule examines, and which node the problem is reported for:
+--               "node"     the node that reports
+--               "cluster"  the cluster as a whole
+--               "node"   each element of status.configuration
+--               "peer"     each element of status.peers, on the leader. Only the first problem of a
+--                          peer is reported, so these rules begin with the most serious one.
+--               "node limit", "cluster limit"
+--                          each limit that is nearly reached. The limit's name replaces the code.
+--   severity  "disables"  the node does not count towards a majority
+--             "degrades"  the cluster needs attention
+--             "note"      the cluster is still healthy
+--   check     function(status, element) returns the text of the problem, or a false value. The text
+--             is shown after the id of the node, so it begins with a verb.
+
+local purge = require "moonclave.node.monitor.purge"
+
+local SILENT_TIMEOUTS = 2 -- a peer counts as silent after this many election timeouts
+local CLOCK_OFF_MS = 2000 -- the same as HOST_CLOCK_OFF_MS, from which the node logs a warning
+local TIME_AHEAD_MS = 60000 -- a replicated time that is further ahead degrades the cluster
+local ARCHIVE_AGE_MS = 60000 -- an archive that is further behind degrades the cluster
+local PENDING_ENTRIES = 10000
+local MIB = 1 << 20
+local LONG_WAL_BYTES = 64 * MIB -- the same as in src/host/sql/tables.c
+
+-- Returns the formatted text if the condition holds.
+local function when(condition, format, ...) return condition and format:format(...) end
+
+-- Describes the offset of a clock, such as "1.5 days ahead", if it is large enough to report.
+local function clock_offset(off_ms)
+  if not off_ms or math.abs(off_ms) <= CLOCK_OFF_MS then return nil end
+  local seconds, unit, unit_seconds = math.abs(off_ms) / 1000, "s", 1
+  for _, larger in ipairs { { "hours", 3600 }, { "days", 86400 }, { "years", 31557600 } } do
+    if seconds >= 2 * larger[2] then
+      unit, unit_seconds = larger[1], larger[2]
+    end
+  end
+  return ("%.1f %s %s"):format(seconds / unit_seconds, unit, off_ms < 0 and "behind" or "ahead")
+end
+
+local function disk_is_stalled(s)
+  return s.disk_waits_us >= s.settings.election_timeout_ms * 1000
+end
+
+local function workers_are_ready(s)
+  return s.workers.serving >= s.workers.wanted and not s.workers.api_failed
+end
+
+local function api_load_error(s) return not workers_are_ready(s) and s.workers.load_error end
+
+local function worker_fault(s)
+  return when(
+    s.workers.fault and not api_load_error(s),
+    "had a worker that %s",
+    s.workers.fault
+  )
+end
+
+local WAL_READERS = {
+  copy = "a backup or another node is reading a copy of them",
+  select = "a long SELECT is running",
+  program = "another program, such as sqlite3, has a transaction open on tables.db: end it, "
+    .. "or the WAL will fill the disk",
+}
+
+local function long_wal(s)
+  local file = s.tables_file
+  return when(
+    file.wal_bytes > LONG_WAL_BYTES,
+    "has a WAL of %d MiB for the SQL tables, because %s",
+    file.wal_bytes // MIB,
+    WAL_READERS[file.wal_reader]
+  )
+end
+
+local function copy_progress(copy)
+  return ("is fetching the SQL tables: %.1f of %.1f MiB"):format(
+    copy.received_bytes / MIB,
+    copy.bytes / MIB
+  )
+end
+
+-- A node that falls behind fetches a copy of the SQL tables, and then a snapshot.
+local function lacks_space_for_copy(s)
+  local bytes = s.tables_file.bytes
+  return bytes > 0
+    and #s.configuration > 1
+    and s.tables_file.needed_bytes == 0
+    and s.disk_free_bytes
+    and bytes + s.snapshot.size > s.disk_free_bytes
+    and (
+      "has %d MiB of free disk space, too little for a second copy of the SQL tables (%d MiB). "
+      .. "It cannot take a restore, and can replace an outdated or damaged file only while two "
+      .. "other members are up: give it more disk space"
+    ):format(s.disk_free_bytes // MIB, bytes // MIB)
+end
+
+local function wrong_time(s)
+  local offset = clock_offset(s.time_off_ms)
+  if not offset then return nil end
+  local advice = s.time_off_ms > 0
+      and "if the clocks are right now, `moonclave repair time` sets it back"
+    or "it follows a majority's clocks once they have stayed there for a while"
+  return ("the replicated time is %s: %s"):format(offset, advice)
+end
+
+-- stylua: ignore
+return {
+  -- ---- membership and addresses ----
+  { "joint", "cluster", "note", function(s)
+    return s.joint and "a change of several voters is under way"
+  end },
+  { "moved", "server", "note", function(_, server)
+    return when(server.current_address ~= server.address,
+      "is at %s, the configuration says %s", server.current_address, server.address)
+  end },
+  { "copied", "server", "degrades", function(_, server)
+    return when(server.duplicate_address,
+      "runs twice: another process with this id, at %s, was rejected", server.duplicate_address)
+  end },
+  { "foreign", "node", "degrades", function(s)
+    return when(s.foreign_address,
+      "is called by a node of another cluster, at %s: stop the cluster that you do not want",
+      s.foreign_address)
+  end },
+  { "uninitialized", "node", "disables", function(s)
+    return s.role == "uninitialized"
+      and "is not a member yet: it waits for the other nodes of --peers, or to be let in"
+  end },
+
+  -- ---- the condition of this node ----
+  { "wiped", "node", "disables", function(s)
+    return s.wiped and "has lost its data: remove it and let it join again"
+  end },
+  { "disk_full", "node", "disables", function(s)
+    return s.disk_full and "has a full disk: free some space, and it resumes by itself"
+  end },
+  { "apply_stopped", "node", "disables", function(s)
+    return s.halted_at > 0
+      and "has stopped applying: it crashed twice on one entry (`moonclave help repair skip`)"
+  end },
+  { "deploying", "node", "degrades", function(s)
+    return s.deploying_at > 0 and "is upgrading the app: requests wait until it is done"
+  end },
+  { "stopping", "node", "disables", function(s)
+    return s.stopping and "is stopping"
+  end },
+  { "restoring", "node", "disables", function(s)
+    return s.snapshot.restoring and "is restoring its state from a snapshot"
+  end },
+  { "insecure", "node", "degrades", function(s)
+    return s.insecure and "was started with --insecure: any client has full control"
+  end },
+  { "exposed", "node", "degrades", function(s)
+    return when(s.exposed_folder,
+      "has a data folder that other users can read: chmod 700 %s", s.exposed_folder)
+  end },
+  { "volatile", "node", "degrades", function(s)
+    return when(s.volatile_storage,
+      "keeps its data on %s: put the data folder on a disk", s.volatile_storage)
+  end },
+  { "log", "node", "note", function(s)
+    return when(s.process.log_lines_unreported > 0,
+      "drops log lines, %d so far: check the program that reads its stderr",
+      s.process.log_lines_unreported)
+  end },
+
+  -- ---- the app ----
+  { "app", "cluster", "degrades", function(s)
+    return when((s.app.error or "") ~= "", "the app does not load: %s", s.app.error)
+  end },
+  { "policy", "cluster", "degrades", function(s)
+    return when(s.policy.problem ~= "", "the membership policy fails: %s", s.policy.problem)
+  end },
+  { "worker", "node", "degrades", function(s)
+    if api_load_error(s) then return "cannot load api.lua: " .. s.workers.load_error end
+    if s.workers.fault then return not workers_are_ready(s) and worker_fault(s) end
+    return s.workers.api_failed and s.settings.api_workers > 0
+      and "cannot load api.lua: see its log"
+  end },
+  { "worker", "node", "note", function(s)
+    return workers_are_ready(s) and worker_fault(s)
+  end },
+  { "no_workers", "node", "note", function(s)
+    return s.leads and s.workers.api_failed and s.settings.api_workers == 0
+      and "leads, but runs no api.lua, so the app's tasks and actions do not run: start it "
+      .. "without --api-workers 0, or transfer the leadership"
+  end },
+
+  -- ---- lost entries and wrong states ----
+  { "lost", "node", "degrades", function(s)
+    return when(s.lost_index > 0, "%s without acknowledged entries that %s holds, up to %d: "
+      .. "`moonclave repair doctor` on the data folder of %s says how to bring them back",
+      s.leads and "leads" or "has led", s.lost_holder, s.lost_index, s.lost_holder)
+  end },
+  { "dropped", "node", "degrades", function(s)
+    return s.dropped_index > 0
+      and "may have lost the end of its log: if no leader is elected, start all voters"
+  end },
+  { "disputed", "node", "disables", function(s)
+    return when(s.consistency == "disputed", "rejects requests: states differ at entry %d and no "
+      .. "majority agrees (`moonclave help repair choose`)", s.divergence.index)
+  end },
+  { "diverged", "node", "disables", function(s)
+    if s.consistency == "consistent" or s.consistency == "disputed" then return nil end
+    local outlook = s.leads and s.consistency == "diverged"
+      and ", and no consistent voter has taken over (`moonclave help repair choose`)"
+      or ": it does not serve until it is repaired"
+    return "diverged " .. s.divergence.cause .. outlook
+  end },
+  -- This note stays until the node restarts, because the cause may still exist.
+  { "repaired", "node", "note", function(s)
+    local found = s.divergence
+    local difference =
+      when(found.key ~= "", "%s was %s, not %s", found.key, found.ours, found.theirs)
+    return when(s.consistency == "consistent" and (difference or found.repairs > 0),
+      "diverged %s, now repaired: %s", found.cause, difference or "see its log")
+  end },
+
+  -- ---- the SQL tables ----
+  { "tables", "node", "disables", function(s)
+    if s.tables_copy then
+      return copy_progress(s.tables_copy)
+    elseif s.disk_free_bytes and s.tables_file.needed_bytes > s.disk_free_bytes then
+      return ("needs %d MiB of free disk space for a copy of the SQL tables, and has %d: free some "
+        .. "space, or enlarge the disk. It deletes its outdated or damaged file by itself, but "
+        .. "only when two other members have the rows: start any that are down"):format(
+        s.tables_file.needed_bytes // MIB + 1, s.disk_free_bytes // MIB)
+    elseif s.tables_wait == "snapshot" then
+      return "applies nothing until a member has sent a snapshot, because its SQL tables are too "
+        .. "new for its state. If none does, start the members that are down, and end an "
+        .. "unfinished restore (`moonclave restore --abort`)"
+    elseif s.tables_wait == "disk" then
+      return "applies nothing, because a read from tables.db does not return: check the disk"
+    elseif s.tables == "lacking" then
+      return "lacks rows of the SQL tables, and waits for a member to send a copy. If none does, "
+        .. "start the members that are down. If no member has the rows, keep all files, and see "
+        .. "`moonclave help repair salvage`"
+    elseif s.tables == "locked" then
+      return "cannot write the SQL tables, because another program, such as sqlite3, has locked "
+        .. "tables.db: end its transaction"
+    end
+    return s.tables == "full"
+      and "has no disk space for the rows of the SQL tables: free some space"
+  end },
+  { "tables", "node", "degrades", function(s)
+    return s.tables_wait == "writer"
+      and ("has suspended entry %d, which reads rows, until the earlier rows are written: "
+        .. "commands and queries wait meanwhile"):format(s.applied_index + 1)
+  end },
+  { "tables", "node", "note", function(s)
+    return s.tables == "delayed" and not s.tables_copy
+      and "is building an index, deleting many rows or has a slow disk: SELECTs wait meanwhile"
+  end },
+  { "tables_damage", "node", "note", function(s)
+    return when(s.tables_damage, "%s set a file of the SQL tables aside: %s",
+      s.tables == "lacking" and "has" or "has all rows again; it had", s.tables_damage)
+  end },
+  { "tables_space", "node", "degrades", function(s)
+    return #s.configuration < 3 and lacks_space_for_copy(s)
+  end },
+  { "tables_space", "node", "note", function(s)
+    return #s.configuration >= 3 and lacks_space_for_copy(s)
+  end },
+  { "tables_wal", "node", "degrades", function(s)
+    return s.tables_file.wal_reader == "program" and long_wal(s)
+  end },
+  { "tables_wal", "node", "note", function(s)
+    return s.tables_file.wal_reader ~= "program" and long_wal(s)
+  end },
+  { "undone", "node", "degrades", function(s)
+    return s.divergence.undone
+  end },
+
+  -- ---- the archive ----
+  { "archive", "cluster", "degrades", function(s)
+    return when(s.archive.expected and s.archive.age_ms > ARCHIVE_AGE_MS,
+      "the archive is at least %d s behind, as far as %s knows: start `moonclave backup --follow`, "
+        .. "or read its output. To end the archiving, run `moonclave backup --unfollow`",
+      s.archive.age_ms // 1000, s.id)
+  end },
+  -- Nothing can fill a gap. The note ends when the archiver deletes the files around it.
+  { "archive_gap", "cluster", "note", function(s)
+    return when(s.archive.gap > 0, "the archive has a gap from entry %d to its next snapshot: "
+      .. "`moonclave restore --verify` lists the moments that it can restore", s.archive.gap)
+  end },
+
+  -- ---- erasure ----
+  { "purge", "node", "note", function(s)
+    local obstacle = s.purge_index > 0 and purge.obstacle(s, s.purge_index)
+    return when(obstacle, "has not finished the purge at index %d: %s", s.purge_index, obstacle)
+  end },
+
+  -- ---- delays ----
+  { "disk_stalled", "node", "disables", function(s)
+    return when(disk_is_stalled(s),
+      "has a disk that has not answered for %.1f s", s.disk_waits_us / 1e6)
+  end },
+  { "slow_disk", "node", "degrades", function(s)
+    return when(s.disk_slow and not disk_is_stalled(s),
+      "has a slow disk: writes take %d ms or longer", s.settings.slow_disk_ms)
+  end },
+  { "slow_apply", "node", "degrades", function(s)
+    local slow = s.slow_apply
+    return slow and ("applies slowly: %s took %d ms"):format(
+      slow.command ~= "" and "the command " .. slow.command or "an entry", slow.longest_us // 1000)
+  end },
+  { "apply_pending", "node", "note", function(s)
+    return when(s.apply_pending > PENDING_ENTRIES, "has %d entries to apply", s.apply_pending)
+  end },
+  { "installing", "node", "disables", function(s)
+    return when(s.snapshot.installing > 0,
+      "is receiving the leader's snapshot at index %d", s.snapshot.installing)
+  end },
+
+  -- ---- limits ----
+  { "limit", "node limit", "degrades", function(_, limit)
+    return limit.warning
+  end },
+  -- A node that is not ready may be replaying old entries, so its figures may be out of date.
+  { "limit", "cluster limit", "degrades", function(s, limit)
+    return s.ready and "the cluster " .. limit.warning
+  end },
+  { "disk", "node", "degrades", function(s)
+    return s.snapshot.lacks_space and not s.limits.disk.warning
+      and "cannot write a snapshot: free some space or inodes, or raise its quota"
+  end },
+  { "memory", "node", "degrades", function(s)
+    local kept = s.state_bytes + s.sessions.bytes + s.sessions.key_bytes
+    return when(s.memory_bytes > 0 and kept >= s.memory_bytes // 2,
+      "has %.0f MiB of memory, and the state and kept replies take %.0f%s",
+      s.memory_bytes / MIB, kept / MIB, s.state_bytes_max > 0 and "" or ": set state_bytes_max")
+  end },
+
+  -- ---- the other nodes, as the leader sees them ----
+  { "forgot", "peer", "disables", function(_, peer)
+    return peer.forgot and "has lost entries that it acknowledged: remove it and let it join again"
+  end },
+  { "silent", "peer", "disables", function(s, peer)
+    if not peer.silent_us then return "has not answered in this term" end
+    local text = ("silent for %.1f s"):format(peer.silent_us / 1e6)
+    local limit_us = SILENT_TIMEOUTS * s.settings.election_timeout_ms * 1000
+    if peer.silent_us >= limit_us then return text end
+    return not s.connected[peer.id] and text .. ": its connection has broken"
+  end },
+  { "diverged", "peer", "disables", function(_, peer)
+    return peer.diverged and "has a wrong state and waits for its repair"
+  end },
+  { "snapshot", "peer", "disables", function(s, peer)
+    local sent, copy = peer.snapshot_transfer, peer.tables_copy
+    if sent and sent.received_bytes == 0 and s.tables ~= "none" then
+      return copy and copy.bytes > 0 and copy_progress(copy)
+        or "needs a snapshot, and before that a copy of the SQL tables, which has not begun"
+    end
+    return sent and ("gets a snapshot: %d of %d bytes"):format(sent.received_bytes, sent.bytes)
+  end },
+  { "stuck", "peer", "disables", function(_, peer)
+    return when(peer.stuck, "takes no entries: it is %d behind (a full or slow disk?)", peer.lag)
+  end },
+  { "lag", "peer", "disables", function(_, peer)
+    return when(not peer.caught_up and peer.lag > 0, "is %d entries behind", peer.lag)
+  end },
+  { "learner", "peer", "note", function(_, peer)
+    return peer.learner and "is a learner: it does not vote"
+  end },
+  -- A node that is not the leader knows only which of its own connections have broken.
+  { "silent", "server", "disables", function(s, server)
+    return when(not s.leads and server.connection_lost and not s.connected[server.id],
+      "has lost its connection to %s", s.id)
+  end },
+
+  -- ---- clocks and releases, which only the leader compares ----
+  { "clock", "server", "degrades", function(_, server)
+    local offset = clock_offset(server.clock_off_ms)
+    return when(offset, "has a clock that is %s: check its time synchronisation (NTP)", offset)
+  end },
+  { "time", "cluster", "degrades", function(s)
+    return (s.time_off_ms or 0) > TIME_AHEAD_MS and wrong_time(s)
+  end },
+  { "time", "cluster", "note", function(s)
+    return (s.time_off_ms or 0) <= TIME_AHEAD_MS and wrong_time(s)
+  end },
+  { "lua", "server", "degrades", function(s, server)
+    return when(s.leads and server.lua and server.lua ~= s.lua,
+      "has Lua %s, %s has %s: budgets and error texts may differ; install one release",
+      server.lua, s.id, s.lua)
+  end },
+  { "version", "server", "note", function(s, server)
+    return when(s.leads and server.version and server.version ~= s.version,
+      "runs %s, %s runs %s", server.version, s.id, s.version)
+  end },
+}

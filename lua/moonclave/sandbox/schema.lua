@@ -1,0 +1,304 @@
+-- Checks the declaration fsm.sql, and decides whether one schema may follow another. It runs in a
+-- Lua state of its own on every node (src/script/fsm/rows.c), so nothing here may depend on the
+-- order of a table. `moonclave deploy` uses it too. src/host/sql/rows.h describes a schema, and
+-- has the same limits.
+local declaration = require "moonclave.sandbox.declaration"
+
+local fail, names_of = declaration.fail, declaration.names_of
+
+local M = {}
+
+local TABLES_MAX, COLUMNS_MAX, NAME_BYTES_MAX = 100, 200, 63
+local INDEXES_MAX, KEY_COLUMNS_MAX = 32, 16
+local DEFAULT_BYTES_MAX = 1024
+local KEEP_MS_MAX = 1 << 52
+
+local TYPES = { boolean = true, bytes = true, integer = true, number = true, string = true }
+local RESERVED = { json_each = true, json_tree = true } -- a table would hide these functions
+local OBJECT = { __jsontype = "object" }
+
+local function is_list(value)
+  if type(value) ~= "table" then return false end
+  local count = 0
+  for _ in pairs(value) do
+    count = count + 1
+  end
+  for i = 1, count do
+    if value[i] == nil then return false end
+  end
+  return true
+end
+
+local function by_name(columns)
+  local found = {}
+  for _, column in ipairs(columns) do
+    found[column.name] = column
+  end
+  return found
+end
+
+-- ---- the declaration ----
+
+local function check_options(place, declared, options)
+  for _, name in ipairs(names_of(declared) or fail(place, " must be a table with %s", options)) do
+    if
+      not name:find "^[%l_]+$"
+      or name == "and"
+      or not options:find("%f[%l_]" .. name .. "%f[^%l_]")
+    then
+      fail(place, " has no option `%s`: it has %s", name, options)
+    end
+  end
+end
+
+-- SQLite ignores the case of names, so only one case is allowed.
+local function check_name(place, name, is_reserved)
+  if not name:find "^[a-z][a-z0-9_]*$" or #name > NAME_BYTES_MAX then
+    fail(
+      place,
+      ": a name has up to %d lower-case letters, digits and `_`, and begins with a letter",
+      NAME_BYTES_MAX
+    )
+  end
+  if is_reserved then fail(place, ": SQLite reserves this name: choose another") end
+end
+
+local function is_short_string(value)
+  return type(value) == "string" and #value <= DEFAULT_BYTES_MAX
+end
+
+-- Returns a default as its column stores it. A default is a part of the SQL text, in which releases
+-- of SQLite could round a fraction differently.
+local function default_of(place, kind, value)
+  local whole = math.type(value) and math.tointeger(value)
+  if kind == "integer" and whole then return whole end
+  if kind == "number" and whole and whole >= -(1 << 53) and whole <= 1 << 53 then
+    return whole + 0.0
+  end
+  if kind == "boolean" and type(value) == "boolean" then return value end
+  if kind == "bytes" and is_short_string(value) then return value end
+  if
+    kind == "string"
+    and is_short_string(value)
+    and utf8.len(value)
+    and not value:find "\0"
+  then
+    return value
+  end
+  fail(
+    place,
+    '.default must fit the type "%s", which cannot have a ?. Numbers must be whole, '
+      .. "and strings have at most %d bytes",
+    kind,
+    DEFAULT_BYTES_MAX
+  )
+end
+
+local function columns_of(place, declared)
+  local names, columns = names_of(declared) or {}, {}
+  if not names[1] then
+    fail(place, ' must be a table of names and types: { id = "integer", memo = "string?" }')
+  end
+  if #names > COLUMNS_MAX then fail(place, ": a table has at most %d columns", COLUMNS_MAX) end
+  for i, name in ipairs(names) do
+    check_name(place .. "." .. name, name, name == "rowid" or name == "oid")
+    local options = type(declared[name]) == "table" and declared[name]
+      or { type = declared[name] }
+    check_options(place .. "." .. name, options, "type and default")
+    local kind, mark = (type(options.type) == "string" and options.type or ""):match "^(%l*)(%??)$"
+    if not TYPES[kind] then
+      fail(
+        place,
+        '.%s: a type is "boolean", "bytes", "integer", "number" or "string"; %s',
+        name,
+        "add ? if the value may be missing"
+      )
+    end
+    columns[i] = { name = name, type = kind, optional = mark == "?" }
+    if options.default ~= nil then
+      columns[i].default = default_of(place .. "." .. name, options.type, options.default)
+    end
+  end
+  return columns
+end
+
+-- Returns the columns of a key or an index as a plain list: the app's own may be tagged as an
+-- object.
+local function list_of(place, list, columns)
+  if not is_list(list) or not list[1] or #list > KEY_COLUMNS_MAX then
+    fail(place, ' must be a list of 1 to %d columns, as in { "account", "n" }', KEY_COLUMNS_MAX)
+  end
+  local seen = {}
+  for i, name in ipairs(list) do
+    if type(name) ~= "string" then fail(place, "[%d] must be the name of a column", i) end
+    if not columns[name] then fail(place, ": the table has no column `%s`", name) end
+    if seen[name] then fail(place, " has the column `%s` twice", name) end
+    seen[name] = true
+  end
+  return { table.unpack(list) }
+end
+
+local function table_of(place, declared)
+  check_options(place, declared, "columns, key, indexes and keep_ms")
+  local columns = columns_of(place .. ".columns", declared.columns)
+  local named, indexes, seen, keep_ms = by_name(columns), {}, {}, declared.keep_ms
+  local key = list_of(place .. ".key", declared.key, named)
+  for _, name in ipairs(key) do
+    if
+      named[name].optional or named[name].type ~= "integer" and named[name].type ~= "string"
+    then
+      fail(place, '.key: the column `%s` must be "integer" or "string", without ?', name)
+    end
+    if named[name].default ~= nil then
+      fail(place, ".key: the column `%s` cannot have a default", name)
+    end
+  end
+  if
+    declared.indexes ~= nil
+    and (not is_list(declared.indexes) or #declared.indexes > INDEXES_MAX)
+  then
+    fail(
+      place,
+      '.indexes must be a list of at most %d lists, as in { { "time" } }',
+      INDEXES_MAX
+    )
+  end
+  for i, index in ipairs(declared.indexes or {}) do
+    indexes[i] = list_of(("%s.indexes[%d]"):format(place, i), index, named)
+    local text = table.concat(index, ", ")
+    if seen[text] then fail(place, ".indexes has the index on %s twice", text) end
+    seen[text] = true
+  end
+  if keep_ms ~= nil then
+    keep_ms = math.type(keep_ms) and math.tointeger(keep_ms) or 0
+    if keep_ms < 1 or keep_ms > KEEP_MS_MAX then
+      fail(place, ".keep_ms must be a whole number from 1 to 2^52")
+    end
+  end
+  return { columns = columns, key = key, indexes = indexes, keep_ms = keep_ms }
+end
+
+-- `declared` is fsm.sql. Returns { tables = the schema, queries = { NAME = its SELECT } }, or
+-- raises an error that names the place of a mistake. The SELECTs are not parsed here, because
+-- releases of SQLite could disagree about them.
+function M.declare(declared)
+  check_options("sql", declared, "tables and queries")
+  local names, tables = names_of(declared.tables) or {}, {}
+  if not names[1] then
+    fail("sql.tables", " must have a table by name: { NAME = { columns = ..., key = ... } }")
+  end
+  if #names > TABLES_MAX then
+    fail("sql.tables", ": an app has at most %d tables", TABLES_MAX)
+  end
+  for _, name in ipairs(names) do
+    check_name(
+      "sql.tables." .. name,
+      name,
+      name:find "^sqlite_" or name:find "^pragma_" or RESERVED[name]
+    )
+    tables[name] = table_of("sql.tables." .. name, declared.tables[name])
+  end
+  local given, queries =
+    declared.queries == nil and {} or declared.queries, setmetatable({}, OBJECT)
+  for _, name in
+    ipairs(names_of(given) or fail("sql.queries", ' must have names: { NAME = "SELECT ..." }'))
+  do
+    if type(given[name]) ~= "string" then
+      fail("sql.queries." .. name, " must be a string with one SELECT")
+    end
+    queries[name] = given[name]
+  end
+  return { tables = tables, queries = queries }
+end
+
+-- ---- schema changes ----
+
+local function type_text(column) return column.type .. (column.optional and "?" or "") end
+
+local function compare_columns(name, old, new, note)
+  local before, after = by_name(old.columns), by_name(new.columns)
+  for _, column in ipairs(new.columns) do
+    local was, path = before[column.name], name .. "." .. column.name
+    if not was and (column.optional or column.default ~= nil) then
+      note("adds", "the column %s", path)
+    elseif not was then
+      note(
+        "rejected",
+        'the existing rows have no value for the new column %s: declare it as "%s?", '
+          .. "or give it a default",
+        path,
+        column.type
+      )
+    elseif was.type ~= column.type or was.optional and not column.optional then
+      note(
+        "rejected",
+        'the column %s cannot change from "%s" to "%s": add a column with another name',
+        path,
+        type_text(was),
+        type_text(column)
+      )
+    end
+  end
+  for _, column in ipairs(old.columns) do
+    if not after[column.name] then note("drops", "the column %s.%s", name, column.name) end
+  end
+end
+
+local function compare_tables(name, old, new, note)
+  if table.concat(old.key, " ") ~= table.concat(new.key, " ") then
+    return note(
+      "rejected",
+      "the key of the table %s cannot change: add a table with another name",
+      name
+    )
+  end
+  compare_columns(name, old, new, note)
+  local had = {}
+  for _, index in ipairs(old.indexes) do
+    had[table.concat(index, ", ")] = true
+  end
+  for _, index in ipairs(new.indexes) do
+    local text = table.concat(index, ", ")
+    if not had[text] then note("adds", "an index on %s (%s)", name, text) end
+  end
+  if new.keep_ms and new.keep_ms < (old.keep_ms or math.huge) then
+    note("drops", "the rows of %s after %d ms", name, new.keep_ms)
+  end
+end
+
+-- Compares two schemas. Returns { adds, drops, rejected }, which are lists of descriptions. `drops`
+-- lists the changes that lose data.
+function M.compare(old, new)
+  local found = { adds = {}, drops = {}, rejected = {} }
+  local function note(kind, format, ...) table.insert(found[kind], format:format(...)) end
+  for _, name in ipairs(names_of(new)) do
+    if old[name] then
+      compare_tables(name, old[name], new[name], note)
+    else
+      note("adds", "the table %s", name)
+    end
+  end
+  for _, name in ipairs(names_of(old)) do
+    if not new[name] then note("drops", "the table %s", name) end
+  end
+  return found
+end
+
+-- `change` is { old schema, new schema, may_drop }. Returns true, or raises an error if the new
+-- schema may not replace the old.
+function M.admit(change)
+  local found = M.compare(change[1], change[2])
+  if found.rejected[1] then fail("sql", ": %s", found.rejected[1]) end
+  if found.drops[1] and not change[3] then
+    error(
+      (
+        "the new version loses data, so it needs `moonclave deploy "
+        .. "--drop-data`: it drops %s"
+      ):format(table.concat(found.drops, ", ")),
+      0
+    )
+  end
+  return true
+end
+
+return M

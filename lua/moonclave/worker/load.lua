@@ -1,0 +1,271 @@
+-- Runs api.lua, validates the table that it returns, and registers its routes with the node
+-- (src/script/api/vm.c). The arguments of this chunk are:
+--   distance(a, b)                    returns the number of characters that differ
+--   add("routes", pattern, handler)   adds a route
+--   add_tasks                         from tasks.lua
+--   search_app                        the package searcher for the app's modules
+--   declare_secrets                   from secrets.lua
+--   has_file(module)                  returns true if the module is among the app's files
+local distance, add, add_tasks, search_app, declare_secrets, has_file = ...
+local access = require "moonclave.worker.access"
+local add_modules = require "moonclave.worker.modules"
+local authenticator = require "moonclave.worker.authenticate"
+local cors_of = require "moonclave.worker.cors"
+local globals = require "moonclave.worker.globals"
+local log = require("moonclave.cluster").log
+local SEGMENTS_MAX = 16
+
+local function fail(format, ...) error(format:format(...), 0) end
+
+-- ---- fields ----
+
+local fields = { -- name, type, how many characters may be mistyped
+  { "routes", "table", 2 },
+  { "access", "table", 2 },
+  { "on_event", "function", 2 },
+  { "start", "function", 1 },
+  { "stop", "function", 1 },
+  { "globals", "table", 0 },
+  { "tasks", "table", 0 },
+  { "cors", "table", 0 },
+  { "secrets", "table", 1 },
+  { "authenticate", "function", 3 },
+  { "require_key", "table", 3 },
+  { "require_key", "boolean", 3 },
+}
+
+-- Rejects a misspelled field, which would otherwise be silently ignored. Other unknown fields may
+-- be the app's own, so they only cause a warning.
+local function check_field(name, value)
+  local meant
+  for _, field in pairs(fields) do
+    local wrong = distance(name, field[1])
+    if wrong == 0 then return end
+    if wrong <= field[3] and type(value) == field[2] or name:lower() == field[1] then
+      meant = field[1]
+    end
+  end
+  if name == "arguments" then
+    fail "api.lua: an api has no `arguments`: declare them in fsm.lua"
+  end
+  if meant then fail("api.lua: an api has no `%s`: it has `%s`", name, meant) end
+  log(
+    "warn",
+    (
+      "api.lua: nothing reads `%s`: an api has routes, tasks, start, stop, on_event, "
+      .. "globals, access, authenticate, require_key, cors and secrets"
+    ):format(name)
+  )
+end
+
+-- ---- idempotency keys ----
+
+local READING = { GET = true, HEAD = true, OPTIONS = true }
+
+-- Returns the set of commands and routes that require an Idempotency-Key, or nil. The entry ""
+-- stands for all commands. `commands` lists the app's commands, or is nil if they are not known.
+local function keyed_of(api, commands)
+  local listed, routes, keyed = api.require_key, api.routes or {}, {}
+  if not listed then return nil end
+  if listed == true then
+    for pattern in pairs(routes) do
+      keyed[pattern] = not READING[tostring(pattern):match "^%u+"] or nil
+    end
+    keyed[""] = true
+    return keyed
+  end
+  local known = {}
+  for _, name in ipairs(commands or {}) do
+    known[name] = true
+  end
+  for position, name in pairs(type(listed) == "table" and listed or { false }) do
+    if math.type(position) ~= "integer" or type(name) ~= "string" then
+      fail(
+        'api.require_key is true, or a list of commands and routes, as in { "pay", '
+          .. '"POST /orders" }'
+      )
+    elseif commands and not known[name] and not routes[name] then
+      fail(
+        "api.lua: api.require_key names `%s`, but the app has no such command or route: "
+          .. "correct or remove it",
+        name
+      )
+    end
+    keyed[name] = true
+  end
+  return keyed
+end
+
+-- Wraps a handler so that it rejects requests without an Idempotency-Key. The node makes the same
+-- check for commands that a client calls by name (src/server/http/routes.c).
+local function requiring_key(handler)
+  return function(request)
+    if (request.headers["idempotency-key"] or "") ~= "" then return handler(request) end
+    error {
+      code = "bad_request",
+      message = "this route needs the header Idempotency-Key: send a new random text, "
+        .. "such as a UUID, and the same one in each retry",
+    }
+  end
+end
+
+-- ---- routes ----
+
+-- Returns the reason why a pattern is invalid, or nil if it is valid.
+local function objection(pattern)
+  local path = pattern:match "^[A-Z]+ +(.*)$"
+  if not path then return 'it begins with a method in capitals and a space: "GET /path"' end
+  if path:sub(1, 1) ~= "/" then return 'its path begins with "/"' end
+  local count, names, rest = 0, {}, false
+  for kind, text in path:gmatch "/([:*]?)([^/]*)" do
+    if count == SEGMENTS_MAX then
+      return ("it has more than %d segments"):format(SEGMENTS_MAX)
+    end
+    if rest then return 'nothing can follow "*"' end
+    if kind == "" then
+      if text:find "[ ?#%%\0]" then
+        return 'its path holds none of "?#%" and no space; it is compared decoded'
+      end
+    elseif text == "" then
+      return 'a parameter has a name: ":key", "*rest"'
+    elseif not text:find "^[%a_][%w_]*$" then
+      return 'a parameter\'s name is made of letters, digits and "_"'
+    elseif names[text] then
+      return "two parameters have the same name"
+    else
+      names[text] = true
+    end
+    count, rest = count + 1, kind == "*"
+  end
+end
+
+-- Returns a sort key for the order in which the node tries routes. The first segment that differs
+-- decides: a literal comes before a parameter, and a parameter before the rest of the path.
+local function precedence(pattern)
+  local method, path = pattern:match "^(%u+) +(.*)$"
+  local function rank(kind, text)
+    return kind == ":" and "2" or kind == "*" and "3" or "1" .. text .. "\0"
+  end
+  return path:gsub("/([:*]?)([^/]*)", rank) .. "\0" .. method
+end
+
+-- Table iteration order is undefined, so the patterns are sorted. If there are several errors, the
+-- first in alphabetical order is reported.
+local function add_routes(routes, keyed)
+  local patterns, mistakes, same = {}, {}, {}
+  local function report(format, ...) mistakes[#mistakes + 1] = format:format(...) end
+  for pattern, handler in pairs(routes) do
+    if type(pattern) ~= "string" then
+      report("a route is named by a string, not a %s", type(pattern))
+    elseif type(handler) ~= "function" then
+      report('the route "%s" is not a function', pattern)
+    else
+      patterns[#patterns + 1] = pattern
+    end
+  end
+  table.sort(patterns)
+  for _, pattern in ipairs(patterns) do
+    local wrong = objection(pattern)
+    local shape = pattern:gsub(" +", " "):gsub("/([:*])[^/]*", "/%1")
+    if wrong then report('the route "%s" is malformed: %s', pattern, wrong) end
+    if same[shape] then
+      report('the routes "%s" and "%s" match the same requests', same[shape], pattern)
+    end
+    same[shape] = pattern
+  end
+  table.sort(mistakes)
+  if mistakes[1] then fail("api.lua: %s", mistakes[1]) end
+  table.sort(patterns, function(a, b) return precedence(a) < precedence(b) end)
+  for _, pattern in ipairs(patterns) do
+    add("routes", pattern, keyed[pattern] and requiring_key(routes[pattern]) or routes[pattern])
+  end
+end
+
+-- Returns where each handler is defined, for openapi.lua: the file, the first and last line, and
+-- the name of its parameter.
+local function definitions_of(routes)
+  local definitions = {}
+  for pattern, handler in pairs(routes) do
+    local at = debug.getinfo(handler, "S")
+    definitions[pattern] = {
+      at.source:match "^@(.*)" or "",
+      at.linedefined,
+      at.lastlinedefined,
+      debug.getlocal(handler, 1),
+    }
+  end
+  return definitions
+end
+
+-- ---- access control ----
+
+-- Returns the access control part of the report for the node (src/script/api/routes.c).
+local function access_report(api, names, owners)
+  access.check(api, names, distance)
+  local report = { authenticates = api.authenticate ~= nil, public = false }
+  report.rules, report.declared = access.resolve(api, names or {}, owners)
+  for _, rule in pairs(api.access or {}) do
+    report.public = report.public or rule == "public"
+  end
+  return report
+end
+
+-- Returns api.access as text, in order to detect a change.
+local function access_text(api)
+  local lines = {}
+  for key, rule in pairs(api.access or {}) do
+    lines[#lines + 1] = ("%s = %s"):format(key, rule)
+  end
+  table.sort(lines)
+  return table.concat(lines, "\n")
+end
+
+-- Runs api.lua and its start(config). `names` has the app's commands, queries and modules, or is
+-- nil if they are not known. Returns the report for the node, and the API's functions `stop` and
+-- `on_event`.
+return function(config, names)
+  table.insert(package.searchers, 2, function(name) return globals.watch(search_app(name)) end)
+  local api = {}
+  if has_file "api" then api = globals.watch(search_app "api")("api", "api.lua") end
+  if type(api) ~= "table" then fail("api.lua must return a table, not a %s", type(api)) end
+  for _, name in pairs { "routes", "tasks", "access", "globals", "secrets" } do
+    local kind = type(api[name])
+    if kind ~= "nil" and kind ~= "table" then
+      fail("api.%s must be a table, not a %s", name, kind)
+    end
+  end
+  local read, owners = add_modules(api, names and names.modules and names.modules.list or {})
+  for name, value in pairs(api) do
+    if type(name) == "string" and not read[name] then check_field(name, value) end
+  end
+  local require_key, keyed = api.require_key, keyed_of(api, names and names.commands)
+  add_routes(api.routes or {}, keyed or {})
+  add_tasks(api.tasks or {})
+  for _, name in pairs { "stop", "on_event", "start", "authenticate" } do
+    if api[name] ~= nil and type(api[name]) ~= "function" then
+      fail("api.%s is not a function", name)
+    end
+  end
+  local report, rules = access_report(api, names, owners), access_text(api)
+  report.routes = definitions_of(api.routes or {})
+  report.cors = cors_of(api.cors)
+  report.keyed = keyed
+  declare_secrets(api.secrets or {})
+  local stop, on_event = api.stop, api.on_event
+  local authenticate = api.authenticate
+  if authenticate then
+    add("authenticate", "function api.authenticate", authenticator(authenticate))
+  end
+  if api.start then api.start(config) end
+  if api.authenticate ~= authenticate then
+    fail "api.lua: start() changes api.authenticate: set it outside start()"
+  end
+  if api.require_key ~= require_key then
+    fail "api.lua: start() changes api.require_key: set it outside start()"
+  end
+  if access_text(api) ~= rules then
+    fail "api.lua: start() changes api.access: set it outside start()"
+  end
+  globals.restrict(api.globals or {})
+  return report, stop, on_event
+end

@@ -1,0 +1,306 @@
+-- Generates the OpenAPI 3.0 description of an app, which a node serves at /v1/openapi.json. None of
+-- the app's code is run. The arguments of this chunk include:
+--   about       the chunk of about.lua
+--   app         the result of about.lua for fsm.lua
+--   files       the app's source, by path
+--   api         the report of worker/load.lua, or nil
+--   errors      a list of { code, status, help }
+--   dispatches  the set of names that run other commands, and so need api.access's highest role
+local object, about, hash, app, files, api, errors, dispatches = ...
+api = api or { declared = {}, routes = {} }
+
+local RANKS =
+  { public = 0, user = 0, read = 1, write = 2, operate = 3, admin = 4, internal = 5 }
+-- The methods that OpenAPI knows, and whether a request may have a body.
+local METHODS = {
+  get = false,
+  head = false,
+  options = false,
+  trace = false,
+  delete = false,
+  patch = true,
+  post = true,
+  put = true,
+}
+local ANY, STRING = object(), { type = "string" }
+local SCHEMAS = {
+  any = ANY,
+  string = STRING,
+  boolean = { type = "boolean" },
+  number = { type = "number" },
+  integer = { type = "integer", format = "int64" },
+  list = { type = "array" },
+  table = {
+    oneOf = {
+      { type = "object", additionalProperties = true },
+      { type = "array", items = ANY },
+    },
+  },
+}
+local ROWS = { type = "array", items = { type = "object", additionalProperties = true } }
+local BOUNDS = { string = { "minLength", "maxLength" }, list = { "minItems", "maxItems" } }
+
+-- Returns the schema for a declaration in its long form (sandbox/arguments.lua).
+local function schema_of(declared)
+  local schema, bounds = object(), BOUNDS[declared.type] or { "minimum", "maximum" }
+  if declared.fields then
+    local required = {}
+    schema.type, schema.properties, schema.additionalProperties = "object", object(), false
+    for name, field in pairs(declared.fields) do
+      schema.properties[name] = schema_of(field)
+      if field.required then required[#required + 1] = name end
+    end
+    table.sort(required)
+    schema.required = required[1] and required
+  else
+    for key, value in pairs(SCHEMAS[declared.type]) do
+      schema[key] = value
+    end
+  end
+  schema[bounds[1]], schema[bounds[2]] = declared.min, declared.max
+  schema.enum, schema.items = declared.one_of, declared.items and schema_of(declared.items)
+  schema.default = declared.default
+  -- An empty Lua table would be encoded as a list.
+  if declared.fields and declared.default then object(declared.default) end
+  return schema
+end
+
+local function parameter(location, name, description, schema)
+  return {
+    ["in"] = location,
+    name = name,
+    description = description,
+    schema = schema or STRING,
+    required = location == "path" or nil,
+  }
+end
+
+local PARAMETERS = {
+  key = parameter(
+    "header",
+    "Idempotency-Key",
+    "Repeats with this key are applied once, and get the first reply."
+  ),
+  timeout = parameter("query", "timeout", "Seconds to wait for the outcome.", SCHEMAS.number),
+  consistency = parameter(
+    "query",
+    "consistency",
+    "With stale, the node answers alone and may be out of date.",
+    { type = "string", enum = { "linearizable", "lease", "stale" } }
+  ),
+  wait = parameter(
+    "query",
+    "wait",
+    "Wait this long for a change, as in 30s. The answer is then "
+      .. "{changed, index, tag}, with result or error if changed is true."
+  ),
+  after = parameter("query", "after", "With wait: the tag of the last answer."),
+}
+
+local function shared(name) return { ["$ref"] = "#/components/parameters/" .. name } end
+
+local keyed = api.keyed or {} -- from api.require_key; [""] is for all commands
+local function key_parameter(required)
+  if not required then return shared "key" end
+  local key = parameter("header", PARAMETERS.key.name, PARAMETERS.key.description)
+  key.required = true
+  return key
+end
+
+local function json(schema) return { ["application/json"] = { schema = schema } } end
+local function escaped(text)
+  return (text:gsub("[^%w._~-]", function(c) return ("%%%02X"):format(c:byte()) end))
+end
+
+local paths, taken = object(), {}
+
+-- Code generators turn an id into a function name, so ids must differ in more than case and
+-- punctuation.
+local function unique_id(name)
+  local id, plain = name:gsub("%W+", "_"), name:lower():gsub("%W", "")
+  local number = 1
+  while taken[number == 1 and plain or plain .. number] do
+    number = number + 1
+  end
+  taken[number == 1 and plain or plain .. number] = true
+  return number == 1 and id or id .. "_" .. number
+end
+
+-- Adds an operation, and returns it. `role` is its rule of api.access.
+local function add(method, path, tag, name, comment, role, result)
+  if not utf8.len(comment) then comment = comment:gsub("[\128-\255]", "?") end
+  paths[path] = paths[path] or {}
+  paths[path][method] = {
+    operationId = unique_id(name),
+    tags = { tag },
+    description = comment ~= "" and comment or nil,
+    ["x-role"] = role,
+    security = role == "public" and { ANY, { token = {} } } or nil,
+    responses = {
+      ["200"] = { description = "The result.", content = result },
+      default = { ["$ref"] = "#/components/responses/Failure" },
+    },
+  }
+  return paths[path][method]
+end
+
+-- Queries are described with POST, too: JSON keeps the types of arguments, and a URL does not.
+local function add_call(kind, tag, name, role, parameters)
+  local declared, properties = app.types[name], object()
+  for _, field in ipairs(app.arguments[kind][name]) do
+    properties[field] = ANY
+  end
+  if not dispatches[name] then role = app.access[tag][name] end
+  for _, raised in pairs(dispatches[name] and api.declared or {}) do
+    if RANKS[raised] > RANKS[role] then role = raised end
+  end
+  if role == "internal" then return end
+  local path = ("/v1/%s/%s"):format(kind, escaped(name))
+  local result = app.sql and app.sql.queries[name] and ROWS or ANY
+  local operation = add("post", path, tag, name, app.about[kind][name], role, json(result))
+  local schema = declared and schema_of { fields = declared }
+    or next(properties) and {
+      type = "object",
+      properties = properties,
+      additionalProperties = true,
+    }
+    or ANY
+  operation.parameters = parameters
+  operation.requestBody = { content = json(schema), required = schema.required and true }
+end
+
+-- OpenAPI forbids two paths that differ only in the names of their parameters, so the names in the
+-- first such path are used for all of them.
+local templates = {}
+local function template_of(path)
+  local template = path:gsub(
+    "[^/]+",
+    function(part) return part:find "^[:*]" and "{" .. part:sub(2) .. "}" or escaped(part) end
+  )
+  local shape = template:gsub("%b{}", "{}")
+  templates[shape] = templates[shape] or template
+  return templates[shape]
+end
+
+-- `query` and `request` list the fields of request.query and of request that the handler reads.
+local function add_route(pattern, comment, query, request)
+  local method, path = pattern:match "^(%u+) +(.*)$"
+  method, path = method:lower(), template_of(path)
+  local role = app.access.routes[pattern]
+  if METHODS[method] == nil or not role then return end
+  local reads, parameters = method == "get" or method == "head", {}
+  local name = method .. (path == "/" and "/root" or path:gsub("{(.-)}", "by_%1"))
+  local operation =
+    add(method, path, "routes", name, comment, role, { ["*/*"] = { schema = ANY } })
+  for field in path:gmatch "{(.-)}" do
+    parameters[#parameters + 1] = parameter("path", field)
+  end
+  for _, field in ipairs(query) do
+    parameters[#parameters + 1] = parameter("query", field)
+  end
+  if not reads then parameters[#parameters + 1] = key_parameter(keyed[pattern]) end
+  operation.parameters = parameters
+  if not METHODS[method] then return end
+  operation.requestBody = { content = json(ANY) }
+  for _, field in ipairs(request) do
+    if field == "body" then
+      operation.requestBody.content = { ["text/plain"] = { schema = STRING } }
+    end
+  end
+end
+
+local function add_routes()
+  local patterns = {}
+  for pattern in pairs(api.routes) do
+    patterns[#patterns + 1] = pattern
+  end
+  table.sort(patterns)
+  -- about.lua reads each handler twice: as a command for `request.NAME`, as a query for
+  -- `request.query.NAME`.
+  local function find(list, pattern)
+    local file, first, last, name = table.unpack(api.routes[pattern])
+    return file,
+      first,
+      last,
+      name and name:match "^[%w_]+" .. (list == "queries" and "%.query" or "")
+  end
+  local found = about(find, object, files)({ commands = patterns, queries = patterns }, {})
+  for _, pattern in ipairs(patterns) do
+    add_route(
+      pattern,
+      found.about.query[pattern],
+      found.arguments.query[pattern],
+      found.arguments.command[pattern]
+    )
+  end
+end
+
+local function failure_schema()
+  local lines = { "A code of the app, or one of these:", "" }
+  for _, row in ipairs(errors) do
+    if row[2] ~= 200 then lines[#lines + 1] = ("- `%s` (%d): %s"):format(table.unpack(row)) end
+  end
+  local code = { type = "string", description = table.concat(lines, "\n") }
+  return {
+    type = "object",
+    required = { "error" },
+    properties = {
+      error = {
+        type = "object",
+        required = { "code" },
+        properties = { code = code, message = STRING },
+        additionalProperties = true,
+      },
+    },
+  }
+end
+
+for _, name in ipairs(app.commands) do
+  add_call(
+    "command",
+    "commands",
+    name,
+    "write",
+    { key_parameter(keyed[name] or keyed[""]), shared "timeout" }
+  )
+end
+for _, name in ipairs(app.queries) do
+  add_call(
+    "query",
+    "queries",
+    name,
+    "read",
+    { shared "consistency", shared "timeout", shared "wait", shared "after" }
+  )
+end
+add_routes()
+
+return {
+  openapi = "3.0.3",
+  info = {
+    title = "Moonclave app",
+    version = hash,
+    description = "Every node of the cluster takes every request.",
+  },
+  paths = paths,
+  security = { { token = {} }, ANY },
+  components = {
+    parameters = PARAMETERS,
+    schemas = { Failure = failure_schema() },
+    responses = {
+      Failure = {
+        content = json { ["$ref"] = "#/components/schemas/Failure" },
+        description = "429, 503: not applied; retry. 504: perhaps applied; retry with the same "
+          .. "Idempotency-Key.",
+      },
+    },
+    securitySchemes = {
+      token = {
+        type = "http",
+        scheme = "bearer",
+        description = "From `moonclave token`, if the cluster has a secret. "
+          .. "An operation needs its x-role or above.",
+      },
+    },
+  },
+}

@@ -1,0 +1,160 @@
+-- Sets up the Lua environment for api.lua. The node runs this file in each new Lua state, before
+-- the app. `native` has the functions of src/script/api, and WAIT is the value that they yield.
+-- Returns a function that loads the app, and a function that runs the callbacks of luv.
+-- luacheck: globals os.exit os.setlocale coroutine.create coroutine.resume coroutine.wrap
+-- luacheck: globals moonclave null sleep print
+local native, WAIT = ...
+local resume_handler, limit_time, library =
+  native.resume_handler, native.limit_time, native.library
+local registry, loaded = debug.getregistry(), package.loaded
+
+-- The C code finds these by their names (src/script/api/internal.h).
+local awaiting_callback = setmetatable({}, { __mode = "k" })
+registry["moonclave.awaiting_callback"] = awaiting_callback
+
+-- The cookies of a request are parsed when they are first read.
+local cookies, request_methods =
+  library "moonclave/worker/cookies.lua"(), { json = native.json }
+registry["moonclave.request"] = {
+  __name = "moonclave.request",
+  __index = function(request, name)
+    if name ~= "cookies" then return request_methods[name] end
+    request.cookies = cookies.parse(request.headers.cookie)
+    return request.cookies
+  end,
+}
+
+-- ---- errors ----
+
+-- The app may replace these globals.
+local tostring, type, metatable_of = tostring, type, debug.getmetatable
+
+-- Formats an error, as in "conflict: the key has changed".
+local function error_text(err)
+  local kind = type(err.message)
+  return tostring(err.code)
+    .. ((kind == "string" or kind == "number") and ": " .. err.message or "")
+end
+
+registry["moonclave.to_text"] = function(err)
+  local is_plain = type(err) == "table" and not (metatable_of(err) or {}).__tostring
+  return is_plain and error_text(err) or tostring(err)
+end
+
+-- ---- globals ----
+
+moonclave = {
+  object = native.object,
+  array = native.array,
+  null = native.null,
+  key = native.key,
+  unkey = native.unkey,
+}
+local secrets = library "moonclave/worker/secrets.lua"(native.report)
+moonclave.cookie, moonclave.secret = cookies.format, secrets.get
+null, sleep = native.null, native.sleep
+
+function print(...) native.log("info", ...) end
+
+os.exit, os.setlocale = nil, nil -- they would affect all handlers
+
+local open_file = io.open -- the app may replace it
+function native.random(size)
+  local entropy <close> = assert(open_file("/dev/urandom", "rb"))
+  entropy:setvbuf "no"
+  return assert(entropy:read(size))
+end
+
+-- Lua seeds math.random with the current second and an address. Without address randomization,
+-- workers that start together would generate the same numbers.
+math.randomseed(string.unpack("i8i8", native.random(16)))
+
+if native.is_simulated then library "moonclave/worker/simulated.lua"(native) end
+
+-- ---- coroutines ----
+
+-- Lets the script's own coroutines wait for the cluster, so that a generator can send a query, for
+-- example. resume and wrap forward the WAIT to the enclosing coroutine, and pass the reply back.
+local resume, yield, create = coroutine.resume, coroutine.yield, coroutine.create
+
+local function pass(co, ok, first, ...)
+  if ok and first == WAIT then return pass(co, resume(co, yield(first))) end
+  return ok, first, ...
+end
+
+local function raise(ok, first, ...)
+  if ok then return first, ... end
+  error(first, 0)
+end
+
+function coroutine.resume(co, ...)
+  -- a handler that waits for a callback of luv
+  if awaiting_callback[co] then return resume_handler(co, ...) end
+  return pass(co, resume(co, ...))
+end
+
+function coroutine.create(f) return limit_time(create(f)) end
+
+function coroutine.wrap(f)
+  local co = limit_time(create(f))
+  return function(...) return raise(pass(co, resume(co, ...))) end
+end
+
+-- ---- modules ----
+
+loaded["moonclave.cluster"] = library "moonclave/worker/cluster.lua"(native, error_text)
+loaded["moonclave.http"] =
+  library "moonclave/worker/http.lua"(native.fetch, native.json, error_text)
+loaded["moonclave.worker.attempts"], registry["moonclave.receive"] =
+  library "moonclave/worker/attempts.lua"(native)
+package.preload["moonclave.crypto"] = function()
+  return library "moonclave/worker/crypto.lua"(native)
+end
+package.preload["moonclave.jwt"] = function()
+  return library "moonclave/worker/jwt/tokens.lua"(native, cookies)
+end
+
+local searchers, compile = package.searchers, load
+
+-- The last two searchers find C modules. src/script/api/modules.c explains why they are wrapped.
+for i = #searchers - 1, #searchers do
+  local search = searchers[i]
+  searchers[i] = function(name)
+    local open, path = search(name)
+    if type(open) ~= "function" then return open end
+    native.keep_module(path)
+    return function(...) return native.call_on_main(open, ...) end, path
+  end
+end
+
+local NO_MODULE = "no file '%s.lua' in the app: add it, or run `luarocks --lua-version 5.4 --tree "
+  .. "lua_modules install "
+  .. "ROCK` in the app's folder. A module in C is not deployed: install it on every node"
+
+local function search_app(name)
+  local path, text = native.find(name)
+  if not path then return NO_MODULE:format((name:gsub("%.", "/"))) end
+  local chunk, problem = compile(text, "@" .. path, "t")
+  return chunk or error(problem, 0), path
+end
+
+-- Runs the luv callbacks that are due. Returns the timeout and the descriptor of luv's loop, or
+-- nothing if the loop has no active handles.
+local function run_callbacks()
+  local luv = loaded.luv
+  if luv and luv.run "nowait" then return luv.backend_timeout(), luv.backend_fd() end
+end
+
+local add_tasks = library "moonclave/worker/tasks.lua"(native.add, native.report_tasks)
+loaded["moonclave.worker.authenticate"] =
+  library "moonclave/worker/authenticate.lua"(native.pack, native.log)
+local load_api = library "moonclave/worker/load.lua"
+return load_api(
+  native.distance,
+  native.add,
+  add_tasks,
+  search_app,
+  secrets.declare,
+  native.find
+),
+  run_callbacks
