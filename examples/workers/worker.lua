@@ -1,7 +1,7 @@
--- A worker for the calls of examples/orders, with LuaSocket and the rock moonclave-client: lua
--- worker.lua URL ...
+-- A worker for the calls of examples/orders. It needs the rocks moonclave-client, luasocket and
+-- dkjson. Usage: lua worker.lua URL ...
 local http = require "socket.http"
-local json = require "moonclave_client.json"
+local json = require "dkjson"
 local ltn12 = require "ltn12"
 local moonclave = require "moonclave_client"
 
@@ -11,7 +11,7 @@ http.TIMEOUT = 2 -- LuaSocket blocks, so a request must end well within the leas
 -- A call may be repeated, so the payment service gets its key. Only a 402 proves that no money has
 -- moved: any other error is a failure, and is retried.
 local function post(path, input, call)
-  local body, pieces = json.encode(input, "the input"), {}
+  local body, pieces = json.encode(input), {}
   local _, status, headers = assert(http.request {
     method = "POST",
     url = PAY .. path,
@@ -35,7 +35,7 @@ local actions = {}
 
 function actions.charge(order, call)
   local payment = assert(json.decode(post("/charges", order, call)), "the response is not JSON")
-  assert(payment.receipt and payment.receipt ~= json.null, "the response has no receipt")
+  assert(payment.receipt, "the response has no receipt")
   return payment
 end
 

@@ -1,0 +1,97 @@
+-- Checks the layout that lua/moonclave/README.md describes, and that the guide and the examples
+-- teach only the public names of src/script/names.c.
+local fsm = require "moonclave.fsm"
+local shell = require "support.shell"
+
+local PUBLIC = fsm.public_names()
+local IN_BUNDLE = "lua_modules/share/lua/5.4/moonclave/"
+
+local function find(arguments) return shell.lines(shell.must("find %s | sort", arguments)) end
+
+-- Returns the private modules of Moonclave that a text requires.
+local function private_requires(text)
+  local list = {}
+  for name in text:gmatch "require[%s(,\\]*[\"'[]+(moonclave[%w_.]*)" do
+    if not PUBLIC[name] and name ~= "moonclave_client" then list[#list + 1] = name end
+  end
+  return list
+end
+
+describe("the guide, the examples and the template", function()
+  it("require only public modules", function()
+    local paths =
+      find "README.md src/guide src/template examples -type f ! -path '*/node_modules/*'"
+    local wrong = {}
+    for _, path in ipairs(paths) do
+      wrong[path] = private_requires(shell.read(path))[1]
+    end
+    assert.is_true(#paths > 100)
+    assert.same({}, wrong)
+  end)
+
+  it(
+    "are searched for every way to write a require",
+    function()
+      assert.same(
+        { "moonclave.runner", "moonclave.queue.api", "moonclave_client.json", "moonclave.fsm" },
+        private_requires [=[
+        require "moonclave.queue"  require "moonclave.runner"  require('moonclave.queue.api')
+        pcall(require, "moonclave_client.json")  require [[moonclave.fsm]] ]=]
+      )
+    end
+  )
+end)
+
+describe("the Lua library", function()
+  it(
+    "has only Lua files and READMEs",
+    function() assert.same({}, find "lua -type f ! -name '*.lua' ! -name README.md") end
+  )
+
+  it("has five entry points and six folders at its top", function()
+    local function top(tests)
+      return table.concat(find("lua/moonclave/* -prune " .. tests .. " -printf '%f\\n'"), " ")
+    end
+    assert.equal("base64.lua init.lua json.lua sha256.lua sim.lua", top "-name '*.lua'")
+    assert.equal("cli kit modules node sandbox worker", top "-type d")
+  end)
+
+  it("deploys exactly the files of modules/, and a copy of sandbox/dates.lua", function()
+    local source, expected = "", { ["fsm.lua"] = true, [IN_BUNDLE .. "dates.lua"] = true }
+    for name in pairs(PUBLIC) do
+      source = source .. ("require %q\n"):format(name)
+    end
+    for _, path in ipairs(find "lua/moonclave/modules -name '*.lua' -printf '%P\\n'") do
+      expected[IN_BUNDLE .. path] = true
+    end
+    local deployed = {}
+    for path in pairs(fsm.files(fsm.bundle { ["fsm.lua"] = source })) do
+      deployed[path] = true
+    end
+    assert.same(expected, deployed)
+  end)
+
+  -- Returns, for each file in the folders, a library file that it loads and that `allowed` rejects.
+  local function wrong_loads(folders, allowed)
+    local wrong = {}
+    for _, path in ipairs(find(folders .. " -name '*.lua'")) do
+      for call, name in shell.read(path):gmatch '(%a+)[ (]"moonclave[./]([%w_./]+)' do
+        local loads = call == "require" or call == "library"
+        if loads and not allowed(name:match "^[%w_]+") then wrong[path] = name end
+      end
+    end
+    return wrong
+  end
+
+  it("lets the files that decide outcomes load only each other", function()
+    local function allowed(folder) return folder == "sandbox" end
+    assert.same({}, wrong_loads("lua/moonclave/sandbox", allowed))
+  end)
+
+  it("lets no file that runs on a node load the test kit or the commands", function()
+    local function allowed(folder) return folder ~= "kit" and folder ~= "cli" end
+    for _, folder in ipairs { "modules", "node", "worker" } do
+      assert.same({}, wrong_loads("lua/moonclave/" .. folder, allowed))
+    end
+  end)
+end)
