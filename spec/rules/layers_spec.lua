@@ -13,16 +13,10 @@ local RAFT_TYPES = {
   "raft/snapshot_meta.h",
   "raft/identity.h",
 }
--- The interfaces of the host that other folders implement: the machine, and the SQL tables' file.
-local HOST_MACHINE = {
-  "host/machine.h",
-  "host/settings.h",
-  "host/sql/lookup.h",
-  "host/sql/rows.h",
-  "host/sql/select.h",
-}
+-- The interface of the host that the state machine implements.
+local HOST_MACHINE = { "host/machine.h", "host/settings.h" }
 local BELOW =
-  { "base", "raft", "state", "protocol", "store", "secure", "net", "script", "host" }
+  { "base", "raft", "state", "rows", "protocol", "store", "secure", "net", "script", "host" }
 
 -- The public headers of server/. None of them shows struct server or a connection.
 local SERVER_AND_BELOW = {
@@ -39,6 +33,7 @@ local MAY_INCLUDE = {
   base = {},
   raft = { "base" },
   state = { "base" },
+  rows = { "state", "base", "raft/identity.h" },
   protocol = {
     "base",
     "secure/base64.h",
@@ -47,18 +42,11 @@ local MAY_INCLUDE = {
     "raft/provenance.h",
     table.unpack(RAFT_TYPES),
   },
-  store = {
-    "base",
-    "protocol/request.h",
-    "host/sql/jobs.h",
-    "host/sql/lookup.h",
-    "host/sql/rows.h",
-    "host/sql/select.h",
-    table.unpack(RAFT_TYPES),
-  },
+  store = { "base", "rows", "protocol/request.h", table.unpack(RAFT_TYPES) },
   net = { "secure", "base", "raft/identity.h" },
   secure = { "base", "raft/provenance.h" },
   script = {
+    "rows",
     "state",
     "base",
     "secure/digests.h",
@@ -71,6 +59,7 @@ local MAY_INCLUDE = {
     table.unpack(HOST_MACHINE),
   },
   host = {
+    "rows",
     "raft",
     "state",
     "base",
@@ -78,7 +67,7 @@ local MAY_INCLUDE = {
     "protocol/import.h",
     "secure/access.h",
   },
-  sim = { "host", "store", "script", "raft", "state", "base", "protocol/request.h" },
+  sim = { "host", "store", "script", "rows", "raft", "state", "base", "protocol/request.h" },
   server = BELOW,
   redis = { "server", table.unpack(BELOW) },
   worker = { "server/operations.h", table.unpack(SERVER_AND_BELOW) },
@@ -139,7 +128,7 @@ do
   PLAIN[name .. ".h"] = true
 end
 -- These folders do no I/O themselves, and include no other header of the system.
-local PURE = { raft = true, state = true, protocol = true, host = true }
+local PURE = { raft = true, state = true, rows = true, protocol = true, host = true }
 -- The other folders may also include these headers.
 local SYSTEM = {}
 for name in

@@ -18,7 +18,7 @@
  *   check_tables(folder) -> true
  *       Checks the tables.db in a folder, as a node does before it restores the file.
  *   select(folder, select) -> rows
- *       Runs a SELECT (host/sql/select.h) on the tables.db in a folder.
+ *       Runs a SELECT (rows/select.h) on the tables.db in a folder.
  *   from_json(text) -> bytes, rounded
  *       Parses JSON as a node does (protocol/http/json.h). The bytes are its msgpack. `rounded`
  *       is true if an integer of more than 64 bits has become a float.

@@ -254,7 +254,7 @@ static int machine_sql(lua_State *L)
     return sql.size > 0 ? push_data(L, sql) : 0;
 }
 
-/* machine:changes(index): the changes that this entry has made to SQL tables (host/sql/rows.h), as
+/* machine:changes(index): the changes that this entry has made to SQL tables (rows/changes.h), as
  * a list and as bytes */
 static int machine_changes(lua_State *L)
 {

@@ -14,7 +14,7 @@
  *                                     list of { path_hash, key }, timers = list of { answer, body =
  *                                     { name, argument }, code, due, late_ms, timer }, logged =
  *                                     list of the lines of log(...), rows = list of the changes of
- *                                     SQL tables (host/sql/rows.h), schema = theirs before the
+ *                                     SQL tables (rows/changes.h), schema = theirs before the
  *                                     entry, or nil, changes = `rows` as bytes, restored (as
  *                                     below) }
  *   replica:query(body) -> outcome    Takes [name, arguments] as msgpack. Returns { code, answer,
@@ -35,9 +35,9 @@
  *       file. With the optional function `read` they ask that instead, and the file also gets
  *       their read records.
  *   replica:schema() -> bytes
- *       Returns the schema of the SQL tables (host/sql/rows.h), or "".
+ *       Returns the schema of the SQL tables (rows/changes.h), or "".
  *   replica:write_rows(folder, changes)
- *       Makes these changes (host/sql/rows.h) in the tables.db in the folder, and gives that file
+ *       Makes these changes (rows/changes.h) in the tables.db in the folder, and gives that file
  *       the replica's position.
  *   replica:snapshot() -> { app, bytes, format_level, meta, time_ms }
  *       Takes a snapshot of the state. `app` is the hash of the bundle, and `meta` is encoded

@@ -24,9 +24,9 @@
 #include "base/msgpack/mp.h"
 #include "host/machine.h"
 #include "protocol/request.h"
-#include "host/sql/select.h"
+#include "rows/select.h"
 #include "host/settings.h"
-#include "host/sql/jobs.h"
+#include "rows/jobs.h"
 #include "raft/raft.h"
 
 struct host;
@@ -130,7 +130,7 @@ struct host_divergence_dump {
 struct host_select {
     uint64_t tag;       /* from machine.find_select */
     uint64_t token;     /* never 0 */
-    struct slice bytes; /* see host/sql/select.h */
+    struct slice bytes; /* see rows/select.h */
     size_t bytes_max;   /* of its result */
     uint64_t ms_max;    /* its time limit */
 };

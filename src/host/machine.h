@@ -12,8 +12,8 @@
 #include "base/buffer.h"
 #include "base/error.h"
 #include "host/settings.h"
-#include "host/sql/lookup.h"
-#include "host/sql/select.h"
+#include "rows/lookup.h"
+#include "rows/select.h"
 
 #include <stdatomic.h>
 #include <stdbool.h>
@@ -164,7 +164,7 @@ struct machine {
     bool (*saw)(void *context, enum machine_seen field);
     struct machine_pending (*pending)(void *context);
 
-    /* Returns the changes of SQL tables (host/sql/rows.h) that the entry at `index` and its
+    /* Returns the changes of SQL tables (rows/changes.h) that the entry at `index` and its
      * timers have made. Call it once that entry is applied, whatever its type and its result: only
      * the latest entry's changes are kept, and a restore has none. The state's hash covers all
      * changes so far. The result is borrowed until the machine next changes. Null if the machine

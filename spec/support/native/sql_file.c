@@ -2,11 +2,11 @@
  * native.sql_file: the file of the SQL tables in a real folder, without a node.
  *
  *   new(folder) -> writer       Closing the writer closes the file, as a clean stop does.
- *   writer:run(kind, job)       Does a job of host/sql/jobs.h. `kind` is "open", "write", "read",
+ *   writer:run(kind, job)       Does a job of rows/jobs.h. `kind` is "open", "write", "read",
  *                               "scan", "receive", "check", "discard" or "adopt". `job` may have
  *                               bytes, index, copy, offset and size. Returns the bytes of a read,
  *                               and otherwise the index that the file has reached.
- *   select(folder, map) -> map  Runs a SELECT. Both are msgpack (host/sql/select.h).
+ *   select(folder, map) -> map  Runs a SELECT. Both are msgpack (rows/select.h).
  *   inspect(folder) -> rows     Checks the file as `doctor` does.
  *
  * A failure returns nil, the error's name and its text, which for a SELECT is inside msgpack.

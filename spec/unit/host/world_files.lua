@@ -114,7 +114,7 @@ end
 -- Returns the bytes of a file that has these rows, and has reached this index of the log.
 function M.tables_file(index, rows, hash) return string.pack("<i8i8", index, hash or 0) .. rows end
 
--- Carries out a job of src/host/sql/jobs.h, and returns its report.
+-- Carries out a job of src/rows/jobs.h, and returns its report.
 function M.carry_out_tables(disk, job)
   assert(job.kind ~= "restore", "this job is not modelled")
   if job.kind == "write" and disk.tables:sub(17) == "damaged" then

@@ -1,5 +1,5 @@
 /*
- * Lets a Lua function answer the lookups of a state machine (host/sql/lookup.h).
+ * Lets a Lua function answer the lookups of a state machine (rows/lookup.h).
  *
  *   read { applied, base, high, limit, low, reverse } -> index, bytes, has_more
  *
@@ -10,7 +10,7 @@
 #define MOONCLAVE_BINDINGS_COMMON_LOOKUPS_H
 
 #include "bindings/common/fields.h"
-#include "host/sql/lookup.h"
+#include "rows/lookup.h"
 
 /* Returns a file that is read by the function at `at`. The object in argument 1 keeps that function
  * alive in its first user value, until the next call. */

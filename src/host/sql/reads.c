@@ -16,7 +16,7 @@
 #include "host/sql/internal.h"
 
 #include "host/replica/snapshot.h"
-#include "host/sql/rows.h"
+#include "rows/changes.h"
 
 #include <inttypes.h>
 

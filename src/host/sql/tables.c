@@ -37,7 +37,7 @@
 
 #include "host/divergence/divergence.h"
 #include "host/replica/snapshot.h"
-#include "host/sql/rows.h"
+#include "rows/changes.h"
 
 #include <assert.h>
 #include <inttypes.h>

@@ -8,7 +8,7 @@
 
 #include "base/msgpack/mp.h"
 #include "script/library.h"
-#include "host/sql/select.h"
+#include "rows/select.h"
 #include "script/values.h"
 
 #include <lauxlib.h>

@@ -63,7 +63,7 @@ struct read_record {
 /* The machine's part of the SQL tables. */
 struct fsm_rows {
     struct row_file file;
-    struct buffer changes; /* those after file.base, as in host/sql/rows.h */
+    struct buffer changes; /* those after file.base, as in rows/changes.h */
     uint64_t index;        /* of the entry whose changes begin at the offset `start` */
     size_t start;
     size_t committed_size; /* The changes from this offset on belong to the open transaction. */

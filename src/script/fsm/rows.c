@@ -1,6 +1,6 @@
 /*
  * The app's SQL tables: fsm.sql, ctx.sql.put and ctx.sql.delete, and retention. A write only
- * checks the row, and adds it to a list of changes (host/sql/rows.h), which the host writes later.
+ * checks the row, and adds it to a list of changes (rows/changes.h), which the host writes later.
  *
  * The changes of a transaction are appended to those of its entry, and cut off again if it fails.
  * If it commits, they go into a hash in the system root (timers.c). So nodes that have written

@@ -3,7 +3,7 @@
 #ifndef MOONCLAVE_SCRIPT_FSM_ROWS_H
 #define MOONCLAVE_SCRIPT_FSM_ROWS_H
 
-#include "host/sql/rows.h"
+#include "rows/changes.h"
 #include "script/fsm/internal.h"
 
 /* A declared table. Its slices are borrowed from the schema. */
@@ -72,7 +72,7 @@ struct row_page {
     size_t last;         /* the slot of the page's last row; 0: the file has no further rows */
 };
 
-/* These make keys and bounds (host/sql/lookup.h). All but key_append replace the
+/* These make keys and bounds (rows/lookup.h). All but key_append replace the
  * contents of the buffer. */
 void key_set(struct buffer *key, struct slice bytes);
 void key_begin(struct buffer *key, const struct sql_table *table);

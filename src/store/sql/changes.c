@@ -1,4 +1,4 @@
-/* Turns the changes of host/sql/rows.h and the lookups of host/sql/lookup.h into SQL. The machine
+/* Turns the changes of rows/changes.h and the lookups of rows/lookup.h into SQL. The machine
  * has checked them, so they are read without checks. */
 #include "store/sql/internal.h"
 

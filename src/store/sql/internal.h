@@ -3,7 +3,7 @@
 #define MOONCLAVE_STORE_SQL_INTERNAL_H
 
 #include "base/msgpack/mp.h"
-#include "host/sql/rows.h"
+#include "rows/changes.h"
 #include "store/sql/checksums.h"
 #include "store/sql/tables.h"
 

@@ -9,7 +9,7 @@
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "protocol/request.h"
-#include "host/sql/rows.h"
+#include "rows/changes.h"
 #include "store/file.h"
 #include "store/sql/checksums.h"
 #include "store/sql/tables.h"

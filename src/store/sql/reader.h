@@ -1,5 +1,5 @@
 /*
- * A read-only connection to the tables' file, which runs SELECTs (host/sql/select.h). All calls
+ * A read-only connection to the tables' file, which runs SELECTs (rows/select.h). All calls
  * are synchronous, and one thread at a time makes them, except for sql_reader_interrupt.
  *
  * A result is copied completely before a call returns. So no client can keep a snapshot of the file
@@ -8,7 +8,7 @@
 #ifndef MOONCLAVE_STORE_SQL_READER_H
 #define MOONCLAVE_STORE_SQL_READER_H
 
-#include "host/sql/select.h"
+#include "rows/select.h"
 
 struct sqlite3;
 struct sql_reader;
@@ -36,7 +36,7 @@ void sql_reader_interrupt(struct sql_reader *reader);
 void sql_select_on(struct sqlite3 *db, struct slice select, size_t bytes_max,
                    struct select_outcome *outcome);
 
-/* Prepares the statement of a named query on empty tables of this schema (host/sql/rows.h),
+/* Prepares the statement of a named query on empty tables of this schema (rows/changes.h),
  * without running it. Appends the rows of EXPLAIN QUERY PLAN. COMMAND_FAILED: it is not valid. */
 enum error_code sql_check_select(struct slice schema, struct slice sql, struct buffer *out,
                                  struct error *error);

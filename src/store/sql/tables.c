@@ -1,5 +1,5 @@
 /*
- * The jobs of host/sql/jobs.h.
+ * The jobs of rows/jobs.h.
  *
  * A commit is not synced unless the job says so: a crash takes the file back to an earlier commit,
  * and the log has the rest. After a complete checkpoint, the database file alone has all rows, and

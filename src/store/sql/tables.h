@@ -1,5 +1,5 @@
 /*
- * The file of the app's SQL tables, and its only writer, which does the jobs of host/sql/jobs.h. A
+ * The file of the app's SQL tables, and its only writer, which does the jobs of rows/jobs.h. A
  * node runs it on a thread, and the simulator on a virtual disk. The host decides what is written,
  * synced and copied. Calls are synchronous, and are made by one thread at a time, except that
  * another thread may do the jobs on SQL_QUEUE.
@@ -22,8 +22,8 @@
 #ifndef MOONCLAVE_STORE_SQL_TABLES_H
 #define MOONCLAVE_STORE_SQL_TABLES_H
 
-#include "host/sql/jobs.h"
-#include "host/sql/lookup.h"
+#include "rows/jobs.h"
+#include "rows/lookup.h"
 
 #include <stdatomic.h>
 
@@ -69,7 +69,7 @@ void store_sql_look_up(void *context, const struct row_lookup *lookup, struct ro
  * the file is closed. */
 struct sqlite3 *store_sql_connection(struct store_sql *tables);
 
-/* Changes the tables of a database from one schema (host/sql/rows.h) to another. An empty slice
+/* Changes the tables of a database from one schema (rows/changes.h) to another. An empty slice
  * is a schema without tables. Returns SQLite's result code. */
 int store_sql_migrate(struct sqlite3 *db, struct slice from, struct slice to);
 

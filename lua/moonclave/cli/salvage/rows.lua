@@ -19,7 +19,7 @@ local databases = require "moonclave.cli.salvage.database"
 local lookups = require "moonclave.cli.rows.lookups"
 local printer = require "moonclave.cli.printer"
 
-local ROWS_SCHEMA, ROWS_PUT, ROWS_DELETE, ROWS_RECORD = 0, 1, 2, 5 -- src/host/sql/rows.h
+local ROWS_SCHEMA, ROWS_PUT, ROWS_DELETE, ROWS_RECORD = 0, 1, 2, 5 -- src/rows/changes.h
 local BATCH_BYTES = 8 << 20
 local COMPARED_MAX = 10000 -- rows of each table
 

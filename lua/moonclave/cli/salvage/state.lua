@@ -9,7 +9,7 @@ local replicas = require "moonclave.replica"
 local writer = require "moonclave.cli.archive.writer"
 
 local RESPONSE_S, PIECE_S, POLL_S = 3.0, 60.0, 0.2
-local ROWS_SCHEMA = "\x92\x00" -- the beginning of that change (src/host/sql/rows.h)
+local ROWS_SCHEMA = "\x92\x00" -- the beginning of that change (src/rows/changes.h)
 local LAST = math.maxinteger
 
 -- Returns the highest last index of a majority of the voters, or nil if no majority answers. Every

@@ -15,7 +15,7 @@
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "host/sql/rows.h"
+#include "rows/changes.h"
 #include "host/sql/internal.h"
 #include "sim/disk/vfs_lossy.h"
 #include "store/sql/checksums.h"

@@ -351,7 +351,7 @@ function Run:print_changes(changes, between)
   end
 end
 
-local ROWS_SCHEMA, ROWS_PUT, ROWS_DELETE, ROWS_ADD = 0, 1, 2, 4 -- src/host/sql/rows.h
+local ROWS_SCHEMA, ROWS_PUT, ROWS_DELETE, ROWS_ADD = 0, 1, 2, 4 -- src/rows/changes.h
 
 -- Returns an outcome's changes of SQL tables, as a list of these records:
 --   { change = "put", table, row }

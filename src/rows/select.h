@@ -10,10 +10,10 @@
  *   columns     true: the result is {"columns": [NAME ...], "rows": [[VALUE ...] ...]}. Otherwise
  *               it is a list of maps, which leave out NULL
  */
-#ifndef MOONCLAVE_HOST_SQL_SELECT_H
-#define MOONCLAVE_HOST_SQL_SELECT_H
+#ifndef MOONCLAVE_ROWS_SELECT_H
+#define MOONCLAVE_ROWS_SELECT_H
 
-#include "host/sql/jobs.h"
+#include "rows/jobs.h"
 
 /* The query for ad hoc statements. Its arguments are {"arguments"?, "columns"?, "sql"}. */
 #define SELECT_NAME "$sql"

@@ -25,8 +25,8 @@
  * The changes of an entry are arrays, one after the other, and take effect in that order. Each
  * begins with its kind.
  */
-#ifndef MOONCLAVE_HOST_SQL_ROWS_H
-#define MOONCLAVE_HOST_SQL_ROWS_H
+#ifndef MOONCLAVE_ROWS_CHANGES_H
+#define MOONCLAVE_ROWS_CHANGES_H
 
 #include "base/buffer.h"
 #include "base/hash.h"

@@ -7,8 +7,8 @@
  * sign bit inverted, or KEY_STRING, the string and a zero byte. A bound may have only the first
  * columns. If it ends with KEY_ABOVE, it is greater than all keys that begin with those columns.
  */
-#ifndef MOONCLAVE_HOST_SQL_LOOKUP_H
-#define MOONCLAVE_HOST_SQL_LOOKUP_H
+#ifndef MOONCLAVE_ROWS_LOOKUP_H
+#define MOONCLAVE_ROWS_LOOKUP_H
 
 #include "base/buffer.h"
 #include "base/error.h"
@@ -29,7 +29,7 @@ struct row_answer {
     uint64_t index; /* that the file had reached */
     /* If `index` is the lookup's `base`: the rows in order, each as the msgpack array [_index,
      * _number, a value for each column of the schema]. If `index` is above `applied`: the read
-     * record of the entry after `applied` (host/sql/rows.h), if the file has one. Otherwise empty.
+     * record of the entry after `applied` (rows/changes.h), if the file has one. Otherwise empty.
      */
     struct buffer bytes;
     bool has_more;      /* further rows may follow the last one */

@@ -3,11 +3,11 @@
  * one at a time, in the order given, except that those on SQL_QUEUE have an order of their own and
  * wait for no others. host/sql/tables.c has the rules, and store/sql/ the files.
  */
-#ifndef MOONCLAVE_HOST_SQL_JOBS_H
-#define MOONCLAVE_HOST_SQL_JOBS_H
+#ifndef MOONCLAVE_ROWS_JOBS_H
+#define MOONCLAVE_ROWS_JOBS_H
 
 #include "base/error.h"
-#include "host/sql/rows.h"
+#include "rows/changes.h"
 #include "raft/identity.h"
 
 /* The file has the rows of all entries up to `index`, and `hash` is the state's hash after that
@@ -29,7 +29,7 @@ enum sql_kind {
     /* These change the node's file, and report its position. Except after WRITE, that position is
      * durable. */
     SQL_OPEN, /* opens the file, or creates an empty one */
-    /* makes the changes in `bytes` (host/sql/rows.h) and sets `position`, in one transaction */
+    /* makes the changes in `bytes` (rows/changes.h) and sets `position`, in one transaction */
     SQL_WRITE,
     SQL_DISCARD, /* sets the file aside, and creates an empty one */
     SQL_ADOPT,   /* replaces the file by the received copy */
