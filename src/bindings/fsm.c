@@ -266,7 +266,7 @@ static int machine_changes(lua_State *L)
     return 1 + push_slice(L, bytes);
 }
 
-/* machine:reads(index): the read record of this entry (script/fsm/row_reads.c) */
+/* machine:reads(index): the read record of this entry (rows/record.h) */
 static int machine_reads(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);

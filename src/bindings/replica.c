@@ -35,7 +35,7 @@
  *       file. With the optional function `read` they ask that instead, and the file also gets
  *       their read records.
  *   replica:schema() -> bytes
- *       Returns the schema of the SQL tables (rows/changes.h), or "".
+ *       Returns the schema of the SQL tables (rows/schema.h), or "".
  *   replica:write_rows(folder, changes)
  *       Makes these changes (rows/changes.h) in the tables.db in the folder, and gives that file
  *       the replica's position.

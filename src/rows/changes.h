@@ -1,26 +1,6 @@
 /*
- * The app's SQL tables, as the state machine describes them: their schema, and the changes that an
- * entry makes. Both are canonical msgpack. The machine has checked all of it, so a change cannot
- * fail because of its content.
- *
- * The schema is a map of the tables by name:
- *
- *   {TABLE: {"columns": [{"default"?, "name", "optional", "type"} ...],
- *            "indexes": [[COLUMN ...] ...], "keep_ms"?, "key": [COLUMN ...]}}
- *
- * Names are a lower-case letter followed by lower-case letters, digits and `_`. They may be
- * keywords of SQL. Columns are sorted by name, and do not include `_index` and `_number`. No index
- * is unique. `keep_ms` matters only to the machine.
- *
- *   type      value                          in SQLite
- *   integer   integer                        INTEGER
- *   number    float: finite, and not -0.0    REAL
- *   boolean   boolean                        BOOLEAN, 0 or 1
- *   string    UTF-8 without a zero byte      TEXT
- *   bytes     str or bin                     BLOB
- *
- * The columns of a key are integers or strings, and are not optional. The value of an optional
- * column may be nil.
+ * The changes that an entry makes to the app's SQL tables, as canonical msgpack. The machine has
+ * checked them against the schema (schema.h), so a change cannot fail because of its content.
  *
  * The changes of an entry are arrays, one after the other, and take effect in that order. Each
  * begins with its kind.
@@ -28,13 +8,9 @@
 #ifndef MOONCLAVE_ROWS_CHANGES_H
 #define MOONCLAVE_ROWS_CHANGES_H
 
-#include "base/buffer.h"
-#include "base/hash.h"
+#include "rows/schema.h"
 
-#define ROWS_COLUMNS_MAX 200      /* of a table, without `_index` and `_number` */
-#define ROWS_KEY_MAX     16       /* columns of a key */
-#define ROWS_NAME_MAX    64       /* bytes of a name, with the final zero */
-#define ROWS_RECORDS     "_reads" /* the table of read records: (_index, record) */
+#define ROWS_RECORDS "_reads" /* the table of read records: (_index, record) */
 
 enum rows_change {
     /* [kind, schema]: replaces the schema. Tables, columns and indexes that it does not name are
@@ -57,15 +33,34 @@ enum rows_change {
      * to bring back lost rows without replacing those that were written since. */
     ROWS_ADD = 4,
     /* [kind, ROWS_RECORDS, log index, bytes]: stores the read record of an entry, from which it can
-     * be replayed when the file is ahead (script/fsm/row_reads.c). Only the host makes this change,
+     * be replayed when the file is ahead (record.h). Only the host makes this change,
      * and the ROWS_EXPIRE that deletes old records. */
     ROWS_RECORD = 5,
+    ROWS_CHANGE_KINDS,
 };
 
-/* Returns the bit of an SQL table in a 64-bit set of tables. Several tables may share a bit. */
-static inline uint64_t sql_bit(struct slice name)
-{
-    return UINT64_C(1) << hash_bytes(name.data, name.size) % 64;
-}
+/* A change. Its slices are borrowed. */
+struct row_change {
+    enum rows_change kind;
+    struct slice table; /* empty for ROWS_SCHEMA */
+    /* The remaining elements, and their number. For ROWS_PUT and ROWS_ADD they are a row. */
+    struct slice values;
+    uint32_t count;
+};
+
+/* Reads the next change. Returns false at the end, and if the next value is not a change. */
+bool change_read(struct mp_reader *changes, struct row_change *change);
+/* Returns the sql_bit of each table that is changed. A new schema changes all tables. */
+uint64_t changed_tables(struct slice changes);
+
+/* These append a whole change. */
+void change_write_schema(struct buffer *out, struct slice schema);
+void change_write_expire(struct buffer *out, struct slice table, uint64_t index);
+void change_write_record(struct buffer *out, uint64_t index, struct slice record);
+/* Begins a ROWS_PUT or a ROWS_ADD. The caller appends a row. */
+void change_begin_row(struct buffer *out, enum rows_change kind, struct slice table,
+                      uint32_t column_count);
+/* Begins a ROWS_DELETE. The caller appends `from`, `to`, and `key_count` values of the key. */
+void change_begin_delete(struct buffer *out, struct slice table, uint32_t key_count);
 
 #endif

@@ -190,7 +190,7 @@ return {
     "row_change_forgotten",
     "the changes of the first unwritten entry are forgotten with the written ones",
     "entries[written].index <= `base`)",
-    "... + (ON && entries[written].index <= rows->file.applied)",
+    "... + (ON && entries[written].index <= overlay->file.applied)",
   },
   {
     "row_deletion_missed",
@@ -201,9 +201,9 @@ return {
   {
     "row_unreadable_missing",
     "a row that cannot be read counts as missing",
-    "rows->file.read(rows->file.context, &lookup, &rows->answer);",
-    "... if (ON && rows->answer.error.code == ERROR_CORRUPT) { "
-      .. "rows->answer.index = rows->file.base; return; }",
+    "overlay->file.read(overlay->file.context, &lookup, &overlay->answer);",
+    "... if (ON && overlay->answer.error.code == ERROR_CORRUPT) { "
+      .. "overlay->answer.index = overlay->file.base; return true; }",
   },
   {
     "page_unverified",

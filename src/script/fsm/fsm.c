@@ -476,7 +476,7 @@ static void record_peaks(struct fsm *fsm, uint64_t result_bytes)
 static enum error_code end_call(const struct fsm_call *call, uint64_t began_ns,
                                 enum error_code code)
 {
-    rows_end_reads(&call->fsm->rows.record, code);
+    record_end_call(&call->fsm->rows.record, code == ERROR_TIMEOUT);
     const bool rejected = code == ERROR_REJECTED || code == ERROR_BAD_REQUEST;
     if (call->function && code == ERROR_TIMEOUT)
         stats_add(&call->function->stats, STAT_TIME_NS,

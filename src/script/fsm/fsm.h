@@ -51,7 +51,7 @@ struct slice fsm_names(const struct fsm *fsm);
 /* Returns the declared arguments as {NAME: {ARGUMENT: {"type": ...}}}. A command that is not listed
  * accepts any arguments. */
 struct slice fsm_types(const struct fsm *fsm);
-/* Returns fsm.sql as {"queries": {NAME: its SELECT}, "tables": the schema of rows/changes.h}, or
+/* Returns fsm.sql as {"queries": {NAME: its SELECT}, "tables": the schema of rows/schema.h}, or
  * nothing if the app has none. */
 struct slice fsm_sql(const struct fsm *fsm);
 struct slice fsm_schema(const struct fsm *fsm); /* Returns its "tables", or nothing. */

@@ -4,6 +4,7 @@
 #define MOONCLAVE_SCRIPT_FSM_INTERNAL_H
 
 #include "base/random.h"
+#include "rows/record.h"
 #include "script/fsm/extension.h"
 #include "script/sandbox/sandbox.h"
 #include "state/state.h"
@@ -36,43 +37,14 @@ struct fsm_postponed {
     uint64_t bytes; /* The size of the state before the timer was taken from the queue. */
 };
 
-/* The index of the unwritten changes. overlay.c describes it, and the elements of its arrays. */
-struct overlay {
-    size_t first, indexed; /* the offsets of the first change that is unwritten, and not indexed */
-    struct buffer entries, schemas;
-    struct state_table *index; /* maps keys to slots; null: it must be built */
-    uint64_t generation;       /* counts how often it was built or rolled back */
-    uint64_t tables;           /* the set of the tables that it covers (sql_bit) */
-    struct buffer slots, versions, deletions;
-    struct buffer bytes; /* of the rows from the file, and of the bounds of deletions */
-    size_t loaded_bytes;
-    struct buffer gap[2]; /* a low and a high bound with no row between them; empty: unknown */
-    struct buffer key, converted; /* temporary */
-};
-
-/* The rows that the entry at `index` has read (row_reads.c). */
-struct read_record {
-    uint64_t index;
-    struct buffer bytes;
-    size_t kept_size; /* The bytes from this offset on belong to the running call. */
-    size_t hashed;    /* `history` covers the changes up to this offset. */
-    uint64_t history;
-    bool is_replayed; /* fsm_rows.answer has the file's record of this entry. */
-};
-
 /* The machine's part of the SQL tables. */
 struct fsm_rows {
-    struct row_file file;
-    struct buffer changes; /* those after file.base, as in rows/changes.h */
-    uint64_t index;        /* of the entry whose changes begin at the offset `start` */
-    size_t start;
-    size_t committed_size; /* The changes from this offset on belong to the open transaction. */
     /* The number of rows put by the entry's earlier transactions, and by the open one. */
     uint64_t committed_puts, puts;
     struct overlay overlay;
     struct read_record record;
     struct buffer low, high, row; /* the bounds and the result of the current read */
-    struct row_answer answer;     /* of the last lookup */
+    struct buffer value;          /* a column of a key, while it is checked */
     bool has_live_readers;        /* A live query has read a row. */
 };
 
@@ -131,7 +103,7 @@ struct fsm {
     struct buffer arguments;   /* The rules for all declared arguments (arguments.c). */
     struct buffer types;       /* The result of lua/moonclave/sandbox/arguments.lua, or empty. */
     struct buffer sql;         /* The result of fsm_sql. */
-    struct buffer tables;      /* The SQL tables, as rows.c keeps them. */
+    struct buffer tables;      /* The SQL tables, from rows_parse_schema. */
     struct buffer extension;   /* The data that fsm_extension.load has extracted from the app. */
     struct buffer dispatching; /* The result of fsm_dispatching. */
     struct buffer published;   /* The channels and messages of the running command, as msgpack. */
@@ -236,7 +208,7 @@ void fsm_end_published(struct fsm *fsm, bool committed);
 /* Passes the messages to the subscriber, and frees them. */
 void fsm_send_published(struct fsm *fsm, struct buffer *messages);
 
-/* ---- rows.c, row_reads.c and overlay.c ---- */
+/* ---- rows.c and row_reads.c ---- */
 /* Validates and stores module.sql. Raises an error if it is invalid. */
 void fsm_take_sql(lua_State *L, int module);
 extern const luaL_Reg rows_functions[]; /* ctx.sql */
@@ -246,18 +218,12 @@ int rows_delete(lua_State *L); /* ctx.sql.delete */
 /* Returns whether the open transaction has changed an SQL table. */
 static inline bool rows_are_pending(const struct fsm *fsm)
 {
-    return fsm->rows.changes.size > fsm->rows.committed_size;
+    return fsm->rows.overlay.changes.size > fsm->rows.overlay.committed_size;
 }
 /* Commits or drops the pending changes, in the open transaction. */
 void rows_end(struct fsm *fsm, bool commits);
 /* Undoes the changes from this offset on. */
 void rows_truncate(struct fsm_rows *rows, size_t size);
-/* Ends a command or a deploy. An interrupted one will be repeated, so its reads are forgotten. */
-static inline void rows_end_reads(struct read_record *record, enum error_code code)
-{
-    if (code == ERROR_TIMEOUT) record->bytes.size = record->kept_size;
-    record->kept_size = record->bytes.size;
-}
 void rows_deinit(struct fsm_rows *rows);
 bool rows_schema_differs(struct fsm *fsm, struct fsm *next);
 /* Checks that the schema of `next` may follow the schema of `fsm`. Fails with SCRIPT and the

@@ -40,7 +40,7 @@ void fsm_call_rollback_hooks(lua_State *L, int skipped)
  * *written is the value of state_written before the rollback. */
 static int run_with_rollback(struct fsm *fsm, uint64_t *written)
 {
-    const size_t changes = fsm->rows.changes.size;
+    const size_t changes = fsm->rows.overlay.changes.size;
     const uint64_t puts = fsm->rows.puts;
     const size_t published = fsm->published.size, begun = state_savepoint_begin(fsm->state);
     const uint64_t overdraft_percent = fsm->overdraft_percent;

@@ -1,29 +1,19 @@
 /*
  * ctx.sql.get, ctx.sql.update and ctx.sql.range. Each of them asks for the first row between two
  * keys, once or repeatedly, and is charged only for its arguments and for the rows that it gets.
- *
- * The read record. After a restart, or with a copy from another node, the file is ahead of the
- * entries that are applied, and has rows from their future. So the results of an entry's reads are
- * recorded, and are written to the file together with its changes. A replayed entry makes the same
- * reads in the same order, and gets its rows from that record. For each read, the record has 4
- * bytes of a hash, the size of the row in 4 bytes, and the row. The hash covers the bounds and all
- * earlier changes of rows, because a file that is ahead may belong to another history, which the
- * host can tell only when the state has reached it (host/sql/tables.c).
+ * The rows come from the overlay (rows/overlay.h), or from the read record (rows/record.h).
  *
  * A call that cannot get a row now is interrupted, like one that is too long for the event loop. It
  * has no outcome, and the host repeats it (host/core/background.c).
  */
 #include "script/fsm/rows.h"
 
-#include "base/hash.h"
 #include "script/values.h"
 #include "state/readers.h"
 
 #include <math.h>
 
-#define HEAD_BYTES       8
 #define RECORD_BYTES_MAX (256u << 20) /* far below SQLite's limit for a value */
-#define KEPT_BYTES       65536        /* A larger record is freed when the next one begins. */
 #define READ_STEPS       50
 #define FIRST_PAGE_ROWS  16
 
@@ -37,70 +27,31 @@ enum { ITERATOR = 1, LOW, HIGH }; /* the upvalues of its function */
 
 /* ---- one read ---- */
 
-void rows_postpone(lua_State *L)
+/* Interrupts the running call, because it cannot get a row now. Raises. */
+static void postpone(lua_State *L)
 {
     fsm_of(L)->rows.record.is_replayed = false;
     budget_of(L)->stop = BUDGET_INTERRUPTED;
     budget_end(L, BUDGET_INTERRUPTED);
 }
 
-/* Returns the result of the entry's next read from the file's record. */
-static struct slice replay(lua_State *L, uint32_t hash)
+static void expect(void *L, uint64_t steps)
 {
-    struct fsm_rows *rows = &fsm_of(L)->rows;
-    const struct buffer *stored = &rows->answer.bytes;
-    const size_t at = rows->record.bytes.size;
-    if (stored->size < at + HEAD_BYTES || get_u32(stored->data + at) != hash ||
-        get_u32(stored->data + at + 4) > stored->size - at - HEAD_BYTES)
-        rows_postpone(L);
-    rows->record.is_replayed = true;
-    return slice_of(stored->data + at + HEAD_BYTES, get_u32(stored->data + at + 4));
+    budget_expect(L, steps);
 }
 
-/* Returns a hash of all changes of rows so far, including those of the open transaction. */
-static uint64_t hash_history(struct fsm *fsm)
-{
-    struct fsm_rows *rows = &fsm->rows;
-    struct read_record *record = &rows->record;
-    if (record->bytes.size == record->kept_size) { /* This is the call's first read. */
-        const struct state_table *root = state_system_root(fsm->state);
-        record->history =
-            root ? (uint64_t)state_get(root, state_key_integer(PART_ROWS_HASH)).integer : 0;
-        record->hashed = rows->committed_size;
-    }
-    const struct slice added =
-        rows->changes.size > 0 ? buffer_from(&rows->changes, record->hashed) : slice_text("");
-    record->history = hash_seeded(added.data, added.size,
-                                  record->history + record->hashed - rows->committed_size);
-    record->hashed = rows->changes.size;
-    return record->history;
-}
-
-static struct slice read_for_entry(lua_State *L, struct iterator *scan)
+static enum overlay_result read_for_entry(lua_State *L, const struct row_read *read,
+                                          struct slice *row)
 {
     struct fsm *fsm = fsm_of(L);
-    struct fsm_rows *rows = &fsm->rows;
-    struct read_record *record = &rows->record;
-    struct slice row;
-    uint8_t head[HEAD_BYTES];
-    if (record->index != fsm->entry.index) {
-        if (record->bytes.capacity > KEPT_BYTES) buffer_deinit(&record->bytes);
-        buffer_clear(&record->bytes);
-        *record = (struct read_record){.index = fsm->entry.index, .bytes = record->bytes};
-    }
+    struct read_record *record = &fsm->rows.record;
+    record_begin(record, fsm->entry.index);
     if (record->bytes.size > RECORD_BYTES_MAX)
         sandbox_raise(L,
                       "a command may read at most 256 MiB of rows: read them in several commands");
-    const uint64_t seed = hash_history(fsm) + scan->reverse;
-    const uint32_t hash = (uint32_t)hash_seeded(
-        rows->low.data, rows->low.size, hash_seeded(rows->high.data, rows->high.size, seed));
-    if (record->is_replayed || !overlay_find(L, scan->table, scan->reverse, &scan->page, &row))
-        row = replay(L, hash);
-    put_u32(head, hash);
-    put_u32(head + 4, (uint32_t)row.size);
-    buffer_append(&record->bytes, head, sizeof head);
-    buffer_append_slice(&record->bytes, row);
-    return row;
+    const struct state_table *root = state_system_root(fsm->state);
+    const int64_t hash = root ? state_get(root, state_key_integer(PART_ROWS_HASH)).integer : 0;
+    return record_find(record, &fsm->rows.overlay, read, (uint64_t)hash, row);
 }
 
 /* Returns the first row between rows.low and rows.high, as a copy in rows.row. */
@@ -111,10 +62,23 @@ static struct slice read_row(lua_State *L, struct iterator *scan)
     if (fsm->checks_health)
         sandbox_raise(L, "a health function cannot read rows: keep its figures in the state");
     budget_charge(L, READ_STEPS);
-    if (!fsm_has_query_limits(fsm))
-        row = read_for_entry(L, scan);
-    else if (!overlay_find(L, scan->table, scan->reverse, &scan->page, &row))
-        rows_postpone(L);
+    const struct row_read read = {
+        .tables = &fsm->tables,
+        .table = scan->table,
+        .low = &fsm->rows.low,
+        .high = &fsm->rows.high,
+        .reverse = scan->reverse,
+        .page = &scan->page,
+        .may_block = !fsm_in_foreground(fsm),
+        .expect = expect,
+        .context = L,
+    };
+    const enum overlay_result result = fsm_has_query_limits(fsm)
+                                           ? overlay_find(&fsm->rows.overlay, &read, &row)
+                                           : read_for_entry(L, &read, &row);
+    if (result == OVERLAY_NO_FILE)
+        sandbox_raise(L, "the rows of the SQL tables are not available here");
+    if (result != OVERLAY_DONE) postpone(L);
     budget_charge_bytes(L, row.size);
     buffer_clear(&fsm->rows.row);
     buffer_append_slice(&fsm->rows.row, row);
@@ -122,7 +86,7 @@ static struct slice read_row(lua_State *L, struct iterator *scan)
 }
 
 /* Makes a live query run again when a row changes whose key begins with rows.low. A change of many
- * rows is announced under the name of the table (overlay_notify). */
+ * rows is announced under the name of the table (notify_readers in rows.c). */
 static void depend_on_prefix(struct fsm *fsm, const struct sql_table *table)
 {
     if (!state_reading) return;
@@ -157,7 +121,7 @@ static int push_row(lua_State *L, const struct sql_table *table, struct slice ro
 static void append_checked(lua_State *L, struct buffer *key, const struct sql_table *table,
                            uint32_t position, struct mp_item value)
 {
-    struct buffer *checked = &fsm_of(L)->rows.overlay.key;
+    struct buffer *checked = &fsm_of(L)->rows.value;
     buffer_clear(checked);
     rows_write_value(L, checked, 0, &table->columns[table->key[position]], value);
     mp_read(&(struct mp_reader){checked->data, checked->data + checked->size}, &value);

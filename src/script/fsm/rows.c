@@ -14,6 +14,7 @@
 
 #include "base/hash.h"
 #include "script/values.h"
+#include "state/readers.h"
 
 #include <assert.h>
 #include <math.h>
@@ -25,65 +26,6 @@
 #define MARKS_MAX   1000
 #define MARK_MS_MIN 100
 
-/* ---- types: each function appends the value as its column stores it, or returns false ---- */
-
-static bool write_boolean(struct buffer *out, struct mp_item value)
-{
-    if (value.type != MP_BOOLEAN) return false;
-    mp_write_boolean(out, value.boolean);
-    return true;
-}
-
-static bool write_bytes(struct buffer *out, struct mp_item value)
-{
-    if (value.type != MP_STRING) return false;
-    mp_write_string(out, value.string);
-    return true;
-}
-
-/* 10.0 counts as 10, as it does in arguments. */
-static bool write_integer(struct buffer *out, struct mp_item value)
-{
-    lua_Integer whole;
-    if (value.type == MP_INTEGER)
-        whole = value.integer;
-    else if (value.type != MP_FLOAT || floor(value.number) != value.number ||
-             !lua_numbertointeger(value.number, &whole))
-        return false;
-    mp_write_integer(out, whole);
-    return true;
-}
-
-/* SQLite would store NaN as NULL, and -0.0 as 0.0. JSON has no infinity. */
-static bool write_number(struct buffer *out, struct mp_item value)
-{
-    const int64_t exact_max = INT64_C(1) << 53;
-    bool is_exact =
-        value.type == MP_INTEGER && value.integer >= -exact_max && value.integer <= exact_max;
-    if (!is_exact && (value.type != MP_FLOAT || !isfinite(value.number))) return false;
-    double number = is_exact ? (double)value.integer : value.number;
-    mp_write_float(out, number == 0 ? 0.0 : number);
-    return true;
-}
-
-/* The text functions of SQLite stop at a zero byte. */
-static bool write_string(struct buffer *out, struct mp_item value)
-{
-    return value.type == MP_STRING && !memchr(value.string.data, 0, value.string.size) &&
-           utf8_valid(value.string) && write_bytes(out, value);
-}
-
-static const struct sql_type {
-    const char *name, *wanted;
-    bool (*write)(struct buffer *out, struct mp_item value);
-} types[] = {
-    {"boolean", "true or false", write_boolean},
-    {"bytes", "a string", write_bytes},
-    {"integer", "an integer", write_integer},
-    {"number", "a finite number that a float holds exactly", write_number},
-    {"string", "a string of UTF-8 without a zero byte", write_string},
-};
-
 /* ---- the declaration ---- */
 
 static size_t table_count(const struct fsm *fsm)
@@ -94,54 +36,6 @@ static size_t table_count(const struct fsm *fsm)
 static struct sql_table *table_at(const struct fsm *fsm, size_t position)
 {
     return (struct sql_table *)(void *)fsm->tables.data + position;
-}
-
-struct sql_table *rows_find_table(const struct buffer *tables, struct slice name)
-{
-    for (size_t at = 0; at < tables->size; at += sizeof(struct sql_table)) {
-        struct sql_table *table = (void *)(tables->data + at);
-        if (slice_equal(table->name, name)) return table;
-    }
-    return NULL;
-}
-
-uint32_t rows_find_column(const struct sql_table *table, struct slice name)
-{
-    uint32_t position = 0;
-    while (position < table->column_count && !slice_equal(table->columns[position].name, name))
-        position++;
-    return position;
-}
-
-static void add_table(struct buffer *tables, struct slice name, struct slice declared)
-{
-    struct sql_table table = {.name = name};
-    struct mp_reader list;
-    struct slice item, type;
-    (void)mp_get_u64(declared, "keep_ms", &table.keep_ms);
-    table.column_count = mp_get_array(declared, "columns", &list);
-    assert(table.column_count <= ROWS_COLUMNS_MAX);
-    for (uint32_t i = 0; i < table.column_count && mp_skip(&list, &item); i++) {
-        struct sql_column *column = &table.columns[i];
-        *column = (struct sql_column){.type = types, .optional = mp_is_true(item, "optional")};
-        (void)mp_get_string(item, "name", &column->name), (void)mp_get_string(item, "type", &type);
-        (void)mp_map_get(item, "default", &column->initial);
-        while (!slice_is(type, column->type->name))
-            column->type++;
-    }
-    table.key_count = mp_get_array(declared, "key", &list);
-    for (uint32_t i = 0; i < table.key_count && mp_read_string(&list, &item); i++)
-        table.key[i] = (uint16_t)rows_find_column(&table, item);
-    buffer_append(tables, &table, sizeof table);
-}
-
-void rows_parse_schema(struct slice schema, struct buffer *tables)
-{
-    struct mp_reader reader = mp_reader_of(schema);
-    mp_read_map(&reader, &(uint32_t){0});
-    for (struct slice name, declared;
-         mp_read_string(&reader, &name) && mp_skip(&reader, &declared);)
-        add_table(tables, name, declared);
 }
 
 struct slice fsm_schema(const struct fsm *fsm)
@@ -163,26 +57,40 @@ void fsm_take_sql(lua_State *L, int module)
 
 /* ---- the changes of an entry ---- */
 
-/* Appends the head of a change that has `count` elements after its kind. */
-static struct buffer *begin_change(struct fsm *fsm, uint64_t index, enum rows_change kind,
-                                   uint32_t count)
+/* Returns the buffer to which the caller appends one change. */
+static struct buffer *begin_change(struct fsm *fsm, uint64_t index)
 {
-    struct fsm_rows *rows = &fsm->rows;
-    if (rows->index != index) {
-        rows->index = index;
-        rows->start = rows->changes.size;
-        rows->committed_puts = 0;
-        overlay_begin_entry(rows);
-    }
-    mp_write_array(&rows->changes, 1 + count);
-    mp_write_u64(&rows->changes, kind);
-    return &rows->changes;
+    if (fsm->rows.overlay.entry_index != index) fsm->rows.committed_puts = 0;
+    return overlay_begin_change(&fsm->rows.overlay, index);
+}
+
+void rows_truncate(struct fsm_rows *rows, size_t size)
+{
+    overlay_truncate(&rows->overlay, size);
+    record_note_truncation(&rows->record, size);
+}
+
+void rows_deinit(struct fsm_rows *rows)
+{
+    overlay_deinit(&rows->overlay);
+    buffer_deinit(&rows->record.bytes);
+    buffer_deinit(&rows->low);
+    buffer_deinit(&rows->high);
+    buffer_deinit(&rows->row);
+    buffer_deinit(&rows->value);
+    *rows = (struct fsm_rows){0};
+}
+
+static size_t machine_follow_rows(void *context, const struct row_file *file)
+{
+    struct fsm *fsm = context;
+    return overlay_follow(&fsm->rows.overlay, file);
 }
 
 static struct slice machine_changes(void *context, uint64_t index)
 {
-    const struct fsm_rows *rows = &((const struct fsm *)context)->rows;
-    return rows->index == index ? buffer_from(&rows->changes, rows->start) : (struct slice){0};
+    const struct fsm *fsm = context;
+    return overlay_changes_of(&fsm->rows.overlay, index);
 }
 
 static struct slice machine_reads(void *context, uint64_t index)
@@ -214,6 +122,17 @@ static void set_mark(struct fsm *fsm, const struct sql_table *table)
               state_integer((int64_t)(fsm->entry.index + fsm->entry.fence_offset)));
 }
 
+/* Notifies the live queries that have read rows which the open transaction changes. They depend on
+ * the keys that they read, and on the name of the table (row_reads.c). */
+static void notify_readers(struct fsm *fsm)
+{
+    struct overlay *overlay = &fsm->rows.overlay;
+    for (size_t at = overlay->committed_size; at < overlay->changes.size;) {
+        const struct slice key = overlay_next_key(overlay, &fsm->tables, &at);
+        state_readers_touch(fsm->state, state_system_root(fsm->state), state_key_string(key));
+    }
+}
+
 /* The hash and the marks are written after the state's size was checked, so a full state does not
  * stop rows. */
 void rows_end(struct fsm *fsm, bool commits)
@@ -222,15 +141,16 @@ void rows_end(struct fsm *fsm, bool commits)
     if (commits) {
         struct state_table *root = prepare_root(fsm);
         uint64_t hash = (uint64_t)state_get(root, state_key_integer(PART_ROWS_HASH)).integer;
-        hash = hash_seeded(rows->changes.data + rows->committed_size,
-                           rows->changes.size - rows->committed_size, hash);
+        const struct slice added =
+            buffer_from(&rows->overlay.changes, rows->overlay.committed_size);
+        hash = hash_seeded(added.data, added.size, hash);
         state_put(fsm->state, root, state_key_integer(PART_ROWS_HASH),
                   state_integer((int64_t)hash));
-        if (rows->has_live_readers) overlay_notify(fsm);
-        rows->committed_size = rows->changes.size;
+        if (rows->has_live_readers) notify_readers(fsm);
+        overlay_commit(&rows->overlay);
         rows->committed_puts += rows->puts;
     } else {
-        rows_truncate(rows, rows->committed_size);
+        rows_truncate(rows, rows->overlay.committed_size);
     }
     for (size_t i = 0; i < table_count(fsm); i++) {
         struct sql_table *table = table_at(fsm, i);
@@ -242,9 +162,10 @@ void rows_end(struct fsm *fsm, bool commits)
 
 /* ---- another schema ---- */
 
-static void write_schema(struct buffer *out, struct fsm *fsm)
+/* Returns the schema, which is an empty map if the app has no tables. */
+static struct slice schema_map(const struct fsm *fsm)
 {
-    mp_write_raw(out, table_count(fsm) > 0 ? fsm_schema(fsm) : slice_text("\x80"));
+    return table_count(fsm) > 0 ? fsm_schema(fsm) : slice_text("\x80");
 }
 
 bool rows_schema_differs(struct fsm *fsm, struct fsm *next)
@@ -257,8 +178,8 @@ enum error_code rows_admit_schema(struct fsm *fsm, struct fsm *next, struct erro
     struct buffer change = {0};
     struct slice why;
     mp_write_array(&change, 3);
-    write_schema(&change, fsm);
-    write_schema(&change, next);
+    mp_write_raw(&change, schema_map(fsm));
+    mp_write_raw(&change, schema_map(next));
     mp_write_boolean(&change, next->entry.may_drop);
     enum error_code code = ERROR_OK;
     if (!fsm_convert("moonclave/sandbox/schema.lua", "admit", &change, &why))
@@ -270,8 +191,8 @@ enum error_code rows_admit_schema(struct fsm *fsm, struct fsm *next, struct erro
 /* Rows that have no mark, because their table had no keep_ms, count as written now. */
 void rows_change_schema(struct fsm *fsm, const struct fsm *before)
 {
-    overlay_end_schema(&fsm->rows, before ? fsm_schema(before) : (struct slice){0});
-    write_schema(begin_change(fsm, fsm->entry.index, ROWS_SCHEMA, 1), fsm);
+    overlay_end_schema(&fsm->rows.overlay, before ? fsm_schema(before) : (struct slice){0});
+    change_write_schema(begin_change(fsm, fsm->entry.index), schema_map(fsm));
     for (size_t i = 0; i < table_count(fsm); i++)
         table_at(fsm, i)->needs_mark = true;
     for (size_t i = 0; before && i < table_count(before); i++) {
@@ -287,8 +208,8 @@ void rows_change_schema(struct fsm *fsm, const struct fsm *before)
 void rows_declare(struct fsm *fsm)
 {
     if (table_count(fsm) == 0) return;
-    write_schema(begin_change(fsm, fsm->entry.index, ROWS_SCHEMA, 1), fsm);
-    fsm->rows.committed_size = fsm->rows.changes.size;
+    change_write_schema(begin_change(fsm, fsm->entry.index), schema_map(fsm));
+    overlay_commit(&fsm->rows.overlay);
 }
 
 /* ---- retention ---- */
@@ -331,9 +252,8 @@ void rows_expire(struct fsm *fsm, uint64_t index, struct machine_timer *timer)
     *timer = (struct machine_timer){.due_ms = due_ms, .command = table->name};
     struct state_table *marks = marks_of(fsm, table);
     struct state_key mark = state_key_at(marks, 0);
-    struct buffer *out = begin_change(fsm, index, ROWS_EXPIRE, 2);
-    mp_write_string(out, table->name);
-    mp_write_integer(out, state_get(marks, mark).integer);
+    const uint64_t last_expired = (uint64_t)state_get(marks, mark).integer;
+    change_write_expire(begin_change(fsm, index), table->name, last_expired);
     state_begin(fsm->state);
     state_put(fsm->state, marks, mark, state_nil());
     fsm_end_transaction(fsm, true);
@@ -440,9 +360,9 @@ void rows_write(lua_State *L, struct sql_table *table, enum rows_change kind,
                 const struct mp_item *values)
 {
     struct fsm *fsm = fsm_of(L);
-    const size_t start = fsm->rows.changes.size;
-    struct buffer *out = begin_change(fsm, fsm->entry.index, kind, 3 + table->column_count);
-    mp_write_string(out, table->name);
+    struct buffer *out = begin_change(fsm, fsm->entry.index);
+    const size_t start = out->size;
+    change_begin_row(out, kind, table->name, table->column_count);
     mp_write_u64(out, fsm->entry.index + fsm->entry.fence_offset);
     mp_write_u64(out, fsm->rows.committed_puts + fsm->rows.puts + 1);
     for (uint32_t i = 0; i < table->column_count; i++)
@@ -550,9 +470,9 @@ int rows_delete(lua_State *L)
                    "`from` and `to`",
                    lua_tostring(L, 1), value_push_text(L, next->name));
 
-    const size_t start = fsm->rows.changes.size;
-    struct buffer *out = begin_change(fsm, fsm->entry.index, ROWS_DELETE, 3 + count);
-    mp_write_string(out, table->name);
+    struct buffer *out = begin_change(fsm, fsm->entry.index);
+    const size_t start = out->size;
+    change_begin_delete(out, table->name, count);
     for (int i = 0; i < 2; i++)
         bounds[i].type == MP_NIL ? mp_write_nil(out)
                                  : rows_write_value(L, out, start, next, bounds[i]);
@@ -566,5 +486,5 @@ void fsm_machine_rows(struct machine *machine)
 {
     machine->changes = machine_changes;
     machine->reads = machine_reads;
-    machine->follow_rows = overlay_follow;
+    machine->follow_rows = machine_follow_rows;
 }

@@ -1,37 +1,12 @@
-/* What the files for SQL tables share: rows.c writes rows, row_reads.c reads them, and overlay.c
- * combines the file with the changes that it does not have yet. */
+/* What the files of ctx.sql share: rows.c writes rows, and row_reads.c reads them. */
 #ifndef MOONCLAVE_SCRIPT_FSM_ROWS_H
 #define MOONCLAVE_SCRIPT_FSM_ROWS_H
 
-#include "rows/changes.h"
+#include "rows/keys.h"
 #include "script/fsm/internal.h"
 
-/* A declared table. Its slices are borrowed from the schema. */
-struct sql_table {
-    struct slice name;
-    uint64_t keep_ms; /* 0: for ever */
-    bool needs_mark;  /* The open transaction has put a row. */
-    uint32_t column_count, key_count;
-    struct sql_column {
-        struct slice name;
-        const struct sql_type *type;
-        bool optional;
-        struct slice initial; /* the default, as msgpack; empty: none */
-    } columns[ROWS_COLUMNS_MAX];
-    uint16_t key[ROWS_COLUMNS_MAX]; /* positions in `columns` */
-};
+/* These functions raise errors, and need the name of the table as argument 1. */
 
-/* In these files, the bytes of a row are the msgpack values of `_index`, `_number` and each column,
- * as at the end of a ROWS_PUT. No bytes mean that there is no row. */
-
-/* ---- rows.c: a function that takes a lua_State raises errors, and needs the name of the table as
- * argument 1 ---- */
-
-/* Appends a struct sql_table for each table of the schema. */
-void rows_parse_schema(struct slice schema, struct buffer *tables);
-struct sql_table *rows_find_table(const struct buffer *tables, struct slice name); /* or null */
-/* Returns column_count if there is no such column. */
-uint32_t rows_find_column(const struct sql_table *table, struct slice name);
 /* Begins a function of ctx.sql: returns its table, and a reader of its next `count` arguments,
  * which must be Lua tables. The reader borrows from fsm->scratch. */
 struct sql_table *rows_begin_call(lua_State *L, bool writes, int count, struct mp_reader *reader);
@@ -57,42 +32,5 @@ void rows_write_value(lua_State *L, struct buffer *out, size_t start,
  */
 void rows_write(lua_State *L, struct sql_table *table, enum rows_change kind,
                 const struct mp_item *values);
-
-/* ---- row_reads.c ---- */
-
-/* Interrupts the running call, because it cannot get a row now. Raises. */
-void rows_postpone(lua_State *L);
-
-/* ---- overlay.c ---- */
-
-/* The rows that the last lookup of a scan has loaded. Only `size` needs an initial value. */
-struct row_page {
-    uint32_t size;       /* how many rows the next lookup asks for; 1: the scan is for one key */
-    uint64_t generation; /* of the overlay's index; another one means that the rows are gone */
-    size_t last;         /* the slot of the page's last row; 0: the file has no further rows */
-};
-
-/* These make keys and bounds (rows/lookup.h). All but key_append replace the
- * contents of the buffer. */
-void key_set(struct buffer *key, struct slice bytes);
-void key_begin(struct buffer *key, const struct sql_table *table);
-void key_append(struct buffer *key, struct mp_item value);
-void key_of_row(struct buffer *key, const struct sql_table *table, struct slice row);
-/* Reads the value of each column. Strings are borrowed from the row. */
-void row_values(const struct sql_table *table, struct slice row, struct mp_item *values);
-
-/* Finds the first row from rows.low on and below rows.high, or the last one, and may change those
- * bounds. *row is valid until the next read or change. Returns false if the file is ahead of the
- * state, and leaves its read record in rows.answer. Interrupts the call if the file cannot be read.
- */
-bool overlay_find(lua_State *L, const struct sql_table *table, bool reverse, struct row_page *page,
-                  struct slice *row);
-/* Notes that the changes of the entry at rows->index begin at the end of rows->changes. */
-void overlay_begin_entry(struct fsm_rows *rows);
-/* Notes that the next change replaces this schema, which is copied. */
-void overlay_end_schema(struct fsm_rows *rows, struct slice schema);
-/* Notifies the live queries that have read rows which the open transaction changes. */
-void overlay_notify(struct fsm *fsm);
-size_t overlay_follow(void *fsm, const struct row_file *file); /* machine.follow_rows */
 
 #endif

@@ -265,7 +265,7 @@ static enum error_code convert(struct fsm *fsm, struct fsm *next, struct error *
         code = run_step(step, timers_check_pending, NULL, error);
     fsm_end_transaction(next, code == ERROR_OK);
     swap_states(fsm, next);
-    rows_end_reads(&fsm->rows.record, code);
+    record_end_call(&fsm->rows.record, code == ERROR_TIMEOUT);
     rows_end(fsm, false); /* The old VM forgets to which tables a rollback has written. */
     return code;
 }

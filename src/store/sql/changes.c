@@ -3,6 +3,7 @@
 #include "store/sql/internal.h"
 
 #include "base/memory.h"
+#include "rows/keys.h"
 
 #include <assert.h>
 #include <limits.h>
@@ -371,22 +372,22 @@ int sql_change(struct sql_connection *writer, struct slice changes, size_t *done
     int result = SQLITE_OK;
     for (int64_t left = rows_max; result == SQLITE_OK && *done < changes.size && left > 0;) {
         struct mp_reader reader = mp_reader_of(slice_from(changes, *done));
-        uint32_t count;
-        uint64_t kind;
-        struct slice name; /* of a ROWS_SCHEMA: the schema */
-        bool valid =
-            mp_read_array(&reader, &count) && mp_read_u64(&reader, &kind) &&
-            (kind == ROWS_SCHEMA ? mp_skip(&reader, &name) : mp_read_string(&reader, &name));
+        struct row_change change;
+        const bool valid = change_read(&reader, &change);
         assert(valid);
-        if (kind == ROWS_SCHEMA && left < INT64_MAX) result = empty_dropped(writer, name, &left);
+        const enum rows_change kind = change.kind;
+        struct mp_reader values = mp_reader_of(change.values);
+        if (kind == ROWS_SCHEMA && left < INT64_MAX)
+            result = empty_dropped(writer, change.values, &left);
         if (result != SQLITE_OK || left == 0) break;
         const bool deletes = kind == ROWS_DELETE || kind == ROWS_EXPIRE;
         if (kind == ROWS_SCHEMA)
-            result = change_schema(writer, name);
+            result = change_schema(writer, change.values);
         else if (!deletes)
-            result = put_row(writer, name, (unsigned)kind, &reader, count - 2);
+            result = put_row(writer, change.table, kind, &values, change.count);
         else
-            result = delete_rows(writer, name, kind == ROWS_EXPIRE, &reader, count - 2, left);
+            result =
+                delete_rows(writer, change.table, kind == ROWS_EXPIRE, &values, change.count, left);
         if (left < INT64_MAX) left -= sqlite3_changes64(writer->db);
         if (left > 0 || !deletes) *done = (size_t)(reader.at - changes.data);
     }
@@ -396,31 +397,6 @@ int sql_change(struct sql_connection *writer, struct slice changes, size_t *done
 /* ---- looking up rows ---- */
 
 #define PAGE_BYTES_MAX (256u << 10) /* A response ends with the row that reaches this size. */
-
-struct bound {
-    struct mp_item values[ROWS_KEY_MAX];
-    unsigned count;
-    bool is_above;
-};
-
-/* Returns the name of the table. */
-static struct slice read_bound(struct slice key, struct bound *bound)
-{
-    const struct slice name = slice_split(&key, 0);
-    for (bound->count = 0; key.size > 1; bound->count++) {
-        struct mp_item *value = &bound->values[bound->count];
-        value->type = key.data[0] == KEY_STRING ? MP_STRING : MP_INTEGER;
-        key = slice_from(key, 1);
-        if (value->type == MP_STRING) {
-            value->string = slice_split(&key, 0);
-        } else {
-            value->integer = (int64_t)(__builtin_bswap64(get_u64(key.data)) ^ KEY_SIGN_BIT);
-            key = slice_from(key, 8);
-        }
-    }
-    bound->is_above = key.size > 0;
-    return name;
-}
 
 /* For a comparison of row values with < or >, SQLite visits all rows that equal the bound. So such
  * a bound is extended to the whole key, with the lowest value of each column, or with a blob, which
@@ -448,9 +424,10 @@ static void append_bound(struct buffer *sql, struct slice table, unsigned count,
 static int select_rows(struct sql_connection *connection, const struct row_lookup *lookup,
                        struct row_answer *answer)
 {
-    struct bound low, high;
-    const struct slice name = read_bound(lookup->low, &low);
-    read_bound(lookup->high, &high);
+    struct key_parts low, high;
+    key_decode(lookup->low, &low);
+    key_decode(lookup->high, &high);
+    const struct slice name = low.table;
     const uint8_t shape[] = {(uint8_t)(2 * low.count + low.is_above),
                              (uint8_t)(2 * high.count + high.is_above), lookup->reverse, 1};
     struct sql_prepared *select = find_prepared(connection, name, get_u32(shape));

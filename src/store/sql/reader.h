@@ -36,7 +36,7 @@ void sql_reader_interrupt(struct sql_reader *reader);
 void sql_select_on(struct sqlite3 *db, struct slice select, size_t bytes_max,
                    struct select_outcome *outcome);
 
-/* Prepares the statement of a named query on empty tables of this schema (rows/changes.h),
+/* Prepares the statement of a named query on empty tables of this schema (rows/schema.h),
  * without running it. Appends the rows of EXPLAIN QUERY PLAN. COMMAND_FAILED: it is not valid. */
 enum error_code sql_check_select(struct slice schema, struct slice sql, struct buffer *out,
                                  struct error *error);

@@ -69,7 +69,7 @@ void store_sql_look_up(void *context, const struct row_lookup *lookup, struct ro
  * the file is closed. */
 struct sqlite3 *store_sql_connection(struct store_sql *tables);
 
-/* Changes the tables of a database from one schema (rows/changes.h) to another. An empty slice
+/* Changes the tables of a database from one schema (rows/schema.h) to another. An empty slice
  * is a schema without tables. Returns SQLite's result code. */
 int store_sql_migrate(struct sqlite3 *db, struct slice from, struct slice to);
 

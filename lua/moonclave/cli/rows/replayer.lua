@@ -4,7 +4,7 @@
 -- copy of the tables in a temporary folder. Any code can then read any row. That file is made only
 -- when a row of it is needed, or when the changes reach PENDING_BYTES.
 --
--- Otherwise each entry gets its rows from its read record (src/script/fsm/row_reads.c), which suits
+-- Otherwise each entry gets its rows from its read record (src/rows/record.h), which suits
 -- only the code that made it. Other reads raise an error.
 local channel = require "moonclave.channel"
 local databases = require "moonclave.cli.salvage.database"

@@ -266,7 +266,7 @@ function M:orphans(name, take)
   end
 end
 
--- Adds the intact read records (src/script/fsm/row_reads.c) to a table by log index.
+-- Adds the intact read records (src/rows/record.h) to a table by log index.
 function M:records(records)
   if not self.tables._reads then return end
   walk(self, self.tables._reads.root, function(record, index)

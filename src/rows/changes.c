@@ -1,0 +1,71 @@
+/* Reads and writes the changes of rows. changes.h describes their format. */
+#include "rows/changes.h"
+
+#include <assert.h>
+
+bool change_read(struct mp_reader *changes, struct row_change *change)
+{
+    struct slice bytes;
+    uint32_t count;
+    uint64_t kind;
+    if (!mp_skip(changes, &bytes)) return false;
+    struct mp_reader elements = mp_reader_of(bytes);
+    if (!mp_read_array(&elements, &count) || !mp_read_u64(&elements, &kind) ||
+        kind >= ROWS_CHANGE_KINDS)
+        return false;
+    const bool has_table = kind != ROWS_SCHEMA;
+    *change = (struct row_change){.kind = (enum rows_change)kind, .count = count - 1 - has_table};
+    if (has_table && !mp_read_string(&elements, &change->table)) return false;
+    change->values = mp_rest(&elements);
+    return true;
+}
+
+uint64_t changed_tables(struct slice changes)
+{
+    uint64_t set = 0;
+    struct row_change change;
+    for (struct mp_reader reader = mp_reader_of(changes); change_read(&reader, &change);)
+        set |= change.kind == ROWS_SCHEMA ? UINT64_MAX : sql_bit(change.table);
+    return set;
+}
+
+/* Appends the head of a change that has `count` elements after the name of its table. */
+static void begin(struct buffer *out, enum rows_change kind, struct slice table, uint32_t count)
+{
+    mp_write_array(out, 2 + count);
+    mp_write_u64(out, kind);
+    mp_write_string(out, table);
+}
+
+void change_write_schema(struct buffer *out, struct slice schema)
+{
+    mp_write_array(out, 2);
+    mp_write_u64(out, ROWS_SCHEMA);
+    mp_write_raw(out, schema);
+}
+
+void change_write_expire(struct buffer *out, struct slice table, uint64_t index)
+{
+    begin(out, ROWS_EXPIRE, table, 1);
+    mp_write_u64(out, index);
+}
+
+void change_write_record(struct buffer *out, uint64_t index, struct slice record)
+{
+    begin(out, ROWS_RECORD, slice_text(ROWS_RECORDS), 2);
+    mp_write_u64(out, index);
+    mp_write_string_head(out, (uint32_t)record.size, false);
+    buffer_append_slice(out, record);
+}
+
+void change_begin_row(struct buffer *out, enum rows_change kind, struct slice table,
+                      uint32_t column_count)
+{
+    assert(kind == ROWS_PUT || kind == ROWS_ADD);
+    begin(out, kind, table, 2 + column_count);
+}
+
+void change_begin_delete(struct buffer *out, struct slice table, uint32_t key_count)
+{
+    begin(out, ROWS_DELETE, table, 2 + key_count);
+}

@@ -1,0 +1,92 @@
+/*
+ * The overlay holds the changes of rows that the file does not have yet, and finds a row as it is
+ * now: among those changes, or in the file. A struct overlay that is filled with zeros is empty.
+ *
+ * `tables` is always the present schema, as parsed by rows_parse_schema.
+ */
+#ifndef MOONCLAVE_ROWS_OVERLAY_H
+#define MOONCLAVE_ROWS_OVERLAY_H
+
+#include "rows/changes.h"
+#include "rows/lookup.h"
+
+struct overlay {
+    struct row_file file;
+    struct buffer changes; /* those after file.base, including those of the open transaction */
+    size_t committed_size; /* The changes from this offset on belong to the open transaction. */
+    uint64_t entry_index;  /* of the entry whose changes begin at the offset entry_at */
+    size_t entry_at;
+    struct row_answer answer; /* of the last lookup */
+
+    /* The rest is private. overlay.c describes it, and the elements of its arrays. */
+    size_t first, indexed; /* the offsets of the first change that is unwritten, and not indexed */
+    struct buffer entries, schemas;
+    struct state_table *index; /* maps keys to slots; null: it must be built */
+    uint64_t generation;       /* counts how often it was built or rolled back */
+    uint64_t tables;           /* the set of the tables that it covers (sql_bit) */
+    struct buffer slots, versions, deletions;
+    struct buffer bytes; /* of the rows from the file, and of the bounds of deletions */
+    size_t loaded_bytes;
+    struct buffer gap[2]; /* a low and a high bound with no row between them; empty: unknown */
+    struct buffer key, converted; /* temporary */
+};
+
+void overlay_deinit(struct overlay *overlay); /* Frees its memory, and leaves it empty. */
+
+/* Call this between two entries. Forgets the changes up to file->base, and returns the size of the
+ * others. */
+size_t overlay_follow(struct overlay *overlay, const struct row_file *file);
+
+/* ---- writing ---- */
+
+/* Returns the buffer to which the caller appends one change of the entry at this log index. */
+struct buffer *overlay_begin_change(struct overlay *overlay, uint64_t index);
+/* Notes that the next change replaces this schema, which is copied. */
+void overlay_end_schema(struct overlay *overlay, struct slice schema);
+/* Undoes the changes of the open transaction from this offset on. */
+void overlay_truncate(struct overlay *overlay, size_t size);
+void overlay_commit(
+    struct overlay *overlay); /* Ends the open transaction, and keeps its changes. */
+/* Returns the changes of the entry at this index, or no bytes if it is not the current entry. */
+struct slice overlay_changes_of(const struct overlay *overlay, uint64_t index);
+/* Returns the key of the row that the change at the offset *at affects, and advances *at past that
+ * change. For a change of many rows it returns the name of the table, and for a schema no bytes.
+ * The result is valid until the next call on the overlay. */
+struct slice overlay_next_key(struct overlay *overlay, const struct buffer *tables, size_t *at);
+
+/* ---- reading ---- */
+
+/* The rows that the last lookup of a scan has loaded. Only `size` needs an initial value. */
+struct row_page {
+    uint32_t size;       /* how many rows the next lookup asks for; 1: the scan is for one key */
+    uint64_t generation; /* of the overlay's index; another one means that the rows are gone */
+    size_t last;         /* the slot of the page's last row; 0: the file has no further rows */
+};
+
+/* A request for the first row from `low` on and below `high`, or with `reverse` for the last. */
+struct row_read {
+    const struct buffer *tables;
+    const struct sql_table *table;
+    struct buffer *low, *high; /* The read may move them past keys that have no row. */
+    bool reverse;
+    struct row_page *page; /* A scan passes the same page to each of its reads. */
+    bool may_block;        /* false: the caller is the event loop */
+    /* Is called before work that takes about as long as this many Lua instructions. It may end the
+     * read with longjmp, which leaves the overlay valid. */
+    void (*expect)(void *context, uint64_t steps);
+    void *context;
+};
+
+enum overlay_result {
+    OVERLAY_DONE,
+    OVERLAY_FILE_AHEAD, /* of the state. answer.bytes has its read record of the entry, if any */
+    OVERLAY_RETRY,      /* The file cannot be read now, or lacks changes that were forgotten. */
+    OVERLAY_NO_FILE,    /* The file is needed, and overlay_follow has not named one. */
+};
+
+/* With OVERLAY_DONE, sets *row to the row, or to no bytes if there is none. It is valid until the
+ * next read or change. */
+enum overlay_result overlay_find(struct overlay *overlay, const struct row_read *read,
+                                 struct slice *row);
+
+#endif

@@ -1,0 +1,136 @@
+/* Parses a schema, and handles the values of its columns. schema.h describes the formats. */
+#include "rows/schema.h"
+
+#include <assert.h>
+#include <math.h>
+
+/* ---- types ---- */
+
+static bool write_boolean(struct buffer *out, struct mp_item value)
+{
+    if (value.type != MP_BOOLEAN) return false;
+    mp_write_boolean(out, value.boolean);
+    return true;
+}
+
+static bool write_bytes(struct buffer *out, struct mp_item value)
+{
+    if (value.type != MP_STRING) return false;
+    mp_write_string(out, value.string);
+    return true;
+}
+
+/* 10.0 counts as 10, as it does in arguments. */
+static bool write_integer(struct buffer *out, struct mp_item value)
+{
+    const bool is_whole = value.type == MP_FLOAT && floor(value.number) == value.number &&
+                          value.number >= (double)INT64_MIN && value.number < -(double)INT64_MIN;
+    if (value.type != MP_INTEGER && !is_whole) return false;
+    mp_write_integer(out, is_whole ? (int64_t)value.number : value.integer);
+    return true;
+}
+
+/* SQLite would store NaN as NULL, and -0.0 as 0.0. JSON has no infinity. */
+static bool write_number(struct buffer *out, struct mp_item value)
+{
+    const int64_t exact_max = INT64_C(1) << 53;
+    bool is_exact =
+        value.type == MP_INTEGER && value.integer >= -exact_max && value.integer <= exact_max;
+    if (!is_exact && (value.type != MP_FLOAT || !isfinite(value.number))) return false;
+    double number = is_exact ? (double)value.integer : value.number;
+    mp_write_float(out, number == 0 ? 0.0 : number);
+    return true;
+}
+
+/* The text functions of SQLite stop at a zero byte. */
+static bool write_string(struct buffer *out, struct mp_item value)
+{
+    return value.type == MP_STRING && !memchr(value.string.data, 0, value.string.size) &&
+           utf8_valid(value.string) && write_bytes(out, value);
+}
+
+static const struct sql_type types[] = {
+    {"boolean", "true or false", write_boolean},
+    {"bytes", "a string", write_bytes},
+    {"integer", "an integer", write_integer},
+    {"number", "a finite number that a float holds exactly", write_number},
+    {"string", "a string of UTF-8 without a zero byte", write_string},
+};
+
+/* ---- tables ---- */
+
+struct sql_table *rows_find_table(const struct buffer *tables, struct slice name)
+{
+    for (size_t at = 0; at < tables->size; at += sizeof(struct sql_table)) {
+        struct sql_table *table = (void *)(tables->data + at);
+        if (slice_equal(table->name, name)) return table;
+    }
+    return NULL;
+}
+
+uint32_t rows_find_column(const struct sql_table *table, struct slice name)
+{
+    uint32_t position = 0;
+    while (position < table->column_count && !slice_equal(table->columns[position].name, name))
+        position++;
+    return position;
+}
+
+static void add_table(struct buffer *tables, struct slice name, struct slice declared)
+{
+    struct sql_table table = {.name = name};
+    struct mp_reader list;
+    struct slice item, type;
+    (void)mp_get_u64(declared, "keep_ms", &table.keep_ms);
+    table.column_count = mp_get_array(declared, "columns", &list);
+    assert(table.column_count <= ROWS_COLUMNS_MAX);
+    for (uint32_t i = 0; i < table.column_count && mp_skip(&list, &item); i++) {
+        struct sql_column *column = &table.columns[i];
+        *column = (struct sql_column){.type = types, .optional = mp_is_true(item, "optional")};
+        (void)mp_get_string(item, "name", &column->name), (void)mp_get_string(item, "type", &type);
+        (void)mp_map_get(item, "default", &column->initial);
+        while (!slice_is(type, column->type->name))
+            column->type++;
+    }
+    table.key_count = mp_get_array(declared, "key", &list);
+    for (uint32_t i = 0; i < table.key_count && mp_read_string(&list, &item); i++)
+        table.key[i] = (uint16_t)rows_find_column(&table, item);
+    buffer_append(tables, &table, sizeof table);
+}
+
+void rows_parse_schema(struct slice schema, struct buffer *tables)
+{
+    struct mp_reader reader = mp_reader_of(schema);
+    mp_read_map(&reader, &(uint32_t){0});
+    for (struct slice name, declared;
+         mp_read_string(&reader, &name) && mp_skip(&reader, &declared);)
+        add_table(tables, name, declared);
+}
+
+/* ---- rows ---- */
+
+void row_values(const struct sql_table *table, struct slice row, struct mp_item *values)
+{
+    struct mp_reader reader = mp_reader_of(row);
+    bool whole = mp_read(&reader, values) && mp_read(&reader, values); /* `_index` and `_number` */
+    for (uint32_t i = 0; i < table->column_count; i++)
+        whole = whole && mp_read(&reader, &values[i]);
+    assert(whole);
+}
+
+void row_convert(struct buffer *out, struct slice row, const struct sql_table *from,
+                 const struct sql_table *to)
+{
+    struct slice values[2 + ROWS_COLUMNS_MAX] = {0};
+    struct mp_reader reader = mp_reader_of(row);
+    for (uint32_t i = 0; i < 2 + from->column_count; i++)
+        mp_skip(&reader, &values[i]);
+    buffer_append(out, row.data, values[0].size + values[1].size);
+    for (uint32_t i = 0; i < to->column_count; i++) {
+        const struct sql_column *column = &to->columns[i];
+        const uint32_t position = rows_find_column(from, column->name);
+        const struct slice value =
+            position < from->column_count ? values[2 + position] : column->initial;
+        value.size > 0 ? mp_write_raw(out, value) : mp_write_nil(out);
+    }
+}

@@ -1,0 +1,77 @@
+/*
+ * The schema of an app's SQL tables, and the format of a row. Both are canonical msgpack.
+ *
+ * The schema is a map of the tables by name:
+ *
+ *   {TABLE: {"columns": [{"default"?, "name", "optional", "type"} ...],
+ *            "indexes": [[COLUMN ...] ...], "keep_ms"?, "key": [COLUMN ...]}}
+ *
+ * Names are a lower-case letter followed by lower-case letters, digits and `_`. They may be
+ * keywords of SQL. Columns are sorted by name, and do not include `_index` and `_number`. No index
+ * is unique. `keep_ms` matters only to the machine.
+ *
+ *   type      value                          in SQLite
+ *   integer   integer                        INTEGER
+ *   number    float: finite, and not -0.0    REAL
+ *   boolean   boolean                        BOOLEAN, 0 or 1
+ *   string    UTF-8 without a zero byte      TEXT
+ *   bytes     str or bin                     BLOB
+ *
+ * The columns of a key are integers or strings, and are not optional. The value of an optional
+ * column may be nil.
+ *
+ * The bytes of a row are the values of `_index`, `_number` and each column, one after the other. No
+ * bytes mean that there is no row.
+ */
+#ifndef MOONCLAVE_ROWS_SCHEMA_H
+#define MOONCLAVE_ROWS_SCHEMA_H
+
+#include "base/hash.h"
+#include "base/msgpack/mp.h"
+
+#define ROWS_COLUMNS_MAX 200 /* of a table, without `_index` and `_number` */
+#define ROWS_KEY_MAX     16  /* columns of a key */
+#define ROWS_NAME_MAX    64  /* bytes of a name, with the final zero */
+
+/* The type of a column. */
+struct sql_type {
+    const char *name;
+    const char *wanted; /* describes its values, for error messages */
+    /* Appends the value as the column stores it, or returns false if it does not fit. */
+    bool (*write)(struct buffer *out, struct mp_item value);
+};
+
+/* A declared table. Its slices are borrowed from the schema. */
+struct sql_table {
+    struct slice name;
+    uint64_t keep_ms; /* 0: for ever */
+    bool needs_mark;  /* The open transaction has put a row. */
+    uint32_t column_count, key_count;
+    struct sql_column {
+        struct slice name;
+        const struct sql_type *type;
+        bool optional;
+        struct slice initial; /* the default, as msgpack; empty: none */
+    } columns[ROWS_COLUMNS_MAX];
+    uint16_t key[ROWS_COLUMNS_MAX]; /* positions in `columns` */
+};
+
+/* Appends a struct sql_table for each table of a valid schema. */
+void rows_parse_schema(struct slice schema, struct buffer *tables);
+struct sql_table *rows_find_table(const struct buffer *tables, struct slice name); /* or null */
+/* Returns column_count if there is no such column. */
+uint32_t rows_find_column(const struct sql_table *table, struct slice name);
+
+/* Reads the value of each column. Strings are borrowed from the row. */
+void row_values(const struct sql_table *table, struct slice row, struct mp_item *values);
+/* Appends a row of `from` with the columns of `to`, a later declaration of the same table. */
+void row_convert(struct buffer *out, struct slice row, const struct sql_table *from,
+                 const struct sql_table *to);
+
+/* Returns the bit of an SQL table in a 64-bit set of tables. Several tables may share a bit. */
+static inline uint64_t sql_bit(struct slice name)
+{
+    return UINT64_C(1) << hash_bytes(name.data, name.size) % 64;
+}
+
+#endif
