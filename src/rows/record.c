@@ -52,7 +52,8 @@ enum overlay_result record_find(struct read_record *record, struct overlay *over
         record->is_replayed ? OVERLAY_FILE_AHEAD : overlay_find(overlay, read, row);
     if (result == OVERLAY_FILE_AHEAD) {
         const struct slice stored = buffer_slice(&overlay->answer.bytes);
-        record->is_replayed = find_stored(stored, record->bytes.size, hash, row);
+        record->is_replayed = find_stored(stored, record->bytes.size, hash, row) &&
+                              (row->size == 0 || row_is_whole(read->table, *row));
     }
     if (result != OVERLAY_DONE && !record->is_replayed) return result;
     uint8_t head[HEAD_BYTES];

@@ -109,6 +109,17 @@ void rows_parse_schema(struct slice schema, struct buffer *tables)
 
 /* ---- rows ---- */
 
+bool row_is_whole(const struct sql_table *table, struct slice row)
+{
+    struct mp_reader reader = mp_reader_of(row);
+    for (uint32_t i = 0; i < 2 + table->column_count; i++) {
+        struct mp_item value;
+        if (!mp_read(&reader, &value) || value.type == MP_ARRAY || value.type == MP_MAP)
+            return false;
+    }
+    return mp_at_end(&reader);
+}
+
 void row_values(const struct sql_table *table, struct slice row, struct mp_item *values)
 {
     struct mp_reader reader = mp_reader_of(row);

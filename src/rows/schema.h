@@ -62,6 +62,8 @@ struct sql_table *rows_find_table(const struct buffer *tables, struct slice name
 /* Returns column_count if there is no such column. */
 uint32_t rows_find_column(const struct sql_table *table, struct slice name);
 
+/* Returns true if the bytes are as many values as a row of the table has. */
+bool row_is_whole(const struct sql_table *table, struct slice row);
 /* Reads the value of each column. Strings are borrowed from the row. */
 void row_values(const struct sql_table *table, struct slice row, struct mp_item *values);
 /* Appends a row of `from` with the columns of `to`, a later declaration of the same table. */

@@ -150,6 +150,24 @@ describe("ctx.sql", function()
     end)
   end
 
+  it("treats a read record with a malformed row like a missing record", function()
+    local READ = "return sql.range('t', A)().n"
+    assert.equal(-1, run(READ))
+    local record = machine:reads(index)
+    local function replay(stored)
+      machine:follow_rows(function(lookup) return lookup.applied + 1, stored end, index)
+      return (apply(READ))
+    end
+    assert.equal("ok", replay(record))
+    for _, ending in ipairs { "\xc1", "\x91" } do
+      -- An interrupted command has no reply.
+      assert.error_matches(
+        function() replay(record:sub(1, -2) .. ending) end,
+        "the reply is not one value"
+      )
+    end
+  end)
+
   for _, reverse in ipairs { false, true } do
     describe(reverse and "a reverse range over a file" or "a range over a file", function()
       local ROWS = 500
