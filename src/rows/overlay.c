@@ -80,7 +80,8 @@ static struct row_change next_change(const struct overlay *overlay, size_t *at)
 {
     struct mp_reader reader = mp_reader_of(buffer_from(&overlay->changes, *at));
     struct row_change change;
-    change_read(&reader, &change);
+    const bool is_change = change_read(&reader, &change);
+    assert(is_change);
     *at = (size_t)(reader.at - overlay->changes.data);
     return change;
 }
@@ -100,7 +101,9 @@ static const struct sql_table *table_before(const struct overlay *overlay,
         tables = &schema->tables;
         break;
     }
-    return rows_find_table(tables, name);
+    const struct sql_table *table = rows_find_table(tables, name);
+    assert(table != NULL);
+    return table;
 }
 
 /* Returns true if the change is for one row, and writes its key to overlay.key. Otherwise writes
@@ -122,6 +125,7 @@ static bool key_of_change(struct overlay *overlay, const struct buffer *tables, 
     mp_read(&reader, &bounds[1]);
     for (struct mp_item value; mp_read(&reader, &value); count++)
         key_append(key, value);
+    assert(count <= table->key_count);
     return count == table->key_count;
 }
 
@@ -138,6 +142,8 @@ struct slice overlay_next_key(struct overlay *overlay, const struct buffer *tabl
 struct buffer *overlay_begin_change(struct overlay *overlay, uint64_t index)
 {
     if (overlay->entry_index == index) return &overlay->changes;
+    /* A transaction ends within its entry. */
+    assert(overlay->committed_size == overlay->changes.size);
     const struct entry entry = {overlay->changes.size, index};
     struct buffer *entries = &overlay->entries;
     if (entries->size > 0 && LAST(*entries, entry).at == entry.at) entries->size -= sizeof entry;
@@ -176,16 +182,19 @@ static void free_schema(struct old_schema *schema)
 
 static struct slot *slot_at(const struct overlay *overlay, size_t number)
 {
+    assert(number >= 1 && number <= COUNT(overlay->slots, slot));
     return &ITEMS(overlay->slots, slot)[number - 1];
 }
 
 static struct version *version_at(const struct overlay *overlay, size_t number)
 {
+    assert(number >= 1 && number <= COUNT(overlay->versions, version));
     return &ITEMS(overlay->versions, version)[number - 1];
 }
 
 static struct slice bytes_of(const struct overlay *overlay, struct span span)
 {
+    assert(span.offset + span.size <= overlay->bytes.size);
     return slice_of(span.size > 0 ? overlay->bytes.data + span.offset : NULL, span.size);
 }
 
@@ -262,6 +271,7 @@ static void update_index(struct overlay *overlay, const struct row_read *read)
         overlay->generation++;
         overlay->loaded_bytes = 0;
     }
+    assert(overlay->indexed >= overlay->first); /* A written change must not count twice. */
     while (overlay->indexed < overlay->changes.size) {
         read->expect(read->context, CHANGE_STEPS);
         const size_t at = overlay->indexed;
@@ -273,6 +283,8 @@ static void update_index(struct overlay *overlay, const struct row_read *read)
 
 void overlay_truncate(struct overlay *overlay, size_t size)
 {
+    assert(size >= overlay->committed_size);
+    assert(size <= overlay->changes.size);
     if (size < overlay->changes.size) forget_gap(overlay);
     overlay->changes.size = size;
     if (overlay->indexed > size) { /* Rows that scans have skipped may exist again. */
@@ -281,6 +293,7 @@ void overlay_truncate(struct overlay *overlay, size_t size)
     }
     while (overlay->versions.size > 0 && LAST(overlay->versions, version).at >= size) {
         const struct version version = LAST(overlay->versions, version);
+        assert(slot_at(overlay, version.slot)->newest == COUNT(overlay->versions, version));
         slot_at(overlay, version.slot)->newest = version.previous;
         overlay->versions.size -= sizeof version;
     }
@@ -306,6 +319,7 @@ static void move_base(struct overlay *overlay, uint64_t base)
     overlay->file.base = base;
     forget_gap(overlay);
     overlay->first = written < count ? entries[written].at : overlay->committed_size;
+    assert(overlay->first <= overlay->committed_size); /* Only committed changes are forgotten. */
     buffer_consume(&overlay->entries, written * sizeof *entries);
     while (overlay->schemas.size > 0 && ITEMS(overlay->schemas, old_schema)->at < overlay->first) {
         free_schema(ITEMS(overlay->schemas, old_schema));
@@ -316,6 +330,7 @@ static void move_base(struct overlay *overlay, uint64_t base)
 
 size_t overlay_follow(struct overlay *overlay, const struct row_file *file)
 {
+    assert(overlay->committed_size == overlay->changes.size);
     if (file->base > overlay->file.base) move_base(overlay, file->base);
     overlay->file = (struct row_file){file->read, file->context, file->applied, overlay->file.base};
     overlay->entry_index = 0;
@@ -396,6 +411,7 @@ static bool is_removed(const struct overlay *overlay, const struct row_read *rea
 static struct slice resolve(struct overlay *overlay, const struct row_read *read, struct slice key,
                             size_t number)
 {
+    assert(overlay->indexed == overlay->changes.size); /* The read misses no change. */
     const struct slot *slot = slot_at(overlay, number);
     struct slice row = bytes_of(overlay, slot->loaded);
     size_t written_at = overlay->first, oldest = 0;
@@ -406,6 +422,8 @@ static struct slice resolve(struct overlay *overlay, const struct row_read *read
     }
     for (size_t i = oldest; i != 0; i = version_at(overlay, i)->next) {
         const struct version *version = version_at(overlay, i);
+        assert(version->slot == number);
+        assert(version->at >= written_at);
         if (version->kind == ROWS_ADD &&
             !is_removed(overlay, read, key, row, written_at, version->at))
             continue;
@@ -462,6 +480,7 @@ static bool look_up(struct overlay *overlay, const struct row_read *read)
 /* Adds the rows of the last lookup to the index. */
 static void load_page(struct overlay *overlay, const struct row_read *read)
 {
+    assert(overlay->answer.index == overlay->file.base);
     struct row_page *page = read->page;
     const struct sql_table *table =
         table_before(overlay, read->tables, read->table->name, overlay->first);
@@ -496,6 +515,7 @@ static bool scan_slot(struct overlay *overlay, const struct row_read *read, stru
     while (state_scan_next(&cursor, &key, &slot)) {
         if (slice_equal(key.string, high.string)) continue;
         read->expect(read->context, CHANGE_STEPS);
+        assert(key_is_between(key.string, low.string, high.string));
         *row = resolve(overlay, read, key.string, (size_t)slot.integer);
         if ((size_t)slot.integer == read->page->last) read->page->generation = 0;
         if (row->size > 0) break;
@@ -513,6 +533,7 @@ static bool scan_slot(struct overlay *overlay, const struct row_read *read, stru
 enum overlay_result overlay_find(struct overlay *overlay, const struct row_read *read,
                                  struct slice *row)
 {
+    assert(read->page->size > 0);
     const struct row_page *page = read->page;
     struct buffer *start = read->reverse ? read->high : read->low;
     for (;;) {

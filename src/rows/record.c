@@ -1,6 +1,8 @@
 /* Records and replays the reads of an entry. record.h describes the format. */
 #include "rows/record.h"
 
+#include <assert.h>
+
 #define HEAD_BYTES 8
 #define KEPT_BYTES 65536 /* A larger record is freed when the next one begins. */
 
@@ -21,6 +23,7 @@ static uint64_t hash_history(struct read_record *record, const struct overlay *o
         record->history = committed_hash;
         record->hashed = overlay->committed_size;
     }
+    assert(record->hashed <= changes->size);
     const struct slice added =
         changes->size > 0 ? buffer_from(changes, record->hashed) : slice_text("");
     const uint64_t seed = record->history + record->hashed - overlay->committed_size;
@@ -71,6 +74,7 @@ void record_note_truncation(struct read_record *record, size_t size)
 
 void record_end_call(struct read_record *record, bool was_interrupted)
 {
+    assert(record->kept_size <= record->bytes.size);
     if (was_interrupted) record->bytes.size = record->kept_size;
     record->kept_size = record->bytes.size;
 }

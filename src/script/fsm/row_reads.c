@@ -11,6 +11,7 @@
 #include "script/values.h"
 #include "state/readers.h"
 
+#include <assert.h>
 #include <math.h>
 
 #define RECORD_BYTES_MAX (256u << 20) /* far below SQLite's limit for a value */
@@ -121,10 +122,12 @@ static int push_row(lua_State *L, const struct sql_table *table, struct slice ro
 static void append_checked(lua_State *L, struct buffer *key, const struct sql_table *table,
                            uint32_t position, struct mp_item value)
 {
+    assert(position < table->key_count);
     struct buffer *checked = &fsm_of(L)->rows.value;
     buffer_clear(checked);
     rows_write_value(L, checked, 0, &table->columns[table->key[position]], value);
     mp_read(&(struct mp_reader){checked->data, checked->data + checked->size}, &value);
+    assert(value.type == MP_INTEGER || value.type == MP_STRING);
     key_append(key, value);
 }
 
@@ -203,6 +206,7 @@ static int next_row(lua_State *L)
 {
     struct fsm_rows *rows = &fsm_of(L)->rows;
     struct iterator *scan = lua_touserdata(L, lua_upvalueindex(ITERATOR));
+    assert(scan->left >= 0);
     if (scan->left == 0) return 0;
     key_set(&rows->low, value_text(L, lua_upvalueindex(LOW)));
     key_set(&rows->high, value_text(L, lua_upvalueindex(HIGH)));
