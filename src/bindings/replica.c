@@ -13,10 +13,9 @@
  *                                     was called), took_us, loaded (it brought an app), written =
  *                                     list of { path_hash, key }, timers = list of { answer, body =
  *                                     { name, argument }, code, due, late_ms, timer }, logged =
- *                                     list of the lines of log(...), rows = list of the changes of
- *                                     SQL tables (rows/changes.h), schema = theirs before the
- *                                     entry, or nil, changes = `rows` as bytes, restored (as
- *                                     below) }
+ *                                     list of the lines of log(...), changes = the bytes of its
+ *                                     changes of SQL tables (rows/changes.h), schema = theirs
+ *                                     before the entry, or nil, restored (as below) }
  *   replica:query(body) -> outcome    Takes [name, arguments] as msgpack. Returns { code, answer,
  *                                     logged, selects }.
  *   replica:upgrade(bundle) -> from, to, changes
@@ -258,7 +257,7 @@ static int apply(lua_State *L)
     struct replica *replica = check_replica(L);
     struct host *host = replica->host;
     struct raft_entry entry = check_entry(L);
-    struct buffer written = {0}, rows = {0};
+    struct buffer written = {0};
     const struct state_observer observer = {
         .wrote = note_write, .context = &written, .exact = true};
     check_follows(host, &entry);
@@ -275,10 +274,8 @@ static int apply(lua_State *L)
     lua_createtable(L, 0, 7);
     lua_insert(L, -2);
     lua_setfield(L, -2, "schema");
-    buffer_append_slice(&rows, host->machine.changes(replica->fsm, entry.index));
-    set_slice(L, "changes", buffer_slice(&rows));
+    set_slice(L, "changes", host->machine.changes(replica->fsm, entry.index));
     set_boolean(L, "restored", has_restored_rows(host));
-    set_list(L, "rows", &rows);
     set_list(L, "written", &written);
     set_list(L, "timers", &replica->fired);
     set_list(L, "logged", &replica->logged);

@@ -238,13 +238,7 @@ static int machine_batch(lua_State *L)
     const struct slice record = self->machine.reads(self->fsm, index);
     struct buffer out = {0};
     buffer_append_slice(&out, self->machine.changes(self->fsm, index));
-    if (record.size > 0) {
-        mp_write_array(&out, 4);
-        mp_write_u64(&out, ROWS_RECORD);
-        mp_write_text(&out, ROWS_RECORDS);
-        mp_write_u64(&out, index);
-        mp_write_string(&out, record);
-    }
+    if (record.size > 0) change_write_record(&out, index, record);
     return push_buffer(L, &out);
 }
 

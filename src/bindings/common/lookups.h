@@ -1,7 +1,7 @@
 /*
  * Lets a Lua function answer the lookups of a state machine (rows/lookup.h).
  *
- *   read { applied, base, high, limit, low, reverse } -> index, bytes, has_more
+ *   read { applied, base, high, limit, low, reverse, table } -> index, bytes, has_more
  *
  * If it returns nothing or raises an error, the machine's call ends with TIMEOUT. It must not use
  * that machine.

@@ -3,7 +3,6 @@
 #include "store/sql/internal.h"
 
 #include "base/memory.h"
-#include "rows/keys.h"
 
 #include <assert.h>
 #include <limits.h>
@@ -269,19 +268,23 @@ static struct sql_prepared *find_prepared(struct sql_connection *writer, struct 
     return added;
 }
 
-/* Appends the names of all columns in the order of a row, and notes which of them have this type.
- */
-static void append_row(struct buffer *sql, struct slice table, const char *type,
-                       struct buffer *has_type)
+/* Appends the names of all columns in the order of a row. */
+static void append_row(struct buffer *sql, struct slice table)
+{
+    struct slice column;
+    buffer_append_text(sql, table.size > 0 ? "_index, _number" : "_index, record");
+    for (struct mp_reader columns = list(table, "columns"); mp_skip(&columns, &column);)
+        buffer_append_format(sql, ", " NAME, SLICE_PRINTF(field(column, "name")));
+}
+
+/* Sets a byte for each column of append_row, which says whether the column has this type. */
+static void mark_columns(struct buffer *has_type, struct slice table, const char *type)
 {
     struct slice column;
     buffer_clear(has_type);
     buffer_append(has_type, table.size > 0 ? "\0\0" : "\0\1", 2);
-    buffer_append_text(sql, table.size > 0 ? "_index, _number" : "_index, record");
-    for (struct mp_reader columns = list(table, "columns"); mp_skip(&columns, &column);) {
-        buffer_append_format(sql, ", " NAME, SLICE_PRINTF(field(column, "name")));
+    for (struct mp_reader columns = list(table, "columns"); mp_skip(&columns, &column);)
         buffer_append_byte(has_type, slice_is(field(column, "type"), type));
-    }
 }
 
 static int put_row(struct sql_connection *writer, struct slice name, unsigned kind,
@@ -292,7 +295,9 @@ static int put_row(struct sql_connection *writer, struct slice name, unsigned ki
         struct buffer sql = {0};
         buffer_append_format(&sql, "INSERT OR %s INTO " NAME " (",
                              kind == ROWS_ADD ? "IGNORE" : "REPLACE", SLICE_PRINTF(name));
-        append_row(&sql, find_table(buffer_slice(&writer->schema), name), "bytes", &put->converted);
+        const struct slice table = find_table(buffer_slice(&writer->schema), name);
+        append_row(&sql, table);
+        mark_columns(&put->converted, table, "bytes");
         for (size_t i = 0; i < put->converted.size; i++)
             buffer_append_text(&sql, i == 0 ? ") VALUES (?" : ", ?");
         buffer_append_text(&sql, ")");
@@ -421,6 +426,20 @@ static void append_bound(struct buffer *sql, struct slice table, unsigned count,
     buffer_append_text(sql, ")");
 }
 
+void store_sql_write_lookup(struct buffer *sql, struct slice schema, const struct key_parts *low,
+                            const struct key_parts *high, bool reverse, const char *filter)
+{
+    const struct slice table = find_table(schema, low->table);
+    buffer_append_text(sql, "SELECT ");
+    append_row(sql, table);
+    buffer_append_format(sql, " FROM " NAME " WHERE (%s)", SLICE_PRINTF(low->table),
+                         filter != NULL ? filter : "1");
+    append_bound(sql, table, low->count, low->is_above ? ">" : ">=");
+    append_bound(sql, table, high->count, high->is_above ? "<=" : "<");
+    buffer_append_text(sql, " ORDER BY ");
+    append_key(sql, table, UINT_MAX, reverse ? " DESC" : "");
+}
+
 static int select_rows(struct sql_connection *connection, const struct row_lookup *lookup,
                        struct row_answer *answer)
 {
@@ -433,15 +452,10 @@ static int select_rows(struct sql_connection *connection, const struct row_looku
     struct sql_prepared *select = find_prepared(connection, name, get_u32(shape));
     int result = SQLITE_OK;
     if (select->statement == NULL) {
-        const struct slice table = find_table(buffer_slice(&connection->schema), name);
+        const struct slice schema = buffer_slice(&connection->schema);
         struct buffer sql = {0};
-        buffer_append_text(&sql, "SELECT ");
-        append_row(&sql, table, "boolean", &select->converted);
-        buffer_append_format(&sql, " FROM " NAME " WHERE 1", SLICE_PRINTF(name));
-        append_bound(&sql, table, low.count, low.is_above ? ">" : ">=");
-        append_bound(&sql, table, high.count, high.is_above ? "<=" : "<");
-        buffer_append_text(&sql, " ORDER BY ");
-        append_key(&sql, table, UINT_MAX, lookup->reverse ? " DESC" : "");
+        store_sql_write_lookup(&sql, schema, &low, &high, lookup->reverse, NULL);
+        mark_columns(&select->converted, find_table(schema, name), "boolean");
         result = prepare(connection->db, &sql, &select->statement);
     }
     sqlite3_stmt *row = select->statement;

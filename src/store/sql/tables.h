@@ -23,6 +23,7 @@
 #define MOONCLAVE_STORE_SQL_TABLES_H
 
 #include "rows/jobs.h"
+#include "rows/keys.h"
 #include "rows/lookup.h"
 
 #include <stdatomic.h>
@@ -64,6 +65,11 @@ void store_sql_run(struct store_sql *tables, const struct sql_job *job, struct s
 /* A row_reader, whose context is a struct store_sql. It has a connection of its own, so another
  * thread may call it during a job. It always waits for the disk. */
 void store_sql_look_up(void *context, const struct row_lookup *lookup, struct row_answer *answer);
+
+/* Appends the SELECT that answers a lookup, without a LIMIT. Its parameters are the values of
+ * `low`, and then those of `high`. `filter` is a further condition in SQL, or null. */
+void store_sql_write_lookup(struct buffer *sql, struct slice schema, const struct key_parts *low,
+                            const struct key_parts *high, bool reverse, const char *filter);
 
 /* Returns the writer's connection, for reading between jobs on a simulated disk. Returns null if
  * the file is closed. */

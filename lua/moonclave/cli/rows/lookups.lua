@@ -3,15 +3,15 @@
 -- A `select` is a function(statement, arguments) that returns a list of rows, each as a list of its
 -- values. It raises { code, message }.
 local archive = require "moonclave.archive"
-local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
+local row_formats = require "moonclave.rows"
 local sql = require "moonclave.cli.sql"
 local storages = require "moonclave.cli.archive.storage"
 
-local KEY_INTEGER = 1
 local RECORDS_PAGE = 10000
-local RECORDS =
-  "SELECT _index, record FROM _reads WHERE _index > ? AND _index <= ? ORDER BY _index"
+local RECORDS = "SELECT _index, record FROM "
+  .. row_formats.RECORDS
+  .. " WHERE _index > ? AND _index <= ? ORDER BY _index"
 
 local M = {}
 
@@ -41,61 +41,16 @@ local function select_page(select, statement, arguments, limit)
   return select_page(select, statement, arguments, limit // 2)
 end
 
--- Returns the name of the table that a lookup reads.
-function M.table_of(lookup) return (("z"):unpack(lookup.low)) end
-
--- Returns the condition for a bound, and appends its values to `arguments`. The comparison is
--- `above` if the bound ends with KEY_ABOVE, and otherwise `plain`. A strict bound is extended to
--- the whole key, so that SQLite seeks past it (append_bound in src/store/sql/changes.c).
-local function condition(declared, bound, plain, above, arguments)
-  local count, _, at = 0, ("z"):unpack(bound)
-  while at < #bound do
-    local is_integer, value = bound:byte(at) == KEY_INTEGER
-    value, at = (is_integer and ">i8" or "z"):unpack(bound, at + 1)
-    count, arguments[#arguments + 1] =
-      count + 1, is_integer and value ~ math.mininteger or value
-  end
-  local key, comparison = declared.key, at == #bound and above or plain
-  if count == 0 then return comparison:find "=" and "1" or "0" end
-  local values, lowest = ("?"):rep(count, ", "), {}
-  for _, column in ipairs(declared.columns) do
-    lowest[column.name] = column.type == "string" and "''" or math.mininteger
-  end
-  while count < #key and not comparison:find "=" do
-    count = count + 1
-    values = values .. ", " .. (comparison == ">" and "x''" or lowest[key[count]])
-  end
-  return ('("%s") %s (%s)'):format(table.concat(key, '", "', 1, count), comparison, values)
-end
-
 -- Returns the rows that a lookup asks for, and whether more may follow. `schema` describes the
 -- tables that `select` reads. `filter` is nil, or a further condition in SQL.
 function M.find(select, schema, lookup, filter)
-  local name, columns, arguments = M.table_of(lookup), { "_index", "_number" }, {}
-  local key, direction = schema[name].key, lookup.reverse and '" DESC' or '"'
-  for i, column in ipairs(schema[name].columns) do
-    columns[2 + i] = column.name
-  end
-  local low = condition(schema[name], lookup.low, ">=", ">", arguments)
-  local high = condition(schema[name], lookup.high, "<", "<=", arguments)
-  local statement = ('SELECT "%s" FROM "%s" WHERE %s AND %s AND %s ORDER BY "%s'):format(
-    table.concat(columns, '", "'),
-    name,
-    low,
-    high,
-    filter or "1",
-    table.concat(key, direction .. ', "') .. direction
-  )
+  local statement, arguments = row_formats.lookup_select(schema, lookup, filter)
   return select_page(select, statement, arguments, lookup.limit)
 end
 
 -- Converts the results of M.find to the response for the machine.
 function M.with_rows(lookup, rows, has_more)
-  local pieces = {}
-  for i, row in ipairs(rows) do
-    pieces[i] = channel.pack(row)
-  end
-  return lookup.base, table.concat(pieces), has_more
+  return lookup.base, row_formats.lookup_answer(rows), has_more
 end
 
 -- Returns the response that makes the next entry take its rows from this read record.

@@ -8,6 +8,7 @@
 --   unfinished   true if it has a part of the write after that position
 --   tables       by name: { root, index_root, columns, types, defaults, key_count }
 local archive = require "moonclave.archive"
+local row_formats = require "moonclave.rows"
 
 local PAGE_BYTES, USABLE_BYTES, FILE_HEAD_BYTES = 4096, 4096 - 32, 100
 local WAL_HEAD_BYTES, FRAME_HEAD_BYTES = 32, 24
@@ -268,8 +269,9 @@ end
 
 -- Adds the intact read records (src/rows/record.h) to a table by log index.
 function M:records(records)
-  if not self.tables._reads then return end
-  walk(self, self.tables._reads.root, function(record, index)
+  local layout = self.tables[row_formats.RECORDS]
+  if not layout then return end
+  walk(self, layout.root, function(record, index)
     if record then records[index] = record[2] end
   end)
 end

@@ -18,8 +18,8 @@ local channel = require "moonclave.channel"
 local databases = require "moonclave.cli.salvage.database"
 local lookups = require "moonclave.cli.rows.lookups"
 local printer = require "moonclave.cli.printer"
+local row_formats = require "moonclave.rows"
 
-local ROWS_SCHEMA, ROWS_PUT, ROWS_DELETE, ROWS_RECORD = 0, 1, 2, 5 -- src/rows/changes.h
 local BATCH_BYTES = 8 << 20
 local COMPARED_MAX = 10000 -- rows of each table
 
@@ -27,42 +27,22 @@ local M = {}
 
 -- ---- writing the new file ----
 
-local function encode(value)
-  if value == nil then return "\xc0" end
-  if type(value) == "boolean" then return channel.pack(value) end
-  if type(value) == "string" then return (">Bs4"):pack(0xc6, value) end
-  if math.type(value) == "float" then return (">Bd"):pack(0xcb, value) end
-  return (">Bi8"):pack(0xd3, value)
-end
-
 local function flush(job)
   if job.batch[1] then job.replica:write_rows(job.scratch, table.concat(job.batch)) end
   job.batch, job.batch_bytes = {}, 0
 end
 
--- Adds a change, whose elements after the kind are encoded already.
-local function change(job, kind, elements)
-  local bytes = (">BI2B"):pack(0xdc, #elements + 1, kind) .. table.concat(elements)
+local function add_change(job, bytes)
   job.batch[#job.batch + 1], job.batch_bytes = bytes, job.batch_bytes + #bytes
   if job.batch_bytes >= BATCH_BYTES then flush(job) end
 end
 
+-- A row from an older file gets the defaults of the columns that it lacks. A placeholder does not.
 local function put(job, name, declared, row)
-  local elements = { channel.pack(name), encode(row._index), encode(row._number) }
-  for i, column in ipairs(declared.columns) do
-    local value = row[column.name]
-    if value == nil and row._number > 0 then value = column.default end -- The file may be older.
-    elements[3 + i] = encode(value)
+  for _, column in ipairs(declared.columns) do
+    if row[column.name] == nil and row._number > 0 then row[column.name] = column.default end
   end
-  change(job, ROWS_PUT, elements)
-end
-
--- Appends the encoded values of a row's key to a list, and returns the list.
-local function append_key(list, declared, row)
-  for _, column in ipairs(declared.key) do
-    list[#list + 1] = encode(row[column])
-  end
-  return list
+  add_change(job, row_formats.put_change(name, declared, row))
 end
 
 local function schema_of(job) return channel.unpack(job.replica:schema())[1] or {} end
@@ -81,11 +61,11 @@ local function begin(job)
   for name in pairs(schema_of(job)) do
     job.incomplete[name] = true
   end
-  if next(job.incomplete) then change(job, ROWS_SCHEMA, { job.replica:schema() }) end
+  if next(job.incomplete) then
+    add_change(job, row_formats.schema_change(job.replica:schema()))
+  end
   for index, record in pairs(job.records) do
-    if index <= job.index then
-      change(job, ROWS_RECORD, { channel.pack "_reads", encode(index), encode(record) })
-    end
+    if index <= job.index then add_change(job, row_formats.record_change(index, record)) end
   end
   flush(job)
 end
@@ -93,7 +73,11 @@ end
 -- ---- adding the rows of an old file ----
 
 local function identity(declared, row)
-  return table.concat(append_key({ encode(row._index), encode(row._number) }, declared, row))
+  local text = ("%q %q"):format(row._index, row._number)
+  for _, column in ipairs(declared.key) do
+    text = ("%s %q"):format(text, row[column])
+  end
+  return text
 end
 
 local function is_before(declared, one, other)
@@ -210,7 +194,7 @@ end
 
 -- Returns true if the new file may lack rows that a lookup should have found.
 local function may_miss(job, lookup, rows)
-  local name = lookups.table_of(lookup)
+  local name = lookup.table
   for _, row in ipairs(rows) do
     if row[2] < 0 then return true end
   end
@@ -229,7 +213,7 @@ local function new_reader(job, plan)
     local rows, has_more = lookups.find(select, schema, lookup)
     if not may_miss(job, lookup, rows) then return lookups.with_rows(lookup, rows, has_more) end
     if plan.sources:reach(index) == plan.reach then error { needs_base = index } end
-    plan.uncertain = plan.uncertain or { index = index, table = lookups.table_of(lookup) }
+    plan.uncertain = plan.uncertain or { index = index, table = lookup.table }
     return lookups.with_rows(lookup, lookups.find(select, schema, lookup, "_number > 0"))
   end)
 end
@@ -276,8 +260,7 @@ local function finish_table(job, name, declared)
     end)
   end
   for _, key in ipairs(result.lost) do
-    local elements = { channel.pack(name), encode(nil), encode(nil) }
-    change(job, ROWS_DELETE, append_key(elements, declared, key))
+    add_change(job, row_formats.delete_change(name, declared, key))
   end
   flush(job)
   return result

@@ -6,10 +6,10 @@ local clusters = require "moonclave.cli.cluster"
 local history = require "moonclave.cli.history"
 local lookups = require "moonclave.cli.rows.lookups"
 local replicas = require "moonclave.replica"
+local row_formats = require "moonclave.rows"
 local writer = require "moonclave.cli.archive.writer"
 
 local RESPONSE_S, PIECE_S, POLL_S = 3.0, 60.0, 0.2
-local ROWS_SCHEMA = "\x92\x00" -- the beginning of that change (src/rows/changes.h)
 local LAST = math.maxinteger
 
 -- Returns the highest last index of a majority of the voters, or nil if no majority answers. Every
@@ -88,7 +88,7 @@ return function(node, consistency, timeout, scratch)
   while index < past.index + #entries do -- `advance` stops after the restore of a backup.
     os.remove(scratch .. "/tables.db")
     local schema, rest = replica:schema(), table.concat(entries, "", index - past.index + 1)
-    if schema ~= "" then replica:write_rows(scratch, ROWS_SCHEMA .. schema) end
+    if schema ~= "" then replica:write_rows(scratch, row_formats.schema_change(schema)) end
     local done, moment = pcall(replica.advance, replica, rest, LAST, LAST, LAST, scratch, read)
     if not done then error(rows.failure or moment, 0) end
     index = moment.index

@@ -14,6 +14,7 @@ local printer = require "moonclave.cli.printer"
 local profiles = require "moonclave.cli.observe.profile"
 local readers = require "moonclave.cli.archive.reader"
 local replayers = require "moonclave.cli.rows.replayer"
+local row_formats = require "moonclave.rows"
 local tty = require "moonclave.tty"
 
 local SHOWN = 20 -- how many changes of one entry are shown without --all
@@ -351,41 +352,9 @@ function Run:print_changes(changes, between)
   end
 end
 
-local ROWS_SCHEMA, ROWS_PUT, ROWS_DELETE, ROWS_ADD = 0, 1, 2, 4 -- src/rows/changes.h
-
--- Returns an outcome's changes of SQL tables, as a list of these records:
---   { change = "put", table, row }
---   { change = "add", table, row }, which an import makes only if no row has that key
---   { change = "delete", table, key, range }
---   { change = "expire", table, index }
+-- Returns the list of an outcome's changes of SQL tables.
 local function rows_of(outcome)
-  local list, schema = {}, outcome.schema
-  for _, change in ipairs(outcome.rows) do
-    local kind, name, values = change[1], change[2], {}
-    for i, value in ipairs(change) do
-      if value ~= channel.null then values[i] = value end
-    end
-    if kind == ROWS_SCHEMA then
-      schema = change[2]
-    elseif kind == ROWS_PUT or kind == ROWS_ADD then
-      list[#list + 1] = { change = kind == ROWS_PUT and "put" or "add", table = name, row = {} }
-      for i, column in ipairs(schema[name].columns) do
-        list[#list].row[column.name] = values[4 + i]
-      end
-    elseif kind == ROWS_DELETE then
-      local range = #change - 4 < #schema[name].key
-          and channel.object { from = values[3], to = values[4] }
-        or nil
-      list[#list + 1] =
-        { change = "delete", table = name, key = channel.object {}, range = range }
-      for i, column in ipairs(schema[name].key) do
-        list[#list].key[column] = values[4 + i]
-      end
-    else
-      list[#list + 1] = { change = "expire", table = name, index = change[3] }
-    end
-  end
-  return list
+  return row_formats.decode_changes(outcome.schema, outcome.changes)
 end
 
 function Run:print_rows(rows, title)

@@ -1,0 +1,241 @@
+/*
+ * moonclave.rows: the formats of src/rows, for the tools that replay or salvage SQL tables.
+ *
+ * A `schema` is the decoded map of rows/schema.h, and `declared` is one of its tables. A `row` has
+ * its values under the names of their columns. These four return the bytes of one change:
+ *
+ *   schema_change(bytes)                   takes a schema as msgpack
+ *   put_change(name, declared, row)        `row` also has _index and _number
+ *   delete_change(name, declared, row)     deletes the row that has the same key
+ *   record_change(index, record)           stores the read record of an entry
+ *
+ *   decode_changes(schema, bytes) -> list
+ *       Takes the changes of an entry, and the schema before them, which may be nil. Changes of the
+ *       schema are not listed. Each element is one of these:
+ *         { change = "put" or "add", table, row }     `row` lacks _index and _number
+ *         { change = "delete", table, key, range }    `range` is { from, to }, or nil for one row
+ *         { change = "expire", table, index }
+ *   lookup_select(schema, lookup, filter) -> statement, arguments
+ *       Returns the SELECT for a lookup (common/lookups.h), without a LIMIT. `filter` is nil, or a
+ *       further condition in SQL.
+ *   lookup_answer(rows) -> bytes           encodes that SELECT's rows, which are lists of values
+ *   RECORDS                                the name of the SQL table of read records
+ */
+#include "bindings/common/fields.h"
+#include "bindings/modules.h"
+#include "rows/changes.h"
+#include "rows/keys.h"
+#include "script/values.h"
+#include "store/sql/tables.h"
+
+#define BUFFER "moonclave.rows.buffer"
+
+static int free_buffer(lua_State *L)
+{
+    buffer_deinit(lua_touserdata(L, 1));
+    return 0;
+}
+
+/* Pushes an empty buffer, which is freed even if the caller raises an error. */
+static struct buffer *new_buffer(lua_State *L)
+{
+    return new_object(L, BUFFER, sizeof(struct buffer), 0);
+}
+
+/* ---- encoding changes ---- */
+
+enum { NAME = 1, DECLARED, ROW }; /* the arguments of put_change and delete_change */
+
+/* Pushes a list of the declaration, and returns its length. */
+static uint32_t push_declared(lua_State *L, const char *list)
+{
+    lua_getfield(L, DECLARED, list);
+    return (uint32_t)luaL_len(L, -1);
+}
+
+static void write_column(lua_State *L, struct buffer *out, const char *column)
+{
+    lua_getfield(L, ROW, column);
+    value_encode(L, lua_gettop(L), out);
+    lua_pop(L, 1);
+}
+
+static int put_change(lua_State *L)
+{
+    luaL_checktype(L, ROW, LUA_TTABLE);
+    struct buffer *out = new_buffer(L);
+    const uint32_t count = push_declared(L, "columns");
+    change_begin_row(out, ROWS_PUT, check_slice(L, NAME), count);
+    write_column(L, out, "_index");
+    write_column(L, out, "_number");
+    for (uint32_t i = 1; i <= count; i++) {
+        lua_geti(L, -1, i);
+        write_column(L, out, field_text(L, -1, "name"));
+        lua_pop(L, 1);
+    }
+    return push_buffer(L, out);
+}
+
+static int delete_change(lua_State *L)
+{
+    luaL_checktype(L, ROW, LUA_TTABLE);
+    struct buffer *out = new_buffer(L);
+    const uint32_t count = push_declared(L, "key");
+    change_begin_delete(out, check_slice(L, NAME), count);
+    mp_write_nil(out); /* from */
+    mp_write_nil(out); /* to */
+    for (uint32_t i = 1; i <= count; i++) {
+        lua_geti(L, -1, i);
+        write_column(L, out, luaL_checkstring(L, -1));
+        lua_pop(L, 1);
+    }
+    return push_buffer(L, out);
+}
+
+static int schema_change(lua_State *L)
+{
+    struct buffer out = {0};
+    change_write_schema(&out, check_slice(L, 1));
+    return push_buffer(L, &out);
+}
+
+static int record_change(lua_State *L)
+{
+    struct buffer out = {0};
+    change_write_record(&out, (uint64_t)luaL_checkinteger(L, 1), check_slice(L, 2));
+    return push_buffer(L, &out);
+}
+
+/* ---- decoding changes: these functions set fields of the table on top of the stack ---- */
+
+static void set_next_value(lua_State *L, struct slice name, struct mp_reader *values)
+{
+    push_slice(L, name);
+    if (!value_push(L, values)) luaL_error(L, "a change of rows does not fit its table");
+    lua_rawset(L, -3);
+}
+
+static void set_row(lua_State *L, const struct sql_table *table, struct mp_reader *values)
+{
+    mp_skip(values, NULL); /* _index */
+    mp_skip(values, NULL); /* _number */
+    lua_newtable(L);
+    for (uint32_t i = 0; i < table->column_count; i++)
+        set_next_value(L, table->columns[i].name, values);
+    lua_setfield(L, -2, "row");
+}
+
+static void push_object(lua_State *L)
+{
+    lua_newtable(L);
+    value_set_tag(L, lua_gettop(L), VALUE_OBJECT);
+}
+
+static void set_deletion(lua_State *L, const struct sql_table *table, struct mp_reader *values)
+{
+    uint32_t count = 0;
+    push_object(L);
+    set_next_value(L, slice_text("from"), values);
+    set_next_value(L, slice_text("to"), values);
+    push_object(L);
+    for (; count < table->key_count && !mp_at_end(values); count++)
+        set_next_value(L, table->columns[table->key[count]].name, values);
+    lua_setfield(L, -3, "key");
+    if (count < table->key_count)
+        lua_setfield(L, -2, "range");
+    else
+        lua_pop(L, 1);
+}
+
+static void set_change(lua_State *L, const struct sql_table *table, const struct row_change *change)
+{
+    struct mp_reader values = mp_reader_of(change->values);
+    set_slice(L, "table", change->table);
+    if (change->kind == ROWS_DELETE) {
+        set_text(L, "change", "delete");
+        set_deletion(L, table, &values);
+    } else if (change->kind == ROWS_EXPIRE) {
+        set_text(L, "change", "expire");
+        set_next_value(L, slice_text("index"), &values);
+    } else {
+        set_text(L, "change", change->kind == ROWS_ADD ? "add" : "put");
+        set_row(L, table, &values);
+    }
+}
+
+static int decode_changes(lua_State *L)
+{
+    struct mp_reader reader = mp_reader_of(check_slice(L, 2));
+    struct buffer *tables = new_buffer(L);
+    if (!lua_isnil(L, 1) && !mp_at_end(&reader)) rows_parse_schema(push_encoded(L, 1), tables);
+    lua_newtable(L);
+    while (!mp_at_end(&reader)) {
+        struct row_change change;
+        if (!change_read(&reader, &change))
+            return luaL_error(L, "these bytes are not changes of rows");
+        if (change.kind == ROWS_SCHEMA) {
+            buffer_clear(tables);
+            rows_parse_schema(change.values, tables);
+            continue;
+        }
+        const struct sql_table *table = rows_find_table(tables, change.table);
+        if (table == NULL)
+            return luaL_error(L, "the schema has no table '%s'", value_push_text(L, change.table));
+        lua_newtable(L);
+        set_change(L, table, &change);
+        append_item(L);
+    }
+    buffer_deinit(tables);
+    return 1;
+}
+
+/* ---- lookups ---- */
+
+static void append_arguments(lua_State *L, const struct key_parts *bound)
+{
+    for (unsigned i = 0; i < bound->count; i++) {
+        if (bound->values[i].type == MP_STRING)
+            push_slice(L, bound->values[i].string);
+        else
+            lua_pushinteger(L, bound->values[i].integer);
+        append_item(L);
+    }
+}
+
+static int lookup_select(lua_State *L)
+{
+    struct key_parts low, high;
+    struct buffer statement = {0};
+    key_decode(field_slice(L, 2, "low"), &low);
+    key_decode(field_slice(L, 2, "high"), &high);
+    const bool reverse = field_boolean(L, 2, "reverse");
+    const char *filter = luaL_optstring(L, 3, NULL);
+    store_sql_write_lookup(&statement, push_encoded(L, 1), &low, &high, reverse, filter);
+    push_buffer(L, &statement);
+    lua_newtable(L);
+    append_arguments(L, &low);
+    append_arguments(L, &high);
+    return 2;
+}
+
+static int lookup_answer(lua_State *L)
+{
+    luaL_checktype(L, 1, LUA_TTABLE);
+    struct mp_reader rows = mp_reader_of(push_encoded(L, 1));
+    luaL_argexpected(L, mp_read_array(&rows, &(uint32_t){0}), 1, "a list");
+    return push_slice(L, mp_rest(&rows));
+}
+
+int luaopen_moonclave_rows(lua_State *L)
+{
+    static const luaL_Reg buffer_methods[] = {{"__gc", free_buffer}, {NULL, NULL}};
+    static const luaL_Reg functions[] = {
+        {"schema_change", schema_change},   {"put_change", put_change},
+        {"delete_change", delete_change},   {"record_change", record_change},
+        {"decode_changes", decode_changes}, {"lookup_select", lookup_select},
+        {"lookup_answer", lookup_answer},   {NULL, NULL}};
+    define_type(L, BUFFER, buffer_methods);
+    luaL_newlib(L, functions);
+    set_text(L, "RECORDS", ROWS_RECORDS);
+    return 1;
+}
