@@ -279,7 +279,7 @@ static int machine_follow_rows(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
     const uint64_t index = (uint64_t)luaL_checkinteger(L, 3);
-    const struct row_file file = check_row_file(L, 2, index, index);
+    const struct row_source file = check_row_source(L, 2, index, index);
     self->machine.follow_rows(self->fsm, &file);
     return 0;
 }

@@ -241,8 +241,8 @@ static void check_follows(struct host *host, const struct raft_entry *entry)
 static int follow_rows(lua_State *L)
 {
     const struct host *host = check_replica(L)->host;
-    const struct row_file file =
-        check_row_file(L, 2, host->applied, (uint64_t)luaL_checkinteger(L, 3));
+    const struct row_source file =
+        check_row_source(L, 2, host->applied, (uint64_t)luaL_checkinteger(L, 3));
     host->machine.follow_rows(host->machine.context, &file);
     return 0;
 }
@@ -371,8 +371,9 @@ static int advance(lua_State *L)
     struct raft_entry entry;
     bool stopped = false, restored = false;
     const bool has_reader = !lua_isnoneornil(L, 7);
-    struct row_file file = has_reader ? check_row_file(L, 7, 0, host->applied)
-                                      : (struct row_file){look_up, replica, .base = host->applied};
+    struct row_source file = has_reader
+                                 ? check_row_source(L, 7, 0, host->applied)
+                                 : (struct row_source){look_up, replica, .base = host->applied};
     replica->tables = store_sql_new(&(struct store_sql_options){.folder = folder});
     for (size_t size; bytes.size > 0 && !restored; bytes = slice_from(bytes, size)) {
         if (raft_entry_decode(bytes, &entry, &size, &replica->error) != ERROR_OK) break;

@@ -177,7 +177,7 @@ struct machine {
      * have been collected. Until then the machine keeps all changes, and reads only tables that
      * they have created. Returns the size of the changes that it still keeps. Null if `reads` is.
      */
-    size_t (*follow_rows)(void *context, const struct row_file *file);
+    size_t (*follow_rows)(void *context, const struct row_source *file);
 
     /* Returns a hash of the whole state. This is cheap, because the hash is updated with every
      * change. */

@@ -34,7 +34,7 @@ struct row_answer {
 typedef void row_reader(void *context, const struct row_lookup *lookup, struct row_answer *answer);
 
 /* The file, as the machine's owner describes it between two entries. */
-struct row_file {
+struct row_source {
     row_reader *read;
     void *context;
     uint64_t applied; /* the index of the state */

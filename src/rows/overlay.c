@@ -328,11 +328,12 @@ static void move_base(struct overlay *overlay, uint64_t base)
     clear_index(overlay);
 }
 
-size_t overlay_follow(struct overlay *overlay, const struct row_file *file)
+size_t overlay_follow(struct overlay *overlay, const struct row_source *file)
 {
     assert(overlay->committed_size == overlay->changes.size);
     if (file->base > overlay->file.base) move_base(overlay, file->base);
-    overlay->file = (struct row_file){file->read, file->context, file->applied, overlay->file.base};
+    overlay->file =
+        (struct row_source){file->read, file->context, file->applied, overlay->file.base};
     overlay->entry_index = 0;
     if (overlay->first == 0) return overlay->changes.size;
     FOR_EACH (entry, overlay->entries, entry)

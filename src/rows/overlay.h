@@ -11,7 +11,7 @@
 #include "rows/lookup.h"
 
 struct overlay {
-    struct row_file file;
+    struct row_source file;
     struct buffer changes; /* those after file.base, including those of the open transaction */
     size_t committed_size; /* The changes from this offset on belong to the open transaction. */
     uint64_t entry_index;  /* of the entry whose changes begin at the offset entry_at */
@@ -35,7 +35,7 @@ void overlay_deinit(struct overlay *overlay); /* Frees its memory, and leaves it
 
 /* Call this between two entries. Forgets the changes up to file->base, and returns the size of the
  * others. */
-size_t overlay_follow(struct overlay *overlay, const struct row_file *file);
+size_t overlay_follow(struct overlay *overlay, const struct row_source *file);
 
 /* ---- writing ---- */
 

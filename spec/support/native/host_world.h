@@ -24,7 +24,7 @@ struct world {
     void (*run)(void *job); /* the last call that was given to the background */
     void *job;
     const atomic_bool *interrupt; /* of that call */
-    struct row_file file;         /* as the host has last described it to the machine */
+    struct row_source file;       /* as the host has last described it to the machine */
 };
 
 /* Raises the first error of a port or of the machine, if there was one. Otherwise returns
@@ -646,7 +646,7 @@ static inline void port_look_up(void *context, const struct row_lookup *lookup,
     answer->index = lookup->applied + 1;
 }
 
-static inline size_t machine_follow_rows(void *context, const struct row_file *file)
+static inline size_t machine_follow_rows(void *context, const struct row_source *file)
 {
     ((struct world *)context)->file = *file;
     return 0;

@@ -220,10 +220,10 @@ static void look_up(void *context, const struct row_lookup *lookup, struct row_a
 static int machine_follow_file(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
-    const struct row_file file = {.read = look_up,
-                                  .context = L,
-                                  .applied = (uint64_t)luaL_checkinteger(L, 2),
-                                  .base = (uint64_t)luaL_checkinteger(L, 3)};
+    const struct row_source file = {.read = look_up,
+                                    .context = L,
+                                    .applied = (uint64_t)luaL_checkinteger(L, 2),
+                                    .base = (uint64_t)luaL_checkinteger(L, 3)};
     lua_settop(L, 4);
     lua_setfield(L, LUA_REGISTRYINDEX, FIND_FILE);
     self->machine.follow_rows(self->fsm, &file);

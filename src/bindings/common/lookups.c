@@ -31,12 +31,12 @@ static void look_up(void *context, const struct row_lookup *lookup, struct row_a
     lua_settop(L, 1);
 }
 
-struct row_file check_row_file(lua_State *L, int at, uint64_t applied, uint64_t base)
+struct row_source check_row_source(lua_State *L, int at, uint64_t applied, uint64_t base)
 {
     luaL_checktype(L, at, LUA_TFUNCTION);
     lua_State *thread = lua_newthread(L);
     lua_setiuservalue(L, 1, 1);
     lua_pushvalue(L, at);
     lua_xmove(L, thread, 1);
-    return (struct row_file){look_up, thread, applied, base};
+    return (struct row_source){look_up, thread, applied, base};
 }

@@ -14,6 +14,6 @@
 
 /* Returns a file that is read by the function at `at`. The object in argument 1 keeps that function
  * alive in its first user value, until the next call. */
-struct row_file check_row_file(lua_State *L, int at, uint64_t applied, uint64_t base);
+struct row_source check_row_source(lua_State *L, int at, uint64_t applied, uint64_t base);
 
 #endif

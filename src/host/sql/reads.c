@@ -47,7 +47,7 @@ static void look_up(void *context, const struct row_lookup *lookup, struct row_a
 void sql_follow(struct host *host)
 {
     const struct machine *machine = &host->machine;
-    struct row_file file = {look_up, host, host->applied, host->sql->base};
+    struct row_source file = {look_up, host, host->applied, host->sql->base};
     if (machine->follow_rows == NULL || !host->sql->active) return;
     host->sql->reads.found_index = 0;
     if (machine->follow_rows(machine->context, &file) <= UNWRITTEN_BYTES_MAX) return;

@@ -81,7 +81,7 @@ void rows_deinit(struct fsm_rows *rows)
     *rows = (struct fsm_rows){0};
 }
 
-static size_t machine_follow_rows(void *context, const struct row_file *file)
+static size_t machine_follow_rows(void *context, const struct row_source *file)
 {
     struct fsm *fsm = context;
     return overlay_follow(&fsm->rows.overlay, file);

@@ -286,7 +286,7 @@ static struct slice checked_reads(void *context, uint64_t index)
     return machine->inner.reads(machine->inner.context, index);
 }
 
-static size_t checked_follow_rows(void *context, const struct row_file *file)
+static size_t checked_follow_rows(void *context, const struct row_source *file)
 {
     struct sim_machine *machine = context;
     return machine->inner.follow_rows(machine->inner.context, file);

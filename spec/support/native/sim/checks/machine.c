@@ -283,7 +283,7 @@ static struct slice checked_reads(void *context, uint64_t index)
     return machine_checker.reads(context, index);
 }
 
-static size_t checked_follow_rows(void *context, const struct row_file *file)
+static size_t checked_follow_rows(void *context, const struct row_source *file)
 {
     check_alone(context, "written changes are forgotten");
     return machine_checker.follow_rows(context, file);
