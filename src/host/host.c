@@ -169,7 +169,7 @@ void host_sql_done(struct host *host, const struct sql_job *job, const struct sq
 {
     if (!enter(host)) return;
     host_now(host);
-    if (job->kind <= SQL_RESTORE)
+    if (sql_changes_file(job->kind))
         sql_reported(host, job, report);
     else if (job->file == SQL_QUEUE && job->kind == SQL_RECEIVE)
         sql_queued(host, job, report);

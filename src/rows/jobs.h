@@ -67,6 +67,19 @@ struct sql_job {
     char peer[ID_MAX + 1]; /* for the caller */
 };
 
+/* Returns true for the jobs that change the node's file. */
+static inline bool sql_changes_file(enum sql_kind kind)
+{
+    return kind == SQL_OPEN || kind == SQL_WRITE || kind == SQL_DISCARD || kind == SQL_ADOPT ||
+           kind == SQL_RESTORE;
+}
+
+/* Returns true if SQL_OF_BACKUP is gone once this job has succeeded. */
+static inline bool sql_takes_upload(const struct sql_job *job)
+{
+    return job->kind == SQL_RESTORE && job->from.index != 0;
+}
+
 /* The WAL of the node's file. */
 struct sql_wal {
     uint64_t bytes; /* that are in use */

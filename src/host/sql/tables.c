@@ -58,9 +58,9 @@
 void sql_submit(struct host *host, const struct sql_job *job)
 {
     /* Only one job at a time may change the file. */
-    assert(job->kind > SQL_RESTORE || !host->sql->busy);
-    host->sql->busy |= job->kind <= SQL_RESTORE;
-    host->sql->open &= job->kind > SQL_RESTORE || job->kind == SQL_WRITE;
+    assert(!sql_changes_file(job->kind) || !host->sql->busy);
+    host->sql->busy |= sql_changes_file(job->kind);
+    host->sql->open &= !sql_changes_file(job->kind) || job->kind == SQL_WRITE;
     if (!host->sql->open) atomic_store(&host->sql->reads.allowed, false);
     host->ports.tables(host->ports.context, job);
 }
@@ -465,7 +465,7 @@ static void opened(struct host *host, const struct sql_job *job, const struct sq
     tables->open = true;
     tables->file = report->position;
     if (job->kind == SQL_DISCARD) tables->discards = false;
-    if (job->kind == SQL_RESTORE && job->from.index != 0) {
+    if (sql_takes_upload(job)) {
         tables->upload = (struct upload){0};
         tables->exists[SQL_OF_BACKUP] = false;
     }

@@ -91,7 +91,7 @@ static void run(struct sim_node *node, struct sql_work *work)
         return;
     }
     if (error->code == ERROR_IO && strikes) node->expects_fatal = true;
-    if (work->job.kind <= SQL_RESTORE && error->code == ERROR_OK)
+    if (sql_changes_file(work->job.kind) && error->code == ERROR_OK)
         tables->index = work->report.position.index;
     world_push_to(node, draw(sim, STREAM_SQL, sim->plan.report_max_us + 1), EVENT_TABLES,
                   2 + (work->job.file == SQL_QUEUE));

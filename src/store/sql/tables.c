@@ -807,13 +807,13 @@ void store_sql_run(struct store_sql *tables, const struct sql_job *job, struct s
     /* The host syncs only a file that has all rows, before a snapshot shortens the log. */
     if (code == ERROR_OK && job->kind == SQL_WRITE && job->sync)
         code = delete_aside(tables, &report->error);
-    if (code == ERROR_OK && job->kind <= SQL_RESTORE) {
+    if (code == ERROR_OK && sql_changes_file(job->kind)) {
         const uint64_t page_bytes = (uint64_t)tables->checked.page_bytes;
         report->file_bytes = select_number(tables->writer.db, "PRAGMA page_count") * page_bytes;
         report->unused_bytes =
             select_number(tables->writer.db, "PRAGMA freelist_count") * page_bytes;
     }
-    if (job->kind <= SQL_THAW)
+    if (sql_changes_file(job->kind) || job->kind == SQL_THAW)
         report->wal =
             (struct sql_wal){(uint64_t)tables->wal_pages * SQL_PAGE_BYTES, tables->blocked};
     report->error.code = code;

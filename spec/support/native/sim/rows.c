@@ -420,8 +420,9 @@ static void check_job(struct sim_node *node, const struct sql_job *job,
     if (job->kind == SQL_SCAN && extra->sql_scan_failed)
         violate(sim, node, "rows_sound", "it keeps a file in which a scan has found damage");
     if (job->kind == SQL_SCAN) extra->sql_scan_failed = report->error.code == ERROR_CORRUPT;
-    if (job->kind <= SQL_RESTORE && job->kind != SQL_WRITE) extra->sql_scan_failed = false;
-    if (job->kind > SQL_RESTORE || report->error.code != ERROR_OK || sim->options.manual) return;
+    if (sql_changes_file(job->kind) && job->kind != SQL_WRITE) extra->sql_scan_failed = false;
+    if (!sql_changes_file(job->kind) || report->error.code != ERROR_OK || sim->options.manual)
+        return;
     if (job->kind == SQL_DISCARD && extra->sql_flipped) COUNT(sim, sql_flips_found);
     if (job->kind != SQL_OPEN && job->kind != SQL_WRITE) extra->sql_flipped = false;
     const int result = store_sql_digest(store_sql_connection(tables->store), &file);
