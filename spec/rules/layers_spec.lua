@@ -345,8 +345,8 @@ describe("the layers", function()
     assert(#list <= 6, report(list))
   end)
 
-  it("have at most 20 Markdown files", function()
-    local list = lines_of "find src -name '*.md' | sort"
+  it("have at most 20 Markdown files beside their C", function()
+    local list = lines_of "find src -name '*.md' | grep -vE '^src/(clients|guide|template|web)/'"
     assert(#list <= MARKDOWN_FILES_MAX, report(list))
   end)
 
