@@ -220,10 +220,9 @@ unexport LUA_PATH_5_4 LUA_CPATH_5_4
 release:
 	./scripts/package/release
 
-# The specs that start no process, the rules, and 100 simulated seeds.
-QUICK_SPECS = spec/unit spec/rules spec/search/sim/seeds_spec.lua
+# The specs that start no process, the rules, and a quick search of simulated clusters.
 check:
-	@MOONCLAVE_SEEDS=100 BUILD=$(BUILD) ./scripts/test $(QUICK_SPECS)
+	@BUILD=$(BUILD) ./scripts/test spec/unit spec/rules spec/search/sim/seeds_spec.lua
 
 test:
 	@BUILD=$(BUILD) ./scripts/test
@@ -326,7 +325,7 @@ help:
 	@echo '  make release        archives, packages and the rockspec in build/release, each tested'
 	@echo '  make clean          remove $(BUILD)'
 	@echo 'Change'
-	@echo '  make check          the quick specs, and 100 simulated seeds: under a minute'
+	@echo '  make check          the unit specs, the rules and 50 simulated seeds: about a minute'
 	@echo '  make test           every feature on real processes (./scripts/test)'
 	@echo '  make format         format the C with clang-format, and the Lua with StyLua'
 	@echo '  make lint           luacheck, cppcheck, and a check of the format'

@@ -24,3 +24,24 @@ describe("the specs", function()
     end
   end)
 end)
+
+describe("MOONCLAVE_DEPTH", function()
+  local function run(setting, code)
+    code = shell.quote("package.path = 'spec/?.lua' depth = require 'support.depth' " .. code)
+    return select(2, shell.run("MOONCLAVE_DEPTH=%s lua5.4 -e %s", setting, code))
+  end
+
+  it("chooses the quick count, the deep count, or a multiple of the deep count", function()
+    local code = "print(depth(2, 30), depth.is_deep)"
+    assert.equal("2\tfalse\n", run("quick", code))
+    assert.equal("30\ttrue\n", run("deep", code))
+    assert.equal("300\ttrue\n", run("10", code))
+    assert.matches("MOONCLAVE_DEPTH is '0', but must be quick, deep", run("0", code))
+  end)
+
+  it("replays only the seed that a failure has named", function()
+    local code = "depth.each_seed(5, function(seed) print(seed) assert(seed ~= 3) end)"
+    local setting = run("quick", code):match "^1\n2\n3\n.*MOONCLAVE_DEPTH=(%S+):"
+    assert.matches("^3\n.*assertion failed", run(setting, code))
+  end)
+end)

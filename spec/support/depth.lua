@@ -21,8 +21,10 @@ local depth = {}
 -- True at the deep depth and beyond. Only such a search is sure to meet the rare situations.
 depth.is_deep = factor ~= nil
 
--- Calls play(seed) for the seeds from 1 to `count`. An error says how to replay its seed. After a
--- replay the rest of the test is skipped, because one seed cannot meet what all of them must.
+-- True if one seed is replayed. Assertions about the sum of all seeds do not hold then.
+depth.is_replay = only_seed ~= nil
+
+-- Calls play(seed) for the seeds from 1 to `count`. An error says how to replay its seed.
 function depth.each_seed(count, play)
   for seed = only_seed or 1, only_seed or count do
     local ok, problem = xpcall(
@@ -33,9 +35,6 @@ function depth.each_seed(count, play)
     if not ok then
       error(("replay with MOONCLAVE_DEPTH=seed=%d: %s"):format(seed, problem), 0)
     end
-  end
-  if only_seed then
-    require("busted").pending(("seed %d alone has passed"):format(only_seed))
   end
 end
 

@@ -103,6 +103,7 @@ local function child(mutant, seconds, command, more)
   local words = {
     ("ulimit -t %d; ulimit -c 0; ulimit -v 1000000;"):format(math.ceil(seconds)),
     "MALLOC_PERTURB_=165",
+    "MOONCLAVE_DEPTH=deep",
     "LUA_PATH=" .. quote(specs_path),
     "LUA_CPATH=" .. quote(folder .. "/spec/?.so;" .. folder .. "/lua/?.so;;"),
     "MOONCLAVE_BUILD=" .. quote(folder), -- for .busted, whose paths come first

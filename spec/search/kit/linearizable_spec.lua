@@ -1,5 +1,6 @@
 -- Tests the linearizability checker with known histories, and compares it with a search of all
 -- orders on small random ones.
+local depth = require "support.depth"
 local generator = require "support.generator"
 local linearizable = require "moonclave.kit.linearizable"
 
@@ -224,7 +225,7 @@ end
 describe("the linearizability checker's search", function()
   it("agrees with brute force on thousands of small histories", function()
     local counts = { [true] = 0, [false] = 0 }
-    for seed = 1, 6000 do
+    for seed = 1, depth(1500, 6000) do
       local random = generator(seed)
       local list = {}
       for i = 1, 2 + random(4) do
@@ -246,7 +247,7 @@ describe("the linearizability checker's search", function()
       counts[expected] = counts[expected] + 1
       assert.equal(expected, (linearizable.check(list)), "seed " .. seed)
     end
-    assert.truthy(counts[true] > 1000 and counts[false] > 1000)
+    assert.truthy(counts[true] > depth(250, 1000) and counts[false] > depth(250, 1000))
   end)
 
   -- Makes a history of a correct store: each operation takes effect at one moment between its start
@@ -288,23 +289,26 @@ describe("the linearizability checker's search", function()
   end
 
   it("accepts long histories of a correct store with many unknown outcomes", function()
-    for seed = 1, 10 do
+    for seed = 1, depth(1, 10) do
       local list = run_of_a_store(seed, 8, 1000, 10)
       local answer, text = linearizable.check(list, { steps_max = 2000000 })
       assert.is_true(answer, text)
     end
-    for seed = 11, 15 do
+    for seed = 11, 10 + depth(1, 5) do
       assert.is_true(
         linearizable.check(run_of_a_store(seed, 12, 1000, 5), { steps_max = 2000000 })
       )
     end
     assert.is_true(
-      linearizable.check(run_of_a_store(16, 10, 20000, 0), { steps_max = 2000000 })
+      linearizable.check(
+        run_of_a_store(16, 10, depth.is_deep and 20000 or 2000, 0),
+        { steps_max = 2000000 }
+      )
     )
   end)
 
   it("finds one stale read among a thousand operations", function()
-    for seed = 1, 10 do
+    for seed = 1, depth(1, 10) do
       local list = run_of_a_store(seed, 5, 1000, 3)
       local seen, changed = {}, false
       for i, op in ipairs(list) do

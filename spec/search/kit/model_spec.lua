@@ -2,6 +2,7 @@
 -- search of all orders, and with long ones of a correct service and of one that gives one wrong
 -- answer.
 local checker = require "moonclave.kit.linearizable.model"
+local depth = require "support.depth"
 local generator = require "support.generator"
 
 -- A register: commands set, queries get.
@@ -247,7 +248,7 @@ end
 describe("the model checker's search", function()
   it("agrees with brute force on thousands of small histories", function()
     local counts = { [true] = 0, [false] = 0 }
-    for seed = 1, 10000 do
+    for seed = 1, depth(2000, 10000) do
       local random, list = generator(seed), {}
       for i = 1, 2 + random(4) do
         local from = random(12)
@@ -271,7 +272,7 @@ describe("the model checker's search", function()
       counts[expected] = counts[expected] + 1
       assert.equal(expected, (checker.check(list, counter)), "seed " .. seed)
     end
-    assert.is_true(counts[true] > 300 and counts[false] > 1000)
+    assert.is_true(counts[true] > depth(60, 300) and counts[false] > depth(200, 1000))
   end)
 
   -- Makes a history of a correct map: each operation takes effect at one moment between its start
@@ -319,7 +320,7 @@ describe("the model checker's search", function()
   end
 
   it("accepts a correct service's history, and finds one wrong result in it", function()
-    for seed = 1, 8 do
+    for seed = 1, depth(2, 8) do
       for _, with_index in ipairs { true, false } do
         local list = run_of_a_map(seed, 6, 1500, with_index)
         local answer, text = checker.check(list, map)

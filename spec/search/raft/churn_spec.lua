@@ -5,6 +5,7 @@
 -- configuration is uncommitted, and every kind of read sees every write acknowledged before it. In
 -- the end all members must agree.
 local Cluster = require "support.raft.cluster"
+local depth = require "support.depth"
 local random = require "support.raft.random"
 local T = Cluster.T
 local chance = random.chance
@@ -192,21 +193,13 @@ end
 describe("with constant membership changes, crashes and an unreliable network,", function()
   it("no step violates an invariant, and the members agree in the end", function()
     local totals = {}
-    local first, last =
-      tonumber(os.getenv "MOONCLAVE_CHURN_FIRST" or 1),
-      tonumber(os.getenv "MOONCLAVE_CHURN" or 40)
-    for seed = first, last do
-      local ok, result = xpcall(run, debug.traceback, seed)
-      if not ok then error(("seed %d: %s"):format(seed, result)) end
-      for name, count in pairs(result) do
+    local seeds = depth(6, 40)
+    depth.each_seed(seeds, function(seed)
+      for name, count in pairs(run(seed)) do
         totals[name] = (totals[name] or 0) + count
       end
-    end
-    if os.getenv "MOONCLAVE_CHURN_VERBOSE" then
-      for name, count in pairs(totals) do
-        print(name, count)
-      end
-    end
+    end)
+    if depth.is_replay then return end
     -- The invariants did not hold merely because nothing happened.
     for name, min in pairs {
       changes = 5,
@@ -215,10 +208,7 @@ describe("with constant membership changes, crashes and an unreliable network,",
       reads_answered = 40,
       terms = 3,
     } do
-      assert(
-        (totals[name] or 0) >= min * (last - first + 1),
-        name .. ": " .. (totals[name] or 0)
-      )
+      assert((totals[name] or 0) >= min * seeds, name .. ": " .. (totals[name] or 0))
     end
   end)
 end)

@@ -2,6 +2,7 @@
 -- disks, and with crashes. Every step is checked (support/cluster.lua), and all servers must agree
 -- in the end. The simulator (spec/search/sim) does this at length; this spec tests the core alone.
 local Cluster = require "support.raft.cluster"
+local depth = require "support.depth"
 local random = require "support.raft.random"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local chance = random.chance
@@ -57,11 +58,9 @@ end
 describe("with an unreliable network, crashes and full disks,", function()
   it("no step violates an invariant, and all servers agree in the end", function()
     local entries = 0
-    for seed = 1, 120 do
-      local ok, result = xpcall(run, debug.traceback, seed)
-      if not ok then error(("seed %d: %s"):format(seed, result)) end
-      entries = entries + result
-    end
-    assert(entries > 5000, entries) -- the invariants did not hold merely because nothing happened
+    depth.each_seed(depth(12, 120), function(seed) entries = entries + run(seed) end)
+    if depth.is_replay then return end
+    -- The invariants did not hold merely because nothing happened.
+    assert(entries > depth(500, 5000), entries)
   end)
 end)

@@ -4,6 +4,7 @@
 -- acknowledged entry may be lost, and all servers must agree in the end (cluster.lua checks each
 -- step).
 local Cluster = require "support.raft.cluster"
+local depth = require "support.depth"
 local random = require "support.raft.random"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local chance = random.chance
@@ -99,16 +100,15 @@ end
 describe("with an unreliable network, crashes and failing disks,", function()
   it("snapshots hold the committed entries, logs stay short, and all servers agree", function()
     local entries, installs, gone = 0, 0, 0
-    local from, to = 1, tonumber(os.getenv "MOONCLAVE_RAFT_SEEDS") or 80
-    for seed = from, to do
-      local ok, applied, installed, compacted = xpcall(run, debug.traceback, seed)
-      if not ok then error(("seed %d: %s"):format(seed, applied)) end
+    local seeds = depth(10, 80)
+    depth.each_seed(seeds, function(seed)
+      local applied, installed, compacted = run(seed)
       entries, installs, gone = entries + applied, installs + installed, gone + compacted
-    end
-    if os.getenv "MOONCLAVE_RAFT_SEEDS" then print(entries, installs, gone) end
-    assert(entries > 30 * (to - from), entries)
-    assert(gone > entries // 2, gone)
-    -- the invariants did not hold merely because no snapshot was installed(assert installs (> to -)
-    -- from/ /, 2) installs
+    end)
+    if depth.is_replay then return end
+    -- The invariants did not hold merely because nothing happened.
+    assert(entries > 30 * (seeds - 1), entries)
+    assert(gone > (depth.is_deep and entries // 2 or 0), gone)
+    assert(installs > (seeds - 1) // 2, installs)
   end)
 end)

@@ -1,4 +1,5 @@
 -- Within a command, tables of the state behave as tables do in Lua.
+local depth = require "support.depth"
 local fsm = require "moonclave.fsm"
 local support = require "support.fsm"
 local value, failure = support.value, support.failure
@@ -245,7 +246,7 @@ describe("a table in two places of the state", function()
 end)
 
 describe("random commands", function()
-  local COMMANDS = tonumber(os.getenv "MOONCLAVE_COMMANDS" or 20000)
+  local COMMANDS = depth(2000, 20000)
   local TABLES_MAX, DEPTH_MAX = 30, 24
 
   local function copy(t)
@@ -270,11 +271,11 @@ describe("random commands", function()
 
   -- Returns how many tables a tree with these contents has, or nil if it is too deep or has a
   -- cycle.
-  local function size(t, depth)
-    if depth > DEPTH_MAX then return nil end
+  local function size(t, level)
+    if level > DEPTH_MAX then return nil end
     local count = 1
     for _, inner in pairs(t) do
-      local below = type(inner) ~= "table" and 0 or size(inner, depth + 1)
+      local below = type(inner) ~= "table" and 0 or size(inner, level + 1)
       if not below then return nil end
       count = count + below
     end
@@ -357,7 +358,6 @@ describe("random commands", function()
         "%d commands: %d equal, %d rejected for a cycle in the state, "
         .. "%d for a cycle on the way"
       ):format(COMMANDS, COMMANDS - cycles - transient, cycles, transient)
-      if os.getenv "MOONCLAVE_COMMANDS" then print(counts) end
       assert(cycles < COMMANDS / 3 and transient < COMMANDS / 100, counts)
     end
   )

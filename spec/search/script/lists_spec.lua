@@ -1,5 +1,6 @@
 -- Lists in the state: a change at either end costs the same at every length, and no script can see
 -- how a list is stored.
+local depth = require "support.depth"
 local fsm = require "native.machine"
 local support = require "support.fsm"
 
@@ -117,7 +118,7 @@ describe("the iterator of pairs", function()
 end)
 
 describe("random commands on lists of records", function()
-  local COMMANDS = tonumber(os.getenv "MOONCLAVE_COMMANDS" or 400)
+  local COMMANDS = depth(100, 400)
   local FSM = [[
     local program, host = require "program", {}
     function host.measured(t) return t end

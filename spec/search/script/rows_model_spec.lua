@@ -2,7 +2,8 @@
 -- real file, again after restarts, and in every fourth seed by a machine that keeps all changes in
 -- memory. Each must give the model's results, and the same steps, hash, changes and read record.
 --
--- A seed has 1,000 commands. ROWS_SEEDS=1-1000 runs a million.
+-- A seed has 1,000 commands. MOONCLAVE_DEPTH=500 runs a million.
+local depth = require "support.depth"
 local draw = require "search.script.rows_model.draw"
 local fsm = require "native.machine"
 local pack = require "moonclave.channel".pack
@@ -161,13 +162,11 @@ describe("random commands on SQL tables", function()
   it("give the results of a Lua model, in the same steps wherever the rows are", function()
     local folder, counts = shell.must("mktemp -d"):match "%S+", {}
     finally(function() shell.must("rm -r '%s'", folder) end)
-    local first, last = (os.getenv "ROWS_SEEDS" or "1-2"):match "(%d+)-(%d+)"
-    for seed = tonumber(first), tonumber(last) do
-      local passed, why = xpcall(play, debug.traceback, seed, folder, counts)
-      assert(passed, ("seed %d: %s"):format(seed, why))
+    depth.each_seed(depth(2, 2), function(seed)
+      play(seed, folder, counts)
       shell.must("rm '%s'/*", folder)
-    end
-    if os.getenv "ROWS_SEEDS" then print(literal(counts)) end
+    end)
+    if depth.is_replay then return end
     for what in ("copies deploys interrupted lookups overtaken replayed restarts"):gmatch "%l+" do
       assert.is_true((counts[what] or 0) > 0, what)
     end

@@ -1,5 +1,6 @@
 -- `moonclave sim` finds the bugs of apps, shrinks each to a few steps, and prints a command that
 -- replays it. Each app here is the key-value example with one change.
+local depth = require "support.depth"
 local shell = require "support.shell"
 local shim = require "support.shim"
 
@@ -197,10 +198,11 @@ return {
 
   it("calls an app without a sim.lua with made-up arguments, and accepts its errors", function()
     local folder = app { ["fsm.lua"] = read "examples/kv/fsm.lua" }
-    local code, text = run(folder .. " --seeds 10")
+    local seeds = depth(2, 10)
+    local code, text = run(folder .. " --seeds " .. seeds)
     assert.equal(0, code, text)
-    assert.matches("sim: 10 seeds, 0 violations, ", text, 1, true)
-    code, text = run "examples/counter.lua --seeds 10"
+    assert.matches(("sim: %d seeds, 0 violations, "):format(seeds), text, 1, true)
+    code, text = run("examples/counter.lua --seeds " .. seeds)
     assert.equal(0, code, text)
     local requests = math.tointeger(text:match "(%d+) requests")
     assert.is_true(requests > 100, text)

@@ -1,9 +1,10 @@
 -- The data folders of a majority are replaced by older copies. A node that still has the lost
 -- entries must keep them, and a leader that lacks them must report the loss.
+local depth = require "support.depth"
 local search = require "search.sim.search"
 local sim = require "moonclave.sim"
 
-local SEEDS = math.max(50, search.budget() // 10) -- Only about one seed in eight loses an entry.
+local SEEDS = depth(8, 200)
 
 local function all(options)
   options.copies, options.jobs = true, 2
@@ -20,7 +21,7 @@ local function all(options)
   return found.sums
 end
 
-describe("replacing the data folders of a majority by older copies #seeds", function()
+describe("replacing the data folders of a majority by older copies", function()
   it("never silently removes committed entries from a node that has kept its folder", function()
     local sums = all { first = 1, last = SEEDS }
     print(
@@ -30,11 +31,12 @@ describe("replacing the data folders of a majority by older copies #seeds", func
       ):format(SEEDS, sums["coverage.copies_back"], sums["coverage.copies_lost"])
     )
     assert.are.equal(SEEDS, sums["coverage.copies_back"])
+    if not depth.is_deep then return end -- Only about one seed in eight loses an entry.
     assert.is_true(sums["coverage.copies_lost"] > SEEDS // 20)
   end)
 
-  it("never silently removes committed entries on the real store either", function()
-    local few = math.max(20, SEEDS // 5)
+  it("never silently removes committed entries on the real store either #extra", function()
+    local few = depth(20, 40)
     assert.is_true(all({ first = 1, last = few, disk = "sqlite" })["coverage.copies_lost"] > 0)
   end)
 end)

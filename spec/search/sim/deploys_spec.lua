@@ -1,12 +1,13 @@
 -- Other versions of the app are deployed under all faults, and every node must run the same version
 -- at each index. `moonclave sim --deploy` tests an app's next version in the same way.
+local depth = require "support.depth"
 local search = require "search.sim.search"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 local support = require "support.cluster"
 
 local program = (os.getenv "MOONCLAVE_BUILD" or "build") .. "/moonclave"
-local SEEDS = math.max(8, search.budget() // 70)
+local SEEDS = depth(4, 28)
 
 local function all(options)
   options.deploys = true
@@ -20,7 +21,7 @@ local function all(options)
   return found.sums
 end
 
-describe("deploys under all faults #seeds", function()
+describe("deploys under all faults", function()
   it("keep every invariant, whether a version is sound, stale, repeated or broken", function()
     local sums = all { first = 1, last = SEEDS, jobs = 2 }
     print(
@@ -37,6 +38,7 @@ describe("deploys under all faults #seeds", function()
         sums["coverage.deploys_restored"]
       )
     )
+    if not depth.is_deep then return end
     for _, what in ipairs { "again", "done", "same", "stale", "failed", "restored" } do
       assert.is_true(sums["coverage.deploys_" .. what] > 0, what .. " was never met")
     end
@@ -45,7 +47,7 @@ describe("deploys under all faults #seeds", function()
   it(
     "keep every invariant during restores, and when a deploy crashes each node that tries it",
     function()
-      local few = math.max(8, SEEDS // 3)
+      local few = depth(8, 9)
       assert.is_true(
         all({ first = 1, last = few, restores = true })["coverage.restores_versions"] > 0
       )
@@ -56,7 +58,7 @@ describe("deploys under all faults #seeds", function()
   )
 
   it("keep every invariant on the real store, and with a Lua state machine", function()
-    local few = math.max(4, SEEDS // 8)
+    local few = depth(4, 4)
     assert.is_true(all({ first = 1, last = few, disk = "sqlite" })["coverage.deploys_done"] > 0)
     local sums = all { first = 1, last = few, machine = "lua", app = "spec/search/sim/app" }
     assert.is_true(sums["coverage.deploys_done"] > 0 and sums["coverage.deploys_failed"] > 0)
@@ -138,7 +140,7 @@ return {
   },
 }]]
 
-describe("an app's next version #seeds", function()
+describe("an app's next version", function()
   local folder
   before_each(function()
     folder = support.folder()

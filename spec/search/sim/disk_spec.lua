@@ -1,10 +1,11 @@
 -- Seeds with the real store (src/store) under every node, on a disk that loses unsynced writes.
 -- After each crash the store must hold every write that it has reported. The last cases check that
 -- the seeds reach the faults of disks, clocks and memory.
+local depth = require "support.depth"
 local search = require "search.sim.search"
 local sim = require "moonclave.sim"
 
-local SEEDS = math.max(20, search.budget() * 3 // 20)
+local SEEDS = depth(6, 300)
 
 local function complain(found)
   local lines = {}
@@ -18,7 +19,7 @@ local function complain(found)
   return table.concat(lines, "\n")
 end
 
-describe("clusters on the real store #seeds", function()
+describe("clusters on the real store", function()
   it(
     "keep every invariant, and their stores keep every write that they have reported",
     function()
@@ -37,7 +38,7 @@ describe("clusters on the real store #seeds", function()
           found.cpu
         )
       )
-      if SEEDS < 200 then return end -- too few to reach everything
+      if not depth.is_deep then return end -- too few to reach everything
       for _, name in ipairs {
         "store_crashes",
         "store_failed_opens",
@@ -65,7 +66,7 @@ describe("clusters on the real store #seeds", function()
 
   it("replay to the byte, with every call of the disk in the trace hash", function()
     local seen = {}
-    for seed = 1, 12 do
+    for seed = 1, depth(1, 12) do
       local first, again =
         sim.run { seed = seed, disk = "sqlite" }, sim.run { seed = seed, disk = "sqlite" }
       assert.are.equal(first.trace_hash, again.trace_hash)
@@ -121,10 +122,10 @@ describe("a broken store #extra", function()
   end
 end)
 
-describe("under all faults #seeds", function()
+describe("under all faults #extra", function()
   -- Runs seeds, which must have no violation and must meet each of these counters.
   local function met(options, counters)
-    options.first, options.last = 1, options.last or 150
+    options.first = 1
     local found = search.seeds(options)
     assert.are.equal(0, #found.violations, found.violations[1] and found.violations[1].text)
     for _, name in ipairs(counters) do
@@ -134,18 +135,21 @@ describe("under all faults #seeds", function()
 
   it(
     "a node notices bit rot in a read or at its next start, and never cuts the damage off",
-    function() met({ last = 200 }, { "rots", "rots_read", "disks_abandoned" }) end
+    function() met({ last = depth(200, 200) }, { "rots", "rots_read", "disks_abandoned" }) end
   )
 
   it(
     "a cluster keeps every invariant while clock rates change and wall clocks jump",
-    function() met({ last = 40 }, { "clock_rates", "clock_jumps" }) end
+    function() met({ last = depth(40, 40) }, { "clock_rates", "clock_jumps" }) end
   )
 
   it(
     "a state machine that runs out of memory stops its node, and does not diverge",
     function()
-      met({ last = 40, machine = "lua", app = "spec/search/sim/app" }, { "fsm_exhausted" })
+      met(
+        { last = depth(40, 40), machine = "lua", app = "spec/search/sim/app" },
+        { "fsm_exhausted" }
+      )
     end
   )
 end)

@@ -1,4 +1,5 @@
 -- Each example's sim.lua accepts the app, and catches copies with one mistake.
+local depth = require "support.depth"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
@@ -80,6 +81,9 @@ local MISTAKES = {
   },
 }
 
+-- One seed of these apps takes several seconds.
+local SLOW = { billing = true, mailer = true, scheduler = true }
+
 describe("under the simulator's faults", function()
   for _, app in ipairs {
     "locks",
@@ -93,16 +97,20 @@ describe("under the simulator's faults", function()
     "mailer",
     "redis",
   } do
-    it(app .. " passes `sim` and `check`", function()
-      sim.check("examples/" .. app, { seeds = ({ billing = 1, redis = 2 })[app] or 5 })
-      local code, findings = shell.moonclave { "check", "examples/" .. app, "--entries=500" }
+    it(app .. " passes `sim` and `check`" .. (SLOW[app] and " #extra" or ""), function()
+      sim.check(
+        "examples/" .. app,
+        { seeds = depth(1, ({ billing = 1, redis = 2 })[app] or 5) }
+      )
+      local entries = "--entries=" .. depth(100, 500)
+      local code, findings = shell.moonclave { "check", "examples/" .. app, entries }
       assert.equal(0, code, findings)
     end)
   end
 
   for _, row in ipairs(MISTAKES) do
     local app, mistake, right, wrong, expected, file = table.unpack(row)
-    it(("a copy of %s that %s is caught"):format(app, mistake), function()
+    it(("a copy of %s that %s is caught #extra"):format(app, mistake), function()
       local temporary <close> = shell.folder()
       local folder = temporary.path
       local path = folder .. "/" .. (file or "fsm.lua")

@@ -1,9 +1,10 @@
 -- Leaders that seem to be gone because they refuse connections, in clusters of the test kit.
+local depth = require "support.depth"
 local sim = require "moonclave.sim"
 
 -- body(cluster, leader, followers, term), for several seeds and sizes.
 local function each_cluster(body)
-  for seed = 1, 10 do
+  for seed = 1, depth(2, 10) do
     local nodes = seed % 2 == 0 and 3 or 5
     local cluster <close> = sim.cluster { app = "examples/kv", nodes = nodes, seed = seed }
     assert(cluster:command("put", { key = "a", value = "1" }))

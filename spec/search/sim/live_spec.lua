@@ -1,4 +1,5 @@
 -- Live queries on simulated clusters: the real host and machine, on virtual time.
+local depth = require "support.depth"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
@@ -104,7 +105,7 @@ describe("a live query", function()
       }
     end
     local asked, ran = 0, 0
-    for seed = 1, tonumber(os.getenv "LIVE_SEEDS" or 12) do
+    for seed = 1, depth(3, 12) do
       math.randomseed(seed)
       local c <close> = sim.cluster { app = folder, nodes = 1, seed = seed }
       local followed = {}

@@ -1,16 +1,17 @@
 -- Slow commands and queries in simulated clusters. The seeds of seeds_spec.lua have them too, under
 -- all other faults.
+local depth = require "support.depth"
 local record = require "moonclave.kit.sim.record"
 local search = require "search.sim.search"
 local trims = require "moonclave.kit.sim.trim"
 
-describe("commands and queries that take up to eight election timeouts #seeds", function()
+describe("commands and queries that take up to eight election timeouts", function()
   it("cause no election when there is no other fault", function()
     local calm, long = {}, 0
     for _, name in ipairs(trims.calm_names) do
       calm[name] = name ~= "long_calls" or nil
     end
-    for seed = 1, 8 do
+    for seed = 1, depth(2, 8) do
       local options =
         { seed = seed, long_calls = true, policy = "none", duration_us = 3000000, trace = true }
       trims.apply({ calm = calm, faults = {} }, options)
@@ -21,13 +22,13 @@ describe("commands and queries that take up to eight election timeouts #seeds", 
       if result.coverage.divergences == 0 then assert.equal(1, elections, "seed " .. seed) end
       long = long + result.coverage.long_commands + result.coverage.long_queries
     end
-    assert.is_true(long > 100, long)
+    assert.is_true(long > depth(0, 100), long)
   end)
 
   it(
     "leave no trace of their first attempts in a Lua state machine, under all faults #extra",
     function()
-      local count = math.max(1, search.budget() // 500)
+      local count = depth(1, 4)
       local found = search.seeds {
         first = 1,
         last = count,

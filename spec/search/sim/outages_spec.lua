@@ -1,4 +1,5 @@
 -- ctx.downtime, and the locks and sessions that an outage must not end, on virtual time.
+local depth = require "support.depth"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
@@ -104,8 +105,8 @@ describe("a lock", function()
     return c:command("locks.acquire", { name = "a", owner = owner, ttl_ms = TTL_MS }, options)
   end
 
-  it("stays with a holder who renews whenever it can, through random outages #seeds", function()
-    for seed = 1, 12 do
+  it("stays with a holder who renews whenever it can, through random outages", function()
+    for seed = 1, depth(4, 12) do
       local nodes = seed % 4 == 0 and 1 or 3
       local c <close> = sim.cluster { app = LOCKS, nodes = nodes, seed = seed }
       local token = acquire(c, "ann").token

@@ -3,6 +3,7 @@ local base = require "native.base"
 local body = require "moonclave.kit.sim.body"
 local browser = require "support.browser"
 local cluster = require "support.cluster"
+local depth = require "support.depth"
 local http = require "native.http"
 local page = require "moonclave.kit.sim.page"
 local search = require "search.sim.search"
@@ -70,7 +71,7 @@ end
 
 -- Short runs, each read once: between them they meet stops, pauses, doubled messages and full
 -- disks.
-local seeds, runs = { 5, 7, 18, 28, 30, 41, 55 }, {}
+local seeds, runs = depth.is_deep and { 5, 7, 18, 28, 30, 41, 55 } or { 5 }, {}
 local function run_of(seed)
   runs[seed] = runs[seed] or { recorded { seed = seed } }
   return table.unpack(runs[seed])
@@ -126,7 +127,7 @@ describe("the record of a run", function()
           end
         end
       end
-      assert.is_true(arrived > 8000)
+      assert.is_true(arrived > (depth.is_deep and 8000 or 0))
     end
   )
 
@@ -186,6 +187,7 @@ describe("the record of a run", function()
         seen[name] = so_far + met[name]
       end
     end
+    if not depth.is_deep then return end
     for name, times in pairs(seen) do
       assert.is_true(times > 0, "no seed meets " .. name)
     end
@@ -218,39 +220,42 @@ describe("the record of a run", function()
     assert.are.equal(result.coverage.commits, states[0].commit)
   end)
 
-  it("keeps the last events of a long run, and begins with the state before them", function()
-    local all, events = run_of(11)
-    local some, last, record = recorded { seed = 11, record_rows = 2000 }
-    assert.are.equal(all.trace_hash, some.trace_hash)
-    assert.is_true(#last >= 1000 and #last <= 2100)
-    local preface = 0 -- rows that are repeated at the beginning, beyond the moments themselves
-    local lasting = { state = true, phase = true, cut = true, impaired = true }
-    while lasting[last[preface + 1].kind] do
-      preface = preface + 1
-    end
-    assert.is_true(preface >= 4)
-    for back = 0, 999, 37 do
-      assert.are.same(events[#events - back], last[#last - back])
-    end
-    local faults, restated = {}, {}
-    for i = 1, #events - #last + preface do
-      local event = events[i]
-      if event.kind == "impaired" or event.kind == "recovered" then
-        faults[event.node .. event.text] = event.kind == "impaired" and event.a == 0 or nil
+  it(
+    "keeps the last events of a long run, and begins with the state before them #extra",
+    function()
+      local all, events = run_of(11)
+      local some, last, record = recorded { seed = 11, record_rows = 2000 }
+      assert.are.equal(all.trace_hash, some.trace_hash)
+      assert.is_true(#last >= 1000 and #last <= 2100)
+      local preface = 0 -- rows that are repeated at the beginning, beyond the moments themselves
+      local lasting = { state = true, phase = true, cut = true, impaired = true }
+      while lasting[last[preface + 1].kind] do
+        preface = preface + 1
       end
+      assert.is_true(preface >= 4)
+      for back = 0, 999, 37 do
+        assert.are.same(events[#events - back], last[#last - back])
+      end
+      local faults, restated = {}, {}
+      for i = 1, #events - #last + preface do
+        local event = events[i]
+        if event.kind == "impaired" or event.kind == "recovered" then
+          faults[event.node .. event.text] = event.kind == "impaired" and event.a == 0 or nil
+        end
+      end
+      for i = 1, preface do
+        if last[i].kind == "impaired" then restated[last[i].node .. last[i].text] = true end
+      end
+      assert.is_truthy(next(faults))
+      assert.are.same(faults, restated)
+      assert.is_true(record.dropped > 0 and record.dropped < #events)
+      assert.is_truthy(page.html(some):find('"dropped":' .. record.dropped, 1, true))
+      assert.error_matches(
+        function() sim.run { seed = 1, record = true, record_rows = 1 } end,
+        "record_rows: 2 to"
+      )
     end
-    for i = 1, preface do
-      if last[i].kind == "impaired" then restated[last[i].node .. last[i].text] = true end
-    end
-    assert.is_truthy(next(faults))
-    assert.are.same(faults, restated)
-    assert.is_true(record.dropped > 0 and record.dropped < #events)
-    assert.is_truthy(page.html(some):find('"dropped":' .. record.dropped, 1, true))
-    assert.error_matches(
-      function() sim.run { seed = 1, record = true, record_rows = 1 } end,
-      "record_rows: 2 to"
-    )
-  end)
+  )
 end)
 
 describe("the description of a request", function()

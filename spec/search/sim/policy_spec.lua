@@ -1,10 +1,11 @@
 -- Membership policies in simulated clusters. Whatever a policy asks for, a majority of the voters
 -- stays reachable, and all nodes agree in the end.
 local cluster = require "support.cluster"
+local depth = require "support.depth"
 local search = require "search.sim.search"
 local sim = require "moonclave.sim"
 
-local SEEDS = 60
+local SEEDS = depth(8, 60)
 
 local function sound(policy)
   local found = search.seeds { first = 1, last = SEEDS, jobs = 2, policy = policy }
@@ -20,12 +21,13 @@ end
 describe("a simulated cluster", function()
   it("promotes servers by the default policy, which never raises an error", function()
     local met = sound "script"
-    assert.is_true(met "promotions" > 0)
+    if depth.is_deep then assert.is_true(met "promotions" > 0) end
     assert.are.equal(0, met "failed")
   end)
 
   it("carries out only the safe actions of a policy that asks for random changes", function()
     local met = sound "dice"
+    if not depth.is_deep then return end
     for _, name in ipairs { "promotions", "losses", "transfers", "rejected", "failed" } do
       assert.is_true(met(name) > 0, name .. " was never met")
     end
@@ -33,7 +35,7 @@ describe("a simulated cluster", function()
   end)
 
   it("calls no policy if the option `policy` is none", function()
-    for seed = 1, 10 do
+    for seed = 1, depth(2, 10) do
       local result = sim.run { seed = seed, policy = "none" }
       assert.is_true(result.ok, sim.report(result))
       assert.are.equal(0, result.coverage.policy_asked)

@@ -1,4 +1,5 @@
 -- Commands, timers and queries that read rows, under all faults.
+local depth = require "support.depth"
 local search = require "search.sim.search"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
@@ -23,13 +24,14 @@ end
 return fsm]]
 )
 
-describe("reads of rows under all faults #seeds", function()
-  local seeds = math.max(search.budget() // 80, 3)
+describe("reads of rows under all faults", function()
+  local seeds = depth(1, 25)
 
   local function assert_meets(situations, options)
     options.first, options.last = 1, seeds
     local found = search.seeds(options)
     assert.same({ {}, seeds }, { found.violations, found.sums.seeds })
+    if not depth.is_deep then return end
     for _, met in ipairs(situations) do
       assert.is_true(found.sums["coverage." .. met] > 0, met)
     end
@@ -62,7 +64,7 @@ describe("reads of rows under all faults #seeds", function()
     local folder = shell.must("mktemp -d"):match "%S+"
     finally(function() shell.must("rm -r '%s'", folder) end)
     assert(io.open(folder .. "/fsm.lua", "w")):write(NEXT):close()
-    for seed = 1, seeds - 1 do
+    for seed = 1, depth(1, 24) do
       local result = sim.run { app = APP, deploy = folder, seed = seed, divergence = true }
       assert(result.ok, sim.report(result))
     end

@@ -1,5 +1,6 @@
 -- The same seed plays the same run to the byte: in this process, in another one, and in another
 -- build.
+local depth = require "support.depth"
 local search = require "search.sim.search"
 local sim = require "moonclave.sim"
 
@@ -30,7 +31,7 @@ end
 
 describe("a seed", function()
   it("gives the same run twice, and differs from the runs of other seeds", function()
-    local first, second = here(10), here(10)
+    local first, second = here(depth(2, 10)), here(depth(2, 10))
     assert.are.same(first, second)
     local seen = {}
     for _, line in ipairs(first) do
@@ -39,10 +40,10 @@ describe("a seed", function()
     end
   end)
 
-  it(
-    "gives the same run in another process",
-    function() assert.are.same(here(5), elsewhere(package.cpath, 5)) end
-  )
+  it("gives the same run in another process", function()
+    local seeds = depth(2, 5)
+    assert.are.same(here(seeds), elsewhere(package.cpath, seeds))
+  end)
 
   it(
     "gives the same run in the build with mutants while no mutant is switched on #extra",

@@ -1,9 +1,10 @@
 -- Backups are restored through the log under all faults. A restore happens entirely or not at all,
 -- at the same index on every node, and later replies must agree with the restored state.
+local depth = require "support.depth"
 local search = require "search.sim.search"
 local sim = require "moonclave.sim"
 
-local SEEDS = math.max(10, search.budget() // 20)
+local SEEDS = depth(4, 100)
 
 local function complain(found, options)
   local lines = {}
@@ -26,7 +27,7 @@ local function all(options)
   return found.sums
 end
 
-describe("restores of backups #seeds", function()
+describe("restores of backups", function()
   it("keep every invariant while nodes are killed, cut off and restarted", function()
     local sums = all { first = 1, last = SEEDS, jobs = 2, restores = true }
     print(
@@ -38,14 +39,14 @@ describe("restores of backups #seeds", function()
         sums["coverage.restores_rejected"]
       )
     )
-    if SEEDS < 100 then return end -- too few to reach everything
+    if not depth.is_deep then return end -- too few to reach everything
     for _, what in ipairs { "begun", "done", "aborted", "left", "rejected", "retried", "lost" } do
       assert.is_true(sums["coverage.restores_" .. what] > 0, what .. " was never met")
     end
   end)
 
   it("keep every invariant on the real store, and with a Lua state machine", function()
-    local few = math.max(4, SEEDS // 10)
+    local few = depth(4, 10)
     assert.is_true(
       all({ first = 1, last = few, disk = "sqlite", restores = true })["coverage.restores_begun"]
         > 0

@@ -97,12 +97,4 @@ function M.mutants_cpath()
   return file and cpath .. ";;" or nil
 end
 
--- How many seeds the specs run: MOONCLAVE_SEEDS, or 200. `scripts/test --all` runs the specs that
--- are tagged #seeds with 2,000.
-function M.budget()
-  local given = os.getenv "MOONCLAVE_SEEDS"
-  if given then return assert(math.tointeger(given), "MOONCLAVE_SEEDS is a number") end
-  return 200
-end
-
 return M

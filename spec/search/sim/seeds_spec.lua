@@ -1,5 +1,6 @@
 -- Whole clusters of 3 and 5 nodes under every fault the seeds draw: no invariant fails, a healed
 -- majority always goes on, and in the end all nodes agree.
+local depth = require "support.depth"
 local search = require "search.sim.search"
 local sim = require "moonclave.sim"
 
@@ -19,11 +20,11 @@ local function complain(found, options)
   return ("%d of the seeds failed:\n%s"):format(#found.violations, table.concat(lines, "\n"))
 end
 
-describe("simulated clusters #seeds", function()
+describe("simulated clusters", function()
   it(
     "keep every invariant, make progress once healed, and agree in the end, over all seeds",
     function()
-      local count = search.budget()
+      local count = depth(50, 2000)
       local options = { first = 1, last = count, jobs = 2 }
       local found = search.seeds(options)
       assert.are.equal(0, #found.violations, complain(found, options))
@@ -49,7 +50,7 @@ describe("simulated clusters #seeds", function()
           sums["coverage.with_small_disks"]
         )
       )
-      if count < 1000 then return end -- too few to reach everything
+      if not depth.is_deep then return end -- too few to reach everything
       local possible = sim.run({ seed = 1, steps = 1 }).reachable
       for name, met in pairs(sums) do
         local state = name:match "^state%.(.*)$"
@@ -81,7 +82,7 @@ describe("simulated clusters #seeds", function()
   it(
     "recover from a command that kills each node that applies it, once an operator skips it",
     function()
-      local count = math.max(1, search.budget() // 20)
+      local count = depth(4, 100)
       local options = { first = 1, last = count, jobs = 2, poison = true }
       local found = search.seeds(options)
       assert.are.equal(0, #found.violations, complain(found, options))
@@ -94,7 +95,7 @@ describe("simulated clusters #seeds", function()
   )
 
   it("keep every invariant when half of all messages are late", function()
-    local count = math.max(1, search.budget() // 20)
+    local count = depth(4, 100)
     local options = { first = 1, last = count, jobs = 2, late = true }
     local found = search.seeds(options)
     assert.are.equal(0, #found.violations, complain(found, options))
@@ -104,25 +105,27 @@ describe("simulated clusters #seeds", function()
   it(
     "lose nothing on disks that fill up, and resume when a reported shortage has ended",
     function()
-      local count = math.max(1, search.budget() // 20)
+      local count = depth(4, 100)
       local options = { first = 1, last = count, jobs = 2, small_disks = true }
       local found = search.seeds(options)
       assert.are.equal(0, #found.violations, complain(found, options))
+      if not depth.is_deep then return end
       assert.is_true(found.sums["coverage.small_disk_trims"] > 0)
       assert.is_true(found.sums["coverage.small_disk_rejections"] > 0)
     end
   )
 
   it("run no command twice and lose nothing while operators purge", function()
-    local count = math.max(20, search.budget() // 20)
+    local count = depth(4, 100)
     local options = { first = 1, last = count, jobs = 2, purges = true }
     local found = search.seeds(options)
     assert.are.equal(0, #found.violations, complain(found, options))
+    if not depth.is_deep then return end
     assert.is_true(found.sums["coverage.purge_entries"] > 0)
   end)
 
   it("keep every invariant with the workload's state machine in Lua", function()
-    local count = math.max(1, search.budget() // 50)
+    local count = depth(2, 40)
     local options = { first = 1, last = count, machine = "lua", app = "spec/search/sim/app" }
     local found = search.seeds(options)
     assert.are.equal(0, #found.violations, complain(found, options))

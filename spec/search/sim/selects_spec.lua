@@ -1,13 +1,14 @@
 -- SELECTs in the simulator and in the test kit. spec/system/cluster/apps/selects_spec.lua has those
 -- of real nodes.
+local depth = require "support.depth"
 local search = require "search.sim.search"
 local sim = require "moonclave.sim"
 
 local APP = "spec/search/sim/selects"
 
-describe("SELECTs under all faults #seeds", function()
+describe("SELECTs under all faults", function()
   it("are linearizable", function()
-    local seeds = math.max(search.budget() // 100, 3)
+    local seeds = depth(1, 20)
     local found = search.seeds { first = 1, last = seeds, app = APP }
     assert.same({ {}, seeds }, { found.violations, found.sums.seeds })
     assert.is_true(found.sums["coverage.queries_ok"] > 0)

@@ -2,9 +2,10 @@
 -- rejected on every node, is not applied, and may succeed when it is sent again.
 local apps = require "moonclave.kit.sim.app"
 local core = require "moonclave.simcore"
+local depth = require "support.depth"
 local workload = require "moonclave.kit.sim.workload"
 
-local SEEDS = 25
+local SEEDS = depth(25, 25)
 
 -- Plays one seed, which must break no invariant. `configure` sets the limit in the options. Returns
 -- how many operations were rejected because the state was full, and how many commands were done.

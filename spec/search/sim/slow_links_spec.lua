@@ -1,11 +1,12 @@
 -- Links with little bandwidth (src/sim/world/links.c), alone and under all other faults.
 local core = require "moonclave.simcore"
+local depth = require "support.depth"
 local search = require "search.sim.search"
 local sim = require "moonclave.sim"
 local trims = require "moonclave.kit.sim.trim"
 
-describe("slow links #seeds", function()
-  local count = math.max(4, search.budget() // 20)
+describe("slow links", function()
+  local count = depth(4, 100)
 
   it("cause no election when there is no other fault", function()
     local trim = trims.parse "kinds=all calm=all"

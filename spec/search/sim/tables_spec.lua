@@ -1,22 +1,24 @@
 -- The SQL tables under all faults. spec/support/native/sim/rows.c compares each node's file with a
 -- model.
+local depth = require "support.depth"
 local search = require "search.sim.search"
 local sim = require "moonclave.sim"
 
 local APP = "spec/search/sim/tables"
 
-describe("SQL tables under all faults #seeds", function()
+describe("SQL tables under all faults", function()
   it("equal the model on every node, through crashes, damage, copies and repairs", function()
-    local seeds = math.max(search.budget() // 80, 5)
+    local seeds = depth(2, 25)
     local found = search.seeds { first = 1, last = seeds, app = APP, divergence = true }
     assert.same({ {}, seeds }, { found.violations, found.sums.seeds })
+    if not depth.is_deep then return end
     for _, met in ipairs { "ahead", "copied", "flips_found", "copies_flipped" } do
       assert.is_true(found.sums["coverage.sql_" .. met] > 0, met)
     end
   end)
 
   it("are restored from backups that have their rows, and from backups that do not", function()
-    local seeds = math.max(search.budget() // 80, 4)
+    local seeds = depth(1, 25)
     local found = search.seeds {
       first = 1,
       last = seeds,
@@ -25,6 +27,7 @@ describe("SQL tables under all faults #seeds", function()
       restores = true,
     }
     assert.same({ {}, seeds }, { found.violations, found.sums.seeds })
+    if not depth.is_deep then return end
     assert.is_true(found.sums["coverage.sql_restored"] > 0)
     assert.is_true(found.sums["coverage.sql_queued"] > 0, "commands go on during a long write")
   end)
@@ -50,7 +53,7 @@ describe("SQL tables under all faults #seeds", function()
     path = path .. ".lua"
     finally(function() os.remove(path) end)
     assert(io.open(path, "w")):write(changed):close()
-    for seed = 1, math.max(search.budget() // 100, 2) do
+    for seed = 1, depth(1, 20) do
       local result = sim.run { app = APP, deploy = path, seed = seed }
       assert(result.ok, sim.report(result))
     end

@@ -1,4 +1,5 @@
 -- Timers, expiry and the time in queries, on virtual time.
+local depth = require "support.depth"
 local search = require "search.sim.search"
 local sim = require "moonclave.sim"
 
@@ -222,9 +223,9 @@ describe("a cluster with timers", function()
   )
 end)
 
-describe("timers under all faults #seeds", function()
+describe("timers under all faults", function()
   it("do not run twice or early, are not lost, and no query goes back in time", function()
-    local seeds = math.max(search.budget() // 80, 1)
+    local seeds = depth(2, 25)
     local found =
       search.seeds { first = 1, last = seeds, app = "spec/search/sim/timed", divergence = true }
     assert.same({ {}, seeds }, { found.violations, found.sums.seeds })

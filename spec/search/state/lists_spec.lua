@@ -1,5 +1,6 @@
 -- Tests lists that lose and gain elements at both ends and in the middle (src/state/array.c). A
 -- caller must not be able to observe the ring buffer, its holes, or which keys are stored in it.
+local depth = require "support.depth"
 local state = require "native.state"
 local model = require "support.state_model"
 
@@ -214,12 +215,10 @@ local function play(seed)
 end
 
 describe("a list", function()
-  it("matches the model through random changes, rollbacks and snapshots", function()
-    for seed = 1, tonumber(os.getenv "MOONCLAVE_STATE_SEEDS") or 100 do
-      local ok, problem = xpcall(play, debug.traceback, seed)
-      assert(ok, ("seed %d: %s"):format(seed, problem))
-    end
-  end)
+  it(
+    "matches the model through random changes, rollbacks and snapshots",
+    function() depth.each_seed(depth(30, 100), play) end
+  )
 
   it("has the right keys and length while thousands of gaps open and close", function()
     math.randomseed(1)

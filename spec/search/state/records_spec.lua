@@ -1,5 +1,6 @@
 -- A record is stored in one of three forms: packed, as a record proxy, or as an ordinary table.
 -- These tests check that a caller cannot observe which form it has.
+local depth = require "support.depth"
 local state = require "native.state"
 local model = require "support.state_model"
 
@@ -68,14 +69,14 @@ end
 
 -- Returns a random node. Most are records; the others are slightly too large for a record, have
 -- mixed keys, or contain tables.
-local function random_node(depth)
-  local node, list, nests = model.node(chance(50)), chance(30), depth < 3 and chance(20)
+local function random_node(level)
+  local node, list, nests = model.node(chance(50)), chance(30), level < 3 and chance(20)
   for i = 1, chance(85) and random(0, 4) or random(14, 17) do
     local key = chance(3) and random(-1, 20)
       or list and i
       or i > 4 and "n" .. i
       or random_name()
-    node.values[key] = nests and i < 5 and random_node(depth + 1) or random_scalar()
+    node.values[key] = nests and i < 5 and random_node(level + 1) or random_scalar()
   end
   return model.fix_kinds(node)
 end
@@ -267,14 +268,17 @@ describe("records", function()
     "match the model in every form, through rollbacks, moves, snapshots and restores",
     function()
       local digest = 0
-      for seed = 1, math.max(60, tonumber(os.getenv "MOONCLAVE_STATE_SEEDS") or 0) do
-        local ok, result = xpcall(play, debug.traceback, seed)
-        assert(ok, ("seed %d: %s"):format(seed, result))
+      depth.each_seed(depth(12, 60), function(seed)
+        local result = play(seed)
         if seed <= 60 then digest = digest * 31 + result end
-      end
+      end)
+      if depth.is_replay then return end
       -- Nodes compare these hashes and reject commands by these counts, so a change of the digest
       -- is a change of the format.
-      assert.equal("164057913900252293", tostring(digest))
+      assert.equal(
+        depth.is_deep and "164057913900252293" or "3249321782121485545",
+        tostring(digest)
+      )
     end
   )
 

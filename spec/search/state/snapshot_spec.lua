@@ -1,5 +1,6 @@
 -- Tests that a snapshot which is written in steps, while the tree changes, encodes the tree as it
 -- was when the snapshot began, and that a restore rebuilds that tree from pieces of any size.
+local depth = require "support.depth"
 local state = require "native.state"
 local base = require "native.base"
 
@@ -16,20 +17,20 @@ local function random_key(few)
   return string.char(math.random(97, 122)):rep(math.random(0, 3)) .. (chance(30) and "\0" or "")
 end
 
-local function random_value(few, depth)
+local function random_value(few, level)
   local kind = math.random(8)
-  if kind == 1 and depth < 5 then
+  if kind == 1 and level < 5 then
     local made = {}
     for _ = 1, math.random(0, 6) do
-      made[random_key(few)] = random_value(few, depth + 1)
+      made[random_key(few)] = random_value(few, level + 1)
     end
     if next(made) == nil and chance(50) then return state.object {} end
     return made
   end
-  if kind == 2 and depth < 5 then
+  if kind == 2 and level < 5 then
     local list = {}
     for i = 1, math.random(0, 8) do
-      list[i] = random_value(few, depth + 1)
+      list[i] = random_value(few, level + 1)
     end
     return list
   end
@@ -128,7 +129,7 @@ end
 describe("a snapshot", function()
   it("encodes the tree as it was at the start, whatever changes in the meantime", function()
     local saved, max = 0, 0
-    for seed = 1, tonumber(os.getenv "MOONCLAVE_STATE_SEEDS") or 300 do
+    depth.each_seed(depth(30, 300), function(seed)
       math.randomseed(seed)
       local few = ({ 5, 30, 200 })[seed % 3 + 1]
       local tree = state.new()
@@ -159,12 +160,13 @@ describe("a snapshot", function()
         copy = restored(found, hash, function() return math.random(50) end)
         assert.equal(wanted, copy:encode())
       end
-    end
-    assert(saved > 10000, saved)
+    end)
+    if depth.is_replay then return end
+    assert(saved > depth(1000, 10000), saved)
   end)
 
   it("can be abandoned at any point", function()
-    for seed = 1, 60 do
+    for seed = 1, depth(20, 60) do
       math.randomseed(seed)
       local tree = state.new()
       for _ = 1, 10 do
@@ -393,7 +395,7 @@ describe("a restore", function()
       local restore = state.restore()
       if restore:feed(changed) then assert.is_nil((restore:finish(hash, state.new()))) end
     end
-    for seed = 1, 3000 do
+    for seed = 1, depth(1000, 3000) do
       local random = base.random(seed, 60, 256)
       local hostile = string.char(0x80 + random[1] % 32, table.unpack(random, 2, 60))
       local restore = state.restore()

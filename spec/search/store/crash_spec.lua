@@ -1,5 +1,6 @@
 -- Tests the store on a simulated disk that loses unsynced writes, by injecting a crash, an I/O
 -- error or a full disk at every file system call, one call per run.
+local depth = require "support.depth"
 local expect = require "support.expect"
 local support = require "support.store"
 local both = support.both(describe, setup, teardown)
@@ -58,7 +59,7 @@ both("a power cut at every write, sync, truncate and delete call", function()
   )
 
   it("loses nothing that was acknowledged if random unsynced sectors survive #extra", function()
-    for seed = 2, 9 do
+    for seed = 2, 1 + depth(1, 8) do
       assert.is_true(at_every_call("crash", seed, check "some") > 100)
     end
   end)
@@ -169,7 +170,7 @@ both("an I/O error at every call", function()
 
   it("stops the store, and all acknowledged writes survive a power cut", function()
     at_every_call("error", 21, check "all")
-    for seed = 22, 25 do
+    for seed = 22, 21 + depth(0, 4) do
       at_every_call("error", seed, check "some")
     end
   end)

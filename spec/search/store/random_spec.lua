@@ -1,8 +1,9 @@
 -- Runs the store for a long time on the same files, with every kind of disk fault in random order.
+local depth = require "support.depth"
 local support = require "support.store"
 local both = support.both(describe, setup, teardown)
 
-local SEEDS = tonumber(os.getenv("MOONCLAVE_STORE_SEEDS") or "100")
+local SEEDS = depth(10, 100)
 local ROUNDS = 80
 
 local function random_write(random, state)
@@ -104,11 +105,12 @@ end
 both("a store that runs long on a bad disk", function()
   it("keeps all acknowledged writes, and never mistakes a torn write for damage", function()
     local total = {}
-    for seed = 1, SEEDS do
+    depth.each_seed(SEEDS, function(seed)
       for name, count in pairs(live(seed)) do
         total[name] = (total[name] or 0) + count
       end
-    end
+    end)
+    if depth.is_replay then return end
     for _, name in ipairs { "crash", "error", "full", "read_error", "power_cut", "kill" } do
       assert.is_true(total[name] > SEEDS, name .. " happened " .. total[name] .. " times")
     end

@@ -1,5 +1,6 @@
 -- Workflows in simulated clusters, with api.lua.
 local apps = require "support.workflows"
+local depth = require "support.depth"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
@@ -103,7 +104,7 @@ describe("random workflows with unreliable workers", function()
     function() run(2, 4) end
   )
 
-  it("behave correctly in more seeds #extra", function() run(5, 10) end)
+  it("behave correctly in more seeds #extra", function() run(5, depth(10, 10)) end)
 end)
 
 describe("examples/orders", function()
@@ -214,7 +215,7 @@ describe("examples/orders", function()
       deploys = true,
     },
   } do
-    it(("with %s is caught"):format(row[1]), function()
+    it(("with %s is caught #extra"):format(row[1]), function()
       local copy <close> = shell.folder()
       local path = copy.path .. "/" .. row[2]
       shell.must("cp -r examples/orders/. %s", shell.quote(copy.path))

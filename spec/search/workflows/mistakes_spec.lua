@@ -1,5 +1,6 @@
 -- The simulator's workers (lua/moonclave/kit/sim/workers) accept the runner, and find each of the
 -- mistakes that are put into a copy of it.
+local depth = require "support.depth"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
@@ -36,7 +37,6 @@ local MISTAKES = {
     "return running.call.limited and",
     "return false and",
     "of limited .* overlaps",
-    tag = " #extra",
   },
   {
     "has one limit for all actions",
@@ -112,7 +112,7 @@ end
 
 describe("with workers that are slow, hang and die,", function()
   it("healthy work finishes, and a seed can be repeated", function()
-    for seed = 1, 3 do
+    for seed = 1, depth(1, 3) do
       local result = run(APP, seed, 3)
       assert(result.ok, sim.report(result))
       assert.equal(assert(result.trace_hash), run(APP, seed, 3).trace_hash)
@@ -121,7 +121,7 @@ describe("with workers that are slow, hang and die,", function()
 
   for _, row in ipairs(MISTAKES) do
     local mistake, file, right, wrong, expected = table.unpack(row)
-    it(("a runner that %s is caught%s"):format(mistake, row.tag or ""), function()
+    it(("a runner that %s is caught #extra"):format(mistake), function()
       local copy <close> = with_mistake(APP, file, right, wrong)
       local detail = first_violation(copy.path)
       if not (row.or_else and detail:find(row.or_else)) then

@@ -2,6 +2,7 @@
 -- and both commands on clusters of real processes, while clients write and while nodes are killed.
 local base = require "native.base"
 local cluster = require "support.cluster"
+local depth = require "support.depth"
 local expect = require "support.expect"
 local fake_nodes = require "support.fake_nodes"
 local formats = require "native.formats"
@@ -143,7 +144,7 @@ describe("a backup file", function()
 
   cluster.it("with a changed byte is reported as damaged, wherever the byte is", function()
     with_file(nil, function(path)
-      for at = 1, #GOLDEN, 13 do
+      for at = 1, #GOLDEN, depth.is_deep and 13 or 131 do
         if at ~= 5 then
           local byte = string.char(GOLDEN:byte(at) ~ 0x10)
           cluster.write_file(path, GOLDEN:sub(1, at - 1) .. byte .. GOLDEN:sub(at + 1))

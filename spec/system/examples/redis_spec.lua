@@ -1,5 +1,6 @@
 -- Compares examples/redis with a real Redis, and tests the behaviour that a comparison cannot show:
 -- expiry, scans during changes, blocking commands and costs.
+local depth = require "support.depth"
 package.path = "scripts/verify/?.lua;" .. package.path
 
 local base = require "native.base"
@@ -24,7 +25,7 @@ describe("compared with a real Redis, examples/redis", function()
     "gives the same replies to generated requests, except as COMMANDS.md lists",
     function()
       local pair <close> = pair_support.start()
-      for seed = 1, 28 do
+      for seed = 1, depth(7, 28) do
         assert.is_nil((select(2, compare.round(pair, seed, {}))))
       end
       assert.is_nil(

@@ -1,4 +1,5 @@
 -- The test kit, used as in the spec of an app.
+local depth = require "support.depth"
 local merged = require "support.merged"
 local sim = require "moonclave.sim"
 
@@ -380,8 +381,9 @@ end)
 
 describe("sim.check", function()
   it("runs seeds of an app", function()
-    local sums = sim.check("examples/kv", { seeds = 3, nodes = 3 })
-    assert.equal(3, sums.seeds)
+    local seeds = depth(1, 3)
+    local sums = sim.check("examples/kv", { seeds = seeds, nodes = 3 })
+    assert.equal(seeds, sums.seeds)
     assert.is_true(sums.steps > 0 and sums.requests > 0)
     assert.error_matches(
       function() sim.check("examples/kv", { sedes = 3 }) end,

@@ -1,5 +1,6 @@
 -- Lease reads (Ongaro §6.4.1), and reads at followers (§6.4). The known bugs are in bugs/reads.lua.
 local Cluster = require "support.raft.cluster"
+local depth = require "support.depth"
 local scenes = require "support.raft.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local MEMBERS = { "a", "b", "c" }
@@ -103,7 +104,7 @@ describe("a leader's lease", function()
   end)
 
   it("ends before another leader is elected, if clock drift is within its bound", function()
-    for seed = 1, 30 do
+    for seed = 1, depth(5, 30) do
       local slow, fast = 0.95, 1.05
       local c = Cluster.new {
         ids = { "a", "b", "c" },

@@ -1,3 +1,4 @@
+local depth = require "support.depth"
 local state = require "native.state"
 local model = require "support.state_model"
 
@@ -486,11 +487,11 @@ describe("the state tree, under random changes,", function()
     function() return state.null end,
   }
 
-  local function random_value(depth)
-    if depth < 4 and math.random(6) == 1 then
+  local function random_value(level)
+    if level < 4 and math.random(6) == 1 then
       local node = model.node(math.random(2) == 1)
       for _ = 1, math.random(0, 5) do
-        node.values[random_key(20)] = random_value(depth + 1)
+        node.values[random_key(20)] = random_value(level + 1)
       end
       return model.fix_kinds(node)
     end
@@ -586,7 +587,7 @@ describe("the state tree, under random changes,", function()
   end
 
   it("matches the model through commits and rollbacks", function()
-    for seed = 1, 40 do
+    for seed = 1, depth(9, 40) do
       math.randomseed(seed)
       local few = ({ 5, 30, 300 })[seed % 3 + 1]
       local tree, world = state.new(), model.node(true)

@@ -1,5 +1,6 @@
 -- Tests snapshot files, the switch to a new snapshot, and the compaction of the log, with crashes
 -- between any two steps, damaged files and a full disk.
+local depth = require "support.depth"
 local expect = require "support.expect"
 local merged = require "support.merged"
 local support = require "support.store"
@@ -292,7 +293,7 @@ support.both(describe, setup, teardown)("a series of snapshots and compactions",
       end
     end
     assert.is_true(at_every_call("crash", 1, check "all") > 150)
-    for seed = 2, 6 do
+    for seed = 2, 1 + depth(1, 5) do
       at_every_call("crash", seed, check "some")
     end
   end)

@@ -1,8 +1,9 @@
 -- api.tasks on real nodes: where and when they run, and that a stale leader's task changes nothing.
 local cluster = require "support.cluster"
+local depth = require "support.depth"
 
 -- Extra time for which a paused leader stays paused.
-local PAUSE_MS = tonumber(os.getenv "MOONCLAVE_PAUSE_MS") or 0
+local PAUSE_MS = depth(0, 1000) -- how long a leader stays paused after it has been replaced
 
 local FSM = [[return {
   init = function() return { notes = {} } end,

@@ -1,6 +1,7 @@
 -- Clients send requests to every node while nodes are killed and paused. Their history is then
 -- checked for linearizability.
 local cluster = require "support.cluster"
+local depth = require "support.depth"
 local generator = require "support.generator"
 local linearizable = require "moonclave.kit.linearizable"
 local outcome_of = require("support.history").outcome_of
@@ -70,7 +71,7 @@ local function faults(c, random, rounds, enough)
 end
 
 describe("the client history while nodes are killed and paused", function()
-  for _, seed in ipairs { 1, 2 } do
+  for seed = 1, depth(1, 2) do
     cluster.it("is linearizable (seed " .. seed .. ")", function()
       local c <close> = cluster.started {
         flags = {

@@ -2,11 +2,12 @@
 -- and use their sessions and idempotency keys on every node.
 local base = require "native.base"
 local cluster = require "support.cluster"
+local depth = require "support.depth"
 local uv = require "luv"
 
 local FLAGS = { "--election-timeout-ms=600", "--heartbeat-ms=100", "--request-timeout-ms=2000" }
 local COUNTER = uv.cwd() .. "/examples/counter.lua"
-local KILLS = 5
+local KILLS = depth(2, 5)
 
 local function counter(flags)
   local all = { table.unpack(FLAGS) }

@@ -1,10 +1,8 @@
--- Flips single bits at random places in the SQL file of one real node. MOONCLAVE_FLIPS sets their
--- number, and prints a summary; MOONCLAVE_FLIPS_SEED chooses other places.
+-- Flips single bits at random places in the SQL file of one real node.
 local cluster = require "support.cluster"
+local depth = require "support.depth"
 local pages = require "support.pages"
 
-local FLIPS = math.tointeger(os.getenv "MOONCLAVE_FLIPS")
-local SEED = math.tointeger(os.getenv "MOONCLAVE_FLIPS_SEED") or 1
 local ROWS = 1000
 -- `fill` always writes the same rows, so every correct answer is the same.
 local FSM = [[
@@ -111,8 +109,8 @@ describe("a flipped bit in the SQL file of a node #extra", function()
     assert.equal(3 * ROWS + 1, select(2, right_rows:gsub("\n", "")))
     await_sound "n3"
 
-    local random = SEED
-    for round = 1, FLIPS or #uses do
+    local random, flips = 1, depth(#uses, #uses)
+    for round = 1, flips do
       local use, stops, before = (round - 1) % #uses + 1, round % 3 == 1, times_set_aside()
       if use == COPY then
         stops = false
@@ -150,16 +148,15 @@ describe("a flipped bit in the SQL file of a node #extra", function()
       assert(name == "n1" or not c:log(name):find "wrong checksum", c:log(name))
     end
     assert.is_true(counts.found > 0)
-    if not FLIPS then return end
     print(
-      ("\n%d flips: %d found and repaired with a copy, %d overwritten before any read"):format(
-        FLIPS,
+      ("    %d flips: %d found and repaired with a copy, %d overwritten before any read"):format(
+        flips,
         counts.found,
-        FLIPS - counts.found
+        flips - counts.found
       )
     )
     print(
-      ("%d answers and %d backups were right, %d backups failed, no damaged page was sent"):format(
+      ("    %d answers and %d backups were right, %d backups failed, no damaged page was sent"):format(
         counts.answers,
         counts.backups,
         counts.failed_backups

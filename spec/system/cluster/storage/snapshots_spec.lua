@@ -1,6 +1,7 @@
 -- Snapshots of real nodes. They keep the log short and restarts fast, bring back a node that has
 -- fallen too far behind, and can be requested. Killing a node during any of this loses nothing.
 local cluster = require "support.cluster"
+local depth = require "support.depth"
 local expect = require "support.expect"
 local uv = require "luv"
 
@@ -327,7 +328,7 @@ describe("snapshots of real nodes", function()
         enough = function() return over end,
         meanwhile = function()
           local ok, problem = xpcall(function()
-            for round = 1, 12 do
+            for round = 1, depth(6, 12) do
               local victim = c.names[round % 3 + 1]
               cluster.eventually(victim .. " takes snapshots", function()
                 local taken = number(c, victim, "snapshots_taken")

@@ -1,6 +1,7 @@
 -- Tests the rules of sessions and idempotency keys (exactly-once execution) without a host.
 -- requests/retry_spec.lua tests them with hosts that lose their leaders.
 local base = require "native.base"
+local depth = require "support.depth"
 local expect = require "support.expect"
 local sessions = require "native.sessions"
 
@@ -571,7 +572,7 @@ describe("encoded sessions", function()
       session_bytes_max = 65536,
     }
     local kinds = {}
-    for seed = 1, 60 do
+    for seed = 1, depth(12, 60) do
       math.randomseed(seed)
       local random, clock, index = math.random, 10000, 100
       local machines = { sessions.new(settings) }
@@ -607,7 +608,7 @@ describe("encoded sessions", function()
       "overloadedfalse",
       "overloadednil",
     } do
-      assert.is_true((kinds[kind] or 0) > 20, kind .. ": " .. tostring(kinds[kind]))
+      assert.is_true((kinds[kind] or 0) > depth(4, 20), kind .. ": " .. tostring(kinds[kind]))
     end
   end)
 

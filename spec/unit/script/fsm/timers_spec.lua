@@ -1,4 +1,5 @@
 -- Timers and expiries in one machine.
+local depth = require "support.depth"
 local fsm = require "native.machine"
 
 local INIT = { time = 1000 }
@@ -287,7 +288,7 @@ describe("an expiry", function()
         )
       end
       local time = 1000
-      while time < 3500 do
+      while time < 1000 + depth(500, 2500) do
         local hash, began, other = machine:snapshot_begin(), time, fsm.new()
         other:restore_begin(bundle(SHUFFLE), INIT)
         repeat
