@@ -7,7 +7,7 @@ local function make(target)
 end
 
 describe("the source", function()
-  it("passes luacheck", function() make "lint-lua" end)
+  it("passes luacheck #extra", function() make "lint-lua" end)
 
   it("passes cppcheck #extra", function() make "lint-c" end)
 

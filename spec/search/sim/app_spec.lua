@@ -119,7 +119,7 @@ function fsm.commands.append(state, command, ctx)
     end
   )
 
-  it("finds an app that violates an invariant, and names the invariant", function()
+  it("finds an app that violates an invariant, and names the invariant #extra", function()
     local folder = app {
       ["sim.lua"] = example_sim,
       ["fsm.lua"] = function(text)
@@ -282,11 +282,13 @@ describe("a sim.lua", function()
     end)
   end
 
-  it("can require files of its folder, and keeps no data from one run to the next", function()
-    local folder = app {
-      ["fsm.lua"] = fsm,
-      ["shapes.lua"] = "return { key = function() return 'k' end }",
-      ["sim.lua"] = [[
+  it(
+    "can require files of its folder, and keeps no data from one run to the next #extra",
+    function()
+      local folder = app {
+        ["fsm.lua"] = fsm,
+        ["shapes.lua"] = "return { key = function() return 'k' end }",
+        ["sim.lua"] = [[
 local shapes = require "shapes"
 local asked = 0
 return {
@@ -296,27 +298,28 @@ return {
   end },
   queries = { get = function() return { key = "k" } end },
 }]],
-    }
-    local function hashes()
-      local pipe = assert(
-        io.popen(
-          ([[lua5.4 -e 'local sim = require "moonclave.sim"
+      }
+      local function hashes()
+        local pipe = assert(
+          io.popen(
+            ([[lua5.4 -e 'local sim = require "moonclave.sim"
         for _, seed in ipairs { 1, 2, 1, 2 } do print(sim.run({ app = "%s", seed = seed }).trace_hash) end' 2>&1]]):format(
-            folder
+              folder
+            )
           )
         )
-      )
-      local list = {}
-      for line in pipe:lines() do
-        list[#list + 1] = line
+        local list = {}
+        for line in pipe:lines() do
+          list[#list + 1] = line
+        end
+        pipe:close()
+        return list
       end
-      pipe:close()
-      return list
+      local list = hashes()
+      assert.equal(4, #list)
+      assert.same({ list[1], list[2] }, { list[3], list[4] })
+      assert.not_equal(list[1], list[2])
+      assert.same(list, hashes())
     end
-    local list = hashes()
-    assert.equal(4, #list)
-    assert.same({ list[1], list[2] }, { list[3], list[4] })
-    assert.not_equal(list[1], list[2])
-    assert.same(list, hashes())
-  end)
+  )
 end)

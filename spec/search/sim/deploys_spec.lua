@@ -45,7 +45,8 @@ describe("deploys under all faults", function()
   end)
 
   it(
-    "keep every invariant during restores, and when a deploy crashes each node that tries it",
+    "keep every invariant during restores, "
+      .. "and when a deploy crashes each node that tries it #extra",
     function()
       local few = depth(8, 9)
       assert.is_true(
@@ -57,14 +58,14 @@ describe("deploys under all faults", function()
     end
   )
 
-  it("keep every invariant on the real store, and with a Lua state machine", function()
+  it("keep every invariant on the real store, and with a Lua state machine #extra", function()
     local few = depth(4, 4)
     assert.is_true(all({ first = 1, last = few, disk = "sqlite" })["coverage.deploys_done"] > 0)
     local sums = all { first = 1, last = few, machine = "lua", app = "spec/search/sim/app" }
     assert.is_true(sums["coverage.deploys_done"] > 0 and sums["coverage.deploys_failed"] > 0)
   end)
 
-  it("can be turned off or on for a seed with the option `deploys`", function()
+  it("can be turned off or on for a seed with the option `deploys` #extra", function()
     local with, without =
       sim.run { seed = 3, deploys = true }, sim.run { seed = 3, deploys = false }
     assert.are.equal(0, without.coverage.deploys_asked)
@@ -193,7 +194,7 @@ describe("an app's next version", function()
   )
 
   it(
-    "violates the app's invariant, with a short schedule, if its migrate loses data",
+    "violates the app's invariant, with a short schedule, if its migrate loses data #extra",
     function()
       local code, text = try(
         second "state.counts[name] = { n = count > 2 and count - 1 or count }",

@@ -45,7 +45,7 @@ describe("restores of backups", function()
     end
   end)
 
-  it("keep every invariant on the real store, and with a Lua state machine", function()
+  it("keep every invariant on the real store, and with a Lua state machine #extra", function()
     local few = depth(4, 10)
     assert.is_true(
       all({ first = 1, last = few, disk = "sqlite", restores = true })["coverage.restores_begun"]
@@ -60,7 +60,7 @@ describe("restores of backups", function()
     })["coverage.restores_begun"] > 0)
   end)
 
-  it("happen only with the option `restores`", function()
+  it("happen only with the option `restores` #extra", function()
     local without, with = sim.run { seed = 3 }, sim.run { seed = 3, restores = true }
     assert.are.equal(0, without.coverage.restores_begun)
     assert.is_true(with.coverage.restores_begun > 0)

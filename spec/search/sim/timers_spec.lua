@@ -202,7 +202,8 @@ describe("a cluster with timers", function()
   end)
 
   it(
-    "runs 100,000 timers of one millisecond identically on all nodes, even if a node crashes",
+    "runs 100,000 timers of one millisecond identically on all nodes, "
+      .. "even if a node crashes #extra",
     function()
       local due, term = c:query "time" + 1000, status().term
       local victim = c:leader() == "n1" and "n2" or "n1"

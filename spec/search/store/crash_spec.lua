@@ -64,20 +64,23 @@ both("a power cut at every write, sync, truncate and delete call", function()
     end
   end)
 
-  it("loses nothing if only the process dies, and recovery syncs what it finds", function()
-    at_every_call("crash", 10, function(disk, story, done, s, _, context)
-      disk:kill()
-      if s then s:close() end
-      local again, code, text = support.open(disk)
-      assert(again, context .. ": " .. tostring(code) .. " " .. tostring(text))
-      local found = support.assert_one_of(again, context, support.states(story, done))
-      disk:power_cut("all")
-      again:close()
-      local third = assert(support.open(disk))
-      support.assert_one_of(third, context .. ", then a cut", found)
-      third:close()
-    end)
-  end)
+  it(
+    "loses nothing if only the process dies, and recovery syncs what it finds #extra",
+    function()
+      at_every_call("crash", 10, function(disk, story, done, s, _, context)
+        disk:kill()
+        if s then s:close() end
+        local again, code, text = support.open(disk)
+        assert(again, context .. ": " .. tostring(code) .. " " .. tostring(text))
+        local found = support.assert_one_of(again, context, support.states(story, done))
+        disk:power_cut("all")
+        again:close()
+        local third = assert(support.open(disk))
+        support.assert_one_of(third, context .. ", then a cut", found)
+        third:close()
+      end)
+    end
+  )
 
   it("loses nothing if the recovery also crashes, at any of its calls #extra", function()
     local story = support.story()
@@ -330,33 +333,36 @@ both("a full disk at every write", function()
     assert.is_true(rejected > 30)
   end)
 
-  it("leaves no trace of the rejected write, even if the process dies at once", function()
-    local story = support.story()
-    for _, ending in ipairs { "kill", "all", "some" } do
-      local call, rejected = 0, 0
-      repeat
-        call = call + 1
-        local disk = support.disk(call)
-        disk:fail("full", call)
-        local done, s, code = support.play(disk, story)
-        if code == "disk_full" and s then
-          rejected = rejected + 1
-          if ending == "kill" then
-            disk:kill()
-          else
-            disk:power_cut(ending)
+  it(
+    "leaves no trace of the rejected write, even if the process dies at once #extra",
+    function()
+      local story = support.story()
+      for _, ending in ipairs { "kill", "all", "some" } do
+        local call, rejected = 0, 0
+        repeat
+          call = call + 1
+          local disk = support.disk(call)
+          disk:fail("full", call)
+          local done, s, code = support.play(disk, story)
+          if code == "disk_full" and s then
+            rejected = rejected + 1
+            if ending == "kill" then
+              disk:kill()
+            else
+              disk:power_cut(ending)
+            end
+            s:close()
+            local again = assert(support.open(disk))
+            support.assert_one_of(again, "full at call " .. call, (support.states(story, done)))
+            again:close()
+          elseif s then
+            s:close()
           end
-          s:close()
-          local again = assert(support.open(disk))
-          support.assert_one_of(again, "full at call " .. call, (support.states(story, done)))
-          again:close()
-        elseif s then
-          s:close()
-        end
-      until disk:counts() < call
-      assert.is_true(rejected > 20)
+        until disk:counts() < call
+        assert.is_true(rejected > 20)
+      end
     end
-  end)
+  )
 
   it("neither stops nor corrupts the store if the disk stays full for a long time", function()
     local disk = support.disk(5)

@@ -384,7 +384,7 @@ describe("a node whose archiver has stopped", function()
   end
 
   cluster.it(
-    "keeps the entries that the archive lacks, after a restart on a small disk",
+    "keeps the entries that the archive lacks, after a restart on a small disk #extra",
     function()
       follow()
       wait_for_archive()
@@ -651,7 +651,7 @@ describe("an archive with three snapshots and three log files", function()
   local function index_of(name) return tonumber(name:match "%d+") end
 
   cluster.it(
-    "is searched for a key from its oldest snapshot, or within --from and --to",
+    "is searched for a key from its oldest snapshot, or within --from and --to #extra",
     function()
       follow()
       wait_for_archive()

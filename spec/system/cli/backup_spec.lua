@@ -364,68 +364,71 @@ describe("backup and restore", function()
     end
   )
 
-  cluster.it("stay atomic when the client or the leader is killed during a restore", function()
-    local c <close> = cluster.started {
-      flags = flags("--entry-bytes-max=2048", "--snapshot-log-bytes=300000"),
-    }
-    for i = 1, 200 do
-      put(c, "n1", "k" .. i, ("x"):rep(1800))
-    end
-    local path = c.folder .. "/kv.backup"
-    assert.equal(0, (moonclave("backup", path, "--addr", c:address "n2")))
-    put(c, "n1", "late", "1")
-    local function begun()
-      return cluster.eventually("a part of it is there", function()
-        local staged = tonumber(field(c, follower_of(c, c:leader()), "staged"))
-        return staged and staged > 20000
-      end)
-    end
+  cluster.it(
+    "stay atomic when the client or the leader is killed during a restore #extra",
+    function()
+      local c <close> = cluster.started {
+        flags = flags("--entry-bytes-max=2048", "--snapshot-log-bytes=300000"),
+      }
+      for i = 1, 200 do
+        put(c, "n1", "k" .. i, ("x"):rep(1800))
+      end
+      local path = c.folder .. "/kv.backup"
+      assert.equal(0, (moonclave("backup", path, "--addr", c:address "n2")))
+      put(c, "n1", "late", "1")
+      local function begun()
+        return cluster.eventually("a part of it is there", function()
+          local staged = tonumber(field(c, follower_of(c, c:leader()), "staged"))
+          return staged and staged > 20000
+        end)
+      end
 
-    -- The client of the restore dies. Nothing has changed, and snapshots and other restores are
-    -- rejected until this one is cancelled.
-    local process =
-      cluster.process(cluster.program, { "restore", path, "--addr", c:address "n2", "--yes" })
-    begun()
-    cluster.signal(process, "sigkill")
-    cluster.wait(process)
-    os.remove(process.log)
-    assert.equal("1", get(c, "n1", "late"))
-    local text = expect.exit(1, moonclave("restore", path, "--addr", c:address "n1", "--yes"))
-    assert.matches("another restore is under way", text)
-    text = expect.exit(1, moonclave("backup", c.folder .. "/other", "--addr", c:address "n1"))
-    assert.matches("a backup is being restored.*`moonclave restore %-%-abort`", text)
-    assert.is_nil(uv.fs_stat(c.folder .. "/other.partial"))
-    text = expect.exit(1, moonclave("snapshot", "--addr", c:address "n1"))
-    assert.matches("a backup is being restored.*`moonclave restore %-%-abort`", text)
-    text = expect.exit(0, moonclave("restore", "--abort", "--addr", c:address "n1"))
-    assert.matches("is cancelled: nothing has changed", text)
-    assert.equal(1, (moonclave("restore", "--abort", "--addr", c:address "n1")))
+      -- The client of the restore dies. Nothing has changed, and snapshots and other restores are
+      -- rejected until this one is cancelled.
+      local process =
+        cluster.process(cluster.program, { "restore", path, "--addr", c:address "n2", "--yes" })
+      begun()
+      cluster.signal(process, "sigkill")
+      cluster.wait(process)
+      os.remove(process.log)
+      assert.equal("1", get(c, "n1", "late"))
+      local text = expect.exit(1, moonclave("restore", path, "--addr", c:address "n1", "--yes"))
+      assert.matches("another restore is under way", text)
+      text = expect.exit(1, moonclave("backup", c.folder .. "/other", "--addr", c:address "n1"))
+      assert.matches("a backup is being restored.*`moonclave restore %-%-abort`", text)
+      assert.is_nil(uv.fs_stat(c.folder .. "/other.partial"))
+      text = expect.exit(1, moonclave("snapshot", "--addr", c:address "n1"))
+      assert.matches("a backup is being restored.*`moonclave restore %-%-abort`", text)
+      text = expect.exit(0, moonclave("restore", "--abort", "--addr", c:address "n1"))
+      assert.matches("is cancelled: nothing has changed", text)
+      assert.equal(1, (moonclave("restore", "--abort", "--addr", c:address "n1")))
 
-    -- The leader dies, and the client does not even notice.
-    local follower = follower_of(c, c:leader())
-    process = cluster.process(
-      cluster.program,
-      { "restore", path, "--addr", c:address(follower), "--yes" }
-    )
-    begun()
-    local leader = c:leader()
-    c:kill(leader)
-    assert.equal(0, (cluster.wait(process)), cluster.read_file(process.log))
-    os.remove(process.log)
-    local rest = follower_of(c, leader)
-    assert.is_nil(get(c, rest, "late"))
-    assert.equal(("x"):rep(1800), get(c, rest, "k200"))
-    c:start(leader)
-    one_state(c)
-    cluster.eventually(
-      "a snapshot",
-      function() return tonumber(field(c, leader, "taken") or "0") end
-    )
-    assert.equal(("x"):rep(1800), get(c, leader, "k1"))
-  end)
+      -- The leader dies, and the client does not even notice.
+      local follower = follower_of(c, c:leader())
+      process = cluster.process(
+        cluster.program,
+        { "restore", path, "--addr", c:address(follower), "--yes" }
+      )
+      begun()
+      local leader = c:leader()
+      c:kill(leader)
+      assert.equal(0, (cluster.wait(process)), cluster.read_file(process.log))
+      os.remove(process.log)
+      local rest = follower_of(c, leader)
+      assert.is_nil(get(c, rest, "late"))
+      assert.equal(("x"):rep(1800), get(c, rest, "k200"))
+      c:start(leader)
+      one_state(c)
+      cluster.eventually(
+        "a snapshot",
+        function() return tonumber(field(c, leader, "taken") or "0") end
+      )
+      assert.equal(("x"):rep(1800), get(c, leader, "k1"))
+    end
+  )
 
   cluster.it(
-    "keep a snapshot while a client reads it, even after newer ones are taken",
+    "keep a snapshot while a client reads it, even after newer ones are taken #extra",
     function()
       local c <close> = cluster.started {
         nodes = 1,
@@ -515,7 +518,7 @@ describe("backup and restore", function()
   )
 
   cluster.it(
-    "fail on a node that restarted with a full disk, instead of omitting its log",
+    "fail on a node that restarted with a full disk, instead of omitting its log #extra",
     function()
       if not shim.library() then
         return pending "no C compiler to make the preloaded library with"

@@ -668,7 +668,7 @@ describe("moonclave bench", function()
   end)
 
   cluster.it(
-    "writes every key before it reads any, and reports reads and writes separately",
+    "writes every key before it reads any, and reports reads and writes separately #extra",
     function()
       local written, early = {}, 0
       local node <close> = fake_node(function(method, params)

@@ -243,7 +243,7 @@ describe("moonclave deploy", function()
     assert.matches(("x"):rep(300) .. '!.*"more":false', printed)
   end)
 
-  it("says how long commands will wait if the migration is slow", function()
+  it("says how long commands will wait if the migration is slow #extra", function()
     local slow = app(2, "function fsm.migrate(state) for _ = 1, 6e7 do end return state end")
     local printed = expect.exit(0, deploy(slow, "--dry-run"))
     assert.matches(
@@ -301,7 +301,7 @@ describe("moonclave deploy", function()
     end
   )
 
-  it("rejects a version in which recent commands from the log always fail", function()
+  it("rejects a version in which recent commands from the log always fail #extra", function()
     local before = hash()
     local function put(body)
       return "function fsm.commands.put(state, command)\n  " .. body .. "\nend"
@@ -429,7 +429,7 @@ fsm.rollback = { [3] = %s }]]):format(undo)
     assert.matches('"deployed":true.*"index":%d+.*"version":{"from":2,"to":1}', printed)
   end)
 
-  it("checks all pending timers, and tries some of them", function()
+  it("checks all pending timers, and tries some of them #extra", function()
     local LATER = [[
 function fsm.commands.later(_, _, ctx) for i = 1, 50 do ctx.after(1e9, "remind", { who = i }) end end
 function fsm.commands.%s(_, command, ctx) assert(ctx.timer and ctx.due == ctx.time) return %s end

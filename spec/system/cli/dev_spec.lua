@@ -113,7 +113,7 @@ describe("moonclave dev", function()
     end)
   end)
 
-  cluster.it("shows each kind of error with its source line", function()
+  cluster.it("shows each kind of error with its source line #extra", function()
     session(function(author)
       author.edit(
         "fsm.lua",
@@ -150,7 +150,7 @@ describe("moonclave dev", function()
   end)
 
   cluster.it(
-    "starts and reloads with a secret in its config, and has a REPL that kills nodes",
+    "starts and reloads with a secret in its config, and has a REPL that kills nodes #extra",
     function()
       session(function(author)
         shell.must("cd '%s' && umask 077 && '%s' secret >secret", author.folder, shell.program)
@@ -184,7 +184,7 @@ describe("moonclave dev", function()
   )
 
   cluster.it(
-    "keeps the state in --data, and deploys changed files unless --no-reload",
+    "keeps the state in --data, and deploys changed files unless --no-reload #extra",
     function()
       session(function(author)
         local function save(factor)

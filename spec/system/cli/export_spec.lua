@@ -158,7 +158,7 @@ describe("a cluster's state", function()
     assert.equal('[[1],[[1],[],{"1":1}]]', eval "json(append{})")
   end)
 
-  it("is imported without its pending timers only on request", function()
+  it("is imported without its pending timers only on request #extra", function()
     local timer = eval "remind{}"
     local lines = must(run "export")
     eval(("forget{ timer = %s }"):format(timer), "fill{ count = 1 }")
@@ -172,7 +172,7 @@ describe("a cluster's state", function()
     must(import(lines, "--table=items"))
   end)
 
-  it("does not lose a module's timers silently when its table is imported", function()
+  it("does not lose a module's timers silently when its table is imported #extra", function()
     eval "fill{ count = 1 }"
     local timer = eval 'remind{ command = "items.wake" }'
     local whole, part = must(run "export"), must(run("export", "--table=items"))
@@ -218,18 +218,21 @@ describe("a cluster's state", function()
     assert.equal(lines, export [=[--table=["\b\127"]]=])
   end)
 
-  it("can import an inner table that the export holds within an outer table's line", function()
-    eval "odd{}"
-    local wanted = export "--table=odd.keys[7]"
-    must(import '{"path":["odd","keys"],"value":{"$pairs":[[7,["changed"]],[8,"kept"]]}}')
-    assert.equal(
-      "replaces: state.odd.keys[7], which has 1 key\n",
-      complaint(0, import(ODD, "--table=odd.keys[7]"))
-    )
-    assert.equal(wanted, export "--table=odd.keys[7]")
-    assert.equal("kept\nnil", eval "state.odd.keys[8], state.odd.keys[-1]")
-    assert.matches("has no lines to import", complaint(1, import(ODD, "--table=odd.keys[8]")))
-  end)
+  it(
+    "can import an inner table that the export holds within an outer table's line #extra",
+    function()
+      eval "odd{}"
+      local wanted = export "--table=odd.keys[7]"
+      must(import '{"path":["odd","keys"],"value":{"$pairs":[[7,["changed"]],[8,"kept"]]}}')
+      assert.equal(
+        "replaces: state.odd.keys[7], which has 1 key\n",
+        complaint(0, import(ODD, "--table=odd.keys[7]"))
+      )
+      assert.equal(wanted, export "--table=odd.keys[7]")
+      assert.equal("kept\nnil", eval "state.odd.keys[8], state.odd.keys[-1]")
+      assert.matches("has no lines to import", complaint(1, import(ODD, "--table=odd.keys[8]")))
+    end
+  )
 
   it("is not replaced without a warning if an import has many tables", function()
     local lines = ("abcdefghij"):gsub(".", '{"path":["%0"],"value":1}\n')
@@ -287,7 +290,7 @@ describe("a cluster's state", function()
   end)
 
   it(
-    "is unchanged by a long file, whose first invalid line is the one that is named",
+    "is unchanged by a long file, whose first invalid line is the one that is named #extra",
     function()
       local before, wrong = records(1, 1000) .. " \r\n\n" .. records(1001, 2000), '{"path":1}\n'
       for lines, why in pairs {
@@ -361,24 +364,30 @@ describe("a cluster's state", function()
     assert.same({ 0, "3" }, { code, eval "count(state.items)" })
   end)
 
-  it("rejects a path without a table before it imports anything, also in a dry run", function()
-    local first = records(1, 1) .. '{"path":["new"],"value":{"a":{},"n":1}}\n'
-    for keys, name in pairs {
-      ['"itmes"'] = "state.itmes",
-      ['"new","b"'] = "state.new.b",
-      ['"new","n"'] = "state.new.n",
-      ['"items","k00001","n"'] = "state.items.k00001.n",
-    } do
-      for _, flag in ipairs { "--dry-run", "--mode=replace" } do
-        local text =
-          complaint(1, import(first .. ('{"path":[%s,"x"],"value":1}'):format(keys), flag))
-        assert.matches("line 3: " .. name .. " is not a table.*Nothing was imported", text)
+  it(
+    "rejects a path without a table before it imports anything, also in a dry run #extra",
+    function()
+      local first = records(1, 1) .. '{"path":["new"],"value":{"a":{},"n":1}}\n'
+      for keys, name in pairs {
+        ['"itmes"'] = "state.itmes",
+        ['"new","b"'] = "state.new.b",
+        ['"new","n"'] = "state.new.n",
+        ['"items","k00001","n"'] = "state.items.k00001.n",
+      } do
+        for _, flag in ipairs { "--dry-run", "--mode=replace" } do
+          local text =
+            complaint(1, import(first .. ('{"path":[%s,"x"],"value":1}'):format(keys), flag))
+          assert.matches("line 3: " .. name .. " is not a table.*Nothing was imported", text)
+        end
       end
+      local mistyped = '{"path":["itmes","x"],"value":1}'
+      assert.matches(
+        "state.itmes",
+        complaint(1, import(mistyped, "--mode=missing", "--dry-run"))
+      )
+      must(import(first .. '{"path":["new","a","x"],"value":1}'))
     end
-    local mistyped = '{"path":["itmes","x"],"value":1}'
-    assert.matches("state.itmes", complaint(1, import(mistyped, "--mode=missing", "--dry-run")))
-    must(import(first .. '{"path":["new","a","x"],"value":1}'))
-  end)
+  )
 
   it("is not overwritten by an import without a note in the dry run", function()
     assert.not_matches("overwrites", complaint(0, import(records(1, 2))))
@@ -388,22 +397,25 @@ describe("a cluster's state", function()
     )
   end)
 
-  it("has exactly the lines before a rejected one, and --from resumes the import", function()
-    local lines = '{"path":["gone"],"value":{},"expires":1}\n'
-      .. records(1, 2999)
-      .. '{"path":["gone","a"],"value":1}\n'
-      .. records(3000, 3009)
-    assert.matches(
-      "line 3001: the state has no table at the key 'gone' of the path. The lines before "
-        .. "line 3001 are imported, and no others. To continue, add --from 3001",
-      complaint(1, import(lines)),
-      1,
-      true
-    )
-    assert.equal("2999", eval "count(state.items)")
-    assert.matches("^imported 10 lines", must(import(lines, "--from=3002")))
-    assert.equal("3009", eval "count(state.items)")
-  end)
+  it(
+    "has exactly the lines before a rejected one, and --from resumes the import #extra",
+    function()
+      local lines = '{"path":["gone"],"value":{},"expires":1}\n'
+        .. records(1, 2999)
+        .. '{"path":["gone","a"],"value":1}\n'
+        .. records(3000, 3009)
+      assert.matches(
+        "line 3001: the state has no table at the key 'gone' of the path. The lines before "
+          .. "line 3001 are imported, and no others. To continue, add --from 3001",
+        complaint(1, import(lines)),
+        1,
+        true
+      )
+      assert.equal("2999", eval "count(state.items)")
+      assert.matches("^imported 10 lines", must(import(lines, "--from=3002")))
+      assert.equal("3009", eval "count(state.items)")
+    end
+  )
 
   it("loses imported keys that have already expired, with their contents", function()
     assert.matches(
@@ -420,7 +432,7 @@ describe("a cluster's state", function()
     assert.equal('{"k00002":{"n":2}}', eval "json(state.items)")
   end)
 
-  it("is not imported beyond state_bytes_max", function()
+  it("is not imported beyond state_bytes_max #extra", function()
     local limit = eval "status().state_bytes_max"
     eval "config{ state_bytes_max = 1048576 }"
     local code, _, text =
@@ -440,7 +452,7 @@ describe("a cluster's state", function()
     end
   end)
 
-  it("has a log that shows what an import wrote", function()
+  it("has a log that shows what an import wrote #extra", function()
     local index = eval "status().applied_index + 1"
     must(import '{"path":["items","fig"],"value":7}')
     local function replay(...)
@@ -487,7 +499,7 @@ describe("a cluster's state", function()
     assert.matches("no_such_command", complaint(1, repl 'rpc("command/$import", { "\\x90" })'))
   end)
 
-  it("is not changed by a batch that `import` would never send", function()
+  it("is not changed by a batch that `import` would never send #extra", function()
     local hash = eval "status().state_hash"
     for _, batch in ipairs {
       "-1",
@@ -537,7 +549,7 @@ describe("a cluster's state", function()
     )
   end)
 
-  it("keeps its nulls in the REPL, locally and over the control socket", function()
+  it("keeps its nulls in the REPL, locally and over the control socket #extra", function()
     must(import '{"path":["items"],"value":{"a":null,"b":{"c":null,"d":[1,null]}}}')
     local wanted = '{"a":null,"b":{"c":null,"d":[1,null]}}'
     assert.equal(wanted .. "\ntrue", eval "json(state.items), state.items.a == null")
@@ -553,7 +565,7 @@ describe("a cluster's state", function()
     )
   end)
 
-  it("is given recent commands with their nulls intact in a deploy's dry run", function()
+  it("is given recent commands with their nulls intact in a deploy's dry run #extra", function()
     eval "echo{ inner = { a = null } }"
     shell.write(
       path "next.lua",
@@ -564,7 +576,7 @@ describe("a cluster's state", function()
   end)
 
   it(
-    "is suggested by the REPL for a mistyped name, locally and over the control socket",
+    "is suggested by the REPL for a mistyped name, locally and over the control socket #extra",
     function()
       assert.matches(
         "there is no name stat: did you mean state%?",
@@ -587,7 +599,7 @@ describe("a cluster's state", function()
     end
   )
 
-  it("can be exported and imported in the REPL, which has every CLI command", function()
+  it("can be exported and imported in the REPL, which has every CLI command #extra", function()
     local file = ("%q"):format(path "it's.jsonl")
     assert.matches(
       "imported 3 lines.*\n2$",
@@ -613,7 +625,7 @@ describe("a cluster's state", function()
     )
   end)
 
-  it("is explained by the REPL's help, which also searches the guide", function()
+  it("is explained by the REPL's help, which also searches the guide #extra", function()
     for word, wanted in pairs {
       restore = "usage: moonclave restore",
       ["client:command"] = "client:command(name, arguments",

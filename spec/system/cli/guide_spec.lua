@@ -27,24 +27,27 @@ end
 local TOPICS = sorted(shell.must("ls %s*/", GUIDE), "([%l-]+)%.md")
 
 describe("moonclave help", function()
-  it("lists and completes every topic, and shows it within the terminal's width", function()
-    local names, list, completion =
-      help "--topics", help "guide", help "--completion bash":match "'help 1'[^\n]*"
-    assert.same(TOPICS, sorted(names, "([%l-]+)\n"))
-    for name in names:gmatch "%S+" do
-      has(list, "\n  " .. name .. "  ")
-      has(completion, " " .. name)
-      local text = help(name, 72)
-      assert.equal(
-        shell.read(reader.path(name:match "[%l-]+$")):match "[^\n]*",
-        text:match "[^\n]*"
-      )
-      for line in text:gmatch "[^\n]+" do
-        -- code, or one long word
-        assert(utf8.len(line) <= 72 or line:find "^    " or not line:find "%S %S", line)
+  it(
+    "lists and completes every topic, and shows it within the terminal's width #extra",
+    function()
+      local names, list, completion =
+        help "--topics", help "guide", help "--completion bash":match "'help 1'[^\n]*"
+      assert.same(TOPICS, sorted(names, "([%l-]+)\n"))
+      for name in names:gmatch "%S+" do
+        has(list, "\n  " .. name .. "  ")
+        has(completion, " " .. name)
+        local text = help(name, 72)
+        assert.equal(
+          shell.read(reader.path(name:match "[%l-]+$")):match "[^\n]*",
+          text:match "[^\n]*"
+        )
+        for line in text:gmatch "[^\n]+" do
+          -- code, or one long word
+          assert(utf8.len(line) <= 72 or line:find "^    " or not line:find "%S %S", line)
+        end
       end
     end
-  end)
+  )
 
   it(
     "prefers a command to a topic of the same name, and refers to the topic",
@@ -72,7 +75,7 @@ describe("moonclave help", function()
     end
   end)
 
-  it("finds words of the guide, of the annotations and of the commands", function()
+  it("finds words of the guide, of the annotations and of the commands #extra", function()
     for words, wanted in pairs {
       cookie = "cookie",
       cors = "cors",

@@ -81,7 +81,7 @@ describe("the commands", function()
   end)
 
   it(
-    "of a group are listed if none is named, and have help under their short names too",
+    "of a group are listed if none is named, and have help under their short names too #extra",
     function()
       assert.is_truthy(groups.member and groups.repair)
       for group, subcommands in pairs(groups) do
@@ -215,7 +215,7 @@ describe("the commands", function()
     end)
   end
 
-  it("are suggested when a name is mistyped", function()
+  it("are suggested when a name is mistyped #extra", function()
     for _, name in ipairs(names) do
       if #name > 3 then
         local text = expect.exit(2, run(name .. "q"))

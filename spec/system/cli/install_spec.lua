@@ -188,28 +188,31 @@ describe("make install", function()
 end)
 
 describe("make install with DESTDIR", function()
-  it("stages a tree for a package, and removes files left by an earlier version", function()
-    local folder <close> = shell.folder()
-    local stage = folder.path .. "/stage"
-    installs("PREFIX=/opt/moon DESTDIR='%s'", stage)
-    local list = stage .. "/opt/moon/share/moonclave/installed.list"
-    local text = shell.read(list)
-    assert.is_nil(text:find(stage, 1, true))
-    assert.matches("\n/opt/moon/bin/moonclave\n", text, 1, true)
-    local unit = shell.read(stage .. "/opt/moon/lib/systemd/system/moonclave@.service")
-    assert.matches('\nExecStart="/opt/moon/bin/moonclave" start', unit, 1, true)
-    local before = shell.tree(stage)
-    -- An older version has left this file.
-    local old = "/opt/moon/share/lua/5.4/moonclave/old/"
-    shell.must("mkdir '%s%s'", stage, old)
-    shell.write(stage .. old .. "x.lua", "")
-    shell.write(list, ("%s%s\n%sx.lua\n"):format(text, old, old))
-    installs("PREFIX=/opt/moon DESTDIR='%s'", stage)
-    assert.same(before, shell.tree(stage))
-    assert.equal(text, shell.read(list))
-    assert.same({ 0, "" }, { make("uninstall", "PREFIX=/opt/moon DESTDIR='%s'", stage) })
-    assert.same({}, shell.tree(stage))
-  end)
+  it(
+    "stages a tree for a package, and removes files left by an earlier version #extra",
+    function()
+      local folder <close> = shell.folder()
+      local stage = folder.path .. "/stage"
+      installs("PREFIX=/opt/moon DESTDIR='%s'", stage)
+      local list = stage .. "/opt/moon/share/moonclave/installed.list"
+      local text = shell.read(list)
+      assert.is_nil(text:find(stage, 1, true))
+      assert.matches("\n/opt/moon/bin/moonclave\n", text, 1, true)
+      local unit = shell.read(stage .. "/opt/moon/lib/systemd/system/moonclave@.service")
+      assert.matches('\nExecStart="/opt/moon/bin/moonclave" start', unit, 1, true)
+      local before = shell.tree(stage)
+      -- An older version has left this file.
+      local old = "/opt/moon/share/lua/5.4/moonclave/old/"
+      shell.must("mkdir '%s%s'", stage, old)
+      shell.write(stage .. old .. "x.lua", "")
+      shell.write(list, ("%s%s\n%sx.lua\n"):format(text, old, old))
+      installs("PREFIX=/opt/moon DESTDIR='%s'", stage)
+      assert.same(before, shell.tree(stage))
+      assert.equal(text, shell.read(list))
+      assert.same({ 0, "" }, { make("uninstall", "PREFIX=/opt/moon DESTDIR='%s'", stage) })
+      assert.same({}, shell.tree(stage))
+    end
+  )
 end)
 
 describe("the commands in the guide install", function()
@@ -235,7 +238,7 @@ describe("the commands in the guide install", function()
     )
   end
 
-  cluster.it("from source", function()
+  cluster.it("from source #extra", function()
     types("make install", ":")
     types "eval"
   end)
@@ -247,7 +250,7 @@ describe("the commands in the guide install", function()
     return pending "the packages (they need Debian on x86-64, and no sanitizers)"
   end
 
-  cluster.it("the single-file program", function()
+  cluster.it("the single-file program #extra", function()
     expect.exit(
       0,
       cluster.execute(

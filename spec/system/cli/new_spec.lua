@@ -100,7 +100,7 @@ describe("moonclave new", function()
     assert.matches("^[^\n]*the test kit is missing[^\n]*run `make`[^\n]*\n$", text)
   end)
 
-  it("has its test kit after scripts/demo", function()
+  it("has its test kit after scripts/demo #extra", function()
     local build = shell.read "scripts/demo":match "(make %-j2[^>]*)>"
     local plan = shell.must("BUILD=build/unbuilt; %s --dry-run", build)
     assert.matches("/lua/moonclave/simcore.so", plan, 1, true)
@@ -150,7 +150,7 @@ describe("moonclave new", function()
   end)
 
   it(
-    "writes an app that passes `moonclave sim .`, which fails once the app is broken",
+    "writes an app that passes `moonclave sim .`, which fails once the app is broken #extra",
     function()
       local text = expect.exit(0, in_shop "moonclave sim . --seeds 6")
       assert.matches("sim: 6 seeds, 0 violations", text, 1, true)

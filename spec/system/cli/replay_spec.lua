@@ -316,7 +316,7 @@ describe("moonclave inspect replay", function()
     end
 
     cluster.it(
-      "survives a stop with a snapshot, a restart and a kill, and is not loaded by Raft",
+      "survives a stop with a snapshot, a restart and a kill, and is not loaded by Raft #extra",
       function()
         local zero, _ <close> = start { 10, 10 }, node
         add(30)
@@ -341,7 +341,7 @@ describe("moonclave inspect replay", function()
     )
 
     cluster.it(
-      "begins at the newest snapshot once the log after it exceeds history_bytes",
+      "begins at the newest snapshot once the log after it exceeds history_bytes #extra",
       function()
         -- With this election timeout, the node does not count as idle during the spec. It deletes
         -- files when it measures its disk, at intervals that are counted in heartbeats.
@@ -360,7 +360,7 @@ describe("moonclave inspect replay", function()
       end
     )
 
-    cluster.it("gives every state to at(), however often snapshots are taken", function()
+    cluster.it("gives every state to at(), however often snapshots are taken #extra", function()
       local zero, _ <close> = start { 10, 1, 1, 1, 1 }, node
       local every = "for i = %d, %d do assert(at(%d + i).prices[1] == i) end"
       expect.exit(

@@ -123,7 +123,7 @@ describe("the rockspec", function()
   end)
 end)
 
-describe("the rock", function()
+describe("the rock #extra", function()
   local folder, stage, tree
   -- luarocks installs into a folder of the rock, and then moves bin, lua and lib to where they are
   -- found.

@@ -92,7 +92,7 @@ describe("moonclave sim", function()
     )
   end)
 
-  it("gives the same results with any number of processes", function()
+  it("gives the same results with any number of processes #extra", function()
     local function steps(jobs)
       local _, output = run("sim examples/kv --seeds 5 --seed 40 --jobs " .. jobs)
       return output:match "^%d+ raft steps, %d+ requests"
@@ -102,7 +102,7 @@ describe("moonclave sim", function()
     assert.equal(one, steps(3))
   end)
 
-  it("can select faults, report the situations that occurred, and print JSON", function()
+  it("can select faults, report the situations that occurred, and print JSON #extra", function()
     local _, text = run "sim examples/kv --seeds 12 --faults disk-full,one_way --situations"
     assert.matches("\n%s+full_disks%s+[1-9]", text)
     assert.matches("\n%s+pauses%s+0\n", text)
@@ -165,7 +165,7 @@ describe("moonclave sim", function()
     assert.matches("\nsim: 1 seed, 0 violations", text, 1, true)
   end)
 
-  it("stops after --seeds although --minutes has time left", function()
+  it("stops after --seeds although --minutes has time left #extra", function()
     local began = os.time()
     local text = expect.exit(0, run "sim examples/counter.lua --minutes 1 --seeds 5")
     assert.matches("sim: 5 seeds", text, 1, true)

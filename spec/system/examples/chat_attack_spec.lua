@@ -158,7 +158,7 @@ local function use_chat(ann)
 end
 
 describe("the chat example under attack", function()
-  cluster.it("serves an honest user, and its logs and memory stay bounded", function()
+  cluster.it("serves an honest user, and its logs and memory stay bounded #extra", function()
     local c <close> = cluster.new { nodes = 1, app = "examples/chat" }
     local crowd <close> = sockets.crowd()
     start(c)

@@ -4,10 +4,14 @@ local reader = require "support.reader"
 local shell = require "support.shell"
 local uv = require "luv"
 
+-- The default run follows these pages, and `scripts/test --all` also the others.
+local QUICK = { README = true, tutorial = true, workflows = true, ["back-up"] = true }
+
 -- Follows one page, or several pages that continue each other's example.
 local function follows(...)
   local pages = { ... }
-  cluster.it(table.concat(pages, ", ") .. " print the output that it shows", function()
+  local tag = QUICK[pages[1]:match "([^/]+)%.md$"] and "" or " #extra"
+  cluster.it(table.concat(pages, ", ") .. " print the output that it shows" .. tag, function()
     cluster.in_folder(function(folder)
       assert(uv.fs_symlink(uv.cwd() .. "/examples", folder .. "/examples"))
       local someone <close> = reader.new(folder)

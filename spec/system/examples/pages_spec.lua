@@ -4,6 +4,8 @@ local cluster = require "support.cluster"
 local reader = require "support.reader"
 local uv = require "luv"
 
+local SLOW = { billing = true, redis = true, scheduler = true }
+
 describe("the commands of", function()
   cluster.it("the installation guide print the version that it describes", function()
     local someone <close> = reader.new(uv.cwd())
@@ -39,7 +41,8 @@ describe("the commands of", function()
     "mailer",
     "redis",
   } do
-    cluster.it(("the README of %s print the output that it shows"):format(name), function()
+    local title = ("the README of %s print the output that it shows"):format(name)
+    cluster.it(title .. (SLOW[name] and " #extra" or ""), function()
       local someone <close> = reader.new(uv.cwd())
       assert.is_true(someone:follow(("examples/%s/README.md"):format(name)) > 2)
     end)

@@ -357,7 +357,7 @@ describe("in a single state machine, examples/redis", function()
   end)
 
   it(
-    "scans a value with long strings in pages that fit a reply, regardless of COUNT",
+    "scans a value with long strings in pages that fit a reply, regardless of COUNT #extra",
     function()
       local long = ("x"):rep(200000)
       for i = 1, 100 do

@@ -14,7 +14,7 @@ describe("assert.linearizable", function()
 end)
 
 describe("the users of a sim.lua", function()
-  it("reach the app and the model, in `sim` and in `check`", function()
+  it("reach the app and the model, in `sim` and in `check` #extra", function()
     assert.matches(
       " 0 violations",
       shell.must("'%s' sim spec/support/inboxes --seeds 1", shell.program)

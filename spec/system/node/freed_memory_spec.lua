@@ -67,28 +67,31 @@ describe("a node", function()
     end
   )
 
-  cluster.it("frees the buffers in which it has sent a large command to other nodes", function()
-    if sanitized then return pending "the sanitizer has an allocator of its own" end
-    local c <close> = cluster.new {
-      nodes = 5,
-      patient = true,
-      flags = { "--entry-bytes-max=9000000", "--log-cache-bytes-max=0" },
-    }
-    c.app = c.folder .. "/fsm.lua"
-    cluster.write_file(c.app, APP)
-    c:start()
-    local client <close> =
-      assert(moonclave.connect { addresses = { c:address(c:leader()) }, timeout = 60 })
-    local function resident() return client:rpc "status".process.resident_bytes end
-    local empty = resident()
-    assert.is_nil(select(2, client:command("ignore", { text = ("v"):rep(8 * MIB) })))
-    -- The four buffers take 32 MiB. The node keeps three others of 8 MiB for the next command.
-    cluster.eventually(
-      "the memory is returned",
-      function()
-        return resident() < empty + 42 * MIB,
-          ("%.1f MiB stay"):format((resident() - empty) / MIB)
-      end
-    )
-  end)
+  cluster.it(
+    "frees the buffers in which it has sent a large command to other nodes #extra",
+    function()
+      if sanitized then return pending "the sanitizer has an allocator of its own" end
+      local c <close> = cluster.new {
+        nodes = 5,
+        patient = true,
+        flags = { "--entry-bytes-max=9000000", "--log-cache-bytes-max=0" },
+      }
+      c.app = c.folder .. "/fsm.lua"
+      cluster.write_file(c.app, APP)
+      c:start()
+      local client <close> =
+        assert(moonclave.connect { addresses = { c:address(c:leader()) }, timeout = 60 })
+      local function resident() return client:rpc "status".process.resident_bytes end
+      local empty = resident()
+      assert.is_nil(select(2, client:command("ignore", { text = ("v"):rep(8 * MIB) })))
+      -- The four buffers take 32 MiB. The node keeps three others of 8 MiB for the next command.
+      cluster.eventually(
+        "the memory is returned",
+        function()
+          return resident() < empty + 42 * MIB,
+            ("%.1f MiB stay"):format((resident() - empty) / MIB)
+        end
+      )
+    end
+  )
 end)

@@ -148,19 +148,22 @@ describe("a command that api.access protects", function()
     end
   )
 
-  cluster.it("cannot be run by a transaction that was queued before the deploy", function()
-    local node <close> = start ""
-    local client = node:connect "write"
-    client:call("SET", "a", "kept")
-    client:call "MULTI"
-    client:call "FLUSHALL"
-    local code, text = node:deploy 'access = { flushall = "admin" }'
-    assert.equal(1, code)
-    assert.matches("nothing was sent: .*did you mean `FLUSHALL`", text)
-    assert.equal(0, (node:deploy 'access = { FLUSHALL = "admin" }'))
-    rejected("^NOPERM", client:call "EXEC")
-    assert.equal("kept", client:call("GET", "a"))
-  end)
+  cluster.it(
+    "cannot be run by a transaction that was queued before the deploy #extra",
+    function()
+      local node <close> = start ""
+      local client = node:connect "write"
+      client:call("SET", "a", "kept")
+      client:call "MULTI"
+      client:call "FLUSHALL"
+      local code, text = node:deploy 'access = { flushall = "admin" }'
+      assert.equal(1, code)
+      assert.matches("nothing was sent: .*did you mean `FLUSHALL`", text)
+      assert.equal(0, (node:deploy 'access = { FLUSHALL = "admin" }'))
+      rejected("^NOPERM", client:call "EXEC")
+      assert.equal("kept", client:call("GET", "a"))
+    end
+  )
 end)
 
 describe("pub/sub channels", function()

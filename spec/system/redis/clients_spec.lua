@@ -104,42 +104,45 @@ describe("while leaders are killed", function()
     wait_for(subscriber, "subscribe\nnews\n1\nmessage\nnews\nhello\n")
   end)
 
-  cluster.it("redis-benchmark gets no error, and each of its writes is applied once", function()
-    local c <close> = start()
-    local requests, runs, elections = 500, 0, 0
-    repeat
-      local benchmark <close> = tool(
-        c,
-        "redis-benchmark",
-        "--csv",
-        "-n",
-        tostring(requests),
-        "-c",
-        "10",
-        "-t",
-        "set,get,incr,lpush,rpop,sadd,hset,zadd,lrange,mset"
+  cluster.it(
+    "redis-benchmark gets no error, and each of its writes is applied once #extra",
+    function()
+      local c <close> = start()
+      local requests, runs, elections = 500, 0, 0
+      repeat
+        local benchmark <close> = tool(
+          c,
+          "redis-benchmark",
+          "--csv",
+          "-n",
+          tostring(requests),
+          "-c",
+          "10",
+          "-t",
+          "set,get,incr,lpush,rpop,sadd,hset,zadd,lrange,mset"
+        )
+        wait_for(benchmark, '"SET"')
+        while not benchmark.exited and elections < KILLS do
+          local dead = kill_leader(c)
+          if not benchmark.exited then elections = elections + 1 end
+          c:start(dead)
+        end
+        assert.equal(0, cluster.wait(benchmark), printed(benchmark))
+        assert.matches('^"test".*"MSET', printed(benchmark))
+        runs = runs + 1
+        assert(runs < 20, "the benchmark is over before an election is")
+      until elections == KILLS
+      -- Two of its tests use LPUSH, and RPOP removes the items of one of them.
+      assert.equal(
+        ("%d\n"):format(runs * requests):rep(2),
+        ask(c, "GET", "counter:__rand_int__") .. ask(c, "LLEN", "mylist")
       )
-      wait_for(benchmark, '"SET"')
-      while not benchmark.exited and elections < KILLS do
-        local dead = kill_leader(c)
-        if not benchmark.exited then elections = elections + 1 end
-        c:start(dead)
-      end
-      assert.equal(0, cluster.wait(benchmark), printed(benchmark))
-      assert.matches('^"test".*"MSET', printed(benchmark))
-      runs = runs + 1
-      assert(runs < 20, "the benchmark is over before an election is")
-    until elections == KILLS
-    -- Two of its tests use LPUSH, and RPOP removes the items of one of them.
-    assert.equal(
-      ("%d\n"):format(runs * requests):rep(2),
-      ask(c, "GET", "counter:__rand_int__") .. ask(c, "LLEN", "mylist")
-    )
-    assert.equal(
-      "1\n1\n1\n",
-      ask(c, "SCARD", "myset") .. ask(c, "HLEN", "myhash") .. ask(c, "ZCARD", "myzset")
-    )
-  end)
+      assert.equal(
+        "1\n1\n1\n",
+        ask(c, "SCARD", "myset") .. ask(c, "HLEN", "myhash") .. ask(c, "ZCARD", "myzset")
+      )
+    end
+  )
 
   for _, row in ipairs {
     { "ioredis 5", "ioredis", "ioredis5" },

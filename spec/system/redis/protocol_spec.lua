@@ -453,7 +453,7 @@ describe("the Redis port", function()
   )
 
   cluster.it(
-    "opens a new session when its own has expired, and frees the stored replies",
+    "opens a new session when its own has expired, and frees the stored replies #extra",
     function()
       local c <close> = start(1, { "--session-bytes-max=2MiB", "--session-timeout-ms=5s" })
       local client <close> = connect(c)
@@ -514,15 +514,18 @@ describe("the Redis port", function()
     end
   end)
 
-  cluster.it("gets a reply from the leader that is larger than frame_bytes_max", function()
-    local c <close> = start(3, { "--frame-bytes-max=3MiB", "--block-bytes-max=3MiB" })
-    local client <close> = connect(c, c:others(c:leader())[1])
-    client:write "INCR\r\nVALUE string.rep([[v]],900000)\r\nVALUE string.rep([[v]],3000000)\r\n"
-    assert.same(
-      { 1, 900000, 3000000 },
-      { client:receive(), #client:receive(), #client:receive() }
-    )
-  end)
+  cluster.it(
+    "gets a reply from the leader that is larger than frame_bytes_max #extra",
+    function()
+      local c <close> = start(3, { "--frame-bytes-max=3MiB", "--block-bytes-max=3MiB" })
+      local client <close> = connect(c, c:others(c:leader())[1])
+      client:write "INCR\r\nVALUE string.rep([[v]],900000)\r\nVALUE string.rep([[v]],3000000)\r\n"
+      assert.same(
+        { 1, 900000, 3000000 },
+        { client:receive(), #client:receive(), #client:receive() }
+      )
+    end
+  )
 
   cluster.it("honours MULTI and SELECT that arrive while clients_max is reached", function()
     local c <close> = start(1, { "--clients-max=4" })

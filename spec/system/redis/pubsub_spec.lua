@@ -92,7 +92,7 @@ describe("subscribers of the Redis port", function()
   end)
 
   cluster.it(
-    "with slow patterns are matched correctly over many event loop iterations",
+    "with slow patterns are matched correctly over many event loop iterations #extra",
     function()
       local c <close> = cluster.started { nodes = 1, app = "examples/redis", redis = true }
       local listener <close> = connect(c, "n1")
@@ -160,7 +160,7 @@ describe("subscribers of the Redis port", function()
   )
 
   cluster.it(
-    "do not wait for ever for a stalled node, whose subscribers count again when it resumes",
+    "do not wait for ever for a stalled node, whose subscribers count again when it resumes #extra",
     function()
       local c <close> = start()
       local leader = c:leader()

@@ -93,7 +93,7 @@ describe("a client in a blocking command", function()
     end
   )
 
-  cluster.it("loses no item that arrives just as it times out or disconnects", function()
+  cluster.it("loses no item that arrives just as it times out or disconnects #extra", function()
     local c <close> = start()
     local pusher <close> = connect(c, "n1")
     local items, taken = 150, {}
@@ -122,7 +122,7 @@ describe("a client in a blocking command", function()
     )
   end)
 
-  cluster.it("keeps no item if its node has died", function()
+  cluster.it("keeps no item if its node has died #extra", function()
     local c <close> = start()
     local leader = c:leader()
     local dead = c:others(leader)[1]
@@ -152,7 +152,7 @@ describe("a client in a blocking command", function()
     assert.equal(1, last(other, "RPUSH later 1;LLEN later"))
   end)
 
-  cluster.it("gets its item once if its node was only stalled", function()
+  cluster.it("gets its item once if its node was only stalled #extra", function()
     local c <close> = start()
     local leader = c:leader()
     local slow = c:others(leader)[1]
@@ -172,7 +172,7 @@ describe("a client in a blocking command", function()
   end)
 
   cluster.it(
-    "is served after the restore of a backup that is older than its command",
+    "is served after the restore of a backup that is older than its command #extra",
     function()
       local c <close> = start()
       local backup = c.folder .. "/backup"

@@ -163,42 +163,45 @@ describe("query_memory_max", function()
 
   -- The VM creates some of its own structures when they are first used. A query that fails halfway
   -- through that must not make this node's commands differ from those of other nodes.
-  it("does not affect later commands, at whichever allocation it ends a query", function()
-    local app = support.app(
-      [[
+  it(
+    "does not affect later commands, at whichever allocation it ends a query #extra",
+    function()
+      local app = support.app(
+        [[
       local held = { moonclave.object {}, moonclave.array {}, copy(state), Class:new {}.name }
       held[5] = { lua51.call({ globals = globals, name = "@s" }, "return { math.random(9) .. 'a' }") }
       for _, value in pairs(state) do held[6] = value end
       return held]],
-      [[
+        [[
       local lua51, Class = require "moonclave.lua51", { name = "class" }
       local globals = lua51.globals {}
       function Class:new(object) self.__index = self return setmetatable(object, self) end]]
-    )
-    local options = { settings = { query_memory_max = MIB } }
-    local _, _, expected = support.machine(app, options):apply({}, "run")
-    -- The size of the argument decides how much memory is left for the body.
-    local function fits(size)
-      local machine = support.machine(app, options)
-      local code, reply = machine:query("run", ("x"):rep(size))
-      if code ~= "ok" then assert.matches("query_memory_max", reply.message) end
-      assert.equal(expected, (select(3, machine:apply({}, "run"))), size)
-      return code == "ok"
-    end
-    local low, high = 0, 2 * MIB
-    while high - low > 1 do
-      local middle = (low + high) // 2
-      if fits(middle) then
-        low = middle
-      else
-        high = middle
+      )
+      local options = { settings = { query_memory_max = MIB } }
+      local _, _, expected = support.machine(app, options):apply({}, "run")
+      -- The size of the argument decides how much memory is left for the body.
+      local function fits(size)
+        local machine = support.machine(app, options)
+        local code, reply = machine:query("run", ("x"):rep(size))
+        if code ~= "ok" then assert.matches("query_memory_max", reply.message) end
+        assert.equal(expected, (select(3, machine:apply({}, "run"))), size)
+        return code == "ok"
       end
+      local low, high = 0, 2 * MIB
+      while high - low > 1 do
+        local middle = (low + high) // 2
+        if fits(middle) then
+          low = middle
+        else
+          high = middle
+        end
+      end
+      for size = low, low + 6000, 40 do
+        fits(size)
+      end
+      assert.is_false(fits(low + 6000))
     end
-    for size = low, low + 6000, 40 do
-      fits(size)
-    end
-    assert.is_false(fits(low + 6000))
-  end)
+  )
 
   it("does not count garbage", function()
     local machine = machine_of "for i = 1, 50000 do local _ = { ('x'):rep(1000) .. i } end"

@@ -125,7 +125,7 @@ describe("floating-point math", function()
   end)
 
   -- 10 ^ 23 is halfway between two doubles, and glibc takes the odd one.
-  it("is correctly rounded for constants, strings, migrate and policies too", function()
+  it("is correctly rounded for constants, strings, migrate and policies too #extra", function()
     local power =
       "assert(10 ^ 23 == 1e23 and '10' ^ 23 == 1e23 and load 'return 10 ^ 23'() == 1e23)"
     assert.equal("ok", in_program(power))
@@ -158,7 +158,7 @@ describe("floating-point math", function()
     assert.equal(expected, load(source)())
   end)
 
-  it("costs steps, except for exact powers", function()
+  it("costs steps, except for exact powers #extra", function()
     local options = { settings = { command_steps_max = 100000 } }
     local loop = "for i = 1, 300 do local x = %s end return true"
     assert.is_true(value(loop:format "2 ^ i + i ^ 3 + i ^ 0.5 + i ^ -1", options))

@@ -79,7 +79,7 @@ describe("the compiled rules", function()
   end
 
   it(
-    "agree with zdump for every zone, in the present and after the listed transitions",
+    "agree with zdump for every zone, in the present and after the listed transitions #extra",
     function()
       assert.is_true(compare(SYSTEM, 2022, 2028) > 300)
       compare(SYSTEM, 2036, 2040)

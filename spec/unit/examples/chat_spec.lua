@@ -82,7 +82,7 @@ describe("the chat example", function()
     end
   )
 
-  it("does not lock a person out because of the guesses of strangers", function()
+  it("does not lock a person out because of the guesses of strangers #extra", function()
     local c <close> = new_cluster()
     local form = { name = "ann", password = "long enough" }
     local function guesses(address)

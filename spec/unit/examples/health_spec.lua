@@ -109,7 +109,7 @@ describe("the health of a scheduler", function()
     assert.equal("", (problems.of(c)))
   end)
 
-  it("names a schedule whose command exceeds a limit that cannot be caught", function()
+  it("names a schedule whose command exceeds a limit that cannot be caught #extra", function()
     local c <close> = problems.start(APP)
     c:command("set", { mode = "exceeds" })
     set(c, { command = "report" })

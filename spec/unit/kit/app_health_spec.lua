@@ -170,7 +170,7 @@ describe("an app's own problems", function()
     assert.matches("the health function fails.*broken", violation.detail)
   end)
 
-  it("do not fail a seed if the simulator denies memory to a health function", function()
+  it("do not fail a seed if the simulator denies memory to a health function #extra", function()
     -- Most allocations are those of this function, so most injected failures happen in it.
     local app = write "function fsm.health() for _ = 1, 2000 do local _ = {} end end"
     local exhausted = 0

@@ -65,7 +65,7 @@ describe("two TLS ends with the same secret", function()
     assert.matches("^x+$", heard)
   end)
 
-  it("renew their traffic key after a million records", function()
+  it("renew their traffic key after a million records #extra", function()
     local secrets, longer = secrets_of(secret), {}
     local client, server = secrets:connect "node", secrets:listen()
     talk(client, server, "", "")

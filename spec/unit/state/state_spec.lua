@@ -676,31 +676,34 @@ describe("the state tree, under random changes,", function()
     tree:commit()
   end)
 
-  it("knows the rank of every key of a large table, also after rollback and restore", function()
-    math.randomseed(3)
-    local tree, node = state.new(), { values = {} }
-    for round, puts in ipairs { 50, 90, 5, 60, 10, 1, 70 } do -- percent
-      local kept = round % 3 ~= 0
-      tree:begin()
-      local root = tree:root()
-      for _ = 1, 20000 do
-        local n, value = math.random(-2000, 2000), math.random(100) <= puts or nil
-        local key = math.random(2) == 1 and n or "k" .. n
-        root:put(key, value)
-        if kept then node.values[key] = value end
+  it(
+    "knows the rank of every key of a large table, also after rollback and restore #extra",
+    function()
+      math.randomseed(3)
+      local tree, node = state.new(), { values = {} }
+      for round, puts in ipairs { 50, 90, 5, 60, 10, 1, 70 } do -- percent
+        local kept = round % 3 ~= 0
+        tree:begin()
+        local root = tree:root()
+        for _ = 1, 20000 do
+          local n, value = math.random(-2000, 2000), math.random(100) <= puts or nil
+          local key = math.random(2) == 1 and n or "k" .. n
+          root:put(key, value)
+          if kept then node.values[key] = value end
+        end
+        if kept then
+          tree:commit()
+        else
+          tree:rollback()
+        end
+        assert_same(root, node)
+        local restore = state.restore()
+        assert(restore:feed(root:encode()))
+        assert(restore:finish(tree:hash(), tree))
+        assert_same(tree:root(), node)
       end
-      if kept then
-        tree:commit()
-      else
-        tree:rollback()
-      end
-      assert_same(root, node)
-      local restore = state.restore()
-      assert(restore:feed(root:encode()))
-      assert(restore:finish(tree:hash(), tree))
-      assert_same(tree:root(), node)
     end
-  end)
+  )
 
   it("has the same hash regardless of the order of the changes", function()
     local keys = {}

@@ -140,30 +140,33 @@ describe("a workflow's call", function()
     end
   end)
 
-  it("replaces an abandoned call with the same key, 10,000 ended workflows later", function()
-    local app = apps.new(
-      [[
+  it(
+    "replaces an abandoned call with the same key, 10,000 ended workflows later #extra",
+    function()
+      local app = apps.new(
+        [[
       function flows.define.main(flow, is_brief) return is_brief or flow:call "x" end
       function fsm.commands.many(_, name, ctx)
         for _ = 1, 100 do assert(flows.start { id = "w" .. ctx.new_id(), name = name, input = 1 }) end
       end]],
-      "{ keep_ms = 100, actions = { x = { concurrency = 1 } } }"
-    )
-    app:start "w"
-    local abandoned = app:take "x"[1]
-    app:must("flows.cancel", { id = "w", force = true })
-    for _ = 1, 100 do
-      app:must("many", "main")
+        "{ keep_ms = 100, actions = { x = { concurrency = 1 } } }"
+      )
+      app:start "w"
+      local abandoned = app:take "x"[1]
+      app:must("flows.cancel", { id = "w", force = true })
+      for _ = 1, 100 do
+        app:must("many", "main")
+      end
+      app:pass(100)
+      app:start "w"
+      local call = app:take "x"[1]
+      assert.equal(abandoned.key, call.key)
+      assert.is_nil(app:answer(call, { result = "paid" }))
+      assert.equal("paid", app:get "w".result)
+      app:pass(30000)
+      assert.same({}, app.machine:state().flows.lanes)
     end
-    app:pass(100)
-    app:start "w"
-    local call = app:take "x"[1]
-    assert.equal(abandoned.key, call.key)
-    assert.is_nil(app:answer(call, { result = "paid" }))
-    assert.equal("paid", app:get "w".result)
-    app:pass(30000)
-    assert.same({}, app.machine:state().flows.lanes)
-  end)
+  )
 
   it("doubles its pause after each failure, and fails after its max attempts", function()
     local app = caller()

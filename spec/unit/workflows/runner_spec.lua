@@ -267,7 +267,7 @@ describe("a webhook of examples/scheduler", function()
     assert.equal("not_delivered: status 429", c:query("deliveries.dead", {})[1].reason)
   end)
 
-  it("that always fails leaves a limited number of dead letters", function()
+  it("that always fails leaves a limited number of dead letters #extra", function()
     local c <close> = scheduler(
       { "a", "b", "c" },
       "* * * * * *",

@@ -474,7 +474,7 @@ describe("moonclave repl", function()
   end)
 
   cluster.it(
-    "fails if a node cannot return a whole result, and explains how to get it",
+    "fails if a node cannot return a whole result, and explains how to get it #extra",
     function()
       cluster.in_folder(function(app)
         cluster.write_file(
@@ -555,7 +555,7 @@ describe("moonclave repl", function()
       )
     end)
 
-    it("reports an error with the line that caused it", function()
+    it("reports an error with the line that caused it #extra", function()
       -- Each row has expressions, and the error of the last one.
       for _, row in ipairs {
         { { "memberss()" }, "did you mean members?" },
@@ -603,7 +603,7 @@ describe("moonclave repl", function()
       end
     end)
 
-    it("accepts common shorthand, or shows the correct syntax", function()
+    it("accepts common shorthand, or shows the correct syntax #extra", function()
       -- Each row has an input, and what it prints.
       for _, row in ipairs {
         { "members", "id +address +role" },

@@ -456,31 +456,34 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
     end)
   end)
 
-  cluster.it("attaches to a node's control socket, and shows when no node responds", function()
-    local c <close> = cluster.started { nodes = 1 }
-    local screen <close> = open(c)
-    ask(screen, 'put{ key = "deep", value = "1" }')
-    screen:type(("\\attach %s\n"):format(c.nodes.n1.data))
-    screen:expect "\nn1 inside leader t%d+ #%d+>$"
-    screen:type "state.items.de"
-    cluster.eventually("Tab completes", function()
-      -- Completion asks the node, and waits for at most half a second.
-      screen:keys "Tab"
-      local text = screen:text()
-      return text:find "> state.items.deep$" ~= nil, text
-    end)
-    screen:type ".value\n"
-    screen:expect '> state.items.deep.value\n"1" '
-    cancel(screen, "n1 inside leader t%d+ #%d+>")
-    screen:type "\\detach\n"
-    screen:expect "\nn1 leader t%d+ #%d+>$"
-    screen:type 'get{ key = "deep" }.value\n'
-    screen:expect '> get{ key = "deep" }.value\n"1" '
-    c:kill "n1"
-    screen:expect "\nno node responds>$"
-    c:start "n1"
-    screen:expect "\nn1 leader t%d+ #%d+>$"
-  end)
+  cluster.it(
+    "attaches to a node's control socket, and shows when no node responds #extra",
+    function()
+      local c <close> = cluster.started { nodes = 1 }
+      local screen <close> = open(c)
+      ask(screen, 'put{ key = "deep", value = "1" }')
+      screen:type(("\\attach %s\n"):format(c.nodes.n1.data))
+      screen:expect "\nn1 inside leader t%d+ #%d+>$"
+      screen:type "state.items.de"
+      cluster.eventually("Tab completes", function()
+        -- Completion asks the node, and waits for at most half a second.
+        screen:keys "Tab"
+        local text = screen:text()
+        return text:find "> state.items.deep$" ~= nil, text
+      end)
+      screen:type ".value\n"
+      screen:expect '> state.items.deep.value\n"1" '
+      cancel(screen, "n1 inside leader t%d+ #%d+>")
+      screen:type "\\detach\n"
+      screen:expect "\nn1 leader t%d+ #%d+>$"
+      screen:type 'get{ key = "deep" }.value\n'
+      screen:expect '> get{ key = "deep" }.value\n"1" '
+      c:kill "n1"
+      screen:expect "\nno node responds>$"
+      c:start "n1"
+      screen:expect "\nn1 leader t%d+ #%d+>$"
+    end
+  )
 
   cluster.it("is opened by `moonclave dev`, and stops the cluster when it exits", function()
     local folder = cluster.folder()

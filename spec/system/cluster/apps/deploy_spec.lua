@@ -241,7 +241,7 @@ describe("a deploy to a cluster of three", function()
     end
   )
 
-  cluster.it("can be repeated safely when its outcome is unknown", function()
+  cluster.it("can be repeated safely when its outcome is unknown #extra", function()
     local apps = cluster.folder()
     local c <close> = cluster.new { app = app(apps, "v1", V1) }
     local v2 = app(apps, "v2", V2)
@@ -278,7 +278,7 @@ describe("a deploy to a cluster of three", function()
   end)
 
   cluster.it(
-    "reports success through a follower although the leader dies during the migration",
+    "reports success through a follower although the leader dies during the migration #extra",
     function()
       local apps = cluster.folder()
       local c <close> =
@@ -391,7 +391,7 @@ end)
 
 describe("moonclave deploy", function()
   cluster.it(
-    "waits until a slow follower has the new routes, and names a node that is down",
+    "waits until a slow follower has the new routes, and names a node that is down #extra",
     function()
       local library, why = shim.library()
       if not library then return pending(why) end

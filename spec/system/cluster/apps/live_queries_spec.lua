@@ -86,32 +86,38 @@ describe("a live query", function()
     assert.is_nil(stream.text:find "skipped")
   end)
 
-  cluster.it("reports temporary errors inside its stream, and is not closed as idle", function()
-    local c <close> =
-      cluster.new { nodes = 2, flags = { "--request-timeout-ms=100", table.unpack(FAST) } }
-    c:launch "n1"
-    cluster.eventually("n1 listens", function() return c:http("n1", "GET", "/healthz") end)
-    local alone <close> = open(c, "n1", A .. "&live")
-    alone:sees '^HTTP/1.1 200 .*retry: 1000\n\n: {"code":"unavailable".*unavailable.*<end>'
-    c:stop "n1"
-    c.flags = {
-      "--clients-max=1",
-      "--http-idle-ms=500",
-      "--request-timeout-ms=60000",
-      table.unpack(FAST),
-    }
-    c:launch "n1"
-    cluster.eventually("n1 listens", function() return c:log("n1"):find "HTTP on.*HTTP on" end)
-    local early <close> = open(c, "n1", A .. "&live")
-    early:sees "^HTTP/1.1 200 "
-    c:start "n2"
-    early:sees "data: null"
-    local extra <close> = open(c, "n1", A .. "&live")
-    extra:sees '^HTTP/1.1 200 .*\n: {"code":"overloaded".*<end>'
-    cluster.sleep(700)
-    c:stop "n1"
-    early:sees '\n: {"code":"shutting_down".*<end>'
-  end)
+  cluster.it(
+    "reports temporary errors inside its stream, and is not closed as idle #extra",
+    function()
+      local c <close> =
+        cluster.new { nodes = 2, flags = { "--request-timeout-ms=100", table.unpack(FAST) } }
+      c:launch "n1"
+      cluster.eventually("n1 listens", function() return c:http("n1", "GET", "/healthz") end)
+      local alone <close> = open(c, "n1", A .. "&live")
+      alone:sees '^HTTP/1.1 200 .*retry: 1000\n\n: {"code":"unavailable".*unavailable.*<end>'
+      c:stop "n1"
+      c.flags = {
+        "--clients-max=1",
+        "--http-idle-ms=500",
+        "--request-timeout-ms=60000",
+        table.unpack(FAST),
+      }
+      c:launch "n1"
+      cluster.eventually(
+        "n1 listens",
+        function() return c:log("n1"):find "HTTP on.*HTTP on" end
+      )
+      local early <close> = open(c, "n1", A .. "&live")
+      early:sees "^HTTP/1.1 200 "
+      c:start "n2"
+      early:sees "data: null"
+      local extra <close> = open(c, "n1", A .. "&live")
+      extra:sees '^HTTP/1.1 200 .*\n: {"code":"overloaded".*<end>'
+      cluster.sleep(700)
+      c:stop "n1"
+      early:sees '\n: {"code":"shutting_down".*<end>'
+    end
+  )
 
   cluster.it("resumes on another node, and continues across a restore", function()
     local c <close> = cluster.started { flags = FAST }
@@ -145,29 +151,32 @@ describe("a live query", function()
     assert.equal("1", foreign:sees '"value":"(%d)"')
   end)
 
-  cluster.it("delivers a change that arrives in a snapshot, and later changes", function()
-    local c <close> = cluster.started {
-      flags = { "--trailing-entries=0", "--request-timeout-ms=60000", table.unpack(FAST) },
-    }
-    local behind = c:others(c:leader())[1]
-    local others = c:others(behind)
-    local stream <close> = open(c, behind, A .. "&live")
-    stream:sees "data: null"
-    c:signal(behind, "sigstop")
-    -- Write more than the leader sends without an acknowledgement.
-    for _ = 1, 100 do
-      c:http(others[1], "PUT", "/kv/b", ("x"):rep(200000))
+  cluster.it(
+    "delivers a change that arrives in a snapshot, and later changes #extra",
+    function()
+      local c <close> = cluster.started {
+        flags = { "--trailing-entries=0", "--request-timeout-ms=60000", table.unpack(FAST) },
+      }
+      local behind = c:others(c:leader())[1]
+      local others = c:others(behind)
+      local stream <close> = open(c, behind, A .. "&live")
+      stream:sees "data: null"
+      c:signal(behind, "sigstop")
+      -- Write more than the leader sends without an acknowledgement.
+      for _ = 1, 100 do
+        c:http(others[1], "PUT", "/kv/b", ("x"):rep(200000))
+      end
+      put(c, others[1], "1")
+      for _, name in ipairs(others) do
+        c:http(name, "POST", "/v1/snapshot")
+      end
+      c:signal(behind, "sigcont")
+      stream:sees '"value":"1"'
+      assert.matches('"snapshots_installed":[1-9]', c:status(behind))
+      put(c, behind, "2")
+      stream:sees '"value":"2"'
     end
-    put(c, others[1], "1")
-    for _, name in ipairs(others) do
-      c:http(name, "POST", "/v1/snapshot")
-    end
-    c:signal(behind, "sigcont")
-    stream:sees '"value":"1"'
-    assert.matches('"snapshots_installed":[1-9]', c:status(behind))
-    put(c, behind, "2")
-    stream:sees '"value":"2"'
-  end)
+  )
 
   cluster.it("works in a handler, and ends when its client loses permission", function()
     local c <close> = cluster.new { nodes = 1 }

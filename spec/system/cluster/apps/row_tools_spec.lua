@@ -128,19 +128,22 @@ describe("with commands that read rows,", function()
     wait_for_archive()
   end)
 
-  cluster.it("a node can replay its whole history, also after further snapshots", function()
-    for _ = 1, 3 do
-      call "command.add { id = 1 }"
-      run("backup", path "late.backup", "--history", address)
+  cluster.it(
+    "a node can replay its whole history, also after further snapshots #extra",
+    function()
+      for _ = 1, 3 do
+        call "command.add { id = 1 }"
+        run("backup", path "late.backup", "--history", address)
+      end
+      for _, source in ipairs { address, path "late.backup" } do
+        local text = expect.exit(0, replay(source))
+        has(text, "from the snapshot")
+        has(text, "was 104.0")
+        has(text, "matches the node's")
+      end
+      has(call(("at(%d).last.id"):format(added)), "2")
     end
-    for _, source in ipairs { address, path "late.backup" } do
-      local text = expect.exit(0, replay(source))
-      has(text, "from the snapshot")
-      has(text, "was 104.0")
-      has(text, "matches the node's")
-    end
-    has(call(("at(%d).last.id"):format(added)), "2")
-  end)
+  )
 
   cluster.it(
     "the profiler counts the same steps from records as from an archive's tables",
@@ -197,7 +200,7 @@ describe("with commands that read rows,", function()
   end)
 
   cluster.it(
-    "a data folder is replayed, and is salvaged with its records and defaults",
+    "a data folder is replayed, and is salvaged with its records and defaults #extra",
     function()
       call "command.add { id = 3 }"
       local before = rows(address)
@@ -218,7 +221,7 @@ describe("with commands that read rows,", function()
     end
   )
 
-  cluster.it("a cluster that has restored a backup is replayed and recovered", function()
+  cluster.it("a cluster that has restored a backup is replayed and recovered #extra", function()
     local pair <close> = cluster.new { nodes = 2 }
     local own = pair:address "n1"
     pair.app = c.app
@@ -234,20 +237,23 @@ describe("with commands that read rows,", function()
     has(run("repl", own, "-e", "command.add { id = 0 }"), "was 171.0")
   end)
 
-  cluster.it("a salvage names the first entry whose rows and record are both lost", function()
-    call "command.add { id = 4 }"
-    rows(address)
-    c:kill "n1"
-    for _, ending in ipairs { "", "-wal", "-shm" } do
-      os.remove(data .. "/tables.db" .. ending)
+  cluster.it(
+    "a salvage names the first entry whose rows and record are both lost #extra",
+    function()
+      call "command.add { id = 4 }"
+      rows(address)
+      c:kill "n1"
+      for _, ending in ipairs { "", "-wal", "-shm" } do
+        os.remove(data .. "/tables.db" .. ending)
+      end
+      local text =
+        run("repair", "salvage", data, "--from", path "late.backup", "--output", path "out")
+      has(text, "none lost")
+      assert.not_matches("may be lost", text)
+      has(run("repair", "salvage", data, "--yes"), "reads rows of sums that may be lost")
+      c:start()
+      call "command.fill {}"
+      has(call "command.add { id = 4 }", "was 100.0")
     end
-    local text =
-      run("repair", "salvage", data, "--from", path "late.backup", "--output", path "out")
-    has(text, "none lost")
-    assert.not_matches("may be lost", text)
-    has(run("repair", "salvage", data, "--yes"), "reads rows of sums that may be lost")
-    c:start()
-    call "command.fill {}"
-    has(call "command.add { id = 4 }", "was 100.0")
-  end)
+  )
 end)

@@ -99,7 +99,7 @@ describe("rows in SQL tables", function()
     assert.equal("app.lua\nlines\n", shell.output("ls " .. shell.quote(folder.path)))
   end)
 
-  it("are not imported at all if one of them does not fit its table", function()
+  it("are not imported at all if one of them does not fit its table #extra", function()
     local file = folder.path .. "/lines"
     local function row(rest, name)
       return ('{"table":"%s","row":{"owner":"a"%s}}\n'):format(name or "items", rest)
@@ -152,26 +152,29 @@ describe("rows in SQL tables", function()
     assert.equal("ab1 ab3 ab4 b1 b4 c4", keys())
   end)
 
-  it("appear in a replay, even if they are the only difference between two apps", function()
-    run(
-      'put("items", { owner = "r", order = 1, seen = false }) delete("items", '
-        .. '{ owner = "s" }, { order = { from = -math.huge, to = 5 } })'
-    )
-    local lines = '    sql: put items { order = 1, owner = "r", seen = false }\n'
-      .. '    sql: delete items { owner = "s" } { to = 5 }\n'
-    local replay = ("%s inspect replay --addr %s"):format(
-      shell.quote(shell.program),
-      c:address "n1"
-    )
-    assert.matches(lines, must(shell.run_apart(replay)), 1, true)
-    shell.write(folder.path .. "/app.lua", (APP:gsub("ctx.sql.put,", "type,")))
-    assert.matches(
-      lines .. '    sql of the next app: delete items { owner = "s" } { to = 5 }\n',
-      must(shell.run_apart(("%s --app %s/app.lua"):format(replay, shell.quote(folder.path)))),
-      1,
-      true
-    )
-  end)
+  it(
+    "appear in a replay, even if they are the only difference between two apps #extra",
+    function()
+      run(
+        'put("items", { owner = "r", order = 1, seen = false }) delete("items", '
+          .. '{ owner = "s" }, { order = { from = -math.huge, to = 5 } })'
+      )
+      local lines = '    sql: put items { order = 1, owner = "r", seen = false }\n'
+        .. '    sql: delete items { owner = "s" } { to = 5 }\n'
+      local replay = ("%s inspect replay --addr %s"):format(
+        shell.quote(shell.program),
+        c:address "n1"
+      )
+      assert.matches(lines, must(shell.run_apart(replay)), 1, true)
+      shell.write(folder.path .. "/app.lua", (APP:gsub("ctx.sql.put,", "type,")))
+      assert.matches(
+        lines .. '    sql of the next app: delete items { owner = "s" } { to = 5 }\n',
+        must(shell.run_apart(("%s --app %s/app.lua"):format(replay, shell.quote(folder.path)))),
+        1,
+        true
+      )
+    end
+  )
 
   cluster.it("expire without another command", function()
     run 'put("recent", { id = 1 }) put("items", { owner = "kept", order = 1 })'

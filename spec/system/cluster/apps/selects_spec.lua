@@ -236,7 +236,7 @@ describe("a named SELECT", function()
   end)
 
   cluster.it(
-    "stops on the leader when the client of a follower or a handler disconnects",
+    "stops on the leader when the client of a follower or a handler disconnects #extra",
     function()
       local function sum(pattern)
         local total = 0
@@ -265,7 +265,7 @@ describe("a named SELECT", function()
   )
 
   cluster.it(
-    "shows acknowledged writes to a new live request while an older SELECT is running",
+    "shows acknowledged writes to a new live request while an older SELECT is running #extra",
     function()
       for _ = 1, 3 do
         emit { count = 1 }
@@ -604,7 +604,7 @@ describe("a node whose SQL database file is deleted", function()
 end)
 
 describe("a consumer of a SQL table", function()
-  cluster.it("gets every row once, and in order, while leaders are killed", function()
+  cluster.it("gets every row once, and in order, while leaders are killed #extra", function()
     local seen, written, cursor, tag =
       0, tonumber(emit { count = 1 }), { _index = 0, _number = 0 }, ""
     local function ask_any(attempt, method, path, body, headers)

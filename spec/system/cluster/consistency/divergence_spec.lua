@@ -230,7 +230,7 @@ describe("a node that computes a different result", function()
   end)
 
   cluster.it(
-    "stops all requests if no majority agrees, until an operator chooses a state",
+    "stops all requests if no majority agrees, until an operator chooses a state #extra",
     function()
       local c <close> = start(3, { n2 = "8.5", n3 = "9.5" })
       c:start()

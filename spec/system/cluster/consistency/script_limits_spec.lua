@@ -16,7 +16,7 @@ local APP = [[
 
 describe("a command near command_steps_max", function()
   cluster.it(
-    "has the same outcome on every node, regardless of earlier queries and restarts",
+    "has the same outcome on every node, regardless of earlier queries and restarts #extra",
     function()
       local c <close> = cluster.new {
         nodes = 3,

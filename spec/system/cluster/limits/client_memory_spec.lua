@@ -203,7 +203,7 @@ describe("readers that stall", function()
   end
 
   scenario(
-    "are closed if command results pile up, and the commands remain applied",
+    "are closed if command results pile up, and the commands remain applied #extra",
     function(self, crowd)
       for _ = 1, 60 do
         crowd:open(self.http, "POST /v1/command/fetch HTTP/1.1\r\n\r\n")
@@ -219,15 +219,19 @@ describe("readers that stall", function()
 end)
 
 describe("the client memory limit", function()
-  scenario("of a connection is logged when it pauses a Redis pipeline", function(self, crowd)
-    local commands = {}
-    for i = 1, 150 do
-      commands[i] = ("text size %d\r\n"):format(70000 + i)
-    end
-    local reader = crowd:open(self.c.redis_port, table.concat(commands) .. "PING\r\n")
-    self:logs "the client 127.0.0.1:%d+ does not read its answers.*config set client_memory_max"
-    assert.equal(150, select(2, reader:read_until("+PONG\r\n"):gsub("%$70%d+\r\n", "")))
-  end, { budget = "16MiB" })
+  scenario(
+    "of a connection is logged when it pauses a Redis pipeline #extra",
+    function(self, crowd)
+      local commands = {}
+      for i = 1, 150 do
+        commands[i] = ("text size %d\r\n"):format(70000 + i)
+      end
+      local reader = crowd:open(self.c.redis_port, table.concat(commands) .. "PING\r\n")
+      self:logs "the client 127.0.0.1:%d+ does not read its answers.*config set client_memory_max"
+      assert.equal(150, select(2, reader:read_until("+PONG\r\n"):gsub("%$70%d+\r\n", "")))
+    end,
+    { budget = "16MiB" }
+  )
 
   scenario(
     "of a connection rejects its large results until it has read the others",
@@ -264,7 +268,7 @@ describe("the client memory limit", function()
   )
 
   scenario(
-    "of a user rejects only that user, until the stalled connections end",
+    "of a user rejects only that user, until the stalled connections end #extra",
     function(self, crowd)
       local function status(user)
         local answer = assert(

@@ -70,7 +70,7 @@ describe("the memory for live results", function()
 end)
 
 describe("the live queries of one user", function()
-  cluster.it("all run again, but only 50 a second after a burst of 50", function()
+  cluster.it("all run again, but only 50 a second after a burst of 50 #extra", function()
     local folder = cluster.folder()
     cluster.write_file(folder .. "/fsm.lua", FSM)
     cluster.write_file(folder .. "/api.lua", API)

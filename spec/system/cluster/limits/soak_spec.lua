@@ -5,7 +5,7 @@ local soak = require "support.soak"
 
 describe("a cluster with default limits", function()
   cluster.it(
-    "rejects and loses no write under live queries, stalled readers, scans and kills",
+    "rejects and loses no write under live queries, stalled readers, scans and kills #extra",
     function()
       local result = soak {
         seconds = 6,

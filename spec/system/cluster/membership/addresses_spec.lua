@@ -41,7 +41,7 @@ describe("a cluster of real processes", function()
   )
 
   cluster.it(
-    "rejects a second process with a node's data, and logs a foreign node only once",
+    "rejects a second process with a node's data, and logs a foreign node only once #extra",
     function()
       local c <close> = cluster.started { nodes = 3, flags = FLAGS }
       c:stop("n3")

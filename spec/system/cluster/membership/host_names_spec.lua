@@ -70,20 +70,23 @@ describe("a host name whose first address is dead", function()
     end
   end)
 
-  cluster.it("times out if that address is silent and the others are unreachable", function()
-    local c <close> = cluster.new {
-      nodes = 2,
-      wrap = by_name,
-      hosts = NAME .. "=" .. DEAD .. ",255.255.255.255",
-    }
-    local _ <close> = silent(c.nodes.n2.port)
-    c:launch "n1"
-    cluster.eventually(
-      "n1 gives it up",
-      function() return c:log "n1":find("no answer in time; still trying", 1, true) end,
-      10000
-    )
-  end)
+  cluster.it(
+    "times out if that address is silent and the others are unreachable #extra",
+    function()
+      local c <close> = cluster.new {
+        nodes = 2,
+        wrap = by_name,
+        hosts = NAME .. "=" .. DEAD .. ",255.255.255.255",
+      }
+      local _ <close> = silent(c.nodes.n2.port)
+      c:launch "n1"
+      cluster.eventually(
+        "n1 gives it up",
+        function() return c:log "n1":find("no answer in time; still trying", 1, true) end,
+        10000
+      )
+    end
+  )
 
   cluster.it("makes a node listen on all of its local addresses", function()
     local c <close> = cluster.started {

@@ -98,7 +98,7 @@ describe("a client whose cluster advertises the address of another cluster", fun
 end)
 
 describe("a founder that has lost its data and started a second cluster", function()
-  cluster.it("reports a member of the first cluster that connects to it", function()
+  cluster.it("reports a member of the first cluster that connects to it #extra", function()
     local c <close> = cluster.started { nodes = 1 }
     c:join("n2", "n1")
     cluster.eventually("n2 has joined", function() return c:ready "n2", c:log "n2" end)

@@ -144,7 +144,7 @@ describe("a cluster keeps its data when all nodes get new addresses", function()
     )
   end)
 
-  cluster.it("with compose.yaml", function()
+  cluster.it("with compose.yaml #extra", function()
     local services, nodes = read "compose.yaml".services, {}
     for i = 1, 3 do
       local service = services["n" .. i]

@@ -193,7 +193,7 @@ describe("a cluster", function()
   )
 
   cluster.it(
-    "stops reading from a client whose large proposals wait, and rejects none of them",
+    "stops reading from a client whose large proposals wait, and rejects none of them #extra",
     function()
       local c <close> = cluster.started {
         flags = { "--client-memory-max=32MiB", "--request-timeout-ms=60000" },
@@ -233,7 +233,7 @@ describe("a cluster", function()
   )
 
   cluster.it(
-    "with a follower that pauses repeatedly keeps writes in order and loses none",
+    "with a follower that pauses repeatedly keeps writes in order and loses none #extra",
     function()
       local c <close> = cluster.started {
         flags = {

@@ -489,7 +489,7 @@ describe("a revoked token name", function()
     end)
   end)
 
-  it("does not get the rest of a backup", function()
+  it("does not get the rest of a backup #extra", function()
     with_app("", function(c, ask, token)
       local size, socket = 0, connect(c.nodes.n1.http_port)
       socket:recv_buffer_size(65536) -- By itself Linux may let it grow to 32 MiB.
@@ -518,7 +518,7 @@ describe("a revoked token name", function()
     end)
   end)
 
-  it("is reported as rejected by all nodes only after each has confirmed it", function()
+  it("is reported as rejected by all nodes only after each has confirmed it #extra", function()
     with_app("", function(c, _, token, file)
       local leader = c:leader()
       local stopped = c:others(leader)[1]
@@ -568,7 +568,7 @@ describe("a revoked token name", function()
   )
 
   it(
-    "gets nothing from a follower that was down during the revocation and is far behind",
+    "gets nothing from a follower that was down during the revocation and is far behind #extra",
     function()
       with_app("", function(c, ask, token)
         local admin = { headers = { authorization = "Bearer " .. token "admin" } }

@@ -423,30 +423,33 @@ describe("a client without the secret", function()
     end
   )
 
-  cluster.it("is told that the secret is the problem, and not that no node responds", function()
-    local backup, at = path "told.backup", "--addr=" .. address "n1"
-    assert.are.equal(0, (run("backup", backup, "--secret-file=" .. secrets)))
-    for flag, reason in pairs {
-      ["--secret-file=" .. stranger] = "does not accept this secret",
-      ["--secret-file=" .. path "absent"] = "cannot read the secret file",
-      ["--"] = "asks for the cluster's secret",
-    } do
-      for _, words in ipairs {
-        { "restore", backup, "--yes", at },
-        { "health", at },
-        { "top", at },
-        { "status", "--addr=127.0.0.1:1," .. address "n1" },
-        { "repl", address "n1", "-e", "1" },
-        { "bench", "--seconds=1", "--warmup=0", "--clients=1", at },
+  cluster.it(
+    "is told that the secret is the problem, and not that no node responds #extra",
+    function()
+      local backup, at = path "told.backup", "--addr=" .. address "n1"
+      assert.are.equal(0, (run("backup", backup, "--secret-file=" .. secrets)))
+      for flag, reason in pairs {
+        ["--secret-file=" .. stranger] = "does not accept this secret",
+        ["--secret-file=" .. path "absent"] = "cannot read the secret file",
+        ["--"] = "asks for the cluster's secret",
       } do
-        words[#words + 1] = flag
-        local code, text = cluster.execute(cluster.program, words)
-        assert.are_not.equal(0, code, text)
-        assert.matches(reason, text, 1, true)
-        assert.is_nil(text:find "answers", text)
+        for _, words in ipairs {
+          { "restore", backup, "--yes", at },
+          { "health", at },
+          { "top", at },
+          { "status", "--addr=127.0.0.1:1," .. address "n1" },
+          { "repl", address "n1", "-e", "1" },
+          { "bench", "--seconds=1", "--warmup=0", "--clients=1", at },
+        } do
+          words[#words + 1] = flag
+          local code, text = cluster.execute(cluster.program, words)
+          assert.are_not.equal(0, code, text)
+          assert.matches(reason, text, 1, true)
+          assert.is_nil(text:find "answers", text)
+        end
       end
     end
-  end)
+  )
 
   cluster.it("cannot join the cluster", function()
     for _, why in ipairs {
@@ -794,31 +797,34 @@ describe("unauthenticated clients", function()
     )
   end)
 
-  cluster.it("that never finish their handshake do not lock out other clients", function()
-    local hello = secure.read(secrets):connect "operator":seal ""
-    local sockets, connected = {}, 0
-    for i = 1, 300 do
-      sockets[i] = uv.new_tcp()
-      sockets[i]:connect("127.0.0.1", c.nodes.n1.port, function(problem)
-        assert(not problem, problem)
-        local part = hello:sub(1, i % 3 == 0 and #hello or i % #hello + 1)
-        sockets[i]:write(part, function() connected = connected + 1 end)
+  cluster.it(
+    "that never finish their handshake do not lock out other clients #extra",
+    function()
+      local hello = secure.read(secrets):connect "operator":seal ""
+      local sockets, connected = {}, 0
+      for i = 1, 300 do
+        sockets[i] = uv.new_tcp()
+        sockets[i]:connect("127.0.0.1", c.nodes.n1.port, function(problem)
+          assert(not problem, problem)
+          local part = hello:sub(1, i % 3 == 0 and #hello or i % #hello + 1)
+          sockets[i]:write(part, function() connected = connected + 1 end)
+        end)
+      end
+      cluster.eventually("all are there", function() return connected == 300 end)
+      local before = c:leader()
+      assert.are.equal(0, (run("status", "--secret-file=" .. secrets)))
+      c:kill "n2"
+      c:start "n2"
+      cluster.eventually("n2 is heard", function()
+        local _, output = run("member", "list", "--json", "--secret-file=" .. secrets)
+        return output:find '"id":"n2"'
       end)
+      assert.is_truthy(before)
+      for _, socket in ipairs(sockets) do
+        socket:close()
+      end
     end
-    cluster.eventually("all are there", function() return connected == 300 end)
-    local before = c:leader()
-    assert.are.equal(0, (run("status", "--secret-file=" .. secrets)))
-    c:kill "n2"
-    c:start "n2"
-    cluster.eventually("n2 is heard", function()
-      local _, output = run("member", "list", "--json", "--secret-file=" .. secrets)
-      return output:find '"id":"n2"'
-    end)
-    assert.is_truthy(before)
-    for _, socket in ipairs(sockets) do
-      socket:close()
-    end
-  end)
+  )
 end)
 
 describe("a token", function()

@@ -76,7 +76,7 @@ describe("a data folder", function()
   end
 
   cluster.it(
-    "whose last batch is damaged after a power loss lets no leader be elected without it",
+    "whose last batch is damaged after a power loss lets no leader be elected without it #extra",
     function()
       local c <close> = cluster.started { flags = { "--election-timeout-ms=500" } }
       put(c, "n1", 1, 46)
@@ -127,7 +127,7 @@ describe("a data folder", function()
   end)
 
   cluster.it(
-    "whose watermark is deleted is reported, and the node follows a leader again",
+    "whose watermark is deleted is reported, and the node follows a leader again #extra",
     function()
       local c <close> = cluster.started()
       put(c, "n1", 1, 5)
@@ -152,7 +152,8 @@ describe("a data folder", function()
   end)
 
   cluster.it(
-    "with entries that a majority has lost is not truncated: the node stops, and can be recovered",
+    "with entries that a majority has lost is not truncated: the node stops, "
+      .. "and can be recovered #extra",
     function()
       local c <close> = cluster.started()
       put(c, "n1", 1, 5)

@@ -147,7 +147,7 @@ describe("under disk and clock faults", function()
   )
 
   cluster.it(
-    "a leader with a slow disk transfers leadership to a node with a fast one",
+    "a leader with a slow disk transfers leadership to a node with a fast one #extra",
     function()
       local c <close> = started()
       local slow = c:leader()
@@ -163,7 +163,7 @@ describe("under disk and clock faults", function()
     end
   )
 
-  cluster.it("writes fail at once with 507 when every disk is full", function()
+  cluster.it("writes fail at once with 507 when every disk is full #extra", function()
     local c <close> =
       cluster.started { wrap = shim.wrap, flags = { "--request-timeout-ms=600000" } }
     warm(c)
@@ -387,7 +387,8 @@ return fsm
 ]]
 
   cluster.it(
-    "has the right time after `repair time`, and timers and expiries work, even after a restore",
+    "has the right time after `repair time`, and timers and expiries work, "
+      .. "even after a restore #extra",
     function()
       local c <close> = cluster.new { nodes = 1, wrap = shim.wrap }
       c.app = c.folder .. "/fsm.lua"

@@ -289,7 +289,7 @@ end)
 
 describe("a cluster on small disks", function()
   cluster.it(
-    "overwrites its state with more bytes than the disks hold, and rejects nothing",
+    "overwrites its state with more bytes than the disks hold, and rejects nothing #extra",
     function()
       local c <close> = on_disks { 150, 150, 150 }
       local leader = c:leader()

@@ -215,7 +215,7 @@ describe("a purge", function()
   end)
 
   cluster.it(
-    "is not needed to keep deleted rows, columns and tables out of a backup",
+    "is not needed to keep deleted rows, columns and tables out of a backup #extra",
     function()
       start(1, ROWS_FSM:format(false, 1))
       local function count(name)

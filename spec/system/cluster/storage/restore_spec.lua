@@ -134,7 +134,7 @@ describe("fences and revisions", function()
     end
   )
 
-  cluster.it("continue above those of a cluster whose export is imported", function()
+  cluster.it("continue above those of a cluster whose export is imported #extra", function()
     local old <close> = started(1)
     for _ = 1, 2 do -- the second restore puts its numbers ahead of the clock
       restore(old, backup_of(old))
@@ -150,7 +150,7 @@ describe("fences and revisions", function()
   end)
 
   cluster.it(
-    "continue above those of entries lost in a recovery, also on nodes that join later",
+    "continue above those of entries lost in a recovery, also on nodes that join later #extra",
     function()
       local c <close> = started(3)
       local session = open_session(c)

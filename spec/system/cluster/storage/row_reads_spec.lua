@@ -279,7 +279,7 @@ describe("reads of rows", function()
     end)
   end
 
-  cluster.it("wait for the leader's snapshot if a copy lacks their records", function()
+  cluster.it("wait for the leader's snapshot if a copy lacks their records #extra", function()
     snapshot(c.names)
     add(80)
     local kept = "SELECT count(*) FROM _reads WHERE _index <= " .. status(leader).applied_index
@@ -309,7 +309,7 @@ describe("reads of rows", function()
   end)
 
   cluster.it(
-    "see the rows of a backup if all nodes are killed just after its restore",
+    "see the rows of a backup if all nodes are killed just after its restore #extra",
     function()
       local path = c.folder .. "/backup"
       add(90)
@@ -334,22 +334,25 @@ describe("reads of rows", function()
     expect_agreement()
   end)
 
-  cluster.it("do not keep the large records of small entries beyond trailing_bytes", function()
-    new_cluster { "--trailing-bytes=65536" }
-    for _ = 1, 8 do
-      post(leader, "command/read_all")
-      post(leader, "snapshot")
+  cluster.it(
+    "do not keep the large records of small entries beyond trailing_bytes #extra",
+    function()
+      new_cluster { "--trailing-bytes=65536" }
+      for _ = 1, 8 do
+        post(leader, "command/read_all")
+        post(leader, "snapshot")
+      end
+      local statement = "SELECT count(*) <= 4 FROM _reads WHERE length(record) > 65536"
+      for _ = 1, 50 do -- Each write may delete records.
+        empty_caches()
+        local _, text = cluster.execute("sqlite3", { "-readonly", file(leader), statement })
+        if text == "1\n" then return end
+      end
+      error "the old records are still there"
     end
-    local statement = "SELECT count(*) <= 4 FROM _reads WHERE length(record) > 65536"
-    for _ = 1, 50 do -- Each write may delete records.
-      empty_caches()
-      local _, text = cluster.execute("sqlite3", { "-readonly", file(leader), statement })
-      if text == "1\n" then return end
-    end
-    error "the old records are still there"
-  end)
+  )
 
-  cluster.it("make a leader transfer leadership if its file stays stalled", function()
+  cluster.it("make a leader transfer leadership if its file stays stalled #extra", function()
     new_cluster { "--heartbeat-ms=20", "--election-timeout-ms=120" }
     local stalled = leader
     empty_caches()

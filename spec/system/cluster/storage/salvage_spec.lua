@@ -194,7 +194,7 @@ describe("a single node with a damaged page in its SQL tables", function()
 end)
 
 describe("a single node that loses its SQL tables before its first snapshot", function()
-  cluster.it("saves its state, and has all rows again after a restart", function()
+  cluster.it("saves its state, and has all rows again after a restart #extra", function()
     local c <close> = new_cluster(1)
     c:start()
     write(c, "old", 1, 10)
@@ -313,7 +313,7 @@ describe("repair salvage", function()
     assert.same({ 100 }, select(2, salvage("--from", old_backup)))
   end)
 
-  it("treats a file that has lost its position as outdated", function()
+  it("treats a file that has lost its position as outdated #extra", function()
     damage(c, "n1", function(_, number) return number == 2 end)
     local text = expect.exit(2, moonclave("repair", "salvage", data))
     assert.matches("1 rows saved.*%-%-outdated adds.*has lost its position", text)
@@ -385,26 +385,29 @@ describe("repair salvage after a restore", function()
     return c, c.folder .. "/a.backup"
   end
 
-  cluster.it("takes rows from the restored backup, although the log continues it", function()
-    local c <close>, backup = backed_up "old"
-    local data = c.nodes.n1.data
-    write(c, "undone", 1, ROWS)
-    local rows = restored(c, backup)
-    damage(c, "n1", leaf_with(100))
-    assert.matches(
-      "600 rows saved, none lost",
-      run("repair", "salvage", data, "--from", backup)
-    )
+  cluster.it(
+    "takes rows from the restored backup, although the log continues it #extra",
+    function()
+      local c <close>, backup = backed_up "old"
+      local data = c.nodes.n1.data
+      write(c, "undone", 1, ROWS)
+      local rows = restored(c, backup)
+      damage(c, "n1", leaf_with(100))
+      assert.matches(
+        "600 rows saved, none lost",
+        run("repair", "salvage", data, "--from", backup)
+      )
 
-    assert(os.remove(data .. "/tables.db"))
-    local text = run("repair", "salvage", data, "--from", backup, "--outdated", "--yes")
-    assert.matches("600 rows saved", text)
-    c:start()
-    assert.same(rows, rows_of(c, "n1"))
-  end)
+      assert(os.remove(data .. "/tables.db"))
+      local text = run("repair", "salvage", data, "--from", backup, "--outdated", "--yes")
+      assert.matches("600 rows saved", text)
+      c:start()
+      assert.same(rows, rows_of(c, "n1"))
+    end
+  )
 
   cluster.it(
-    "uses a backup of another cluster only if the rows have come from there",
+    "uses a backup of another cluster only if the rows have come from there #extra",
     function()
       local _ <close>, backup = backed_up "old"
       local c <close> = new_cluster(1)

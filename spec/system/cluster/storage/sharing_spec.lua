@@ -90,34 +90,40 @@ local function expect_problem(c, pattern)
 end
 
 describe("a backup that begins during a long SELECT", function()
-  cluster.it("waits for it without delaying small SELECTs or repeating snapshots", function()
-    local c <close>, file = started()
-    local address, path = c:address "n1", c.folder .. "/backup"
-    fill(c, "a")
-    local long <close> = background(
-      c,
-      "long",
-      cluster.program,
-      { "sql", ENDLESS, "--timeout=60", "--addr", address }
-    )
-    cluster.eventually("the SELECT keeps a checkpoint from completing", function()
-      fill(c, "b")
-      local pages, copied = sqlite(file, "PRAGMA wal_checkpoint"):match "0|(%d+)|(%d+)"
-      return pages and pages - copied > 20
-    end)
-    local backup <close> =
-      background(c, "backup", cluster.program, { "backup", path, "--addr", address })
-    cluster.eventually("the backup begins", function() return status(c).snapshot.taken > 0 end)
-    -- If each attempt of the backup stopped the writer, these rounds would outlast the long SELECT.
-    for round = 1, 100 do
-      fill(c, round % 2 == 0 and "c" or "d")
+  cluster.it(
+    "waits for it without delaying small SELECTs or repeating snapshots #extra",
+    function()
+      local c <close>, file = started()
+      local address, path = c:address "n1", c.folder .. "/backup"
+      fill(c, "a")
+      local long <close> = background(
+        c,
+        "long",
+        cluster.program,
+        { "sql", ENDLESS, "--timeout=60", "--addr", address }
+      )
+      cluster.eventually("the SELECT keeps a checkpoint from completing", function()
+        fill(c, "b")
+        local pages, copied = sqlite(file, "PRAGMA wal_checkpoint"):match "0|(%d+)|(%d+)"
+        return pages and pages - copied > 20
+      end)
+      local backup <close> =
+        background(c, "backup", cluster.program, { "backup", path, "--addr", address })
+      cluster.eventually(
+        "the backup begins",
+        function() return status(c).snapshot.taken > 0 end
+      )
+      -- If each attempt of the backup stopped the writer, these rounds would outlast the long SELECT.
+      for round = 1, 100 do
+        fill(c, round % 2 == 0 and "c" or "d")
+      end
+      assert.equal("", cluster.read_file(long.process.log))
+      assert.equal(1, status(c).snapshot.taken)
+      cluster.signal(long.process, "sigkill")
+      assert.equal(0, cluster.wait(backup.process), cluster.read_file(backup.process.log))
+      assert.equal(0, (moonclave("backup", "--verify", path)))
     end
-    assert.equal("", cluster.read_file(long.process.log))
-    assert.equal(1, status(c).snapshot.taken)
-    cluster.signal(long.process, "sigkill")
-    assert.equal(0, cluster.wait(backup.process), cluster.read_file(backup.process.log))
-    assert.equal(0, (moonclave("backup", "--verify", path)))
-  end)
+  )
 end)
 
 -- Compare Litestream's issue 547 and rqlite's issue 1823.
@@ -179,7 +185,7 @@ describe("the SQL file of a node", function()
   for what, statement in pairs {
     ANALYZE = "ANALYZE",
     ["a change of its journal mode"] = "PRAGMA journal_mode = DELETE",
-    ["Litestream's first write"] = "CREATE TABLE _litestream_seq (id INTEGER PRIMARY KEY, seq)",
+    ["Litestream's first write #extra"] = "CREATE TABLE _litestream_seq (id INTEGER PRIMARY KEY, seq)",
   } do
     cluster.it(("is set aside after %s, and salvage saves all rows"):format(what), function()
       local c <close>, file = started()
@@ -202,7 +208,7 @@ describe("the SQL file of a node", function()
     end)
   end
 
-  cluster.it("is not changed under a backup by another program's checkpoint", function()
+  cluster.it("is not changed under a backup by another program's checkpoint #extra", function()
     local c <close>, file = started()
     local held = c.folder .. "/held"
     fill(c, "a", 80, 100000)

@@ -94,7 +94,7 @@ local function traced(c, name, program, arguments)
 end
 
 describe("an idle node", function()
-  cluster.it("syncs its watermark after the journal's last batch", function()
+  cluster.it("syncs its watermark after the journal's last batch #extra", function()
     local c <close> = cluster.started { nodes = 1, wrap = traced }
     for i = 1, 40 do
       assert.are.equal(200, assert(c:http("n1", "PUT", "/kv/k", "value-" .. i)).status)

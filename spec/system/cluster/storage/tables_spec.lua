@@ -237,7 +237,8 @@ describe("the SQL tables of a cluster", function()
   end)
 
   cluster.it(
-    "can be restored into a cluster of another app, and a backup without tables removes them",
+    "can be restored into a cluster of another app, "
+      .. "and a backup without tables removes them #extra",
     function()
       local other <close> = cluster.started { nodes = 1, flags = FLAGS }
       local with, without, address =
@@ -273,7 +274,7 @@ describe("the SQL tables of a cluster", function()
     end
   )
 
-  cluster.it("are not changed by a deploy for which a disk is too small", function()
+  cluster.it("are not changed by a deploy for which a disk is too small #extra", function()
     local alone <close> = cluster.started { nodes = 1, app = c.app, wrap = shim.wrap }
     local function deploy(old, new, ...)
       cluster.write_file(alone.folder .. "/next.lua", (FSM:gsub(old, new)))
@@ -312,7 +313,7 @@ describe("the SQL tables of a cluster", function()
   end)
 
   cluster.it(
-    "are reported if they are damaged in a backup, whose state can still be restored",
+    "are reported if they are damaged in a backup, whose state can still be restored #extra",
     function()
       local alone <close> = cluster.started { nodes = 1, app = c.app, flags = FLAGS }
       local path, backup, address =

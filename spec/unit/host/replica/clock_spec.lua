@@ -255,7 +255,7 @@ describe("the replicated time", function()
     end
   end)
 
-  it("corrects a small offset at 1% of the elapsed time, in both directions", function()
+  it("corrects a small offset at 1% of the elapsed time, in both directions #extra", function()
     local w <close> = world.cluster()
     for _, off_ms in ipairs { 1000, -1000 } do
       for _, node in ipairs(w.nodes) do

@@ -613,7 +613,7 @@ describe("a pending request", function()
     assert.is_nil(node.answers[gone])
   end)
 
-  it("is not affected by the cancellation of others, among 10,000 requests", function()
+  it("is not affected by the cancellation of others, among 10,000 requests #extra", function()
     local node = serving(
       'routes["POST /x/:n"] = function(r) return 200, (cluster.command("p", '
         .. "r.params.n)) end"

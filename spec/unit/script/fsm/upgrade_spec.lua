@@ -339,7 +339,7 @@ end]])
     assert.same({ "ok", 51 }, { put(machine, 51, "a", 1) })
   end)
 
-  it("can be repeated a thousand times", function()
+  it("can be repeated a thousand times #extra", function()
     local machine = machine_with(app(1), 10)
     for i = 2, 1000 do
       local code, _, from, to = machine:upgrade(

@@ -342,7 +342,7 @@ describe("a call has the same outcome on every node at the step limit", function
 
   it("for migrate", function() sweep_steps("linger()", "migrate", "migrate_steps_max") end)
 
-  it("for a batch that ends early", function()
+  it("for a batch that ends early #extra", function()
     sweep {
       body = [[load(("-"):rep(100):rep(85000), "=") load(("-"):rep(n))]],
       way = "batch",
@@ -391,13 +391,13 @@ describe("a command has the same outcome on every node at the stack limit", func
       30000,
     },
     {
-      "large frames",
+      "large frames #extra",
       "local function f(d) local " .. registers .. "x if d > 0 then f(d - 1) end end f(n)",
       100,
       3000,
     },
     {
-      "varargs",
+      "varargs #extra",
       [[
       local function f(d, ...) if d > 0 then f(d - 1, ...) else linger() end end
       f(3, table.unpack({}, 1, n))]],
