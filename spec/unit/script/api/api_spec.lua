@@ -559,13 +559,13 @@ describe("a handler", function()
   it("gets a new time limit after each wait", function()
     local node = handling [[
       local n = 0
-      for i = 1, 6 do
-        for j = 1, 600000 do n = n + j % 7 end
+      for i = 1, 60 do
+        for j = 1, 60000 do n = n + j % 7 end
         cluster.query("x")
       end
       return 200, n]]
     local exchange = node:request("POST /x")
-    for _ = 1, 6 do
+    for _ = 1, 60 do
       node:reply(1)
     end
     assert.equal(200, node.answers[exchange].status, node.lines[1])
