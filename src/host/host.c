@@ -309,11 +309,33 @@ void host_forward_reply(struct host *host, const struct identity *from, uint64_t
     leave(host);
 }
 
+/* The keys of a note show which topic it is for. */
+static void route_note(struct host *host, const struct identity *from, struct slice note)
+{
+    struct member *member = member_find(host, from->id);
+    struct slice value;
+    if (!host_runs(host) || is_self(host, from->id)) return;
+    if (mp_map_get(note, "tables", &value)) {
+        copies_on_note(host, from, note);
+        return;
+    }
+    if (!member_is_accepted(host, from)) return;
+    const struct raft_id id = raft_id_of(from->id);
+    if (mp_map_get(note, "meta", &value))
+        repair_on_note(host, &id, note);
+    else if (member != NULL && mp_map_get(note, "min_index", &value))
+        repair_serve(host, &id, note);
+    else if (member != NULL && mp_map_get(note, "leaving", &value))
+        leaving_on_note(host, member, note);
+    else if (member != NULL)
+        compare_on_note(host, member, note);
+}
+
 void host_receive_state_note(struct host *host, const struct identity *from, struct slice note)
 {
     if (!enter(host)) return;
     host_now(host);
-    compare_on_note(host, from, note);
+    route_note(host, from, note);
     leave(host);
 }
 

@@ -12,7 +12,7 @@
 #include "sim/internal.h"
 
 #include "base/memory.h"
-#include "host/members/members.h"
+#include "host/core/peers.h"
 #include "host/replica/internal.h"
 
 #define MARGIN_US 10000 /* a skip ends this long before the next thing that is due */

@@ -178,7 +178,7 @@ struct host {
     struct system *system; /* the replicated data besides the app's state (replica/system.h) */
 
     /* members/ */
-    struct member *members; /* the servers of the effective configuration (members/members.h) */
+    struct member *members; /* the servers of the effective configuration (peers.h) */
     size_t member_count;
 
     /* sql/ */

@@ -19,9 +19,6 @@
  */
 #include "host/divergence/internal.h"
 
-#include "host/members/members.h"
-#include "host/sql/sql.h"
-
 #include <assert.h>
 
 /* A question does not wait for a member that has sent no note for so many heartbeats. */
@@ -236,9 +233,9 @@ static void trace_back(const struct host *host, struct comparison *comparison, s
     }
 }
 
-/* Takes a member's note: its question, its response to this node's question, and a choice. */
-static void on_question(struct host *host, struct member *member, struct slice note)
+void compare_on_note(struct host *host, struct member *member, struct slice note)
 {
+    if (!comparing(host)) return;
     struct divergence *divergence = host->divergence;
     struct comparison *comparison = &member->comparison;
     struct slice chosen;
@@ -263,27 +260,6 @@ static void on_question(struct host *host, struct member *member, struct slice n
     if (!fresh || !hash_at(host, comparison->index, &hash) || hash == comparison->hash) return;
     divergence->suspect_index = comparison->index;
     send_note(host, member); /* a difference does not wait for the heartbeat */
-}
-
-void compare_on_note(struct host *host, const struct identity *from, struct slice note)
-{
-    struct member *member = member_find(host, from->id);
-    struct slice value;
-    if (!host_runs(host) || is_self(host, from->id)) return;
-    if (mp_map_get(note, "tables", &value)) {
-        copies_on_note(host, from, note);
-        return;
-    }
-    if (!member_is_accepted(host, from)) return;
-    const struct raft_id id = raft_id_of(from->id);
-    if (mp_map_get(note, "meta", &value))
-        repair_on_note(host, &id, note);
-    else if (member != NULL && mp_map_get(note, "min_index", &value))
-        repair_serve(host, &id, note);
-    else if (member != NULL && mp_map_get(note, "leaving", &value))
-        leaving_on_note(host, member, note);
-    else if (member != NULL && comparing(host))
-        on_question(host, member, note);
 }
 
 /* ---- every heartbeat ---- */

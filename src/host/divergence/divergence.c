@@ -85,20 +85,6 @@ bool hash_at(const struct host *host, raft_index index, uint64_t *hash)
     return true;
 }
 
-/* ---- notes ---- */
-
-void note_send(struct host *host, const struct raft_id *to)
-{
-    host->ports.send_state_note(host->ports.context, to, buffer_slice(&host->scratch));
-}
-
-uint64_t note_number(struct slice note, const char *key)
-{
-    uint64_t number = 0;
-    mp_get_u64(note, key, &number);
-    return number;
-}
-
 /* ---- the consistency ---- */
 
 /* DIVERGED is stored only by divergence_outvoted, because a restart repairs a damaged state. */

@@ -27,7 +27,7 @@
 #ifndef MOONCLAVE_HOST_DIVERGENCE_DIVERGENCE_H
 #define MOONCLAVE_HOST_DIVERGENCE_DIVERGENCE_H
 
-#include "host/core/core.h"
+#include "host/core/peers.h"
 #include "host/divergence/types.h"
 
 /* ---- the consistency ---- */
@@ -81,12 +81,10 @@ static inline uint64_t compare_wakes_us(const struct divergence *divergence)
 {
     return divergence->wake_us;
 }
-void compare_on_note(struct host *host, const struct identity *from, struct slice note);
+/* Takes a member's note: its question, its response to this node's question, and a choice. */
+void compare_on_note(struct host *host, struct member *member, struct slice note);
 /* Runs the action `choose` on the leader, and answers the request. */
 void compare_choose(struct host *host, struct waiter *waiter, const char *id);
-/* A note is a msgpack map that one node sends to another, and that may be lost. */
-void note_send(struct host *host, const struct raft_id *to); /* Sends the map in host->scratch. */
-uint64_t note_number(struct slice note, const char *key);    /* Returns 0 if the key is missing. */
 
 /* ---- taking snapshots ---- */
 /* Returns the hash of the contents of the machine's open snapshot, which must be completely
@@ -101,6 +99,10 @@ void divergence_damaged(struct host *host);
 /* On the leader: a diverged node is fetching the newest snapshot, or needs a newer one. */
 bool repair_holds_snapshot(const struct host *host);
 bool repair_wants_snapshot(const struct host *host);
+/* On the leader, takes a diverged node's request, and begins to read a chunk for it. */
+void repair_serve(struct host *host, const struct raft_id *to, struct slice note);
+/* On the diverged node, takes such a chunk. */
+void repair_on_note(struct host *host, const struct raft_id *from, struct slice note);
 /* Sends the chunk that was read with REPAIR_TOKEN. */
 void repair_read(struct host *host, const struct host_snapshot_report *report);
 /* A slow link is delivering data from that node. */

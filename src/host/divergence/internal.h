@@ -20,12 +20,6 @@ void divergence_outvoted(struct host *host, raft_index index, bool exact);
 bool audit_poll(struct host *host);
 bool repair_poll(struct host *host);
 
-/* ---- repair.c ---- */
-/* On the leader, takes a diverged node's request, and begins to read a chunk for it. */
-void repair_serve(struct host *host, const struct raft_id *to, struct slice note);
-/* On the diverged node, takes such a chunk. */
-void repair_on_note(struct host *host, const struct raft_id *from, struct slice note);
-
 /* ---- undone.c ---- */
 /* Finds the responses that came from a wrong state, and summarizes them in report.undone. Takes the
  * arguments of divergence_outvoted. Returns the number of the first such answer in the ring, or

@@ -20,7 +20,7 @@
  */
 #include "host/divergence/internal.h"
 
-#include "host/members/members.h"
+#include "host/core/peers.h"
 #include "host/replica/snapshot.h"
 #include "host/sql/sql.h"
 

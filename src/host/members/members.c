@@ -18,14 +18,6 @@
 /* how long `health` reports a rejected node of another cluster */
 #define FOREIGN_US 60000000
 
-struct member *member_find(const struct host *host, const char *id)
-{
-    for (size_t i = 0; i < host->member_count; i++) {
-        if (strcmp(host->members[i].id.text, id) == 0) return &host->members[i];
-    }
-    return NULL;
-}
-
 /* The first members sent their hellos while they were candidates, and do not repeat them. */
 static struct peer_info candidate_info(const struct host *host, const struct member *member)
 {
@@ -213,15 +205,6 @@ bool member_may_send(struct host *host, const struct identity *from, enum raft_m
     bool answers = type == RAFT_VOTE || type == RAFT_APPEND_RESULT || type == RAFT_RECEIVING;
     return from->cluster == host->identity.cluster && !answers && contact != NULL &&
            contact->incarnation == from->incarnation;
-}
-
-/* A node that is not yet in this node's configuration may send messages too, because the core
- * decides which of them count. */
-bool member_is_accepted(struct host *host, const struct identity *from)
-{
-    if (host->identity.cluster == 0 || from->cluster != host->identity.cluster) return false;
-    const struct member *member = member_find(host, from->id);
-    return member == NULL || member->incarnation == from->incarnation;
 }
 
 uint64_t host_cluster_of(struct slice first_configuration)

@@ -5,7 +5,7 @@
  */
 #include "host/replica/internal.h"
 
-#include "host/members/members.h"
+#include "host/core/peers.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -14,7 +14,7 @@
  */
 #include "host/requests/internal.h"
 
-#include "host/members/members.h"
+#include "host/core/peers.h"
 
 #include <assert.h>
 #include <string.h>

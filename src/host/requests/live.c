@@ -32,8 +32,8 @@
 
 #include "base/hash.h"
 #include "base/memory.h"
+#include "host/core/peers.h"
 #include "host/divergence/divergence.h"
-#include "host/members/members.h"
 #include "host/replica/replica.h"
 #include "host/sql/sql.h"
 #include "state/readers.h"
