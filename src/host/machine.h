@@ -136,8 +136,9 @@ struct machine {
 
     /* Runs one query on the current state, which it never changes. Replies like apply. */
     enum error_code (*query)(void *context, struct slice body, struct buffer *reply);
-    /* The app's SELECTs, which the host runs (host/sql/selects.c). These two run no script, and may
-     * be called while a call runs in the background. Both are null if the machine has no tables.
+    /* The app's SELECTs, which the host runs (host/requests/selects.c). These two run no script,
+     * and may be called while a call runs in the background. Both are null if the machine has no
+     * tables.
      *
      * find_select returns whether a query is a SELECT. If its arguments are declared, `query`
      * checks them, and replies with them in their declared form. count_select adds to the

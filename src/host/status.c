@@ -367,14 +367,3 @@ void host_members(const struct host *host, struct buffer *out)
     for (size_t i = 0; i < count; i++)
         write_member(host, &status, &configuration->servers[i], out);
 }
-
-struct host_load host_load(const struct host *host)
-{
-    return (struct host_load){
-        .waiting = host->waiters.count,
-        .live_result_count = live_result_count(host),
-        .state_bytes = machine_figures(host).bytes,
-        .state_bytes_max = host->settings.state_bytes_max,
-        .restoring = host->restoring,
-    };
-}

@@ -9,7 +9,6 @@
 
 #include "host/divergence/divergence.h"
 #include "host/replica/snapshot.h"
-#include "host/requests/requests.h"
 #include "host/sql/sql.h"
 
 #include <inttypes.h>
@@ -71,7 +70,7 @@ static void wait_for_copy(struct host *host, struct waiter *waiter)
 
 /* Without a leader a linearizable backup waits, like a query. While the SQL tables cannot be
  * frozen, a backup takes no snapshot, because it could not use it. */
-void snapshot_route(struct host *host, struct waiter *waiter)
+bool snapshot_route(struct host *host, struct waiter *waiter)
 {
     bool stale = waiter->consistency == CONSISTENCY_STALE;
     if (backup_needs_rows(host, waiter) && sql_retry_freeze(host)) {
@@ -84,8 +83,9 @@ void snapshot_route(struct host *host, struct waiter *waiter)
     } else if (raft_id_none(&host->leader)) {
         suspend(host, waiter, waiter->deadline_us);
     } else {
-        reads_add(host, waiter);
+        return false;
     }
+    return true;
 }
 
 /* The argument `tables = false` asks for the state alone. */

@@ -9,7 +9,8 @@
 /* The actions `snapshot` and `backup` are carried out by the node that is asked, not by the leader.
  * snapshot_is_asked matches both. */
 bool snapshot_is_asked(const struct waiter *waiter);
-void snapshot_route(struct host *host, struct waiter *waiter);
+/* Returns false if the request needs a read round, after which it goes to snapshot_ask. */
+bool snapshot_route(struct host *host, struct waiter *waiter);
 /* Returns whether the request is for a backup that includes the SQL tables. */
 bool backup_needs_rows(const struct host *host, const struct waiter *waiter);
 /* Answers a backup with the newest snapshot, or lets it wait for the SQL tables. */

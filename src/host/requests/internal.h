@@ -4,7 +4,9 @@
 #ifndef MOONCLAVE_HOST_REQUESTS_INTERNAL_H
 #define MOONCLAVE_HOST_REQUESTS_INTERNAL_H
 
-#include "host/requests/requests.h"
+#include "host/core/core.h"
+
+struct live_result; /* of a live query (live.c) */
 
 #define SLACK_MS 10 /* the time that a query sees may be this far behind */
 
@@ -31,6 +33,11 @@ struct long_queries {
     bool live_next;           /* a live query runs next, if one is waiting */
 };
 
+struct selects {
+    struct select *first, **end; /* the waiting and running SELECTs, in the order of their tokens */
+    uint64_t token;              /* the last one used */
+};
+
 struct requests {
     struct peaks peaks;
     size_t apply_slice_us;
@@ -38,6 +45,7 @@ struct requests {
     uint64_t timer_us;    /* as last passed to ports.timer */
     struct reads reads;
     struct long_queries long_queries;
+    struct selects selects;
     struct live *live; /* null: there are no live queries */
     bool ready_armed;  /* the node is ready once it has applied ready_floor */
     raft_index ready_floor;
@@ -66,6 +74,12 @@ static inline bool machine_saw(const struct host *host, enum machine_seen field)
 void limits_poll(struct host *host);
 
 /* ---- reads.c ---- */
+/* Adds a query, or a backup, to the next read round. A stale query runs without one. */
+void reads_add(struct host *host, struct waiter *waiter);
+/* If the query was forwarded by a node to which many messages are still queued, suspends it briefly
+ * and returns true. Otherwise large results could fill the queue to that node, and Raft's messages
+ * would be dropped. */
+bool reads_wait_for_peer(struct host *host, struct waiter *waiter);
 void reads_ask(struct host *host); /* Starts the rounds that reads_add has filled. */
 void reads_ready(struct host *host, const struct raft_effect *effect);
 void reads_failed(struct host *host, const struct raft_effect *effect);
@@ -97,6 +111,8 @@ bool long_poll(struct host *host, bool more);
 uint64_t long_wakes_us(const struct host *host);
 
 /* ---- live.c ---- */
+void live_selected(struct host *host, struct live_result *result,
+                   const struct select_outcome *outcome);
 /* Turns a LIVE request into a query with `live` set. */
 void live_admit(struct host *host, struct waiter *waiter);
 void live_route(struct host *host, struct waiter *waiter);
@@ -123,6 +139,25 @@ bool live_long_wanted(const struct host *host);
 bool live_poll(struct host *host, uint64_t until_us);
 uint64_t live_wakes_us(const struct host *host);
 
+/* ---- selects.c ---- */
+/* Returns whether the query with this body is a SELECT, and if so describes it. */
+bool select_find(const struct host *host, struct slice body, struct select_query *query);
+/* Returns true if the result may depend on the user. */
+bool select_has_user(const struct select_query *query);
+/* These two begin a SELECT. If its arguments are declared, the machine must just have replied with
+ * them. selects_start returns a token, and later calls live_selected. */
+void selects_queue(struct host *host, struct waiter *waiter, const struct select_query *query);
+uint64_t selects_start(struct host *host, const struct select_query *query,
+                       struct live_result *result);
+void selects_cancel(struct host *host, uint64_t token); /* An unknown token is ignored. */
+/* Answers a request for a SELECT at its deadline. */
+void selects_expire(struct host *host, struct waiter *waiter);
+/* If the request is a SELECT, in any state, shortens its deadline to a second and returns true. */
+bool selects_end_soon(struct host *host, struct waiter *waiter);
+void selects_done(struct host *host, uint64_t token, const struct select_outcome *outcome);
+bool selects_poll(struct host *host);
+void selects_deinit(struct host *host);
+
 /* ---- submit.c ---- */
 /* Creates a waiter with a copy of the request. `from` is the node that forwarded it, or null for a
  * local client. */
@@ -135,6 +170,9 @@ void submit_route(struct host *host);
 void submit_send_rejections(struct host *host);
 
 /* ---- forward.c ---- */
+void forward_or_suspend(struct host *host, struct waiter *waiter);
+/* Tells the leader to end a SELECT that was forwarded to it. */
+void forward_withdraw(struct host *host, struct waiter *waiter);
 void forward_answered(struct host *host, const struct identity *from, uint64_t request_id,
                       const struct reply *reply);
 /* Called when the connection to that node breaks. */

@@ -14,6 +14,17 @@ void limits_poll(struct host *host)
     limit_peak_add(&host->requests->peaks.result, peaks.result_bytes, host->now_us);
 }
 
+struct host_load host_load(const struct host *host)
+{
+    return (struct host_load){
+        .waiting = host->waiters.count,
+        .live_result_count = live_result_count(host),
+        .state_bytes = machine_figures(host).bytes,
+        .state_bytes_max = host->settings.state_bytes_max,
+        .restoring = host->restoring,
+    };
+}
+
 void host_limits(const struct host *host, struct limits *limits)
 {
     const struct settings *settings = &host->settings;

@@ -18,8 +18,8 @@
  * A request first takes part in a read round, so its result is not older than any result that a
  * node has given before. Comparing indexes could not guarantee that, because the tag may come from
  * another cluster. The round is skipped only for a tag that this process has issued. The live
- * result of a SELECT (sql/selects.c) becomes dirty when an entry that changes one of its SQL tables
- * is applied. If that happens while the SELECT runs, its value is recent enough only for the
+ * result of a SELECT (requests/selects.c) becomes dirty when an entry that changes one of its SQL
+ * tables is applied. If that happens while the SELECT runs, its value is recent enough only for the
  * requests that came before the SELECT began.
  *
  * The memory of a live result is charged to one of its clients. A user or an anonymous address may
@@ -35,7 +35,6 @@
 #include "host/core/peers.h"
 #include "host/divergence/divergence.h"
 #include "host/replica/replica.h"
-#include "host/sql/sql.h"
 #include "state/readers.h"
 
 #include <string.h>

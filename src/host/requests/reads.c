@@ -15,7 +15,6 @@
 #include "host/backup/backup.h"
 #include "host/divergence/divergence.h"
 #include "host/replica/snapshot.h"
-#include "host/sql/sql.h"
 
 #include <assert.h>
 

@@ -216,7 +216,7 @@ static bool route_local_admin(struct host *host, struct waiter *waiter)
         return true;
     }
     if (!snapshot_is_asked(waiter)) return settings_ask(host, waiter);
-    snapshot_route(host, waiter);
+    if (!snapshot_route(host, waiter)) reads_add(host, waiter);
     return true;
 }
 

@@ -6,11 +6,6 @@
 
 #include "host/sql/sql.h"
 
-struct selects {
-    struct select *first, **end; /* the waiting and running SELECTs, in the order of their tokens */
-    uint64_t token;              /* the last one used */
-};
-
 struct row_reads {
     atomic_bool allowed; /* the file is open, and is either verified or ahead of the state */
     /* The machine's call writes these two: where its last lookup has found the file, or 0; and a
@@ -30,7 +25,6 @@ struct row_reads {
 };
 
 struct sql {
-    struct selects selects;
     struct row_reads reads;
     bool active; /* this node needs the file */
 
@@ -142,15 +136,8 @@ bool row_reads_stalled(const struct host *host);
 /* Returns what a read is waiting for: "snapshot", "disk", "copy" or "writer"; or null. */
 const char *row_reads_wait(const struct host *host);
 
-/* ---- selects.c ---- */
-/* If the request is a SELECT, in any state, shortens its deadline to a second and returns true. */
-bool selects_end_soon(struct host *host, struct waiter *waiter);
-void selects_done(struct host *host, uint64_t token, const struct select_outcome *outcome);
-bool selects_poll(struct host *host);
-void selects_deinit(struct host *host);
-
 /* ---- tables.c ---- */
-bool sql_poll(struct host *host); /* Starts the SELECTs, copies and writes that are due. */
+bool sql_poll(struct host *host); /* Starts the copies and writes that are due. */
 uint64_t sql_wakes_us(const struct host *host);
 void sql_reported(struct host *host, const struct sql_job *job, const struct sql_report *report);
 void sql_queued(struct host *host, const struct sql_job *job, const struct sql_report *report);

@@ -1,14 +1,12 @@
 /*
  * The app's SQL tables on this node. tables.c keeps their file in step with the state, and has the
  * rules. copies.c fetches and serves copies of the file, upload.c receives the file of a backup,
- * selects.c runs SELECTs, and reads.c serves the reads of commands.
+ * and reads.c serves the reads of commands.
  */
 #ifndef MOONCLAVE_HOST_SQL_SQL_H
 #define MOONCLAVE_HOST_SQL_SQL_H
 
 #include "host/core/core.h"
-
-struct live_result; /* of a live query (requests/live.c) */
 
 /* ---- copies.c ---- */
 void copies_on_note(struct host *host, const struct identity *from, struct slice note);
@@ -21,20 +19,6 @@ void sql_follow(struct host *host);
  * because it drops unwritten changes, and the entries before it may yet be replayed. */
 bool sql_has_records(const struct host *host);
 
-/* ---- selects.c ---- */
-/* Returns whether the query with this body is a SELECT, and if so describes it. */
-bool select_find(const struct host *host, struct slice body, struct select_query *query);
-/* Returns true if the result may depend on the user. */
-bool select_has_user(const struct select_query *query);
-/* These two begin a SELECT. If its arguments are declared, the machine must just have replied with
- * them. selects_start returns a token, and later calls live_selected. */
-void selects_queue(struct host *host, struct waiter *waiter, const struct select_query *query);
-uint64_t selects_start(struct host *host, const struct select_query *query,
-                       struct live_result *result);
-void selects_cancel(struct host *host, uint64_t token); /* An unknown token is ignored. */
-/* Answers a request for a SELECT at its deadline. */
-void selects_expire(struct host *host, struct waiter *waiter);
-
 /* ---- tables.c ---- */
 /* Collects the changes of rows that the applied entry has made. */
 void sql_applied(struct host *host, raft_index index);
@@ -43,6 +27,10 @@ void sql_start_from(struct host *host, const struct raft_snapshot_meta *meta);
 /* Called when the restore of a backup is committed. */
 void sql_take_backup(struct host *host, const struct raft_snapshot_meta *meta);
 void sql_discard(struct host *host, const char *why);
+/* Has the rows up to `index` written without delay, because a reader waits for them. */
+void sql_want(struct host *host, raft_index index);
+/* Returns true if the file of this generation (host_sql) is still open. */
+bool sql_is_open(const struct host *host, uint64_t generation);
 /* Returns the index at which a restore has last replaced the file, or 0. */
 raft_index sql_restored_index(const struct host *host);
 /* Returns the size of the free pages that deleted rows have left in the file. */

@@ -383,7 +383,6 @@ bool sql_poll(struct host *host)
     struct sql *tables = host->sql;
     if (tables->exists[SQL_OF_BACKUP] && !host->dead) upload_expire(host);
     if (!tables->active || host->dead) return false;
-    bool more = selects_poll(host);
     copies_poll(host);
     bool waited = !sql_let_apply(host), rejected = !sql_let_propose(host);
     if (tables->restores && tables->open && !tables->discards &&
@@ -391,7 +390,7 @@ bool sql_poll(struct host *host)
         tables->restores = false; /* An earlier process has already replaced the file. */
     verify(host);
     allow_lookups(host);
-    more |= row_reads_poll(host);
+    bool more = row_reads_poll(host);
     if (host->dead) return false;
     if (thaw_is_due(host)) {
         tables->truncate_us = host->now_us + timeouts_us(host, 1);
@@ -608,6 +607,16 @@ bool sql_purge(struct host *host)
 }
 
 /* ---- readers ---- */
+
+void sql_want(struct host *host, raft_index index)
+{
+    if (host->sql->wanted < index) host->sql->wanted = index;
+}
+
+bool sql_is_open(const struct host *host, uint64_t generation)
+{
+    return host->sql->open && host->sql->generation == generation;
+}
 
 raft_index sql_restored_index(const struct host *host)
 {

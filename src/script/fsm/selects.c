@@ -1,6 +1,6 @@
 /*
- * The queries of fsm.sql. The host runs their SELECTs (host/sql/selects.c). The machine only knows
- * them by name, checks their declared arguments as for any query, and keeps their statistics.
+ * The queries of fsm.sql. The host runs their SELECTs (host/requests/selects.c). The machine only
+ * knows them by name, checks their declared arguments as for any query, and keeps their statistics.
  */
 #include "script/fsm/internal.h"
 

@@ -10,11 +10,11 @@
  * The file may have advanced further when the SELECT runs. It has only committed rows, so every
  * later read sees them too.
  */
-#include "host/sql/internal.h"
+#include "host/requests/internal.h"
 
 #include "base/memory.h"
 #include "host/divergence/divergence.h"
-#include "host/requests/requests.h"
+#include "host/sql/sql.h"
 
 #include <assert.h>
 
@@ -97,7 +97,7 @@ uint64_t selects_start(struct host *host, const struct select_query *query,
                        struct live_result *result)
 {
     assert(!half_applied(host));
-    struct selects *selects = &host->sql->selects;
+    struct selects *selects = &host->requests->selects;
     write_select(host, query);
     size_t size = host->scratch.size;
     struct select *select = memory_zero(1, sizeof *select + size);
@@ -140,7 +140,7 @@ void selects_queue(struct host *host, struct waiter *waiter, const struct select
 /* SELECTs usually end in the order in which they began, so the search is short. */
 static struct select *find(const struct host *host, uint64_t token)
 {
-    struct select *select = host->sql->selects.first;
+    struct select *select = host->requests->selects.first;
     while (select != NULL && select->job.token != token)
         select = select->next;
     return select;
@@ -155,7 +155,7 @@ static struct waiter *waiter_of(const struct host *host, const struct select *se
 static void select_free(struct host *host, struct select *select)
 {
     *select->back = select->next;
-    *(select->next != NULL ? &select->next->back : &host->sql->selects.end) = select->back;
+    *(select->next != NULL ? &select->next->back : &host->requests->selects.end) = select->back;
     memory_free(select);
 }
 
@@ -202,8 +202,8 @@ void selects_expire(struct host *host, struct waiter *waiter)
 
 void selects_deinit(struct host *host)
 {
-    while (host->sql->selects.first != NULL)
-        select_free(host, host->sql->selects.first);
+    while (host->requests->selects.first != NULL)
+        select_free(host, host->requests->selects.first);
 }
 
 /* Forwards or rejects a SELECT while this node lacks rows. Fetching a copy of the tables may take
@@ -231,7 +231,7 @@ void selects_done(struct host *host, uint64_t token, const struct select_outcome
     if (select == NULL) return;
     struct waiter *waiter = waiter_of(host, select);
     struct slice why = slice_text("");
-    bool same_file = host->sql->open && host->sql->generation == select->generation;
+    bool same_file = sql_is_open(host, select->generation);
     if (outcome->code == ERROR_CORRUPT && same_file &&
         mp_get_string(buffer_slice(&outcome->body), "message", &why)) {
         struct error error;
@@ -252,11 +252,10 @@ void selects_done(struct host *host, uint64_t token, const struct select_outcome
  * if the state is no longer trusted. live.c ends the live results in both cases. */
 bool selects_poll(struct host *host)
 {
+    if (host->requests->selects.first == NULL) return false;
     const struct host_sql tables = host_sql(host);
-    /* Live queries pass on a rejection in the next iteration of the event loop. */
-    const bool rejects = tables.lacking && host->sql->selects.first != NULL;
-    for (struct select *select = host->sql->selects.first, *next; select != NULL && !host->dead;
-         select = next) {
+    for (struct select *select = host->requests->selects.first, *next;
+         select != NULL && !host->dead; select = next) {
         bool outdated = select->epoch != host->epoch || !state_trusted(host);
         struct waiter *waiter = outdated ? waiter_of(host, select) : NULL;
         next = select->next;
@@ -266,7 +265,7 @@ bool selects_poll(struct host *host)
         } else if (tables.lacking) {
             send_elsewhere(host, select);
         } else if (!select->started && tables.reached < select->index) {
-            if (host->sql->wanted < select->index) host->sql->wanted = select->index;
+            sql_want(host, select->index);
         } else if (!select->started) {
             assert(tables.readable);
             select->started = true;
@@ -275,5 +274,6 @@ bool selects_poll(struct host *host)
             host->ports.select(host->ports.context, &select->job);
         }
     }
-    return rejects;
+    /* Live queries pass on a rejection in the next iteration of the event loop. */
+    return tables.lacking;
 }
