@@ -12,8 +12,8 @@
 /* The parts that struct host points to. They share one allocation with it. */
 /* clang-format off */
 #define PARTS \
-    X(apply) X(batch) X(bootstrap) X(clock) X(divergence) X(policy) X(requests) X(restore) X(roster) \
-    X(skips) X(snapshots) X(staged) X(system) X(sql)
+    X(apply) X(batch) X(bootstrap) X(clock) X(divergence) X(hashes) X(log_usage) X(policy) \
+    X(requests) X(restore) X(roster) X(skips) X(snapshots) X(staged) X(system) X(sql)
 /* clang-format on */
 struct host_parts {
     struct host host; /* first, so that host_free can free it */
@@ -472,7 +472,8 @@ struct host *host_new(const struct host_options *options, const struct settings 
     host->ports = *ports;
     host->machine = *machine;
     host->space.free_bytes = UINT64_MAX;
-    host->carry_out = effects_carry_out;
+    host->hooks.carry_out = effects_carry_out;
+    host->hooks.abandon_snapshot = snapshot_abandon;
     host->requests->apply_slice_us = options->apply_slice_us;
     host->memory_bytes = options->memory_bytes;
     host->purged = options->purged;
@@ -485,8 +486,9 @@ struct host *host_new(const struct host_options *options, const struct settings 
     waiters_init(&host->waiters);
     system_init(host->system);
     host->timers_due_ms = MACHINE_NEVER;
+    host->hashes->first = 1;
     skips_init(host, &options->crash_marker);
-    divergence_init(host->divergence, options);
+    divergence_init(host, options);
     host->sql->exists[SQL_INCOMING] = host->sql->exists[SQL_QUEUE] = true;
     host->sql->exists[SQL_OF_BACKUP] = options->has_upload;
     bootstrap_init(host, options);

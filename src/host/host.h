@@ -500,7 +500,6 @@ struct host_undone {
     bool certain;
 };
 struct host_divergence {
-    enum host_consistency consistency;
     raft_index agreed; /* a majority last had this node's state at this index */
     raft_index index;  /* of the last difference */
     char cause[64];    /* "at entry 7" */
@@ -513,6 +512,7 @@ const struct host_divergence *host_divergence(const struct host *host);
 #define HOST_UNDONE_TEXT_MAX 256
 /* Describes the invalidated answers for operators: "answered 'put' ...". */
 void host_undone_text(const struct host_undone *undone, char out[HOST_UNDONE_TEXT_MAX]);
+enum host_consistency host_consistency(const struct host *host);
 const char *host_consistency_name(enum host_consistency consistency);
 bool host_member_diverged(const struct host *host, const char *id); /* as that member reports */
 

@@ -206,10 +206,10 @@ static void write_snapshot(const struct host *host, const struct raft_status *st
     const struct snapshots *snapshots = host->snapshots;
     bool cannot_receive = host->space.incoming_failed && host->applied < host->space.incoming_index;
     struct mp_map map = mp_map_begin(out);
-    mp_put_u64(&map, "index", snapshots->index);
+    mp_put_u64(&map, "index", host->snapshot_index);
     mp_put_u64(&map, "installing", status->installing_index);
     mp_put_boolean(&map, "lacks_space", snapshots->lacks_space || cannot_receive);
-    mp_put_u64(&map, "log_bytes", snapshots->log_bytes);
+    mp_put_u64(&map, "log_bytes", host->log_usage->new_bytes);
     mp_put_boolean(&map, "restoring", host->restoring);
     mp_put_u64(&map, "size", snapshots->size);
     mp_put_u64(&map, "staged", host->staged->offset);
@@ -253,7 +253,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     monitor_write_commit_latency(host, mp_put(&map, "commit_latency"));
     write_configuration(host, status.configuration, mp_put(&map, "configuration"));
     mp_put_u64(&map, "configuration_index", status.configuration_index);
-    mp_put_text(&map, "consistency", host_consistency_name(host_divergence(host)->consistency));
+    mp_put_text(&map, "consistency", host_consistency_name(host->trust.consistency));
     write_counters(&host->counters, mp_put(&map, "counters"));
     mp_put_u64(&map, "deploying_at", deploying(host) ? host->apply->entry.index : 0);
     if (host->space.free_bytes != UINT64_MAX)

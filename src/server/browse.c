@@ -113,7 +113,7 @@ enum error_code browse_state(struct server *server, struct slice asked, struct b
                          "this node is running a long command, query or migration: try again");
     const struct state *state = fsm_state(server->fsm);
     if (!server->app.loaded || host_load(server->host).restoring ||
-        host_divergence(server->host)->consistency != HOST_CONSISTENT)
+        host_consistency(server->host) != HOST_CONSISTENT)
         return error_set(error, ERROR_UNAVAILABLE,
                          "this node is loading or repairing its state: try again");
     struct page page = {.table = state_root(state), .limit = LIMIT};

@@ -61,13 +61,13 @@ return {
   ["host/backup/restore_log.c read_payload remove: !mp_read_array(&reader, &count)"] = "what is no list has no two elements",
   ["host/backup/restore_log.c read_payload remove: !mp_read_string(&reader, &name)"] = "what is no text is no step's name",
   ["host/backup/restore_log.c apply_chunk bound: had < bytes.size"] = EQUAL,
-  ["host/backup/restore_log.c restore_drop never: staged->id == 0"] = "stage_end is harmless where nothing is staged (machine.h), "
+  ["host/backup/restore_log.c restore_drop never: host->staged_id == 0"] = "stage_end is harmless where nothing is staged (machine.h), "
     .. "and there is nothing else to free",
   ["host/replica/skip.c note never: !read_payload(entry->payload.bytes, &skip.index)"] = "it would be noted as one of index 0, which no entry has",
   ["host/replica/skip.c skip_passed remove: skips->crash_index == 0"] = "nothing is being applied: that it is over is said once more",
-  ["host/replica/snapshot.c snapshot_note bound: snapshots->bytes - newest->bytes <= " .. "host->settings.trailing_bytes / LOG_SAMPLES"] = "about so many bytes: a sample an entry "
+  ["host/replica/snapshot.c snapshot_note bound: host->log_usage->total_bytes - newest->bytes <= " .. "host->settings.trailing_bytes / LOG_SAMPLES"] = "about so many bytes: a sample an entry "
     .. "sooner or later",
-  ["host/replica/snapshot.c keep_from bound: snapshots->bytes - sample->bytes >= host->settings.trailing_bytes"] = "about so many bytes: a mark more or less",
+  ["host/replica/snapshot.c keep_from bound: host->log_usage->total_bytes - sample->bytes >= host->settings.trailing_bytes"] = "about so many bytes: a mark more or less",
   ["host/replica/snapshot.c keep_from bound: sample->index > 0"] = "a sample that is not there keeps from 1 on, as 0 does",
   ["host/replica/snapshot.c write_slice bound: snapshots->piece.size >= (host->stop.stage == STOP_NONE ? PIECE_BYTES : LAST_PIECE_BYTES)"] = "a piece of exactly that size, or one slice longer",
   ["host/replica/system.c add_setting bound: name.size < sizeof text"] = "no setting has a name of that length",

@@ -306,7 +306,7 @@ return {
   {
     "divergence_forgotten",
     "a node that has diverged trusts its snapshot after a restart",
-    "divergence->report.consistency = `options->consistency`;",
+    "host->trust.consistency = `options->consistency`;",
     "ON ? HOST_CONSISTENT : ...",
   },
   {
@@ -1165,7 +1165,7 @@ return {
   {
     "snapshot_before_rows",
     "a node that lacks a read record stores a snapshot whose rows it does not have",
-    "sql_fetch_up_to(host, repair->apply_limit)",
+    "sql_fetch_up_to(host, host->apply_limit)",
     "(ON || ...)",
     killed_by = "fetches the rows and then the snapshot of the leader",
   },

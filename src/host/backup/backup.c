@@ -101,15 +101,15 @@ bool backup_needs_rows(const struct host *host, const struct waiter *waiter)
 void backup_answer(struct host *host, struct waiter *waiter)
 {
     const struct snapshots *snapshots = host->snapshots;
-    if (snapshots->index < waiter->min_index) {
+    if (host->snapshot_index < waiter->min_index) {
         /* A repair has taken the state back to an earlier index. */
         arrive_again(host, waiter);
         return;
     }
-    uint64_t size, copy = sql_copy_at(host, snapshots->index, &size);
+    uint64_t size, copy = sql_copy_at(host, host->snapshot_index, &size);
     bool has_rows = backup_needs_rows(host, waiter);
     if (has_rows && copy == 0) {
-        if (host->applied == snapshots->index) sql_freeze(host);
+        if (host->applied == host->snapshot_index) sql_freeze(host);
         wait_for_copy(host, waiter);
         return;
     }
@@ -117,7 +117,7 @@ void backup_answer(struct host *host, struct waiter *waiter)
     /* Hashes are written as signed 64-bit integers. */
     mp_write_integer(mp_put(&map, "app"), (int64_t)snapshots->newest_app);
     mp_write_integer(mp_put(&map, "cluster"), (int64_t)host->identity.cluster);
-    mp_put_u64(&map, "index", snapshots->index);
+    mp_put_u64(&map, "index", host->snapshot_index);
     mp_write_string(mp_put(&map, "meta"), buffer_slice(&snapshots->newest));
     mp_put_u64(&map, "size", snapshots->size);
     if (has_rows) mp_put_u64(&map, "tables_copy", copy);

@@ -17,8 +17,6 @@ bool backup_needs_rows(const struct host *host, const struct waiter *waiter);
 void backup_answer(struct host *host, struct waiter *waiter);
 
 /* ---- restore_log.c ---- */
-/* Returns whether a restore has begun in the log, and is not yet committed or aborted. */
-bool restore_is_staged(const struct host *host);
 void restore_propose(struct host *host, struct waiter *waiter, struct slice arguments);
 enum error_code apply_restore(struct host *host, const struct raft_entry *entry);
 /* Returns the timestamp at which the staged restore expires, or MACHINE_NEVER. */

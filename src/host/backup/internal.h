@@ -9,10 +9,9 @@
 
 /* ---- restore_log.c ---- */
 /* A backup that is being restored through the log, as far as its entries are applied. It is equal
- * on all nodes. */
+ * on all nodes. Its id is host->staged_id. */
 struct staged {
     bool sweeps; /* the state that the last restore has replaced is being freed */
-    uint64_t id; /* index of the entry that began it; 0: no restore */
     uint64_t nonce;
     uint64_t active_ms; /* replicated time of its newest entry */
     uint64_t cluster;   /* the cluster that the backup comes from */

@@ -28,7 +28,7 @@
 #include "host/backup/internal.h"
 
 #include "host/backup/offsets.h"
-#include "host/replica/snapshot.h"
+#include "host/replica/replica.h"
 #include "host/sql/sql.h"
 
 #include <assert.h>
@@ -142,10 +142,11 @@ bool restore_sweep(struct host *host)
 void restore_drop(struct host *host)
 {
     struct staged *staged = host->staged;
-    if (staged->id == 0) return;
+    if (host->staged_id == 0) return;
     host->machine.stage_end(host->machine.context);
     state_restore_free(staged->intake.tree);
     system_deinit(&staged->system);
+    host->staged_id = 0;
     *staged = (struct staged){.sweeps = staged->sweeps};
 }
 
@@ -156,7 +157,7 @@ static enum error_code give_up(struct host *host, const struct error *why)
     bool ours = why->code == ERROR_SCRIPT || why->code == ERROR_STATE_FULL;
     enum error_code code = ours ? why->code : ERROR_BAD_REQUEST;
     host_log(host, LOG_LEVEL_WARN, "the restore that began at index %" PRIu64 " is given up: %s",
-             host->staged->id, why->text);
+             host->staged_id, why->text);
     restore_drop(host);
     return apply_reject(host, code, "the backup cannot be restored, nothing has changed: %.400s",
                         why->text);
@@ -246,7 +247,7 @@ static void take_over(struct host *host, const struct raft_entry *entry,
     else if (staged->change.count > 0)
         settings_change_replicated(host, &staged->change, entry->index);
     host->system->clock_ms = stamps->time_ms + host->system->rewind_ms;
-    system_replace(host->system, &staged->system, stamps, staged->id);
+    system_replace(host->system, &staged->system, stamps, host->staged_id);
     host_log(host, LOG_LEVEL_WARN,
              "the state of index %" PRIu64 " of cluster %016" PRIx64
              " is restored at index %" PRIu64,
@@ -266,7 +267,7 @@ static enum error_code apply_commit(struct host *host, const struct raft_entry *
     if (payload->id != 0 && payload->id == system->restored_id) { /* a repeated commit */
         return apply_done(host, "index", system->restored_index);
     }
-    if (staged->id == 0 || staged->id != payload->id) return unknown_restore(host);
+    if (host->staged_id == 0 || host->staged_id != payload->id) return unknown_restore(host);
     if (staged->offset != staged->meta.size)
         return apply_reject(host, ERROR_CONFLICT,
                             "only %" PRIu64 " of its %" PRIu64 " bytes are there", staged->offset,
@@ -279,7 +280,7 @@ static enum error_code apply_commit(struct host *host, const struct raft_entry *
     if (system->initialised &&
         settings_check_change(&host->settings, &settings, true, &error) != ERROR_OK)
         return give_up(host, &error);
-    snapshot_abandon(host); /* The snapshot's state is about to be replaced. */
+    host->hooks.abandon_snapshot(host);
     const struct machine_entry stamps = commit_stamps(host, entry);
     enum error_code code = host->machine.stage_take(
         host->machine.context, &settings, &staged->intake.restored.init,
@@ -298,15 +299,15 @@ static enum error_code apply_begin(struct host *host, const struct raft_entry *e
     struct staged *staged = host->staged;
     struct raft_snapshot_meta meta;
     struct error error;
-    if (staged->id != 0 && staged->nonce == payload->id) {
-        return apply_done(host, "id", staged->id);
+    if (host->staged_id != 0 && staged->nonce == payload->id) {
+        return apply_done(host, "id", host->staged_id);
     }
-    if (staged->id != 0)
+    if (host->staged_id != 0)
         return apply_reject(
             host, ERROR_CONFLICT,
             "another restore is under way, begun at index %" PRIu64 ", with %" PRIu64 " of %" PRIu64
             " bytes: wait until it is done, or give it up with `moonclave restore --abort`",
-            staged->id, staged->offset, staged->meta.size);
+            host->staged_id, staged->offset, staged->meta.size);
     enum error_code code = raft_snapshot_meta_decode(payload->bytes, &meta, &error);
     if (code == ERROR_VERSION) {
         /* The leader that proposed the entry knew this format, so this node must not reject it. */
@@ -318,7 +319,6 @@ static enum error_code apply_begin(struct host *host, const struct raft_entry *e
                             error.text);
     *staged = (struct staged){
         .sweeps = staged->sweeps,
-        .id = entry->index,
         .nonce = payload->id,
         .active_ms = host->system->clock_ms,
         .cluster = payload->number,
@@ -327,12 +327,13 @@ static enum error_code apply_begin(struct host *host, const struct raft_entry *e
 
         .intake = {.hash = meta.system_hash, .tree = state_restore_begin()},
     };
+    host->staged_id = entry->index;
     system_init(&staged->system);
     host_log(host, LOG_LEVEL_INFO,
              "a backup of %" PRIu64 " bytes, of index %" PRIu64
              ", is being restored: no snapshots until that is done",
              meta.size, meta.index);
-    return apply_done(host, "id", staged->id);
+    return apply_done(host, "id", host->staged_id);
 }
 
 /* If a chunk is repeated or overlaps the previous one, only its new bytes are used. */
@@ -341,7 +342,7 @@ static enum error_code apply_chunk(struct host *host, const struct payload *payl
     struct staged *staged = host->staged;
     struct error error = {0};
     struct slice bytes = payload->bytes;
-    if (staged->id == 0 || staged->id != payload->id) return unknown_restore(host);
+    if (host->staged_id == 0 || host->staged_id != payload->id) return unknown_restore(host);
     staged->active_ms = host->system->clock_ms;
     if (payload->number > staged->offset)
         return apply_reject(host, ERROR_CONFLICT,
@@ -366,7 +367,7 @@ static enum error_code apply_chunk(struct host *host, const struct payload *payl
 
 static enum error_code apply_abort(struct host *host, const struct payload *payload)
 {
-    uint64_t id = host->staged->id;
+    uint64_t id = host->staged_id;
     if (id == 0 || (payload->id != 0 && payload->id != id)) return unknown_restore(host);
     host_log(host, LOG_LEVEL_INFO, "the restore that began at index %" PRIu64 " is given up", id);
     restore_drop(host);
@@ -387,11 +388,6 @@ enum error_code apply_restore(struct host *host, const struct raft_entry *entry)
     return ERROR_INTERNAL;
 }
 
-bool restore_is_staged(const struct host *host)
-{
-    return host->staged->id != 0;
-}
-
 uint64_t restore_expires_ms(const struct host *host)
 {
     return restore_is_staged(host) ? host->staged->active_ms + RESTORE_TIMEOUT_MS : MACHINE_NEVER;
@@ -399,10 +395,9 @@ uint64_t restore_expires_ms(const struct host *host)
 
 void restore_expire(struct host *host)
 {
-    struct staged *staged = host->staged;
     if (host->system->clock_ms < restore_expires_ms(host)) return;
     host_log(host, LOG_LEVEL_WARN,
              "ends the restore that began at index %" PRIu64 ": no data has arrived for %d s",
-             staged->id, RESTORE_TIMEOUT_MS / 1000);
+             host->staged_id, RESTORE_TIMEOUT_MS / 1000);
     restore_drop(host);
 }

@@ -122,3 +122,16 @@ bool host_machine_busy(const struct host *host)
 {
     return machine_busy(host);
 }
+
+struct machine_figures machine_figures(const struct host *host)
+{
+    const struct machine *machine = &host->machine;
+    if (machine_busy(host)) return host->background.figures;
+    if (!host->app_loaded) return (struct machine_figures){0};
+    return (struct machine_figures){
+        .hash = machine->hash(machine->context),
+        .bytes = machine->bytes != NULL ? machine->bytes(machine->context) : 0,
+        .pending = machine->pending != NULL ? machine->pending(machine->context)
+                                            : (struct machine_pending){0},
+    };
+}

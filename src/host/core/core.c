@@ -143,7 +143,7 @@ enum error_code host_step(struct host *host, struct raft_event *event)
     if (code == ERROR_CORRUPT || code == ERROR_VERSION) {
         host_fatal(host, &error);
     } else {
-        host->carry_out(host, &effects);
+        host->hooks.carry_out(host, &effects);
     }
     host->stepping = false;
     return code;

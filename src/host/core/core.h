@@ -102,6 +102,22 @@ struct background {
     bool ends_snapshot; /* machine.snapshot_end must be called when the call has returned */
 };
 
+/* The result of comparing this node's state with the others' (consistency.h). */
+struct trust {
+    enum host_consistency consistency;
+    raft_index repaired_index; /* snapshots before this index may have a wrong state */
+    raft_index undisputed;     /* the newest index at which a comparison ended without a dispute */
+};
+
+/* The calls that go against the order of the topics (README.md), because the caller cannot continue
+ * until they are done. host_new sets them. */
+struct hooks {
+    /* Carries out the effects of a step of the Raft core, which concern every topic. */
+    void (*carry_out)(struct host *host, const struct raft_effects *effects);
+    /* Ends the snapshot, audit or repair that reads the state, which is about to be replaced. */
+    void (*abandon_snapshot)(struct host *host);
+};
+
 struct host {
     struct identity identity;
     uint64_t boot_id; /* a random number that identifies this run of the process */
@@ -117,6 +133,7 @@ struct host {
     /* the flags of this node have been compared with the cluster's settings */
     bool settings_compared;
     struct host_ports ports;
+    struct hooks hooks;
     struct machine machine;
     struct background background;
     struct random random;
@@ -124,11 +141,9 @@ struct host {
     /* The Raft core. */
     struct raft *raft;         /* null while the node is uninitialized */
     struct raft_status status; /* the buffer for raft_status, because it is large */
-    /* effects_carry_out in effects.c, which this folder may not include */
-    void (*carry_out)(struct host *host, const struct raft_effects *effects);
-    bool inside;   /* a call is in progress: ports must not call back */
-    bool stepping; /* effects are being carried out */
-    bool dead;     /* ports.fatal was called: the host ignores all further calls */
+    bool inside;               /* a call is in progress: ports must not call back */
+    bool stepping;             /* effects are being carried out */
+    bool dead;                 /* ports.fatal was called: the host ignores all further calls */
     bool wiped; /* this node is uninitialized, but its id belongs to a member: it takes no part */
     uint64_t now_us; /* as last read by host_now */
     uint64_t raft_deadline_us;
@@ -173,9 +188,19 @@ struct host {
     /* when the first expiry is due, or the first timer that has budget; MACHINE_NEVER: none */
     uint64_t timers_due_ms;
     bool time_known;       /* this leader knows the replicated time, and may stamp commands */
+    raft_index staged_id;  /* the entry that began the unfinished restore of a backup; 0: none */
     raft_index purging;    /* the PURGE entry whose work is not complete here; 0: none */
     raft_index purged;     /* the last PURGE entry whose work is complete here; 0: none */
     struct system *system; /* the replicated data besides the app's state (replica/system.h) */
+    struct hashes *hashes; /* core/consistency.h */
+    struct log_usage *log_usage; /* core/log_usage.h */
+
+    /* snapshot/ */
+    raft_index snapshot_index; /* of the newest snapshot; 0: none */
+    raft_index saving_index;   /* of the snapshot that is being taken; 0: none */
+    bool restoring_system;     /* while `restoring`: the system tree is not complete yet */
+    struct trust trust;
+    raft_index apply_limit; /* no later entry is applied; UINT64_MAX without a repair */
 
     /* members/ */
     struct member *members; /* the servers of the effective configuration (peers.h) */
@@ -211,6 +236,12 @@ struct host {
 static inline bool host_runs(const struct host *host)
 {
     return host->raft != NULL && host->stop.stage < STOP_DRAINING && !host->dead;
+}
+
+/* Returns whether a restore has begun in the log, and is not yet committed or aborted. */
+static inline bool restore_is_staged(const struct host *host)
+{
+    return host->staged_id != 0;
 }
 
 /* Returns the earlier of two times, where 0 means "never". */
@@ -274,6 +305,7 @@ static inline bool half_applied(const struct host *host)
     return applying_long(host) || host->timers_firing;
 }
 
+struct machine_figures machine_figures(const struct host *host); /* All zero without an app. */
 void background_init(struct host *host);
 /* Repeats a call that has returned TIMEOUT, in the background. The status shows `figures` until the
  * call has ended. */
@@ -334,6 +366,8 @@ uint64_t monitor_wakes_us(const struct host *host);
 /* Returns true if nothing can be applied for now, because the disk is full or stalled, or the SQL
  * rows are missing. */
 bool disk_blocked(const struct host *host);
+/* Returns true if a file of this size leaves some space for the log, or if that is not known. */
+bool space_fits(const struct host *host, uint64_t bytes);
 void monitor_write_commit_latency(const struct host *host, struct buffer *out);
 /* The other folders call these functions to report what has happened. */
 void monitor_write_started(struct host *host);

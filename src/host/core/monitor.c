@@ -326,3 +326,11 @@ uint64_t monitor_wakes_us(const struct host *host)
     }
     return at_us;
 }
+
+/* A small file needs only a small margin, so that a small snapshot can replace a long log on a disk
+ * that is almost full. */
+bool space_fits(const struct host *host, uint64_t bytes)
+{
+    uint64_t margin = host->settings.disk_reserve_bytes / 8;
+    return bytes + (margin < bytes ? margin : bytes) <= host->space.free_bytes;
+}

@@ -55,8 +55,6 @@ uint64_t space_wakes_us(const struct host *host);
 void space_measured(struct host *host, uint64_t free_bytes);
 /* Returns the use of the limit `disk`. It exceeds the maximum below the threshold. */
 struct limit_use space_limit(const struct host *host);
-/* Returns true if a file of this size leaves some space for the log, or if that is not known. */
-bool space_fits(const struct host *host, uint64_t bytes);
 
 /* Returns false if the next snapshot is known to be too large for the disk. */
 bool space_allows_snapshot(const struct host *host);

@@ -78,7 +78,8 @@ static void ask(struct host *host)
 {
     struct divergence *divergence = host->divergence;
     raft_index applied = host->applied, stride = applied - applied % HASH_STRIDE;
-    raft_index index = stride > divergence->asked && stride >= divergence->first ? stride : applied;
+    raft_index index =
+        stride > divergence->asked && stride >= host->hashes->first ? stride : applied;
     bool suspects = state_trusted(host) && divergence->suspect_index > divergence->report.agreed &&
                     divergence->suspect_index != divergence->asked;
     if (suspects && hash_at(host, divergence->suspect_index, &divergence->hash))
@@ -170,8 +171,8 @@ static void evaluate(struct host *host)
     if (agreed) divergence->report.agreed = divergence->asked;
     if (disputed != 0)
         divergence->report.index = disputed;
-    else if (divergence->asked > divergence->undisputed)
-        divergence->undisputed = divergence->asked;
+    else if (divergence->asked > host->trust.undisputed)
+        host->trust.undisputed = divergence->asked;
     divergence_set_consistency(host, disputed != 0 ? HOST_DISPUTED : HOST_CONSISTENT);
 }
 
@@ -182,8 +183,7 @@ static void follow_choice(struct host *host, struct slice id)
 {
     /* The chosen node also forgets its differences with nodes that are down. */
     if (slice_is(id, host->identity.id)) forget_differences(host);
-    for (size_t i = 0;
-         i < host->member_count && host->divergence->report.consistency == HOST_DISPUTED; i++) {
+    for (size_t i = 0; i < host->member_count && host->trust.consistency == HOST_DISPUTED; i++) {
         const struct member *member = &host->members[i];
         if (slice_is(id, member->id.text) && member->comparison.differs != 0)
             accept_outvoted(host, member);
@@ -197,7 +197,7 @@ void compare_choose(struct host *host, struct waiter *waiter, const char *id)
     if (member == NULL || !member->votes) {
         answer_error(host, waiter, ERROR_NOT_FOUND,
                      "there is no such voter: `moonclave member list` lists them");
-    } else if (divergence->report.consistency != HOST_DISPUTED) {
+    } else if (host->trust.consistency != HOST_DISPUTED) {
         answer_error(host, waiter, ERROR_CONFLICT,
                      "there is nothing to choose: the leader's state is not disputed");
     } else if (host->now_us < divergence->chosen_us &&
@@ -295,7 +295,7 @@ static void on_heartbeat(struct host *host)
     }
     /* A leader that removes itself gets no notes, so its dispute cannot end. Meanwhile it sends no
      * snapshot, which a voter may need before the removal can be committed. */
-    bool stays_disputed = self == NULL && divergence->report.consistency == HOST_DISPUTED;
+    bool stays_disputed = self == NULL && host->trust.consistency == HOST_DISPUTED;
     if ((state_diverged(host) || host->lacks_rows || stays_disputed) && host->role == RAFT_LEADER)
         transfer_leadership(host);
     divergence->heartbeat_us = retry_at(host);

@@ -12,31 +12,14 @@
  * to RELAPSES_MAX doubles the pause before the repair. */
 #define RELAPSE_TIMEOUTS 600
 #define RELAPSES_MAX     8
-#define LOGGED_MAX       20 /* the most undone answers that get their own line in the log */
 
-static const struct {
-    const char *name, *text;
-} consistencies[] = {
-    [HOST_CONSISTENT] = {"consistent",
-                         "no majority disputes this node's state: the node serves again"},
-    [HOST_DISPUTED] =
-        {"disputed",
-         "the nodes have different states, and no majority agrees: start the voters that are "
-         "down, or pick a state with `moonclave repair choose ID`"},
-    [HOST_DIVERGED] = {"diverged",
-                       "this node's state is wrong and will be replaced: ask another node"},
-    [HOST_REPAIRED] =
-        {"repaired",
-         "this node's state was replaced and is being compared again: ask another node"},
-};
-
-void divergence_init(struct divergence *divergence, const struct host_options *options)
+void divergence_init(struct host *host, const struct host_options *options)
 {
+    struct divergence *divergence = host->divergence;
     assert(options->consistency != HOST_REPAIRED); /* is never stored */
-    divergence->repair.apply_limit = UINT64_MAX;
-    divergence->first = 1;
+    host->apply_limit = UINT64_MAX;
     divergence->redact_state = options->redact_state;
-    divergence->report.consistency = options->consistency;
+    host->trust.consistency = options->consistency;
     divergence->dispute_restored = options->consistency == HOST_DISPUTED;
     if (options->consistency == HOST_CONSISTENT) return;
     snprintf(divergence->report.cause, sizeof divergence->report.cause, "before its last start");
@@ -54,35 +37,10 @@ const struct host_divergence *host_divergence(const struct host *host)
     return &host->divergence->report;
 }
 
-const char *host_consistency_name(enum host_consistency consistency)
-{
-    return consistencies[consistency].name;
-}
-
-/* ---- the hashes of the state ---- */
-
-void divergence_start_from(struct divergence *divergence, const struct raft_snapshot_meta *meta)
+void divergence_start_over(struct divergence *divergence)
 {
     assert(divergence->repair.stage == REPAIR_NONE);
     divergence->round = 0; /* the open question is about the previous state */
-    divergence->first = meta->index;
-    hash_keep(divergence, meta->index, meta->state_hash);
-}
-
-bool hash_at(const struct host *host, raft_index index, uint64_t *hash)
-{
-    const struct divergence *divergence = host->divergence;
-    raft_index applied = host->applied;
-    if (host->restoring || index < divergence->first || index > applied) return false;
-    if (index == applied)
-        *hash = host_applied(host).state_hash;
-    else if (applied - index < HASHES_KEPT)
-        *hash = divergence->hashes[index % HASHES_KEPT];
-    else if (index % HASH_STRIDE == 0 && (applied - index) / HASH_STRIDE < HASHES_KEPT)
-        *hash = divergence->strides[index / HASH_STRIDE % HASHES_KEPT];
-    else
-        return false;
-    return true;
 }
 
 /* ---- the consistency ---- */
@@ -91,10 +49,10 @@ bool hash_at(const struct host *host, raft_index index, uint64_t *hash)
 void divergence_set_consistency(struct host *host, enum host_consistency consistency)
 {
     struct host_divergence *report = &host->divergence->report;
-    if (report->consistency == consistency) return;
+    if (host->trust.consistency == consistency) return;
     /* only a repair ends DIVERGED */
     assert(state_diverged(host) == (consistency == HOST_REPAIRED));
-    report->consistency = consistency;
+    host->trust.consistency = consistency;
     if (consistency != HOST_DIVERGED)
         host->ports.store_consistency(
             host->ports.context, consistency == HOST_DISPUTED ? HOST_DISPUTED : HOST_CONSISTENT);
@@ -107,11 +65,11 @@ void divergence_set_consistency(struct host *host, enum host_consistency consist
                  "the state diverged %s: this node stops serving for a repair", report->cause);
     else if (consistency != HOST_REPAIRED)
         host_log(host, consistency == HOST_CONSISTENT ? LOG_LEVEL_INFO : LOG_LEVEL_ERROR, "%s",
-                 consistencies[consistency].text);
+                 consistency_text(host));
     bool shows = consistency == HOST_REPAIRED && report->difference.key[0] != 0;
     struct mp_map data = scratch_map(host);
     if (consistency == HOST_DIVERGED) mp_put_text(&data, "cause", report->cause);
-    mp_put_text(&data, "consistency", consistencies[consistency].name);
+    mp_put_text(&data, "consistency", host_consistency_name(consistency));
     mp_put_u64(&data, "index", report->index);
     if (shows) mp_put_text(&data, "key", report->difference.key);
     if (shows) mp_put_text(&data, "ours", report->difference.ours);
@@ -143,29 +101,14 @@ static void leave_service(struct host *host, raft_index index, const char *how)
         divergence_reject(host, asked->first);
 }
 
-/* Logs the responses that came from the wrong state. The ring is then emptied, so that a relapse
- * does not report the same responses again. */
-static void log_undone(struct host *host, uint64_t first)
-{
-    struct divergence *divergence = host->divergence;
-    char text[HOST_UNDONE_TEXT_MAX];
-    host_undone_text(&divergence->report.undone, text);
-    if (first < divergence->answer_count) host_log(host, LOG_LEVEL_ERROR, "this node %s", text);
-    for (uint64_t i = first + 1; i < divergence->answer_count && i <= first + LOGGED_MAX; i++) {
-        const struct host_answer *answer = &divergence->answers[i % ANSWERS_KEPT];
-        host_log(host, LOG_LEVEL_WARN,
-                 "this node also answered '%s' at entry %" PRIu64 " with %s from the wrong state",
-                 answer->command, answer->index, error_name(answer->code));
-    }
-    divergence->answer_count = 0;
-}
-
 /* A snapshot on the disk may have this state, so the next process must know. */
 void divergence_outvoted(struct host *host, raft_index index, bool exact)
 {
     host->ports.store_consistency(host->ports.context, HOST_DIVERGED);
     leave_service(host, index, exact ? "at" : "at or before");
-    log_undone(host, undone_find(host->divergence, index, exact));
+    /* Without the exact entry, every response since the last agreement is in doubt. */
+    struct host_divergence *report = &host->divergence->report;
+    undone_report(host, exact ? index : report->agreed + 1, exact, &report->undone);
 }
 
 /* No snapshot has the damaged state, so a restart repairs it, too. The only voter of a cluster has
@@ -184,19 +127,4 @@ void divergence_damaged(struct host *host)
                   "state from its disk");
     else
         leave_service(host, host->applied, "by damaged memory, found after");
-}
-
-void divergence_reject(struct host *host, struct waiter *waiter)
-{
-    answer_later(host, waiter, ERROR_UNAVAILABLE,
-                 consistencies[host->divergence->report.consistency].text);
-}
-
-/* A node that installs a wrong state would count as a second voter for it. So a snapshot leaves
- * only after a comparison at its index or a later one. */
-bool divergence_allows_send(const struct host *host, raft_index index)
-{
-    const struct divergence *divergence = host->divergence;
-    return state_trusted(host) && index >= divergence->repaired_index &&
-           (!comparing(host) || index <= divergence->undisputed);
 }

@@ -29,49 +29,14 @@
 
 #include "host/core/peers.h"
 #include "host/divergence/types.h"
+#include "host/replica/replica.h"
 
 /* ---- the consistency ---- */
-void divergence_init(struct divergence *divergence, const struct host_options *options);
+void divergence_init(struct host *host, const struct host_options *options);
 void divergence_deinit(struct divergence *divergence);
 
-/* Returns whether this node may answer from its state. */
-static inline bool state_trusted(const struct host *host)
-{
-    return host->divergence->report.consistency == HOST_CONSISTENT;
-}
-static inline bool state_diverged(const struct host *host)
-{
-    return host->divergence->report.consistency == HOST_DIVERGED;
-}
-/* Returns whether the reply to an entry of this type comes from the app's state. */
-static inline bool depends_on_state(unsigned entry_type)
-{
-    return entry_type == RAFT_COMMAND || entry_type == RAFT_DEPLOY || entry_type == RAFT_RESTORE;
-}
-/* Rejects the request with UNAVAILABLE, and the reason why the node does not trust its state. */
-void divergence_reject(struct host *host, struct waiter *waiter);
-/* Returns whether a snapshot or a copy of the SQL tables at this index may go to another node. */
-bool divergence_allows_send(const struct host *host, raft_index index);
-
-/* ---- applying entries and restoring snapshots ---- */
-/* Returns false if a repair needs the state as it is before the entry at `index`. */
-static inline bool repair_lets_apply(const struct divergence *divergence, raft_index index)
-{
-    return index <= divergence->repair.apply_limit;
-}
-/* Records the state's hash after the entry at `index`. */
-static inline void hash_keep(struct divergence *divergence, raft_index index, uint64_t hash)
-{
-    divergence->hashes[index % HASHES_KEPT] = hash;
-    if (index % HASH_STRIDE == 0) divergence->strides[index / HASH_STRIDE % HASHES_KEPT] = hash;
-}
-/* Gets the state's hash after the entry at `index`. Returns false if it is not known. */
-bool hash_at(const struct host *host, raft_index index, uint64_t *hash);
-/* Forgets the hashes of the previous state when the node begins to restore this snapshot. */
-void divergence_start_from(struct divergence *divergence, const struct raft_snapshot_meta *meta);
-/* Records that this node has answered the entry's command, in case its state turns out wrong. */
-void undone_note(struct divergence *divergence, const struct raft_entry *entry,
-                 enum error_code code);
+/* Closes the open comparison, because the state is being replaced by a snapshot. */
+void divergence_start_over(struct divergence *divergence);
 
 /* ---- comparing with the other members ---- */
 /* Compares, audits or repairs in one event loop iteration. Returns true if more work is left. */

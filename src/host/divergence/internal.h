@@ -4,11 +4,6 @@
 
 #include "host/divergence/divergence.h"
 
-static inline bool comparing(const struct host *host)
-{
-    return host->settings.compare_states != 0;
-}
-
 /* ---- divergence.c ---- */
 /* Changes the consistency, and reports that in the log and as an event. */
 void divergence_set_consistency(struct host *host, enum host_consistency consistency);
@@ -19,12 +14,6 @@ void divergence_outvoted(struct host *host, raft_index index, bool exact);
 /* ---- audit.c and repair.c: these return true if more work is left ---- */
 bool audit_poll(struct host *host);
 bool repair_poll(struct host *host);
-
-/* ---- undone.c ---- */
-/* Finds the responses that came from a wrong state, and summarizes them in report.undone. Takes the
- * arguments of divergence_outvoted. Returns the number of the first such answer in the ring, or
- * answer_count if there is none. */
-uint64_t undone_find(struct divergence *divergence, raft_index index, bool exact);
 
 /* ---- difference.c ---- */
 /* Describes the first key at which the app's states in two snapshots differ. Returns false if there

@@ -42,13 +42,13 @@ bool repair_holds_snapshot(const struct host *host)
 bool repair_wants_snapshot(const struct host *host)
 {
     raft_index min = host->divergence->serving.min_index;
-    return min > host->snapshots->index && host->applied >= min;
+    return min > host->snapshot_index && host->applied >= min;
 }
 
 void repair_serve(struct host *host, const struct raft_id *to, struct slice note)
 {
     struct serving *serving = &host->divergence->serving;
-    raft_index min = note_number(note, "min_index"), index = host->snapshots->index;
+    raft_index min = note_number(note, "min_index"), index = host->snapshot_index;
     uint64_t offset = note_number(note, "offset");
     const bool leads = host->role == RAFT_LEADER;
     if (!leads && !raft_id_equal(to, &host->leader)) return;
@@ -78,8 +78,7 @@ void repair_read(struct host *host, const struct host_snapshot_report *report)
     struct serving *serving = &host->divergence->serving;
     assert(serving->reading);
     serving->reading = false;
-    if (report->code != ERROR_OK || serving->index != host->snapshots->index ||
-        !state_trusted(host))
+    if (report->code != ERROR_OK || serving->index != host->snapshot_index || !state_trusted(host))
         return;
     struct mp_map note = scratch_map(host);
     mp_write_string(mp_put(&note, "bytes"), report->bytes.bytes);
@@ -104,9 +103,9 @@ static void begin(struct host *host)
     struct repair *repair = &host->divergence->repair;
     const struct snapshots *snapshots = host->snapshots;
     raft_index newest =
-        snapshots->index > snapshots->meta.index ? snapshots->index : snapshots->meta.index;
-    repair->apply_limit = host->applied + half_applied(host);
-    if (repair->apply_limit <= newest) repair->apply_limit = newest + 1;
+        host->snapshot_index > snapshots->meta.index ? host->snapshot_index : snapshots->meta.index;
+    host->apply_limit = host->applied + half_applied(host);
+    if (host->apply_limit <= newest) host->apply_limit = newest + 1;
     assert(repair->ours.size == 0 && repair->theirs.size == 0);
     repair->source = host->leader;
     while (is_self(host, repair->source.text))
@@ -120,7 +119,7 @@ void repair_end(struct host *host)
     struct repair *repair = &host->divergence->repair;
     if (repair->stage == REPAIR_NONE) return;
     repair->stage = REPAIR_NONE;
-    repair->apply_limit = UINT64_MAX;
+    host->apply_limit = UINT64_MAX;
     repair->again_us = host->now_us + timeouts_us(host, 1);
     buffer_deinit(&repair->ours);
     buffer_deinit(&repair->theirs);
@@ -131,7 +130,7 @@ static void ask(struct host *host)
 {
     struct repair *repair = &host->divergence->repair;
     struct mp_map note = scratch_map(host);
-    mp_put_u64(&note, "min_index", repair->apply_limit);
+    mp_put_u64(&note, "min_index", host->apply_limit);
     mp_put_u64(&note, "offset", repair->offset);
     note_send(host, &repair->source);
     repair->again_us = retry_at(host) + (host->now_us - repair->moved_us) / 8;
@@ -151,7 +150,7 @@ bool repair_poll(struct host *host)
 {
     struct repair *repair = &host->divergence->repair;
     assert(needs_repair(host));
-    assert(host->applied <= repair->apply_limit);
+    assert(host->applied <= host->apply_limit);
     const bool asks_member =
         host->role == RAFT_LEADER && !state_diverged(host) && host->member_count > 1;
     const bool asks_leader = host->role == RAFT_FOLLOWER && !raft_id_none(&host->leader);
@@ -170,16 +169,16 @@ bool repair_poll(struct host *host)
     if (waits) repair->moved_us = host->now_us;
     if (waits && repair->stage != REPAIR_FETCHING) return false;
     if (repair->stage == REPAIR_REACHING && host->lacks_record &&
-        host->committed >= repair->apply_limit) {
+        host->committed >= host->apply_limit) {
         repair->moved_us = host->now_us;
-        if (sql_fetch_up_to(host, repair->apply_limit)) {
+        if (sql_fetch_up_to(host, host->apply_limit)) {
             snapshot_open_ahead(host, &repair->meta);
             advance(host, REPAIR_FETCHING);
         }
         /* The leader's log must not grow while this node has no space for a copy. */
         if (host_sql(host).needed_bytes > 0) return false;
     }
-    if (repair->stage == REPAIR_REACHING && host->applied == repair->apply_limit) {
+    if (repair->stage == REPAIR_REACHING && host->applied == host->apply_limit) {
         snapshot_open(host);
         advance(host, REPAIR_SAVING);
     }
@@ -200,7 +199,7 @@ static void record_difference(struct host *host)
     if (difference_find(buffer_slice(&repair->ours), buffer_slice(&repair->theirs), &found)) {
         host_log(host, LOG_LEVEL_ERROR,
                  "the state diverged %s: after entry %" PRIu64 ", %s is %s here and %s on %s",
-                 host->divergence->report.cause, repair->apply_limit, found.key, found.ours,
+                 host->divergence->report.cause, host->apply_limit, found.key, found.ours,
                  found.theirs, repair->source.text);
         if (!host->divergence->redact_state) host->divergence->report.difference = found;
     } else {
@@ -225,11 +224,11 @@ void repair_on_note(struct host *host, const struct raft_id *from, struct slice 
         !mp_get_string(note, "meta", &encoded) ||
         raft_snapshot_meta_decode(encoded, &meta, NULL) != ERROR_OK)
         return;
-    if (meta.index < repair->apply_limit || host->snapshots->stage == SNAPSHOT_FINISHING) return;
+    if (meta.index < host->apply_limit || host->snapshots->stage == SNAPSHOT_FINISHING) return;
     meta.configuration = (struct slice){0};
     if (repair->stage == REPAIR_ASKING) {
         repair->meta = meta;
-        repair->apply_limit = meta.index;
+        host->apply_limit = meta.index;
         advance(host, REPAIR_REACHING);
     }
     if (repair->stage != REPAIR_FETCHING) return;
@@ -254,13 +253,13 @@ void repair_stored(struct host *host)
     struct repair *repair = &host->divergence->repair;
     if (repair->stage != REPAIR_FETCHING || !host_runs(host)) return;
     assert(needs_repair(host));
-    assert(host->snapshots->index == repair->apply_limit && repair->offset == repair->meta.size);
+    assert(host->snapshot_index == host->apply_limit && repair->offset == repair->meta.size);
     repair_end(host);
     if (!state_diverged(host)) {
         restore_begin(host, &host->snapshots->meta);
         return;
     }
-    host->divergence->repaired_index = host->snapshots->index;
+    host->trust.repaired_index = host->snapshot_index;
     sql_discard(host, "its rows come from a wrong state");
     restore_begin(host, &host->snapshots->meta);
     host->divergence->report.repairs++;

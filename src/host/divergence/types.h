@@ -4,12 +4,6 @@
 
 #include "host/host.h"
 
-/* The node keeps the hashes after so many of the newest entries, and after as many of every
- * HASH_STRIDE-th entry. */
-#define HASHES_KEPT  4096
-#define HASH_STRIDE  1024
-#define ANSWERS_KEPT HASHES_KEPT /* as far back as the first entry of a divergence can be found */
-
 enum repair_stage {
     REPAIR_NONE,
     REPAIR_ASKING,   /* asks the leader for a snapshot */
@@ -21,7 +15,6 @@ enum repair_stage {
 /* The repair of this node. */
 struct repair {
     enum repair_stage stage;
-    raft_index apply_limit;         /* no later entry is applied; UINT64_MAX without a repair */
     struct raft_id source;          /* the member that was asked when the repair began */
     size_t turn;                    /* selects the member that a leader asks next */
     struct raft_snapshot_meta meta; /* of the source's snapshot, without the configuration */
@@ -44,19 +37,10 @@ struct serving {
 
 struct divergence {
     struct host_divergence report;
-    bool redact_state;         /* only the log may show keys and values */
-    uint64_t wake_us;          /* when there is work next; 0: no timer is needed */
-    uint64_t found_us;         /* when the state was last found wrong */
-    unsigned relapses;         /* how often in a row that has happened soon after the time before */
-    raft_index repaired_index; /* snapshots before this index may have a wrong state */
-
-    /* The state's hash after the entries from `first` on. */
-    uint64_t hashes[HASHES_KEPT], strides[HASHES_KEPT];
-    raft_index first;
-
-    /* undone.c: the newest commands that this node has answered, as a ring. */
-    struct host_answer answers[ANSWERS_KEPT];
-    uint64_t answer_count;
+    bool redact_state; /* only the log may show keys and values */
+    uint64_t wake_us;  /* when there is work next; 0: no timer is needed */
+    uint64_t found_us; /* when the state was last found wrong */
+    unsigned relapses; /* how often in a row that has happened soon after the time before */
 
     /* compare.c */
     uint64_t heartbeat_us;    /* when to send the next notes */
@@ -64,7 +48,6 @@ struct divergence {
     raft_index asked;         /* the index that the question is about */
     uint64_t hash;            /* this node's hash at that index */
     raft_index suspect_index; /* another node has another hash there: the next question's index */
-    raft_index undisputed;    /* the newest index at which a question ended without a dispute */
     bool dispute_restored;    /* the previous process had a dispute with an unknown voter */
     struct raft_id chosen;    /* the node whose state an operator chose */
     uint64_t chosen_us;       /* until when the notes pass that choice on */

@@ -28,7 +28,7 @@
 
 #include "base/hash.h"
 #include "base/memory.h"
-#include "host/replica/replica.h"
+#include "host/replica/snapshot.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -203,6 +203,7 @@ void core_start(struct host *host, const struct raft_durable *durable)
     event.start.incarnation = host->identity.incarnation;
     members_remember(host, durable);
     replica_start(host, durable);
+    if (durable->snapshot.index > 0) restore_begin(host, &durable->snapshot);
     host_step(host, &event);
     /* The core has reported the configuration during that step. */
     assert(host->dead || host->member_count > 0);

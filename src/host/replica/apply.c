@@ -9,7 +9,6 @@
 
 #include "base/memory.h"
 #include "host/backup/backup.h"
-#include "host/divergence/divergence.h"
 #include "host/sql/sql.h"
 #include "protocol/import.h"
 
@@ -29,6 +28,11 @@
 
 /* ---- reading entries ahead ---- */
 
+uint64_t next_token(struct host *host)
+{
+    return APPLY_TOKEN | ++host->apply->tokens;
+}
+
 /* Reads the entries after those that are held. If the core loads them meanwhile, its memory is used
  * instead. */
 static void ask_log(struct host *host)
@@ -36,7 +40,7 @@ static void ask_log(struct host *host)
     struct apply *apply = host->apply;
     raft_index first = host->applied + 1 + apply->held_count;
     if (first > host->committed || raft_entry_at(host->raft, first) != NULL) return;
-    apply->token = APPLY_TOKEN | ++apply->tokens;
+    apply->token = next_token(host);
     apply->asked_first = first;
     host->ports.log_read(host->ports.context, apply->token, first, host->committed,
                          READ_AHEAD_BYTES);
@@ -198,19 +202,6 @@ struct machine_entry stamps_of(const struct host *host, const struct raft_entry 
 
 /* ---- calls of the machine ---- */
 
-struct machine_figures machine_figures(const struct host *host)
-{
-    const struct machine *machine = &host->machine;
-    if (machine_busy(host)) return host->background.figures;
-    if (!host->app_loaded) return (struct machine_figures){0};
-    return (struct machine_figures){
-        .hash = machine->hash(machine->context),
-        .bytes = machine->bytes != NULL ? machine->bytes(machine->context) : 0,
-        .pending = machine->pending != NULL ? machine->pending(machine->context)
-                                            : (struct machine_pending){0},
-    };
-}
-
 static void applied(struct host *host, const struct raft_entry *entry, enum error_code code);
 
 static void report_applied(struct host *host)
@@ -228,7 +219,7 @@ static void call_ended(struct host *host, enum error_code code)
     struct apply *apply = host->apply;
     struct raft_entry entry = apply->entry;
     apply->long_us = host->now_us - host->background.began_us;
-    host->snapshots->apply_us += apply->long_us;
+    host->log_usage->apply_us += apply->long_us;
     host->background.yield_until_us = host->now_us + apply->long_us / YIELD_DIVISOR + 1;
     if (code == ERROR_TIMEOUT) {
         if (!host->dead) report_applying(host, 0); /* The interruption must not count as a crash. */
@@ -444,7 +435,7 @@ static void answer_index(struct host *host, const struct raft_entry *entry, enum
             answer_unknown(host, waiter);
         } else if (waiter->term == entry->term) {
             answer(host, waiter, code, buffer_slice(&host->reply));
-            if (depends_on_state(entry->type)) undone_note(host->divergence, entry, code);
+            if (depends_on_state(entry->type)) undone_note(&host->apply->answers, entry, code);
         } else {
             answer_superseded(host, waiter);
         }
@@ -456,7 +447,7 @@ static void applied(struct host *host, const struct raft_entry *entry, enum erro
     struct apply *apply = host->apply;
     uint64_t state_hash = host->app_loaded ? host->machine.hash(host->machine.context) : 0;
     system_chain(host->system, entry->index, code, buffer_slice(&host->reply), state_hash);
-    hash_keep(host->divergence, entry->index, state_hash);
+    hash_keep(host->hashes, entry->index, state_hash);
     host->applied_term = entry->term;
     host->applied = entry->index;
     if (host->timers_firing) timers_end(host);
@@ -464,7 +455,7 @@ static void applied(struct host *host, const struct raft_entry *entry, enum erro
     timers_update(host);
     skip_passed(host, entry->index);
     apply->log_chain = entry->chain;
-    snapshot_note(host, entry);
+    log_usage_note(host, entry);
     host->counters.applied++;
     answer_index(host, entry, code);
     apply_release(apply, host->applied);
@@ -524,7 +515,7 @@ static bool apply_slice(struct host *host, uint64_t until_us)
     if (timed && host->applied < host->committed) host_now(host);
     while (host->applied < host->committed && !over && !host->dead && !host->restoring &&
            !machine_busy(host) && host->stop.stage < STOP_DRAINING &&
-           repair_lets_apply(host->divergence, host->applied + 1) && sql_let_apply(host)) {
+           host->applied < host->apply_limit && sql_let_apply(host)) {
         const struct raft_entry *entry = next_entry(host);
         if (entry == NULL || !skip_lets_apply(host, entry)) break;
         if (entry->type == RAFT_RESTORE && !sql_has_records(host)) break;
@@ -538,7 +529,7 @@ static bool apply_slice(struct host *host, uint64_t until_us)
         if (resumed && !half_applied(host)) over = true;
         /* The entry has restored a backup, whose idempotency keys must be indexed first. */
         if (!idempotency_indexed(&host->system->sessions.keys)) over = true;
-        if (timed) host->snapshots->apply_us += host->now_us - began_us;
+        if (timed) host->log_usage->apply_us += host->now_us - began_us;
         if (timed && !machine_busy(host)) monitor_applied(host, index, host->now_us - began_us);
     }
     report_applied(host);
@@ -573,6 +564,11 @@ bool apply_poll(struct host *host, uint64_t until_us)
     return index_keys(host) || more;
 }
 
+uint64_t applied_log_chain(const struct host *host)
+{
+    return host->apply->log_chain;
+}
+
 raft_index host_committed(const struct host *host)
 {
     return host->committed;
@@ -588,10 +584,9 @@ uint64_t host_fence_term(const struct host *host)
 
 struct host_applied host_applied(const struct host *host)
 {
-    uint64_t state_hash = machine_figures(host).hash;
     return (struct host_applied){
         .index = host->applied,
         .chain = host->system->chain,
-        .state_hash = host->timers_firing ? host->apply->timers.hash : state_hash,
+        .state_hash = applied_hash(host),
     };
 }

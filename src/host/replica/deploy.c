@@ -164,7 +164,7 @@ static enum error_code end(struct host *host, const struct raft_entry *entry, en
     if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
     report_applying(host, 0);
     /* A restart would repeat the work even if the app is rejected. */
-    if (apply->long_us >= LONG_US) host->snapshots->long_deploy = entry->index;
+    if (apply->long_us >= LONG_US) host->log_usage->long_deploy = entry->index;
     if (code != ERROR_OK) {
         host_log(host, LOG_LEVEL_INFO,
                  "the app %016" PRIx64 " is rejected at index %" PRIu64 ", nothing has changed: %s",

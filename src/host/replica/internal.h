@@ -9,7 +9,6 @@
 /* ---- timers.c ---- */
 struct timers {
     uint64_t wake_us;           /* when the leader must next check whether an entry is due */
-    uint64_t hash;              /* the state's hash before the timers of the next entry fired */
     struct machine_timer fired; /* the last timer that fired */
     bool skips; /* the timer that is firing fails without running, because its entry is skipped */
     uint64_t reports, reports_second; /* the number of failures in the second `reports_second` */
@@ -41,6 +40,18 @@ void timers_update(struct host *host);
 /* Proposes a clock entry if one is due. Returns when to call it again, or 0. */
 uint64_t timers_poll(struct host *host);
 
+/* ---- undone.c ---- */
+#define ANSWERS_KEPT HASHES_KEPT /* as far back as the first entry of a divergence can be found */
+
+/* The newest commands that this node has answered. */
+struct answers {
+    struct host_answer ring[ANSWERS_KEPT];
+    uint64_t count;
+};
+
+/* Records that this node has answered the entry's command, in case its state turns out wrong. */
+void undone_note(struct answers *answers, const struct raft_entry *entry, enum error_code code);
+
 /* ---- apply.c ---- */
 struct apply {
     raft_index reported;     /* the last applied index that the core knows of */
@@ -66,10 +77,10 @@ struct apply {
                             enum error_code code);
     struct machine_call call;
     uint64_t long_us; /* how long the current entry has run in the background */
+
+    struct answers answers;
 };
 
-/* This bit distinguishes the tokens of the host's own reads from those of the core. */
-#define APPLY_TOKEN (UINT64_C(1) << 63)
 /* Applies committed entries until `until_us` (0: no limit), and does a slice of the deferred work
  * that entries cause. Returns true if work is left. */
 bool apply_poll(struct host *host, uint64_t until_us);
@@ -211,8 +222,6 @@ enum error_code apply_skip(struct host *host, const struct raft_entry *entry);
 
 /* ---- snapshot.c ---- */
 bool snapshot_poll(struct host *host);
-/* Counts the bytes of an applied entry. */
-void snapshot_note(struct host *host, const struct raft_entry *entry);
 void snapshot_reported(struct host *host, const struct host_snapshot_report *report);
 void snapshot_deinit(struct host *host);
 /* Like snapshot_open, but without a core or a file. It sets the hashes in the snapshot's meta. */

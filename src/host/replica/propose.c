@@ -4,7 +4,6 @@
 
 #include "base/memory.h"
 #include "host/backup/backup.h"
-#include "host/divergence/divergence.h"
 #include "host/sql/sql.h"
 
 #include <assert.h>

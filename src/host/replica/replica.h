@@ -9,7 +9,9 @@
 #ifndef MOONCLAVE_HOST_REPLICA_REPLICA_H
 #define MOONCLAVE_HOST_REPLICA_REPLICA_H
 
+#include "host/core/consistency.h"
 #include "host/core/core.h"
+#include "host/core/log_usage.h"
 #include "host/replica/system.h"
 #include "raft/snapshot_meta.h"
 
@@ -21,7 +23,11 @@ raft_index propose_time(struct host *host, uint64_t min_ms);
 uint64_t timers_first_ms(const struct host *host);
 
 /* ---- apply.c ---- */
-struct machine_figures machine_figures(const struct host *host); /* All zero without an app. */
+/* This bit distinguishes the tokens of the host's own reads from those of the core. */
+#define APPLY_TOKEN (UINT64_C(1) << 63)
+uint64_t next_token(struct host *host); /* Returns an unused token with that bit. */
+/* Returns the log's chain at the applied entry. */
+uint64_t applied_log_chain(const struct host *host);
 void app_runs(struct host *host); /* Called after the app of the system tree has loaded. */
 struct machine_entry stamps_of(const struct host *host, const struct raft_entry *entry);
 /* These three write the reply to an entry: either {key: number}, or an error that says why the
@@ -78,15 +84,25 @@ bool deploying(const struct host *host);
 /* ---- skip.c ---- */
 /* Returns whether a committed SKIP names this entry. */
 bool skip_due(const struct host *host, raft_index index);
+void skips_forget(struct host *host); /* Called when the log has become empty. */
 /* Rejects a request because this node has halted. */
 void skip_reject(struct host *host, struct waiter *waiter);
 /* Runs the action `skip` on the leader. */
 void skip_ask(struct host *host, struct waiter *waiter, raft_index index);
 
-/* ---- restore.c ---- */
+/* ---- start.c ---- */
 /* Continues from what the disk holds, before the Raft core starts. */
 void replica_start(struct host *host, const struct raft_durable *durable);
-void restore_begin(struct host *host, const struct raft_snapshot_meta *meta);
+/* Deletes the current state, the sessions and the entries waiting to be applied. The caller then
+ * loads the snapshot into the system tree and the machine, and calls replica_resume. */
+void replica_reset(struct host *host, const struct raft_snapshot_meta *meta);
+/* Continues after that snapshot. `has_app` is false if its app did not load. */
+void replica_resume(struct host *host, const struct raft_snapshot_meta *meta, bool has_app);
+
+/* ---- undone.c ---- */
+/* Logs the responses that this node has given from the entry `since` on, and summarizes them in
+ * `undone` if there are any. `exact` means that the states diverged at that very entry. */
+void undone_report(struct host *host, raft_index since, bool exact, struct host_undone *undone);
 
 /* ---- config.c ---- */
 /* Runs the action `config` for this node's own settings, and rejects invalid requests. Returns

@@ -33,40 +33,24 @@ static void ask(struct host *host)
     host->ports.snapshot(host->ports.context, &job);
 }
 
-/* Deletes the current state, the sessions and the entries waiting to be applied. Applying continues
- * after the snapshot once it is complete. */
 void restore_begin(struct host *host, const struct raft_snapshot_meta *meta)
 {
     struct restore *restore = host->restore;
     assert(meta->index > 0);
     assert(meta->index >= host->committed || needs_repair(host)); /* only a repair goes back */
     state_restore_free(restore->intake.tree);
-    background_abandon(host);
-    timers_end(host);
-    host->timers_due_ms = MACHINE_NEVER;
-    restore_drop(host); /* A staged restore lies entirely in the log after the snapshot. */
-    host->restoring = true;
+    replica_reset(host, meta);
+    host->restoring_system = true;
     *restore = (struct restore){
-        .token = APPLY_TOKEN | ++host->apply->tokens,
+        .token = next_token(host),
         .meta = *meta,
         .intake = {.hash = meta->system_hash, .tree = state_restore_begin()},
     };
-    host->snapshots->index = meta->index;
+    host->snapshot_index = meta->index;
     host->snapshots->size = meta->size;
-    host->snapshots->log_bytes = 0;
-    host->snapshots->apply_us = 0;
     buffer_clear(&host->snapshots->newest);
     raft_snapshot_meta_encode(meta, &host->snapshots->newest);
-    divergence_start_from(host->divergence, meta);
-    sql_start_from(host, meta);
-    host->app_loaded = false;
-    host->app_error.code = ERROR_OK;
-    host->applied_term = 0;
-    host->apply->token = 0; /* A pending read of the previous log will be ignored. */
-    if (host->committed < meta->index) host->committed = meta->index;
-    apply_release(host->apply, UINT64_MAX);
-    system_deinit(host->system);
-    system_init(host->system);
+    divergence_start_over(host->divergence);
     ask(host);
 }
 
@@ -84,6 +68,7 @@ static void failed(struct host *host, const struct error *error)
 static enum error_code begin_state(struct host *host, struct error *error)
 {
     struct restore *restore = host->restore;
+    host->restoring_system = false;
     settings_adopt(host, &restore->intake.restored.settings);
     restore->no_app = restore->intake.restored.app_error.size > 0;
     if (restore->no_app) {
@@ -120,37 +105,12 @@ static enum error_code end_state(struct host *host, struct error *error)
                                         restore->meta.state_hash, error);
 }
 
-/* Commands that were proposed here at an index within the snapshot may have been executed, but the
- * snapshot does not have their outcome. */
-static void settle_waiters(struct host *host, raft_index index)
-{
-    struct waiter *next;
-    for (struct waiter *waiter = host->waiters.lists[WAITER_PROPOSED].first; waiter != NULL;
-         waiter = next) {
-        next = waiter->next;
-        if (waiter->number <= index) answer_unknown(host, waiter);
-    }
-}
-
 static void restored(struct host *host)
 {
-    assert(host->restore->meta.index <= host->committed);
     struct restore *restore = host->restore;
-    host->restoring = false;
-    host->applied = host->apply->reported = restore->meta.index;
-    host->applied_term = restore->meta.term;
-    host->apply->log_chain = restore->meta.chain;
     host->snapshots->newest_app = host->system->app_hash;
     host->snapshots->newest_ms = system_now_ms(host->system);
-    host->route_again = true;
-    host_log(host, LOG_LEVEL_INFO, "starts from the snapshot at index %" PRIu64,
-             restore->meta.index);
-    /* If this node had halted, the other nodes have applied or skipped that entry. */
-    skip_passed(host, restore->meta.index);
-    settle_waiters(host, restore->meta.index);
-    if (!restore->no_app) app_runs(host);
-    sql_follow(host);
-    timers_update(host);
+    replica_resume(host, &restore->meta, !restore->no_app);
     space_snapshot_began(host);
     space_snapshot_ended(host, restore->meta.size, true);
 }
@@ -173,14 +133,6 @@ static void feed(struct host *host, struct slice bytes)
         failed(host, &error);
     else if (over)
         restored(host);
-}
-
-void replica_start(struct host *host, const struct raft_durable *durable)
-{
-    host->last_at_start = durable->last_index;
-    host->clock->last_rewind = durable->last_rewind;
-    skips_remember(host, durable);
-    if (durable->snapshot.index > 0) restore_begin(host, &durable->snapshot);
 }
 
 void restore_read(struct host *host, const struct host_snapshot_report *report)

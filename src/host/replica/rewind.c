@@ -12,15 +12,12 @@
  */
 #include "host/replica/internal.h"
 
-#include "host/divergence/divergence.h"
-
 #include <inttypes.h>
 
 bool rewind_is_pending(const struct host *host)
 {
     bool catching_up = host->applied_term != host->term && !host->halted && state_trusted(host);
-    return catching_up &&
-           (host->restore->intake.tree != NULL || host->applied < host->clock->last_rewind);
+    return catching_up && (host->restoring_system || host->applied < host->clock->last_rewind);
 }
 
 void rewind_propose(struct host *host, struct waiter *waiter, struct slice arguments)

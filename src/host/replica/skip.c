@@ -61,9 +61,14 @@ static void note(struct host *host, const struct raft_entry *entry)
     skips->list[skips->count++] = skip;
 }
 
-void skips_remember(struct host *host, const struct raft_durable *durable)
+void skips_forget(struct host *host)
 {
     host->skips->count = 0;
+}
+
+void skips_remember(struct host *host, const struct raft_durable *durable)
+{
+    skips_forget(host);
     for (size_t i = 0; i < durable->skip_count; i++)
         note(host, &durable->skips[i]);
 }
@@ -188,7 +193,7 @@ void skip_ask(struct host *host, struct waiter *waiter, raft_index index)
 
 static void diverged(struct host *host, const struct raft_entry *entry, raft_index index)
 {
-    bool covered = host->snapshots->index >= index;
+    bool covered = host->snapshot_index >= index;
     host_fail(host, ERROR_CORRUPT,
               "the cluster skips entry %" PRIu64 " (entry %" PRIu64
               " says so), and this node has applied it: its state is not the others'. %s",

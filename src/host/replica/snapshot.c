@@ -71,7 +71,7 @@ static void answer_snapshot(struct host *host, struct waiter *waiter)
         return;
     }
     struct mp_map map = scratch_map(host);
-    mp_put_u64(&map, "index", host->snapshots->index);
+    mp_put_u64(&map, "index", host->snapshot_index);
     mp_put_u64(&map, "size", host->snapshots->size);
     answer(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
 }
@@ -101,7 +101,7 @@ static bool shortens_start(const struct host *host)
 {
     uint64_t min = host->snapshots->size / REPLAY_BYTES;
     if (min < host->settings.snapshot_idle_entries) min = host->settings.snapshot_idle_entries;
-    return host->applied >= host->snapshots->index + min;
+    return host->applied >= host->snapshot_index + min;
 }
 
 /* Measures the load while a snapshot would shorten the next start. Returns true at the end of an
@@ -114,12 +114,12 @@ static bool check_idle(struct host *host)
         return false;
     }
     bool few = host->applied - snapshots->checked_index <= IDLE_ENTRIES &&
-               snapshots->bytes - snapshots->checked_bytes <= IDLE_BYTES;
+               host->log_usage->total_bytes - snapshots->checked_bytes <= IDLE_BYTES;
     if (host->now_us < snapshots->check_us) return false;
     bool idle = snapshots->check_us != 0 && few;
     snapshots->check_us = host->now_us + timeouts_us(host, IDLE_TIMEOUTS);
     snapshots->checked_index = host->applied;
-    snapshots->checked_bytes = snapshots->bytes;
+    snapshots->checked_bytes = host->log_usage->total_bytes;
     return idle;
 }
 
@@ -161,15 +161,17 @@ static bool is_due(const struct host *host, bool idle)
     if (serves_repair(host)) return false;
     if (!space_allows_snapshot(host)) return false;
     if (space_wants_snapshot(host) || repair_wants_snapshot(host)) return true;
-    if (snapshots->long_deploy > snapshots->index || host->purging > snapshots->index) return true;
+    if (host->log_usage->long_deploy > host->snapshot_index || host->purging > host->snapshot_index)
+        return true;
     /* The log does not contain the rows of a restored backup. */
-    if (sql_restored_index(host) > snapshots->index) return true;
+    if (sql_restored_index(host) > host->snapshot_index) return true;
     if (idle || host->stop.stage != STOP_NONE) return true;
     uint64_t min = host->settings.snapshot_log_bytes;
     if (min < snapshots->size) min = snapshots->size;
-    if (snapshots->apply_us >= APPLY_US_MIN && snapshots->apply_us >= min / APPLY_BYTES_PER_US)
+    if (host->log_usage->apply_us >= APPLY_US_MIN &&
+        host->log_usage->apply_us >= min / APPLY_BYTES_PER_US)
         return true;
-    return snapshots->log_bytes >= min;
+    return host->log_usage->new_bytes >= min;
 }
 
 /* The system tree is small, so it is encoded at once. It contains the hash of the sessions. */
@@ -198,11 +200,12 @@ static void prepare(struct host *host, raft_index index, uint64_t chain)
     snapshots->meta.has_sql_tables = host->has_sql;
     if (rows_are_asked(host)) sql_freeze(host);
     snapshots->stage = SNAPSHOT_WRITING;
+    host->saving_index = index;
     snapshots->encoded = false;
-    snapshots->token = ++host->apply->tokens | APPLY_TOKEN;
+    snapshots->token = next_token(host);
     snapshots->given = 0;
-    snapshots->begun_bytes = snapshots->log_bytes;
-    snapshots->apply_us = 0;
+    snapshots->begun_bytes = host->log_usage->new_bytes;
+    host->log_usage->apply_us = 0;
     space_snapshot_began(host);
     snapshots->begun_app = host->system->app_hash;
     snapshots->begun_ms = system_now_ms(host->system);
@@ -221,7 +224,7 @@ static void begin_file(struct host *host)
 void snapshot_open(struct host *host)
 {
     assert(!half_applied(host)); /* a snapshot contains only whole entries */
-    prepare(host, host->applied, host->apply->log_chain);
+    prepare(host, host->applied, applied_log_chain(host));
     snapshot_begin_parts(host);
     begin_file(host);
 }
@@ -323,7 +326,7 @@ bool snapshot_poll(struct host *host)
     }
     if (machine_busy(host)) return false;
     if (snapshots->stage == SNAPSHOT_NONE && may_take(host) && !half_applied(host)) {
-        if (host->applied <= snapshots->index)
+        if (host->applied <= host->snapshot_index)
             answer_all(host);
         else if (is_due(host, idle))
             snapshot_open(host);
@@ -340,35 +343,6 @@ bool snapshot_poll(struct host *host)
     return more;
 }
 
-/* Takes a sample after every 1/32 of trailing_bytes, which is precise enough for keep_from. */
-void snapshot_note(struct host *host, const struct raft_entry *entry)
-{
-    struct snapshots *snapshots = host->snapshots;
-    size_t size = raft_entry_size(entry);
-    const struct log_sample *newest =
-        &snapshots->samples[(snapshots->sample_at + LOG_SAMPLES - 1) % LOG_SAMPLES];
-    snapshots->log_bytes += size;
-    snapshots->bytes += size;
-    if (snapshots->bytes - newest->bytes <= host->settings.trailing_bytes / LOG_SAMPLES) return;
-    snapshots->samples[snapshots->sample_at] = (struct log_sample){entry->index, snapshots->bytes};
-    snapshots->sample_at = (snapshots->sample_at + 1) % LOG_SAMPLES;
-}
-
-/* Returns the index from which the entries have about trailing_bytes, or 0 if all entries together
- * have less. */
-static raft_index keep_from(const struct host *host)
-{
-    const struct snapshots *snapshots = host->snapshots;
-    raft_index from = 0;
-    for (size_t i = 0; i < LOG_SAMPLES; i++) {
-        const struct log_sample *sample = &snapshots->samples[i];
-        bool past =
-            sample->index > 0 && snapshots->bytes - sample->bytes >= host->settings.trailing_bytes;
-        if (past && sample->index + 1 > from) from = sample->index + 1;
-    }
-    return from;
-}
-
 /* If the snapshot is already being finished, the disk finishes it, which is harmless. */
 void snapshot_abandon(struct host *host)
 {
@@ -381,6 +355,7 @@ void snapshot_abandon(struct host *host)
     if (snapshots->stage == SNAPSHOT_WRITING)
         job(host, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_ABORT});
     snapshots->stage = SNAPSHOT_NONE;
+    host->saving_index = 0;
     snapshots->token = 0;
 }
 
@@ -503,7 +478,7 @@ static void install_reported(struct host *host, const struct host_snapshot_repor
     struct raft_event event = {.type = RAFT_EVENT_SNAPSHOT_FAILED};
     if (report->code == ERROR_OK) {
         event.type = RAFT_EVENT_SNAPSHOT_INSTALLED;
-        host->skips->count = 0; /* the log is empty now */
+        skips_forget(host); /* the log is empty now */
         restore_begin(host, &snapshots->incoming);
         monitor_snapshot(host, EVENT_SNAPSHOT_INSTALLED, snapshots->incoming.index, 0);
     }
@@ -549,8 +524,8 @@ static void rejected(struct host *host, enum error_code code)
  * read the entries that the last snapshot replaces. */
 static void compact_last(struct host *host)
 {
-    raft_index index = host->snapshots->index, trailing = host->settings.trailing_entries;
-    raft_index up_to = index > trailing ? index - trailing : 0, from = keep_from(host);
+    raft_index index = host->snapshot_index, trailing = host->settings.trailing_entries;
+    raft_index up_to = index > trailing ? index - trailing : 0, from = log_usage_keep_from(host);
     if (from > up_to + 1) up_to = from <= index ? from - 1 : index;
     if (up_to > 0 && !host->dead)
         job(host, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_COMPACT, .up_to = up_to});
@@ -559,13 +534,14 @@ static void compact_last(struct host *host)
 static void taken(struct host *host, uint64_t size)
 {
     assert(host->snapshots->stage == SNAPSHOT_FINISHING);
-    assert(host->snapshots->log_bytes >= host->snapshots->begun_bytes);
+    assert(host->log_usage->new_bytes >= host->snapshots->begun_bytes);
     struct snapshots *snapshots = host->snapshots;
     snapshots->stage = SNAPSHOT_NONE;
+    host->saving_index = 0;
     snapshots->meta.size = size;
-    snapshots->index = snapshots->meta.index;
+    host->snapshot_index = snapshots->meta.index;
     snapshots->size = size;
-    snapshots->log_bytes -= snapshots->begun_bytes;
+    host->log_usage->new_bytes -= snapshots->begun_bytes;
     snapshots->taken++;
     snapshots->lacks_space = false;
     space_snapshot_ended(host, size, true);
@@ -574,11 +550,11 @@ static void taken(struct host *host, uint64_t size)
     buffer_clear(&snapshots->newest);
     raft_snapshot_meta_encode(&snapshots->meta, &snapshots->newest);
     host_log(host, LOG_LEVEL_INFO, "has a snapshot at index %" PRIu64 ", %" PRIu64 " bytes",
-             snapshots->index, size);
-    monitor_snapshot(host, EVENT_SNAPSHOT_TAKEN, snapshots->index, size);
+             host->snapshot_index, size);
+    monitor_snapshot(host, EVENT_SNAPSHOT_TAKEN, host->snapshot_index, size);
     answer_waiters(host, ERROR_OK);
     struct raft_event event = {.type = RAFT_EVENT_SNAPSHOT_TAKEN,
-                               .keep_from = keep_from(host),
+                               .keep_from = log_usage_keep_from(host),
                                .snapshot = &snapshots->meta};
     if (host_runs(host))
         host_step(host, &event);

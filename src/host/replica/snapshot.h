@@ -7,31 +7,15 @@
 
 #include "host/replica/replica.h"
 
-#define LOG_SAMPLES 32
-
-/* The number of bytes applied up to and including an entry. */
-struct log_sample {
-    raft_index index;
-    uint64_t bytes;
-};
-
 enum snapshot_stage { SNAPSHOT_NONE, SNAPSHOT_WRITING, SNAPSHOT_FINISHING };
 
 struct snapshots {
-    /* The newest snapshot, which was taken here or installed. */
-    raft_index index; /* 0: none */
+    /* The newest snapshot, which was taken here or installed. Its index is host->snapshot_index. */
     uint64_t size;
     struct buffer newest;           /* its encoded meta */
     uint64_t newest_app, newest_ms; /* the hash of its app, and its replicated time */
-    uint64_t log_bytes;             /* the size of the entries applied since that snapshot */
-    /* how long the entries since the beginning of the last snapshot took to apply */
-    uint64_t apply_us;
 
-    raft_index long_deploy; /* the last DEPLOY that took long; 0: none */
-    uint64_t bytes, taken;  /* bytes applied and snapshots taken since the start */
-    /* a ring whose oldest sample is at sample_at; index 0: unused */
-    struct log_sample samples[LOG_SAMPLES];
-    size_t sample_at;
+    uint64_t taken; /* the number of snapshots taken since the start */
     /* The disk has rejected the last snapshot, and another is due. The threshold may not show this,
      * because the measured free space leaves out quotas and inodes. */
     bool lacks_space;
@@ -39,7 +23,7 @@ struct snapshots {
     uint64_t asked_us;        /* when requests began to wait for the next snapshot */
     uint64_t check_us;        /* when to check whether the node has been idle */
     raft_index checked_index; /* the applied index at the last such check */
-    uint64_t checked_bytes;   /* `bytes` at that check */
+    uint64_t checked_bytes;   /* log_usage.total_bytes at that check */
 
     /* The snapshot that is being taken. */
     enum snapshot_stage stage;
@@ -51,7 +35,7 @@ struct snapshots {
     struct buffer piece;             /* the bytes of the next write */
     uint64_t token;
     size_t given; /* the number of pending writes */
-    /* log_bytes, the app's hash and the time when it began */
+    /* log_usage.new_bytes, the app's hash and the time when it began */
     uint64_t begun_bytes, begun_app, begun_ms;
 
     uint64_t installing; /* the core's token of the snapshot being installed; 0: none */
@@ -76,5 +60,9 @@ bool snapshot_encode(struct host *host, struct buffer *out);
 /* Returns true if the disk can take another write. */
 bool snapshot_may_write(const struct host *host);
 void snapshot_store(struct host *host, struct slice bytes, const struct raft_snapshot_meta *last);
+
+/* ---- restore.c ---- */
+/* Begins to replace the state by a snapshot that is on the disk. */
+void restore_begin(struct host *host, const struct raft_snapshot_meta *meta);
 
 #endif

@@ -53,14 +53,6 @@ void space_snapshot_ended(struct host *host, uint64_t bytes, bool finished)
     space->outdated = true;
 }
 
-/* A small file needs only a small margin, so that a small snapshot can replace a long log on a disk
- * that is almost full. */
-bool space_fits(const struct host *host, uint64_t bytes)
-{
-    uint64_t margin = host->settings.disk_reserve_bytes / 8;
-    return bytes + (margin < bytes ? margin : bytes) <= host->space.free_bytes;
-}
-
 /* The estimate of growth may be far too high, so it does not prevent an attempt. */
 bool space_allows_snapshot(const struct host *host)
 {
@@ -72,7 +64,7 @@ bool space_allows_snapshot(const struct host *host)
 bool space_wants_snapshot(const struct host *host)
 {
     uint64_t last = host->snapshots->size, next = host->space.next_bytes;
-    uint64_t gain = host->snapshots->log_bytes + (next < last ? last - next : next - last);
+    uint64_t gain = host->log_usage->new_bytes + (next < last ? last - next : next - last);
     return host->space.near && gain >= (last + host->settings.disk_reserve_bytes) / 16;
 }
 
@@ -95,7 +87,7 @@ struct limit_use space_limit(const struct host *host)
 {
     if (host->space.free_bytes == UINT64_MAX) return (struct limit_use){0};
     /* The 1 is added because a maximum of 0 means no limit. */
-    uint64_t stored = host->snapshots->size + host->snapshots->log_bytes + 1;
+    uint64_t stored = host->snapshots->size + host->log_usage->new_bytes + 1;
     return (struct limit_use){stored + threshold(host), stored + host->space.free_bytes};
 }
 
@@ -152,8 +144,8 @@ void space_poll(struct host *host)
     if (host->ports.measure_disk == NULL || !host_runs(host)) return;
     const struct host_release release = {
         .spare = space->near,
-        .history = host->snapshots->log_bytes > host->settings.history_bytes,
-        .backups_before = space->below ? host->snapshots->index : 0,
+        .history = host->log_usage->new_bytes > host->settings.history_bytes,
+        .backups_before = space->below ? host->snapshot_index : 0,
         .purge = host->purging != 0 && sql_purge(host) ? host->purging : 0,
     };
     space->measuring = true;

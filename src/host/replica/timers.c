@@ -22,7 +22,6 @@
 #include "host/replica/internal.h"
 
 #include "host/backup/backup.h"
-#include "host/divergence/divergence.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -109,7 +108,7 @@ enum error_code timers_fired(struct host *host, const struct raft_entry *entry,
 void timers_fire(struct host *host, const struct raft_entry *entry)
 {
     assert(host->timers_due_ms <= host->system->clock_ms);
-    host->apply->timers.hash = host_applied(host).state_hash;
+    host->hashes->before_timers = applied_hash(host);
     if (!host->timers_firing) host->apply->timers.began_us = host->now_us;
     host->timers_firing = true;
     host->apply->timers.skips = skip_due(host, entry->index);

@@ -33,7 +33,6 @@
 #include "base/hash.h"
 #include "base/memory.h"
 #include "host/core/peers.h"
-#include "host/divergence/divergence.h"
 #include "host/replica/replica.h"
 #include "state/readers.h"
 

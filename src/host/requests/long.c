@@ -12,7 +12,6 @@
  */
 #include "host/requests/internal.h"
 
-#include "host/divergence/divergence.h"
 #include "host/replica/snapshot.h"
 
 #include <assert.h>
@@ -144,7 +143,7 @@ static bool query_waits(const struct host *host)
 static void start_query(struct host *host)
 {
     struct long_queries *queries = &host->requests->long_queries;
-    bool applies = !host->halted && repair_lets_apply(host->divergence, host->applied + 1);
+    bool applies = !host->halted && host->applied < host->apply_limit;
     if (host->now_us < queries->yield_until_us || (applies && host->applied < queries->floor))
         return;
     bool live = queries->live_next && live_start_long(host);

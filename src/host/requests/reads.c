@@ -13,7 +13,6 @@
 
 #include "base/memory.h"
 #include "host/backup/backup.h"
-#include "host/divergence/divergence.h"
 #include "host/replica/snapshot.h"
 
 #include <assert.h>

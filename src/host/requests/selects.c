@@ -13,7 +13,7 @@
 #include "host/requests/internal.h"
 
 #include "base/memory.h"
-#include "host/divergence/divergence.h"
+#include "host/core/consistency.h"
 #include "host/sql/sql.h"
 
 #include <assert.h>

@@ -30,7 +30,6 @@
 #include "host/requests/internal.h"
 
 #include "host/backup/backup.h"
-#include "host/divergence/divergence.h"
 #include "host/members/members.h"
 #include "host/replica/replica.h"
 #include "host/sql/sql.h"
@@ -225,7 +224,7 @@ static bool route_local_admin(struct host *host, struct waiter *waiter)
 static void route_inconsistent(struct host *host, struct waiter *waiter)
 {
     bool stale = waiter->consistency == CONSISTENCY_STALE && waiter->kind == REQUEST_QUERY;
-    if (stale || host_divergence(host)->consistency == HOST_DISPUTED)
+    if (stale || host->trust.consistency == HOST_DISPUTED)
         divergence_reject(host, waiter);
     else if (waiter->remote && host->role != RAFT_LEADER)
         answer_later(host, waiter, ERROR_NOT_LEADER, NULL);

@@ -19,9 +19,8 @@
  */
 #include "host/sql/internal.h"
 
+#include "host/core/consistency.h"
 #include "host/core/peers.h"
-#include "host/divergence/divergence.h"
-#include "host/replica/replica.h"
 
 #include <assert.h>
 #include <inttypes.h>

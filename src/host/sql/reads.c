@@ -15,7 +15,7 @@
  */
 #include "host/sql/internal.h"
 
-#include "host/replica/snapshot.h"
+#include "host/core/log_usage.h"
 #include "rows/changes.h"
 
 #include <inttypes.h>
@@ -74,8 +74,7 @@ void records_append(struct host *host, struct buffer *changes)
     begin_change(changes, ROWS_RECORD, host->applied);
     mp_write_string_head(changes, (uint32_t)record.size, false);
     buffer_append_slice(changes, record);
-    host->snapshots->log_bytes += record.size;
-    host->snapshots->bytes += record.size;
+    log_usage_add(host, record.size);
     host->sql->reads.recorded = host->applied;
 }
 
@@ -94,9 +93,9 @@ bool sql_has_records(const struct host *host)
 static void find_unneeded(struct host *host)
 {
     struct row_reads *reads = &host->sql->reads;
-    if (reads->snapshot != host->snapshots->index && !host->holds_offers) {
+    if (reads->snapshot != host->snapshot_index && !host->holds_offers) {
         reads->previous = reads->snapshot;
-        reads->snapshot = host->snapshots->index;
+        reads->snapshot = host->snapshot_index;
     }
     if (reads->unneeded < reads->previous) {
         const raft_index base = host->ports.history_base != NULL
@@ -149,7 +148,7 @@ bool row_reads_poll(struct host *host)
                  " has read: this node applies nothing until a member has sent a newer snapshot",
                  reads->found_index, host->applied + 1);
         host->lacks_record = true;
-        snapshot_abandon(host);
+        host->hooks.abandon_snapshot(host);
         return true;
     }
     const bool is_due = host->now_us >= reads->retry_us || atomic_load(&host->background.interrupt);

@@ -35,8 +35,7 @@
  */
 #include "host/sql/internal.h"
 
-#include "host/divergence/divergence.h"
-#include "host/replica/snapshot.h"
+#include "host/core/consistency.h"
 #include "rows/changes.h"
 
 #include <assert.h>
@@ -164,7 +163,7 @@ void sql_applied(struct host *host, raft_index index)
     tables->active = true;
     host->sql_changed |= changed_by(changes);
     if (tables->restores) {
-        tables->restored = (struct sql_position){index, host_applied(host).state_hash};
+        tables->restored = (struct sql_position){index, applied_hash(host)};
         forget_pending(tables, index);
         buffer_append_slice(&tables->schema, changes);
         records_append(host, &tables->schema);
@@ -252,10 +251,9 @@ static bool write_is_long(const struct host *host)
  * its position. */
 static struct sql_position next_position(const struct host *host)
 {
-    struct host_applied applied = host_applied(host);
     if (!host->sql->verified) return host->sql->file;
-    assert(applied.index >= host->sql->file.index);
-    return (struct sql_position){applied.index, applied.state_hash};
+    assert(host->applied >= host->sql->file.index);
+    return (struct sql_position){host->applied, applied_hash(host)};
 }
 
 raft_index sql_offer(const struct host *host)
@@ -341,8 +339,7 @@ static void start_job(struct host *host)
 static bool backups_read(const struct host *host)
 {
     const struct frozen *frozen = &host->sql->frozen;
-    bool awaited = host->snapshots->stage != SNAPSHOT_NONE &&
-                   host->snapshots->meta.index == frozen->index && frozen->asked_us == 0;
+    bool awaited = host->saving_index == frozen->index && frozen->asked_us == 0;
     return awaited || (frozen->backups > 0 && host->now_us < frozen->backup_until_us);
 }
 

@@ -9,8 +9,6 @@
  */
 #include "host/sql/internal.h"
 
-#include "host/backup/backup.h"
-
 /* An unused upload is kept this long, because an operator's command waits as long for the other
  * nodes' checks. */
 #define KEPT_US UINT64_C(3600000000)

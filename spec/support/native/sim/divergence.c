@@ -60,7 +60,7 @@ static void divergence_see_snapshot(struct sim_node *node, uint64_t state_hash)
 static bool is_known(const struct sim_node *node)
 {
     return (node->disk.extra->knows_divergence && node->extra->machine.skew) ||
-           host_divergence(node->host)->consistency != HOST_CONSISTENT;
+           host_consistency(node->host) != HOST_CONSISTENT;
 }
 
 static void divergence_spoil(struct sim_node *node, struct buffer *reply)
@@ -76,7 +76,7 @@ static struct sim_node *afflicted(struct sim *sim)
         struct sim_node *node = &sim->nodes[n];
         bool stored = node->disk.consistency == HOST_DIVERGED ||
                       divergence_taints(sim, node->disk.snapshots.meta.state_hash);
-        bool out = node->host && host_divergence(node->host)->consistency > HOST_DISPUTED;
+        bool out = node->host && host_consistency(node->host) > HOST_DISPUTED;
         if (!node->wiped && (stored || out || machine_is_wrong(node))) return node;
     }
     return NULL;
@@ -98,7 +98,7 @@ static void divergence_see_event(void *context, enum event_type type, struct sli
     struct sim *sim = node->sim;
     (void)data;
     if (type != EVENT_DIVERGENCE || node->dying) return;
-    enum host_consistency consistency = host_divergence(node->host)->consistency;
+    enum host_consistency consistency = host_consistency(node->host);
     if (consistency == HOST_DISPUTED) COUNT(sim, divergences_disputed);
     if (consistency == HOST_REPAIRED) COUNT(sim, divergences_repaired);
     if (consistency == HOST_DIVERGED) COUNT(sim, divergences_found);
@@ -198,8 +198,8 @@ static void choose(struct sim_node *leader)
 void divergence_on_event(struct sim *sim)
 {
     struct sim_node *leader = node_leading(sim);
-    bool disputed = leader && !node_paused(leader) &&
-                    host_divergence(leader->host)->consistency == HOST_DISPUTED;
+    bool disputed =
+        leader && !node_paused(leader) && host_consistency(leader->host) == HOST_DISPUTED;
     if (divergence_is_open(sim)) sim->extra->divergence.open_us = sim->world.now_us;
     /* Notes about the last divergence must have arrived, or they would speak for the next one,
      * which has the same hashes. */

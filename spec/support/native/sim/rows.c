@@ -465,7 +465,7 @@ void rows_offered(struct sim_node *node)
     if (sim->options.manual) return;
     if (node->host->lacks_record) COUNT(sim, sql_record_lacking);
     /* A repair does not sync the file, because its rows are wrong. */
-    if (machine_is_wrong(node) || host_divergence(node->host)->consistency == HOST_DIVERGED)
+    if (machine_is_wrong(node) || host_consistency(node->host) == HOST_DIVERGED)
         node->disk.extra->sql_harmed = true;
     struct host_sql shown = host_sql(node->host);
     if (!shown.readable) return;
@@ -550,7 +550,7 @@ static bool can_supply(struct sim_node *node, raft_index base)
 {
     if (node->wiped || !node_up(node) || !host_raft(node->host) || host_sql(node->host).lacking)
         return false;
-    if (host_divergence(node->host)->consistency == HOST_DIVERGED) return false;
+    if (host_consistency(node->host) == HOST_DIVERGED) return false;
     raft_term term = ledger_record(&node->sim->extra->ledger, base)->committed_term;
     return host_committed(node->host) >= base || raft_log_term(host_raft(node->host), base) == term;
 }

@@ -82,8 +82,8 @@ void check_snapshot_job(struct sim_node *node, const struct host_snapshot_job *j
     case HOST_SNAPSHOT_BEGIN:
         check_begun(node, &job->meta);
         disk->taking = true;
-        disk->damaged = node->extra->machine.damaged &&
-                        host_divergence(node->host)->consistency != HOST_DIVERGED;
+        disk->damaged =
+            node->extra->machine.damaged && host_consistency(node->host) != HOST_DIVERGED;
         break;
     case HOST_SNAPSHOT_FINISH:
         disk->taking = false;

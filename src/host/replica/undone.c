@@ -4,12 +4,14 @@
  * answers that the rest of the cluster would not have given. Those clients cannot be reached any
  * more, so the node tells the operator in its log and in `health`.
  */
-#include "host/divergence/internal.h"
+#include "host/replica/internal.h"
 
 #include "protocol/import.h"
 
 #include <inttypes.h>
 #include <stdio.h>
+
+#define LOGGED_MAX 20 /* the most undone answers that get their own line in the log */
 
 static struct slice name_of(const struct raft_entry *entry)
 {
@@ -22,10 +24,9 @@ static struct slice name_of(const struct raft_entry *entry)
     return name;
 }
 
-void undone_note(struct divergence *divergence, const struct raft_entry *entry,
-                 enum error_code code)
+void undone_note(struct answers *answers, const struct raft_entry *entry, enum error_code code)
 {
-    struct host_answer *answer = &divergence->answers[divergence->answer_count++ % ANSWERS_KEPT];
+    struct host_answer *answer = &answers->ring[answers->count++ % ANSWERS_KEPT];
     struct slice name = name_of(entry);
     size_t size = name.size < HOST_COMMAND_MAX ? name.size : HOST_COMMAND_MAX - 1;
     answer->index = entry->index;
@@ -35,21 +36,35 @@ void undone_note(struct divergence *divergence, const struct raft_entry *entry,
     answer->command[size] = '\0';
 }
 
-/* Without the exact entry, every response since the last agreement is in doubt. */
-uint64_t undone_find(struct divergence *divergence, raft_index index, bool exact)
+static void log_undone(struct host *host, const struct host_undone *undone, uint64_t first)
 {
-    const raft_index since = exact ? index : divergence->report.agreed + 1;
-    const uint64_t end = divergence->answer_count;
+    const struct answers *answers = &host->apply->answers;
+    char text[HOST_UNDONE_TEXT_MAX];
+    host_undone_text(undone, text);
+    host_log(host, LOG_LEVEL_ERROR, "this node %s", text);
+    for (uint64_t i = first + 1; i < answers->count && i <= first + LOGGED_MAX; i++) {
+        const struct host_answer *answer = &answers->ring[i % ANSWERS_KEPT];
+        host_log(host, LOG_LEVEL_WARN,
+                 "this node also answered '%s' at entry %" PRIu64 " with %s from the wrong state",
+                 answer->command, answer->index, error_name(answer->code));
+    }
+}
+
+void undone_report(struct host *host, raft_index since, bool exact, struct host_undone *undone)
+{
+    struct answers *answers = &host->apply->answers;
+    const uint64_t end = answers->count;
     uint64_t first = end;
     while (first > 0 && end - first < ANSWERS_KEPT &&
-           divergence->answers[(first - 1) % ANSWERS_KEPT].index >= since)
+           answers->ring[(first - 1) % ANSWERS_KEPT].index >= since)
         first--;
-    if (first == end) return end;
-    struct host_undone *undone = &divergence->report.undone;
-    *undone = (struct host_undone){.count = end - first,
-                                   .first = divergence->answers[first % ANSWERS_KEPT]};
-    undone->certain = exact && undone->first.index == index;
-    return first;
+    if (first < end) {
+        undone->count = end - first;
+        undone->first = answers->ring[first % ANSWERS_KEPT];
+        undone->certain = exact && undone->first.index == since;
+        log_undone(host, undone, first);
+    }
+    answers->count = 0; /* A relapse must not report the same responses again. */
 }
 
 void host_undone_text(const struct host_undone *undone, char out[HOST_UNDONE_TEXT_MAX])

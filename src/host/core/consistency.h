@@ -1,0 +1,59 @@
+/*
+ * The recent hashes of the state, and whether this node trusts that state. The replica records the
+ * hashes, divergence/divergence.h compares them and sets host->trust, and every topic checks the
+ * result before it lets a reply, a snapshot or rows leave the node.
+ */
+#ifndef MOONCLAVE_HOST_CORE_CONSISTENCY_H
+#define MOONCLAVE_HOST_CORE_CONSISTENCY_H
+
+#include "host/core/core.h"
+
+/* The node keeps the hashes after so many of the newest entries, and after as many of every
+ * HASH_STRIDE-th entry. */
+#define HASHES_KEPT 4096
+#define HASH_STRIDE 1024
+
+/* The state's hash after the entries from `first` on. */
+struct hashes {
+    uint64_t newest[HASHES_KEPT], strides[HASHES_KEPT];
+    raft_index first;
+    uint64_t before_timers; /* the hash before the timers of the next entry fired */
+};
+
+/* Records the state's hash after the entry at `index`. */
+static inline void hash_keep(struct hashes *hashes, raft_index index, uint64_t hash)
+{
+    hashes->newest[index % HASHES_KEPT] = hash;
+    if (index % HASH_STRIDE == 0) hashes->strides[index / HASH_STRIDE % HASHES_KEPT] = hash;
+}
+/* Returns the state's hash after the applied entry, even while the next one is half applied. */
+uint64_t applied_hash(const struct host *host);
+/* Gets the state's hash after the entry at `index`. Returns false if it is not known. */
+bool hash_at(const struct host *host, raft_index index, uint64_t *hash);
+
+static inline bool comparing(const struct host *host)
+{
+    return host->settings.compare_states != 0;
+}
+/* Returns whether this node may answer from its state. */
+static inline bool state_trusted(const struct host *host)
+{
+    return host->trust.consistency == HOST_CONSISTENT;
+}
+static inline bool state_diverged(const struct host *host)
+{
+    return host->trust.consistency == HOST_DIVERGED;
+}
+/* Returns whether the reply to an entry of this type comes from the app's state. */
+static inline bool depends_on_state(unsigned entry_type)
+{
+    return entry_type == RAFT_COMMAND || entry_type == RAFT_DEPLOY || entry_type == RAFT_RESTORE;
+}
+/* Rejects the request with UNAVAILABLE, and the reason why the node does not trust its state. */
+void divergence_reject(struct host *host, struct waiter *waiter);
+/* Returns whether a snapshot or a copy of the SQL tables at this index may go to another node. */
+bool divergence_allows_send(const struct host *host, raft_index index);
+/* Returns a sentence that explains host->trust.consistency to clients and operators. */
+const char *consistency_text(const struct host *host);
+
+#endif
