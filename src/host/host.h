@@ -108,7 +108,7 @@ struct host_release {
     raft_index purge;
 };
 
-/* The result of comparing this node's state with the other nodes' (divergence/divergence.h). Only a
+/* The result of comparing this node's state with the other nodes' (snapshot/divergence.h). Only a
  * consistent node answers from its state. */
 enum host_consistency {
     HOST_CONSISTENT,

@@ -5,11 +5,10 @@
 #ifndef MOONCLAVE_HOST_INTERNAL_H
 #define MOONCLAVE_HOST_INTERNAL_H
 
-#include "host/backup/internal.h"
-#include "host/divergence/divergence.h"
 #include "host/members/internal.h"
 #include "host/replica/internal.h"
 #include "host/requests/internal.h"
+#include "host/snapshot/internal.h"
 #include "host/sql/internal.h"
 
 /* ---- effects.c ---- */

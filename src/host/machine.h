@@ -23,7 +23,7 @@
 struct machine_entry {
     uint64_t index;
     uint64_t term;
-    uint64_t fence_offset; /* the app sees index and term plus this (host/backup/offsets.h) */
+    uint64_t fence_offset; /* the app sees index and term plus this (host/replica/offsets.h) */
     /* the replicated time, not less than the previous entry's, except after `rewind` */
     uint64_t time_ms;
     uint64_t downtime_ms; /* the total length of all outages (host/replica/outages.c) */

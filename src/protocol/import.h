@@ -7,8 +7,8 @@
  * role admin.
  *
  * Before its writes, the import of an export sends {IMPORT_NAME: fence}, with the ctx.index at
- * which the export was made. The host then raises the fence offset (host/backup/offsets.h), and the
- * state stays as it is.
+ * which the export was made. The host then raises the fence offset (host/replica/offsets.h), and
+ * the state stays as it is.
  */
 #ifndef MOONCLAVE_PROTOCOL_IMPORT_H
 #define MOONCLAVE_PROTOCOL_IMPORT_H

@@ -51,7 +51,7 @@ enum raft_entry_type {
     RAFT_SESSION = 5,  /* payload: session_body_write (protocol/request.h); `session`: its id */
     RAFT_SETTINGS = 6, /* payload: host/replica/system.h: {name: value} of the changed settings */
     RAFT_SKIP = 7,
-    RAFT_RESTORE = 8, /* payload: host/backup/restore_log.c: a part of a backup being restored */
+    RAFT_RESTORE = 8, /* payload: host/replica/restore_log.c: a part of a backup being restored */
     RAFT_REWIND = 9,  /* payload: host/replica/rewind.c: the replicated time is set back */
     RAFT_PURGE = 10,  /* no payload; host/replica/purge.c: deleted data is removed from the disks */
 };

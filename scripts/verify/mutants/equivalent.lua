@@ -24,13 +24,13 @@ return {
   -- ---- host ----
   ["host/members/admin.c admin_promote remove: host->roster->learner_count == 0"] = SPEED,
   ["host/core/core.c address_valid remove: raft_address_split(address, name, &port)"] = "where there is no address no port is read",
-  ["host/divergence/compare.c holds remove: member != NULL"] = "every server of the configuration is a member",
-  ["host/divergence/compare.c has_answered remove: member != NULL"] = "every server of the configuration is a member",
-  ["host/divergence/compare.c on_heartbeat remove: host->role == RAFT_LEADER"] = "the core rejects a transfer in any other role",
+  ["host/snapshot/compare.c holds remove: member != NULL"] = "every server of the configuration is a member",
+  ["host/snapshot/compare.c has_answered remove: member != NULL"] = "every server of the configuration is a member",
+  ["host/snapshot/compare.c on_heartbeat remove: host->role == RAFT_LEADER"] = "the core rejects a transfer in any other role",
   ["host/members/contacts.c contact_prove_lead remove: host->role != RAFT_LEADER"] = "the core rejects a proposal in any other role",
-  ["host/divergence/difference.c descend bound: order <= 0"] = EQUAL,
-  ["host/replica/snapshot.c compact_last bound: index > trailing"] = EQUAL,
-  ["host/replica/snapshot.c compact_last bound: from > up_to + 1"] = EQUAL,
+  ["host/snapshot/difference.c descend bound: order <= 0"] = EQUAL,
+  ["host/snapshot/snapshot.c compact_last bound: index > trailing"] = EQUAL,
+  ["host/snapshot/snapshot.c compact_last bound: from > up_to + 1"] = EQUAL,
   ["host/replica/apply.c hold never: apply->held_at > apply->held_capacity / 2"] = MEMORY,
   ["host/replica/apply.c apply_release never: apply->held_count == 0"] = MEMORY,
   ["host/replica/apply.c answer_index never: host->waiters.lists[WAITER_PROPOSED].count == 0"] = SPEED,
@@ -56,20 +56,20 @@ return {
   ["host/members/members.c check_own_removal remove: host_runs(host)"] = "an uninitialized node was no member; "
     .. "a node that stops or has ended "
     .. "need not stop again",
-  ["host/backup/restore_log.c read_payload never: !mp_read_array(&reader, &count) || !mp_read_string(&reader, &name)"] = "what is no list, or begins with no text, "
+  ["host/replica/restore_log.c read_payload never: !mp_read_array(&reader, &count) || !mp_read_string(&reader, &name)"] = "what is no list, or begins with no text, "
     .. "has no step's name",
-  ["host/backup/restore_log.c read_payload remove: !mp_read_array(&reader, &count)"] = "what is no list has no two elements",
-  ["host/backup/restore_log.c read_payload remove: !mp_read_string(&reader, &name)"] = "what is no text is no step's name",
-  ["host/backup/restore_log.c apply_chunk bound: had < bytes.size"] = EQUAL,
-  ["host/backup/restore_log.c restore_drop never: host->staged_id == 0"] = "stage_end is harmless where nothing is staged (machine.h), "
+  ["host/replica/restore_log.c read_payload remove: !mp_read_array(&reader, &count)"] = "what is no list has no two elements",
+  ["host/replica/restore_log.c read_payload remove: !mp_read_string(&reader, &name)"] = "what is no text is no step's name",
+  ["host/replica/restore_log.c apply_chunk bound: had < bytes.size"] = EQUAL,
+  ["host/replica/restore_log.c restore_drop never: host->staged_id == 0"] = "stage_end is harmless where nothing is staged (machine.h), "
     .. "and there is nothing else to free",
   ["host/replica/skip.c note never: !read_payload(entry->payload.bytes, &skip.index)"] = "it would be noted as one of index 0, which no entry has",
   ["host/replica/skip.c skip_passed remove: skips->crash_index == 0"] = "nothing is being applied: that it is over is said once more",
-  ["host/replica/snapshot.c snapshot_note bound: host->log_usage->total_bytes - newest->bytes <= " .. "host->settings.trailing_bytes / LOG_SAMPLES"] = "about so many bytes: a sample an entry "
+  ["host/core/log_usage.c log_usage_note bound: usage->total_bytes - newest->bytes <= " .. "host->settings.trailing_bytes / LOG_SAMPLES"] = "about so many bytes: a sample an entry "
     .. "sooner or later",
-  ["host/replica/snapshot.c keep_from bound: host->log_usage->total_bytes - sample->bytes >= host->settings.trailing_bytes"] = "about so many bytes: a mark more or less",
-  ["host/replica/snapshot.c keep_from bound: sample->index > 0"] = "a sample that is not there keeps from 1 on, as 0 does",
-  ["host/replica/snapshot.c write_slice bound: snapshots->piece.size >= (host->stop.stage == STOP_NONE ? PIECE_BYTES : LAST_PIECE_BYTES)"] = "a piece of exactly that size, or one slice longer",
+  ["host/core/log_usage.c log_usage_keep_from bound: usage->total_bytes - sample->bytes >= host->settings.trailing_bytes"] = "about so many bytes: a mark more or less",
+  ["host/core/log_usage.c log_usage_keep_from bound: sample->index > 0"] = "a sample that is not there keeps from 1 on, as 0 does",
+  ["host/snapshot/snapshot.c write_slice bound: snapshots->piece.size >= (host->stop.stage == STOP_NONE ? PIECE_BYTES : LAST_PIECE_BYTES)"] = "a piece of exactly that size, or one slice longer",
   ["host/replica/system.c add_setting bound: name.size < sizeof text"] = "no setting has a name of that length",
   ["host/status.c write_member bound: status->last_index > match"] = EQUAL,
   ["host/core/waiters.c before bound: a->wake_us < b->wake_us"] = "they differ here",
@@ -178,8 +178,8 @@ return {
   ["host/replica/apply.c apply_new remove: type_rows[entry->type] == NULL"] = "every type has a row",
   ["host/replica/propose.c propose_for remove: code == ERROR_NOT_LEADER"] = "admin_run calls it only on a leader",
   ["host/replica/apply.c apply_or_defer bound: apply->reported >= host->committed"] = SPEED,
-  ["host/replica/restore.c feed_tree remove: code != ERROR_OK"] = "after an error the tree is still there",
-  ["host/replica/snapshot.c keep_from remove: sample->index > 0"] = "an unused sample keeps from 1 on, as 0 does",
+  ["host/snapshot/restore.c feed_tree remove: code != ERROR_OK"] = "after an error the tree is still there",
+  ["host/core/log_usage.c log_usage_keep_from remove: sample->index > 0"] = "an unused sample keeps from 1 on, as 0 does",
   ["host/core/monitor.c compare_disks remove: took_us >= min_us"] = SPEED,
   ["host/core/monitor.c compare_disks remove: host->role == RAFT_LEADER"] = "only a leader's status has peers",
   ["host/replica/system.c system_feed remove: code != ERROR_OK"] = "after an error the tree is not whole, "
@@ -188,7 +188,7 @@ return {
   ["host/members/admin.c unknown_argument never: !mp_read_map(&reader, &count)"] = "the count stays 0",
   ["host/members/members.c cluster_recovered_from never: " .. "first_configuration.size == 0 || raft_configuration_decode(first_configuration, &first, NULL) != ERROR_OK"] = "a configuration that was not read has no servers",
   ["host/replica/propose.c propose_for never: host->dead"] = "a proposal cannot end the node",
-  ["host/replica/snapshot.c snapshot_abandon never: snapshots->stage == SNAPSHOT_NONE"] = SPEED,
+  ["host/snapshot/snapshot.c snapshot_abandon never: snapshots->stage == SNAPSHOT_NONE"] = SPEED,
   ["host/replica/apply.c apply_new never: entry->type >= RAFT_ENTRY_TYPES || type_rows[entry->type] == NULL"] = "every type that is decoded has a row",
 
   -- ---- raft ----

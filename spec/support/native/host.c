@@ -12,7 +12,7 @@
  */
 #include "base/memory.h"
 #include "host/host.h"
-#include "host/divergence/internal.h"
+#include "host/snapshot/internal.h"
 #include "bindings/common/fields.h"
 #include "native/values.h"
 #include "native/tables/host_measures.h"

@@ -1,5 +1,5 @@
 /*
- * The three trees of a snapshot or a backup (host/replica/restore.c), checked while they are read:
+ * The three trees of a snapshot or a backup (host/snapshot/restore.c), checked while they are read:
  * each is canonical, and has the hash given in the meta or in the tree before it. The whole state
  * is in memory then.
  */

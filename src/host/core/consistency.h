@@ -1,6 +1,6 @@
 /*
  * The recent hashes of the state, and whether this node trusts that state. The replica records the
- * hashes, divergence/divergence.h compares them and sets host->trust, and every topic checks the
+ * hashes, snapshot/divergence.h compares them and sets host->trust, and every topic checks the
  * result before it lets a reply, a snapshot or rows leave the node.
  */
 #ifndef MOONCLAVE_HOST_CORE_CONSISTENCY_H

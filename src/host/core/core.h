@@ -220,16 +220,16 @@ struct host {
     struct apply *apply; /* replica/ */
     struct batch *batch;
     struct clock *clock;
-    struct restore *restore;
     struct skips *skips;
+    struct staged *staged;
+    struct divergence *divergence; /* snapshot/ */
+    struct restore *restore;
     struct snapshots *snapshots;
     struct bootstrap *bootstrap; /* members/ */
     struct policy *policy;
     struct roster *roster;
-    struct requests *requests;
-    struct divergence *divergence;
-    struct sql *sql;       /* sql/ */
-    struct staged *staged; /* backup/ */
+    struct requests *requests; /* requests/ */
+    struct sql *sql;           /* sql/ */
 };
 
 /* Returns true if the Raft core accepts events. */

@@ -22,7 +22,7 @@ struct peer_info {
     struct platform platform;
 };
 
-/* A member's reports about its state (divergence/compare.c). */
+/* A member's reports about its state (snapshot/compare.c). */
 struct comparison {
     uint64_t heard_us; /* when its last note arrived; 0: none has */
     bool diverged;

@@ -10,8 +10,9 @@
  * Near the threshold, the node frees what it can: it takes snapshots early, and keeps neither a
  * history nor trailing entries.
  *
- * Below the threshold, a leader rejects growth (propose.c), and no node keeps an older snapshot for
- * a backup or a follower. All of this ends with the first measurement that finds enough space.
+ * Below the threshold, a leader rejects growth (replica/propose.c), and no node keeps an older
+ * snapshot for a backup or a follower. All of this ends with the first measurement that finds
+ * enough space.
  *
  * The threshold does not guarantee that a disk never fills. Only the leader's disk limits growth,
  * and other programs may take space at any time. A write that then fails loses nothing: it is
@@ -47,23 +48,5 @@ struct space {
     raft_index incoming_index; /* the index of that snapshot */
     bool incoming_failed; /* the disk was too full for that snapshot, and no other has followed */
 };
-
-/* Requests a measurement if one is due. space_wakes_us returns when that will be, or 0. */
-void space_poll(struct host *host);
-uint64_t space_wakes_us(const struct host *host);
-/* Takes the result of ports.measure_disk. */
-void space_measured(struct host *host, uint64_t free_bytes);
-/* Returns the use of the limit `disk`. It exceeds the maximum below the threshold. */
-struct limit_use space_limit(const struct host *host);
-
-/* Returns false if the next snapshot is known to be too large for the disk. */
-bool space_allows_snapshot(const struct host *host);
-/* Returns true if the threshold is near, and a snapshot would free enough to be worth its cost. */
-bool space_wants_snapshot(const struct host *host);
-/* Call this when a snapshot of the current state begins, or has been restored. */
-void space_snapshot_began(struct host *host);
-/* Call this when that snapshot has ended. `bytes` is its size, or for an unfinished snapshot the
- * size that it had reached. */
-void space_snapshot_ended(struct host *host, uint64_t bytes, bool finished);
 
 #endif

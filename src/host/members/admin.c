@@ -10,9 +10,8 @@
  */
 #include "host/members/internal.h"
 
-#include "host/backup/backup.h"
-#include "host/divergence/divergence.h"
 #include "host/replica/replica.h"
+#include "host/snapshot/divergence.h"
 
 #include <assert.h>
 #include <string.h>

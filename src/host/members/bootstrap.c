@@ -28,7 +28,7 @@
 
 #include "base/hash.h"
 #include "base/memory.h"
-#include "host/replica/snapshot.h"
+#include "host/snapshot/snapshot.h"
 
 #include <assert.h>
 #include <inttypes.h>

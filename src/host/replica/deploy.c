@@ -22,8 +22,6 @@
  */
 #include "host/replica/internal.h"
 
-#include "host/backup/backup.h"
-
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>

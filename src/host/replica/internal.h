@@ -4,7 +4,7 @@
 #ifndef MOONCLAVE_HOST_REPLICA_INTERNAL_H
 #define MOONCLAVE_HOST_REPLICA_INTERNAL_H
 
-#include "host/replica/snapshot.h"
+#include "host/replica/replica.h"
 
 /* ---- timers.c ---- */
 struct timers {
@@ -194,6 +194,31 @@ void settings_compare(struct host *host); /* Warns about flags of this node that
 /* ---- deploy.c ---- */
 enum error_code apply_deploy(struct host *host, const struct raft_entry *entry);
 
+/* ---- restore_log.c ---- */
+/* A backup that is being restored through the log, as far as its entries are applied. It is equal
+ * on all nodes. Its id is host->staged_id. */
+struct staged {
+    bool sweeps; /* the state that the last restore has replaced is being freed */
+    uint64_t nonce;
+    uint64_t active_ms; /* replicated time of its newest entry */
+    uint64_t cluster;   /* the cluster that the backup comes from */
+    /* the backup's meta; its configuration is not kept, and must not be read */
+    struct raft_snapshot_meta meta;
+    struct settings_change change; /* the replicated settings that the commit changes */
+    uint64_t offset;               /* bytes received */
+    struct system_intake intake;   /* takes the first two trees; the machine takes the rest */
+    struct system system;
+};
+
+enum error_code apply_restore(struct host *host, const struct raft_entry *entry);
+/* Returns the timestamp at which the staged restore expires, or MACHINE_NEVER. */
+uint64_t restore_expires_ms(const struct host *host);
+/* Drops the staged restore if it has made no progress for too long. */
+void restore_expire(struct host *host);
+/* Frees a slice of the replaced state. Returns true if more is left. */
+bool restore_sweep(struct host *host);
+void restore_drop(struct host *host); /* Deletes the staged restore, if there is one. */
+
 /* ---- skip.c ---- */
 struct skip {
     raft_index at;    /* index of the SKIP entry */
@@ -219,28 +244,6 @@ bool skip_lets_apply(struct host *host, const struct raft_entry *entry);
 /* Called when the state has reached this index. */
 void skip_passed(struct host *host, raft_index index);
 enum error_code apply_skip(struct host *host, const struct raft_entry *entry);
-
-/* ---- snapshot.c ---- */
-bool snapshot_poll(struct host *host);
-void snapshot_reported(struct host *host, const struct host_snapshot_report *report);
-void snapshot_deinit(struct host *host);
-/* Like snapshot_open, but without a core or a file. It sets the hashes in the snapshot's meta. */
-void snapshot_begin_parts(struct host *host);
-/* These three carry out effects of the core. */
-void snapshot_chunk(struct host *host, const struct raft_effect *effect);
-void snapshot_install(struct host *host, const struct raft_effect *effect);
-void snapshot_compact(struct host *host, const struct raft_effect *effect);
-
-/* ---- restore.c ---- */
-struct restore {
-    uint64_t token;
-    struct raft_snapshot_meta meta; /* its configuration is not kept, and must not be read */
-    uint64_t offset;                /* bytes read so far */
-    struct system_intake intake;
-    bool no_app; /* the snapshot's app did not load, so it has no state */
-};
-
-void restore_read(struct host *host, const struct host_snapshot_report *report);
 
 /* ---- clocks.c ---- */
 void clocks_begin_leading(struct host *host); /* Forgets the readings of an earlier term. */

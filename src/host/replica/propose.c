@@ -3,7 +3,6 @@
 #include "host/replica/internal.h"
 
 #include "base/memory.h"
-#include "host/backup/backup.h"
 #include "host/sql/sql.h"
 
 #include <assert.h>

@@ -7,7 +7,7 @@
  *
  * While that index is not the one that the node has last completed, the node does this:
  *
- * 1. It takes a snapshot that includes the entry (snapshot.c).
+ * 1. It takes a snapshot that includes the entry (snapshot/snapshot.c).
  * 2. The Raft core removes the log up to the entry (raft_settings.purge_index).
  * 3. It empties the WAL of the SQL tables, and deletes their spare files (sql_purge).
  * 4. With each measurement of the disk, it asks the owner to delete everything older than the

@@ -1,7 +1,7 @@
 /*
  * The replicated machine. apply.c applies committed entries, which change the system tree, the
- * sessions, the settings, the app and its state. Other files here propose entries, keep the
- * replicated time, and take and restore snapshots.
+ * sessions, the settings, the app and its state. Other files here propose entries, and keep the
+ * replicated time.
  *
  * A function that applies an entry writes its reply, which is the same on every node, to
  * host->reply and returns the reply's code.
@@ -80,6 +80,9 @@ void deploy_propose(struct host *host, struct waiter *waiter, struct slice argum
 
 /* Returns whether the next entry is a DEPLOY that runs in the background. */
 bool deploying(const struct host *host);
+
+/* ---- restore_log.c ---- */
+void restore_propose(struct host *host, struct waiter *waiter, struct slice arguments);
 
 /* ---- skip.c ---- */
 /* Returns whether a committed SKIP names this entry. */

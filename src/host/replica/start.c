@@ -2,7 +2,6 @@
  * a snapshot replaces the state. */
 #include "host/replica/internal.h"
 
-#include "host/backup/backup.h"
 #include "host/sql/sql.h"
 
 #include <assert.h>

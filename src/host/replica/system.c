@@ -4,7 +4,7 @@
 
 #include "base/hash.h"
 #include "base/msgpack/mp.h"
-#include "host/backup/offsets.h"
+#include "host/replica/offsets.h"
 
 #include <assert.h>
 #include <string.h>

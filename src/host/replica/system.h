@@ -14,8 +14,8 @@
 
 #include "base/error.h"
 #include "host/machine.h"
-#include "host/settings.h"
 #include "host/sessions/sessions.h"
+#include "host/settings.h"
 #include "raft/types.h"
 #include "state/state.h"
 
@@ -49,7 +49,7 @@ struct system {
     uint64_t clock_ms;  /* the latest timestamp applied */
     uint64_t rewind_ms; /* how far the replicated time is behind the timestamps (rewind.c) */
     uint64_t chain;     /* hash(chain before, index, result, state hash, sessions' hash) */
-    uint64_t fence_offset, session_offset; /* host/backup/offsets.h */
+    uint64_t fence_offset, session_offset; /* host/replica/offsets.h */
     /* the timestamp before which no timer runs, because timers have used their budget (timers.c) */
     uint64_t timers_from_ms;
     uint64_t downtime_ms; /* the total length of all outages (outages.c) */
@@ -122,7 +122,7 @@ uint64_t system_seal(struct system *system, uint64_t sessions);
 
 /* Adopts the app, its config and the idempotency keys from a backup, and also the backup's settings
  * if there are none yet. The data that belongs to the log and the cluster is kept
- * (host/backup/restore_log.c), and names that either system has revoked stay revoked.
+ * (host/replica/restore_log.c), and names that either system has revoked stay revoked.
  *
  * `other` was filled by system_restored, and keeps whatever is not adopted. `entry` has the stamps
  * of the restore's commit, with the new fence offset. */

@@ -21,8 +21,6 @@
  */
 #include "host/replica/internal.h"
 
-#include "host/backup/backup.h"
-
 #include <assert.h>
 #include <inttypes.h>
 

@@ -1,7 +1,7 @@
 /* Reports how much of each limit the host and its machine use (base/limits.h). */
 #include "host/requests/internal.h"
 
-#include "host/replica/replica.h"
+#include "host/snapshot/snapshot.h"
 
 void limits_poll(struct host *host)
 {

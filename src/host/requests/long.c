@@ -12,7 +12,7 @@
  */
 #include "host/requests/internal.h"
 
-#include "host/replica/snapshot.h"
+#include "host/snapshot/snapshot.h"
 
 #include <assert.h>
 
@@ -116,11 +116,6 @@ static bool start_plain(struct host *host)
     buffer_clear(&host->reply);
     background_start(host, waiter->kind == REQUEST_ADMIN ? &check : &call, machine_figures(host));
     return true;
-}
-
-static bool snapshot_has_work(const struct host *host)
-{
-    return host->snapshots->stage == SNAPSHOT_WRITING;
 }
 
 void long_query_ended(struct host *host)

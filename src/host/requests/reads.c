@@ -12,8 +12,7 @@
 #include "host/requests/internal.h"
 
 #include "base/memory.h"
-#include "host/backup/backup.h"
-#include "host/replica/snapshot.h"
+#include "host/snapshot/snapshot.h"
 
 #include <assert.h>
 

@@ -29,9 +29,9 @@
  */
 #include "host/requests/internal.h"
 
-#include "host/backup/backup.h"
 #include "host/members/members.h"
 #include "host/replica/replica.h"
+#include "host/snapshot/snapshot.h"
 #include "host/sql/sql.h"
 
 #include <assert.h>

@@ -8,7 +8,7 @@
  * - If the file is damaged, it is set aside, and the entry waits for a copy.
  * - If the file is ahead and lacks the entry's read record, the entry can never run here. That
  *   happens with a copy whose source has much newer snapshots. The node then fetches a member's
- *   snapshot (divergence/repair.c).
+ *   snapshot (snapshot/repair.c).
  *
  * A node needs the records after its newest snapshot. It keeps those after the one before, so that
  * its file also suits nodes whose snapshot is somewhat older, and those of its history.

@@ -1,6 +1,6 @@
 /*
  * The files that a node keeps in its data folder about a state that differed
- * (host/divergence/divergence.h):
+ * (host/snapshot/divergence.h):
  *
  *   disputed, diverged             an empty marker file, so that the next process knows the state's
  *                                  consistency

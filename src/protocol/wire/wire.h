@@ -106,7 +106,7 @@ struct wire_frame {
              * sent */
             uint64_t sequence;
         } subscriptions_ack;
-        /* Compares or repairs the states of two nodes (host/divergence/divergence.h). */
+        /* Compares or repairs the states of two nodes (host/snapshot/divergence.h). */
         struct {
             struct slice note; /* one msgpack value, checked to be one */
         } state_note;

@@ -126,7 +126,7 @@ uint64_t timers_check_ms(lua_State *L, int at)
 }
 
 /* Returns an id above all earlier ones. A restore takes the counter back with the state, while
- * clients may still hold later ids. The fence offset is above those (host/backup/offsets.h). */
+ * clients may still hold later ids. The fence offset is above those (host/replica/offsets.h). */
 static int64_t take_id(struct fsm *fsm)
 {
     timers_prepare(fsm);

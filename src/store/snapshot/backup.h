@@ -14,7 +14,7 @@
  *   48  meta: raft/snapshot_meta.h: index, term, members, the hashes of both trees, how much data
  *       there is blocks, each: u64 checksum (raft_chunk_checksum of its offset in the data), data;
  *       the last one is as long as the size leaves it. The data is a snapshot's:
- *       host/replica/restore.c
+ *       host/snapshot/restore.c
  *       trailer: u32 "mcBE", u32 0, u64 checksum: the head's, then hash_pair(so far, the block's)
  *       for each block
  *

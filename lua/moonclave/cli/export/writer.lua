@@ -1,5 +1,5 @@
 -- Turns the data of a backup into JSON lines. The data is three trees in msgpack
--- (src/host/replica/restore.c), of which the last is the state. Only a window of it is in memory.
+-- (src/host/snapshot/restore.c), of which the last is the state. Only a window of it is in memory.
 local to_json = require "moonclave.archive".to_json
 local fail = require "moonclave.cli.cluster".fail
 local pack = require "moonclave.channel".pack

@@ -14,7 +14,7 @@
 #include "base/hash.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "host/backup/offsets.h"
+#include "host/replica/offsets.h"
 #include "native/sessions_bytes.h"
 
 #include <assert.h>

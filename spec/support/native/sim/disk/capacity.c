@@ -9,7 +9,7 @@
  */
 #include "native/sim/extension.h"
 
-#include "host/core/core.h"
+#include "host/snapshot/snapshot.h"
 #include "raft/entry.h"
 
 #include <inttypes.h>

@@ -17,7 +17,7 @@
  *   diverged            1 if the sender knows that its state is wrong
  *   chosen              the id of the node whose state an operator has chosen
  */
-#include "host/divergence/internal.h"
+#include "host/snapshot/internal.h"
 
 #include <assert.h>
 

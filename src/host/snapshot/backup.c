@@ -5,10 +5,8 @@
  * entries from before its last start. The response has all data for the header of the backup file.
  * The owner of the host reads the contents from the snapshot file.
  */
-#include "host/backup/internal.h"
+#include "host/snapshot/internal.h"
 
-#include "host/divergence/divergence.h"
-#include "host/replica/snapshot.h"
 #include "host/sql/sql.h"
 
 #include <inttypes.h>

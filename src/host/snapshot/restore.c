@@ -2,18 +2,14 @@
  * Restoring a snapshot. Its bytes are three canonical trees in a row, each as state_encode writes
  * it:
  *
- *   the system tree   system.h, completed by system_seal; the meta has its hash (system_hash)
+ *   the system tree   replica/system.h, completed by system_seal; the meta has its hash
  *   the sessions      sessions.c; the system tree has their hash
  *   the app's state   the meta has its hash (state_hash); missing if the app did not load
  *
  * The next piece is read from the disk while one is processed. Meanwhile the core works and the log
  * grows, but committed entries wait. Damaged bytes stop the node.
  */
-#include "host/replica/internal.h"
-
-#include "host/backup/backup.h"
-#include "host/divergence/divergence.h"
-#include "host/sql/sql.h"
+#include "host/snapshot/internal.h"
 
 #include <assert.h>
 #include <inttypes.h>

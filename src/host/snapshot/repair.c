@@ -18,10 +18,8 @@
  * allows its log to be deleted. If it leads, as the only voter must, it asks the other members in
  * turn.
  */
-#include "host/divergence/internal.h"
+#include "host/snapshot/internal.h"
 
-#include "host/core/peers.h"
-#include "host/replica/snapshot.h"
 #include "host/sql/sql.h"
 
 #include <assert.h>

@@ -1,6 +1,6 @@
 /* Finds the first key at which two states differ, and describes it for operators. The states are
  * given in their canonical encoding, in which keys are sorted. */
-#include "host/divergence/internal.h"
+#include "host/snapshot/internal.h"
 
 #include "state/state.h"
 
@@ -96,7 +96,7 @@ static bool descend(struct side *a, struct side *b, char *path)
     return true;
 }
 
-/* The app's state is the third tree (replica/restore.c). Its timers may follow (state/state.h). */
+/* The app's state is the third tree (snapshot/restore.c). Its timers may follow (state/state.h). */
 static struct slice state_of(struct slice snapshot, struct slice *system_root)
 {
     struct slice root = {0};

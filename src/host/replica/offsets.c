@@ -1,5 +1,5 @@
 /* The arithmetic of the fence offset and the session offset: see offsets.h. */
-#include "host/backup/offsets.h"
+#include "host/replica/offsets.h"
 
 #include <assert.h>
 

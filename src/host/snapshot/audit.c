@@ -6,9 +6,7 @@
  * audit encodes one slice in every event loop iteration until it is complete, and then pauses for
  * much longer. A real snapshot makes the same check, so it ends a running audit.
  */
-#include "host/divergence/internal.h"
-
-#include "host/replica/snapshot.h"
+#include "host/snapshot/internal.h"
 
 #include <assert.h>
 

@@ -14,10 +14,8 @@
  * For slow followers, the log keeps trailing_entries before the snapshot, but at most about
  * trailing_bytes. A stopping node abandons its last snapshot after half of stop_timeout_ms.
  */
-#include "host/replica/internal.h"
+#include "host/snapshot/internal.h"
 
-#include "host/backup/backup.h"
-#include "host/divergence/divergence.h"
 #include "host/sql/sql.h"
 
 #include <assert.h>
@@ -308,6 +306,11 @@ static bool write_slice(struct host *host)
     return more && snapshots->given < AHEAD;
 }
 
+bool snapshot_has_work(const struct host *host)
+{
+    return host->snapshots->stage == SNAPSHOT_WRITING;
+}
+
 bool snapshot_poll(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
@@ -315,7 +318,7 @@ bool snapshot_poll(struct host *host)
     /* Requests that were waiting when the rows were lost get their error now. */
     while (host->lacks_rows && host->waiters.lists[WAITER_SNAPSHOT].first != NULL)
         snapshot_ask(host, host->waiters.lists[WAITER_SNAPSHOT].first);
-    /* While the state is wrong, divergence/repair.c writes the next snapshot. */
+    /* While the state is wrong, repair.c writes the next snapshot. */
     if (state_diverged(host) && host->stop.stage == STOP_NONE) return false;
     if (!may_write(host)) {
         /* A stopping node does not start another snapshot, because the disk may still finish this

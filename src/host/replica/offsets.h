@@ -21,8 +21,8 @@
  * by 3.2 * 10^13 a year from 2026 on, up to 2^52, and by 2^32 for each restore or recovery, which
  * leaves space for a million of them.
  */
-#ifndef MOONCLAVE_HOST_BACKUP_OFFSETS_H
-#define MOONCLAVE_HOST_BACKUP_OFFSETS_H
+#ifndef MOONCLAVE_HOST_REPLICA_OFFSETS_H
+#define MOONCLAVE_HOST_REPLICA_OFFSETS_H
 
 #include "raft/types.h"
 

@@ -1,5 +1,5 @@
 /* Measures the free disk space, and compares it with the threshold. See core/space.h. */
-#include "host/replica/internal.h"
+#include "host/snapshot/internal.h"
 
 #include "host/sql/sql.h"
 

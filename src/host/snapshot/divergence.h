@@ -24,11 +24,10 @@
  * differs while the states agree, or damage to sessions or to the app's code in memory. A leader
  * that has no voter to compare with trusts its own state.
  */
-#ifndef MOONCLAVE_HOST_DIVERGENCE_DIVERGENCE_H
-#define MOONCLAVE_HOST_DIVERGENCE_DIVERGENCE_H
+#ifndef MOONCLAVE_HOST_SNAPSHOT_DIVERGENCE_H
+#define MOONCLAVE_HOST_SNAPSHOT_DIVERGENCE_H
 
 #include "host/core/peers.h"
-#include "host/divergence/types.h"
 #include "host/replica/replica.h"
 
 /* ---- the consistency ---- */
@@ -41,11 +40,6 @@ void divergence_start_over(struct divergence *divergence);
 /* ---- comparing with the other members ---- */
 /* Compares, audits or repairs in one event loop iteration. Returns true if more work is left. */
 bool compare_poll(struct host *host);
-/* Returns when compare_poll must run next, or 0 if it needs no timer. */
-static inline uint64_t compare_wakes_us(const struct divergence *divergence)
-{
-    return divergence->wake_us;
-}
 /* Takes a member's note: its question, its response to this node's question, and a choice. */
 void compare_on_note(struct host *host, struct member *member, struct slice note);
 /* Runs the action `choose` on the leader, and answers the request. */

@@ -1,8 +1,6 @@
 /* Tracks whether this node trusts its state, and informs clients and operators if it does not: see
  * divergence.h. */
-#include "host/divergence/internal.h"
-
-#include "host/replica/snapshot.h"
+#include "host/snapshot/internal.h"
 
 #include <assert.h>
 #include <inttypes.h>

@@ -25,10 +25,9 @@
  * takes all settings of the backup. The replicated time becomes the later of both. Fences continue
  * above those of both histories (offsets.h).
  */
-#include "host/backup/internal.h"
+#include "host/replica/internal.h"
 
-#include "host/backup/offsets.h"
-#include "host/replica/replica.h"
+#include "host/replica/offsets.h"
 #include "host/sql/sql.h"
 
 #include <assert.h>
