@@ -100,6 +100,18 @@ enum error_code apply_call(struct host *host, const struct raft_entry *entry,
 /* A `run` for apply_call: loads apply->bundle with apply->config. */
 enum error_code apply_load(struct host *host);
 void apply_deinit(struct host *host);
+
+/* ---- entry.c ---- */
+void app_runs(struct host *host); /* Called after the app of the system tree has loaded. */
+struct machine_entry stamps_of(const struct host *host, const struct raft_entry *entry);
+/* These three write the reply to an entry: either {key: number}, or an error that says why the
+ * entry had no effect. */
+enum error_code apply_done(struct host *host, const char *key, uint64_t number);
+enum error_code apply_reject(struct host *host, enum error_code code, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
+enum error_code reject_skipped(struct host *host);
+/* Stops the node, because a newer program wrote the entry. */
+enum error_code apply_unknown(struct host *host, const struct raft_entry *entry);
 void report_applying(const struct host *host, raft_index index); /* Calls ports.applying. */
 
 /* ---- propose.c ---- */

@@ -26,20 +26,12 @@ uint64_t timers_first_ms(const struct host *host);
 /* This bit distinguishes the tokens of the host's own reads from those of the core. */
 #define APPLY_TOKEN (UINT64_C(1) << 63)
 uint64_t next_token(struct host *host); /* Returns an unused token with that bit. */
+
+/* ---- entry.c ---- */
 /* Returns the log's chain at the applied entry. */
 uint64_t applied_log_chain(const struct host *host);
-void app_runs(struct host *host); /* Called after the app of the system tree has loaded. */
-struct machine_entry stamps_of(const struct host *host, const struct raft_entry *entry);
-/* These three write the reply to an entry: either {key: number}, or an error that says why the
- * entry had no effect. */
-enum error_code apply_done(struct host *host, const char *key, uint64_t number);
-enum error_code apply_reject(struct host *host, enum error_code code, const char *format, ...)
-    __attribute__((format(printf, 3, 4)));
-enum error_code reject_skipped(struct host *host);
-/* These two stop the node, because the machine is out of memory, or because a newer program wrote
- * the entry. */
+/* Stops the node, because the machine is out of memory. */
 enum error_code machine_failed(struct host *host, raft_index index);
-enum error_code apply_unknown(struct host *host, const struct raft_entry *entry);
 
 /* ---- propose.c ---- */
 void propose_poll(struct host *host);
