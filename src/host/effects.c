@@ -75,11 +75,10 @@ static void on_role(struct host *host, const struct raft_effect *effect)
     host->role = effect->role.role;
     host->term = effect->role.term;
     host->leader = effect->role.leader;
-    host->route_again = true;
+    resume_requests(host);
     if (new_leader && host->now_us >= host->heard_us + timeouts_us(host, 1))
         forward_doubt(host, &leader_before);
     if (host->role == RAFT_LEADER && !was_leader) {
-        host->led_us = host->now_us;
         host_log(host, LOG_LEVEL_INFO, "leads in term %" PRIu64, host->term);
         clocks_begin_leading(host);
         members_begin_leading(host);
@@ -110,7 +109,7 @@ static void on_deadline(struct host *host, const struct raft_effect *effect)
 static void on_transfer_failed(struct host *host, const struct raft_effect *effect)
 {
     host_log(host, LOG_LEVEL_INFO, "still leads: %s did not take over", effect->target.text);
-    host->route_again = true;
+    resume_requests(host);
 }
 
 static void on_forgot(struct host *host, const struct raft_effect *effect)

@@ -96,7 +96,8 @@ static void reject_disk(struct host *host, uint64_t sequence)
         event_send_empty(host, EVENT_DISK_FULL);
     }
     /* Suspended requests may now have to be rejected (requests/submit.c). */
-    host->disk_full = host->route_again = true;
+    host->disk_full = true;
+    resume_requests(host);
     host->persist_done = host->persist_given;
     monitor_write_ended(host);
     if (!host_runs(host)) return;
@@ -231,7 +232,7 @@ enum error_code host_receive_hello(struct host *host, const struct hello *hello,
     struct member *member = member_find(host, hello->identity.id);
     if (code == ERROR_OK && member != NULL && member->lost_until_us != 0) {
         member->lost_until_us = 0;
-        host->route_again = true;
+        resume_requests(host);
     }
     bool known = member != NULL && member->incarnation == hello->identity.incarnation;
     if (known) member->joining = hello->joining;
@@ -605,7 +606,7 @@ bool host_iterate(struct host *host)
     finish(host);
     leave(host);
     /* The later phases may have returned requests for routing. */
-    return (more || host->route_again || host->waiters.lists[WAITER_ARRIVED].count > 0) &&
+    return (more || host->waiters.route_again || host->waiters.lists[WAITER_ARRIVED].count > 0) &&
            !host->dead;
 }
 

@@ -172,7 +172,7 @@ void stop_begin(struct host *host)
     host->stop.deadline_us = host->stop.save_until_us =
         now_us + host->settings.stop_timeout_ms * 500;
     host->stop.last_us = now_us + host->settings.stop_timeout_ms * 1000;
-    host->route_again = true; /* to reject the suspended requests */
+    resume_requests(host); /* to reject the suspended requests */
     host_log(host, LOG_LEVEL_INFO, "stopping");
     event_send_empty(host, EVENT_STOPPING);
     host->stop.transferring = true; /* matters only if this node leads */

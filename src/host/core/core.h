@@ -157,13 +157,10 @@ struct host {
     raft_term term;
     struct raft_id leader;
     raft_index configuration_index; /* of the effective configuration */
-    /* the last append from a leader; when this node last became the leader */
-    uint64_t heard_us, led_us;
+    uint64_t heard_us;              /* when the last append from a leader arrived */
 
     struct waiters waiters;
     uint64_t request_id; /* the last id used for a request to another node */
-    /* the leader, a connection or the app has changed: route suspended requests again */
-    bool route_again;
     bool ready;
     struct buffer scratch; /* the reply, event, note or payload that is being written */
     struct buffer reply;   /* the reply to the current entry or query */
@@ -332,6 +329,12 @@ bool admin_request_read(const struct waiter *waiter, struct slice *action, struc
 bool is_admin_action(const struct waiter *waiter, const char *action, struct slice *arguments);
 /* Suspends a request. It is routed again at wake_us at the latest. */
 void suspend(struct host *host, struct waiter *waiter, uint64_t wake_us);
+/* Has all suspended requests routed again, because something that they may wait for has changed,
+ * such as the leader, a connection or the app. It may be called within effects. */
+static inline void resume_requests(struct host *host)
+{
+    host->waiters.route_again = true;
+}
 /* Makes the request wait until its entry, at (index, term), is applied. */
 void await_entry(struct host *host, struct waiter *waiter, raft_index index, raft_term term);
 /* Forgets the request's last attempt, and routes the request again. */

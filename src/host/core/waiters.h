@@ -13,7 +13,7 @@
 
 enum waiter_state {
     WAITER_ARRIVED,   /* new, or to be routed again */
-    WAITER_SUSPENDED, /* routed again at wake_us, or when host->route_again is set */
+    WAITER_SUSPENDED, /* routed again at wake_us, or after resume_requests */
     WAITER_FORWARDED, /* sent to the leader `peer` with the request id `number` */
 
     /* A command or an admin request on the leader. */
@@ -111,6 +111,7 @@ struct waiters {
 
     uint64_t arrivals;
     size_t bytes;
+    bool route_again; /* all suspended requests are routed in the next iteration */
 };
 
 void waiters_init(struct waiters *waiters);

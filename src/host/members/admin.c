@@ -439,8 +439,8 @@ static enum error_code check_majority(struct task *task)
     }
     if (!takes || voters == 0 || heard > voters / 2 || mp_is_true(task->arguments, "force"))
         return ERROR_OK;
-    uint64_t since_us =
-        task->waiter->arrived_us > host->led_us ? task->waiter->arrived_us : host->led_us;
+    uint64_t since_us = task->waiter->arrived_us > host->roster->led_us ? task->waiter->arrived_us
+                                                                        : host->roster->led_us;
     if (host->now_us < since_us + timeouts_us(host, 1)) return ERROR_UNAVAILABLE;
     return error_set(&task->error, ERROR_MEMBERSHIP_DENIED,
                      "%zu voter%s would be left, and only %zu of them answer%s: the cluster could "

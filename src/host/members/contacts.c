@@ -68,7 +68,7 @@ void contact_note(struct host *host, const struct hello *hello)
     contact->boot_id = hello->boot_id;
     contact->joining = hello->joining;
     contact->left = false;
-    host->route_again |= !same; /* an operator may be waiting to add this node */
+    if (!same) resume_requests(host); /* an operator may be waiting to add this node */
     contact->until_us = host_now(host) + CONTACT_US;
     memcpy(contact->address, hello->address, sizeof contact->address);
     if (!same && host->identity.cluster != 0)

@@ -40,6 +40,7 @@ struct roster {
     uint64_t foreign_us; /* when that node was rejected */
     bool removed;        /* this node is stopping because it was removed */
     struct leaving leaving;
+    uint64_t led_us; /* when this node last became the leader */
 };
 
 void members_set(struct host *host, const struct raft_configuration *configuration);

@@ -469,6 +469,7 @@ static void check_silence(struct host *host)
 
 void members_begin_leading(struct host *host)
 {
+    host->roster->led_us = host->now_us;
     host->roster->resumed = false; /* a leader's log has every committed configuration */
     host->roster->silence_check_us = 0;
     for (size_t i = 0; i < host->member_count; i++) {

@@ -490,7 +490,7 @@ void policy_on_answer(struct host *host, uint64_t request_id, struct slice actio
         struct admission *one = &policy->admissions[i];
         if (one->request_id != request_id || one->decision != POLICY_ASKED) continue;
         on_admission(host, one, actions, problem);
-        host->route_again = true;
+        resume_requests(host);
         return;
     }
 }

@@ -18,7 +18,7 @@ static void put_seconds(struct mp_map *map, const char *key, uint64_t value_us)
 static uint64_t silent_us(const struct host *host, const struct member *member,
                           const struct raft_peer_status *peer)
 {
-    uint64_t last_us = host->led_us;
+    uint64_t last_us = host->roster->led_us;
     if (member->since_us > last_us) last_us = member->since_us;
     if (peer->contact_us != 0) last_us = peer->contact_us;
     return host->now_us - last_us;

@@ -226,7 +226,7 @@ static enum error_code app_loaded(struct host *host, const struct raft_entry *en
 {
     if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
     report_applying(host, 0);
-    host->route_again = true;
+    resume_requests(host);
     if (code == ERROR_OK) {
         app_runs(host);
         return code;

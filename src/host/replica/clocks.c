@@ -133,7 +133,7 @@ static void check_clocks(struct host *host)
         host->time_known =
             host->time_known || llabs(own->clock.ahead_us - clock_replicated_us(host)) <= OFF_US;
     }
-    if (host->time_known != was_set) host->route_again = true;
+    if (host->time_known != was_set) resume_requests(host);
 }
 
 void clocks_begin_leading(struct host *host)

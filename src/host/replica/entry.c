@@ -43,7 +43,7 @@ void app_runs(struct host *host)
     host->app_error.code = ERROR_OK;
     host->app_loaded = true;
     host->epoch++;
-    host->route_again = true;
+    resume_requests(host);
     host->ports.loaded(host->ports.context, system_bundle(host->system),
                        system_config(host->system));
 }

@@ -151,7 +151,7 @@ void skip_passed(struct host *host, raft_index index)
                  system_has_skipped(host->system, skips->crash_index)
                      ? "skipped"
                      : "in the snapshot that came");
-        host->route_again = true;
+        resume_requests(host);
     }
     skips->crash_index = 0;
     host->halted = false;

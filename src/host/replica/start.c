@@ -54,7 +54,7 @@ void replica_resume(struct host *host, const struct raft_snapshot_meta *meta, bo
     host->applied = host->apply->reported = meta->index;
     host->applied_term = meta->term;
     host->apply->log_chain = meta->chain;
-    host->route_again = true;
+    resume_requests(host);
     host_log(host, LOG_LEVEL_INFO, "starts from the snapshot at index %" PRIu64, meta->index);
     /* If this node had halted, the other nodes have applied or skipped that entry. */
     skip_passed(host, meta->index);

@@ -161,7 +161,7 @@ static uint64_t full_until_us(const struct host *host)
 static void resume_all(struct host *host)
 {
     struct waiter_list *suspended = &host->waiters.lists[WAITER_SUSPENDED];
-    host->route_again = false;
+    host->waiters.route_again = false;
     while (suspended->first != NULL)
         waiter_move(&host->waiters, suspended->first, WAITER_ARRIVED);
     forward_reconsider(host);
@@ -393,7 +393,7 @@ void submit_route(struct host *host)
     struct waiter_list *arrived = &host->waiters.lists[WAITER_ARRIVED];
     host->requests->arrivals_us = 0;
     wake_due(host);
-    if (host->route_again) resume_all(host);
+    if (host->waiters.route_again) resume_all(host);
     while (arrived->first != NULL && !host->dead)
         route(host, arrived->first);
     propose_poll(host);

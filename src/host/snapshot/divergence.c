@@ -55,7 +55,7 @@ void divergence_set_consistency(struct host *host, enum host_consistency consist
         host->ports.store_consistency(
             host->ports.context, consistency == HOST_DISPUTED ? HOST_DISPUTED : HOST_CONSISTENT);
     host->divergence->dispute_restored = false;
-    host->route_again = true;
+    resume_requests(host);
     host->divergence->round = 0;
     host->divergence->heartbeat_us = host->divergence->wake_us = host_now(host);
     if (consistency == HOST_DIVERGED)

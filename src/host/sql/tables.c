@@ -350,7 +350,7 @@ static void note_lack(struct host *host)
     const bool lacks = is_behind || host->lacks_record || row_reads_stalled(host);
     if (!tables->open || tables->restores || host->lacks_rows == lacks) return;
     host->lacks_rows = lacks;
-    host->route_again = true;
+    resume_requests(host);
     if (row_reads_stalled(host))
         host_log(
             host, LOG_LEVEL_WARN,

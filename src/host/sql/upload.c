@@ -58,7 +58,7 @@ void upload_reported(struct host *host, const struct sql_job *job, const struct 
     upload->active_us = host->now_us;
     upload->size = job->offset + job->bytes.size;
     upload->checked = report->position;
-    host->route_again = true;
+    resume_requests(host);
     if (report->error.code != ERROR_OK) upload->error = report->error;
     if (report->error.code == ERROR_CORRUPT ||
         (job->kind == SQL_CHECK && report->error.code == ERROR_OK && report->position.index == 0))
