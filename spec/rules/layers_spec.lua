@@ -1,5 +1,6 @@
 -- Checks the layers that src/README.md describes: which folder may include which folder or library,
--- that the Raft core links with nothing, and the rules for the text of files.
+-- that the Raft core links with nothing, the order of the host's topics, and the rules for text.
+local host_order = require "support.host_order"
 local read = require "support.shell".read
 
 local BUILD = os.getenv "MOONCLAVE_BUILD" or "build"
@@ -93,6 +94,8 @@ local MAY_INCLUDE = {
 
 -- The topics of host that know no others. `core` is what all topics share.
 local HOST_LEAVES = { core = true, sessions = true }
+-- The most files of host that may all use each other, directly or not.
+local HOST_CYCLE_FILES_MAX = 12
 
 -- Which files may include a library's header, by the beginnings of their paths.
 local LIBRARIES = {
@@ -191,6 +194,10 @@ local function objection(file, bracket, header)
     if part and private then return part .. " may not include the state of another topic" end
     if HOST_LEAVES[part] and other and other ~= part then
       return part .. " may not include " .. other
+    end
+    local from, to = file:match "^host/(.*)", header:match "^host/(.*)"
+    if from and to and host_order.points_upwards(from, to) then
+      return "comes later in the order of the host's topics"
     end
     if
       own == folder
@@ -417,6 +424,24 @@ describe("the core's objects", function()
   end)
 end)
 
+describe("the host's objects", function()
+  local references
+  setup(function()
+    references = host_order.references(BUILD)
+    assert(#references > 100, "nm has found too few references between the host's files")
+  end)
+
+  it("use only their own topic and those before it", function()
+    local list = host_order.upward(references)
+    assert(#list == 0, report(list))
+  end)
+
+  it("form no large cycle", function()
+    local cycle = host_order.largest_cycle(references)
+    assert(#cycle <= HOST_CYCLE_FILES_MAX, report(cycle))
+  end)
+end)
+
 describe("the rules for text", function()
   it("hold in every file: no tabs, no spaces at ends, no unfinished words", function()
     local list = {}
@@ -489,6 +514,8 @@ describe("the checker itself", function()
         '#include "host/core/core.h"',
         "sessions may not include core",
       },
+      { "host/replica/apply.c", '#include "host/snapshot/snapshot.h"', "later in the order" },
+      { "host/host.h", '#include "host/core/core.h"', "later in the order" },
       { "base/msgpack/write.c", '#include "mp.h"', "does not name its folder" },
       {
         "attic/x.c",
@@ -567,6 +594,30 @@ describe("the checker itself", function()
       )
     end
   )
+
+  it("finds the upward references and the largest cycle among the host's files", function()
+    local references = {
+      { from = "host.c", to = "members/a.c", symbol = "a" },
+      { from = "members/a.c", to = "replica/b.c", symbol = "b" },
+      { from = "replica/b.c", to = "replica/c.c", symbol = "c" },
+      { from = "replica/c.c", to = "members/a.c", symbol = "a" },
+      { from = "replica/c.c", to = "settings.c", symbol = "s" },
+      { from = "requests/d.c", to = "host.c", symbol = "h" },
+      { from = "host.c", to = "requests/d.c", symbol = "d" },
+    }
+    assert.same(
+      { "replica/c.c uses a of members/a.c", "requests/d.c uses h of host.c" },
+      host_order.upward(references)
+    )
+    assert.same(
+      { "members/a.c", "replica/b.c", "replica/c.c" },
+      host_order.largest_cycle(references)
+    )
+    assert.error_matches(
+      function() host_order.points_upwards("attic/x.c", "core/core.c") end,
+      "the order of topics does not have"
+    )
+  end)
 
   it("objects to badly formatted text, and says where", function()
     for _, row in ipairs {
