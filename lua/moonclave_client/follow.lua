@@ -96,6 +96,7 @@ function M.feed(client, name, arguments, cursor, timeout)
     local row = rows[taken + 1]
     if not is_after(row, at) then reject_query() end
     taken, tag, at.index, at.number = taken + 1, nil, row._index, row._number
+    row._index, row._number = nil, nil
     return row, cursor_of(epoch, at.index, at.number)
   end
 end

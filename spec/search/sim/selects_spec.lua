@@ -38,6 +38,14 @@ describe("a cluster of the test kit", function()
     end
   )
 
+  it("returns _index and _number only from a SELECT that mentions them", function()
+    local cluster <close> = sim.cluster { app = "spec/support/notes", nodes = 1 }
+    local note = { owner = "ann", n = 1, done = true }
+    cluster:command("note", note)
+    assert.same({ note }, cluster:sql "SELECT * FROM notes AS not_index")
+    assert.same({ { _number = 1 } }, cluster:sql 'SELECT "_NUMBER" FROM notes')
+  end)
+
   it("runs a named SELECT whatever the length of its name", function()
     local name, path = ("q"):rep(300), os.tmpname() .. ".lua"
     finally(function() return os.remove(path), os.remove(path:sub(1, -5)) end)

@@ -265,7 +265,8 @@ describe("every client library #extra", function()
       { name = t.name },
       { cursor = feed:await("row", 3)[2] }
     )
-    assert.equal(4, resumed:await "row"[1])
+    local n, _, has_hidden_columns = table.unpack(resumed:await "row")
+    assert.same({ 4, false }, { n, has_hidden_columns })
     assert.equal("bad_feed", t.start("feed", "count", { name = t.name }):await "error".code)
   end)
 

@@ -42,7 +42,7 @@ end
 
 function verbs.feed()
   for row, cursor in client:feed(name, args, options) do
-    say("row", { row.n, cursor })
+    say("row", { row.n, cursor, row._index or row._number or false })
   end
 end
 

@@ -19,7 +19,9 @@ await {
   },
   live: () => new Promise((_, fail) => client.live(name, args, result => say("result", result), fail)),
   async feed() {
-    for await (const { row, cursor } of client.feed(name, args, options)) say("row", [row.n, cursor]);
+    for await (const { row, cursor } of client.feed(name, args, options)) {
+      say("row", [row.n, cursor, "_index" in row || "_number" in row]);
+    }
   },
   async lock() {
     const lock = await client.lock(name, { ...options, onLost: error => say("lost", error.code) });

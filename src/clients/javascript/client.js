@@ -434,6 +434,8 @@ async function* feed({ poll }, name, args, { cursor = undefined, signal = undefi
       }
       signal?.throwIfAborted();
       [index, number, tag] = [row._index, row._number, undefined];
+      delete row._index;
+      delete row._number;
       yield { row, cursor: `${epoch}-${index}-${number}` };
     }
     if (limit && !tag) limit = Math.min(limit * 2, 500);

@@ -97,7 +97,7 @@ static void depend_on_prefix(struct fsm *fsm, const struct sql_table *table)
                      &(struct state_range){.prefix = buffer_slice(&fsm->rows.low)});
 }
 
-/* Pushes the row as SELECT * returns it, or nil. */
+/* Pushes a table of the row's declared columns, or nil. */
 static int push_row(lua_State *L, const struct sql_table *table, struct slice row)
 {
     struct mp_reader reader = mp_reader_of(row);
@@ -106,10 +106,11 @@ static int push_row(lua_State *L, const struct sql_table *table, struct slice ro
         return 1;
     }
     budget_charge(L, 2 * (2 + table->column_count));
-    lua_createtable(L, 0, 2 + (int)table->column_count);
-    for (int i = -2; i < (int)table->column_count; i++) {
-        value_push_text(L, i >= 0 ? table->columns[i].name
-                                  : slice_text(i == -2 ? "_index" : "_number"));
+    lua_createtable(L, 0, (int)table->column_count);
+    mp_skip(&reader, NULL); /* `_index` */
+    mp_skip(&reader, NULL); /* `_number` */
+    for (uint32_t i = 0; i < table->column_count; i++) {
+        value_push_text(L, table->columns[i].name);
         value_push(L, &reader);
         lua_rawset(L, -3);
     }

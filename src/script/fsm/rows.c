@@ -308,8 +308,7 @@ struct slice rows_read_field(lua_State *L, struct mp_reader *reader, struct mp_i
     return name;
 }
 
-/* null is the same as nil. `_index` and `_number` are ignored, so that a row which was read can be
- * written back. */
+/* null is the same as nil. */
 void rows_read_columns(lua_State *L, const struct sql_table *table, struct mp_reader *reader,
                        struct mp_item *values, bool keeps)
 {
@@ -321,7 +320,7 @@ void rows_read_columns(lua_State *L, const struct sql_table *table, struct mp_re
         uint32_t position = rows_find_column(table, name);
         if (position < table->column_count)
             values[position] = value;
-        else if (!slice_is(name, "_index") && !slice_is(name, "_number"))
+        else
             luaL_error(L, "%s has no column '%s'", lua_tostring(L, 1),
                        value_push_text(L, utf8_for_message(name, ROWS_NAME_MAX)));
     }

@@ -58,6 +58,11 @@ struct column {
     bool is_boolean;
 };
 
+struct columns {
+    struct column all[COLUMNS_MAX];
+    int count;
+};
+
 /* ---- memory ----
  *
  * SQLite limits each value, but not how many a statement holds at once. Its limit for the heap is
@@ -373,6 +378,21 @@ static enum error_code prepare(struct sql_reader *reader, struct slice sql, size
     return error_set(error, ERROR_COMMAND_FAILED, "give one statement at a time");
 }
 
+/* Reads the next word of a statement from the offset *at, in lower case. Returns false at the
+ * end. */
+static bool next_word(struct slice sql, size_t *at, char word[ROWS_NAME_MAX])
+{
+    size_t size = 0;
+    for (; *at < sql.size; ++*at) {
+        const uint8_t byte = sql.data[*at];
+        const bool is_in_word = isalnum(byte) || byte == '_';
+        if (!is_in_word && size > 0) break;
+        if (is_in_word && size < ROWS_NAME_MAX - 1) word[size++] = (char)tolower(byte);
+    }
+    word[size] = 0;
+    return size > 0;
+}
+
 /* Returns the set of the tables whose names are words of the statement. The authorizer cannot
  * collect them, because it is not asked about a table that is read only for USING or NATURAL
  * JOIN. */
@@ -380,14 +400,9 @@ static uint64_t named_tables(sqlite3 *db, struct slice sql)
 {
     uint64_t set = 0;
     char word[ROWS_NAME_MAX];
-    for (size_t at = 0; at < sql.size; at++) {
-        size_t size = 0;
-        for (; at < sql.size && (isalnum(sql.data[at]) || sql.data[at] == '_'); at++) {
-            if (size < sizeof word - 1) word[size++] = (char)tolower(sql.data[at]);
-        }
-        word[size] = 0;
-        if (size > 0 && sqlite3_table_column_metadata(db, NULL, word, NULL, NULL, NULL, NULL, NULL,
-                                                      NULL) != SQLITE_ERROR)
+    for (size_t at = 0; next_word(sql, &at, word);) {
+        if (sqlite3_table_column_metadata(db, NULL, word, NULL, NULL, NULL, NULL, NULL, NULL) !=
+            SQLITE_ERROR)
             set |= sql_bit(slice_text(word));
     }
     return set;
@@ -464,27 +479,41 @@ static int compare_columns(const void *one, const void *other)
     return slice_compare(*(const struct slice *)one, *(const struct slice *)other);
 }
 
+/* Returns true for a column that the app has not declared, and that only a `*` can have selected.
+ */
+static bool is_hidden(sqlite3_stmt *statement, const char *name)
+{
+    if (strcmp(name, "_index") != 0 && strcmp(name, "_number") != 0) return false;
+    const struct slice sql = slice_text(sqlite3_sql(statement));
+    char word[ROWS_NAME_MAX];
+    for (size_t at = 0; next_word(sql, &at, word);) {
+        if (strcmp(word, name) == 0) return false;
+    }
+    return true;
+}
+
 /* Call it after the first step, which prepares the statement again if the schema has changed. The
  * columns of a map are sorted, as canonical msgpack wants. */
-static enum error_code list_columns(sqlite3_stmt *statement, bool for_map, struct column *columns,
+static enum error_code list_columns(sqlite3_stmt *statement, bool for_map, struct columns *columns,
                                     struct error *error)
 {
-    const int count = sqlite3_column_count(statement);
-    for (int i = 0; i < count; i++) {
+    struct column *all = columns->all;
+    columns->count = 0;
+    for (int i = 0; i < sqlite3_column_count(statement); i++) {
         const char *name = sqlite3_column_name(statement, i),
                    *type = sqlite3_column_decltype(statement, i);
-        if (name != NULL)
-            columns[i] =
-                (struct column){slice_text(name), i, type != NULL && strcmp(type, "BOOLEAN") == 0};
-        else
+        const bool is_boolean = type != NULL && strcmp(type, "BOOLEAN") == 0;
+        if (name == NULL)
             memory_fail(0);
+        else if (!is_hidden(statement, name))
+            all[columns->count++] = (struct column){slice_text(name), i, is_boolean};
     }
-    if (for_map) qsort(columns, (size_t)count, sizeof *columns, compare_columns);
-    for (int i = 1; for_map && i < count; i++) {
-        if (!slice_equal(columns[i - 1].name, columns[i].name)) continue;
+    if (for_map) qsort(all, (size_t)columns->count, sizeof *all, compare_columns);
+    for (int i = 1; for_map && i < columns->count; i++) {
+        if (!slice_equal(all[i - 1].name, all[i].name)) continue;
         return error_set(error, ERROR_COMMAND_FAILED,
                          "two columns of the result are named %s: rename one with AS",
-                         (const char *)columns[i].name.data);
+                         (const char *)all[i].name.data);
     }
     return ERROR_OK;
 }
@@ -509,14 +538,13 @@ static void write_value(sqlite3_stmt *statement, const struct column *column, st
     }
 }
 
-static void write_row(sqlite3_stmt *statement, const struct column *columns, bool as_map,
+static void write_row(sqlite3_stmt *statement, const struct columns *columns, bool as_map,
                       size_t bytes_max, struct buffer *out)
 {
-    const int count = sqlite3_column_count(statement);
     struct mp_map map = as_map ? mp_map_begin(out) : (struct mp_map){0};
-    if (!as_map) mp_write_array(out, (uint32_t)count);
-    for (const struct column *column = columns; column < columns + count && out->size <= bytes_max;
-         column++) {
+    if (!as_map) mp_write_array(out, (uint32_t)columns->count);
+    for (int i = 0; i < columns->count && out->size <= bytes_max; i++) {
+        const struct column *column = &columns->all[i];
         if (as_map && sqlite3_column_type(statement, column->number) == SQLITE_NULL) continue;
         if (as_map) mp_write_string(mp_put_pair(&map), column->name);
         write_value(statement, column, out);
@@ -527,14 +555,14 @@ static enum error_code write_result(struct sql_reader *reader, sqlite3_stmt *sta
                                     bool as_maps, size_t bytes_max, struct buffer *out,
                                     struct error *error)
 {
-    struct column columns[COLUMNS_MAX];
+    struct columns columns;
     struct buffer rows = {0};
     uint32_t count = 0;
     int status = step(reader, statement);
     if (status != SQLITE_ROW && status != SQLITE_DONE) return fail(reader, status, error);
-    enum error_code code = list_columns(statement, as_maps, columns, error);
+    enum error_code code = list_columns(statement, as_maps, &columns, error);
     while (code == ERROR_OK && status == SQLITE_ROW) {
-        write_row(statement, columns, as_maps, bytes_max, &rows);
+        write_row(statement, &columns, as_maps, bytes_max, &rows);
         if (++count > SELECT_ROWS_MAX || rows.size > bytes_max)
             code = error_set(error, ERROR_TOO_LARGE,
                              "the result has more than %d rows or %zu bytes (block_bytes_max): "
@@ -547,9 +575,9 @@ static enum error_code write_result(struct sql_reader *reader, sqlite3_stmt *sta
     if (code == ERROR_OK && status != SQLITE_DONE) code = fail(reader, status, error);
     if (code == ERROR_OK && !as_maps) {
         struct mp_map map = mp_map_begin(out);
-        mp_write_array(mp_put(&map, "columns"), (uint32_t)sqlite3_column_count(statement));
-        for (int i = 0; i < sqlite3_column_count(statement); i++)
-            mp_write_string(out, columns[i].name);
+        mp_write_array(mp_put(&map, "columns"), (uint32_t)columns.count);
+        for (int i = 0; i < columns.count; i++)
+            mp_write_string(out, columns.all[i].name);
         mp_put(&map, "rows");
     }
     if (code == ERROR_OK) {
@@ -619,13 +647,13 @@ enum error_code sql_check_select(struct slice schema, struct slice sql, struct b
                                  struct error *error)
 {
     struct sql_reader reader = {0};
-    struct column columns[COLUMNS_MAX];
+    struct columns columns;
     sqlite3_stmt *statement = NULL;
     int status = sqlite3_open(":memory:", &reader.db);
     if (status == SQLITE_OK) status = store_sql_migrate(reader.db, (struct slice){0}, schema);
     enum error_code code = status == SQLITE_OK ? prepare(&reader, sql, INT32_MAX, &statement, error)
                                                : fail(&reader, status, error);
-    if (code == ERROR_OK) code = list_columns(statement, true, columns, error);
+    if (code == ERROR_OK) code = list_columns(statement, true, &columns, error);
     if (code == ERROR_OK) code = write_plan(&reader, statement, out, error);
     sqlite3_finalize(statement);
     sqlite3_close(reader.db);

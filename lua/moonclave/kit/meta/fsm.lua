@@ -78,9 +78,7 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---@field queries? table<string, string> SELECT statements that clients can run as queries, by name.
 ---  In a statement, `:name` stands for an argument of the query.
 
----The declaration of one table in `fsm.sql.tables`. Besides the declared columns, every row has
----`_index` and `_number`, which identify the position in the cluster's log of commands at which the
----row was written.
+---The declaration of one table in `fsm.sql.tables`.
 ---@class moonclave.sql_table
 ---@field columns table<string, string|{ type: string, default: any }> The type of each column:
 ---  "boolean", "bytes", "integer", "number" or "string". A question mark, as in "string?", makes
@@ -193,8 +191,7 @@ ctx.sql = {}
 ---error if the table is unknown, or if the key is incomplete or has the wrong type.
 ---@param table string The name of a table in `fsm.sql.tables`.
 ---@param key table<string, string|integer> A value for each column of the primary key.
----@return table<string, any>? row A copy of the row, including `_index` and `_number`, or nil if
----  the row does not exist.
+---@return table<string, any>? row A copy of the row, or nil if the row does not exist.
 function ctx.sql.get(table, key) end
 
 ---Changes some columns of an existing row in an SQL table. It raises an error if the row does not

@@ -29,7 +29,7 @@ end
 local function stored(name, value) return name == "number" and value and value + 0.0 or value end
 
 return function()
-  local sql, tables, undo, puts, entry = {}, {}, {}, 0, nil
+  local sql, tables, undo, entry = {}, {}, {}, nil
   local model = { sql = sql, null = NULL, schema = {} }
 
   -- Returns the position of the first row that is not below the key, and the row with that key.
@@ -61,8 +61,7 @@ return function()
   function sql.get(name, key) return (select(2, find(name, key))) end
 
   function sql.put(name, values, only_if_absent)
-    puts = puts + 1
-    local rows, row = tables[name], { _index = entry.index, _number = puts, time = entry.time }
+    local rows, row = tables[name], { time = entry.time }
     for column, declared in pairs(model.schema[name].columns) do
       local value = values[column]
       if value == nil or value == NULL then value = declared.default end
@@ -115,19 +114,19 @@ return function()
   end
 
   function model.savepoint(f, _, ...)
-    local length, before = #undo, { puts, tables, model.schema }
+    local length, before = #undo, { tables, model.schema }
     local returned, result = pcall(f, ...)
     if returned then return true, result end
     if not result:find "planned failure" then error(result, 0) end
     while #undo > length do
       table.remove(undo)()
     end
-    puts, tables, model.schema = table.unpack(before)
+    tables, model.schema = table.unpack(before)
     return false
   end
 
   function model.begin(next_entry)
-    entry, puts, undo = next_entry, 0, {}
+    entry, undo = next_entry, {}
   end
 
   ---Rows expire at multiples of 100 ms.
@@ -147,7 +146,7 @@ return function()
     for name, declared in pairs(schema) do
       converted[name] = {}
       for i, old in ipairs(tables[name] or {}) do
-        local row = { _index = old._index, _number = old._number, time = old.time }
+        local row = { time = old.time }
         for column, options in pairs(declared.columns) do
           row[column] = old[column]
           if not model.schema[name].columns[column] then

@@ -2,9 +2,7 @@
 -- `savepoint` and `null`.
 local function text_of(row)
   if not row then return "none" end
-  return ("%d.%d %s/%s/%s %s %s %s %s %s"):format(
-    row._index,
-    row._number,
+  return ("%s/%s/%s %s %s %s %s %s"):format(
     row.a,
     row.b,
     row.c,

@@ -2,14 +2,19 @@
 local fsm = { version = 1, commands = {}, queries = {} }
 
 fsm.sql = {
-  tables = { registers = { columns = { key = "integer", count = "integer" }, key = { "key" } } },
+  tables = {
+    registers = {
+      columns = { key = "integer", count = "integer", written = "integer" },
+      key = { "key" },
+    },
+  },
 }
 
 function fsm.init() return { registers = {}, version = 0 } end
 
 local function count_of(state, key, ctx)
   local row = ctx.sql.get("registers", { key = key }) or state.registers["key" .. key]
-  return row and row.count or 0, row and row._index
+  return row and row.count or 0, row and row.written
 end
 
 function fsm.commands.append(state, command, ctx)
@@ -17,7 +22,7 @@ function fsm.commands.append(state, command, ctx)
   state.registers["key" .. command.key] =
     { count = count + 1, last = command.value, previous = written }
   state.version = ctx.index
-  ctx.sql.put("registers", { key = command.key, count = count + 1 })
+  ctx.sql.put("registers", { key = command.key, count = count + 1, written = ctx.index })
   return { count = count + 1, index = ctx.index }
 end
 

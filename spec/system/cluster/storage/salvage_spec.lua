@@ -45,7 +45,8 @@ end
 -- Returns the rows that a node serves, by key, each as its JSON text.
 local function rows_of(c, name)
   local rows = {}
-  local text = retry("sql", "SELECT * FROM entries", "--json", "--addr", c:address(name))
+  local statement = "SELECT n, text, share, odd, _index, _number FROM entries"
+  local text = retry("sql", statement, "--json", "--addr", c:address(name))
   for row in text:gmatch "%b{}" do
     rows[tonumber(row:match '"n":(%d+)')] = row
   end

@@ -56,16 +56,16 @@ describe("ctx.sql", function()
     assert.same({ "ok" }, { machine:load(app(), {}, { index = 1, time = 0 }) })
   end)
 
-  it("get returns a copy of the row, or nil", function()
+  it("get returns a copy of the declared columns, or nil", function()
     run "sql.get('t', KEY).value = 6"
-    assert.same({ owner = "a", n = 1, value = 5, _index = 1, _number = 6 }, get())
+    assert.same({ owner = "a", n = 1, value = 5 }, get())
     assert.is_true(run "return sql.get('t', { owner = 'a', n = 2 }) == nil")
     assert.is_true(run "sql.delete('t', KEY) return sql.get('t', KEY) == nil")
   end)
 
-  it("put and update accept a row that was read, and give it a new _index", function()
+  it("put and update accept a row that was read", function()
     run "sql.put('t', sql.get('t', KEY)) sql.update('t', KEY, sql.get('t', KEY))"
-    assert.same({ owner = "a", n = 1, value = 5, _index = 2, _number = 2 }, get())
+    assert.same({ owner = "a", n = 1, value = 5 }, get())
   end)
 
   it("update keeps the other columns, and clears a column that is null", function()

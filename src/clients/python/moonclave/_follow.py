@@ -70,7 +70,7 @@ def feed(
             has_position = isinstance(row, dict) and "_index" in row and "_number" in row
             if not has_position or (row["_index"], row["_number"]) <= (index, number):
                 raise error_of("bad_feed", f"{name} is not a feed: declare it with fsm.feed")
-            index, number = row["_index"], row["_number"]
+            index, number = row.pop("_index"), row.pop("_number")
             yield row, f"{epoch}-{index}-{number}"
         if rows:
             tag, limit, waited = "", min(limit * 2, PAGE_ROWS), stopwatch()
