@@ -37,9 +37,8 @@ end
 api.routes["POST /sign-in"] = function(request)
   local name, password = credentials(request)
   local attempt = { name = name, address = request.address }
-  local hash, err = cluster.command("attempt", attempt, { key = false })
-  if err then error(err) end
-  if crypto.verify_password(password, hash) then
+  local hash = assert(cluster.command("attempt", attempt, { key = false }))
+  if crypto.verify_password(password, hash ~= null and hash or nil) then
     cluster.command("signed_in", attempt, { key = false })
     return 200, { token = jwt.sign({ sub = name }, login) }
   end

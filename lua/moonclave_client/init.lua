@@ -210,7 +210,7 @@ end
 ---@param arguments? any   plain data
 ---@param options? { timeout?: number, key?: string } key: the idempotency key; by default a new
 ---  random one
----@return any result      may be nil without an error
+---@return any result      `null` if the command has returned nothing; nil after an error
 ---@return table? err has `code`, `message`, and the app's own fields. With `outcome_unknown`, the
 ---  command may have been applied: send it again with `err.key` to learn its outcome
 function client:command(name, arguments, options)
@@ -218,7 +218,9 @@ function client:command(name, arguments, options)
   local call = new_call(self, "command", name, arguments, options, "timeout, key")
   call.key = options.key or new_key()
   call.once = "idempotency-key: " .. call.key .. "\r\n"
-  return without_null(retry.ask(self, call, options.timeout or self.timeout))
+  local result, err = retry.ask(self, call, options.timeout or self.timeout)
+  if err then return nil, err end
+  return result
 end
 
 ---Runs a query of the app and returns its result.

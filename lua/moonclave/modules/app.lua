@@ -96,6 +96,7 @@ local function calls_of(host)
     if not state then return nil, { code = "bad_request", message = checked } end
     local protect = kind == "query" and host.read_only or moonclave.savepoint
     local fine, result = protect(run, caught, name, body, state, checked, host.ctx)
+    if fine and result == nil and kind == "command" then return null end
     if fine then return result end
     -- The error handler itself has raised an error.
     if type(result) ~= "table" then result = { failure = result } end

@@ -180,7 +180,7 @@ end
 return fsm]]
     )
     local c <close> = sim.cluster { app = folder.path }
-    assert.same({}, { c:command "crowd" })
+    assert.equal(sim.null, c:command "crowd")
     c:run(0.12)
     assert.same({}, { c:query("locks.holder", { name = "a" }) })
     assert.equal("ann", c:state(c:leader()).locks.leases.a.owner)
@@ -200,7 +200,7 @@ describe("the lease of a job", function()
       outage[2](c, 3, 60)
       c:settle()
       c:run(6)
-      assert.is_nil(take())
+      assert.equal(sim.null, take())
       c:run(5)
       assert.equal(job.id, take().id)
     end)

@@ -37,7 +37,7 @@ describe("fsm.feed", function()
     local folder <close> = shell.folder()
     local app = app_with(folder, 'fsm.feed("rows", { table = "order", columns = "*" })')
     local c <close> = sim.cluster { app = app }
-    c:command("add", { "zoe" })
+    assert.equal(sim.null, c:command("add", { "zoe" }))
     assert.equal("zoe", assert(c:query "rows")[1].from)
   end)
 

@@ -85,7 +85,7 @@ describe("examples/billing", function()
     send("record", "other", "e1", 1)
     service_status = 500
     go_to_next_month()
-    assert.is_nil(send("erase", "acme"))
+    assert.equal(sim.null, send("erase", "acme"))
     for _, name in ipairs { "events", "usage", "invoices" } do
       assert.same({ { tenant = "other" } }, (c:sql("SELECT tenant FROM " .. name)))
     end

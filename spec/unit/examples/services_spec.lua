@@ -142,7 +142,7 @@ describe("the queue example", function()
       local id = c:command("queue.push", { body = "x", delay_ms = 10000, retry_ms = 10000 })
       local function comes_after(seconds, jitter, attempt)
         c:run(seconds - 1)
-        assert.same({}, { c:command("queue.take", {}) })
+        assert.equal(sim.null, c:command("queue.take", {}))
         c:run(1.1 + jitter)
         assert.same({ id = id, attempt = attempt, body = "x" }, c:command("queue.take", {}))
       end

@@ -86,6 +86,7 @@ bool exchange_can_wait(lua_State *L)
 uint64_t exchange_wait(struct api *api)
 {
     api->running->request_id = ++api->waits << SLOT_BITS | api->running->slot;
+    api->running->awaits_command = false;
     return api->running->request_id;
 }
 
@@ -376,7 +377,7 @@ void api_reply(struct api *api, uint64_t request_id, const struct reply *reply)
     struct exchange *exchange = api->slots[slot];
     exchange->request_id = 0;
     retries_reply(&exchange->retries, reply);
-    run(api, exchange, cluster_push_reply(exchange->thread.L, reply));
+    run(api, exchange, cluster_push_reply(exchange->thread.L, reply, exchange->awaits_command));
 }
 
 /* Searches all slots, since few exchanges are cancelled. */

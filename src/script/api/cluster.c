@@ -128,7 +128,9 @@ static int submit(lua_State *L, struct request *request, const char *name)
     bool reads = request->kind == REQUEST_QUERY || request->kind == REQUEST_LIVE;
     if (request->term == 0 && !reads) request->term = api->running->term;
     retries_await(&api->running->retries, request);
-    api->ports.submit(api->ports.context, exchange_wait(api), request);
+    const uint64_t request_id = exchange_wait(api);
+    api->running->awaits_command = api_is_command(request);
+    api->ports.submit(api->ports.context, request_id, request);
     return vm_wait(L);
 }
 
@@ -171,11 +173,17 @@ static int call_cluster(lua_State *L)
 
 /* ---- replies and errors ---- */
 
-int cluster_push_reply(lua_State *L, const struct reply *reply)
+int cluster_push_reply(lua_State *L, const struct reply *reply, bool is_command)
 {
     int top = lua_gettop(L);
     struct mp_reader reader = mp_reader_of(reply->body);
-    if (reply->code == ERROR_OK && value_push_data(L, &reader)) return 1;
+    if (reply->code == ERROR_OK && value_push_data(L, &reader)) {
+        if (is_command && lua_isnil(L, -1)) {
+            lua_pop(L, 1);
+            value_push_null(L);
+        }
+        return 1;
+    }
     enum error_code code = reply->code ? reply->code : ERROR_INTERNAL;
     lua_pushnil(L);
     if (reply->code && value_push(L, &reader) && lua_istable(L, -1)) {

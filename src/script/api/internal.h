@@ -120,6 +120,7 @@ struct exchange {
     struct access caller; /* of its commands and queries; zero unless it handles a route */
     struct blob *user;    /* from which caller.user borrows; null: none */
     bool is_head;         /* the request's method is HEAD */
+    bool awaits_command;  /* The next reply is that of a command. */
     bool relayed;         /* The node answers the client, so the exchange sends no response. */
     bool awaits_callback; /* The handler has yielded, and a callback of luv resumes it. */
     uint64_t term;        /* For a task, the fence of its commands. 0 for a handler. */
@@ -245,8 +246,9 @@ void response_read(lua_State *L, const struct buffer *body,
 /* ---- cluster.c ---- */
 /* Adds the functions that worker/cluster.lua needs to the table on top. */
 void cluster_add_functions(lua_State *L);
-/* Pushes the results of command or query for this reply. Returns how many. */
-int cluster_push_reply(lua_State *L, const struct reply *reply);
+/* Pushes the results of command or query for this reply. Returns how many. A command without a
+ * result gives null, so that `assert` fails only for an error. */
+int cluster_push_reply(lua_State *L, const struct reply *reply, bool is_command);
 /* Pushes nil and one of the cluster's errors, and returns 2. A null message stands for the code's
  * help text. */
 int cluster_push_failure(lua_State *L, enum error_code code, const char *message);

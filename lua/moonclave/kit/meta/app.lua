@@ -38,7 +38,7 @@ function fsm.feed(name, options) end
 ---@param name string The full name of the command, such as "tickets.push".
 ---@param arguments? any The command's arguments, which are copied and validated like those of a
 ---  client.
----@return any result The command's result, or nil if it was rejected.
+---@return any result The command's result, `null` if it has none, or nil if it was rejected.
 ---@return table? err The rejection, if any. Its `code` is the command's own, `bad_request` or
 ---  `no_such_command`.
 function fsm.command(name, arguments) end
@@ -50,7 +50,7 @@ function fsm.command(name, arguments) end
 ---@param name string The full name of the command, such as "tickets.push".
 ---@param arguments? any The command's arguments, which are copied and validated like those of a
 ---  client.
----@return any result The command's result, or nil if it was rejected or failed.
+---@return any result The command's result, `null` if it has none, or nil after an error.
 ---@return table? err The rejection or failure, if any.
 ---@return true? has_failed True if the command raised an error other than a rejection.
 function fsm.try(name, arguments) end

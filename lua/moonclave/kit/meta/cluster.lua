@@ -47,7 +47,7 @@ local cluster = {}
 ---@param command string The name of the command.
 ---@param arguments? any The command's arguments, as plain data. The default is an empty table.
 ---@param options? moonclave.command_options The timeout, idempotency key and fencing term.
----@return any result The value that the command returned, or nil after an error.
+---@return any result The command's result, `null` if it has none, or nil after an error.
 ---@return moonclave.error? err The command's rejection, or an error from the cluster.
 function cluster.command(command, arguments, options) end
 

@@ -361,7 +361,9 @@ function cluster:wait(op)
   end
   until_true(self, function() return op.done end, op.name .. " was not answered")
   if op.response then return op.response end
-  if op.error == nil and op.outcome ~= "unknown" then return op.result end
+  if op.error == nil and op.outcome ~= "unknown" then
+    return op.result == nil and op.kind == "command" and core.null or op.result
+  end
   local fields = {}
   for key, value in
     pairs(op.error or {

@@ -76,6 +76,7 @@ describe("the plain client #extra", function()
       folder .. "/fsm.lua",
       [[
       local fsm = require "quota"
+      function fsm.commands.nothing() end
       function fsm.commands.add(state, name)
         state[name] = (state[name] or 0) + 1
         return state[name]
@@ -109,6 +110,7 @@ describe("the plain client #extra", function()
         end
         say(client:query("show", -5000000000), client:query("show", 0.1), 1 / client:query("echo", -1 / math.huge))
         say(client:query("echo", { 1, moonclave.null })[2] == moonclave.null, client:query("get", "nobody"))
+        assert(rawequal(client:command "nothing", moonclave.null))
         say(tried("integer", "9007199254740993"))
         say(tried("integer", "-9223372036854775808"))
         say(tried("show", 9007199254740993))

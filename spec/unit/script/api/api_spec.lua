@@ -241,7 +241,16 @@ describe("cluster.command and cluster.query", function()
     )
   end)
 
-  it("return nil without an error if the result is nil", function()
+  it("return null for a command without a result, which passes assert", function()
+    local node = handling [[
+      return 200, { assert(cluster.command "a") == null, cluster.query "b" == nil }]]
+    local exchange = node:request("POST /x")
+    node:reply(nil)
+    node:reply(nil)
+    assert.same({ true, true }, node.answers[exchange].value)
+  end)
+
+  it("return nil without an error if a query's result is nil", function()
     local node =
       handling 'return 200, { select("#", cluster.query("get")), (cluster.query("get")) == nil }'
     local exchange = node:request("POST /x")

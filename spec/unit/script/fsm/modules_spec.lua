@@ -58,6 +58,12 @@ it("fsm.query explains that it cannot run a SELECT", function()
   assert.matches("`a.all` is a SELECT.*cluster.query", err.message)
 end)
 
+it("a nested command without a result returns null, and such a query nil", function()
+  local machine = new "function fsm.commands.c() end function fsm.queries.q() end"
+  local code = "return fsm.command 'c' == null and fsm.try 'c' == null and fsm.query 'q' == nil"
+  assert.is_true(reply(machine, "run", code))
+end)
+
 describe("an app without modules", function()
   it("has state._modules only from its first module until its last is removed", function()
     local machine = new "function fsm.init() return { own = 1 } end"
