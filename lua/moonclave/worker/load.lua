@@ -12,7 +12,6 @@ local add_modules = require "moonclave.worker.modules"
 local authenticator = require "moonclave.worker.authenticate"
 local cors_of = require "moonclave.worker.cors"
 local globals = require "moonclave.worker.globals"
-local log = require("moonclave.cluster").log
 local SEGMENTS_MAX = 16
 
 local function fail(format, ...) error(format:format(...), 0) end
@@ -34,9 +33,9 @@ local fields = { -- name, type, how many characters may be mistyped
   { "require_key", "boolean", 3 },
 }
 
--- Rejects a misspelled field, which would otherwise be silently ignored. Other unknown fields may
--- be the app's own, so they only cause a warning.
-local function check_field(name, value)
+-- Rejects an unknown field, which would have no effect until a later release gave it one. Unless
+-- the app's modules are known, any field that is not a misspelling may be one that they read.
+local function check_field(name, value, knows_modules)
   local meant
   for _, field in pairs(fields) do
     local wrong = distance(name, field[1])
@@ -49,12 +48,14 @@ local function check_field(name, value)
     fail "api.lua: an api has no `arguments`: declare them in fsm.lua"
   end
   if meant then fail("api.lua: an api has no `%s`: it has `%s`", name, meant) end
-  log(
-    "warn",
-    (
-      "api.lua: nothing reads `%s`: an api has routes, tasks, start, stop, on_event, "
-      .. "globals, access, authenticate, require_key, cors and secrets"
-    ):format(name)
+  if not knows_modules then return end
+  if name == "actions" then
+    fail "api.lua: nothing reads `actions`: use workflows, or give a queue the option `action`"
+  end
+  fail(
+    "api.lua: nothing reads `%s`: make it a local. An api has routes, tasks, start, stop, "
+      .. "on_event, globals, access, authenticate, require_key, cors and secrets",
+    name
   )
 end
 
@@ -236,7 +237,7 @@ return function(config, names)
   end
   local read, owners = add_modules(api, names and names.modules and names.modules.list or {})
   for name, value in pairs(api) do
-    if type(name) == "string" and not read[name] then check_field(name, value) end
+    if type(name) == "string" and not read[name] then check_field(name, value, names ~= nil) end
   end
   local require_key, keyed = api.require_key, keyed_of(api, names and names.commands)
   add_routes(api.routes or {}, keyed or {})

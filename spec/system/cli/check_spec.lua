@@ -512,11 +512,7 @@ describe("moonclave check", function()
       lines[1]
     )
     _, lines = check { ["fsm.lua"] = "return { commands = {}, limits = {} }" }
-    assert.equal(
-      "app/fsm.lua: nothing reads `limits`: a state machine has version, init, commands, queries, "
-        .. "arguments, sql, redis, migrate and rollback [unread]",
-      lines[1]
-    )
+    assert.equal("app/fsm.lua: nothing reads `limits`: make it a local [loading]", lines[1])
   end)
 
   for _, row in ipairs { -- a field of api.lua, a field of fsm.lua, and the expected message
@@ -538,6 +534,8 @@ describe("moonclave check", function()
     { "access = { FLUSHALL = 'read' }", "", "the role read, which cannot write" },
     { "access = { SUBSCRIBE = 'public' }", "", "the Redis port always needs a token" },
     { "ACCESS = { audit = 'admin' }", "", "an api has no `ACCESS`: it has `access`" },
+    { "limits = {}", "", "nothing reads `limits`: make it a local" },
+    { "actions = {}", "", "nothing reads `actions`: use workflows" },
     { "arguments = { audit = {} }", "", "declare them in fsm.lua" },
     {
       "start = function() api.access = { audit = 'admin' } end",

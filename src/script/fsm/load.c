@@ -157,54 +157,45 @@ bool fsm_convert(const char *file, const char *name, struct buffer *bytes, struc
     return !mp_read_string(&reader, why);
 }
 
-/* Raises if the module has a key that looks like a typo for this field, because nothing would read
- * it. Other keys may be the app's own. Of several typos it names the first in sorted order, so that
- * all nodes agree. */
-static void reject_mistyped(lua_State *L, int module, const struct field *field)
+/* Returns the field that a key names or misspells, or null. */
+static const struct field *nearest_field(const char *key)
+{
+    if (strlen(key) >= SUGGEST_NAME_MAX) return NULL;
+    for (size_t i = 0; i < sizeof fields / sizeof *fields; i++) {
+        if (suggest_distance(key, fields[i].name) <= strlen(fields[i].name) / 3) return &fields[i];
+    }
+    return NULL;
+}
+
+/* Raises if the module has an unknown field, which would have no effect until a later release gave
+ * it one. Of several it names the first in sorted order, so that all nodes agree. */
+static void reject_unknown(lua_State *L, int module)
 {
     const char *first = NULL;
     for (lua_pushnil(L); lua_next(L, module); lua_pop(L, 1)) {
-        const char *key = lua_type(L, -2) == LUA_TSTRING ? lua_tostring(L, -2) : NULL;
-        if (!key || lua_type(L, -1) != field->type || lua_rawlen(L, -2) >= SUGGEST_NAME_MAX)
-            continue;
-        if (strcmp(key, field->name) == 0) continue;
-        if (suggest_distance(key, field->name) > strlen(field->name) / 3) continue;
+        if (lua_type(L, -2) != LUA_TSTRING) continue;
+        const char *key = lua_tostring(L, -2);
+        const struct field *field = nearest_field(key);
+        if (field && strcmp(key, field->name) == 0) continue;
         if (!first || strcmp(key, first) < 0) first = key;
     }
-    if (first)
-        luaL_error(L, "fsm.lua: nothing reads `%s`: write `%s`, or make it a local", first,
-                   field->name);
-}
-
-/* Raises for a field of api.lua. Access rules that are declared in fsm.lua would protect
- * nothing. */
-static void reject_misplaced(lua_State *L, int module, const char *name, int type)
-{
-    if (lua_getfield(L, module, name) == type)
-        luaL_error(L, "fsm.lua: nothing reads `%s`: move it to the table that api.lua returns",
-                   name);
-    lua_pop(L, 1);
-}
-
-/* Returns true if the value on top is nil, or an empty table such as moonclave.app provides. */
-static bool is_unused(lua_State *L)
-{
-    if (!lua_istable(L, -1)) return lua_isnil(L, -1);
-    lua_pushnil(L);
-    if (!lua_next(L, -2)) return true;
-    lua_pop(L, 2);
-    return false;
+    if (!first) return;
+    const struct field *meant = nearest_field(first);
+    const char *advice = "make it a local";
+    if (meant) advice = lua_pushfstring(L, "write `%s`, or make it a local", meant->name);
+    if (slice_is_listed(slice_text(first), "access, actions, authenticate, routes, tasks"))
+        advice = "move it to the table that api.lua returns";
+    luaL_error(L, "fsm.lua: nothing reads `%s`: %s", first, advice);
 }
 
 /* Checks the module's fields, and pushes a private table of them. Returns its index. */
 static int push_fields(lua_State *L, int module)
 {
-    reject_misplaced(L, module, "access", LUA_TTABLE);
+    reject_unknown(L, module);
     lua_newtable(L);
     for (const struct field *field = fields; field < fields + sizeof fields / sizeof *fields;
          field++) {
         int type = lua_getfield(L, module, field->name);
-        if (is_unused(L)) reject_mistyped(L, module, field);
         if (type != LUA_TNIL && field->wanted &&
             (type != field->type || (type == LUA_TNUMBER && !lua_isinteger(L, -1))))
             luaL_error(L, "fsm.lua: `%s` must be %s, it is a %s", field->name, field->wanted,

@@ -25,54 +25,19 @@ end
 
 -- ---- the parts ----
 
--- This state machine requires the app and lists the fields of the table that fsm.lua returns.
-local FIELDS = [[
+-- This state machine requires the app, and tells whether it has the field `redis`.
+local REDIS_PROBE = [[
 local app = require "the app"
-return { commands = {}, queries = { fields = function()
-  local list = {}
-  for key in pairs(app) do list[#list + 1] = tostring(key) end
-  return list
-end } }]]
+return { commands = {}, queries = { has_redis = function() return app.redis ~= nil end } }]]
 
-local READ = {
-  version = true,
-  init = true,
-  migrate = true,
-  rollback = true,
-  arguments = true,
-  commands = true,
-  queries = true,
-  redis = true,
-  sql = true,
-  on_deploy = true,
-  health = true,
-}
-
--- Returns the names of the fields of the table that fsm.lua returns.
-local function fields_of(files)
-  local around = { ["fsm.lua"] = FIELDS, ["the app.lua"] = files["fsm.lua"] }
+local function serves_redis(files)
+  local around = { ["fsm.lua"] = REDIS_PROBE, ["the app.lua"] = files["fsm.lua"] }
   for path, text in pairs(files) do
     around[path] = around[path] or path:find "%.lua$" and text or nil
   end
   local machine = fsm.new()
-  if machine:load(fsm.bundle(around), {}, { index = 1, term = 1 }) ~= "ok" then return {} end
-  return (select(2, machine:query "fields"))
-end
-
--- Finds mistyped fields: `querys` would be ignored.
-local function check_fields(files, findings)
-  for _, name in ipairs(fields_of(files)) do
-    if not READ[name] then
-      findings[#findings + 1] = finding_of(
-        "fsm.lua",
-        "unread",
-        (
-          "nothing reads `%s`: a state machine has version, "
-          .. "init, commands, queries, arguments, sql, redis, migrate and rollback"
-        ):format(name)
-      )
-    end
-  end
+  if machine:load(fsm.bundle(around), {}, { index = 1, term = 1 }) ~= "ok" then return false end
+  return (select(2, machine:query "has_redis"))
 end
 
 -- Adds an error of the sandbox that no arguments excuse, once for each line. Returns false for any
@@ -98,24 +63,17 @@ local function check_loading(bundle, files, findings)
   local machine = fsm.new()
   local code, text = machine:load(bundle, {}, { index = 1, term = 1 })
   if code == "ok" then
-    check_fields(files, findings)
     for _, finding in ipairs(selects.check(machine, files)) do
       findings[#findings + 1] = finding
     end
   elseif not forbidden(text, findings) then
     findings[#findings + 1] = finding_of("fsm.lua", "loading", (text:gsub("^fsm%.lua: ", "")))
   end
-  local function log(line)
-    -- Modules read fields such as `actions`, and are known only if fsm.lua has loaded.
-    if code == "ok" and line:find "^api%.lua: nothing reads" then
-      findings[#findings + 1] = finding_of("api.lua", "unread", line)
-    end
-  end
   local _, rules = source.load_scripts(
     bundle,
     EMPTY_MAP,
     code == "ok" and machine:names() or nil,
-    { log = log },
+    {},
     function(file, why) findings[#findings + 1] = finding_of(file, "loading", why) end
   )
   for _, warning in ipairs(rules and access.undeclared(rules, machine:types()) or {}) do
@@ -170,9 +128,7 @@ end
 -- for Redis clients gets none, because it writes some replies as tables with one field, such as
 -- `{ ok = "OK" }`.
 local function check_json_types(app, results, findings)
-  for _, field in ipairs(fields_of(fsm.files(app.bundle))) do
-    if field == "redis" then return end
-  end
+  if serves_redis(fsm.files(app.bundle)) then return end
   for _, name in ipairs(names.of(results.unstable)) do
     findings[#findings + 1] = {
       file = "fsm.lua",

@@ -15,7 +15,6 @@ finding with its file, its line and advice. These are the kinds of findings:
   status        an HTTP status of an error that is not a number from 400 to 599
   action        a workflow's call whose name differs slightly from one in api.actions
   json type     a result that is a JSON array in one call and an object in another
-  unread        a field of fsm.lua or api.lua that nodes do not use
   undeclared    a command that is open to the public or to users, and has no entry in fsm.arguments
   diverges      machines that disagree
 

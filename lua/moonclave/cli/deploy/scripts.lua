@@ -58,14 +58,10 @@ function M.check(found, cluster, config, machine, list)
   local function packed(method)
     return function() return channel.pack(cluster:rpc(method)) end
   end
-  local function log(line)
-    if line:find "^api%.lua: nothing reads" then table.insert(found.report.warnings, line) end
-  end
   local ports = {
     status = packed "status",
     members = packed "members",
     config = packed "config",
-    log = log,
   }
   local function problem(_, why) list[#list + 1] = why end
   local secrets, rules =

@@ -665,27 +665,29 @@ describe("an app", function()
     node:close()
   end)
 
-  it("is rejected for a misspelled field of api.lua, and warned of an unknown one", function()
-    for text, wanted in pairs {
-      ["{ route = {} }"] = "an api has no `route`: it has `routes`",
-      ["{ Routes = {} }"] = "it has `routes`",
-      ["{ onEvent = print }"] = "it has `on_event`",
-      ["{ started = print }"] = false,
-      ["{ strat = print }"] = false,
-      ["{ starts = print }"] = "it has `start`",
-    } do
-      local node = node_of.new()
-      local ok, code, problem = node:load("return " .. text)
-      assert.same(
-        wanted and { n = 2, nil, "script_error" } or { n = 2, true },
-        wanted and { n = 2, ok, code } or { n = 2, ok },
-        text
-      )
-      assert.truthy(not wanted or problem:find(wanted, 1, true), problem)
-      assert.truthy(wanted or node:logged "warn: api.lua: nothing reads `st", text)
-      node:close()
+  it(
+    "is rejected for a misspelled field of api.lua, even if its modules are unknown",
+    function()
+      for text, wanted in pairs {
+        ["{ route = {} }"] = "an api has no `route`: it has `routes`",
+        ["{ Routes = {} }"] = "it has `routes`",
+        ["{ onEvent = print }"] = "it has `on_event`",
+        ["{ started = print }"] = false,
+        ["{ strat = print }"] = false,
+        ["{ starts = print }"] = "it has `start`",
+      } do
+        local node = node_of.new()
+        local ok, code, problem = node:load("return " .. text)
+        assert.same(
+          wanted and { n = 2, nil, "script_error" } or { n = 2, true },
+          wanted and { n = 2, ok, code } or { n = 2, ok },
+          text
+        )
+        assert.truthy(not wanted or problem:find(wanted, 1, true), problem)
+        node:close()
+      end
     end
-  end)
+  )
 
   it("can require its own modules, Lua's modules and Moonclave's from api.lua", function()
     local node = node_of.new {

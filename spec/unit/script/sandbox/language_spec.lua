@@ -90,8 +90,8 @@ describe("the language of fsm.lua", function()
     end
   end)
 
-  it("rejects a misspelled field of fsm.lua, but not the app's own fields", function()
-    local source = "return { commands = {}, limits = {}, versions = {}, %s }"
+  it("rejects a misspelled or unknown field of fsm.lua", function()
+    local source = "return { commands = {}, %s }"
     support.machine(source:format "")
     for _, field in ipairs {
       "querys = {}",
@@ -99,6 +99,8 @@ describe("the language of fsm.lua", function()
       "Init = type",
       "migarte = type",
       "verison = 2",
+      "limits = {}",
+      "querys = {}, queries = { get = type }",
     } do
       assert.error_matches(
         function() support.machine(source:format(field)) end,
