@@ -380,6 +380,16 @@ local function check_module(name, module)
       fail("the module %s has both a command and a query `%s`", name, command)
     end
   end
+  for own in pairs(module.checks or {}) do
+    if not (module.commands or {})[own] then
+      fail("the module %s: `checks` names `%s`, which is not its command", name, own)
+    end
+  end
+  for field in pairs(module.sql or {}) do
+    if field ~= "tables" and field ~= "queries" then
+      fail("the module %s: `sql` has no option `%s`: it has tables and queries", name, field)
+    end
+  end
   for own, rule in pairs(module.access or {}) do
     local selects = (module.sql or {}).queries or {}
     if not ((module.commands or {})[own] or (module.queries or {})[own] or selects[own]) then

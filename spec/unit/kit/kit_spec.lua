@@ -33,6 +33,7 @@ describe("a cluster of the test kit", function()
       function() cluster:command("caller", {}, { user = "ann" }) end,
       "a user is a table"
     )
+    assert.error_matches(function() cluster:live("inbox", {}, { usr = ann }) end, "usr")
   end)
 
   it("answers commands and queries as the real client does", function()

@@ -170,6 +170,7 @@ async function* eventsOf(body, onBytes) {
 
 /** @type {typeof import("./client.js").connect} */
 export function connect(settings = {}) {
+  checked(settings, "addresses", "token", "cookies", "timeout", "onStatus", "log");
   const { addresses, cookies = false, timeout = 30, onStatus, log = console.error } = settings;
   const token = settings.token ?? globalThis.process?.env?.MOONCLAVE_TOKEN;
   if (!addresses && !globalThis.origin) throw new TypeError("outside a browser, connect needs addresses");

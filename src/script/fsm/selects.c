@@ -22,7 +22,11 @@ void fsm_add_selects(lua_State *L, int queries)
     struct slice name, sql;
     struct mp_reader reader = mp_get_pairs(fsm_sql(fsm_of(L)), "queries");
     while (mp_read_string(&reader, &name) && mp_read_string(&reader, &sql)) {
-        value_push_text(L, name);
+        const char *text = value_push_text(L, name);
+        lua_pushvalue(L, -1);
+        if (lua_rawget(L, queries) != LUA_TNIL)
+            luaL_error(L, "fsm.lua: `%s` is both a query in Lua and a SELECT: rename one", text);
+        lua_pop(L, 1);
         lua_pushcfunction(L, return_arguments);
         lua_rawset(L, queries);
     }

@@ -418,6 +418,7 @@ end
 ---@param options? { node?: string, timeout?: number, user?: table, caller?: table }
 ---@return fun(): any, moonclave.error?
 function cluster:live(name, arguments, options)
+  names.check("a live query", options, { "node", "timeout", "user", "caller" }, 2)
   options = options or {}
   local call = { name, arguments == nil and {} or arguments, options.user }
   call[options.user and 4 or 3] = caller_of(options)

@@ -44,6 +44,7 @@ test("calls commands and queries as its user, and throws rejections", async t =>
   assert.deepEqual(await app.query("inbox"), ["ann: grüß\n\n😀"]);
   await assert.rejects(app.command("sweep"), error => error instanceof MoonclaveError && error.code === "forbidden");
   await assert.rejects(app.command("crash"), { code: "command_failed", status: 500 });
+  assert.throws(() => connect({ addresses, tokn: "ann" }), /no option tokn/);
   await assert.rejects(client(t, { token: "rejected" }).query("me"), { message: "this token is forged" });
   await assert.rejects(client(t, { token: "down", timeout: 0.2 }).command("caller"), /key server|no response|run out/);
   await assert.rejects(app.query("me", {}, { signal: AbortSignal.abort() }), { name: "AbortError" });
@@ -57,7 +58,7 @@ test("keeps large integers exact", async t => {
 test("says when the outcome of a command is unknown, and gives its idempotency key", async t => {
   const stop = new AbortController(), message = { to: "unknown", text: "x" };
   const via = await proxy(t, () => stop.abort() ?? true);
-  const error = await client(t, via).command("say", message, stop).catch(error => error);
+  const error = await client(t, { addresses: via.addresses }).command("say", message, stop).catch(error => error);
   assert.equal(error.outcomeUnknown, true);
   assert.equal(await client(t).command("say", message, { key: error.key }), 1);
 });
@@ -81,7 +82,7 @@ test("keeps no memory for requests that have ended", async t => {
 });
 
 test("follows 50 queries over one connection, and repeats no result when the set changes", async t => {
-  const via = await proxy(t), app = client(t, via), results = [];
+  const via = await proxy(t), app = client(t, { addresses: via.addresses }), results = [];
   const stops = Array.from({ length: 50 }, (_, i) =>
     app.live("inbox_of", { id: "f" + i }, lines => results.push([i, lines.length])));
   await until(() => results.length === 50);
@@ -99,7 +100,7 @@ test("follows 50 queries over one connection, and repeats no result when the set
 test("has no stream while the browser keeps its page for the Back button", async t => {
   const page = new EventTarget(), via = await proxy(t), lengths = [];
   globalThis.addEventListener = (type, listener) => page.addEventListener(type, listener);
-  client(t, via).live("inbox_of", { id: "away" }, lines => lengths.push(lines.length));
+  client(t, { addresses: via.addresses }).live("inbox_of", { id: "away" }, lines => lengths.push(lines.length));
   delete globalThis.addEventListener;
   await until(() => lengths.length === 1);
   page.dispatchEvent(new Event("pagehide"));
@@ -167,7 +168,7 @@ test("reconnects silently when the node reauthenticates the user, and ends after
   t.after(() => operator("PATCH", "config", { user_stream_ms: 60_000 }));
   await operator("POST", "command/sign_in", { token: "session", id: "eve" });
   const via = await proxy(t), seen = [];
-  client(t, { ...via, token: "session", onStatus: connected => seen.push(connected) })
+  client(t, { addresses: via.addresses, token: "session", onStatus: connected => seen.push(connected) })
     .live("me", {}, me => seen.push(me.id), error => seen.push(error.code));
   await until(() => via.paths.length >= 3);
   assert.deepEqual(seen, [true, "eve"]);

@@ -214,6 +214,9 @@ describe("a module", function()
     [A .. 'fsm.commands["a.add"] = log'] = "`commands` has `a.add` twice",
     [A .. "fsm.sql = { tables = { a_log = {} } }"] = "`tables` has `a_log` twice",
     [A .. "function fsm.init() return { a = 1 } end"] = "the key `a`, which belongs to the module",
+    ['fsm.use("a", { checks = { x = log } })'] = "`checks` names `x`",
+    ['fsm.use("a", { sql = { query = {} } })'] = "`sql` has no option `query`",
+    [A .. 'fsm.queries["a.all"] = log'] = "`a.all` is both a query in Lua and a SELECT",
     [A .. "a.add()"] = "calls `a.add` while it loads",
     [A .. "fsm.on_deploi = log"] = "nothing reads `on_deploi`: write `on_deploy`",
   } do
