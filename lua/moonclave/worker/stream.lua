@@ -37,7 +37,7 @@ return function(status, body, headers, is_head)
   local query = live_queries[body]
   if query then
     if query.timeout then
-      error("a live query that a handler returns has no timeout: leave it out", 0)
+      error("a live query that a handler returns has no timeout_ms: leave it out", 0)
     end
     native.relay_live(query.name, query.arguments)
   else

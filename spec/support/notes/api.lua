@@ -18,7 +18,7 @@ api.routes["GET /count"] = function(request)
 end
 
 api.routes["GET /query/:name"] = function(request)
-  return 200, assert(cluster.query(request.params.name, request.query, { timeout = 600 }))
+  return 200, assert(cluster.query(request.params.name, request.query, { timeout_ms = 600000 }))
 end
 api.routes["GET /live/:name"] = function(request)
   return 200, cluster.live(request.params.name, request.query)

@@ -22,10 +22,10 @@ static const struct verb {
     enum request_kind kind;
     const char *options;
 } verbs[] = {
-    {"command", REQUEST_COMMAND, "timeout, key, term"},
-    {"query", REQUEST_QUERY, "consistency, timeout"},
-    {"sql", REQUEST_QUERY, "consistency, timeout"},
-    {"admin", REQUEST_ADMIN, "timeout"},
+    {"command", REQUEST_COMMAND, "timeout_ms, key, term"},
+    {"query", REQUEST_QUERY, "consistency, timeout_ms"},
+    {"sql", REQUEST_QUERY, "consistency, timeout_ms"},
+    {"admin", REQUEST_ADMIN, "timeout_ms"},
 };
 
 static void check_waiting(lua_State *L, const char *name)
@@ -77,10 +77,10 @@ static bool consistency_option(lua_State *L, struct request *request)
 static bool read_options(lua_State *L, struct request *request)
 {
     if (lua_isnil(L, 3)) return true;
-    if (lua_getfield(L, 3, "timeout") != LUA_TNIL) {
-        lua_Number seconds = lua_isnumber(L, -1) ? lua_tonumber(L, -1) : 0;
-        luaL_argcheck(L, seconds > 0 && isfinite(seconds), 3, "timeout is a number of seconds");
-        double milliseconds = ceil(seconds * 1000);
+    if (lua_getfield(L, 3, "timeout_ms") != LUA_TNIL) {
+        double milliseconds = lua_isnumber(L, -1) ? ceil(lua_tonumber(L, -1)) : 0;
+        luaL_argcheck(L, milliseconds > 0 && isfinite(milliseconds), 3,
+                      "timeout_ms is a positive number");
         request->timeout_ms = milliseconds < UINT32_MAX ? (uint32_t)milliseconds : UINT32_MAX;
     }
     if (lua_getfield(L, 3, "term") != LUA_TNIL) {
@@ -154,9 +154,9 @@ static struct buffer *write_call(lua_State *L, const char *verb, bool for_app)
     return body;
 }
 
-/* command(name, arguments [, {timeout=, key=, term=}]), query(name, arguments [,
- * {consistency=, timeout=}]) and admin(action, arguments [, {timeout=}]) -> result; or nil, err.
- * The upvalue is the verb. */
+/* command(name, arguments [, {timeout_ms=, key=, term=}]), query(name, arguments [,
+ * {consistency=, timeout_ms=}]) and admin(action, arguments [, {timeout_ms=}]) -> result; or nil,
+ * err. The upvalue is the verb. */
 static int call_cluster(lua_State *L)
 {
     const struct verb *verb = lua_touserdata(L, lua_upvalueindex(1));

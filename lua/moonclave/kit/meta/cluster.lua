@@ -21,8 +21,8 @@ cluster cannot be called while `api.lua` is loading.
 
 ---The options of `cluster.command`.
 ---@class moonclave.command_options
----@field timeout? number How long to wait for the result, in seconds. The default comes from the
----  setting `request_timeout_ms`.
+---@field timeout_ms? number How long to wait for the result, in milliseconds. The default comes
+---  from the setting `request_timeout_ms`.
 ---@field term? integer If set, the command is rejected with "not_leader" unless this node is the
 ---  leader in the given election term. A task uses `task.term` automatically.
 ---@field key? string|false An
@@ -35,7 +35,7 @@ cluster cannot be called while `api.lua` is loading.
 ---@field consistency? "linearizable"|"lease"|"stale" How current the result must be. The default,
 ---  "linearizable", sees every completed command. "lease" is faster if the setting `leases` is on,
 ---  but relies on the nodes' clocks, and "stale" reads this node's data even if it is behind.
----@field timeout? number How long to wait for the result, in seconds.
+---@field timeout_ms? number How long to wait for the result, in milliseconds.
 
 ---@class moonclave.cluster
 local cluster = {}
@@ -88,9 +88,9 @@ function cluster.sql(statement, arguments, options) end
 ---@async
 ---@param query string The name of the query.
 ---@param arguments? any The query's arguments, as plain data.
----@param options? { timeout?: number, immediate?: boolean } With `timeout`, the loop ends after
----  that many seconds without a new result. With `immediate`, fast queries run again without a
----  delay.
+---@param options? { timeout_ms?: number, immediate?: boolean } With `timeout_ms`, the loop ends
+---  after that many milliseconds without a new result. With `immediate`, fast queries run again
+---  without a delay.
 ---@return fun(): any, moonclave.error? iterator An iterator over the query's results.
 function cluster.live(query, arguments, options) end
 
@@ -111,7 +111,7 @@ function cluster.live(query, arguments, options) end
 ---@async
 ---@param action string The name of the operation, such as "add" or "transfer".
 ---@param arguments? table<string, any> The arguments of the operation, by name.
----@param options? { timeout?: number } The `timeout` is how long to wait, in seconds.
+---@param options? { timeout_ms?: number } How long to wait, in milliseconds.
 ---@return any result A table with the log `index` of a change to the members or the cluster's
 ---  settings, the new `leader` after a transfer, the `index` and `size` of a snapshot, or the `id`
 ---  of the node whose own settings changed.

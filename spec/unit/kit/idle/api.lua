@@ -22,7 +22,7 @@ function api.tasks.expiry()
 end
 
 function api.tasks.impatient()
-  for _ in cluster.live("offer", {}, { timeout = 120 }) do
+  for _ in cluster.live("offer", {}, { timeout_ms = 120000 }) do
     note "result"
   end
   note "timeout"

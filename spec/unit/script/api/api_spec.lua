@@ -196,9 +196,9 @@ describe("cluster.command and cluster.query", function()
   it("pass the name, the arguments and the options to the cluster", function()
     local node = serving [[
       routes["POST /p"] = function()
-        cluster.command("put", { 1, "\xff", { x = 1.5 } }, { timeout = 1.25 })
+        cluster.command("put", { 1, "\xff", { x = 1.5 } }, { timeout_ms = 1250 })
         cluster.command("touch")
-        cluster.query("get", "key", { consistency = "stale", timeout = 1 })
+        cluster.query("get", "key", { consistency = "stale", timeout_ms = 1000 })
         cluster.query("get", false, { consistency = "lease" })
         cluster.query("get", 1, {})
         return 200
@@ -308,15 +308,15 @@ describe("cluster.command and cluster.query", function()
     for _, call in ipairs {
       'cluster.command("x", nil, { consistency = "stale" })',
       'cluster.query("x", nil, { key = "a" })',
-      'cluster.query("x", nil, { time = 1 })',
+      'cluster.query("x", nil, { timeout = 1 })',
       'cluster.admin("x", nil, { 1 })',
       "cluster.command()",
       "cluster.command({})",
       'cluster.command("x", nil, 1)',
       'cluster.command("x", print)',
       'cluster.command("x", { a = { b = function() end } })',
-      'cluster.command("x", nil, { timeout = -1 })',
-      'cluster.command("x", nil, { timeout = "soon" })',
+      'cluster.command("x", nil, { timeout_ms = -1 })',
+      'cluster.command("x", nil, { timeout_ms = "soon" })',
       'cluster.command("x", nil, { term = 1.5 })',
       'cluster.command("x", { [1.5] = 1 })',
       'local t = {} t.t = t cluster.command("x", t)',

@@ -37,7 +37,7 @@ describe("a request with an Idempotency-Key", function()
     ["POST /two"] = function()
       local a = cluster.command("a", {})
       local q = cluster.query("q")
-      local b = cluster.command("b", {}, { timeout = 2 })
+      local b = cluster.command("b", {}, { timeout_ms = 2000 })
       return 200, { a, b }
     end,
     ["POST /own"] = function(request)
