@@ -223,7 +223,7 @@ describe("an app's next version", function()
     end
     local none, err = cluster:deploy { ["fsm.lua"] = second "error 'no luck'" }
     assert.is_nil(none)
-    assert.are.same({ "script_error", "failed" }, { err.code, err.outcome })
+    assert.are.same({ "script_error" }, { err.code, err.outcome_unknown })
     assert.is_truthy(err.message:find("no luck", 1, true))
     assert.are.equal(3, cluster:query("count", { name = "a" }))
     cluster:crash "n1"

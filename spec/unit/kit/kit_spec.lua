@@ -49,8 +49,8 @@ describe("a cluster of the test kit", function()
     result, err = cluster:command("delete", { key = "nothing" })
     assert.is_nil(result)
     assert.same(
-      { "not_found", "not_found: there is no such key", "ok" },
-      { err.code, tostring(err), err.outcome }
+      { "not_found", "not_found: there is no such key" },
+      { err.code, tostring(err), err.outcome_unknown }
     )
     result, err = cluster:command("putt", {})
     assert.is_nil(result)
@@ -117,7 +117,7 @@ describe("a cluster of the test kit", function()
     )
     assert.is_truthy(err)
     _, err = cluster:command("put", { key = "a", value = "1" }, { node = "n1" })
-    assert.same({ "unavailable", "failed" }, { err.code, err.outcome })
+    assert.same({ "unavailable" }, { err.code, err.outcome_unknown })
     cluster:restart "n1"
     cluster:settle()
     assert.is_truthy(cluster:command("put", { key = "b", value = "1" }))

@@ -63,9 +63,9 @@ local OPTIONS = {
   config = "table",
 }
 
-local function new_error(fields, outcome)
+local function new_error(fields, is_unknown)
   if type(fields) ~= "table" then fields = { code = tostring(fields) } end
-  fields.outcome = outcome
+  if is_unknown then fields.outcome_unknown = true end
   return setmetatable(fields, errors.type)
 end
 
@@ -373,7 +373,7 @@ function cluster:wait(op)
   do
     fields[key] = value
   end
-  return nil, new_error(fields, op.outcome)
+  return nil, new_error(fields, op.outcome == "unknown")
 end
 
 ---Sends a command and waits for its result. Without options.node the leader is asked, or any
@@ -657,7 +657,7 @@ function cluster:snapshot(node)
   local number = node_number(self, node)
   local asked = self.box:admin(number, "")
   if not asked then
-    return nil, new_error({ code = "unavailable", message = node .. " is down" }, "failed")
+    return nil, new_error { code = "unavailable", message = node .. " is down" }
   end
   until_true(
     self,
@@ -667,7 +667,7 @@ function cluster:snapshot(node)
   local reply = self.box:admin_done()
   if reply.result then return { index = reply.result.index, size = reply.result.size } end
   local code = reply.error and reply.error.code or "unavailable"
-  return nil, new_error({ code = code, message = node .. " took no snapshot" }, "failed")
+  return nil, new_error { code = code, message = node .. " took no snapshot" }
 end
 
 ---Deploys another version of the app, and waits until it runs. If the running app has SQL tables,
@@ -687,14 +687,14 @@ function cluster:deploy(app)
   local node = any_node(self)
   local asked = node and self.box:admin(node, bundle)
   if not asked then
-    return nil, new_error({ code = "unavailable", message = "no node is up" }, "failed")
+    return nil, new_error { code = "unavailable", message = "no node is up" }
   end
   until_true(self, function() return self.box:admin_done() end, "the deploy was not answered")
   local reply = self.box:admin_done()
   if reply.result then return reply.result end
   local fields = reply.error or { code = "timeout" } -- the node that was asked has crashed
   fields.message = fields.message or "it may or may not have been deployed"
-  return nil, new_error(fields, fields.code == "timeout" and "unknown" or "failed")
+  return nil, new_error(fields, fields.code == "timeout")
 end
 
 ---@param node string
