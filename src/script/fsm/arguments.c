@@ -338,13 +338,28 @@ static void add_rule(struct fsm *fsm, struct slice row)
     buffer_append(&fsm->arguments, &rule, sizeof rule);
 }
 
+/* The node takes these parameters out of a query's URL, so the query would never receive them. */
+static void reject_reserved(lua_State *L, const struct fsm_rule *rule)
+{
+    for (uint64_t i = 0; i < rule->count; i++) {
+        const struct fsm_rule *argument = rule_at(L, rule->first + i);
+        if (slice_is_listed(argument->name, "consistency, timeout"))
+            luaL_error(L,
+                       "fsm.lua: %s: this name is reserved in the URL of a query: choose another",
+                       value_push_text(L, argument->place));
+    }
+}
+
 /* A declaration applies to both the command and the query of its name. */
 static void assign_rule(lua_State *L, const struct fsm_rule *rule)
 {
     struct fsm_function *command = fsm_find(&fsm_of(L)->commands, rule->name);
     struct fsm_function *query = fsm_find(&fsm_of(L)->queries, rule->name);
     if (command) command->rule = rule;
-    if (query) query->rule = rule;
+    if (query) {
+        query->rule = rule;
+        reject_reserved(L, rule);
+    }
     if (command || query) return;
     luaL_error(L, "fsm.lua: %s: there is no command and no query of that name",
                value_push_text(L, rule->place));

@@ -319,3 +319,14 @@ describe("arguments with options", function()
     assert.equal("order: the argument 'lines[1]' must be a table, not the number 7", lines(7))
   end)
 end)
+
+it("a query cannot declare an argument whose name its URL reserves", function()
+  local source = "return { commands = { c = log }, queries = { q = log }, arguments = { %s } }"
+  support.machine(source:format "c = { timeout = 'integer' }")
+  for _, name in ipairs { "timeout", "consistency" } do
+    assert.error_matches(
+      function() support.machine(source:format("q = { a = 'any', " .. name .. " = 'any' }")) end,
+      "arguments.q." .. name .. ": this name is reserved"
+    )
+  end
+end)
