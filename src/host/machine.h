@@ -27,7 +27,7 @@ struct machine_entry {
     /* the replicated time, not less than the previous entry's, except after `rewind` */
     uint64_t time_ms;
     uint64_t downtime_ms; /* the total length of all outages (host/replica/outages.c) */
-    uint64_t seed;        /* for ctx.random() and math.random */
+    uint64_t seed;        /* for math.random */
     uint64_t session;     /* 0: none */
     uint64_t sequence;
     /* disk space is short: commands that make the state larger are rejected with STATE_FULL */

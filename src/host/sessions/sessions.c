@@ -358,7 +358,7 @@ static bool reject_reuse(const struct raft_entry *entry, enum error_code *code,
             "not applied. A retry must have the same URL, headers and body. If the handler "
             "queries what its "
             "command changes, make random values and times in the command, with "
-            "ctx.random() and ctx.time");
+            "math.random() and ctx.time");
     return reject(code, reply, ERROR_IDEMPOTENCY_CONFLICT,
                   "this %s was used for another command: that one stands, and this one was "
                   "not applied",

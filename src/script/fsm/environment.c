@@ -59,8 +59,8 @@ struct random *fsm_generator(lua_State *L)
     return &fsm_of(L)->random;
 }
 
-/* Implements math.random and ctx.random, with the arguments of Lua's math.random. */
-int fsm_random(lua_State *L)
+/* Implements math.random with the entry's seed. */
+static int math_random(lua_State *L)
 {
     struct random *random = fsm_generator(L);
     int count = lua_gettop(L);
@@ -234,7 +234,7 @@ static void add_globals(lua_State *L)
     lua_setfield(L, -2, "null");
 
     luaL_getsubtable(L, globals, "math");
-    lua_pushcfunction(L, fsm_random);
+    lua_pushcfunction(L, math_random);
     lua_setfield(L, -2, "random");
 
     luaL_getsubtable(L, globals, "debug");

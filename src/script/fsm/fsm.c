@@ -85,7 +85,7 @@ static int context_index(lua_State *L)
     }
     if (strcmp(name, "user") == 0) return push_user(L);
     if (strcmp(name, "sql") == 0) {
-        lua_pushvalue(L, lua_upvalueindex(2));
+        lua_pushvalue(L, lua_upvalueindex(1));
         return 1;
     }
     if (strcmp(name, "caller") == 0) return push_caller(L);
@@ -98,9 +98,7 @@ static int context_index(lua_State *L)
         lua_pushcfunction(L, fsm_overdraw);
         return 1;
     }
-    if (strcmp(name, "random") != 0) return timers_context_field(L, name);
-    lua_pushvalue(L, lua_upvalueindex(1));
-    return 1;
+    return timers_context_field(L, name);
 }
 
 static int context_newindex(lua_State *L)
@@ -133,11 +131,10 @@ static int open_vm(lua_State *L)
     struct fsm *fsm = fsm_of(L);
     fsm_open_environment(L);
     fsm_handles_open(fsm);
-    lua_pushcfunction(L, fsm_random);
     lua_newtable(L);
     luaL_setfuncs(L, rows_functions, 0);
     make_read_only(L); /* ctx.sql */
-    lua_pushcclosure(L, context_index, 2);
+    lua_pushcclosure(L, context_index, 1);
     make_read_only(L);
     fsm->context = luaL_ref(L, LUA_REGISTRYINDEX);
     return 0;

@@ -493,7 +493,6 @@ void fsm_freeze_environment(lua_State *L);
 /* Loads the modules that functions of the app would require later, when no module can run any more.
  * Raises. */
 void fsm_require_ahead(lua_State *L);
-int fsm_random(lua_State *L); /* math.random and ctx.random */
 /* Returns the entry's random number generator, for a draw. Raises while moonclave.pure is on. */
 struct random *fsm_generator(lua_State *L);
 

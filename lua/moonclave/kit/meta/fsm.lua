@@ -246,15 +246,6 @@ function ctx.sql.delete(table, key, range) end
 ---@return integer id A positive integer below 2^53. The sequence of ids has gaps.
 function ctx.new_id() end
 
----Returns a pseudorandom number that is the same on every node. Like `math.random`, it returns a
----float from 0 up to 1 when called without arguments, and otherwise an integer.
----@overload fun(): number
----@param m integer The lowest possible result. If `n` is omitted, the result is between 1 and `m`
----  instead.
----@param n? integer The highest possible result.
----@return integer
-function ctx.random(m, n) end
-
 ---The options of the functions `range` and `count`.
 ---@class moonclave.range
 ---@field from? string|integer The lowest key to include, regardless of the direction.

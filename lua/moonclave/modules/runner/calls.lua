@@ -312,7 +312,7 @@ function M.take(world, worker)
   -- The first action may fill the batch, so the order is random. Only starting at a random action
   -- would favour an action that follows idle ones.
   for i = 2, #turns do
-    local other = world.ctx.random(i)
+    local other = math.random(i)
     turns[i], turns[other] = turns[other], turns[i]
   end
   local turn, share, turns_left = 0, 0, 0
@@ -378,7 +378,7 @@ local function fail(world, call_key, call, failure, retry_after_ms)
   )
   pause_ms = math.max(pause_ms, math.min(retry_after_ms or 0, RETRY_AFTER_MS_MAX))
   if pause_ms == 0 then return enqueue(world, call_key, call) end
-  call.timer = ctx.after(pause_ms + ctx.random(0, pause_ms // 4), "end_pause", call_key)
+  call.timer = ctx.after(pause_ms + math.random(0, pause_ms // 4), "end_pause", call_key)
 end
 
 -- Returns a failure if the attempt has run for longer than its timeout. A supervised attempt may

@@ -12,7 +12,7 @@ end
 
 function fsm.commands.ring(state, _, ctx)
   state.rung, state.late = state.rung + 1, ctx.time - ctx.due
-  state.order = (state.order * 31 + ctx.timer + ctx.random(9)) % 1000003
+  state.order = (state.order * 31 + ctx.timer + math.random(9)) % 1000003
 end
 
 function fsm.commands.again(state, _, ctx)

@@ -29,7 +29,7 @@ function fsm.commands.ring(state, alarm, ctx)
     state.wrong = "an alarm rang twice, or after it was cancelled"
   end
   if ctx.time < ctx.due then state.wrong = "an alarm rang early" end
-  state.wanted[ctx.timer], state.dice = nil, ctx.random(1000)
+  state.wanted[ctx.timer], state.dice = nil, math.random(1000)
   if alarm.again then set(state, ctx, 0) end
 end
 

@@ -190,7 +190,7 @@ describe("a state machine", function()
   end)
 
   it("gives a command the entry's fields in ctx, and random numbers from its seed", function()
-    local body = "return { ctx.index, ctx.term, ctx.time, ctx.session, ctx.random(1000000), "
+    local body = "return { ctx.index, ctx.term, ctx.time, ctx.session, math.random(1000000), "
       .. "math.random(1000000) }"
     local function run(entry) return support.value(body, { entry = entry }) end
     local entry = { index = 5, term = 3, time = 1700000000123, session = 9, seed = 42 }
@@ -357,7 +357,7 @@ describe("two nodes", function()
       end
       function fsm.commands.mix(state, command, ctx)
         local bag = {}
-        for i = 1, command.n do bag["k" .. math.random(1000)] = ctx.random(100) end
+        for i = 1, command.n do bag["k" .. math.random(1000)] = math.random(100) end
         for k, v in pairs(bag) do
           table.insert(state.list, k)
           state.map[k] = { v, ctx.time, nested = bag }

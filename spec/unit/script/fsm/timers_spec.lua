@@ -112,7 +112,7 @@ describe("a timer", function()
     function()
       machine = new { command_steps_max = 10000 }
       run [[ctx.after(1, "run", "state.t.x = 1 while true do end")
-      for _ = 1, 2 do ctx.after(1, "run", "for _ = 1, 6000 do end return ctx.random(1 << 40)") end]]
+      for _ = 1, 2 do ctx.after(1, "run", "for _ = 1, 6000 do end return math.random(1 << 40)") end]]
       local fired = machine:advance { time = 1001 }
       assert.same(
         { "command_failed", "ok", "ok" },
@@ -256,9 +256,9 @@ describe("an expiry", function()
     end
     function fsm.commands.shuffle(state, _, ctx)
       local tables = check(state, ctx, {})
-      local function any(list) return list[ctx.random(#list)] end
+      local function any(list) return list[math.random(#list)] end
       for _ = 1, 6 do
-        local t, u, k, time = any(tables), any(tables), any { 1, 2, 3, "a", "ab" }, ctx.time + ctx.random(60)
+        local t, u, k, time = any(tables), any(tables), any { 1, 2, 3, "a", "ab" }, ctx.time + math.random(60)
         if #check(u, ctx, {}) > 6 or #tables > 25 then u = true end
         pcall(any {
           function() t[k] = time expire(t, k, time) end,
@@ -271,7 +271,7 @@ describe("an expiry", function()
         })
         check(t, ctx, {})
       end
-      if ctx.random(6) == 1 then error { code = "undone" } end
+      if math.random(6) == 1 then error { code = "undone" } end
     end]]
 
   it(
