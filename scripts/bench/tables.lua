@@ -112,7 +112,7 @@ local function snapshot(c)
   local leader = c:leader()
   call(c, leader, "/v1/command/pay", '{"account":1,"cents":1}')
   local began = kit.now()
-  call(c, leader, "/v1/snapshot?timeout=60")
+  call(c, leader, "/v1/admin/snapshot?timeout=60")
   return { ms = (kit.now() - began) * 1000, bytes = status_of(c, leader).snapshot.size }
 end
 
@@ -373,7 +373,7 @@ local function accounts()
 end
 
 local function start_bank(c)
-  call(c, "n1", "/v1/snapshot?timeout=600")
+  call(c, "n1", "/v1/admin/snapshot?timeout=600")
   c:stop "n1"
   local began = kit.now()
   c:launch()

@@ -139,7 +139,7 @@ local function compact()
     for _, name in ipairs(c.names) do
       cluster.eventually(
         name .. " takes a snapshot",
-        function() return c:http(name, "POST", "/v1/snapshot", "{}").status == 200 end
+        function() return c:http(name, "POST", "/v1/admin/snapshot", "{}").status == 200 end
       )
     end
   end

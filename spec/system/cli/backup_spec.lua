@@ -463,7 +463,7 @@ describe("backup and restore", function()
       socket:read_stop()
       for i = 1, 3 do -- each snapshot deletes those that nobody needs
         assert.is_true(put(c, "n1", "small", tostring(i)))
-        assert.equal(200, c:http("n1", "POST", "/v1/snapshot").status)
+        assert.equal(200, c:http("n1", "POST", "/v1/admin/snapshot").status)
       end
       assert.is_false(ended)
 
@@ -524,7 +524,7 @@ describe("backup and restore", function()
         return pending "no C compiler to make the preloaded library with"
       end
       local c <close> = cluster.started { nodes = 1, flags = flags(), wrap = shim.wrap }
-      local saved = assert(number(c:http("n1", "POST", "/v1/snapshot").body, "index"))
+      local saved = assert(number(c:http("n1", "POST", "/v1/admin/snapshot").body, "index"))
       for i = 1, 20 do
         assert.is_true(put(c, "n1", "k" .. i, "v"))
       end

@@ -174,20 +174,20 @@ describe("moonclave config", function()
       assert.are.equal(before, done(c, "n1", "list", "--json"))
 
       -- HTTP
-      local answer = c:http("n2", "PATCH", "/v1/config", '{"session_window": 7}')
+      local answer = c:http("n2", "POST", "/v1/admin/config", '{"session_window": 7}')
       assert.are.equal(200, answer.status)
       assert.is_truthy(json(answer.body).index > index)
       everywhere(c, "session_window", 7)
-      answer = c:http("n3", "PUT", "/v1/config", '{"waiting_requests_max": "77"}')
+      answer = c:http("n3", "POST", "/v1/admin/config", '{"waiting_requests_max": "77"}')
       assert.are.same({ 200, { id = "n3" } }, { answer.status, json(answer.body) })
       assert.are.equal(
         77,
         json(c:http("n3", "GET", "/v1/config").body).settings.waiting_requests_max.value
       )
-      answer = c:http("n3", "PUT", "/v1/config", '{"waiting_requests_max": 0}')
+      answer = c:http("n3", "POST", "/v1/admin/config", '{"waiting_requests_max": 0}')
       assert.are.same({ 400, "bad_request" }, { answer.status, json(answer.body).error.code })
       answer = c:http("n3", "DELETE", "/v1/config")
-      assert.are.same({ 405, "GET, HEAD, PATCH, PUT" }, { answer.status, answer.headers.allow })
+      assert.are.same({ 405, "GET, HEAD" }, { answer.status, answer.headers.allow })
 
       -- A restarted node has the cluster's settings again, and takes its own settings from its
       -- flags and file. The same holds for a node that starts from a snapshot.

@@ -199,7 +199,7 @@ describe("moonclave events", function()
       cluster.eventually("--new listens", function()
         -- A failover can finish before the command has connected.
         c:http(watched, "PUT", "/kv/a", "1")
-        c:http(watched, "POST", "/v1/snapshot")
+        c:http(watched, "POST", "/v1/admin/snapshot")
         return cluster.read_file(new.log):find "snapshot_taken"
       end)
       c:kill(leader)

@@ -93,7 +93,7 @@ local function never_slow(...) return { "--slow-disk-ms=600000", "--slow-apply-m
 -- Causes exactly one more event on n1.
 local function snapshot(c, i)
   assert.equal(200, c:http("n1", "PUT", "/kv/s", tostring(i)).status)
-  assert.equal(200, c:http("n1", "POST", "/v1/snapshot").status)
+  assert.equal(200, c:http("n1", "POST", "/v1/admin/snapshot").status)
 end
 
 describe("a node's events", function()
@@ -305,7 +305,7 @@ describe("an app's api.on_event", function()
       )
       c:start()
       assert.equal(200, c:http("n1", "POST", "/v1/command/put", '{"key":"s","value":1}').status)
-      assert.equal(200, c:http("n1", "POST", "/v1/snapshot").status)
+      assert.equal(200, c:http("n1", "POST", "/v1/admin/snapshot").status)
       local heard = cluster.eventually("it has heard", function()
         local list = base.unpack(assert(http.json_to_value(c:http("n1", "GET", "/heard").body)))
         return list[#list] and list[#list].type == "snapshot_taken" and list

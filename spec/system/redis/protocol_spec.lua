@@ -633,7 +633,7 @@ describe("the Redis port", function()
         writer:call("PUBLISH", "news", i)
       end
       writer:close()
-      assert.equal(200, c:http(leader, "POST", "/v1/snapshot").status)
+      assert.equal(200, c:http(leader, "POST", "/v1/admin/snapshot").status)
       c:signal(slow, "sigcont")
       for i = 1, 201 do
         local message, why = reader:receive()

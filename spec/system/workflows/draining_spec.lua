@@ -144,7 +144,7 @@ describe("running attempts", function()
   cluster.it("finish after a transfer of leadership", function()
     local _ <close> = begin(3, 60000)
     local new = c:others(c:leader())[1]
-    post(new, "/v1/leader/transfer", { id = new })
+    post(new, "/v1/admin/transfer", { id = new })
     start(new, "quick")
     assert.equal("old", result_of(new, "quick"))
     assert_finish(new)

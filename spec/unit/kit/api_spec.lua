@@ -456,7 +456,10 @@ describe("api.lua in the test kit", function()
       ["GET /metrics: the test kit does not serve the routes for operators"] = {
         path = "/metrics",
       },
-      ["POST /v1/snapshot: the test kit does not serve"] = { path = "/v1/snapshot", body = "" },
+      ["POST /v1/admin/snapshot: the test kit does not serve"] = {
+        path = "/v1/admin/snapshot",
+        body = "",
+      },
       ['cluster.admin "snapshot", which the test kit does not do'] = { path = "/admin" },
       ["a request has no option heders: did you mean headers"] = { path = "/", heders = {} },
       ["a request needs a path"] = { path = "a b" },

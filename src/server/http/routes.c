@@ -19,7 +19,7 @@ struct call {
     struct web_connection *connection;
     const struct http_request *http;
     const struct operation *operation; /* the row with the request's path and verb, or null */
-    struct slice rest;                 /* what follows the row's path: a name, an id or a number */
+    struct slice rest;                 /* what follows the row's path: a name or a number */
 };
 
 /* ---- requests for the host ---- */
@@ -49,22 +49,17 @@ static enum error_code write_call(const struct call *call, struct slice argument
     struct slice body = call->http->body;
     struct buffer decoded = {0};
     enum error_code code = uri_percent_decode(call->rest, false, &decoded);
-    if (code == ERROR_OK && decoded.size > NAME_MAX_BYTES && *name == 0) code = ERROR_BAD_REQUEST;
+    if (code == ERROR_OK && decoded.size > NAME_MAX_BYTES) code = ERROR_BAD_REQUEST;
     /* The role that an action needs was looked up by its name as it stands in the path. */
-    if (kind == REQUEST_ADMIN && *name == 0 && !slice_equal(call->rest, buffer_slice(&decoded)))
+    if (kind == REQUEST_ADMIN && !slice_equal(call->rest, buffer_slice(&decoded)))
         code = ERROR_BAD_REQUEST;
     mp_write_array(out, 2);
     mp_write_string(out, *name == 0 ? buffer_slice(&decoded) : slice_text(name));
-    if (code != ERROR_OK && *name != 0) {
-        error_set(error, code, "the id is not valid");
-    } else if (code != ERROR_OK) {
+    if (code != ERROR_OK) {
         error_set(error, code, "the name of the %s is not valid",
                   kind == REQUEST_ADMIN   ? "action"
                   : kind == REQUEST_QUERY ? "query"
                                           : "command");
-    } else if (*name != 0 && call->rest.size > 0) { /* /v1/members/ID */
-        struct mp_map map = mp_map_begin(out);
-        mp_write_string(mp_put(&map, "id"), buffer_slice(&decoded));
     } else if (body.size > 0 && arguments.size > 0) {
         code = error_set(error, ERROR_BAD_REQUEST,
                          "arguments are in the body or in the query string, not in both");

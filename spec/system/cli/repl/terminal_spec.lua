@@ -94,7 +94,7 @@ local function lead(c, id, dead)
   if first ~= id then
     assert.equal(
       200,
-      c:http(first, "POST", "/v1/leader/transfer", '{"id":"' .. id .. '"}').status
+      c:http(first, "POST", "/v1/admin/transfer", '{"id":"' .. id .. '"}').status
     )
   end
   cluster.eventually(id .. " leads", function() return c:leader(dead) == id end)

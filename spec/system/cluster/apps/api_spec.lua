@@ -215,9 +215,9 @@ describe("an app's clients", function()
         ["/v1/config?x=1"] = "GET",
         ["/v1/health?x=1"] = "GET",
         ["/v1/command/reject?x=1"] = "POST",
-        ["/v1/snapshot?x=1"] = "POST",
+        ["/v1/admin/snapshot?x=1"] = "POST",
         ["/v1/sessions?x=1"] = "POST",
-        ["/v1/members/n9?x=1"] = "DELETE",
+        ["/v1/sessions/9?x=1"] = "DELETE",
         ["/v1/backup?x=1"] = "GET",
       } do
         local answer = http(method, path)

@@ -227,7 +227,7 @@ describe("a deploy to a cluster of three", function()
       agree(c, c.names)
 
       for _, name in ipairs(c.names) do -- snapshots must contain the new version too
-        assert.equal(200, c:http(name, "POST", "/v1/snapshot").status)
+        assert.equal(200, c:http(name, "POST", "/v1/admin/snapshot").status)
       end
       c:kill(table.unpack(c.names))
       c:start(table.unpack(c.names))

@@ -168,7 +168,7 @@ describe("a live query", function()
       end
       put(c, others[1], "1")
       for _, name in ipairs(others) do
-        c:http(name, "POST", "/v1/snapshot")
+        c:http(name, "POST", "/v1/admin/snapshot")
       end
       c:signal(behind, "sigcont")
       stream:sees '"value":"1"'

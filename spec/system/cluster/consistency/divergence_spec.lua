@@ -114,7 +114,7 @@ describe("a corrupted byte in memory", function()
       if not overwrite(c, "n1") then
         return pending "this system forbids writing to another process"
       end
-      c:http("n1", "POST", "/v1/snapshot")
+      c:http("n1", "POST", "/v1/admin/snapshot")
       logs(c, "n1", "the state in memory is damaged")
       cluster.wait(c.nodes.n1.process)
       c:start()

@@ -65,7 +65,7 @@ describe("a command near command_steps_max", function()
       while fails - fits > 1 do
         round = round + 1
         if round % 6 == 0 then
-          c:http(followers[1], "POST", "/v1/snapshot")
+          c:http(followers[1], "POST", "/v1/admin/snapshot")
           c:kill(followers[1])
           c:start(followers[1])
           all_agree()

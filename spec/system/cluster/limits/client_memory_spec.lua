@@ -399,7 +399,7 @@ describe("clients that together need more than client_memory_max", function()
         end
       end
       if self.c:leader() == "n1" then
-        self.c:http("n1", "POST", "/v1/leader/transfer", '{"id":"n2"}')
+        self.c:http("n1", "POST", "/v1/admin/transfer", '{"id":"n2"}')
       end
       cluster.all(clients)
     end,
@@ -427,7 +427,7 @@ describe("a JSON body", function()
     assert.equal(400, post('["' .. unfinished .. '"').status, "commas in a string do not count")
     assert.equal(
       200,
-      c:http("n1", "PATCH", "/v1/config", '{"entry_bytes_max":"4194304"}').status
+      c:http("n1", "POST", "/v1/admin/config", '{"entry_bytes_max":"4194304"}').status
     )
     assert.equal(400, post(unfinished).status)
   end)
@@ -525,7 +525,12 @@ describe("the default memory limits", function()
       for _, change in ipairs { { "100MiB", 100 * MIB }, { "default", 64 * MIB } } do
         assert.equal(
           200,
-          c:http("n1", "PATCH", "/v1/config", '{"client_memory_max":"' .. change[1] .. '"}').status
+          c:http(
+            "n1",
+            "POST",
+            "/v1/admin/config",
+            '{"client_memory_max":"' .. change[1] .. '"}'
+          ).status
         )
         assert.equal(change[2], value "client_memory_max")
       end

@@ -28,7 +28,7 @@ describe("a cluster of real processes", function()
       assert.equal("1", c:http("n3", "GET", "/kv/a").body)
       assert.is_truthy((c:log "n1" .. c:log "n2" .. c:log "n3"):find("n2 has moved", 1, true))
       cluster.eventually("n2 leads", function() -- n4 will also learn n2's original address
-        c:http("n1", "POST", "/v1/leader/transfer", '{"id":"n2"}')
+        c:http("n1", "POST", "/v1/admin/transfer", '{"id":"n2"}')
         return (c:status "n2" or ""):find('"role":"leader"', 1, true)
       end)
       c:join("n4", "n2")

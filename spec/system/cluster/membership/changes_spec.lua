@@ -14,7 +14,13 @@ local FLAGS = {
 
 local function remove(c, name, victim)
   cluster.eventually(victim .. " is removed", function()
-    local answer = c:http(name, "DELETE", "/v1/members/" .. victim, nil, { limit_ms = 10000 })
+    local answer = c:http(
+      name,
+      "POST",
+      "/v1/admin/remove",
+      ('{"id":"%s"}'):format(victim),
+      { limit_ms = 10000 }
+    )
     if answer and answer.status == 200 then return true end
     local now = c:members(name)
     return now and not now:find(victim, 1, true), answer and answer.body
@@ -159,7 +165,7 @@ describe("a cluster of real processes", function()
       local answer = c:http(
         first,
         "POST",
-        "/v1/leader/transfer",
+        "/v1/admin/transfer",
         '{"id":"' .. second .. '"}',
         { limit_ms = 8000 }
       )

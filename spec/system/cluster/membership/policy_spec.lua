@@ -112,7 +112,7 @@ describe("a cluster with its own policy.lua", function()
       local order = '{"id":"x5","address":"127.0.0.1:'
         .. c.nodes.x5.port
         .. '","incarnation":7}'
-      local answer = c:http("n4", "POST", "/v1/members", order, { limit_ms = 8000 })
+      local answer = c:http("n4", "POST", "/v1/admin/add", order, { limit_ms = 8000 })
       assert.are.equal(403, answer.status, answer.body)
       assert.is_truthy(answer.body:find(reason, 1, true), answer.body)
 
@@ -144,7 +144,7 @@ describe("a cluster with its own policy.lua", function()
     assert.are.equal("n1 voter", c:members("n1"))
     local reply = cluster.eventually("an operator who adds it is told", function()
       local order = '{"id":"n2","address":"127.0.0.1:' .. c.nodes.n2.port .. '"}'
-      local a = c:http("n1", "POST", "/v1/members", order, { limit_ms = 8000 })
+      local a = c:http("n1", "POST", "/v1/admin/add", order, { limit_ms = 8000 })
       return a
         and a.body:find("the membership policy has failed, so no node can join", 1, true)
         and a,
@@ -152,7 +152,7 @@ describe("a cluster with its own policy.lua", function()
     end)
     assert.are.equal(503, reply.status)
     local forced = '{"id":"n2","address":"127.0.0.1:' .. c.nodes.n2.port .. '","force":true}'
-    local answer = c:http("n1", "POST", "/v1/members", forced, { limit_ms = 8000 })
+    local answer = c:http("n1", "POST", "/v1/admin/add", forced, { limit_ms = 8000 })
     assert.are.equal(200, answer.status, answer.body)
     c:wait_for_members("n1", "n1 voter, n2 voter")
     cluster.eventually("its other word is nonsense, too", function()

@@ -94,7 +94,7 @@ describe("nodes with the command line of a StatefulSet", function()
     function()
       c:kill "n3"
       cluster.eventually("n3 is removed", function()
-        c:http("n1", "DELETE", "/v1/members/n3")
+        c:http("n1", "POST", "/v1/admin/remove", '{"id":"n3"}')
         return c:members "n1" == "n1 voter, n2 voter" and c:members "n2" == "n1 voter, n2 voter"
       end)
       local aside = c.nodes.n3.data .. ".removed"

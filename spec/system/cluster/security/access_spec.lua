@@ -156,7 +156,7 @@ describe("an app", function()
       c:kill("n1", "n2")
       c:launch "n1"
       cluster.eventually("a token gets the status", function() return c:status "n1" end)
-      for _, path in ipairs { "/v1/command/wipe", "/v1/query/audit", "/v1/snapshot" } do
+      for _, path in ipairs { "/v1/command/wipe", "/v1/query/audit", "/v1/admin/snapshot" } do
         assert.matches(
           "has not caught up since its start",
           select(2, ask("operate", "POST", path, "{}")),
@@ -174,7 +174,10 @@ describe("an app", function()
 
   it("passes the caller's identity to its handlers, and can serve anonymous clients", function()
     with_app(PUBLIC:format '["*"] = "operate", wipe = "admin"', function(_, ask)
-      assert.equal(200, (ask("admin", "PATCH", "/v1/config", '{"user_body_bytes_max":100000}')))
+      assert.equal(
+        200,
+        (ask("admin", "POST", "/v1/admin/config", '{"user_body_bytes_max":100000}'))
+      )
       assert.same({ 200, '{"name":"","role":"anonymous"}' }, { ask(nil, "GET", "/who") })
       assert.same({ 200, '{"name":"write","role":"write"}' }, { ask("write", "GET", "/who") })
       assert.same({ 200, "anonymous100000" }, { ask(nil, "POST", "/who", ("x"):rep(100000)) })
@@ -250,7 +253,7 @@ describe("a client with a low role", function()
       ask("write", "POST", "/v1/command/put", '{"value":"private"}')
       ask("write", "POST", "/v1/command/fail_later", "{}")
       ask("write", "POST", "/v1/command/wipe", "{}")
-      ask("admin", "POST", "/v1/snapshot")
+      ask("admin", "POST", "/v1/admin/snapshot")
       cluster.eventually(
         "the timer fails",
         function() return events "operate":find "message=[^\n]*private" end
@@ -344,14 +347,14 @@ describe("an unauthenticated client", function()
   it("cannot use up the file descriptors that the store needs", function()
     with_app("", function(c, ask)
       local node, sockets = c.nodes.n1, {}
-      assert.equal(200, (ask("admin", "PATCH", "/v1/config", '{"clients_max":200}')))
+      assert.equal(200, (ask("admin", "POST", "/v1/admin/config", '{"clients_max":200}')))
       for i = 1, 600 do -- unidentified, idle, and being closed
         sockets[i] = connect(i <= 200 and node.port or node.http_port)
         if i > 300 then exchange(sockets[i], "GET /healthz HTTP/1.0\r\n\r\n") end
       end
       assert.is_true(#shell.lines(shell.must("ls /proc/%d/fd", node.process.pid)) < 200 + 128)
-      assert.equal(200, (ask("admin", "POST", "/v1/snapshot")))
-      assert.matches("admin at [%d.:]+ asks for /v1/snapshot", c:log "n1")
+      assert.equal(200, (ask("admin", "POST", "/v1/admin/snapshot")))
+      assert.matches("admin at [%d.:]+ asks for /v1/admin/snapshot", c:log "n1")
       for _, socket in ipairs(sockets) do
         socket:close()
       end
@@ -478,7 +481,7 @@ describe("a revoked token name", function()
         function() return heard["/v1/events"] ~= "" and c:log "n1":find "r waits" end
       )
       assert.equal(200, (ask("admin", "POST", "/v1/admin/revoke", '{"name":"ann"}')))
-      ask("admin", "POST", "/v1/snapshot")
+      ask("admin", "POST", "/v1/admin/snapshot")
       ask("write", "POST", "/v1/command/put", '{"value":"private"}')
       cluster.eventually(
         "both end",
@@ -578,7 +581,7 @@ describe("a revoked token name", function()
             function() return c:http("n2", "POST", path, body, admin).status == 200 end
           )
         end
-        order("/v1/leader/transfer", '{"id":"n2"}')
+        order("/v1/admin/transfer", '{"id":"n2"}')
         assert.equal(200, (ask("write", "POST", "/v1/command/put", "{}")))
         c:stop "n1"
         for _ = 1, 30 do

@@ -26,12 +26,7 @@ local OPERATIONS = {
   { "write", "session/renew", "POST", "/v1/sessions/", name = "999" },
   { "write", "session/close", "DELETE", "/v1/sessions/", name = "999" },
   { "read", "members", "GET, HEAD", "/v1/members" },
-  { "operate", "admin/add", "POST", "/v1/members" },
-  { "operate", "admin/remove", "DELETE", "/v1/members/", name = "none" },
-  { "operate", "admin/transfer", "POST", "/v1/leader/transfer", body = '{"id":"none"}' },
-  { "operate", "admin/snapshot", "POST", "/v1/snapshot" },
   { "read", "config", "GET, HEAD", "/v1/config" },
-  { "operate", "admin/config", "PATCH, PUT", "/v1/config" },
   { "admin", "admin/choose", "POST", "/v1/admin/choose" },
   { "admin", "admin/deploy", "POST", "/v1/admin/deploy" },
   { "admin", "admin/restore", "POST", "/v1/admin/restore" },
@@ -267,7 +262,7 @@ describe("a cluster with a secret", function()
         "n1",
         verb,
         target,
-        row.body,
+        nil,
         role == "anybody" and { headers = {} } or bearer(token(role))
       )
       assert.is_truthy(answer, what)
@@ -311,7 +306,7 @@ describe("a cluster with a secret", function()
             or 401
           assert.equal(
             wanted,
-            status("user", verb, row[4] .. (row.name or ""), row.body),
+            status("user", verb, row[4] .. (row.name or "")),
             verb .. " " .. row[4]
           )
         end

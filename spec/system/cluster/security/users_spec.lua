@@ -250,7 +250,7 @@ describe("an app with users", function()
 
   cluster.it("lets no address use up the idempotency keys of anonymous clients", function()
     local room = must(admin, "GET", "/v1/status"):match '"key_bytes":(%d+)' + 4000
-    must(admin, "PATCH", "/v1/config", ('{"idempotency_bytes_max":%d}'):format(room))
+    must(admin, "POST", "/v1/admin/config", ('{"idempotency_bytes_max":%d}'):format(room))
     for i, path in ipairs { "/v1/command/visit", "/say", "/visit" } do
       local function send(host, number)
         local headers = {
@@ -267,7 +267,7 @@ describe("an app with users", function()
       must(send(2, sent))
       assert.equal(first, must(send(2, 1))) -- a retry may come from another address
     end
-    must(admin, "PATCH", "/v1/config", '{"idempotency_bytes_max":10000000}')
+    must(admin, "POST", "/v1/admin/config", '{"idempotency_bytes_max":10000000}')
   end)
 
   cluster.it(
@@ -284,7 +284,7 @@ describe("an app with users", function()
           }
       end
       local room = must(admin, "GET", "/v1/status"):match '"key_bytes":(%d+)' + 4000
-      must(admin, "PATCH", "/v1/config", ('{"idempotency_bytes_max":%d}'):format(room))
+      must(admin, "POST", "/v1/admin/config", ('{"idempotency_bytes_max":%d}'):format(room))
       for _, token in ipairs { "mallory", false } do
         local sent = 1
         while ask(send(token or nil, sent)) == 200 do
@@ -295,7 +295,7 @@ describe("an app with users", function()
         must(send("after_" .. tostring(token), 1))
         must(send(admin, sent))
       end
-      must(admin, "PATCH", "/v1/config", '{"idempotency_bytes_max":10000000}')
+      must(admin, "POST", "/v1/admin/config", '{"idempotency_bytes_max":10000000}')
     end
   )
 
@@ -475,11 +475,11 @@ describe("an app with users", function()
           for _, stream in ipairs(held) do
             stream.socket:close()
           end
-          must(admin, "PATCH", "/v1/config", '{"clients_max":20000}')
+          must(admin, "POST", "/v1/admin/config", '{"clients_max":20000}')
         end,
       })
       held[1]:sees "id: 59/"
-      must(admin, "PATCH", "/v1/config", '{"clients_max":20}')
+      must(admin, "POST", "/v1/admin/config", '{"clients_max":20}')
       for i = 2, 30 do
         held[i] = open("hog", "/v1/query/me?live")
         held[i]:sees "overloaded"
@@ -521,7 +521,7 @@ describe("an app with users", function()
   cluster.it(
     "reauthenticates the user of a stream periodically, so that signing out ends it",
     function()
-      must(admin, "PATCH", "/v1/config", '{"user_stream_ms":100}')
+      must(admin, "POST", "/v1/admin/config", '{"user_stream_ms":100}')
       local lasting = "lee." .. in_ms(600000)
       local service <close> = open(admin, "/v1/query/me?live")
       local all = {
@@ -540,7 +540,7 @@ describe("an app with users", function()
         '"changed":false',
         must("lee", "GET", "/v1/query/me?wait=10m&after=" .. tag)
       )
-      must(admin, "PATCH", "/v1/config", '{"user_stream_ms":60000}')
+      must(admin, "POST", "/v1/admin/config", '{"user_stream_ms":60000}')
       assert.not_matches("<end>", service.text)
     end
   )
@@ -607,10 +607,10 @@ describe("an app with users", function()
       source:sees "^HTTP/1.1 200.*: {[^\n]*the key server is down.*<end>"
       local stream <close> = open("ann", "/events?name=stalled")
       stream:sees "greeting"
-      must(admin, "PATCH", "/v1/config", '{"api_stall_ms":400}')
+      must(admin, "POST", "/v1/admin/config", '{"api_stall_ms":400}')
       try(503, "api.authenticate did not", "waits")
       try(503, "api.authenticate did not finish", "spins")
-      must(admin, "PATCH", "/v1/config", '{"api_stall_ms":5000}')
+      must(admin, "POST", "/v1/admin/config", '{"api_stall_ms":5000}')
       stream:sees "<end>"
       assert.equal("[]", must("x", "GET", "/v1/query/inbox"))
     end

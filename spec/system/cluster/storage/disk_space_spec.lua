@@ -55,7 +55,7 @@ end
 local function leave_free(c, name, free_mib)
   local path = folder(c, name)
   cluster.eventually("the node has no snapshot to take", function()
-    local answer = assert(c:http(name, "POST", "/v1/snapshot", "{}"))
+    local answer = assert(c:http(name, "POST", "/v1/admin/snapshot", "{}"))
     return answer.status == 200 and c:status(name):find '"taking":false', answer.body
   end)
   local other <close> = assert(io.open(path .. "/other", "a"))
@@ -693,7 +693,7 @@ return fsm
     for _, name in ipairs(c:others(follower)) do
       cluster.eventually(name .. " has dropped the entries that the follower needs", function()
         post(name, "/v1/command/put", '{"rows":0}')
-        post(name, "/v1/snapshot", "{}")
+        post(name, "/v1/admin/snapshot", "{}")
         return number(c, name, "first_index") > missed
       end)
     end

@@ -115,7 +115,7 @@ describe("a flipped bit in the SQL file of a node #extra", function()
       if use == COPY then
         stops = false
         cluster.eventually("n1 leads", function()
-          c:http("n1", "POST", "/v1/leader/transfer", '{"id":"n1"}')
+          c:http("n1", "POST", "/v1/admin/transfer", '{"id":"n1"}')
           return c:leader() == "n1"
         end)
       end

@@ -177,7 +177,7 @@ describe("a purge", function()
     for _, name in ipairs(c.names) do
       cluster.eventually("a snapshot", function()
         send "/v1/query/runs"
-        c:http(name, "POST", "/v1/snapshot", "{}")
+        c:http(name, "POST", "/v1/admin/snapshot", "{}")
         return markers_in(c.nodes[name].data) == ALL
       end)
       assert(uv.fs_mkdir(c.nodes[name].data .. "/tables.salvaged-x", tonumber("700", 8)))

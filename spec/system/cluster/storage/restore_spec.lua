@@ -243,7 +243,7 @@ describe("the settings of a backup", function()
           setting(new, "idempotency_min_ms"),
           setting(new, "state_bytes_max"),
         })
-        post(new, "/v1/snapshot")
+        post(new, "/v1/admin/snapshot")
         new:stop "n1"
         new:start()
       end
@@ -267,7 +267,7 @@ describe("the settings of a backup", function()
     )
     assert.equal(32 << 20, setting(new, "state_bytes_max"))
 
-    assert.equal(200, old:http("n1", "PATCH", "/v1/config", '{"session_window":7}').status)
+    assert.equal(200, old:http("n1", "POST", "/v1/admin/config", '{"session_window":7}').status)
     assert.matches("setting:  session_window stays 7; the backup has 128", restore(old, path))
     restore(old, path, "--settings=backup")
     assert.equal(128, setting(old, "session_window"))

@@ -88,7 +88,7 @@ describe("reads of rows", function()
     add(1)
     expect_agreement()
     for _, name in ipairs(names) do
-      post(name, "snapshot")
+      post(name, "admin/snapshot")
     end
   end
   -- A write empties SQLite's cache, and the next entry makes the machine forget its loaded rows.
@@ -340,7 +340,7 @@ describe("reads of rows", function()
       new_cluster { "--trailing-bytes=65536" }
       for _ = 1, 8 do
         post(leader, "command/read_all")
-        post(leader, "snapshot")
+        post(leader, "admin/snapshot")
       end
       local statement = "SELECT count(*) <= 4 FROM _reads WHERE length(record) > 65536"
       for _ = 1, 50 do -- Each write may delete records.

@@ -172,7 +172,7 @@ describe("the SQL file of a node", function()
         for _, ending in ipairs { c.kill, c.stop } do
           local letter = (ending == c.kill and "ab" or "cd"):sub(i, i)
           fill(c, letter, 100, 500)
-          post(c, "/v1/snapshot", {})
+          post(c, "/v1/admin/snapshot", {})
           ending(c, "n1")
           assert.equal(0, select(2, sqlite(file, statement)))
           c:start()
@@ -194,7 +194,7 @@ describe("the SQL file of a node", function()
       -- After a restore, the log no longer leads to the rows.
       assert.equal(0, (moonclave("backup", backup, "--addr", address)))
       assert.equal(0, (moonclave("restore", backup, "--yes", "--addr", address)))
-      post(c, "/v1/snapshot", {})
+      post(c, "/v1/admin/snapshot", {})
       c:stop "n1"
       assert.equal(0, select(2, sqlite(file, statement)))
       c:launch "n1"

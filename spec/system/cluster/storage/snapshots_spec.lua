@@ -254,12 +254,12 @@ describe("snapshots of real nodes", function()
     )
     assert.are.equal(0, snapshot_of(c, leader).index, "the leader was not asked")
 
-    local answer = c:http(leader, "POST", "/v1/snapshot")
+    local answer = c:http(leader, "POST", "/v1/admin/snapshot")
     assert.are.equal(200, answer.status, answer.body)
     local taken = tonumber(answer.body:match '"index":(%d+)')
     assert.is_true(taken >= last, answer.body)
     assert.are.equal(taken, snapshot_of(c, leader).index)
-    assert.are.equal(405, c:http(leader, "GET", "/v1/snapshot").status)
+    assert.are.equal(405, c:http(leader, "GET", "/v1/admin/snapshot").status)
 
     write(c, { count = 10, key = function(n) return "l" .. n end })
     text = expect.exit(

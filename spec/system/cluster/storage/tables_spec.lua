@@ -94,7 +94,7 @@ describe("the SQL tables of a cluster", function()
     "have each row once after all nodes are killed, without fetching a copy",
     function()
       for _, name in ipairs(c.names) do
-        post(name, "/v1/snapshot")
+        post(name, "/v1/admin/snapshot")
       end
       expect_all_rows()
       local acknowledged
@@ -142,7 +142,7 @@ describe("the SQL tables of a cluster", function()
       add("n1", 1)
     end
     for _, name in ipairs(c.names) do
-      post(name, "/v1/snapshot")
+      post(name, "/v1/admin/snapshot")
     end
     under_load(function()
       c:join("n4", "n1")
@@ -387,7 +387,7 @@ describe("the SQL tables of a cluster", function()
       local alone <close> = cluster.new { nodes = 1, flags = FLAGS }
       alone.app = c.app
       alone:start()
-      assert.equal(200, alone:http("n1", "POST", "/v1/snapshot", "{}").status)
+      assert.equal(200, alone:http("n1", "POST", "/v1/admin/snapshot", "{}").status)
       alone:stop "n1"
       assert(os.remove(alone.nodes.n1.data .. "/tables.db"))
       alone:launch "n1"
@@ -651,7 +651,7 @@ return fsm
       c:kill "n3"
       deploy(3)
       for _, name in ipairs { "n1", "n2" } do
-        post(name, "/v1/snapshot", "{}")
+        post(name, "/v1/admin/snapshot", "{}")
       end
       deploy(4, 'n = "string", a = "integer"', '{"n":"k","a":2}')
       c:start "n3"
