@@ -38,8 +38,8 @@ static void write_app(const struct host *host, struct buffer *out)
     struct mp_map map = mp_map_begin(out);
     if (host->app_error.code != ERROR_OK) mp_put_text(&map, "error", host->app_error.text);
     mp_put_hex(&map, "hash", host->system->app_hash);
+    mp_put_u64(&map, "index", host->system->app_index);
     mp_put_boolean(&map, "loaded", host->app_loaded);
-    mp_put_u64(&map, "version", host->system->app_index);
 }
 
 static void write_clock(const struct host *host, const char *id, struct buffer *out)

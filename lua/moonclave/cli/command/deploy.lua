@@ -330,7 +330,7 @@ is never applied twice.
       local since =
         "the cluster runs this app already (app %s, since index %d): there is nothing to do"
       local left_out = found.report.left_out and "\nleft out  " .. found.report.left_out or ""
-      return found.report, since:format(found.report.hash, found.status.app.version) .. left_out
+      return found.report, since:format(found.report.hash, found.status.app.index) .. left_out
     end
     review(options, found)
     if options.dry_run then return found.report, "dry run: nothing was sent" end

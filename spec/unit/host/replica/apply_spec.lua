@@ -85,7 +85,7 @@ describe("the app", function()
     assert.is_nil(w.n1.fatal)
     assert.are.same({ { bundle = "BUNDLE", config = "\xC0" } }, w.n1.loaded)
     assert.are.same({ 1, "BUNDLE" }, { w.n1.machine.load_count, w.n1.machine.bundle })
-    assert.are.equal(2, w.n1.host:status().app.version)
+    assert.are.equal(2, w.n1.host:status().app.index)
     assert.are.equal("after", w.n1.machine.commands[1].body)
   end)
 

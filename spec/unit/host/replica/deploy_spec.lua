@@ -77,7 +77,7 @@ describe("a deploy", function()
       { code, body }
     )
     for _, node in ipairs(w.nodes) do
-      assert.same({ hash = hash_of "version 2", loaded = true, version = index }, app(node))
+      assert.same({ hash = hash_of "version 2", loaded = true, index = index }, app(node))
       assert.same({ "version 2", index }, { node.machine.bundle, node.machine.loaded_at.index })
       assert.same({ FIRST, "version 2" }, { node.loaded[1].bundle, node.loaded[2].bundle })
       assert.equal(node.loaded[1].config, node.loaded[2].config)
@@ -285,10 +285,7 @@ describe("a deployed app", function()
       node:start()
       w:connect_all()
       w:advance(1500)
-      assert.same(
-        { hash = hash_of "version 2", loaded = true, version = body.index },
-        app(node)
-      )
+      assert.same({ hash = hash_of "version 2", loaded = true, index = body.index }, app(node))
       assert.same({ "version 2", stamps }, { node.machine.bundle, node.machine.loaded_at })
       assert.equal("version 2", node.loaded[#node.loaded].bundle)
     end
@@ -452,7 +449,7 @@ describe("a long deploy", function()
     for steps = 499, 500 do
       assert.equal("ok", (deploy(w, w.n1, ("version %d in %d steps"):format(steps, steps))))
       local taken = w.n1.disk.snapshot
-      assert.equal(steps == 500 and app(w.n1).version or nil, taken and taken.index)
+      assert.equal(steps == 500 and app(w.n1).index or nil, taken and taken.index)
     end
     -- A rejected deploy would be repeated too.
     assert.equal("script_error", (deploy(w, w.n1, "RAISES version 9 in 600 steps")))
@@ -521,7 +518,7 @@ describe("a long deploy", function()
     w:settle()
     assert.same({ "ok", "ok" }, { (w.n1:reply_to(request_id)), (w.n1:reply_to(asked)) })
     local index = w.n1.disk.snapshot.index
-    assert.is_true(index < app(w.n1).version) -- The snapshot is from before the deploy.
+    assert.is_true(index < app(w.n1).index) -- The snapshot is from before the deploy.
     w.n1:restart()
     w:elect "n1"
     w:settle()
@@ -559,7 +556,7 @@ describe("a long deploy", function()
     write(w, w.n1, "c")
     same_everywhere(w)
     assert.equal(BUNDLE, w.n3.machine.bundle)
-    assert.is_true(w.n3.disk.snapshot.index > app(w.n3).version)
+    assert.is_true(w.n3.disk.snapshot.index > app(w.n3).index)
   end)
 
   it("is abandoned if an operator has it skipped", function()

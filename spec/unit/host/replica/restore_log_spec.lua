@@ -82,8 +82,8 @@ local function all_agree(w)
     if node.host then
       local status = node.host:status()
       assert.same(
-        { first.applied_index, first.chain, first.state_hash, first.app.version },
-        { status.applied_index, status.chain, status.state_hash, status.app.version }
+        { first.applied_index, first.chain, first.state_hash, first.app.index },
+        { status.applied_index, status.chain, status.state_hash, status.app.index }
       )
     end
   end
@@ -116,7 +116,7 @@ describe("a restore through the log", function()
     for _, node in ipairs(w.nodes) do
       assert.equal("put 1,put 2,put 3,put 4,put 5", bodies(node))
       assert.equal(index, node.machine.taken_at.index)
-      assert.equal(index, node.host:status().app.version)
+      assert.equal(index, node.host:status().app.index)
       assert.equal(2, #node.loaded) -- The `loaded` port has been called again.
       assert.is_nil(node.machine.staged)
     end
@@ -414,7 +414,7 @@ describe("a restored backup", function()
     w:elect "n1"
     w:settle()
     assert.equal("put 1,put 2,put 3,put 1", bodies(w.n1))
-    assert.equal(index, w.n1.host:status().app.version)
+    assert.equal(index, w.n1.host:status().app.index)
     local code, body = step(w, w.n1, "commit", id)
     assert.equal("ok", code)
     assert.equal(index, body.index)

@@ -62,7 +62,7 @@ describe("the status", function()
     end
     assert.are.same({ 3, 3 }, { leader.commit_index, leader.applied_index })
     assert.are.same({ 1, 3 }, { leader.first_index, leader.last_index })
-    assert.are.same({ true, 2 }, { leader.app.loaded, leader.app.version })
+    assert.are.same({ true, 2 }, { leader.app.loaded, leader.app.index })
     assert.are.equal(16, #leader.app.hash)
     assert.are.equal(2, #leader.peers)
     assert.are.same(
