@@ -30,6 +30,8 @@ function api.actions.charge(order, call)
   return payment
 end
 
-function api.actions.refund(payment, call) post("/refunds", payment, call) end
+function api.actions.refund(charge, call)
+  post("/refunds", charge.result or { key = charge.key }, call) -- no result: outcome unknown
+end
 
 return api

@@ -12,10 +12,8 @@ fsm.arguments =
 function fsm.init() return { left = {}, held = {}, stocked = 0, sold = 0, cents = 0 } end
 
 function flows.define.checkout(flow, order)
-  flow:command("hold", order)
-  flow:add_compensation("release", order)
-  local payment = flow:call("charge", order)
-  flow:add_compensation("refund", payment)
+  flow:command("hold", order, { compensation = "release" })
+  local payment = flow:call("charge", order, { compensation = "refund" })
   if order.cents > 100000 and not flow:wait("approved", 3 * 86400000) then
     error { code = "not_approved" }
   end
@@ -39,7 +37,8 @@ function fsm.commands.hold(state, order)
   state.left[order.item], state.held[order.id] = state.left[order.item] - 1, true
 end
 
-function fsm.commands.release(state, order)
+function fsm.commands.release(state, hold)
+  local order = hold.input
   state.left[order.item], state.held[order.id] = state.left[order.item] + 1, nil
 end
 

@@ -39,6 +39,9 @@ function actions.charge(order, call)
   return payment
 end
 
-function actions.refund(payment, call) post("/refunds", payment, call) end
+-- A charge whose outcome is unknown has no result, and is refunded by its key.
+function actions.refund(charge, call)
+  post("/refunds", charge.result or { key = charge.key }, call)
+end
 
 moonclave.connect({ addresses = { ... } }):worker(actions):run()

@@ -27,8 +27,9 @@ const worker = connect({ addresses: process.argv.slice(2) }).worker({
     if (!payment.receipt) throw new Error("the response has no receipt");
     return payment;
   },
-  async refund(payment, call) {
-    await post("/refunds", payment, call);
+  // A charge whose outcome is unknown has no result, and is refunded by its key.
+  async refund(charge, call) {
+    await post("/refunds", charge.result ?? { key: charge.key }, call);
   },
 });
 process.on("SIGTERM", worker.stop);

@@ -46,8 +46,9 @@ def charge(order, call):
     return payment
 
 
-def refund(payment, call):
-    post("/refunds", payment, call)
+def refund(step, call):
+    """A charge whose outcome is unknown has no result, and is refunded by its key."""
+    post("/refunds", step.get("result") or {"key": step["key"]}, call)
 
 
 worker = moonclave.connect(sys.argv[1:]).worker({"charge": charge, "refund": refund})

@@ -202,14 +202,14 @@ describe("examples/orders", function()
     {
       "a missing compensation",
       "fsm.lua",
-      'flow:add_compensation("refund", payment)',
+      'compensation = "refund"',
       "",
       "it was paid 1 times",
     },
     {
       "a new first step",
       "fsm.lua",
-      'flow:command("hold", order)',
+      'flow:command("hold"',
       "flow:now() %0",
       'step 1 was command "hold"',
       deploys = true,

@@ -70,17 +70,23 @@ describe("moonclave check", function()
     assert.equal(1, #select(2, check { ["fsm.lua"] = fsm, ["api.lua"] = api:format "charge" }))
   end)
 
-  it("notes a compensation whose name resembles that of an unused command", function()
-    local function lines_for(name)
-      local source =
-        'function flows.define.a(f) f:add_compensation "%s" end function fsm.commands.release() end'
-      return select(
-        2,
-        check { ["fsm.lua"] = require "support.workflows".source(source:format(name)) }
-      )
-    end
-    assert.matches("no command or action `relaese`, .* `release`", lines_for "relaese"[1])
-    assert.equal(1, #lines_for "release")
+  it("notes a compensation that is neither a command nor an action", function()
+    local fsm = require "support.workflows".source [[
+      function flows.define.a(f) f:add_compensation "relaese"
+        f:call("charge", 1, { compensation = "refnud" })
+        f:call("charge", 1, { compensation = { attempts = 2, name = "give_back" } })
+        f:call("charge", 1, { compensation = "elsewhere" }) -- check: ignore
+        f:call("charge", 1, { compensation = "refund" })
+        f:call("charge", 1, { compensation = "release" })
+      end
+      function fsm.commands.release() end]]
+    local api = "return { actions = { refund = function() end } }"
+    local _, lines = check { ["fsm.lua"] = fsm, ["api.lua"] = api }
+    assert.matches(":1: .*no command or action `relaese`, .* `release`", lines[1])
+    assert.matches(":2: .* `refnud`, .* `refund`", lines[2])
+    assert.matches(":3: .* `give_back`, .* define it", lines[3])
+    assert.equal(4, #lines)
+    assert.equal(2, #select(2, check { ["fsm.lua"] = fsm })) -- All its workers are external.
   end)
 
   it("rejects an invalid SELECT, and notes one that scans a whole table", function()

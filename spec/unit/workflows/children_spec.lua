@@ -153,8 +153,8 @@ describe("flow:child", function()
     local app = started(apps.new(ITEM .. [[
       function flows.define.main(flow) flow:add_compensation("note", { text = "parent" }) flow:child("mid") end
       function flows.define.mid(flow)
-        flow:child("item", "a")
         flow:add_compensation("note", { text = "mid" })
+        flow:child("item", "a")
         flow:wait "never"
       end]]))
     local call = settle(app):take "work"[1]
@@ -163,7 +163,7 @@ describe("flow:child", function()
     answer(app, call, {})
     assert.equal("cancelled", run_until_ended(app, 10).status)
     assert.same(
-      { "mid compensation-a parent", 3 },
+      { "compensation-a mid parent", 3 },
       { app:notes(), app:query "flows.counts".cancelled }
     )
   end)
@@ -337,30 +337,30 @@ describe("flow:map", function()
     assert.same({ 0, 3, true, false }, app:get "w".result)
   end)
 
-  it(
-    "stops at the first failure, and compensates the items that are done, newest first",
-    function()
-      local app = started(main 'flow:map("item", input, { concurrency = 3 })', {
-        "a",
-        "b",
-        "c",
-        "d",
-        "e",
-        "f",
-      })
-      local calls = app:take "work"
-      answer(app, calls[2], {})
-      answer(app, calls[3], { error = { code = "no" } })
-      assert.same({ "running", {} }, { app:get "w".status, app:take "work" })
-      answer(app, calls[1], {})
-      local run = app:get "w"
-      assert.same(
-        { "failed", "no", calls[3].id, 4, "compensation-a compensation-b" },
-        { run.status, run.error.code, run.error.child, run.children, app:notes() }
-      )
-      app:assert_no_calls()
-    end
-  )
+  it("stops at the first failure, and compensates the items that are done at once", function()
+    local app = started(main 'flow:map("item", input, { concurrency = 3 })', {
+      "a",
+      "b",
+      "c",
+      "d",
+      "e",
+      "f",
+    })
+    local calls = app:take "work"
+    answer(app, calls[2], {})
+    answer(app, calls[3], { error = { code = "no" } })
+    assert.same(
+      { "running", {}, "compensation-b" },
+      { app:get "w".status, app:take "work", app:notes() }
+    )
+    answer(app, calls[1], {})
+    local run = app:get "w"
+    assert.same(
+      { "failed", "no", calls[3].id, 4, "compensation-b compensation-a" },
+      { run.status, run.error.code, run.error.child, run.children, app:notes() }
+    )
+    app:assert_no_calls()
+  end)
 
   it("processes 10,000 items within the default limits #extra", function()
     local app = apps.new [[
@@ -489,7 +489,11 @@ describe("a workflow is suspended by", function()
       'flow:map("item", { 1, print })',
       'item 2 of map "item" is not',
     },
-    { "a wrong option of a map", 'flow:map("item", {}, { limit = 1 })', "only concurrency" },
+    {
+      "a wrong option of a map",
+      'flow:map("item", {}, { limit = 1 })',
+      "only compensation, concurrency",
+    },
     { "a concurrency of 0", 'flow:map("item", {}, { concurrency = 0 })', "an integer from 1" },
     {
       "a map of too many items",

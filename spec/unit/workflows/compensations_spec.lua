@@ -1,277 +1,442 @@
--- Compensations that a workflow has not reached, that nobody takes, or that meet a flow:restart.
+-- Compensations: which ones run, when they run, and what they receive.
 local apps = require "support.workflows"
 
-local function source(body) return "function flows.define.main(flow, order) " .. body .. " end" end
-
-local CHARGE = 'local payment = flow:call("charge", order) '
-local REFUND = ' flow:add_compensation("note", { text = payment.id })'
-
--- Starts a workflow, and completes its first call, "charge".
-local function charged(body)
-  local app = apps.new(source(CHARGE .. body))
-  app:start("w", { item = "tea" })
-  app:answer(app:take "charge"[1], { result = { id = "p1", item = "tea" } })
-  return app
+-- The command `undo` notes the input and the result of its step, as in "tea=p1".
+local function source(body)
+  return 'local UNDO, REFUND = { compensation = "undo" }, { compensation = "refund" } '
+    .. ("function flows.define.main(flow, order) %s end "):format(body)
+    .. [[
+    function flows.define.item(flow, input) return flow:call("work", input) end
+    function fsm.commands.echo(_, value)
+      return assert(value ~= "bad" and value, { code = "no" })
+    end
+    function fsm.commands.undo(state, step)
+      local result = step.outcome_unknown and "?" or step.result
+      table.insert(state.notes, ("%s=%s"):format(step.input, result))
+    end]]
 end
 
-local function cancel(app)
-  app:must("flows.cancel", { id = "w" })
-  app:pass()
+local CHARGE = 'local payment = flow:call("charge", order, UNDO) '
+local REJECTION = { error = { code = "no" } }
+
+-- Lets the timers of children run. Returns the status of the workflow "w", and the notes.
+local function settle(app)
+  for _ = 1, 4 do
+    app:pass(1)
+  end
   return { app:get "w".status, app:notes() }
 end
 
-describe("cancelling  runs a compensation that is registered after", function()
+local function started(body)
+  local app = apps.new(source(body))
+  app:start("w", "tea")
+  settle(app)
+  return app
+end
+
+local function answer(app, call, outcome)
+  assert.is_nil(app:answer(call, outcome))
+  return settle(app)
+end
+
+-- Starts a workflow, and completes its first call, "charge".
+local function charged(body)
+  local app = started(CHARGE .. body)
+  answer(app, app:take "charge"[1], { result = "p1" })
+  return app
+end
+
+local function cancel(app, force)
+  app:must("flows.cancel", { id = "w", force = force })
+  return settle(app)
+end
+
+-- Returns the source of a flow:first in which `body` has one second.
+local function timed(body)
+  return ("flow:first { function() %s end, function() flow:sleep(1000) end } "):format(body)
+end
+
+describe("cancelling a saga of five steps refunds exactly those that were done:", function()
+  local function cancel_during(outcome)
+    return function(app, call)
+      assert.equal("running", cancel(app)[1])
+      assert.same({}, app:take "refund")
+      answer(app, call, outcome)
+    end
+  end
+
+  -- Each row has a moment, whether the step ends up done, and a function that gets its call.
+  local MOMENTS = {
+    { "is queued", false },
+    { "is running, and succeeds", true, cancel_during { result = "ok" } },
+    { "is running, and is rejected", false, cancel_during(REJECTION), status = "failed" },
+    {
+      "waits for a retry, which succeeds",
+      true,
+      function(app, call)
+        answer(app, call, { failure = "down" })
+        cancel(app)
+        app:pass(1000)
+        answer(app, app:take "work"[1], { result = "ok" })
+      end,
+    },
+    {
+      "has an answer that the workflow has not seen",
+      true,
+      function(app, call)
+        local answers = { { key = call.key, attempt = 1, result = "ok" } }
+        app:must("flows.work", { answers = answers, careful = true })
+        cancel(app)
+      end,
+    },
+  }
+
+  for point = 1, 5 do
+    for _, row in ipairs(MOMENTS) do
+      local moment, is_done, interrupt = table.unpack(row)
+      it(("step %d %s"):format(point, moment), function()
+        local app = started 'for i = 1, 5 do flow:call("work", i, REFUND) end'
+        local keys = {}
+        local function take()
+          local call = app:take "work"[1]
+          keys[call.input] = call.key
+          return call
+        end
+        for _ = 1, point - 1 do
+          answer(app, take(), { result = "ok" })
+        end
+        if interrupt then
+          interrupt(app, take())
+        else
+          cancel(app)
+        end
+        for i = is_done and point or point - 1, 1, -1 do
+          cancel(app) -- A further cancel must not interrupt or repeat a compensation.
+          local calls = app:take("work", "refund")
+          assert.same(
+            { 1, { input = i, result = "ok", key = keys[i] } },
+            { #calls, calls[1].input }
+          )
+          answer(app, calls[1], {})
+        end
+        assert.equal(row.status or "cancelled", app:get "w".status)
+        app:assert_no_calls()
+      end)
+    end
+  end
+
+  it("the steps are commands, a call, a child and a map, with waits between them", function()
+    local NOTES = { "5=5", "4=ok", "3=ok", "2=ok", "1=1" }
+    for done = 0, 5 do
+      local app = started [[
+        flow:wait "go" flow:command("echo", 1, UNDO)
+        flow:wait "go" flow:call("work", 2, UNDO)
+        flow:wait "go" flow:child("item", 3, UNDO)
+        flow:wait "go" flow:map("item", { 4 }, UNDO)
+        flow:wait "go" flow:command("echo", 5, UNDO)
+        flow:wait "go"]]
+      for _ = 1, done do
+        app:signal("w", "go")
+        settle(app)
+        local call = app:take "work"[1]
+        if call then answer(app, call, { result = "ok" }) end
+      end
+      assert.same({ "cancelled", table.concat(NOTES, " ", 6 - done) }, cancel(app))
+    end
+  end)
+end)
+
+describe("a cancel compensates a charge, and nothing else, if it is followed by", function()
   for what, body in pairs {
-    ["a wait"] = 'if not flow:wait("ok", 1000) then error { code = "late" } end '
-      .. 'flow:add_compensation("note", { text = "p1" })',
-    ["a sleep and a query"] = "flow:sleep(1000) "
-      .. 'flow:add_compensation("note", { text = "p" .. #flow:query "notes" + 1 })',
-    ["a race of waits"] = 'flow:first { function() flow:wait "a" end, '
-      .. "function() flow:sleep(50) end } "
-      .. 'flow:add_compensation("note", { text = "p1" })',
-    ["another call"] = 'flow:call("ship", order)' .. REFUND,
-    ["calls in branches"] = 'flow:all { function() flow:call "a" end, '
-      .. 'function() flow:call "b" end }'
-      .. REFUND,
-    ["another call and its compensation"] = 'local parcel = flow:call "ship" '
-      .. 'flow:add_compensation("note", { text = parcel.id })'
-      .. REFUND,
-    ["code that computes with the result of a skipped step"] = 'local parcel = flow:call "ship" '
-      .. 'parcel.label = parcel.city:upper() .. " " .. parcel.grams // 1000 + 1 '
-      .. 'if parcel.grams > 500 then flow:call "insure" end'
-      .. REFUND,
-    ["a call that it does not name"] = 'flow:call("mail", payment) '
-      .. 'flow:add_compensation("note", { text = "p1" }, { compensates = "charge" })',
+    ["a wait"] = 'if not flow:wait("ok", 1000) then error { code = "late" } end',
+    ["a race of waits"] = timed 'flow:wait "a"',
+    ["a call that takes its result"] = 'flow:call("receipt", payment, UNDO)',
+    ["calls in branches"] = 'flow:all { function() flow:call("a", 1, UNDO) end, '
+      .. 'function() flow:call "b" end }',
+    ["code that computes with a later result"] = 'for _ = 1, flow:call "ship".count do end',
+    ["an endless loop of charges"] = "while true do " .. CHARGE .. "end",
+    ["hundreds of steps"] = "for _ = 1, 500 do flow:sleep(1000) end",
+    ["a bug"] = "return payment.x.y",
+    ["a flow:add_compensation that it has not reached"] = 'flow:wait "ok" '
+      .. 'flow:add_compensation("note", { text = payment })',
   } do
     it(what, function()
       local app = charged(body)
-      assert.same({ "cancelled", "p1" }, cancel(app))
+      assert.same({ "cancelled", "tea=p1" }, cancel(app, what == "a bug"))
       app:assert_no_calls()
     end)
   end
 
-  it("another call, also if the first call was still running", function()
-    local app =
-      apps.new(source(CHARGE .. 'flow:call "ship" flow:add_compensation("refund", payment)'))
-    app:start "w"
+  it("a command, which does not run if the cancel came during the charge", function()
+    local app = started(CHARGE .. 'flow:command("note", { text = "sold" })')
     local call = app:take "charge"[1]
     cancel(app)
-    app:answer(call, { result = 17 })
-    local calls = app:take("ship", "refund")
-    assert.same({ 1, "refund", 17 }, { #calls, calls[1].action, calls[1].input })
-    app:answer(calls[1], {})
-    assert.equal("cancelled", app:get "w".status)
+    assert.same({ "cancelled", "tea=p1" }, answer(app, call, { result = "p1" }))
   end)
 
-  it("a wait, in a history that is too large to replay twice in one command", function()
-    local app = charged('flow:wait "a" flow:wait "b"' .. REFUND)
-    app:signal("w", "a", ("x"):rep(100000))
-    app:must("flows.signal", { id = "w", name = "c" })
-    assert.same({ "cancelled", "p1" }, cancel(app))
+  it("a last step that cancels the workflow itself", function()
+    local app = charged 'flow:command("flows.cancel", { id = flow.id })'
+    assert.same({ "cancelled", "tea=p1" }, settle(app))
+  end)
+
+  it("a deploy that removes the workflow", function()
+    local app = charged 'flow:wait "go"'
+    assert(app:deploy((source "":gsub("main", "other"))))
+    assert.same({ "cancelled", "tea=p1" }, cancel(app))
   end)
 end)
 
-describe("cancelling  does not run the compensation", function()
+describe("a failure compensates a charge, but not", function()
   for what, body in pairs {
-    ["of a step that has not happened"] = 'flow:call("ship", order) '
-      .. 'flow:add_compensation("note", { text = order.item })',
-    ["that precedes a later step"] = 'flow:add_compensation("note", {}) '
-      .. 'flow:wait "ok" '
-      .. 'flow:add_compensation("note", { text = "x" }) flow:call "ship"',
-    ["that names a step that has not happened"] = 'flow:call("ship", payment) '
-      .. 'flow:add_compensation("note", { text = payment.id }, { compensates = "ship" })',
-    ["of a later round of an endless loop"] = 'while true do flow:call "charge" '
-      .. 'flow:add_compensation("note", { text = "x" }, { compensates = "charge" }) end',
-    ["of another branch"] = 'flow:add_compensation("note", {}) '
-      .. 'flow:all { function() flow:command("note", {}) end, function() '
-      .. 'flow:wait "ok" '
-      .. 'flow:add_compensation("note", { text = "x" }) end }',
-    ["behind a loop that never ends for a placeholder"] = 'local node = flow:wait "list" '
-      .. "while node do node = node.next end"
-      .. REFUND,
-  } do
-    it(what, function() assert.same({ "cancelled", "" }, cancel(charged(body))) end)
-  end
-
-  it("without a warning if an earlier call has no compensation", function()
-    local app = charged 'flow:call("ship", order) flow:add_compensation("note", order)'
-    cancel(app)
-    assert.matches(
-      'warning: .* call "charge" .* compensation "note" may reverse it',
-      app.machine:logged()
-    )
-  end)
-end)
-
-describe("flows.get has a warning", function()
-  local UNCLEAR = 'flow:call("ship", order) flow:add_compensation("note", order)'
-
-  it("if a cancel leaves out a compensation that may reverse an earlier call", function()
-    local app = charged(UNCLEAR)
-    cancel(app)
-    assert.matches('call "charge" .* compensation "note" may reverse it', app:get "w".warning)
-  end)
-
-  it("if a failure leaves out such a compensation", function()
-    local app = charged(UNCLEAR)
-    app:answer(app:take "ship"[1], { error = { code = "no" } })
-    assert.matches('call "charge" .* compensation "note" may reverse it', app:get "w".warning)
-  end)
-
-  it("if the search for compensations reaches its limit of steps", function()
-    local app = charged("for _ = 1, 101 do flow:sleep(1000) end" .. REFUND)
-    assert.same({ "cancelled", "" }, cancel(app))
-    assert.matches("ended after 100 steps", app:get "w".warning)
-  end)
-
-  for what, row in pairs {
-    ["runs out of instructions"] = {
-      'local node = flow:wait "list" while node do node = node.next end' .. REFUND,
-      "instructions_max",
-    },
-    ["raises an error for a placeholder"] = {
-      'for _ = 1, flow:wait "count" do end' .. REFUND,
-      "raised an error",
-    },
-    ["raises an error in a branch"] = {
-      'flow:all { function() for _ = 1, flow:wait "count" do end' .. REFUND .. " end }",
-      "raised an error",
-    },
-    ["rejects a placeholder"] = {
-      'if flow:wait "answer" ~= "yes" then error { code = "denied" } end' .. REFUND,
-      "raised an error",
-    },
-    ["cannot compute the input of a compensation"] = {
-      'flow:add_compensation("note", { text = payment.id, why = flow:wait "why" })',
-      'compensation "note" needs the result of a step that has not happened',
-    },
-    ["does not find the step that a compensation names"] = {
-      'flow:wait "ok" flow:add_compensation("note", {}, { compensates = "chrage" })',
-      'compensation "note" may reverse',
-    },
-    ["finds no step for a compensation"] = {
-      'flow:command("note", {}) flow:add_compensation("note", {}) '
-        .. 'flow:wait "ok" flow:add_compensation("refund", order)',
-      'compensation "refund" may reverse',
-    },
-    ["finds one compensation, and is unsure of the next"] = {
-      'flow:command("note", {}) flow:wait "ok" flow:add_compensation("note", {}) ' .. UNCLEAR,
-      'compensation "note" may reverse',
-    },
-  } do
-    it("if the search " .. what, function()
-      local app = charged(row[1])
-      assert.equal("cancelled", cancel(app)[1])
-      assert.matches(row[2], app:get "w".warning or "none", 1, true)
-      assert.matches('call "charge"', app:get "w".warning)
-    end)
-  end
-
-  it("if a deploy has changed the steps before the search", function()
-    for _, changed in ipairs { "", source('local payment = flow:call("charge", 1)' .. REFUND) } do
-      local app = charged('flow:call("receipt", payment)' .. REFUND)
-      assert.equal("suspended", cancel(app)[1])
-      assert(app:deploy(changed))
-      assert.matches('call "charge".* does not fit', app:get "w".warning or "none")
-    end
-  end)
-
-  it("that names the child whose compensation may have been left out", function()
-    local app = apps.new(
-      source 'flow:child("item", order, { id = "c" })'
-        .. (" function flows.define.item(flow, order) %s end"):format(CHARGE .. UNCLEAR)
-    )
-    app:start("w", {})
-    app:pass()
-    app:answer(app:take "charge"[1], {})
-    cancel(app)
-    app:pass()
-    assert.equal("see the warning of its child c", app:get "w".warning)
-  end)
-
-  it("only if a compensation may have been left out", function()
-    for _, body in ipairs {
-      "for _ = 1, 100 do flow:sleep(1000) end" .. REFUND,
-      REFUND .. " while true do flow:sleep(1000) end",
-      'flow:call("ship", order) flow:add_compensation("unship", order)' .. REFUND,
-    } do
-      local app = charged(body)
-      assert.same({ "cancelled", "p1" }, cancel(app))
-      assert.is_nil(app:get "w".warning)
-    end
-  end)
-end)
-
-describe("a rejected call causes no warning", function()
-  for what, body in pairs {
-    ["if its compensation takes its result"] = 'flow:add_compensation("unship", flow:call "ship".id)',
-    ["if its compensation names it"] = 'flow:call "ship" '
-      .. 'flow:add_compensation("unship", order, { compensates = "ship" })',
-    ["if the workflow computes with its result"] = 'return "parcel " .. flow:call "ship".id',
-    ["if the workflow checks its result"] = 'if flow:call "ship" ~= "ok" then '
-      .. 'error { code = "lost" } end',
-    ["if an earlier command has no compensation"] = REFUND
-      .. ' flow:command("note", {}) flow:call "ship" flow:add_compensation("unship", order)',
-    ["if the workflow handles the error and raises it again"] = REFUND
-      .. ' local ok, err = pcall(flow.call, flow, "ship") '
-      .. 'if not ok then flow:command("note", {}) error(err) end flow:sleep(1)',
+    ["the rejected call"] = 'flow:call("work", payment, UNDO)',
+    ["the rejected command"] = 'pcall(flow.call, flow, "work") flow:command("echo", "bad", UNDO)',
+    ["the failed child"] = 'flow:child("item", 1, UNDO)',
+    ["the items of a map that have not begun"] = 'flow:map("item", { 1, 2, 3 }, '
+      .. '{ compensation = "undo", concurrency = 1 })',
+    ["the branches that have not begun"] = 'flow:all { function() flow:call("work", 1, UNDO) end, '
+      .. 'function() flow:call("other", 2, UNDO) end }',
   } do
     it(what, function()
       local app = charged(body)
-      app:answer(app:take "ship"[1], { error = { code = "no" } })
-      assert.same({ "failed" }, { app:get "w".status, app:get "w".warning })
+      assert.same({ "failed", "tea=p1" }, answer(app, app:take "work"[1], REJECTION))
     end)
   end
 end)
 
-describe("a compensation that may belong to either of two calls", function()
-  local BODY = 'flow:call("receipt", payment)' .. REFUND
+describe("a declared compensation", function()
+  it(
+    "does not run if the workflow succeeds",
+    function() assert.same({ "done", "" }, settle(charged "")) end
+  )
 
-  it("suspends a cancelled workflow until the operator or a deploy decides", function()
-    for notes, decide in pairs {
-      p1 = function(app) app:must("flows.retry", { id = "w", accept = { "note" } }) end,
-      [""] = function(app) app:must("flows.retry", { id = "w", skip = true }) end,
-      named = function(app)
-        assert(
-          app:deploy(
-            source(
-              CHARGE
-                .. 'flow:call("receipt", payment) '
-                .. 'flow:add_compensation("note", { text = "named" }, { compensates = "charge" })'
-            )
-          )
-        )
-      end,
-    } do
-      local app = charged(BODY)
-      assert.same({ "suspended", "" }, cancel(app))
-      assert.matches(
-        'may reverse call "charge", which has happened',
-        app:must("flows.retry", { id = "w", accept = { "other" } }).problem
-      )
+  it("runs in the reverse order of completion, also for branches that are awaited", function()
+    local app = started [[
+      local function branch(i) return function() flow:call("work", i, UNDO) end end
+      flow:all { branch(1), branch(2), branch(3) }]]
+    local calls = app:take "work"
+    answer(app, calls[3], { result = false })
+    assert.same({ "running", "" }, answer(app, calls[2], REJECTION))
+    assert.same({ "failed", "1=nil 3=false" }, answer(app, calls[1], {}))
+  end)
+
+  it("receives the largest and deepest values, as they were at the step", function()
+    local app = started [[
+      local input = flow:wait "input"
+      local result = flow:call("charge", input, REFUND)
+      input[1], result[1] = 1, 2
+      error { code = "no" }]]
+    local value = ("x"):rep(262000)
+    for _ = 1, 20 do
+      value = { value }
+    end
+    app:signal("w", "input", value)
+    answer(app, app:take "charge"[1], { result = value })
+    local step = app:take "refund"[1].input
+    assert.same({ value, value }, { step.input, step.result })
+  end)
+
+  it("has its own options, and suspends the workflow when its attempts are used up", function()
+    local app = started [[
+      flow:command("echo", 1, { compensation = { name = "refund", attempts = 1, timeout_ms = 77 } })
+      error { code = "no" }]]
+    local call = app:take "refund"[1]
+    assert.same(
+      { 77, "suspended" },
+      { call.timeout_ms, answer(app, call, { failure = "down" })[1] }
+    )
+  end)
+
+  it("has its own key, which stays the same if restored code has other steps", function()
+    local function keys_of(before)
+      local app, keys =
+        started(before .. [[
+        flow:call("a", 1, REFUND) flow:call("b", 1, REFUND) flow:child("item", 1, REFUND)
+        flow:command("echo", 1, REFUND) flow:command("echo", 1, REFUND)
+        error { code = "no" }]]), {}
+      for i = 1, 8 do
+        local call = app:take("a", "b", "work", "refund")[1]
+        assert.is_nil(keys[call.key])
+        keys[call.key] = i
+        answer(app, call, {})
+      end
+      return keys
+    end
+    assert.same(keys_of "", keys_of "flow:now() ")
+  end)
+
+  it("of a child gets its first input, and runs before the child's own", function()
+    local app = started [[
+      if order == 1 then flow:restart(2) end
+      if order == 2 then return flow:command("echo", "own", UNDO) end
+      flow:child("main", 1, UNDO)
+      flow:wait "go"]]
+    assert.same({ "cancelled", "1=own own=own" }, cancel(app))
+  end)
+
+  for step, problem in pairs {
+    ['flow:command("note", {}, { compensaton = "undo" })'] = "there is no option compensaton",
+    ['flow:call("x", 1, { compensation = print })'] = "must be the name of a command or action",
+    ['flow:call("x", 1, { compensation = { "refund" } })'] = "must be the name",
+    ['flow:call("x", 1, { compensation = { name = "y", tries = 1 } })'] = "no option tries",
+    ['flow:call("x", 1, { compensation = { name = "undo", attempts = 1 } })'] = "is a command",
+    ['flow:child("item", 1, { compensation = "notes" })'] = '"notes" is a query',
+    ['flow:command("note", { text = 1 }, { compensation = "flows.cancel" })'] = "would fail",
+    ['flow:query("notes", {}, UNDO)'] = "has no options",
+    ["flow:all({}, UNDO)"] = "has no options",
+  } do
+    it("is rejected before the step has an effect in " .. step, function()
+      local app = started(step)
+      assert.same({ "suspended", "" }, settle(app))
+      assert.matches(problem, app:get "w".problem, 1, true)
       app:assert_no_calls()
-      decide(app)
-      assert.same({ "cancelled", notes }, { app:get "w".status, app:notes() })
+    end)
+  end
+end)
+
+describe("an abandoned call", function()
+  local ABANDON = {
+    done = function(app) app:pass(1000) end,
+    cancelled = function(app) cancel(app, true) end,
+  }
+  for status, abandon in pairs(ABANDON) do
+    for _, row in ipairs {
+      { "succeeds", { result = "p1" }, "tea=p1" },
+      { "is rejected", { error = { code = "call_failed" } }, "" },
+      { "fails", { failure = "down" }, "tea=?" },
+      { "is released", { release = true }, "tea=?" },
+      { "loses its lease", nil, "tea=?" },
+    } do
+      it(
+        ("is settled when its attempt %s, before the workflow is %s"):format(row[1], status),
+        function()
+          local app = started(timed(CHARGE))
+          local call = app:take "charge"[1]
+          abandon(app)
+          assert.equal("call_ended", app:answer(call, { renew = true }))
+          assert.same({ "" }, { app:notes(), app:get "w".ended })
+          if row[2] then
+            answer(app, call, row[2])
+          else
+            app:pass(30000)
+          end
+          assert.same({ status, row[3] }, settle(app))
+          app:assert_no_calls()
+        end
+      )
+    end
+
+    it(
+      "that is not running is compensated only if it has begun, in a workflow that is "
+        .. status,
+      function()
+        for _, has_begun in ipairs { false, true } do
+          local app = started(timed(CHARGE))
+          if has_begun then answer(app, app:take "charge"[1], { failure = "down" }) end
+          abandon(app)
+          assert.same({ status, has_begun and "tea=?" or "" }, settle(app))
+          app:assert_no_calls()
+        end
+      end
+    )
+  end
+
+  it("is compensated if its answer arrives together with that of the winner", function()
+    local app = started [[
+      local function branch(i) return function() flow:call("work", i, UNDO) end end
+      flow:first { branch(1), branch(2) }]]
+    local answers = {}
+    for i, call in ipairs(app:take "work") do
+      answers[i] = { key = call.key, attempt = 1, result = "ok" }
+    end
+    app:must("flows.work", { answers = answers })
+    assert.same({ "done", "2=ok" }, settle(app))
+  end)
+
+  local function exhausted(rest)
+    local app = started([[
+      if not order then return end
+      pcall(flow.call, flow, "charge", order, { attempts = 1, compensation = "refund" })
+      flow:command("note", { text = "next" }) ]] .. rest)
+    local call = app:take "charge"[1]
+    assert.same({ "running", "next" }, answer(app, call, { failure = "down" }))
+    local refund = app:take "refund"[1]
+    assert.same({ input = "tea", key = call.key, outcome_unknown = true }, refund.input)
+    return app, refund
+  end
+
+  it("is compensated while the workflow continues, and before it ends or restarts", function()
+    for _, rest in ipairs { "", "flow:restart()" } do
+      local app, refund = exhausted(rest)
+      assert.equal("done", answer(app, refund, {})[1])
     end
   end)
 
-  it("belongs to the second call if that is rejected", function()
-    local app = charged(BODY)
-    app:answer(app:take "receipt"[1], { error = { code = "no" } })
-    assert.same({ "failed", "" }, { app:get "w".status, app:notes() })
+  it("is compensated once if the workflow is cancelled in the meantime", function()
+    local app, refund = exhausted 'flow:wait "go"'
+    assert.equal("compensating", cancel(app, true)[1])
+    assert.equal("cancelled", answer(app, refund, {})[1])
+    app:assert_no_calls()
+  end)
+
+  it(
+    "suspends the workflow if its compensation fails, until that is retried or skipped",
+    function()
+      local app, refund = exhausted 'flow:command("echo", 1, UNDO)'
+      assert.equal("suspended", answer(app, refund, REJECTION)[1])
+      app:must("flows.retry", { id = "w" })
+      local again = app:take "refund"[1]
+      assert.same({ refund.key, 2 }, { again.key, again.attempt })
+      answer(app, again, REJECTION)
+      app:must("flows.retry", { id = "w", skip = true })
+      assert.same({ "done", "next" }, settle(app))
+    end
+  )
+end)
+
+describe("the finished children of a flow:map are compensated", function()
+  it("if the map loses a race, even after the parent is done and deleted", function()
+    local app =
+      started(timed 'flow:map("item", { 1, 2, 3 }, { compensation = "undo", concurrency = 1 })')
+    answer(app, app:take "work"[1], { result = "ok" })
+    local running = app:take "work"[1]
+    app:pass(1000)
+    assert.equal("done", settle(app)[1])
+    app:must("flows.delete", { id = "w" })
+    app:answer(running, { result = "late" })
+    app:pass(1)
+    app:pass(1)
+    assert.same({ "2=late 1=ok", {} }, { app:notes(), app:query "flows.list".workflows })
+  end)
+
+  it("newest first, before the parent catches the error of another child", function()
+    local app = started [[
+      pcall(flow.map, flow, "item", { 1, 2, 3 }, UNDO)
+      flow:command("note", { text = "caught" })]]
+    local calls = app:take "work"
+    answer(app, calls[3], { result = "ok" })
+    answer(app, calls[1], { result = "ok" })
+    assert.same({ "done", "1=ok 3=ok caught" }, answer(app, calls[2], REJECTION))
   end)
 end)
 
-describe("a failure runs a compensation that is registered after", function()
-  for what, body in pairs {
-    ["the rejected call"] = 'flow:call "ship"',
-    ["the rejected branch"] = 'flow:all { function() flow:call "ship" end, '
-      .. 'function() flow:wait "ok" end }',
+describe("a deploy suspends a workflow until it is reverted, if it", function()
+  local OLD = source(CHARGE .. 'flow:call("ship", 1, nil)')
+  for what, row in pairs {
+    ["removes a compensation"] = {
+      "order, UNDO",
+      "order",
+      "compensation undo, and now has nil",
+    },
+    ["replaces a compensation"] = { "order, UNDO", "order, REFUND", "and now has refund" },
+    ["adds a compensation"] = { "1, nil", "1, UNDO", "compensation nil, and now has undo" },
+    ["removes its command"] = { "commands.undo", "commands.other", "needs the command undo" },
   } do
     it(what, function()
-      local app = charged(body .. REFUND)
-      app:answer(app:take "ship"[1], { error = { code = "no" } })
-      assert.same({ "failed", "p1" }, { app:get "w".status, app:notes() })
+      local app = charged 'flow:call("ship", 1, nil)'
+      assert(app:deploy((OLD:gsub(row[1], row[2]))))
+      assert.matches(row[3], app:get "w".problem)
+      assert(app:deploy(OLD))
+      assert.same({ "cancelled", "tea=p1" }, cancel(app))
     end)
   end
 end)
@@ -298,6 +463,26 @@ describe("flow:restart with compensations", function()
       end
       assert.same({ "cancelled", expected }, { app:get "w".status, refunds })
     end
+  end)
+
+  it("keeps those of a branch that has lost a race, with a key for each round", function()
+    local app = started(
+      timed 'flow:command("echo", order, REFUND) flow:wait "never"'
+        .. 'flow:restart(order .. "+", { compensations = "keep" })'
+    )
+    for _ = 1, 2 do
+      app:pass(1000)
+      settle(app)
+    end
+    cancel(app)
+    local keys = {}
+    for _, input in ipairs { "tea++", "tea+", "tea" } do
+      local call = app:take "refund"[1]
+      assert.same({ input }, { call.input.input, keys[call.key] })
+      keys[call.key] = true
+      answer(app, call, {})
+    end
+    assert.equal("cancelled", app:get "w".status)
   end)
 
   it("of children suspends the workflow unless they are dropped", function()
@@ -347,6 +532,27 @@ describe("a mistyped name", function()
     assert.same({ 3, "x x x" }, { app:query "flows.counts".cancelled, app:notes() })
     app:assert_no_calls()
   end)
+
+  for _, step in ipairs { 'flow:call("work"', 'flow:child("item"' } do
+    it(
+      ("in the options of %s) can be corrected before and after it is due"):format(step),
+      function()
+        local body = step .. ', 1, { compensation = "%s" }) flow:wait "go"'
+        for _, is_due in ipairs { false, true } do
+          local app = started(body:format "udno")
+          answer(app, app:take "work"[1], { result = "ok" })
+          if is_due then
+            cancel(app)
+            app:pass(60000)
+            assert.equal(1, app:query "flows.counts".suspended)
+          end
+          assert(app:deploy(source(body:format "undo")))
+          assert.same({ "cancelled", "1=ok" }, is_due and settle(app) or cancel(app))
+          app:assert_no_calls()
+        end
+      end
+    )
+  end
 
   it("of a compensation becomes a command if a deploy defines that command", function()
     local app = stuck()

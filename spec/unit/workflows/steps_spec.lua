@@ -566,26 +566,6 @@ describe("compensations", function()
     app:assert_no_calls()
   end)
 
-  it(
-    "run for a call in progress, even if commands precede its flow:add_compensation",
-    function()
-      for _, charge in ipairs {
-        'flow:call "charge"',
-        'flow:all { function() flow:call "charge" end }',
-      } do
-        local app = main(charge .. [[
-        flow:command("note", { text = "paid" })
-        flow:add_compensation("note", { text = "refunded" })
-        flow:command("note", { text = "sold" })]])
-        app:start "w"
-        local call = app:take "charge"[1]
-        app:must("flows.cancel", { id = "w" })
-        app:answer(call, {})
-        assert.same({ "cancelled", "paid refunded" }, { app:get "w".status, app:notes() })
-      end
-    end
-  )
-
   it("suspend the workflow if one fails, until it is retried or skipped", function()
     local app = charged()
     app:must("flows.cancel", { id = "w" })
@@ -687,7 +667,7 @@ describe("a workflow is suspended, and its wake-up is rolled back,", function()
     {
       "by a wrong option",
       'flow:call("x", 1, { timeout = 5 })',
-      "there is no option timeout, only attempts, group, lease_ms",
+      "there is no option timeout, only attempts, compensation, group, lease_ms",
     },
     {
       "by a compensation whose arguments its command would reject",

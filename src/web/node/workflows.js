@@ -69,10 +69,12 @@ function showList([counts, page], modules) {
 
 function stepRow(step, wait) {
   const [tone, state] = step.failed ? ["bad", "failed"] : step.error ? ["bad", "rejected"]
-    : step.dropped ? ["soft", "dropped"]
+    : step.dropped ? ["soft", wait ? "stopping" : "dropped"]
     : step.done ? ["good", "done"] : wait || step.kind !== "compensation" ? ["accent", "waits"] : ["soft", "registered"];
   const value = step.error ?? step.result ?? step.input, text = JSON.stringify(value);
-  return h("tr", {}, h("td.soft", {}, step.place), h("td", {}, title(step)), h("td", {}, badge(tone, state)),
+  return h("tr", {}, h("td.soft", {}, step.place),
+    h("td", {}, title(step), step.compensation && h("small", {}, ` compensation: ${step.compensation}`)),
+    h("td", {}, badge(tone, state)),
     h("td.wide", {}, text && (text.length <= FOLDED ? h("code", {}, json(value))
       : h("details", {}, h("summary", {}, text.slice(0, 60), "…"), h("code", {}, json(value))))));
 }
@@ -110,7 +112,6 @@ function showRun([run, children]) {
         ...run.ended && { Ended: time(run.ended) }, ...run.unread && { "Unread signals": run.unread } })),
       run.parent && part("Parent", h("div", {}, linkTo(run.parent))),
       run.problem && part("Problem", h("pre.bad", {}, run.problem, run.traceback && `\n${run.traceback}`)),
-      run.warning && part("Warning", h("pre.bad", {}, run.warning)),
       run.waits.length > 0 && part("Waits at", run.waits.map(position)),
       Object.entries({ Input: run.input, Result: run.result, Error: run.error, "Unread signals": run.signals[0] &&
         run.signals }).map(([name, value]) => value !== undefined && part(name, h("pre", {}, json(value, 2))))),

@@ -88,18 +88,23 @@ function M.finding_of(file, rule, text)
   }
 end
 
+-- Adds to `set` the names of the functions that `text` puts into a table named `field`.
+local function add_functions(set, text, field)
+  for name in text:gmatch("%f[%w_]" .. field .. "%.([%w_]+)") do
+    set[name] = true
+  end
+  for fields in text:gmatch("%f[%w_]" .. field .. "%s*=%s*(%b{})") do
+    for name in fields:gmatch "([%w_]+)%s*=%s*function" do
+      set[name] = true
+    end
+  end
+end
+
 -- Returns the set of the names that the source of the API's files gives to actions.
 local function actions_of(files, of_api)
   local actions = {}
   for path in pairs(of_api) do
-    for name in files[path]:gmatch "%f[%w_]actions%.([%w_]+)" do
-      actions[name] = true
-    end
-    for fields in files[path]:gmatch "%f[%w_]actions%s*=%s*(%b{})" do
-      for name in fields:gmatch "([%w_]+)%s*=%s*function" do
-        actions[name] = true
-      end
-    end
+    add_functions(actions, files[path], "actions")
   end
   return actions
 end
@@ -112,73 +117,78 @@ function M.actions(files)
   return actions_of(files, reached(files, "api.lua"))
 end
 
--- An action that api.lua lacks may have a worker elsewhere. It is therefore reported only if
--- api.lua has a similarly named action that no workflow calls.
-local function check_actions(files, of_fsm, of_api, findings)
-  local actions, unused, lacking = actions_of(files, of_api), actions_of(files, of_api), {}
+-- Each pattern captures a position, and the name of an action or command that a workflow uses.
+local QUOTED = "[\"']([%w_]+)[\"']"
+local CALLS = { "():call[%s(]*" .. QUOTED }
+local COMPENSATIONS = {
+  "():add_compensation[%s(]*" .. QUOTED,
+  "()%f[%w_]compensation%s*=%s*" .. QUOTED,
+  "()%f[%w_]compensation%s*=%s*{[^}]-%f[%w_]name%s*=%s*" .. QUOTED,
+}
+
+-- Returns a list of { file, line, name, is_ignored } for the matches of `patterns`.
+local function uses_of(files, of_fsm, patterns)
+  local uses = {}
   for _, path in ipairs(names.of(of_fsm)) do
     local text = files[path]
-    local is_checked = not text:find "check: ignore file"
-    for at, method, name in text:gmatch "():([%l_]+)[%s(]*[\"']([%w_]+)[\"']" do
-      if method == "call" or method == "add_compensation" then
-        unused[name] = nil
-        if is_checked and not actions[name] and not text:find("^[^\n]*check: ignore", at) then
-          lacking[#lacking + 1] = { path = path, at = at, name = name }
-        end
+    for _, pattern in ipairs(patterns) do
+      for at, name in text:gmatch(pattern) do
+        local _, breaks = text:sub(1, at):gsub("\n", "")
+        local is_ignored = text:find "check: ignore file"
+          or text:find("^[^\n]*check: ignore", at)
+        uses[#uses + 1] =
+          { file = path, line = breaks + 1, name = name, is_ignored = is_ignored }
       end
     end
   end
-  for _, call in ipairs(next(unused) and lacking or {}) do
-    local similar = require "moonclave.program".nearest(call.name, names.of(unused))
+  return uses
+end
+
+local function note_use(findings, use, text)
+  if use.is_ignored then return end
+  findings[#findings + 1] =
+    { file = use.file, line = use.line, rule = "action", note = true, text = text }
+end
+
+local function nearest(name, set)
+  return require "moonclave.program".nearest(name, names.of(set))
+end
+
+-- An action that api.lua lacks may have a worker elsewhere. It is therefore reported only if
+-- api.lua has a similarly named action that no workflow calls.
+local function check_actions(files, of_fsm, of_api, findings)
+  local actions, unused = actions_of(files, of_api), actions_of(files, of_api)
+  local calls = uses_of(files, of_fsm, CALLS)
+  for _, uses in ipairs { calls, uses_of(files, of_fsm, COMPENSATIONS) } do
+    for _, use in ipairs(uses) do
+      unused[use.name] = nil
+    end
+  end
+  for _, call in ipairs(calls) do
+    local similar = not actions[call.name] and nearest(call.name, unused)
     if similar then
-      local _, breaks = files[call.path]:sub(1, call.at):gsub("\n", "")
-      findings[#findings + 1] = {
-        file = call.path,
-        line = breaks + 1,
-        rule = "action",
-        note = true,
-        text = ("api.actions has no `%s`, and nothing calls its `%s`: correct the name"):format(
-          call.name,
-          similar
-        ),
-      }
+      local text = "api.actions has no `%s`, and nothing calls its `%s`: correct the name"
+      note_use(findings, call, text:format(call.name, similar))
     end
   end
 end
 
--- A compensation whose name is not a command counts as an action. It is reported if api.lua has no
--- such action either, and the state machine has a similarly named command that no step uses.
+-- A mistyped compensation shows only when it is needed, so this check is stricter: a name that is
+-- neither a command nor an action passes only if all actions of the app have their workers
+-- elsewhere, and no command has a similar name.
 local function check_compensations(files, of_fsm, of_api, findings)
-  local known, unused, compensations = actions_of(files, of_api), {}, {}
+  local known = actions_of(files, of_api)
+  local has_actions = next(known) ~= nil
   for path in pairs(of_fsm) do
-    for name in files[path]:gmatch "%f[%w_]commands%.([%w_]+)" do
-      known[name], unused[name] = true, true
-    end
+    add_functions(known, files[path], "commands")
   end
-  for _, path in ipairs(names.of(of_fsm)) do
-    local text = files[path]
-    for at, method, name in text:gmatch "():([%l_]+)[%s(]*[\"']([%w_]+)[\"']" do
-      if method == "command" or method == "add_compensation" then unused[name] = nil end
-      local is_ignored = text:find "check: ignore file" or text:find("^[^\n]*check: ignore", at)
-      if method == "add_compensation" and not known[name] and not is_ignored then
-        compensations[#compensations + 1] = { path = path, at = at, name = name }
-      end
-    end
-  end
-  for _, compensation in ipairs(compensations) do
-    local similar = require "moonclave.program".nearest(compensation.name, names.of(unused))
-    if similar then
-      local _, breaks = files[compensation.path]:sub(1, compensation.at):gsub("\n", "")
-      findings[#findings + 1] = {
-        file = compensation.path,
-        line = breaks + 1,
-        rule = "action",
-        note = true,
-        text = (
-          "the app has no command or action `%s`, and no step uses its command "
-          .. "`%s`: correct the name"
-        ):format(compensation.name, similar),
-      }
+  for _, use in ipairs(uses_of(files, of_fsm, COMPENSATIONS)) do
+    local similar = nearest(use.name, known)
+    if not known[use.name] and (similar or has_actions) then
+      local advice = similar and ("did you mean `%s`?"):format(similar)
+        or "define it, or add `-- check: ignore` if an external worker runs it"
+      local text = "the app has no command or action `%s`, which is a compensation: %s"
+      note_use(findings, use, text:format(use.name, advice))
     end
   end
 end

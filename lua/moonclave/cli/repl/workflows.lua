@@ -95,7 +95,7 @@ end
 local function outcome(step, waits)
   if step.failed then return "failed" end
   if step.error then return "rejected" end
-  if step.dropped then return "dropped" end
+  if step.dropped then return waits[step.place] and "stopping" or "dropped" end
   return step.done and "done"
     or (waits[step.place] or step.kind ~= "compensation") and "waits"
     or "registered"
@@ -112,7 +112,9 @@ local function steps_text(run, style)
     rows[i] = {
       step = step.place,
       kind = step.kind,
-      name = step.name,
+      name = step.compensation
+          and ("%s (compensation: %s)"):format(step.name, step.compensation)
+        or step.name,
       state = outcome(step, waits),
       value = value,
     }
@@ -132,7 +134,7 @@ local function run_text(module, app, _, run, style)
   if run.parent then add("parent", safe(run.parent)) end
   add("started", date(run.started))
   if run.ended then add("ended", date(run.ended)) end
-  for _, field in ipairs { "input", "result", "error", "warning", "unread" } do
+  for _, field in ipairs { "input", "result", "error", "unread" } do
     if run[field] ~= nil then
       add(field, printer.line(run[field], style.whole or field == "error"))
     end

@@ -45,8 +45,8 @@ as JSON, and are limited to 256 KiB each.
 ---  delay doubles after each failure, up to one minute or 120 times this value, whichever is
 ---  longer.
 
----The options of a single `flow:call`, which override the options of the action that it calls.
----@class moonclave.workflows.call_options
+---The retry options of a single call, which override the options of its action.
+---@class moonclave.workflows.retry_options
 ---@field group? string The group that the call belongs to, such as a customer id. The action's
 ---  concurrency and rate limits apply to each group separately.
 ---@field attempts? integer The number of failed attempts after which the call raises `call_failed`.
@@ -56,11 +56,37 @@ as JSON, and are limited to 256 KiB each.
 ---  its lease, in milliseconds.
 ---@field retry_ms? integer The delay before the first retry, in milliseconds.
 
----The options of `flow:add_compensation`, which registers work that undoes a step of a workflow. If
----that work is an action rather than a command, you can also set the options of `flow:call`.
----@class moonclave.workflows.compensation_options: moonclave.workflows.call_options
----@field compensates? string The name of the command, action or child workflow that the
----  compensation reverses. Set it if you do not add the compensation directly after that step.
+---A compensation with its own retry options, for the option `compensation` of a step. Only an
+---action can have such options.
+---@class moonclave.workflows.compensation: moonclave.workflows.retry_options
+---@field name string The name of the action.
+
+---The options of `flow:command`, which `flow:call`, `flow:child` and `flow:map` accept too.
+---@class moonclave.workflows.step_options
+---@field compensation? string|moonclave.workflows.compensation The command or action that
+---  [reverses the step](workflows.md#errors-and-compensations) if the workflow fails or is
+---  cancelled. It receives a `moonclave.workflows.compensated_step`.
+
+---The options of `flow:call`, which also include the retry options of a single call.
+---@class moonclave.workflows.call_options: moonclave.workflows.retry_options
+---@field compensation? string|moonclave.workflows.compensation The command or action that reverses
+---  the call. It also runs if the call is [abandoned](workflows.md#abandoned-steps).
+
+---The options of `flow:child`. A `compensation` runs before those of the child's own steps.
+---@class moonclave.workflows.child_options: moonclave.workflows.step_options
+---@field id? string The id of the child, which by default is derived from the parent's id.
+
+---The options of `flow:map`. A `compensation` runs once for each item that has succeeded.
+---@class moonclave.workflows.map_options: moonclave.workflows.step_options
+---@field concurrency? integer The number of children that can run at once, 10 by default.
+
+---The value that a command or action receives when it runs as the `compensation` of a step.
+---@class moonclave.workflows.compensated_step
+---@field input any The input of the step, or one item of a `flow:map`.
+---@field result any The result for that input, if there is one.
+---@field key? string The idempotency key of the step, if it is a `flow:call`.
+---@field outcome_unknown? boolean True if the call was abandoned without an answer, so that it may
+---  or may not have had its effect.
 
 ---Information about the current attempt to run background work, such as sending an email. A
 ---function in `api.actions` receives it as its second argument.
@@ -85,8 +111,9 @@ local flow = {}
 ---rejection is raised in the workflow.
 ---@param name string The name of the command.
 ---@param arguments? any The arguments for the command.
+---@param options? moonclave.workflows.step_options The compensation of this step.
 ---@return any
-function flow:command(name, arguments) end
+function flow:command(name, arguments, options) end
 
 ---Runs a query of the app, and returns its result. If the query rejects, the rejection is raised in
 ---the workflow.
@@ -101,18 +128,17 @@ function flow:query(name, arguments) end
 ---`call_failed`.
 ---@param action string The name of the action.
 ---@param input? any The value that the action receives as its first argument.
----@param options? moonclave.workflows.call_options The group, timeout and retry options for this
----  call.
+---@param options? moonclave.workflows.call_options The compensation, group, timeout and retry
+---  options for this call.
 ---@return any
 function flow:call(action, input, options) end
 
----Registers a compensation, which reverses an earlier step if the workflow later fails or is
----cancelled. For example, register a refund directly after a charge.
+---Registers a compensation that runs if the workflow fails or is cancelled after this point. To
+---reverse a step of the workflow, prefer that step's option `compensation`.
 ---@param name string The name of the command to run. If the app has no such command, the action of
 ---  that name is called.
 ---@param input? any The value to pass to the command or action.
----@param options? moonclave.workflows.compensation_options The step that is reversed, and the retry
----  options for an action.
+---@param options? moonclave.workflows.retry_options The retry options, for an action.
 function flow:add_compensation(name, input, options) end
 
 ---Pauses the workflow for a period of time. The pause survives restarts and changes of leader.
@@ -146,17 +172,15 @@ function flow:first(branches) end
 ---the child has registered.
 ---@param name string The name of the workflow to start.
 ---@param input? any The input for the child workflow.
----@param options? { id: string? } The `id` of the child, which by default is derived from the
----  parent's id.
+---@param options? moonclave.workflows.child_options The id and the compensation of the child.
 ---@return any
 function flow:child(name, input, options) end
 
 ---Runs a child workflow for each item of a list, and waits for all of them. If a child fails, the
----others are cancelled, and this method raises the child's error.
+---others are cancelled or compensated, and this method raises the child's error.
 ---@param name string The name of the workflow to start for each item.
 ---@param items any[] The inputs for the child workflows, at most 20,000.
----@param options? { concurrency: integer? } The `concurrency` is the number of children that can
----  run at once, 10 by default.
+---@param options? moonclave.workflows.map_options The concurrency, and the compensation of an item.
 ---@return any[] results The results in the order of the items. A nil result is represented by
 ---  `null`.
 function flow:map(name, items, options) end

@@ -122,7 +122,7 @@ local function none_forgotten(state)
   end
   local has_children = {}
   for _, group in pairs(state.groups) do
-    local is_awaited = not group.settled or group.fate == "compensate"
+    local is_awaited = not group.settled or group.blocks
     if is_awaited and (group.timer or next(group.open)) then
       has_children[group.parent] = true
     end
@@ -176,7 +176,7 @@ local function group_objection(runs, group)
   for _, id in pairs(group.held) do
     if not (runs.done[id] or {}).held then return "a child that has lost its compensations" end
   end
-  if not (parent or (runs.done[group.parent] or {}).held or group.fate == "release") then
+  if not (parent or (runs.done[group.parent] or {}).held or group.fate) then
     return "children that it has neither compensated nor released"
   end
 end
@@ -186,6 +186,27 @@ local function children_supervised(state)
     local why = group_objection(state.runs, group)
     if why then
       return false, ("step %s of %s has %s"):format(group.place, group.parent, why)
+    end
+  end
+  return true
+end
+
+-- A failed or cancelled workflow has run or skipped the compensation of each successful step.
+local function all_compensated(state)
+  for _, status in ipairs { "failed", "cancelled" } do
+    for id, run in pairs(state.runs[status]) do
+      local owed = {}
+      for _, step in ipairs(history.decode(run.steps)) do
+        if step.kind == "compensation" then
+          owed[step.place] = not step.done and not step.dropped or nil
+        elseif step.compensation and (step.kind == "call" or step.kind == "command") then
+          owed["+" .. step.place] = step.stopping or step.done and not step.error or nil
+        end
+      end
+      local place = names.of(owed)[1]
+      if place then
+        return false, ("%s is %s without the compensation %s"):format(id, status, place)
+      end
     end
   end
   return true
@@ -245,6 +266,7 @@ return function(name, _, settings, files)
     invariants = {
       none_suspended = none_suspended,
       none_forgotten = none_forgotten,
+      all_compensated = all_compensated,
       all_listed = all_listed,
       children_supervised = children_supervised,
       ended = ended_well(settings.ended),

@@ -200,6 +200,16 @@ function M.drop(world, call_key)
   call.dropped, call.id, call.input, call.failure, call.failed_at = true, nil, nil, nil, nil
 end
 
+---Makes the running attempt of a call its last one, and rejects its renewals, which tells the
+---worker to stop. Unlike a dropped call, the call still has an ending. Returns false, and changes
+---nothing, if the call is queued or in a pause.
+function M.stop(world, call_key)
+  local call = world.state.calls[call_key]
+  if not call or call.dropped then return true end -- It has had its ending.
+  call.stopping = call.leased
+  return call.leased or false
+end
+
 ---Ends the pause before a call's next attempt, if there is one.
 function M.end_pause(world, call_key)
   local call = world.state.calls[call_key]
@@ -367,7 +377,7 @@ local function fail(world, call_key, call, failure, retry_after_ms)
   local ctx, failures = world.ctx, call.failures + 1
   unlease(world, call_key, call)
   call.failures, failure = failures, values.cut(failure)
-  if call.dropped or failures >= option(world, call, "attempts") then
+  if call.dropped or call.stopping or failures >= option(world, call, "attempts") then
     return conclude(world, call_key, call, "failure", failure)
   end
   note_failure(world, call_key, call, failure)
@@ -393,7 +403,9 @@ end
 -- Ends an attempt that was not at fault, and queues the call again.
 local function hand_back(world, call_key, call)
   unlease(world, call_key, call)
-  if call.dropped then return M.drop(world, call_key) end
+  if call.dropped or call.stopping then
+    return conclude(world, call_key, call, "failure", "the attempt was stopped")
+  end
   call.losses = (call.losses or 0) + 1
   if call.losses >= LOSSES_REPORTED then
     local failure = ("%d attempts were lost or handed back"):format(call.losses)
@@ -470,7 +482,8 @@ function M.answer(world, answer, lease_ms)
   if not call and world.on_late_success and is_success(answer) then
     if world.on_late_success(world.state, call_key, answer.attempt) then return nil end
   end
-  if not call or call.dropped and (answer.renew or not is_current) then
+  local must_stop = call and answer.renew and (call.dropped or call.stopping)
+  if not call or must_stop or call.dropped and not is_current then
     return nil, "call_ended", "the call was answered before, or nobody waits for it any more"
   end
   if not is_current and not counts_late(call, answer) then

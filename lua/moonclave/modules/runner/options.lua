@@ -23,7 +23,9 @@ local ACTION = {
   retry_ms = COUNT,
   timeout_ms = COUNT,
 }
-local CALL =
+
+-- The kinds of the options of a single call.
+M.CALL =
   { attempts = COUNT, group = M.TEXT, lease_ms = COUNT, retry_ms = COUNT, timeout_ms = COUNT }
 
 local NO_LIMIT = math.maxinteger
@@ -55,7 +57,8 @@ function M.objection(given, known)
   end
 end
 
-local function merged(first, second)
+---Returns a new table with the fields of `first` and of `second`, which may be nil.
+function M.merged(first, second)
   local all = copy(first)
   for name, value in pairs(second or {}) do
     all[name] = value
@@ -68,19 +71,16 @@ end
 function M.complete(place, given, known, defaults)
   local wrong = M.objection(given, known)
   if wrong then error(("%s: %s"):format(place, wrong), 0) end
-  return merged(defaults, given)
+  return M.merged(defaults, given)
 end
 
 ---Like M.complete, for the options of an action. A module may have its own `defaults`, and the
 ---kinds of `more` options.
 function M.complete_action(place, given, defaults, more)
-  return M.complete(place, given, merged(ACTION, more), merged(DEFAULTS, defaults))
+  return M.complete(place, given, M.merged(ACTION, more), M.merged(DEFAULTS, defaults))
 end
 
 ---Returns the options of an action. options.actions has results of M.complete_action by name.
 function M.of_action(options, action) return options.actions[action] or DEFAULTS end
-
----Returns the reason why the options of a single call are invalid, or nil.
-function M.call_objection(given) return M.objection(given, CALL) end
 
 return M

@@ -8,6 +8,7 @@ local M = {
   next_ticket = runner.next_ticket,
   has_begun = runner.has_begun,
   drop = runner.drop,
+  stop = runner.stop,
   end_pause = runner.end_pause,
   apply_limits = runner.apply_limits,
 }
@@ -30,16 +31,15 @@ function M.add(world, run, step, input, given)
   local call = { id = run.id, place = step.place, label = step.label, input = input }
   local call_key, ended = M.key(run, step), run.failed_call
   if ended and ended.key == call_key then call.attempt = ended.attempt end
+  if step.kind == "compensation" then call.is_compensation = true end
   runner.add(world, call_key, step.name, call, given)
 end
 
----Notes the ending of a compensation's call. If flows.retry repeats the call, its attempts continue
----with the next number, so that an answer of an old attempt is not taken for that of a new one.
-function M.note_ending(run, ending)
-  local call = ending.call
+---Notes that the call of a compensation has failed. If flows.retry repeats it, its attempts
+---continue with the next number, so that an answer of an old attempt is not taken for a new one.
+function M.note_failure(run, call)
   local step = { place = call.place, label = call.label, name = runner.action_of(call) }
-  run.failed_call = (ending.failure or ending.error)
-    and { key = M.key(run, step), attempt = call.attempt }
+  run.failed_call = { key = M.key(run, step), attempt = call.attempt }
 end
 
 ---Returns the event that tells a workflow about the ending of its call.
@@ -54,7 +54,12 @@ function M.event_of(ending)
         ending.failure
       ),
     }
-  return { place = call.place, result = ending.result, error = err or ending.error }
+  return {
+    place = call.place,
+    result = ending.result,
+    error = err or ending.error,
+    unknown = err and true,
+  }
 end
 
 return M

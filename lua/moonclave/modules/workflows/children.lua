@@ -14,6 +14,8 @@
 --   seed                        16 bytes, from which the children's origins are derived
 --   total, started, done        the numbers of items
 --   concurrency                 how many children may be open at once
+--   compensation, options       what the step declares for each child, which then keeps its
+--                               `first_input` beyond a flow:restart
 --   inputs, results, open       by item: JSON text until it starts, JSON text, and the child's id
 --   bytes                       the size of the results
 --   held                        the ids of the held children, in the order in which they ended
@@ -21,8 +23,10 @@
 --   error                       the first failure, as JSON text
 --   settled                     the outcome has been sent to the parent, or nobody waits for it
 --   fate                        "compensate" or "release": what becomes of the held children
+--   blocks                      the parent is compensating, and waits until the group is deleted
 --   timer                       the pending timer of supervisor.lua
 --
+-- A group that does not deliver its result is compensated at once, even if the parent continues.
 -- A group is deleted when it is settled, and has no open or held child.
 local compensations = require "moonclave.workflows.compensations"
 local json = require "moonclave.json"
@@ -82,6 +86,8 @@ function M.add(world, run, step, inputs, given)
     started = 0,
     done = 0,
     concurrency = given.concurrency or CONCURRENCY,
+    compensation = step.compensation,
+    options = step.options,
     inputs = moonclave.object(inputs),
     results = moonclave.object(),
     open = moonclave.object(),
@@ -92,10 +98,19 @@ function M.add(world, run, step, inputs, given)
   world.state.groups[group_key] = group
 end
 
--- Starts no more items of a group, and has its open children cancelled.
+---Passes the corrected compensation of a step on to its group.
+function M.redeclare(world, run, step)
+  local group = group_of(world.state, run, step)
+  if group then
+    group.compensation, group.options = step.compensation, step.options
+  end
+end
+
+-- Starts no more items of a group, and has its open children cancelled, and the held ones
+-- compensated.
 local function cancel(world, group_key, group, how)
   if group.cancel == how or group.cancel == "force" then return end
-  group.cancel, group.cancelled, group.inputs = how, 0, nil
+  group.cancel, group.cancelled, group.inputs, group.fate = how, 0, nil, "compensate"
   M.schedule(world, group_key, group)
 end
 
@@ -103,7 +118,7 @@ end
 ---`is_dropped` says that the parent no longer waits for it.
 function M.cancel(world, run, step, is_dropped)
   local group, group_key = group_of(world.state, run, step)
-  if not group then return end
+  if not group or group.settled and not is_dropped then return end
   cancel(world, group_key, group, run.cancel == "force" and "force" or "wait")
   if is_dropped then
     group.settled, group.results = true, nil
@@ -115,16 +130,16 @@ end
 function M.compensate(world, run, step)
   local group, group_key = group_of(world.state, run, step)
   if not group then return false end
-  group.fate = "compensate"
+  group.blocks = true
   M.cancel(world, run, step, true)
   M.schedule(world, group_key, group)
   return true
 end
 
----Returns true if a workflow has a child that is held.
+---Returns true if a workflow has a child that is held, and is not about to be compensated.
 function M.holds_any(state, run)
   for _, group in range(state.groups, { prefix = prefix_of(run) }) do
-    if next(group.held) then return true end
+    if next(group.held) and not group.fate then return true end
   end
   return false
 end
@@ -133,7 +148,7 @@ end
 function M.release(world, run)
   local groups = 0
   for group_key, group in range(world.state.groups, { prefix = prefix_of(run) }) do
-    group.fate, groups = "release", groups + 1
+    group.fate, groups = group.fate or "release", groups + 1
     M.schedule(world, group_key, group)
   end
   return groups
@@ -148,18 +163,11 @@ function M.resume(world, run)
   end
 end
 
-local function is_awaited(group)
-  return group and (not group.settled or group.fate == "compensate")
-end
-
----Returns true if a workflow is a child for which its parent waits.
-function M.is_awaited(state, run) return is_awaited(run.group and state.groups[run.group]) end
-
 ---Returns the `progress` of a step's children and the ids of the first open ones, or nil if the
 ---workflow is not waiting for them.
 function M.progress(state, run, step)
   local group = group_of(state, run, step)
-  if not is_awaited(group) then return nil end
+  if not group or group.settled and not group.blocks then return nil end
   local ids = moonclave.array {}
   for _, id in range(group.open, { limit = WAITS_SHOWN_MAX }) do
     ids[#ids + 1] = id

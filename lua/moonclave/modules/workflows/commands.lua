@@ -116,34 +116,30 @@ function clients.cancel(world, command)
   return reply(must_wake and runs.wake(world, run) or run)
 end
 
+-- Drops the compensation at which runs.lua has stopped.
 local function skip_compensation(world, run)
-  if not run.error or run.ended or world.state.busy then
-    reject(
-      "conflict",
-      "the workflow %s is not waiting for a compensation: leave out skip",
-      run.id
-    )
-  end
-  if run.looks_ahead then -- skip the ambiguous compensations that were not accepted
-    run.looks_ahead = "skip"
-    return
-  end
-  local steps = history.decode(run.steps)
+  local steps = history.decode(not run.ended and not world.state.busy and run.steps)
   for i = #steps, 1, -1 do
     local step = steps[i]
-    if children.is_step(step) and children.progress(world.state, run, step) then
+    if step.stopping then break end
+    if run.error and children.is_step(step) and children.progress(world.state, run, step) then
       reject(
         "conflict",
         "the workflow %s waits for its children: skip the child's compensation",
         run.id
       )
     end
-    if compensations.is_open(step) then
+    if compensations.is_open(step) and (run.error or step.urgent) then
       calls.drop(world, calls.key(run, step))
       step.dropped = true
       return runs.save(run, steps)
     end
   end
+  reject(
+    "conflict",
+    "the workflow %s is not waiting for a compensation: leave out skip",
+    run.id
+  )
 end
 
 -- Lets the steps with these names have another input in the workflow's next wake-up.
@@ -235,8 +231,9 @@ local function on_calls_ended(world, endings, careful)
   local ids, wakes = {}, {}
   for _, ending in ipairs(endings) do
     local id = ending.call.id
-    local compensating = world.state.runs.compensating[id] or world.state.runs.suspended[id]
-    if compensating and compensating.error then calls.note_ending(compensating, ending) end
+    if ending.call.is_compensation and (ending.failure or ending.error) then
+      calls.note_failure(runs.find(world.state, id), ending.call)
+    end
     runs.post(world.state, id, calls.event_of(ending))
     if not wakes[id] then
       ids[#ids + 1], wakes[id] = id, runs.wake
@@ -297,7 +294,7 @@ end
 
 -- Suspends a workflow if its compensation still waits for an action that no worker has ever served.
 function timers.suspend_unserved(world, waiting)
-  local run = world.state.runs.compensating[waiting[1]]
+  local run = world.state.runs.compensating[waiting[1]] or world.state.runs.running[waiting[1]]
   for _, step in ipairs(history.decode(run and run.steps)) do
     if
       step.place == waiting[2]

@@ -1,10 +1,79 @@
--- The compensations in a history, which flow:add_compensation registers and runs.lua executes. A
--- compensation is a step of the kind "compensation". It runs an action if it has `options`, and
--- otherwise a command.
+-- The compensations in a history. A compensation is a step of the kind "compensation". It runs an
+-- action if it has `options`, and otherwise a command. runs.lua decides when it runs.
+--
+-- flow:add_compensation appends such a step directly. A command or call with the option
+-- `compensation` only *declares* one, which is appended when the outcome arrives (M.settle). That
+-- needs no replay, so neither a cancel nor a bug can come between a step and its compensation.
+-- The compensation that flow:child or flow:map declares is given to each child that succeeds.
+local calls = require "moonclave.workflows.calls"
 local history = require "moonclave.workflows.history"
 local values = require "moonclave.runner.values"
 
 local M = {}
+
+-- The place, in a child's history, of the compensation that its parent has declared.
+local OF_PARENT = "+0"
+
+-- ---- registering ----
+
+-- `fields` has the JSON text of each field of the compensation's input. The texts are joined
+-- directly, because together they may exceed the limit on the size of one value.
+local function new_step(declaration, place, fields)
+  local members = {}
+  for name, text in pairs(fields) do
+    if text ~= "null" then members[#members + 1] = ('"%s":'):format(name) .. text end
+  end
+  return {
+    kind = "compensation",
+    name = declaration.compensation,
+    options = declaration.options,
+    place = place,
+    input = "{" .. table.concat(members, ",") .. "}",
+  }
+end
+
+---Appends the compensation that a command or call has declared, unless the step was rejected.
+---`outcome` has the `result` or `error`, and is `unknown` if the call has ended without an answer.
+function M.settle(run, steps, step, outcome)
+  local input = step.input
+  step.input = nil
+  if outcome.error and not outcome.unknown then return end
+  local new = new_step(step, "+" .. step.place, {
+    input = input,
+    result = outcome.result,
+    key = step.kind == "call" and values.encode(calls.key(run, step)) or nil,
+    outcome_unknown = outcome.unknown and "true",
+  })
+  new.label = step.label and ("+%s:%s"):format(step.label, step.name)
+  new.urgent = step.dropped or outcome.unknown
+  steps[#steps + 1] = new
+end
+
+---Drops a pending call. If it has begun and declares a compensation, it is settled when its running
+---attempt has stopped, so that the compensation cannot overtake that attempt.
+function M.abandon_call(world, run, steps, step)
+  local call_key = calls.key(run, step)
+  step.dropped = true
+  if step.compensation and calls.has_begun(world, call_key) then
+    step.stopping = calls.stop(world, call_key)
+    if step.stopping then return end
+    M.settle(run, steps, step, { unknown = true })
+  end
+  calls.drop(world, call_key)
+end
+
+---Appends the compensation that the parent has declared, if any, for a workflow whose function has
+---returned `result`. That also counts if the workflow was cancelled during its last step.
+function M.settle_child(state, run, steps, result)
+  local group = run.group and state.groups[run.group]
+  if not (group and group.compensation) then return end
+  for _, step in ipairs(steps) do
+    if step.place == OF_PARENT then return end -- The child has waited for an urgent compensation.
+  end
+  steps[#steps + 1] = new_step(group, OF_PARENT, { input = run.first_input, result = result })
+end
+
+-- ---- finding and checking ----
 
 ---Returns true if the step is a compensation that has neither finished nor been skipped.
 function M.is_open(step)
@@ -18,21 +87,27 @@ function M.is_unserved(state, step)
   return is_action and not step.done and not step.dropped and not state.served[step.name]
 end
 
----Returns true if M.is_unserved holds for one of the steps.
+---Returns true if a step declares a compensation whose action no worker has ever served.
+function M.declares_unserved(state, step)
+  return step.compensation and step.options and not state.served[step.compensation]
+end
+
+---Returns true if M.is_unserved or M.declares_unserved holds for one of the steps.
 function M.has_unserved(state, steps)
   for _, step in ipairs(steps) do
-    if M.is_unserved(state, step) then return true end
+    if M.is_unserved(state, step) or M.declares_unserved(state, step) then return true end
   end
   return false
 end
 
----Returns the open compensations in `steps`, as the first steps of the workflow's next round.
+---Returns the open compensations in `steps`, as the first steps of the workflow's next round. The
+---urgent ones run before that round begins.
 function M.carry(run, steps)
   local carried = {}
   for _, step in ipairs(steps) do
-    if M.is_open(step) then
+    if M.is_open(step) and not step.urgent then
       local kept = copy(step)
-      if not history.is_detached(step) then
+      if not step.place:find "^%-" then
         kept.place = ("-%d:%s"):format(run.round, step.place)
         kept.label = step.label and ("-%d:%s"):format(run.round, step.label)
       end
@@ -42,21 +117,60 @@ function M.carry(run, steps)
   return carried
 end
 
----Returns the reason why the app would reject the command of a compensation, or nil.
+---Returns the reason why the app would reject the command of the open compensation that a step is
+---or declares, or nil.
 function M.objection_to(world, step)
   if step.options then return nil end
+  if step.compensation and world.ctx.has(step.compensation) ~= "command" then
+    local message = "step %s, %s, needs the command %s as its compensation"
+    return message:format(step.place, history.title(step), step.compensation)
+  end
+  if not M.is_open(step) then return nil end
   local accepted, why = world.ctx.check(step.name, values.decode(step.input))
-  if not accepted then
-    return ("step %s, %s, would fail: %s"):format(step.place, history.title(step), why)
+  if accepted then return nil end
+  local advice = step.place:find "%+" and ". Its arguments are { input = ..., result = ... }"
+    or ""
+  return ("step %s, %s, would fail: %s%s"):format(step.place, history.title(step), why, advice)
+end
+
+---Returns the first result of M.objection_to for `steps`, or nil.
+function M.objection(world, steps)
+  for _, step in ipairs(steps) do
+    local why = (step.compensation or step.kind == "compensation")
+      and M.objection_to(world, step)
+    if why then return why end
   end
 end
 
----Returns the reason why the app would reject one of the open compensations in `steps`, or nil.
-function M.objection(world, steps)
-  for _, step in ipairs(steps) do
-    local why = M.is_open(step) and M.objection_to(world, step)
-    if why then return why end
+-- ---- running ----
+
+-- A deploy may have added the command that was missing when the compensation was registered, or
+-- corrected the name that the parent declares.
+local function follow_deploy(world, run, step)
+  local group = step.place == OF_PARENT and world.state.groups[run.group]
+  local name = group and group.compensation or step.name
+  local is_command = world.ctx.has(name) == "command"
+  if name == step.name and not is_command then return end
+  calls.drop(world, calls.key(run, step))
+  step.name, step.calling, step.options = name, nil, not is_command and step.options or nil
+end
+
+---Runs the command of a compensation or queues its call, unless that has happened. If the
+---compensation has failed, returns the error, and leaves the step open for another try.
+function M.run(world, run, step)
+  local err = values.decode(step.error)
+  if M.is_unserved(world.state, step) then follow_deploy(world, run, step) end
+  if not step.done and not step.options then
+    err = select(2, world.ctx.try(step.name, values.decode(step.input)))
+    step.done = true
+  elseif not step.done and not step.calling then
+    calls.add(world, run, step, step.input, values.decode(step.options))
+    step.calling = true
   end
+  if err then
+    step.done, step.calling, step.error = nil, nil, nil
+  end
+  return err
 end
 
 return M

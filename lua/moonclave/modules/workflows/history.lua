@@ -4,18 +4,20 @@
 --
 --   kind, name      the method of `flow`, and its first argument if that is a name
 --   place           "3" is the third step, and "3.2.1" the first step in its second branch.
---                   "+3" is a compensation that was found by lookahead.lua, and "-2:3" one
+--                   "+3" is the compensation that step 3 has declared, and "-2:+3" one
 --                   that flow:restart has kept from round 2
 --   label           like the place, but counts only steps of the same kind and name: "call2", or
 --                   "all1.2.call1". Keys are derived from it, so that they do not change when a
---                   deploy adds other steps. A step that was renamed, or found by lookahead.lua,
---                   has none, and uses its place
+--                   deploy adds other steps. A step that was renamed has none, and uses its place
 --   fingerprint     identifies the step's input, so that a replay can compare it (M.fingerprint)
 --   done            the step has its `result` or `error`
 --   dropped         the step will never complete
 --   due, timer      for a sleep, or a wait with a timeout
 --   decided         the branch that has ended a `first`, or has failed in an `all`
---   input, options  for a compensation (flow:add_compensation); only an action has options
+--   stopping        a dropped call whose compensation depends on the outcome of its last attempt
+--   compensation    the name of the compensation that the step declares
+--   input, options  of a compensation, or of a step that declares one; only an action has options
+--   urgent          a compensation that runs at once, because its call was abandoned
 --   calling         the call of a compensation has been queued
 --
 -- `result`, `error`, `input` and `options` are JSON text.
@@ -24,9 +26,9 @@ local sha256 = require "moonclave.sha256"
 
 local M = {}
 
-local FORMAT = "<s1s1s2s2s1Bi8i8i4s4s4s4s4"
+local FORMAT = "<s1s1s2s2s1Bi8i8i4s4s4s4s4s1"
 local LITERAL_BYTES_MAX, DIGEST_BYTES = 32, 12
-local DONE, DROPPED, CALLING = 1, 2, 4
+local DONE, DROPPED, CALLING, STOPPING, URGENT = 1, 2, 4, 8, 16
 local pack, unpack = string.pack, string.unpack
 
 ---Returns the bytes of a list of steps.
@@ -37,6 +39,8 @@ function M.encode(steps)
     local flags = (step.done and DONE or 0)
       | (step.dropped and DROPPED or 0)
       | (step.calling and CALLING or 0)
+      | (step.stopping and STOPPING or 0)
+      | (step.urgent and URGENT or 0)
     parts[i] = pack(
       FORMAT,
       step.kind,
@@ -51,7 +55,8 @@ function M.encode(steps)
       step.result or "",
       step.error or "",
       step.input or "",
-      step.options or ""
+      step.options or "",
+      step.compensation or ""
     )
   end
   return table.concat(parts)
@@ -61,25 +66,28 @@ end
 function M.decode(bytes)
   local steps, length, from, size = {}, 0, 1, bytes and #bytes or 0
   while from <= size do
-    local kind, name, place, label, mark, flags, due, timer, decided, result, err, input, opts, to =
+    local kind, name, at, label, mark, flags, due, timer, won, result, err, input, opts, undo, to =
       unpack(FORMAT, bytes, from)
     local step = {
       kind = kind,
-      place = place,
+      place = at,
       fingerprint = mark,
       name = name ~= "" and name or nil,
       done = flags & DONE ~= 0 or nil,
       result = result ~= "" and result or nil,
     }
-    if flags & DROPPED ~= 0 then step.dropped = true end
-    if flags & CALLING ~= 0 then step.calling = true end
+    if flags > DONE then
+      step.dropped, step.calling = flags & DROPPED ~= 0 or nil, flags & CALLING ~= 0 or nil
+      step.stopping, step.urgent = flags & STOPPING ~= 0 or nil, flags & URGENT ~= 0 or nil
+    end
     if label ~= "" then step.label = label end
     if due ~= 0 then step.due = due end
     if timer ~= 0 then step.timer = timer end
-    if decided ~= 0 then step.decided = decided end
+    if won ~= 0 then step.decided = won end
     if err ~= "" then step.error = err end
     if input ~= "" then step.input = input end
     if opts ~= "" then step.options = opts end
+    if undo ~= "" then step.compensation = undo end
     length, from = length + 1, to
     steps[length] = step
   end
@@ -110,17 +118,9 @@ end
 ---Returns true for a compensation that a replay does not reach. Its place begins with a sign.
 function M.is_detached(step) return not step.place:find "^%d" end
 
----Returns true if a flow:all or flow:first in the history has cancelled its other branches.
-function M.has_decided(steps)
-  for _, step in ipairs(steps) do
-    if step.decided then return true end
-  end
-  return false
-end
-
 ---Returns true if the workflow is waiting for this step.
 function M.is_pending(step)
-  if step.done or step.dropped then return false end
+  if step.done or step.dropped then return step.stopping or false end
   return step.kind == "call"
     or step.kind == "wait"
     or step.kind == "sleep"
@@ -177,10 +177,11 @@ function M.precedes(step, other)
   return other_numbers() ~= nil
 end
 
----Completes a step with the event's result or error, or drops it if the event says so.
+---Completes a step with the event's result or error, or drops it if the event says so. A step that
+---was dropped before stays dropped.
 function M.finish(step, event)
-  if event.dropped then
-    step.dropped = true
+  if event.dropped or step.dropped then
+    step.dropped, step.stopping = true, nil
     return
   end
   step.done, step.result, step.error, step.timer = true, event.result, event.error, nil

@@ -4,7 +4,7 @@ local runner = require "moonclave.runner.options"
 local M = {}
 
 local COUNT, TABLE, TEXT = runner.COUNT, runner.TABLE, runner.TEXT
-local ID = {
+local NAME = {
   function(value) return type(value) == "string" and #value >= 1 and #value <= 255 end,
   "a string of 1 to 255 bytes",
 }
@@ -16,11 +16,22 @@ local MODULE = {
   keep_ms = COUNT,
   steps_max = COUNT,
 }
-local CHILDREN = { child = { id = ID }, map = { concurrency = COUNT } }
-local RESTART = {
-  compensations = {
-    function(value) return value == "keep" or value == "drop" end,
-    '"keep" or "drop"',
+local COMPENSATION = {
+  function(value) return NAME[1](type(value) == "table" and value.name or value) end,
+  'the name of a command or action, or a table such as { name = "refund", attempts = 5 }',
+}
+-- The options of each kind of step.
+local STEPS = {
+  call = runner.merged(runner.CALL, { compensation = COMPENSATION }),
+  child = { compensation = COMPENSATION, id = NAME },
+  command = { compensation = COMPENSATION },
+  compensation = runner.CALL,
+  map = { compensation = COMPENSATION, concurrency = COUNT },
+  restart = {
+    compensations = {
+      function(value) return value == "keep" or value == "drop" end,
+      '"keep" or "drop"',
+    },
   },
 }
 local MODULE_DEFAULTS =
@@ -38,25 +49,19 @@ function M.of_module(name, given)
   return options
 end
 
----Returns the reason why the options of flow:call are invalid, or nil.
-M.call_objection = runner.call_objection
-
----Returns the reason why the options of flow:restart are invalid, or nil.
-function M.restart_objection(given) return runner.objection(given, RESTART) end
-
----Returns the reason why the options of flow:add_compensation are invalid, or nil.
-function M.compensation_objection(given)
-  if type(given) ~= "table" or given.compensates == nil then return M.call_objection(given) end
-  if type(given.compensates) ~= "string" then
-    return "the option compensates must be the name of a step"
-  end
-  local of_call = copy(given)
-  of_call.compensates = nil
-  return M.call_objection(of_call)
+---Returns the reason why the options of a step of this kind are invalid, or nil.
+function M.objection(kind, given)
+  if not STEPS[kind] then return "this step has no options" end
+  return runner.objection(given, STEPS[kind])
 end
 
----Returns the reason why the options of flow:child or flow:map are invalid, or nil. `kind` is the
----name of the method.
-function M.children_objection(kind, given) return runner.objection(given, CHILDREN[kind]) end
+---Returns the name and the options of the compensation that the options of a step declare, or nil.
+function M.compensation_of(given)
+  local declared = type(given) == "table" and given.compensation or nil
+  if type(declared) ~= "table" then return declared end
+  local own = runner.merged({}, declared)
+  own.name = nil
+  return declared.name, own
+end
 
 return M

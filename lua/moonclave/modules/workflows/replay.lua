@@ -6,9 +6,7 @@
 -- timer or the call keeps those with which it was created.
 --
 -- A *pass* is one run of the function. A *dry* pass changes nothing. A pass or a branch that
--- *drains* has been cancelled: it continues only to register the compensations for steps that have
--- already happened. It runs commands only while `seeks_compensation` is set, which is from the
--- result of a call until the next flow:add_compensation.
+-- *drains* has been cancelled: it ends at the first new step that would wait or have an effect.
 local calls = require "moonclave.workflows.calls"
 local children = require "moonclave.workflows.children"
 local compensations = require "moonclave.workflows.compensations"
@@ -162,13 +160,7 @@ local function next_step(flow, kind, name, input)
     local now = history.title { kind = kind, name = name }
     bug(pass, "step %s, %s, is new in a branch that had ended", place, now)
   end
-  if
-    pass.dry
-    or pass.draining
-      and not (WHILE_DRAINING[kind] or kind == "command" and pass.seeks_compensation)
-  then
-    stop(pass)
-  end
+  if pass.dry or pass.draining and not WHILE_DRAINING[kind] then stop(pass) end
   if #pass.steps >= pass.world.options.steps_max then
     bug(
       pass,
@@ -197,6 +189,10 @@ local function outcome(pass, step)
   return values.decode(step.result)
 end
 
+local function can_be_dropped(step)
+  return history.is_pending(step) and not step.stopping and step.kind ~= "compensation"
+end
+
 -- Returns the set of the places of the flow:first steps that are pending, begin with `prefix`, and
 -- contain a call that has begun.
 local function races_with_calls(world, run, steps, prefix)
@@ -204,7 +200,7 @@ local function races_with_calls(world, run, steps, prefix)
   for _, step in ipairs(steps) do
     if step.kind == "first" and not step.done then
       is_race[step.place] = step.place:sub(1, #prefix) == prefix or nil
-    elseif step.kind == "call" and next(is_race) and history.is_pending(step) then
+    elseif step.kind == "call" and next(is_race) and can_be_dropped(step) then
       for _, place in ipairs(history.enclosing(step)) do
         if is_race[place] and calls.has_begun(world, calls.key(run, step)) then
           races[place] = true
@@ -229,24 +225,78 @@ end
 function M.drop(world, run, steps, prefix, force)
   local kept, races = false, force and {} or races_with_calls(world, run, steps, prefix)
   for _, step in ipairs(steps) do
-    if history.is_pending(step) and step.place:sub(1, #prefix) == prefix then
+    if can_be_dropped(step) and step.place:sub(1, #prefix) == prefix then
       local call_key = step.kind == "call" and calls.key(run, step)
       if children.is_step(step) then
         children.cancel(world, run, step, force)
         step.dropped, kept = force or nil, kept or not force
       elseif call_key and not force and calls.has_begun(world, call_key) then
         kept = true
+      elseif call_key then
+        compensations.abandon_call(world, run, steps, step)
       elseif not is_timeout_in(races, step) then
-        if call_key then
-          calls.drop(world, call_key)
-        else
-          world.ctx.cancel(step.timer)
-        end
+        world.ctx.cancel(step.timer)
         step.dropped, step.timer = true, nil
       end
     end
   end
   return kept
+end
+
+-- ---- options and compensations ----
+
+local function check_options(pass, step, given)
+  local wrong = given ~= nil and options.objection(step.kind, given)
+  if wrong then bug(pass, "%s: %s", history.title(step), wrong) end
+  return given or NO_OPTIONS
+end
+
+-- Returns the `options` of the compensation with this name: JSON text, or nil for a command.
+local function compensation_options(pass, name, given)
+  given = check_options(pass, { kind = "compensation", name = name }, given)
+  local found = pass.world.ctx.has(name)
+  if not found then return values.encode(given) end
+  if found ~= "command" then
+    bug(pass, 'compensation "%s" is a query: name a command or an action', name)
+  elseif next(given) then
+    bug(pass, 'compensation "%s" is a command, which has no option %s', name, (next(given)))
+  end
+end
+
+-- Checks the options of a step, and records the compensation that they declare.
+local function declare(pass, step, given)
+  local name, own = options.compensation_of(check_options(pass, step, given))
+  step.compensation, step.options = name, name and compensation_options(pass, name, own)
+end
+
+-- Ends the pass with a bug if a recorded step is reached with another compensation. A name that
+-- may be mistyped is corrected instead.
+local function compare_compensation(pass, step, given)
+  local world, name = pass.world, options.compensation_of(given)
+  if name == step.compensation then return end
+  if not (name and compensations.declares_unserved(world.state, step)) then
+    local message = "step %s, %s, had the compensation %s, and now has %s"
+    bug(pass, message, step.place, history.title(step), step.compensation, name)
+  end
+  declare(pass, step, given)
+  pass.corrected = true
+  if children.is_step(step) and not pass.dry then children.redeclare(world, pass.run, step) end
+  for _, other in ipairs(pass.steps) do
+    if other.place == "+" .. step.place then
+      if not pass.dry then calls.drop(world, calls.key(pass.run, other)) end
+      other.name, other.options, other.calling = name, step.options, nil
+    end
+  end
+end
+
+-- Like named_step, for the kinds of steps that may have options.
+local function step_with_options(flow, kind, name, input, given)
+  local pass, step, is_new = named_step(flow, kind, name, input)
+  if given ~= nil or step.compensation then
+    local apply = is_new and declare or compare_compensation
+    apply(pass, step, given)
+  end
+  return pass, step, is_new
 end
 
 -- ---- steps that complete immediately ----
@@ -266,20 +316,25 @@ local function perform(pass, step, action, ...)
   step.done, step[field] = true, encode(pass, step, field, err or result)
 end
 
-local function app_step(flow, kind, action, name, arguments)
-  local pass, step, is_new = named_step(flow, kind, name, arguments)
+local function app_step(flow, kind, action, name, arguments, given)
+  local pass, step, is_new = step_with_options(flow, kind, name, arguments, given)
   if is_new then
     local found, objection = pass.world.ctx.has(name)
     if objection then bug(pass, "%s", objection) end
     if found ~= kind then bug(pass, "the app has no %s %s", kind, name) end
+    if step.compensation then
+      step.label = next_label(pass.trail, kind, name)
+      step.input = encode(pass, step, "input", arguments)
+    end
     perform(pass, step, pass.world.ctx[action], name, arguments)
+    if step.compensation then compensations.settle(pass.run, pass.steps, step, step) end
   end
   return outcome(pass, step)
 end
 
-function Flow:command(name, arguments) return app_step(self, "command", "try", name, arguments) end
+function Flow:command(...) return app_step(self, "command", "try", ...) end
 
-function Flow:query(name, arguments) return app_step(self, "query", "query", name, arguments) end
+function Flow:query(...) return app_step(self, "query", "query", ...) end
 
 function Flow:now()
   local pass, step, is_new = next_step(self, "now")
@@ -295,23 +350,15 @@ function Flow:random(...)
   return outcome(pass, step)
 end
 
-local function check_options(pass, step, given, objection)
-  local wrong = given ~= nil and objection(given)
-  if wrong then bug(pass, "%s: %s", history.title(step), wrong) end
-  return given or NO_OPTIONS
-end
-
 function Flow:add_compensation(name, input, given)
   local pass, step, is_new = named_step(self, "compensation", name, input)
-  pass.seeks_compensation = false
   -- A compensation whose call has not been queued takes the input that the operator has accepted.
   if pass.run.accepted and not step.done and not step.calling then
     step.input = encode(pass, step, "input", input)
   end
   if not is_new then return end
   step.input = encode(pass, step, "input", input)
-  given = check_options(pass, step, given, options.compensation_objection)
-  step.options = pass.world.ctx.has(name) ~= "command" and values.encode(given) or nil
+  step.options = compensation_options(pass, name, given)
   local why = compensations.objection_to(pass.world, step)
   if why then bug(pass, "%s", why) end
 end
@@ -319,17 +366,12 @@ end
 -- ---- steps that wait ----
 
 function Flow:call(name, input, given)
-  local pass, step, is_new = named_step(self, "call", name, input)
+  local pass, step, is_new = step_with_options(self, "call", name, input, given)
   if is_new then
-    calls.add(
-      pass.world,
-      pass.run,
-      step,
-      encode(pass, step, "input", input),
-      check_options(pass, step, given, options.call_objection)
-    )
+    local text = encode(pass, step, "input", input)
+    if step.compensation then step.input = text end
+    calls.add(pass.world, pass.run, step, text, given or NO_OPTIONS)
   end
-  pass.seeks_compensation = not step.error
   return outcome(pass, step)
 end
 
@@ -359,7 +401,7 @@ function Flow:restart(input, given)
   if pass.branch ~= "" then
     bug(pass, "flow:restart cannot be called in a branch of flow:all or flow:first")
   end
-  local choice = check_options(pass, step, given, options.restart_objection).compensations
+  local choice = check_options(pass, step, given).compensations
   local carried = choice ~= "drop" and compensations.carry(pass.run, pass.steps) or {}
   if carried[1] and not choice then
     bug(
@@ -412,13 +454,11 @@ local function encode_items(pass, step, items)
 end
 
 local function children_step(flow, kind, name, input, given)
-  local pass, step, is_new = named_step(flow, kind, name, input)
+  local pass, step, is_new = step_with_options(flow, kind, name, input, given)
   if history.is_pending(step) and not pass.world.define[name] then
     bug(pass, "the app defines no workflow %s", name)
   end
   if is_new then
-    local wrong = given ~= nil and options.children_objection(kind, given)
-    if wrong then bug(pass, "%s: %s", history.title(step), wrong) end
     if pass.run.depth == children.DEPTH_MAX then
       bug(
         pass,
@@ -430,7 +470,6 @@ local function children_step(flow, kind, name, input, given)
       or { encode(pass, step, "input", input) or "null" }
     children.add(pass.world, pass.run, step, inputs, given or NO_OPTIONS)
   end
-  pass.seeks_compensation = not step.error
   return outcome(pass, step)
 end
 
@@ -461,18 +500,15 @@ local function run_branches(pass, step, branches, decides, force)
       step.kind
     )
   end
-  local branch, position, draining, seeks_compensation =
-    pass.branch, pass.position, pass.draining, false
+  local branch, position, draining, trail =
+    pass.branch, pass.position, pass.draining, pass.trail
   local results, returned, decision = {}, 0, nil
-  local trail = pass.trail
   for i = 1, #branches do
     pass.trail = { prefix = step.label .. "." .. i .. "." }
-    pass.branch, pass.position, pass.seeks_compensation =
-      ("%s.%d."):format(step.place, i), 0, false
+    pass.branch, pass.position = ("%s.%d."):format(step.place, i), 0
     pass.draining = draining or (step.decided or i) ~= i
     local ended, result = attempt(pass, branches[i])
     if pass.bug then stop(pass) end
-    seeks_compensation = seeks_compensation or ended and pass.seeks_compensation
     results[i], returned = result, returned + (ended and 1 or 0)
     if not step.decided and decides(ended) and not pass.dry then
       step.decided = i
@@ -480,9 +516,7 @@ local function run_branches(pass, step, branches, decides, force)
     end
     if step.decided == i then decision = ended end
   end
-  pass.branch, pass.position, pass.draining, pass.seeks_compensation =
-    branch, position, draining, seeks_compensation
-  pass.trail = trail
+  pass.branch, pass.position, pass.draining, pass.trail = branch, position, draining, trail
   if step.decided and not decides(decision) then
     bug(pass, "branch %d of step %s had ended it, and does not now", step.decided, step.place)
   end
@@ -493,8 +527,9 @@ local function is_rejected(ended) return ended == false end
 
 local function has_ended(ended) return ended ~= nil end
 
-function Flow:all(branches)
+function Flow:all(branches, given)
   local pass, step = next_step(self, "all")
+  check_options(pass, step, given)
   local results, returned = run_branches(pass, step, branches, is_rejected, false)
   if not step.decided then
     step.done = returned == #branches or stop(pass)
@@ -509,8 +544,9 @@ function Flow:all(branches)
   error(results[step.decided])
 end
 
-function Flow:first(branches)
+function Flow:first(branches, given)
   local pass, step = next_step(self, "first")
+  check_options(pass, step, given)
   local results, _, has_returned = run_branches(pass, step, branches, has_ended, true)
   if #branches == 0 then bug(pass, "flow:first needs at least one branch") end
   step.done = step.decided ~= nil or stop(pass)
@@ -535,10 +571,12 @@ local NOTING = {
   end,
 }
 
----Returns the flow.version of a workflow. After a rollback, one that has started in a later version
----continues in the running version if its history fits. The caller stores that version with the new
----steps, because they are the steps of that version.
-function M.version(world, run) return math.min(run.version, world.versions[run.name] or 1) end
+-- Returns the flow.version of a workflow. After a rollback, one that has started in a later version
+-- continues in the running version if its history fits. runs.lua stores that version with the new
+-- steps, because they are the steps of that version.
+local function version_of(world, run)
+  return math.min(run.version, world.versions[run.name] or 1)
+end
 
 ---Runs a workflow's function over its history `steps`, and appends new steps to the history. `dry`
 ---is nil, "check" or "lines". Returns the pass, which has one of these fields unless the workflow
@@ -558,7 +596,7 @@ function M.run(world, run, steps, dry)
     run = run,
     steps = steps,
     recorded = recorded,
-    version = M.version(world, run),
+    version = version_of(world, run),
     branch = "",
     position = 0,
     trail = { prefix = "" },

@@ -3,7 +3,8 @@
 --   state.runs[status][id]         a workflow: one flat record, with its history in `steps`
 --   state.busy                     set during a wake-up, whose steps may call the module's commands
 --   state.events[key(id, number)]  an unread event: { place, result, error } or { signal, result }
---                                  ({ place, dropped } if the step's children were cancelled)
+--                                  ({ place, dropped } if the step's children were cancelled, and
+--                                  with `unknown` if a call has ended without an answer)
 --
 -- A wake-up delivers a workflow's oldest event, and runs one pass. The workflow's decisions and the
 -- cost of a wake-up therefore do not depend on how many events are queued. A wake-up runs in one
@@ -14,7 +15,6 @@ local compensations = require "moonclave.workflows.compensations"
 local failures = require "moonclave.failures"
 local history = require "moonclave.workflows.history"
 local listing = require "moonclave.workflows.listing"
-local lookahead = require "moonclave.workflows.lookahead"
 local replay = require "moonclave.workflows.replay"
 local rounds = require "moonclave.workflows.rounds"
 local values = require "moonclave.runner.values"
@@ -132,17 +132,35 @@ end
 
 local function is_timer(step) return step.kind == "sleep" or step.kind == "wait" end
 
+local function complete(world, run, steps, step, event)
+  if step.timer then world.ctx.cancel(step.timer) end
+  history.finish(step, event)
+  if step.compensation and step.kind == "call" then
+    compensations.settle(run, steps, step, event)
+  end
+end
+
+-- Completes every step that has an event, for a workflow that is no longer replayed.
+local function apply_all_events(world, run, steps)
+  local waiting_for = history.index(steps)
+  local event, step, position = next_event(world.state, run.id, waiting_for)
+  while event do
+    complete(world, run, steps, step, event)
+    world.state.events[position] = nil
+    event, step, position = next_event(world.state, run.id, waiting_for, position)
+  end
+end
+
 -- Completes a step with the oldest event. Within a flow:all, the following events are applied too,
 -- because the workflow would otherwise be replayed once for each branch. That ends at an event
 -- whose order matters: an error, a signal, or a later time in a branch that is replayed earlier.
-local function apply_event(world, id, steps)
-  local state, waiting_for = world.state, history.index(steps)
+local function apply_event(world, run, steps)
+  local state, id, waiting_for = world.state, run.id, history.index(steps)
   local event, step, position = next_event(state, id, waiting_for)
   local merges = event and not event.error and not event.signal and history.is_gathering(steps)
   local timers, last_timer = 0, nil
   while event do
-    if step.timer then world.ctx.cancel(step.timer) end
-    history.finish(step, event)
+    complete(world, run, steps, step, event)
     state.events[position] = nil
     if is_timer(step) then
       timers, last_timer = timers + 1, step
@@ -166,8 +184,8 @@ function M.begin_again(world, run, input)
     if event.place then world.state.events[position] = nil end
   end
   run.input, run.round, run.version = input, run.round + 1, world.versions[run.name] or 1
-  run.steps, run.length, run.error, run.ended, run.cancel, run.unread, run.warning =
-    nil, nil, nil, nil, nil, nil, nil
+  run.steps, run.length, run.error, run.ended, run.cancel, run.unread =
+    nil, nil, nil, nil, nil, nil
   return run
 end
 
@@ -230,6 +248,7 @@ function M.show_step(step)
     done = step.done,
     dropped = step.dropped,
     due = step.due,
+    compensation = step.compensation,
     input = values.decode(step.input),
     result = values.decode(step.result),
     error = values.decode(step.error),
@@ -247,7 +266,6 @@ function M.show(run, steps)
     ended = run.ended,
     parent = run.parent,
     problem = run.problem,
-    warning = run.warning,
     failing_calls = run.failing_calls,
     cancelling = not run.ended and run.cancel and true or nil,
   }
@@ -291,14 +309,6 @@ function M.for_caller(ctx, shown, ...)
   return shown, ...
 end
 
--- Clients follow the parent, so it points to the warning of a child for which it waits.
-local function warn_parent(state, run)
-  local parent = children.is_awaited(state, run) and M.find(state, run.parent)
-  if parent and not parent.warning then
-    parent.warning = "see the warning of its child " .. run.id
-  end
-end
-
 local function finish(world, run, steps, status)
   local state, ctx, hook = world.state, world.ctx, world.options.ended
   run = move(state, run, status)
@@ -314,7 +324,6 @@ local function finish(world, run, steps, status)
     run.steps, run.length = nil, nil
     children.release(world, run)
   end
-  if run.warning and status ~= "done" then warn_parent(state, run) end
   if not run.held then M.expire(world, run) end
   -- The origin of a child contains its parent's round, so it is never used again.
   if not run.parent then rounds.remember(state, run) end
@@ -335,54 +344,9 @@ local function most_instructions(world, run)
   return math.max(world.options.instructions_max // 10 * 9 - 2 * M.size(run), 1000)
 end
 
--- Returns true if the search for compensations needs a wake-up of its own. The size of the history
--- counts too, because the last replay has also read the result that it has added.
-local function is_search_deferred(world, run)
-  return world.replayed > 0 and world.replayed + M.size(run) > INLINE_BYTES
-end
-
-local function describe_doubt(found)
-  return ("%s may reverse %s, which has happened, or %s, which has not"):format(
-    history.title(found.step),
-    history.title(found.owner),
-    history.title(found.rival)
-  )
-end
-
--- Appends the compensations that lookahead.lua finds. After a failure, a compensation in doubt
--- belongs to the skipped step, because that is the usual case of a rejected call followed by its
--- compensation. After a cancellation, the operator decides with flows.retry; until then, this
--- appends nothing and returns a bug. Sets `run.warning` if a compensation may have been left out.
-local function look_ahead(world, run, steps)
-  local found, warning = lookahead.search(world, run, steps, most_instructions(world, run))
-  local is_cancelled, accepted = run.error == CANCELLED, run.accepted or {}
-  for _, one in ipairs(found) do
-    local is_open = one.rival and not accepted[one.step.name] and run.looks_ahead ~= "skip"
-    if is_open and one.owner.kind == "call" and is_cancelled then
-      return {
-        message = describe_doubt(one)
-          .. ": give it the option compensates, or call flows.retry with accept to run it, or with "
-          .. "skip to leave it out",
-      }
-    end
-  end
-  for _, one in ipairs(found) do
-    if not one.rival or accepted[one.step.name] then
-      one.step.place = "+" .. one.step.place
-      steps[#steps + 1] = one.step
-    elseif run.looks_ahead ~= "skip" then
-      warning = describe_doubt(one) .. ", and was left out: give it the option compensates"
-    end
-  end
-  if warning then
-    run.warning = warning
-    log(("warning: in the workflow %s (%s), %s"):format(run.id, run.name, warning))
-  end
-  run.looks_ahead = nil
-end
-
 -- A workflow that is compensating is no longer replayed. This pass lets a new version of the
--- app correct their names, and the inputs that the operator has accepted. Returns the new history.
+-- app correct the names of its compensations, and the inputs that the operator has accepted.
+-- Returns the new history.
 local function correct_compensations(world, run, steps)
   local corrected = history.decode(run.steps)
   local fine, pass = moonclave.limited(
@@ -398,121 +362,105 @@ local function correct_compensations(world, run, steps)
   if not fine or pass.bug then return steps end
   for i, step in ipairs(steps) do
     if step.name ~= corrected[i].name then calls.drop(world, calls.key(run, step)) end
+    if children.is_step(step) then children.redeclare(world, run, corrected[i]) end
   end
   return corrected
 end
 
--- Runs the compensations, newest first, until one has to wait for a worker or for children. If a
--- compensation fails, those that ran before it remain completed.
-local function compensation(world, run, steps)
-  run = move(world.state, run, "compensating")
-  if run.looks_ahead then
-    M.save(run, steps)
-    if is_search_deferred(world, run) then return M.wake_later(world, run) end
-    world.replayed = world.replayed + M.size(run)
-    local doubt = look_ahead(world, run, steps)
-    if doubt then return M.suspend(world, run, doubt) end
-  end
-  apply_event(world, run.id, steps)
+-- Runs the compensations, newest first, until one fails, or has to wait for a worker or for
+-- children. A workflow that has neither failed nor been cancelled runs only the urgent ones.
+-- Returns true if none is left, and otherwise false and the bug if one has failed.
+local function run_compensations(world, run, steps)
+  local runs_all = run.error
   for i = #steps, 1, -1 do
     local step = steps[i]
-    if children.is_step(step) and children.compensate(world, run, step) then
-      M.save(run, steps)
-      return run
+    if step.stopping then return false end
+    if runs_all and children.is_step(step) and children.compensate(world, run, step) then
+      return false
     end
-    if step.kind == "compensation" and not step.dropped then
-      local err = values.decode(step.error)
-      -- A deploy may have added the command that was missing when the step was registered.
-      if
-        compensations.is_unserved(world.state, step) and world.ctx.has(step.name) == "command"
-      then
-        calls.drop(world, calls.key(run, step))
-        step.options, step.calling = nil, nil
-      end
-      if not step.done and not step.options then
-        err = select(2, world.ctx.try(step.name, values.decode(step.input)))
-        step.done = true
-      elseif not step.done and not step.calling then
-        calls.add(world, run, step, step.input, values.decode(step.options))
-        step.calling = true
-      end
+    if step.kind == "compensation" and (runs_all or step.urgent) and not step.dropped then
+      local err = compensations.run(world, run, step)
       if err then
-        step.done, step.calling, step.error = nil, nil, nil
+        local message = ("%s failed: %s"):format(history.title(step), err.message or err.code)
+        return false, { message = message, traceback = err.traceback }
       end
-      if not step.done then
-        M.save(run, steps)
-        if compensations.is_unserved(world.state, step) then
-          world.ctx.after(M.UNSERVED_MS, "suspend_unserved", { run.id, step.place })
-        end
-        if not err then return run end
-        return M.suspend(world, run, {
-          traceback = err.traceback,
-          message = ("%s failed: %s"):format(history.title(step), err.message or err.code),
-        })
+      if compensations.is_unserved(world.state, step) then
+        world.ctx.after(M.UNSERVED_MS, "suspend_unserved", { run.id, step.place })
       end
+      if not step.done then return false end
     end
   end
-  return finish(
-    world,
-    run,
-    steps,
-    run.cancel and run.error == CANCELLED and "cancelled" or "failed"
-  )
+  return true
 end
 
--- Applies the next event and replays the workflow. Returns the pass, or raises the pass's bug.
+-- Continues a workflow that has failed or was cancelled. If a compensation fails, those that ran
+-- before it remain completed.
+local function compensate(world, run, steps)
+  run = move(world.state, run, "compensating")
+  apply_all_events(world, run, steps)
+  local is_complete, bug = run_compensations(world, run, steps)
+  if is_complete then
+    local is_cancelled = run.cancel and run.error == CANCELLED
+    return finish(world, run, steps, is_cancelled and "cancelled" or "failed")
+  end
+  M.save(run, steps)
+  return bug and M.suspend(world, run, bug) or run
+end
+
+-- Applies the next event and replays the workflow. Returns the pass, or raises the pass's bug. A
+-- declared compensation whose command would reject it is a bug now, long before it is needed.
 local function replay_event(world, run, steps)
-  if steps[1] then apply_event(world, run.id, steps) end
+  local known = #steps
+  if known > 0 then apply_event(world, run, steps) end
   world.replayed = world.replayed + M.size(run)
   local pass = replay.run(world, run, steps)
   if pass.bug then error(pass.bug) end
+  for i = known + 1, #steps do
+    local is_declared = steps[i].kind == "compensation" and history.is_detached(steps[i])
+    local why = is_declared and not run.cancel and compensations.objection_to(world, steps[i])
+    if why then error { message = why } end
+  end
   if run.version ~= pass.version then run.version = pass.version end
   return pass
-end
-
--- Ends a child whose function has returned. It keeps its compensations, and a branch that was
--- cancelled may have unreached ones. After a large replay, the search gets a wake-up of its own.
-local function finish_child(world, run, steps)
-  run.looks_ahead = true
-  M.save(run, steps)
-  if is_search_deferred(world, run) then return M.wake_later(world, run) end
-  world.replayed = world.replayed + M.size(run)
-  look_ahead(world, run, steps)
-  return finish(world, run, steps, "done")
 end
 
 local function advance(world, run)
   moonclave.as_app() -- A step must not depend on whose command has woken the workflow.
   local steps, cancel = history.decode(run.steps), run.cancel
-  if run.looks_ahead and not run.error then return finish_child(world, run, steps) end
   if run.error then
-    local may_change = run.accepted or compensations.has_unserved(world.state, steps)
-    if may_change and not run.looks_ahead then
+    if run.accepted or compensations.has_unserved(world.state, steps) then
       steps = correct_compensations(world, run, steps)
     end
-    return compensation(world, run, steps)
+    return compensate(world, run, steps)
   end
   local was_suspended = run.status == "suspended"
   run = move(world.state, run, "running")
   local goes_on = not cancel or replay.drop(world, run, steps, "", cancel == "force")
   local pass = goes_on and replay_event(world, run, steps) or {}
-  if pass.restart and not run.cancel then
+  if pass.ended and not pass.error then
+    compensations.settle_child(world.state, run, steps, pass.result)
+  end
+  -- A step of this pass may have cancelled the workflow too.
+  local is_cancelled = (pass.ended or pass.restart) and run.cancel
+    or cancel and not replay.drop(world, run, steps, "")
+  if pass.error or is_cancelled then
+    run.error = pass.error or CANCELLED
+    return compensate(world, run, steps)
+  end
+  local may_end, bug = run_compensations(world, run, steps)
+  if may_end and pass.restart then
     run = M.begin_again(world, run, pass.restart.input)
     M.save(run, pass.restart.steps)
     return M.wake_later(world, run)
   end
-  if pass.ended and not pass.error then
+  if may_end and pass.ended then
     run.result = pass.result
-    if run.parent and history.has_decided(steps) then return finish_child(world, run, steps) end
     return finish(world, run, steps, "done")
-  end
-  if pass.ended or pass.restart or cancel and not replay.drop(world, run, steps, "") then
-    run.error, run.looks_ahead = pass.error or CANCELLED, cancel ~= "force" or nil
-    return compensation(world, run, steps)
   end
   local unfit = was_suspended and not cancel and compensations.objection(world, steps)
   if unfit then error { message = unfit } end
   M.save(run, steps)
+  if bug then return M.suspend(world, run, bug) end
   return next_event(world.state, run.id, history.index(steps)) and M.wake_later(world, run)
     or run
 end
@@ -531,7 +479,7 @@ function M.wake_now(world, run)
     moonclave.limited(world.options.instructions_max, advance, as_bug, world, run)
   state.busy = nil
   if fine then
-    if outcome.accepted and not outcome.looks_ahead then outcome.accepted = nil end
+    if outcome.accepted then outcome.accepted = nil end
     return outcome
   end
   if type(outcome) == "string" then outcome = { message = M.TOO_LONG, detail = outcome } end

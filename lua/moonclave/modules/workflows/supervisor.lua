@@ -42,6 +42,7 @@ local function start_child(world, group_key, group, item)
     round = 1,
     started = world.ctx.time,
     input = input ~= "null" and input or nil,
+    first_input = group.compensation and input,
     parent = group.parent,
     depth = group.depth,
     group = group_key,
@@ -100,7 +101,7 @@ end
 local function outcome_of(group)
   local event = { place = group.place, error = group.error }
   if group.error then return event end
-  if group.done < group.total then
+  if group.cancel then
     event.dropped = true
   elseif group.is_map then
     local results = {}
@@ -128,16 +129,16 @@ function timers.supervise(world, group_key)
   else
     has_more = start(world, group_key, group)
   end
+  if group.fate == "compensate" then has_more = compensate(world, group) or has_more end
   if not group.settled and not next(group.open) and not has_more then
     runs.post(world.state, group.parent, outcome_of(group))
     group.settled, group.results, group.inputs = true, nil, nil
     notify_parent(world, group)
   end
-  if group.fate == "compensate" then has_more = compensate(world, group) or has_more end
   if group.fate == "release" then has_more = release(world, group) or has_more end
   if has_more then return children.schedule(world, group_key, group) end
   if not group.settled or next(group.open) or next(group.held) then return end
-  if group.fate == "compensate" then notify_parent(world, group) end
+  if group.blocks then notify_parent(world, group) end
   world.state.groups[group_key] = nil
 end
 

@@ -14,26 +14,28 @@ function fsm.commands.add(state, change)
   state.taken[change.id] = (state.taken[change.id] or 0) + change.by
 end
 
+function fsm.commands.subtract(state, step)
+  state.taken[step.input.id] = state.taken[step.input.id] - step.input.by
+end
+
 local function follow(flow, plan)
-  local kind, parts = plan.kind, {}
+  local kind, parts, root = plan.kind, {}, flow.id:match "^[^/]+"
   for i, part in ipairs(plan.parts or {}) do
     parts[i] = function() return follow(flow, part) end
   end
   if kind == "take" then
-    local root = flow.id:match "^[^/]+"
     flow:command("add", { id = root, by = 1 })
     flow:add_compensation("add", { id = root, by = -1 })
   elseif kind == "take_slowly" then
-    flow:command("add", { id = flow.id, by = 1 })
+    flow:command("add", { id = root, by = 1 }, { compensation = "subtract" })
     flow:sleep(plan.number)
-    flow:add_compensation("add", { id = flow.id, by = -1 })
   elseif kind == "call" then
     flow:call(
       "work",
       plan.number,
-      { group = "g" .. plan.number % 3, attempts = plan.number % 4 + 1 }
+      { group = "g" .. plan.number % 3, attempts = plan.number % 4 + 1, compensation = "tidy" }
     )
-    flow:add_compensation("tidy", flow:random(9))
+    flow:random(9)
   elseif kind == "sleep" then
     flow:sleep(plan.number)
   elseif kind == "wait" then
@@ -43,7 +45,7 @@ local function follow(flow, plan)
   elseif kind == "child" then
     flow:child("mixed", plan.parts[1])
   elseif kind == "map" then
-    flow:map("mixed", plan.parts, { concurrency = 2 })
+    flow:map("mixed", plan.parts, { concurrency = 2, compensation = "tidy" })
   elseif kind == "caught" then
     pcall(parts[1])
   elseif kind == "each" then

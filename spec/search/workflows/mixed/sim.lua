@@ -2,6 +2,9 @@ local LEAVES =
   { "take", "take", "take_slowly", "call", "call", "call", "sleep", "wait", "fail" }
 local GROUPS = { "each", "each", "all", "first", "caught", "child", "map" }
 
+-- The keys of the calls that have had an effect, by workflow, and the set of those compensated.
+local worked, tidied = {}, {}
+
 local function plan(random, depth)
   if depth == 0 or random(5) == 1 then
     return { kind = random:choice(LEAVES), number = random(200) }
@@ -21,10 +24,18 @@ return {
       start = { mixed = function(random) return plan(random, 3) end },
       signals = { go = function() return true end },
       actions = {
-        tidy = function() end,
-        work = function(number) return assert(number % 7 > 0, { code = "no" }) end,
+        tidy = function(step) tidied[step.key or "child"] = true end,
+        work = function(number, call)
+          assert(number % 7 > 0, { code = "no" })
+          worked[call.id] = worked[call.id] or {}
+          table.insert(worked[call.id], call.key)
+          return true
+        end,
       },
       ended = function(workflow, state)
+        for _, call_key in ipairs(workflow.status ~= "done" and worked[workflow.id] or {}) do
+          if not tidied[call_key] then return false, "a call was not compensated" end
+        end
         return workflow.status == "done" or (state.taken[workflow.id] or 0) == 0,
           "some steps were not compensated"
       end,
