@@ -37,7 +37,7 @@ end
 function fsm.commands.notify(_, args, ctx)
   -- A receiver that is gone for good must not fill the state with dead letters.
   if deliveries.counts().dead > DEAD_LETTERS_MAX then
-    assert(deliveries.discard { id = deliveries.dead()[1].id })
+    assert(deliveries.delete { id = deliveries.dead({ limit = 1 }).jobs[1].id })
   end
   -- Groups take turns, so the jobs of a slow receiver do not queue up ahead of the others.
   return deliveries.push {

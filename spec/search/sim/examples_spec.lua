@@ -42,7 +42,7 @@ local MISTAKES = {
   },
   {
     "queue",
-    "leaves a revived job dead",
+    "leaves a retried job dead",
     "    state.dead[id] = nil\n",
     "",
     "accounted",

@@ -8,11 +8,11 @@ describe("the health of a queue", function()
     local job = c:command "jobs.take"
     return c:command(
       "jobs.fail",
-      { id = job.id, attempt = job.attempt, reason = "no such inbox" }
+      { id = job.id, attempt = job.attempt, failure = "no such inbox" }
     )
   end
 
-  it("names dead letters, until they are revived or discarded", function()
+  it("names dead letters, until they are retried or deleted", function()
     local c <close> = problems.start(QUEUE)
     local ids = {}
     for i = 1, 2 do
@@ -21,10 +21,10 @@ describe("the health of a queue", function()
     end
     local all, first = problems.of(c)
     assert.equal("jobs.dead_letters 2", all)
-    assert.matches("jobs.revive", first.text)
+    assert.matches("jobs.retry", first.text)
     assert.equal(("%d, %d. %d: no such inbox"):format(ids[1], ids[2], ids[1]), first.detail)
-    assert(c:command("jobs.revive", { id = ids[1] }))
-    assert(c:command("jobs.discard", { id = ids[2] }))
+    assert(c:command("jobs.retry", { id = ids[1] }))
+    assert(c:command("jobs.delete", { id = ids[2] }))
     assert.equal("", (problems.of(c)))
   end)
 
@@ -39,7 +39,7 @@ describe("the health of a queue", function()
     fail_next(c)
     c:run(35)
     assert.equal("jobs.failing 1", (problems.of(c)))
-    assert(c:command("jobs.discard", { id = id }))
+    assert(c:command("jobs.delete", { id = id }))
     assert.equal("", (problems.of(c)))
   end)
 

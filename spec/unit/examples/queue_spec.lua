@@ -20,7 +20,7 @@ describe("a queue", function()
     end
     app:must("jobs.work", { answers = answers })
     assert.equal(49, app:query "jobs.counts".done)
-    assert.same(body, app:query "jobs.dead"[1].body)
+    assert.same(body, app:query "jobs.dead".jobs[1].body)
   end)
 
   it(
@@ -29,6 +29,20 @@ describe("a queue", function()
       assert.equal("bad_request", queue("{}"):rejection("jobs.work", { actions = { "send" } }))
     end
   )
+
+  it("lists its dead letters in pages", function()
+    local app, ids = queue "{ attempts = 1 }", {}
+    for i = 1, 3 do
+      ids[i] = app:must("jobs.push", { body = i })
+      app:must("jobs.fail", { id = app:must "jobs.take".id, attempt = 1, failure = "no ink" })
+    end
+    local page = app:query("jobs.dead", { limit = 2 })
+    assert.same({ 2, ids[2] }, { #page.jobs, page.after })
+    assert.same(
+      { jobs = { { id = ids[3], body = 3, failure = "no ink" } } },
+      app:query("jobs.dead", { limit = 1, after = page.after })
+    )
+  end)
 
   it("without an action accepts only bodies that the command work can return", function()
     local app, body = queue "{}", {}

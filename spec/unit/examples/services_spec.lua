@@ -153,10 +153,16 @@ describe("the queue example", function()
       assert.equal("bad_request", rejection(c:command("queue.end_lease", tostring(id))))
       assert.equal("delayed", c:command("queue.fail", { id = id, attempt = 2 }))
       comes_after(20, 5, 3)
-      assert.equal("dead", c:command("queue.fail", { id = id, attempt = 3, reason = "no ink" }))
+      assert.equal(
+        "dead",
+        c:command("queue.fail", { id = id, attempt = 3, failure = "no ink" })
+      )
       c:run(100)
-      assert.same({ { id = id, body = "x", reason = "no ink" } }, c:query("queue.dead", {}))
-      assert(c:command("queue.revive", { id = id }))
+      assert.same(
+        { { id = id, body = "x", failure = "no ink" } },
+        c:query("queue.dead", {}).jobs
+      )
+      assert(c:command("queue.retry", { id = id }))
       assert(c:command("queue.ack", { id = id, attempt = c:command("queue.take", {}).attempt }))
       assert.same({ pushed = 1, ready = 0, dead = 0, done = 1 }, c:query("queue.counts", {}))
     end
@@ -179,19 +185,19 @@ describe("the queue example", function()
     assert.same({ pushed = 1, ready = 0, dead = 0, done = 1 }, c:query("queue.counts", {}))
   end)
 
-  it("discards a dead letter", function()
+  it("deletes a dead letter", function()
     local c <close> = sim.cluster { app = "examples/queue" }
     local id = c:command("queue.push", { attempts = 1 })
-    assert.equal("not_found", rejection(c:command("queue.discard", { id = id + 1 })))
+    assert.equal("not_found", rejection(c:command("queue.delete", { id = id + 1 })))
     assert.equal(
       "dead",
       c:command("queue.fail", { id = id, attempt = c:command("queue.take", {}).attempt })
     )
-    assert(c:command("queue.discard", { id = id }))
+    assert(c:command("queue.delete", { id = id }))
     assert.same({ pushed = 1, ready = 0, dead = 0, done = 1 }, c:query("queue.counts", {}))
   end)
 
-  it("discards a job that is taken, ready or delayed, together with its timer", function()
+  it("deletes a job that is taken, ready or delayed, together with its timer", function()
     local c <close> = sim.cluster { app = "examples/queue" }
     local ids = {}
     for i, delay_ms in ipairs { 0, 0, 60000 } do
@@ -199,7 +205,7 @@ describe("the queue example", function()
     end
     local taken = c:command("queue.take", {})
     for _, id in ipairs(ids) do
-      assert(c:command("queue.discard", { id = id }))
+      assert(c:command("queue.delete", { id = id }))
     end
     assert.equal(
       "not_taken",
@@ -279,7 +285,7 @@ describe("the failures of jobs and schedules", function()
     assert(c:command("cron.set", { name = "a", cron = "* * * * *", command = "bug" }))
     c:run(61)
     local function check(text, options)
-      assert.matches(text, c:query("jobs.dead", {}, options)[1].reason)
+      assert.matches(text, c:query("jobs.dead", {}, options).jobs[1].failure)
       assert.matches(text, c:query("cron.schedules", {}, options).a.failure)
     end
     check("^the app has failed: an operator can see why$", { user = { id = "ann" } })

@@ -179,9 +179,9 @@ describe("a queue with the option `action`", function()
     cluster:run(42)
     assert.same({ pushed = 3, ready = 0, dead = 2, done = 1 }, cluster:query("jobs.counts", {}))
     assert.same({
-      { id = ids[2], body = "fails", reason = "no ink" },
-      { id = ids[3], body = "rejects", reason = "no_address" },
-    }, cluster:query("jobs.dead", {}))
+      { id = ids[2], body = "fails", failure = "no ink" },
+      { id = ids[3], body = "rejects", failure = "no_address" },
+    }, cluster:query("jobs.dead", {}).jobs)
     assert.equal(("<%d 1 >%d 1"):format(ids[1], ids[1]), attempts())
   end)
 
@@ -201,7 +201,7 @@ describe("a queue with the option `action`", function()
   it("stops a job that is discarded", function()
     local id = cluster:command("jobs.push", { body = FOREVER_MS })
     cluster:run(1)
-    assert(cluster:command("jobs.discard", { id = id }))
+    assert(cluster:command("jobs.delete", { id = id }))
     cluster:run(3)
     assert.equal(("<%d 1 >%d 1"):format(id, id), attempts())
     assert.same({}, cluster:state(cluster:leader()).jobs.calls)
@@ -264,7 +264,7 @@ describe("a webhook of examples/scheduler", function()
     assert.equal(5, #runs[1])
     assert.is_true(runs[1][2] - runs[1][1] >= 10)
     assert.is_table(runs[2])
-    assert.equal("not_delivered: status 429", c:query("deliveries.dead", {})[1].reason)
+    assert.equal("not_delivered: status 429", c:query("deliveries.dead", {}).jobs[1].failure)
   end)
 
   it("that always fails leaves a limited number of dead letters #extra", function()

@@ -38,7 +38,7 @@ return function(name, options, _, files)
 
   local function answered(operation)
     local result, id = operation.result, operation.arguments.id
-    if operation.name == "dead" then dead = result or dead end
+    if operation.name == "dead" and result then dead = result.jobs end
     if operation.name == "take" and result then
       taken[#taken + 1], acked_us[result.id] = result, acked_us[result.id] or false
       local invoked_us = operation.invoked_us or 0 -- `moonclave check` has no times
@@ -80,8 +80,8 @@ return function(name, options, _, files)
       release = report,
       ack = report,
       fail = report,
-      revive = dead_letter,
-      discard = any_job,
+      retry = dead_letter,
+      delete = any_job,
     },
     queries = { counts = function() return {} end, dead = function() return {} end },
     weights = {
@@ -91,8 +91,8 @@ return function(name, options, _, files)
       release = 1,
       ack = 5,
       fail = 2,
-      revive = 2,
-      discard = 1,
+      retry = 2,
+      delete = 1,
       counts = 1,
       dead = 1,
     },

@@ -7,13 +7,13 @@ local function dead_letters(state, ctx)
     ids[#ids + 1] = id
   end
   local message = "jobs have used up their attempts: %s.dead lists them. Correct the cause and use "
-    .. "%s.revive, or use %s.discard"
+    .. "%s.retry, or use %s.delete"
   return ids[1]
     and {
       code = "dead_letters",
       count = total,
       message = message:format(ctx.name, ctx.name, ctx.name),
-      detail = health.detail(ids, total, state.dead[ids[1]].reason),
+      detail = health.detail(ids, total, state.dead[ids[1]].failure),
     }
 end
 

@@ -3,7 +3,7 @@
 -- with `take` and `ack`. With the option `action`, that function of api.actions runs them.
 --
 --   state.calls[tostring(id)]  a job that is delayed, ready or taken
---   state.dead[id]             a dead letter: the job's last record, with the `reason`
+--   state.dead[id]             a dead letter: the job's last record, with the `failure`
 local calls = require "moonclave.runner.calls"
 local failures = require "moonclave.failures"
 local health = require "moonclave.queue.health"
@@ -37,17 +37,17 @@ local ARGUMENTS = {
   fail = {
     id = NUMBER,
     attempt = NUMBER,
-    reason = { type = "string", default = "failed" },
+    failure = { type = "string", default = "failed" },
     retry_after_ms = "integer",
   },
-  revive = { id = NUMBER },
-  discard = { id = NUMBER },
-  dead = { after = "integer" },
+  retry = { id = NUMBER },
+  delete = { id = NUMBER },
+  dead = { after = "integer", limit = { type = "integer", default = 50, min = 1, max = 500 } },
 }
 
 local function reject(code, message) error { code = code, message = message } end
 
-local function reason_of(ending)
+local function failure_of(ending)
   local err = values.decode(ending.error)
   if not err then return ending.failure end
   return values.cut(err.message and ("%s: %s"):format(err.code, err.message) or err.code)
@@ -56,10 +56,10 @@ end
 local function on_end(world, endings)
   local state = world.state
   for _, ending in ipairs(endings) do
-    local job, reason = ending.call, reason_of(ending)
-    if reason then
-      job.reason, job.leased, job.timer, job.is_renewed, job.downtime =
-        reason, nil, nil, nil, nil
+    local job, failure = ending.call, failure_of(ending)
+    if failure then
+      job.failure, job.leased, job.timer, job.is_renewed, job.downtime =
+        failure, nil, nil, nil, nil
       state.dead[job.id] = job
     else
       state.done = state.done + 1
@@ -75,7 +75,7 @@ local function on_late_success(state, call_key, attempt)
   return true
 end
 
--- Returns the job on which a worker reports, unless it is done or was discarded.
+-- Returns the job on which a worker reports, unless it is done or was deleted.
 local function open_job(state, id)
   local job = state.calls[tostring(id)]
   return job and not job.dropped and job or nil
@@ -92,7 +92,7 @@ local function report(world, command, answer)
 end
 
 local function check_open(state, id)
-  if not open_job(state, id) then reject("not_taken", "the job is done, dead or discarded") end
+  if not open_job(state, id) then reject("not_taken", "the job is done, dead or deleted") end
 end
 
 return function(name, given)
@@ -170,14 +170,14 @@ return function(name, given)
   -- The attempt has failed. Returns the job's new status: "delayed", "ready" or "dead".
   function M.commands.fail(state, command, ctx)
     check_open(state, command.id)
-    local answer = { failure = command.reason, retry_after_ms = command.retry_after_ms }
+    local answer = { failure = command.failure, retry_after_ms = command.retry_after_ms }
     report(worker_world(state, ctx), command, answer)
     local job = open_job(state, command.id)
     return not job and "dead" or job.ticket and "ready" or "delayed"
   end
 
   -- Gives a dead letter one more attempt.
-  function M.commands.revive(state, command, ctx)
+  function M.commands.retry(state, command, ctx)
     local id = command.id
     local dead = copy(state.dead[id]) or reject("not_found", "there is no such dead letter")
     local job = { id = id, input = dead.input, attempt = dead.attempt }
@@ -189,7 +189,7 @@ return function(name, given)
   end
 
   -- Deletes a job, whatever its status. It then counts as done.
-  function M.commands.discard(state, command, ctx)
+  function M.commands.delete(state, command, ctx)
     local id = command.id
     if not state.dead[id] and not open_job(state, id) then
       reject("not_found", "there is no such job")
@@ -209,14 +209,15 @@ return function(name, given)
     }
   end
 
-  -- The first 100 dead letters after an id.
+  -- Returns a page of dead letters as `jobs`. The answer's `after` leads to the next page.
   function M.queries.dead(state, query, ctx)
-    local list = {}
-    for id, job in range(state.dead, { after = query.after, limit = 100 }) do
-      local reason = failures.are_hidden(ctx) and failures.HIDDEN or job.reason
-      list[#list + 1] = { id = id, body = job.input, reason = reason }
+    local jobs = moonclave.array {}
+    for id, job in range(state.dead, { after = query.after }) do
+      if #jobs == query.limit then return { jobs = jobs, after = jobs[#jobs].id } end
+      local failure = failures.are_hidden(ctx) and failures.HIDDEN or job.failure
+      jobs[#jobs + 1] = { id = id, body = job.input, failure = failure }
     end
-    return list
+    return { jobs = jobs }
   end
 
   return M
