@@ -58,9 +58,9 @@ local MISTAKES = {
   { "quota", "allows one more", "used >= limit", "used > limit", "limited" },
   {
     "scheduler",
-    "still lists a removed schedule",
-    "  state.invalid[command.name] = nil",
-    "",
+    "sets no timer for a new schedule",
+    "  set_timer(name, schedule, ctx)\n  if old.time",
+    "  if old.time",
     "alive",
   },
   {

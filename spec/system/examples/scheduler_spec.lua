@@ -114,7 +114,7 @@ describe("the scheduler", function()
         }
         return select(2, machine:apply({ index = 2, time = 0 }, "s.set", schedule))
       end
-      assert.matches("no schedule may run s.remove", set("a", "s.remove").message)
+      assert.matches("no schedule may run s.delete", set("a", "s.delete").message)
       for _, how in ipairs { "works", "loops", "rejects" } do
         assert.equal(1000, set(how, "work"))
       end
@@ -126,7 +126,7 @@ describe("the scheduler", function()
         state.s.schedules.works, state.s.schedules.loops, state.s.schedules.rejects
       assert.same(
         { 2, 2, 3000, "the command has not ended", "not today" },
-        { state.runs, works.calls, loops.time, loops.failure, rejects.failure, works.failure }
+        { state.runs, works.runs, loops.time, loops.failure, rejects.failure, works.failure }
       )
       assert.same({ loops = 1000, rejects = 1000 }, state.s.failing)
       for options, why in pairs {
@@ -165,7 +165,6 @@ return fsm]]
       end
       set("half", "work", { n = 0.5 })
       set("daily", "flows.start", { id = "a", name = "report" })
-      set("mistyped", "work", { m = 1 })
       assert.matches(
         "schedule half would fail: work: the argument 'n'",
         deploy("integer", "report")
@@ -175,7 +174,6 @@ return fsm]]
         deploy("number", "summary")
       )
       assert.is_true(deploy("any", "report"))
-      assert.matches("no argument 'm'", machine:state().s.schedules.mistyped.invalid)
     end
   )
 
@@ -183,7 +181,7 @@ return fsm]]
     local folder <close> = shell.folder()
     shell.write(folder.path .. "/fsm.lua", app("{ commands = {} }")["fsm.lua"])
     local c <close> = require "moonclave.sim".cluster { app = folder.path }
-    assert.equal(200, c:request { path = "/v1/command/s.remove", json = { name = "a" } }.status)
+    assert.equal(200, c:request { path = "/v1/query/s.list" }.status)
     assert.equal(403, c:request { path = "/v1/command/s.wake", json = { name = "a" } }.status)
   end)
 

@@ -161,13 +161,24 @@ end]]
     return new(schedule)
   end
 
-  local function shown(app) return app:query "cron.schedules".a end
+  local function shown(app) return app:query("cron.get", { name = "a" }) end
 
   local function pass(app, ms, times)
     for _ = 1, times do
       app:pass(ms)
     end
   end
+
+  it("is listed in pages, without internal fields, until it is deleted", function()
+    local app = new({ cron = "@daily" }, ZONED)
+    local last = { name = "b", cron = "@daily", timezone = "UTC", command = "tick" }
+    last.due, last.runs = app:must("cron.set", last), 0
+    assert.equal("a", app:query("cron.list", { limit = 1 }).after)
+    assert.same({ schedules = { last } }, app:query("cron.list", { limit = 1, after = "a" }))
+    app:must("cron.delete", { name = "a" })
+    assert.same({ schedules = { last } }, app:query "cron.list")
+    assert.equal("not_found", app:rejection("cron.delete", { name = "a" }))
+  end)
 
   describe("after an outage", function()
     for missed, expected in pairs {
@@ -191,14 +202,14 @@ end]]
       local app = new({ cron = "* * * * * *", timezone = "Europe/Berlin" }, ZONED)
       app:pass(3650 * DAY + 7 * MINUTE)
       assert.equal("29/12:07", app:notes())
-      assert.equal(app.time // 1000 * 1000 + 1000, shown(app).time)
+      assert.equal(app.time // 1000 * 1000 + 1000, shown(app).due)
     end)
   end)
 
   it("goes on after an outage, even if its next time is 28 years away", function()
     local app = new({ cron = "* * 29 FEB */7", timezone = "Europe/Berlin" }, ZONED)
     app:pass(700 * DAY)
-    assert.same({ "29/22:59", utc "2060-02-28 23:00" }, { app:notes(), shown(app).time })
+    assert.same({ "29/22:59", utc "2060-02-28 23:00" }, { app:notes(), shown(app).due })
   end)
 
   it("goes on from the present if the clock was set back before or during a run", function()
@@ -222,7 +233,7 @@ end]]
       pass(app, 23 * HOUR, 3)
       assert.equal("ann@02/00:00 ann@03/00:00 ann@04/00:00", app:notes())
       assert.equal("done", app:get "report-2030-06-04T00:00:00Z".status)
-      assert.same({ 3 }, { shown(app).calls, shown(app).failure })
+      assert.same({ 3 }, { shown(app).runs, shown(app).failure })
     end)
 
     it("waits for the previous workflow, and then runs for its latest time", function()
@@ -230,7 +241,7 @@ end]]
       pass(app, HOUR, 4)
       assert.same(
         { "01/13:00", true, utc "2030-06-01 14:00" },
-        { app:notes(), shown(app).waiting, shown(app).time }
+        { app:notes(), shown(app).waiting, shown(app).due }
       )
       assert.same({ a = utc "2030-06-01 14:00" }, app.machine:state().cron.waiting)
       app:signal("a-2030-06-01T13:00:00Z", "go")
@@ -245,7 +256,7 @@ end]]
       for _, notes in ipairs { "01/13:00", "01/13:00 01/14:00", "01/13:00 01/14:00 01/15:00" } do
         app:pass(MINUTE)
         assert.equal(notes, app:notes())
-        app:signal(shown(app).workflow.id, "go")
+        app:signal(shown(app).workflow, "go")
       end
     end)
 
@@ -306,6 +317,8 @@ end]]
       [{ overlap = "allow" }] = "only a schedule that starts a workflow",
       [{ missed = "none" }] = "missed",
       [{ command = "flows.start" }] = "with arguments such as",
+      [{ command = "flows.start", arguments = { name = "mian" } }] = "no workflow mian",
+      [{ command = "flows.start", arguments = { name = "main", m = 1 } }] = "no argument 'm'",
       [start "text"] = "table of named fields",
       [start { 1 }] = "table of named fields",
       [start { due = 1 }] = "without `due`",
@@ -341,7 +354,7 @@ end]]
 
     it("moves when its zone is changed", function()
       local app = in_tokyo "0 9 * * *"
-      assert.equal(utc "2030-06-02 00:00", shown(app).time)
+      assert.equal(utc "2030-06-02 00:00", shown(app).due)
       local schedule = { name = "a", cron = "0 9 * * *", command = "tick", timezone = "UTC" }
       assert.equal(utc "2030-06-02 09:00", app:must("cron.set", schedule))
     end)
@@ -350,7 +363,7 @@ end]]
       local daily, hourly = in_tokyo "0 9 * * *", in_tokyo "@hourly"
       assert(deploy(daily, "7:30"))
       assert(deploy(hourly, "7:30"))
-      assert.equal(utc "2030-06-01 12:30", shown(hourly).time)
+      assert.equal(utc "2030-06-01 12:30", shown(hourly).due)
       daily:pass(13 * HOUR)
       assert.equal("", daily:notes())
       daily:pass(HOUR)
@@ -360,7 +373,7 @@ end]]
     it("runs at once if new rules move its time into the past", function()
       local app = in_tokyo "30 21 * * *"
       assert(deploy(app, "10"))
-      assert.same({ "01/11:30", utc "2030-06-02 11:30" }, { app:notes(), shown(app).time })
+      assert.same({ "01/11:30", utc "2030-06-02 11:30" }, { app:notes(), shown(app).due })
     end)
 
     it("does not run again if new rules move its last time into the future", function()
@@ -368,7 +381,7 @@ end]]
       app:pass(40 * MINUTE)
       assert(deploy(app, "8"))
       app:pass(2 * HOUR)
-      assert.same({ "01/12:30", utc "2030-06-02 13:30" }, { app:notes(), shown(app).time })
+      assert.same({ "01/12:30", utc "2030-06-02 13:30" }, { app:notes(), shown(app).due })
     end)
 
     it("makes a deploy fail that lacks its zone, or all zones", function()

@@ -286,7 +286,7 @@ describe("the failures of jobs and schedules", function()
     c:run(61)
     local function check(text, options)
       assert.matches(text, c:query("jobs.dead", {}, options).jobs[1].failure)
-      assert.matches(text, c:query("cron.schedules", {}, options).a.failure)
+      assert.matches(text, c:query("cron.list", {}, options).schedules[1].failure)
     end
     check("^the app has failed: an operator can see why$", { user = { id = "ann" } })
     check("^the app has failed: an operator can see why$", { caller = { role = "anonymous" } })

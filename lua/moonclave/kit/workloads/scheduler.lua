@@ -5,10 +5,10 @@ local function alive(state)
   for name, schedule in pairs(state.schedules) do
     if not schedule.timer then return false, name .. " has no timer" end
   end
-  for _, index in ipairs { "failing", "waiting", "invalid" } do
+  for _, index in ipairs { "failing", "waiting" } do
     for name in pairs(state[index]) do
       if not state.schedules[name] then
-        return false, ("%s was removed, but is listed as %s"):format(name, index)
+        return false, ("%s was deleted, but is listed as %s"):format(name, index)
       end
     end
   end
@@ -27,8 +27,8 @@ return function(_, options)
   end
 
   return {
-    commands = { set = set, remove = function(random) return { name = random:key() } end },
-    queries = { schedules = function() return {} end },
+    commands = { set = set, delete = function(random) return { name = random:key() } end },
+    queries = { list = function() return {} end },
     weights = { set = 3 },
     invariants = { alive = alive },
   }

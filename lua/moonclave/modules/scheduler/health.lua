@@ -1,4 +1,4 @@
--- The scheduler's health function: schedules that fail, will fail or are late. It reads the indexes
+-- The scheduler's health function: schedules that fail or are late. It reads the indexes
 -- in the state (init.lua), so that it need not walk over all schedules.
 --
 -- A schedule can also be late because all timers are. The node reports that itself.
@@ -28,29 +28,13 @@ local function failing(state, ctx)
     local has_ended = state.schedules[name].failure ~= "the command has not ended"
     return has_ended or ctx.time - since_ms >= LATE_MS
   end)
-  local message = "the last run of a schedule has failed: %s.schedules shows why. Correct the "
-    .. "cause, or remove the schedule"
+  local message = "the last run of a schedule has failed: %s.get shows why. Correct the "
+    .. "cause, or delete the schedule"
   return {
     code = "schedule_failed",
     count = total,
     message = message:format(ctx.name),
     detail = names[1] and health.detail(names, total, state.schedules[names[1]].failure),
-  }
-end
-
--- Once such a schedule has run, it is reported as failed instead.
-local function invalid(state, ctx)
-  local names, total = select_from(
-    state.invalid,
-    function(name) return not state.failing[name] end
-  )
-  return {
-    code = "schedule_invalid",
-    count = total,
-    message = ("the next run of a schedule will fail: correct its arguments with %s.set"):format(
-      ctx.name
-    ),
-    detail = names[1] and health.detail(names, total, state.schedules[names[1]].invalid),
   }
 end
 
@@ -74,6 +58,4 @@ local function late(state, ctx)
   }
 end
 
-return function(state, ctx)
-  return { failing(state, ctx), invalid(state, ctx), late(state, ctx) }
-end
+return function(state, ctx) return { failing(state, ctx), late(state, ctx) } end

@@ -11,10 +11,10 @@ local commands, queries = {}, {}
 -- scheduler would be deployed with the rules of all zones.
 local TIMEZONES_OPTION = ("timezones = require %q"):format [[moonclave.timezones]]
 
--- Three indexes let a health check find schedules in trouble without a walk over all. `failing` and
+-- Two indexes let a health check find schedules in trouble without a walk over all. `failing` and
 -- `waiting` map a name to the time since which its runs have failed, or have waited for an earlier
--- run. `invalid` has the names of the schedules whose command does not accept their arguments.
-local function init() return { schedules = {}, failing = {}, waiting = {}, invalid = {} } end
+-- run.
+local function init() return { schedules = {}, failing = {}, waiting = {} } end
 
 local TEXT = { type = "string", required = true }
 local ARGUMENTS = {
@@ -27,7 +27,9 @@ local ARGUMENTS = {
     missed = { type = "string", one_of = { "latest", "all", "skip" } },
     overlap = { type = "string", one_of = { "wait", "allow", "replace" } },
   },
-  remove = { name = TEXT },
+  delete = { name = TEXT },
+  get = { name = TEXT },
+  list = { after = "string", limit = { type = "integer", default = 50, min = 1, max = 500 } },
 }
 
 local function reject(message) error { code = "bad_request", message = message } end
@@ -45,7 +47,7 @@ local function objection_to(name, schedule, ctx)
   if workflows.module_of(schedule.command, ctx) then
     local objection = workflows.objection_to(arguments)
     if objection then return objection end
-    arguments = workflows.arguments_of(name, schedule, schedule.time)
+    arguments = workflows.arguments_of(name, schedule, ctx.time)
   end
   return select(2, ctx.check(schedule.command, arguments))
 end
@@ -68,7 +70,7 @@ local function record(state, name, failure, ctx)
   local schedule = state.schedules[name]
   schedule.failure = failure
   state.failing[name] = failure and (state.failing[name] or ctx.time)
-  if not failure then schedule.calls = schedule.calls + 1 end
+  if not failure then schedule.runs = schedule.runs + 1 end
 end
 
 -- Notes that a schedule leaves out its times from `first` until before its next time.
@@ -83,14 +85,16 @@ local function note_skipped(name, schedule, first)
   )
 end
 
--- Removes a schedule. Returns whether there was one.
-function commands.remove(state, command, ctx)
-  local schedule = state.schedules[command.name]
-  if not schedule then return false end
-  ctx.cancel(schedule.timer)
+local function find(state, name)
+  return state.schedules[name]
+    or error { code = "not_found", message = "there is no schedule " .. name }
+end
+
+-- Deletes a schedule. A workflow that it has started continues.
+function commands.delete(state, command, ctx)
+  ctx.cancel(find(state, command.name).timer)
   state.schedules[command.name] = nil
   state.failing[command.name], state.waiting[command.name] = nil, nil
-  state.invalid[command.name] = nil
   return true
 end
 
@@ -102,13 +106,13 @@ local function replace(state, command, ctx)
   local schedule = {
     cron = command.cron,
     timezone = command.timezone,
-    calls = 0,
+    runs = 0,
     workflow = copy(old.workflow),
   }
   times.set_after(schedule, ctx.time, ctx)
   if old.time and old.time <= ctx.time then note_skipped(name, schedule, old.time) end
   set_timer(name, schedule, ctx)
-  commands.remove(state, command, ctx)
+  if old.time then commands.delete(state, command, ctx) end
   state.schedules[name] = schedule
   return schedule
 end
@@ -128,7 +132,7 @@ function commands.set(state, command, ctx)
     reject "only a schedule that starts a workflow has `overlap`: other runs never overlap"
   end
   local objection = objection_to_zone(command.timezone, ctx)
-    or starts_workflow and workflows.objection_to(command.arguments)
+    or objection_to(command.name, command, ctx)
   if objection then reject(objection) end
   local schedule = state.schedules[command.name]
   if not schedule or schedule.cron ~= command.cron or schedule.timezone ~= command.timezone then
@@ -136,8 +140,6 @@ function commands.set(state, command, ctx)
   end
   schedule.command, schedule.arguments = command.command, command.arguments
   schedule.missed, schedule.overlap = command.missed, command.overlap
-  schedule.invalid = objection_to(command.name, schedule, ctx)
-  state.invalid[command.name] = schedule.invalid and true
   return schedule.time
 end
 
@@ -185,14 +187,37 @@ function commands.run(state, command, ctx)
   if err then log(("the schedule %s has failed: %s"):format(command.name, schedule.failure)) end
 end
 
--- All schedules, by name.
-function queries.schedules(state, _, ctx)
-  if count(state.failing) == 0 or not failures.are_hidden(ctx) then return state.schedules end
-  local shown = copy(state.schedules)
-  for name in pairs(state.failing) do
-    shown[name].failure = failures.HIDDEN
+-- Returns a schedule as clients see it.
+local function show(name, schedule, ctx)
+  return {
+    name = name,
+    cron = schedule.cron,
+    timezone = schedule.timezone,
+    command = schedule.command,
+    arguments = schedule.arguments,
+    missed = schedule.missed,
+    overlap = schedule.overlap,
+    due = schedule.time,
+    runs = schedule.runs,
+    failure = schedule.failure and failures.are_hidden(ctx) and failures.HIDDEN
+      or schedule.failure,
+    skipped = schedule.skipped,
+    waiting = schedule.waiting,
+    workflow = schedule.workflow and schedule.workflow.id,
+  }
+end
+
+-- Returns a schedule, with the time at which its next run is `due`.
+function queries.get(state, query, ctx) return show(query.name, find(state, query.name), ctx) end
+
+-- Returns a page of `schedules`, sorted by name. The answer's `after` leads to the next page.
+function queries.list(state, query, ctx)
+  local page = moonclave.array {}
+  for name, schedule in range(state.schedules, { after = query.after }) do
+    if #page == query.limit then return { schedules = page, after = page[#page].name } end
+    page[#page + 1] = show(name, schedule, ctx)
   end
-  return shown
+  return { schedules = page }
 end
 
 -- Rejects a version of the app under which a schedule could no longer run, and moves the schedules
@@ -211,7 +236,7 @@ local function on_deploy(state, ctx)
   for name, schedule in pairs(state.schedules) do
     if not is_allowed(ctx.options, schedule.command) then
       reject(
-        ("the options of %s no longer allow the schedule %s: remove it first"):format(
+        ("the options of %s no longer allow the schedule %s: delete it first"):format(
           ctx.name,
           name
         )
@@ -223,12 +248,10 @@ local function on_deploy(state, ctx)
       ctx.cancel(schedule.timer)
       set_timer(name, schedule, ctx)
     end
-    -- A schedule that has never been valid must not hold up a deploy.
     local objection = objection_to(name, schedule, ctx)
-    if objection and not schedule.invalid then
-      reject(("the schedule %s would fail: %s: remove it first"):format(name, objection))
+    if objection then
+      reject(("the schedule %s would fail: %s: delete it first"):format(name, objection))
     end
-    schedule.invalid, state.invalid[name] = objection, objection and true
   end
 end
 
