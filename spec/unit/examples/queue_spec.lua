@@ -23,12 +23,15 @@ describe("a queue", function()
     assert.same(body, app:query "jobs.dead".jobs[1].body)
   end)
 
-  it(
-    "rejects a worker that asks for an action other than job",
-    function()
-      assert.equal("bad_request", queue("{}"):rejection("jobs.work", { actions = { "send" } }))
-    end
-  )
+  it("rejects a worker that asks for an action other than job", function()
+    assert.equal("bad_request", queue("{}"):rejection("jobs.work", { actions = { "send" } }))
+    local _, err = queue("{}"):query("jobs.ready", { actions = { "send" } })
+    assert.equal("bad_request", err.code)
+  end)
+
+  it("rejects the option per_ms without a rate", function()
+    assert.error_matches(function() queue "{ per_ms = 5 }" end, "without the option rate")
+  end)
 
   it("lists its dead letters in pages", function()
     local app, ids = queue "{ attempts = 1 }", {}

@@ -124,6 +124,7 @@ return function(name, given)
   -- A worker that asked for any other action would wait for ever.
   M.arguments.work = copy(M.arguments.work)
   M.arguments.work.actions.items = { type = "string", one_of = { ACTION } }
+  M.arguments.ready = { actions = M.arguments.work.actions }
 
   function M.on_deploy(state, ctx) calls.apply_limits(world(state, ctx)) end
 

@@ -77,7 +77,11 @@ end
 ---Like M.complete, for the options of an action. A module may have its own `defaults`, and the
 ---kinds of `more` options.
 function M.complete_action(place, given, defaults, more)
-  return M.complete(place, given, M.merged(ACTION, more), M.merged(DEFAULTS, defaults))
+  local all = M.complete(place, given, M.merged(ACTION, more), M.merged(DEFAULTS, defaults))
+  if given.per_ms and not all.rate then
+    error(place .. ": the option per_ms has no effect without the option rate", 0)
+  end
+  return all
 end
 
 ---Returns the options of an action. options.actions has results of M.complete_action by name.
