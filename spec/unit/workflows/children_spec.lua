@@ -76,7 +76,7 @@ describe("flow:child", function()
     )
     answer(app, call, { result = false })
     answer(app, app:take "work"[1], {})
-    assert.same({ { false, true }, 2 }, { app:get "w".result, app:get "w".children })
+    assert.same({ { false, true }, 2 }, { app:get "w".result, app:get "w".child_count })
     local page = app:query("flows.list", { parent = "w", limit = 1 })
     assert.equal(call.id, page.workflows[1].id)
     assert.equal(1, #app:query("flows.list", { parent = "w", after = page.after }).workflows)
@@ -357,7 +357,7 @@ describe("flow:map", function()
     local run = app:get "w"
     assert.same(
       { "failed", "no", calls[3].id, 4, "compensation-b compensation-a" },
-      { run.status, run.error.code, run.error.child, run.children, app:notes() }
+      { run.status, run.error.code, run.error.child, run.child_count, app:notes() }
     )
     app:assert_no_calls()
   end)
@@ -454,7 +454,7 @@ describe("flow:map", function()
       function flows.define.main(flow)
         flow:map("large", { 1, 2, 3, 4, 5, 6, 7 }, { concurrency = 1 })
       end]])
-    assert.same({ "too_large", 5 }, { app:get "w".error.code, app:get "w".children })
+    assert.same({ "too_large", 5 }, { app:get "w".error.code, app:get "w".child_count })
   end)
 
   it(

@@ -198,9 +198,9 @@ return fsm]]
   end)
 
   it(
-    "stays within migrate_steps_max if that is 2,000 times check_max, as by default",
+    "stays within migrate_steps_max if that is 2,000 times deploy_check_max, as by default",
     function()
-      local source, options = main "flow:sleep(1000)", "{ check_max = 500 }"
+      local source, options = main "flow:sleep(1000)", "{ deploy_check_max = 500 }"
       local app = apps.new(source, options, { migrate_steps_max = 2000 * 500 })
       for i = 1, 500 do
         app:start("w" .. i, { ("a"):rep(30):byte(1, -1) })
@@ -210,18 +210,18 @@ return fsm]]
   )
 
   it(
-    "checks only a sample beyond check_max, and an unchecked workflow that differs is suspended",
+    "checks only a sample beyond deploy_check_max, and later suspends a workflow that differs",
     function()
       local source = main 'if input == "odd" then flow:wait "a" else flow:wait "b" end'
       local app = apps.new(source)
       for i = 1, 9 do
         app:start("w" .. i, i == 9 and "odd")
       end
-      assert(app:deploy(source:gsub('"b"', '"c"'), "{ check_max = 2 }"))
+      assert(app:deploy(source:gsub('"b"', '"c"'), "{ deploy_check_max = 2 }"))
       assert.equal(2, app:query "flows.counts".suspended)
       assert(app:deploy(source))
       app.machine:logged()
-      assert(app:deploy(source:gsub('"a"', '"c"'), "{ check_max = 2 }"))
+      assert(app:deploy(source:gsub('"a"', '"c"'), "{ deploy_check_max = 2 }"))
       assert.matches("7 open workflows were not replayed", app.machine:logged())
       assert.equal("suspended", app:signal("w9", "a").status)
       assert(app:deploy(source))

@@ -94,7 +94,7 @@ describe("a workflow", function()
       [[
       function flows.define.main() return 7 end
       function fsm.commands.forget(_, run) assert(flows.delete { id = run.id }) end]],
-      '{ ended = "forget" }'
+      '{ on_end = "forget" }'
     )
     assert.equal(7, app:start("w").result)
     assert.equal(0, app:query "flows.counts".done)
@@ -128,7 +128,7 @@ describe("a workflow", function()
           assert(flows.signal { id = "w", name = "child", value = ended.result .. ended.steps[1].kind })
         end
       end]],
-      '{ ended = "report" }'
+      '{ on_end = "report" }'
     )
     app:start "w"
     app:pass()
@@ -337,7 +337,7 @@ describe("a workflow's signals", function()
       end
       function flows.define.child() end
       function fsm.commands.report(_, run) flows.signal { id = "w", name = "ended" } end]],
-        '{ ended = "report" }'
+        '{ on_end = "report" }'
       )
       app:start "w"
       for _ = 1, 50 do
@@ -403,6 +403,13 @@ describe("branches", function()
       app:answer(call, { result = 10 * i })
     end
     assert.same({ 21, 32, 13 }, app:get "w".result)
+  end)
+
+  it("of flow:all that return nothing leave no gaps in the list of results", function()
+    local app = main [[
+      local results = flow:all { function() end, function() return false end, function() end }
+      return { #results, results[1] == null, results[2] }]]
+    assert.same({ 3, true, false }, app:start "w".result)
   end)
 
   it("of flow:all accept hundreds of results in one command", function()

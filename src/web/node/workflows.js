@@ -80,8 +80,8 @@ function stepRow(step, wait) {
 }
 
 function childrenCard(run, children) {
-  return h("div.card", {}, h("div.head", {}, h("h2", {}, "Children"), children.length < run.children &&
-    h("small", {}, `${children.length} of ${number(run.children)}, beginning with those that have not succeeded.`)),
+  return h("div.card", {}, h("div.head", {}, h("h2", {}, "Children"), children.length < run.child_count &&
+    h("small", {}, `${children.length} of ${number(run.child_count)}, beginning with those that have not succeeded.`)),
   h("table", {}, h("tbody", {}, children.map(row))));
 }
 
@@ -89,7 +89,7 @@ function childrenCard(run, children) {
 async function askRun(id) {
   const run = await query("get", { id }), children = new Map();
   for (const status of ["suspended", "failed", "compensating", "running", "cancelled", "done"]) {
-    const limit = Math.min(run.children ?? 0, CHILDREN_SHOWN) - children.size;
+    const limit = Math.min(run.child_count ?? 0, CHILDREN_SHOWN) - children.size;
     if (limit <= 0) break;
     for (const child of (await query("list", { parent: id, status, limit })).workflows) children.set(child.id, child);
   }

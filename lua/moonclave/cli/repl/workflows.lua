@@ -155,10 +155,10 @@ local function run_text(module, app, _, run, style)
     end
     if wait.failure then add("", "last failure: " .. safe(wait.failure)) end
   end
-  if run.children then
+  if run.child_count then
     add(
       "children",
-      ("%d: %s.list{ parent = %s }"):format(run.children, module, printer.quote(run.id))
+      ("%d: %s.list{ parent = %s }"):format(run.child_count, module, printer.quote(run.id))
     )
   end
   if run.problem then

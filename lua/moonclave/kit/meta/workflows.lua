@@ -16,15 +16,15 @@ as JSON, and are limited to 256 KiB each.
 ---  each action, by the action's name.
 ---@field keep_ms? integer How long the id and result of a workflow are kept after it ends, in
 ---  milliseconds. The default is one day.
----@field ended? string The name of a command to run whenever a workflow ends. It receives the
+---@field on_end? string The name of a command to run whenever a workflow ends. It receives the
 ---  workflow, and runs in the same transaction.
 ---@field steps_max? integer The maximum number of steps in one workflow, 1,000 by default. A
 ---  workflow that exceeds it is suspended.
 ---@field instructions_max? integer The maximum number of Lua instructions that a workflow and its
 ---  commands may take each time it resumes, 8,000,000 by default. A workflow that exceeds it is
 ---  suspended.
----@field check_max? integer The number of steps that a deploy replays to check running workflows
----  against the new code, 100,000 by default. Beyond that, it checks only a sample.
+---@field deploy_check_max? integer The number of steps that a deploy replays to check running
+---  workflows against the new code, 100,000 by default. Beyond that, it checks only a sample.
 
 ---The retry options and limits of an [action](actions.md), a function through which a workflow
 ---calls another service. If a deploy changes them, the new values also apply to calls that are
@@ -156,7 +156,8 @@ function flow:wait(name, timeout_ms) end
 ---Runs several branches of a workflow concurrently, and waits for all of them. If a branch raises
 ---an error that has a `code`, the other branches are cancelled, and this method raises that error.
 ---@param branches (fun(): any)[] A list with one function for each branch.
----@return any[] results The results of the branches, in the same order.
+---@return any[] results The results of the branches, in the same order. A nil result is
+---  represented by `null`.
 function flow:all(branches) end
 
 ---Runs several branches of a workflow concurrently, until one of them ends. If that branch has

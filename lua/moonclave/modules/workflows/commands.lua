@@ -82,7 +82,7 @@ local function has_fewer_signals(state, id, limit)
 end
 
 -- Rejects a signal if the workflow has too many unread ones, unless it would read this one at once.
--- A step of a workflow, or the command `ended`, cannot send its signal again later. It therefore
+-- A step of a workflow, or the command `on_end`, cannot send its signal again later. It therefore
 -- has a higher limit, beyond which it fails: the sender is suspended, and the signal is not lost.
 local function check_capacity(world, run, name)
   local is_from_workflow = world.state.busy

@@ -13,7 +13,7 @@ local replay = require "moonclave.workflows.replay"
 local runs = require "moonclave.workflows.runs"
 local values = require "moonclave.runner.values"
 
--- For check_max, this many bytes of a workflow count as one additional step.
+-- For deploy_check_max, this many bytes of a workflow count as one additional step.
 local BYTES_PER_STEP = 80
 
 -- Returns the reason why the new code cannot continue a workflow, or nil. Wakes the workflow if the
@@ -46,10 +46,10 @@ local function objection(world, run)
 end
 
 -- Checks the compensations that ended children hold for their parents (children.lua). A child that
--- does not fit makes its nearest open ancestor unfit. After check_max steps, a child is checked
--- only if it is the first with its name, version and number of steps.
+-- does not fit makes its nearest open ancestor unfit. After deploy_check_max steps, a child is
+-- checked only if it is the first with its name, version and number of steps.
 local function check_held(world)
-  local state, seen, left = world.state, {}, world.options.check_max
+  local state, seen, left = world.state, {}, world.options.deploy_check_max
   for _, group in pairs(state.groups) do
     for _, id in pairs(group.held) do
       local run = state.runs.done[id]
@@ -70,11 +70,11 @@ local function check_held(world)
 end
 
 -- Fills state.unfit. Returns the number of suspended workflows that do not fit either, and the
--- number of workflows that were not replayed. After check_max steps, a workflow is replayed only if
--- it is the first with its name, version and number of steps.
+-- number of workflows that were not replayed. After deploy_check_max steps, a workflow is replayed
+-- only if it is the first with its name, version and number of steps.
 local function check(world)
   local state, still_suspended, skipped, seen, left =
-    world.state, 0, 0, {}, world.options.check_max
+    world.state, 0, 0, {}, world.options.deploy_check_max
   state.unfit = {}
   for _, status in ipairs { "compensating", "running", "suspended" } do
     for id, run in pairs(state.runs[status]) do
@@ -99,7 +99,7 @@ local function check(world)
 end
 
 local function check_definitions(world)
-  local name, hook = world.ctx.name, world.options.ended
+  local name, hook = world.ctx.name, world.options.on_end
   for workflow, body in pairs(world.define) do
     if type(body) ~= "function" then
       error(("%s.define.%s must be a function"):format(name, workflow), 0)
@@ -119,7 +119,7 @@ local function check_definitions(world)
   end
   if hook and world.ctx.has(hook) ~= "command" then
     error(
-      ("%s: the option ended names %s, and the app has no such command"):format(name, hook),
+      ("%s: the option on_end names %s, and the app has no such command"):format(name, hook),
       0
     )
   end
@@ -136,7 +136,7 @@ return function(world)
   if skipped > 0 then
     log(
       (
-        "%d open workflows were not replayed (check_max): each is suspended when it wakes, "
+        "%d open workflows were not replayed (deploy_check_max): each is suspended when it wakes, "
         .. "if its steps differ"
       ):format(skipped)
     )

@@ -10,8 +10,8 @@ local NAME = {
 }
 local MODULE = {
   actions = TABLE,
-  check_max = COUNT,
-  ended = TEXT,
+  deploy_check_max = COUNT,
+  on_end = TEXT,
   instructions_max = COUNT,
   keep_ms = COUNT,
   steps_max = COUNT,
@@ -34,8 +34,12 @@ local STEPS = {
     },
   },
 }
-local MODULE_DEFAULTS =
-  { check_max = 100000, instructions_max = 8000000, keep_ms = 86400000, steps_max = 1000 }
+local MODULE_DEFAULTS = {
+  deploy_check_max = 100000,
+  instructions_max = 8000000,
+  keep_ms = 86400000,
+  steps_max = 1000,
+}
 
 ---Returns the options of fsm.use with their defaults. Raises an error if an option is invalid.
 function M.of_module(name, given)

@@ -72,7 +72,7 @@ function queries.get(world, query)
   end
   shown.waits, shown.signals = waits, signals
   local total = count(world.state.children, { prefix = key(run.id) })
-  shown.children = total > 0 and total or nil
+  shown.child_count = total > 0 and total or nil
   return shown
 end
 

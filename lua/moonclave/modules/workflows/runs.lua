@@ -310,7 +310,7 @@ function M.for_caller(ctx, shown, ...)
 end
 
 local function finish(world, run, steps, status)
-  local state, ctx, hook = world.state, world.ctx, world.options.ended
+  local state, ctx, hook = world.state, world.ctx, world.options.on_end
   run = move(state, run, status)
   run.ended, run.cancel = ctx.time, nil
   for position, event in M.events(state, run.id) do
