@@ -36,7 +36,7 @@ return {
     ["POST /fail/return"] = function() return 502, select(2, cluster.command "fail") end,
     ["GET /next"] = function()
       cluster.log("info", "a handler waits")
-      for item in cluster:live "get" do
+      for item in cluster.live "get" do
         if item.value then return 200, item.value end
       end
     end,
