@@ -128,22 +128,19 @@ describe("with commands that read rows,", function()
     wait_for_archive()
   end)
 
-  cluster.it(
-    "a node can replay its whole history, also after further snapshots #extra",
-    function()
-      for _ = 1, 3 do
-        call "command.add { id = 1 }"
-        run("backup", path "late.backup", "--history", address)
-      end
-      for _, source in ipairs { address, path "late.backup" } do
-        local text = expect.exit(0, replay(source))
-        has(text, "from the snapshot")
-        has(text, "was 104.0")
-        has(text, "matches the node's")
-      end
-      has(call(("at(%d).last.id"):format(added)), "2")
+  cluster.it("a node can replay its whole history, also after further snapshots", function()
+    for _ = 1, 3 do
+      call "command.add { id = 1 }"
+      run("backup", path "late.backup", "--history", address)
     end
-  )
+    for _, source in ipairs { address, path "late.backup" } do
+      local text = expect.exit(0, replay(source))
+      has(text, "from the snapshot")
+      has(text, "was 104.0")
+      has(text, "matches the node's")
+    end
+    has(call(("at(%d).last.id"):format(added)), "2")
+  end)
 
   cluster.it(
     "the profiler counts the same steps from records as from an archive's tables",
