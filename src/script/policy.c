@@ -81,7 +81,8 @@ static int open_vm(lua_State *L)
     lua_rawseti(L, LUA_REGISTRYINDEX, LUA_RIDX_GLOBALS);
     library_open_log(L);
     lua_pushcfunction(L, definition_of);
-    run_library(L, "moonclave/node/policy/run.lua", 1, 2);
+    run_library(L, "moonclave/node/policy/view.lua", 0, 1);
+    run_library(L, "moonclave/node/policy/run.lua", 2, 2);
     vm->decide = luaL_ref(L, LUA_REGISTRYINDEX);
     vm->load = luaL_ref(L, LUA_REGISTRYINDEX);
     lua_newtable(L);

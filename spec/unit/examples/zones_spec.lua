@@ -5,7 +5,7 @@ local fsm = require "moonclave.fsm"
 local merged = require "support.merged"
 local policyvm = require "native.policyvm"
 
-local NOON, NIGHT = 12 * 3600.0, 3 * 3600.0
+local NOON, NIGHT = 12 * 3600000, 3 * 3600000
 
 local function server(id, zone, more)
   local one = merged({
@@ -17,8 +17,8 @@ local function server(id, zone, more)
     leader = false,
     priority = 0,
     promotable = false,
-    silent_for = 0.0,
-    stable_for = 100.0,
+    silent_ms = 0,
+    stable_ms = 100000,
     labels = { zone = zone },
   }, more)
   one.labels = base.object(one.labels)
@@ -29,11 +29,11 @@ local function decided(servers, more)
   local view = merged({
     leader = servers[1].id,
     quorum = 2,
-    servers = servers,
+    members = servers,
     term = 1,
     time = NOON,
     tolerance = 1,
-    settings = { dead_after = 1000.0, stable_for = 10.0, lag_max = 1000, voters_min = 3 },
+    settings = { dead_ms = 1000000, stable_ms = 10000, lag_max = 1000, voters_min = 3 },
   }, more)
   local vm = policyvm.new()
   assert(vm:load(assert(fsm.bundle "examples/zones")))
@@ -62,16 +62,16 @@ describe("the zones example", function()
   it("admits only servers with a zone label, up to nine", function()
     assert.are.equal(
       "reject it has no zone: start it with --label zone=NAME",
-      decided(three(1), { server = server("n4", nil) })
+      decided(three(1), { candidate = server("n4", nil) })
     )
-    assert.are.equal("admit learner", decided(three(1), { server = server("n4", "b") }))
+    assert.are.equal("admit learner", decided(three(1), { candidate = server("n4", "b") }))
     local more = {}
     for i = 4, 9 do
       more[#more + 1] = server("n" .. i, "d")
     end
     assert.are.equal(
-      "reject the cluster has nine servers, which is enough",
-      decided(three(1, more), { server = server("n10", "b") })
+      "reject the cluster has nine members, which is enough",
+      decided(three(1, more), { candidate = server("n10", "b") })
     )
   end)
 
@@ -88,7 +88,7 @@ describe("the zones example", function()
   end)
 
   it("evicts dead servers only during the day", function()
-    local dead = server("n4", "d", { healthy = false, silent_for = 2000.0, stable_for = 0.0 })
+    local dead = server("n4", "d", { healthy = false, silent_ms = 2000000, stable_ms = 0 })
     assert.are.equal("evict n4", decided(three(1, { dead })))
     assert.are.equal("", decided(three(1, { dead }), { time = NIGHT }))
   end)
@@ -97,7 +97,7 @@ describe("the zones example", function()
     assert.are.equal("", decided(three(1)))
     assert.are.equal("leader n1", decided(three(2)))
     local servers = three(2)
-    servers[1].stable_for = 5.0
+    servers[1].stable_ms = 5000
     assert.are.equal("", decided(servers))
   end)
 

@@ -27,8 +27,8 @@ local function server(id, role, more)
     leader = false,
     priority = 0,
     promotable = role == "learner",
-    silent_for = 0.0,
-    stable_for = 1000.0,
+    silent_ms = 0,
+    stable_ms = 1000000,
   }, more)
   s.labels = base.object(s.labels)
   return s
@@ -45,8 +45,8 @@ local function view_of(text, settings)
       leader = marks:find("*", 1, true) ~= nil,
       priority = marks:find("+", 1, true) and 5 or 0,
       healthy = not dead,
-      silent_for = dead and 100000.0 or 0.0,
-      stable_for = (dead or shaky) and 0.0 or 1000.0,
+      silent_ms = dead and 100000000 or 0,
+      stable_ms = (dead or shaky) and 0 or 1000000,
     })
     if one.role == "voter" then
       voters, heard = voters + 1, heard + (dead and 0 or 1)
@@ -55,16 +55,16 @@ local function view_of(text, settings)
     servers[#servers + 1] = one
   end
   local set = merged(
-    { dead_after = 86400.0, lag_max = 1000, stable_for = 10.0, voters_min = 3 },
+    { dead_ms = 86400000, lag_max = 1000, stable_ms = 10000, voters_min = 3 },
     settings
   )
   return {
     leader = leader,
     quorum = voters // 2 + 1,
-    servers = servers,
+    members = servers,
     settings = set,
     term = 3,
-    time = 1700000000.5,
+    time = 1700000000500,
     tolerance = heard - voters // 2 - 1,
   }
 end
@@ -152,18 +152,18 @@ describe("the default policy", function()
     "does not promote a learner that lags by more than lag_max or is not promotable",
     function()
       local view = view_of "01* 02 03 04?"
-      view.servers[4].lag = 1001
+      view.members[4].lag = 1001
       assert.are.equal("", (decided(vm, view)))
-      view.servers[4].lag = 1000
+      view.members[4].lag = 1000
       assert.are.equal("promote 04", (decided(vm, view)))
-      view.servers[4].promotable = false
+      view.members[4].promotable = false
       assert.are.equal("", (decided(vm, view)))
     end
   )
 
   it("admits any node that asks, as a learner", function()
     local view = view_of "01* 02 03"
-    view.server = server("04", "learner")
+    view.candidate = server("04", "learner")
     assert.are.equal("admit learner", (decided(vm, view)))
   end)
 
@@ -184,19 +184,19 @@ describe("an app's policy", function()
       local policy = {}
       function policy.promote(server, view)
         log("promote", server.id, server.zone, server.labels.rack, #view.voters, #view.learners, view.voters[1].id)
-        return server.lag < 1000 and server.stable_for > 10
+        return server.lag < 1000 and server.stable_ms > 10000
       end
       function policy.evict(server, view)
         log("evict", server.id)
-        return server.silent_for > 300 and #view.voters > 3
+        return server.silent_ms > 300000 and #view.voters > 3
       end
       function policy.prefer_leader(view) return view.voters[2].id end
       return policy]],
       function(text) lines[#lines + 1] = text end
     )
     local view = view_of "a1* b1 c1 d1 a2? b2!?"
-    view.servers[5].labels.rack = "7"
-    view.servers[4].silent_for = 301.0
+    view.members[5].labels.rack = "7"
+    view.members[4].silent_ms = 301000
     assert.are.equal("promote a2, evict d1, evict b2, leader b1", (decided(vm, view)))
     assert.are.same({
       "promote a2 a 7 4 2 a1",
@@ -251,11 +251,11 @@ describe("an app's policy", function()
         return "learner"
       end }]]
     local view = view_of "01* 02 03"
-    view.server = server("04", "learner", { address = "10.0.0.4:5001" })
+    view.candidate = server("04", "learner", { address = "10.0.0.4:5001" })
     assert.are.equal("admit voter", (decided(vm, view)))
-    view.server = server("04", "learner", { labels = { zone = "a" } })
+    view.candidate = server("04", "learner", { labels = { zone = "a" } })
     assert.are.equal("admit learner", (decided(vm, view)))
-    view.server = server("04", "learner")
+    view.candidate = server("04", "learner")
     assert.are.equal("reject 04 has no zone, and 01 leads", (decided(vm, view)))
   end)
 
@@ -349,8 +349,23 @@ describe("a policy", function()
   local rows = {
     {
       "raises an error",
-      "promote = function(s)\n return s.x.y end",
+      "promote = function(s)\n return s.labels.x.y end",
       "policy.lua:2: attempt to index a nil value (field 'x')",
+    },
+    {
+      "misspells a field of a member",
+      "evict = function(member)\n return not member.helthy end",
+      "policy.lua:2: a member has no field `helthy`",
+    },
+    {
+      "misspells a field of the view",
+      "prefer_leader = function(view) return view.leder end",
+      "policy.lua:1: the view has no field `leder`",
+    },
+    {
+      "misspells a setting",
+      "evict = function(_, view) return view.settings.dead end",
+      "policy.lua:1: view.settings has no field `dead`",
     },
     {
       "raises a table",
@@ -412,7 +427,7 @@ describe("a policy", function()
     {
       "returns a table from prefer_leader",
       "prefer_leader = function() return {} end",
-      "prefer_leader must return a server's id or nil",
+      "prefer_leader must return a member's id or nil",
     },
     {
       "opens a file",
@@ -437,7 +452,7 @@ describe("a policy", function()
 
   it("returns an error if admit returns an invalid value", function()
     local asking = view_of "01* 02 03"
-    asking.server = server("04", "learner")
+    asking.candidate = server("04", "learner")
     for source, text in pairs {
       ["return 'leader'"] = 'admit must return "learner", "voter", or nil and a reason; '
         .. 'it returned "leader"',
@@ -466,7 +481,7 @@ describe("a policy", function()
 
   it("returns an error for a malformed view", function()
     local vm = vm_of()
-    for _, bytes in ipairs { "", "\xC1", base.pack(1), base.pack {}, base.pack { servers = 5 } } do
+    for _, bytes in ipairs { "", "\xC1", base.pack(1), base.pack {}, base.pack { members = 5 } } do
       local actions, code = vm:decide(bytes)
       assert.are.same({ nil, "script_error" }, { actions, code })
     end

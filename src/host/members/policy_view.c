@@ -1,17 +1,12 @@
 /*
  * The view for the membership policy: the cluster as its leader sees it, as one canonical map.
- * lua/moonclave/kit/meta/policy.lua explains its keys to authors of policies. Times are in seconds.
+ * lua/moonclave/kit/meta/policy.lua explains its keys to authors of policies.
  */
 #include "host/members/internal.h"
 
 #include "host/replica/replica.h"
 
 #include <string.h>
-
-static void put_seconds(struct mp_map *map, const char *key, uint64_t value_us)
-{
-    mp_write_float(mp_put(map, key), (double)value_us / 1e6);
-}
 
 /* Returns how long a server has been silent. If it has never answered this leader, that time begins
  * with the election or with its membership. */
@@ -45,17 +40,17 @@ static void write_server(const struct host *host, const struct raft_server *serv
     mp_put_u64(&map, "priority", server->priority);
     mp_put_boolean(&map, "promotable", strcmp(server_wants(server), WANTS_POLICY) == 0);
     mp_put_text(&map, "role", server->role == RAFT_VOTER ? "voter" : "learner");
-    put_seconds(&map, "silent_for", own || candidate ? 0 : silent_us(host, member, peer));
-    put_seconds(&map, "stable_for", healthy_us != 0 ? host->now_us - healthy_us : 0);
+    mp_put_u64(&map, "silent_ms", own || candidate ? 0 : silent_us(host, member, peer) / 1000);
+    mp_put_u64(&map, "stable_ms", healthy_us != 0 ? (host->now_us - healthy_us) / 1000 : 0);
     if (!candidate && policy_wiped(host, server->id.text)) mp_put_boolean(&map, "wiped", true);
 }
 
 static void write_settings(const struct settings *settings, struct buffer *out)
 {
     struct mp_map map = mp_map_begin(out);
-    put_seconds(&map, "dead_after", settings->policy_dead_ms * 1000);
+    mp_put_u64(&map, "dead_ms", settings->policy_dead_ms);
     mp_put_u64(&map, "lag_max", settings->policy_lag_max);
-    put_seconds(&map, "stable_for", settings->policy_stable_ms * 1000);
+    mp_put_u64(&map, "stable_ms", settings->policy_stable_ms);
     mp_put_u64(&map, "voters_min", settings->policy_voters_min);
 }
 
@@ -80,16 +75,15 @@ void policy_write_view(const struct host *host, const struct raft_server *candid
     const struct raft_configuration *now = host->status.configuration;
     size_t heard, voters = policy_voters(host, NULL, &heard);
     struct mp_map map = mp_map_begin(out);
+    if (candidate != NULL) write_server(host, candidate, true, mp_put(&map, "candidate"));
     mp_put_text(&map, "leader", host->identity.id);
-    mp_put_u64(&map, "quorum", voters / 2 + 1);
-    if (candidate != NULL) write_server(host, candidate, true, mp_put(&map, "server"));
-    mp_write_array(mp_put(&map, "servers"), (uint32_t)now->server_count);
+    mp_write_array(mp_put(&map, "members"), (uint32_t)now->server_count);
     for (size_t i = 0; i < now->server_count; i++)
         write_server(host, &now->servers[i], false, out);
+    mp_put_u64(&map, "quorum", voters / 2 + 1);
     write_settings(&host->settings, mp_put(&map, "settings"));
     mp_put_u64(&map, "term", host->term);
-    mp_write_float(mp_put(&map, "time"),
-                   (double)system_time_ms(host->system, clock_ms(host)) / 1000);
+    mp_put_u64(&map, "time", system_time_ms(host->system, clock_ms(host)));
     mp_write_integer(mp_put(&map, "tolerance"), (int64_t)heard - (int64_t)(voters / 2 + 1));
 }
 

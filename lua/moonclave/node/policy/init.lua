@@ -1,12 +1,12 @@
 -- The default membership policy, for everything that an app's policy.lua does not define.
 -- policy.lua can call these functions too: local default = require "moonclave.policy".
 --
--- A new server joins as a learner. It becomes a voter after it has been healthy for
--- policy_stable_ms, if it is at most policy_lag_max entries behind. A server that is silent for
+-- A new member joins as a learner. It becomes a voter after it has been healthy for
+-- policy_stable_ms, if it is at most policy_lag_max entries behind. A member that is silent for
 -- policy_dead_ms is dead. Dead learners are removed. A dead voter is removed if at least
 -- policy_voters_min other voters are stable, so that in a small cluster its replacement comes
 -- first. With zone= labels, no zone gets or keeps so many voters that losing the zone would lose
--- the quorum, if that can be avoided. The server with the highest priority leads.
+-- the quorum, if that can be avoided. The member with the highest priority leads.
 --
 -- A policy gets a view of the cluster (described in moonclave/kit/meta/policy.lua) and answers. The
 -- host checks each answer and makes one change at a time.
@@ -14,38 +14,38 @@ local policy = {}
 
 -- ---- health ----
 
-local function is_dead(server, view) return server.silent_for >= view.settings.dead_after end
+local function is_dead(member, view) return member.silent_ms >= view.settings.dead_ms end
 
-local function is_stable(server, view)
-  return server.healthy and server.stable_for >= view.settings.stable_for
+local function is_stable(member, view)
+  return member.healthy and member.stable_ms >= view.settings.stable_ms
 end
 
-local function is_ready(server, view)
-  return server.promotable and is_stable(server, view) and server.lag <= view.settings.lag_max
+local function is_ready(member, view)
+  return member.promotable and is_stable(member, view) and member.lag <= view.settings.lag_max
 end
 
--- Returns the servers of a list for which `test` holds.
+-- Returns the members of a list for which `test` holds.
 local function select_from(list, test, view)
   local chosen = {}
-  for _, server in ipairs(list) do
-    if test(server, view) then chosen[#chosen + 1] = server end
+  for _, member in ipairs(list) do
+    if test(member, view) then chosen[#chosen + 1] = member end
   end
   return chosen
 end
 
-local function is_living(server, view) return not is_dead(server, view) end
+local function is_living(member, view) return not is_dead(member, view) end
 
 -- ---- zones ----
 
--- A server without a zone fails alone.
-local function zone_of(server)
-  return server.zone and "zone " .. server.zone or "server " .. server.id
+-- A member without a zone fails alone.
+local function zone_of(member)
+  return member.zone and "zone " .. member.zone or "member " .. member.id
 end
 
 local function voters_by_zone(voters)
   local counts = {}
-  for _, server in ipairs(voters) do
-    local zone = zone_of(server)
+  for _, member in ipairs(voters) do
+    local zone = zone_of(member)
     counts[zone] = (counts[zone] or 0) + 1
   end
   return counts
@@ -62,28 +62,28 @@ end
 
 local function with(voters, ...)
   local list = { ... }
-  for _, server in ipairs(voters) do
-    list[#list + 1] = server
+  for _, member in ipairs(voters) do
+    list[#list + 1] = member
   end
   return list
 end
 
-local function without(voters, server)
+local function without(voters, member)
   local list = {}
   for _, other in ipairs(voters) do
-    if other ~= server then list[#list + 1] = other end
+    if other ~= member then list[#list + 1] = other end
   end
   return list
 end
 
--- Returns true if this server may become a voter. It may not if its promotion would make the quorum
--- depend on a single zone, unless promoting another ready server will fix that.
-local function fits(server, voters, ready)
-  if zone_holds_quorum(voters) or not zone_holds_quorum(with(voters, server)) then
+-- Returns true if this member may become a voter. It may not if its promotion would make the quorum
+-- depend on a single zone, unless promoting another ready member will fix that.
+local function fits(member, voters, ready)
+  if zone_holds_quorum(voters) or not zone_holds_quorum(with(voters, member)) then
     return true
   end
   for _, other in ipairs(ready) do
-    if other ~= server and not zone_holds_quorum(with(voters, server, other)) then
+    if other ~= member and not zone_holds_quorum(with(voters, member, other)) then
       return true
     end
   end
@@ -92,14 +92,16 @@ end
 
 -- ---- the policy ----
 
--- Caches a result for the whole view, because the functions below are called for each server with
+-- Caches a result for the whole view, because the functions below are called for each member with
 -- the same view.
+local cache = {}
 local function once(view, key, find)
-  if view[key] == nil then view[key] = find(view) or false end
-  return view[key]
+  if cache.view ~= view then cache = { view = view } end
+  if cache[key] == nil then cache[key] = find(view) or false end
+  return cache[key]
 end
 
--- Returns the next server to promote: of those that are ready, the one whose zone has the fewest
+-- Returns the next member to promote: of those that are ready, the one whose zone has the fewest
 -- voters, then the first by id.
 local function to_promote(view)
   local voters = select_from(view.voters, is_living, view)
@@ -136,34 +138,34 @@ end
 
 function policy.admit() return "learner" end
 
-function policy.promote(server, view)
-  return is_ready(server, view) and once(view, "to_promote", to_promote) == server
+function policy.promote(member, view)
+  return is_ready(member, view) and once(view, "to_promote", to_promote) == member
 end
 
 -- To be safe, a voter is removed only if a minority is dead and enough of the others are stable.
-function policy.evict(server, view)
-  if not is_dead(server, view) then return false end
-  if server.role == "learner" then return true end
+function policy.evict(member, view)
+  if not is_dead(member, view) then return false end
+  if member.role == "learner" then return true end
   local dead = select_from(view.voters, is_dead, view)
-  local stable = select_from(without(view.voters, server), is_stable, view)
+  local stable = select_from(without(view.voters, member), is_stable, view)
   return #dead <= (#view.voters - 1) // 2
     and #stable >= view.settings.voters_min
     and #stable >= view.quorum
 end
 
-function policy.demote(server, view) return once(view, "to_demote", to_demote) == server end
+function policy.demote(member, view) return once(view, "to_demote", to_demote) == member end
 
--- An operator decides about a server that has lost its data.
+-- An operator decides about a member that has lost its data.
 function policy.replace() return false end
 
 -- Returns the stable voter with the highest priority, if that is higher than the leader's.
 function policy.prefer_leader(view)
   local best
-  for _, server in ipairs(view.voters) do
-    if server.leader then
-      if not best or server.priority >= best.priority then best = server end
-    elseif is_stable(server, view) and (not best or server.priority > best.priority) then
-      best = server
+  for _, member in ipairs(view.voters) do
+    if member.leader then
+      if not best or member.priority >= best.priority then best = member end
+    elseif is_stable(member, view) and (not best or member.priority > best.priority) then
+      best = member
     end
   end
   if best and not best.leader then return best.id end

@@ -1,8 +1,8 @@
 -- Runs an app's policy: checks what policy.lua returns, and turns a view into a list of actions.
 -- The policy VM (src/script/policy.c) loads this before any file of the app. defined_at(f) says
--- where a function is defined.
+-- where a function is defined, and complete_view is view.lua.
 -- luacheck: globals rawset _G
-local defined_at = ...
+local defined_at, complete_view = ...
 rawset, _G = nil, _ENV
 local error, ipairs, pairs, tostring, type = error, ipairs, pairs, tostring, type
 local FUNCTIONS = {
@@ -55,21 +55,6 @@ end
 
 -- ---- from a view to actions ----
 
-local function add_zone(server) server.zone = server.labels and server.labels.zone end
-
--- Adds view.voters and view.learners, which list the servers by role.
-local function open(view)
-  if type(view) ~= "table" or type(view.servers) ~= "table" then
-    fail "the view has no servers"
-  end
-  view.voters, view.learners = {}, {}
-  for _, server in ipairs(view.servers) do
-    local list = server.role == "learner" and view.learners or view.voters
-    list[#list + 1] = server
-    add_zone(server)
-  end
-end
-
 local function reject(name, expected, got)
   local shown = type(got) == "string" and '"' .. got .. '"'
     or got == nil and "nil"
@@ -83,47 +68,46 @@ local function reject(name, expected, got)
   )
 end
 
-local function admit(view)
+local function admit(candidate, view)
   local expected = '"learner", "voter", or nil and a reason'
-  add_zone(view.server)
-  local role, reason = policy.admit(view.server, view)
+  local role, reason = policy.admit(candidate, view)
   if role == "learner" or role == "voter" then return { { "admit", role } } end
   if role then reject("admit", expected, role) end
   if type(reason) ~= "string" then reject("admit", expected, reason) end
   return { { "reject", reason } }
 end
 
--- Calls a policy function for every server in the list except the leader, which runs this code.
--- Learners that an operator wants to keep as learners are not promotable. Only a server that has
+-- Calls a policy function for every member in the list except the leader, which runs this code.
+-- Learners that an operator wants to keep as learners are not promotable. Only a member that has
 -- lost its data can be replaced.
-local function ask(name, servers, view, actions)
-  for _, server in ipairs(servers) do
+local function ask(name, members, view, actions)
+  for _, member in ipairs(members) do
     if
-      not server.leader
-      and (name ~= "promote" or server.promotable)
-      and (name ~= "replace" or server.wiped)
+      not member.leader
+      and (name ~= "promote" or member.promotable)
+      and (name ~= "replace" or member.wiped)
     then
-      local answer = policy[name](server, view)
+      local answer = policy[name](member, view)
       if answer ~= nil and type(answer) ~= "boolean" then
         reject(name, "true or false", answer)
       end
-      if answer then actions[#actions + 1] = { name, server.id } end
+      if answer then actions[#actions + 1] = { name, member.id } end
     end
   end
 end
 
-local function decide(view)
-  open(view)
-  if view.server then return admit(view) end
+local function decide(given)
+  local view, candidate = complete_view(given)
+  if candidate then return admit(candidate, view) end
   local actions = {}
   ask("promote", view.learners, view, actions)
-  ask("replace", view.servers, view, actions)
+  ask("replace", view.members, view, actions)
   ask("evict", view.voters, view, actions)
   ask("evict", view.learners, view, actions)
   ask("demote", view.voters, view, actions)
   local leader = policy.prefer_leader(view)
   if leader and type(leader) ~= "string" then
-    reject("prefer_leader", "a server's id or nil", leader)
+    reject("prefer_leader", "a member's id or nil", leader)
   end
   if leader then actions[#actions + 1] = { "leader", leader } end
   return actions

@@ -15,13 +15,13 @@ local default = require "moonclave.policy"
 
 local policy = { admit = default.admit, prefer_leader = default.prefer_leader }
 
--- A server whose id has no ordinal is not a pod, and is treated as one of the base.
-local function ordinal(server) return tonumber(server.id:match "%-(%d+)$") or -1 end
+-- A member whose id has no ordinal is not a pod, and is treated as one of the base.
+local function ordinal(member) return tonumber(member.id:match "%-(%d+)$") or -1 end
 
-local function is_beyond_base(server, view) return ordinal(server) >= view.settings.voters_min end
+local function is_beyond_base(member, view) return ordinal(member) >= view.settings.voters_min end
 
-local function is_silent(server, view)
-  return not server.healthy and server.silent_for >= view.settings.stable_for
+local function is_silent(member, view)
+  return not member.healthy and member.silent_ms >= view.settings.stable_ms
 end
 
 -- Returns the next voter to demote. Silent voters come first, because demoting them shrinks the
@@ -29,27 +29,27 @@ end
 -- removes many votes.
 local function to_demote(view)
   local leaving
-  for _, server in ipairs(view.voters) do
-    if is_beyond_base(server, view) and not server.leader then
-      if is_silent(server, view) then return server end
-      if server.leaving then leaving = server end
+  for _, member in ipairs(view.voters) do
+    if is_beyond_base(member, view) and not member.leader then
+      if is_silent(member, view) then return member end
+      if member.leaving then leaving = member end
     end
   end
   return leaving
 end
 
-function policy.promote(server, view)
-  return not server.leaving and default.promote(server, view)
+function policy.promote(member, view)
+  return not member.leaving and default.promote(member, view)
 end
 
-function policy.demote(server, view)
-  return #view.voters > view.settings.voters_min and to_demote(view) == server
+function policy.demote(member, view)
+  return #view.voters > view.settings.voters_min and to_demote(view) == member
 end
 
-function policy.evict(server, view)
-  if server.role ~= "learner" or not is_beyond_base(server, view) then return false end
-  for _, other in ipairs(view.servers) do
-    if ordinal(other) >= ordinal(server) and other.silent_for < view.settings.dead_after then
+function policy.evict(member, view)
+  if member.role ~= "learner" or not is_beyond_base(member, view) then return false end
+  for _, other in ipairs(view.members) do
+    if ordinal(other) >= ordinal(member) and other.silent_ms < view.settings.dead_ms then
       return false
     end
   end

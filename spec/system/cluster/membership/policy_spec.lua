@@ -18,9 +18,9 @@ function policy.admit(server, view)
   return server.zone == "b" and server.labels.rack == "7" and "learner" or nil, "its zone is not b"
 end
 
-function policy.promote(server) return server.healthy and server.stable_for > 0.5 end
+function policy.promote(server) return server.healthy and server.stable_ms > 500 end
 
-function policy.evict(server, view) return server.silent_for > 1.5 and #view.voters > 3 end
+function policy.evict(server, view) return server.silent_ms > 1500 and #view.voters > 3 end
 
 return policy
 ]]

@@ -17,7 +17,7 @@ local function cluster(options)
   local says = { review = {}, views = {}, admit = { { "admit", "learner" } } }
   options.nodes = options.nodes or 3
   options.policy = function(view)
-    if view.server then
+    if view.candidate then
       says.case = view
       return says.admit
     end
@@ -50,9 +50,9 @@ describe("a policy's view", function()
     local w <close>, says = cluster()
     join(w, "n4")
     local view = next_view(w, says)
-    assert.same({ 4, 2, 1 }, { #view.servers, view.quorum, view.tolerance })
-    assert.same({ "learner", true }, { view.servers[4].role, view.servers[4].promotable })
-    assert.same({ true, false }, { view.servers[4].healthy, view.servers[1].promotable })
+    assert.same({ 4, 2, 1 }, { #view.members, view.quorum, view.tolerance })
+    assert.same({ "learner", true }, { view.members[4].role, view.members[4].promotable })
+    assert.same({ true, false }, { view.members[4].healthy, view.members[1].promotable })
   end)
 
   it("has the exact number of entries that each server lacks", function()
@@ -70,7 +70,7 @@ describe("a policy's view", function()
     assert.is_true(match < last)
     assert.same(
       { 0, 0, last - match },
-      { view.servers[1].lag, view.servers[2].lag, view.servers[3].lag }
+      { view.members[1].lag, view.members[2].lag, view.members[3].lag }
     )
   end)
 
@@ -82,19 +82,19 @@ describe("a policy's view", function()
     w:advance(100)
     w:connect_all()
     w:settle()
-    local server = says.case.server
+    local server = says.case.candidate
     assert.same({ "n4", "learner", false, false, false, 0.0, 0.0 }, {
       server.id,
       server.role,
       server.leader,
       server.healthy,
       server.promotable,
-      server.silent_for,
-      server.stable_for,
+      server.silent_ms,
+      server.stable_ms,
     })
     -- The policy was asked before the entry that added n4.
-    assert.equal(says.case.servers[1].lag + w.n1.host:status().last_index - 1, server.lag)
-    assert.equal(3, #says.case.servers)
+    assert.equal(says.case.members[1].lag + w.n1.host:status().last_index - 1, server.lag)
+    assert.equal(3, #says.case.members)
   end)
 
   it(
@@ -108,7 +108,7 @@ describe("a policy's view", function()
       w:connect_all()
       assert.equal("ok", (done(w, w.n1, t)))
       local view = next_view(w, says)
-      assert.same({ true, false }, { view.servers[4].promotable, view.servers[5].promotable })
+      assert.same({ true, false }, { view.members[4].promotable, view.members[5].promotable })
     end
   )
 
@@ -122,9 +122,9 @@ describe("a policy's view", function()
     w:advance(1500)
     local well, silent = 0, 0
     for _, view in ipairs(says.views) do
-      local server = view.servers[3]
-      assert.equal(server.silent_for < 1, server.healthy, server.silent_for)
-      assert.equal(server.silent_for < 1 and 1 or 0, view.tolerance)
+      local server = view.members[3]
+      assert.equal(server.silent_ms < 1000, server.healthy, server.silent_ms)
+      assert.equal(server.silent_ms < 1000 and 1 or 0, view.tolerance)
       if server.healthy then
         well = well + 1
       else
@@ -142,9 +142,9 @@ describe("a policy's view", function()
     w:advance(2000)
     local exactly = 0
     for _, view in ipairs(says.views) do
-      if view.servers[3].silent_for == 1.0 then
+      if view.members[3].silent_ms == 1000 then
         exactly = exactly + 1
-        assert.same({ 0, false }, { view.tolerance, view.servers[3].healthy })
+        assert.same({ 0, false }, { view.tolerance, view.members[3].healthy })
       end
     end
     assert.equal(1, exactly)
@@ -153,29 +153,29 @@ describe("a policy's view", function()
   it("shows a server as unhealthy if it answers but makes no progress", function()
     local w <close>, says = cluster()
     w:advance(1000)
-    assert.is_true(next_view(w, says).servers[3].healthy)
+    assert.is_true(next_view(w, says).members[3].healthy)
     w.n3.held = true
     w.n1:submit "x"
     w:advance(1500)
-    local server = next_view(w, says).servers[3]
+    local server = next_view(w, says).members[3]
     assert.is_false(server.healthy)
-    assert.is_true(server.silent_for < 0.2)
+    assert.is_true(server.silent_ms < 200)
     assert.equal(1, next_view(w, says).tolerance) -- It still counts as responsive.
   end)
 
   it("counts stable time from the current term, not from an earlier leadership", function()
     local w <close>, says = cluster()
     w:advance(5000)
-    assert.is_true(next_view(w, says).servers[2].stable_for > 4)
+    assert.is_true(next_view(w, says).members[2].stable_ms > 4000)
     w:elect "n2"
     w:advance(2000)
     w:elect "n1"
     w:advance(1000)
     local view = next_view(w, says)
     assert.equal("n1", view.leader)
-    for _, server in ipairs(view.servers) do
+    for _, server in ipairs(view.members) do
       assert.is_true(server.healthy)
-      assert.is_true(server.stable_for < 1.5, server.stable_for)
+      assert.is_true(server.stable_ms < 1500, server.stable_ms)
     end
   end)
 
@@ -187,8 +187,8 @@ describe("a policy's view", function()
     w:advance(400)
     local view = next_view(w, says)
     assert.equal("n2", view.leader)
-    assert.is_true(view.servers[3].silent_for < 0.7, view.servers[3].silent_for)
-    assert.is_true(view.servers[3].silent_for > 0)
+    assert.is_true(view.members[3].silent_ms < 700, view.members[3].silent_ms)
+    assert.is_true(view.members[3].silent_ms > 0)
   end)
 
   it(
@@ -201,7 +201,7 @@ describe("a policy's view", function()
       assert.is_true(w.n2.host:is_leader())
       assert.is_true(w.now < 30000000)
       local view = next_view(w, says)
-      assert.same({ "n2", 0, false }, { view.leader, view.tolerance, view.servers[3].healthy })
+      assert.same({ "n2", 0, false }, { view.leader, view.tolerance, view.members[3].healthy })
     end
   )
 
@@ -220,7 +220,7 @@ describe("a policy's view", function()
     w:connect_all()
     w:advance(800)
     local view = next_view(w, says)
-    assert.same({ "n1", 0, false }, { view.leader, view.tolerance, view.servers[3].healthy })
+    assert.same({ "n1", 0, false }, { view.leader, view.tolerance, view.members[3].healthy })
   end)
 end)
 

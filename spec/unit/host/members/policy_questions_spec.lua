@@ -34,7 +34,7 @@ local function silent()
   local asked = { reviews = 0, cases = 0 }
   return asked,
     function(view, node)
-      local kind = view.server and "case" or "review"
+      local kind = view.candidate and "case" or "review"
       asked[kind] = status(node).asked -- Request ids count from 1, as the number of calls does.
       asked[kind .. "s"] = asked[kind .. "s"] + 1
       return false
@@ -240,7 +240,7 @@ describe("a policy's answer to a review", function()
     for _, case in ipairs { { "admit", "voter" }, { "reject", "never" } } do
       local w <close> = cluster(
         function(view)
-          return view.server and { case } or { { "evict", "n3" } },
+          return view.candidate and { case } or { { "evict", "n3" } },
             "policy.lua:9: it broke then"
         end
       )
@@ -321,7 +321,7 @@ describe("a policy's answer to an admission", function()
   it("is valid for one request, so the policy is called again for the next", function()
     local cases = 0
     local w <close> = cluster(function(view)
-      if not view.server then return {} end
+      if not view.candidate then return {} end
       cases = cases + 1
       return { { "reject", "no " .. cases } }
     end)
@@ -339,8 +339,8 @@ describe("a policy's answer to an admission", function()
   it("is awaited for exactly four election timeouts", function()
     local times = {}
     local w <close> = cluster(function(view, node)
-      if view.server then times[#times + 1] = node.world.now end
-      return not view.server and {}
+      if view.candidate then times[#times + 1] = node.world.now end
+      return not view.candidate and {}
     end)
     add(w, "n4", { timeout_ms = 300 })
     w:settle()
@@ -357,8 +357,8 @@ describe("a policy's answer to an admission", function()
   it("is ignored if it arrives too late", function()
     local request_ids = {}
     local w <close> = cluster(function(view, node)
-      if view.server then request_ids[view.server.id] = status(node).asked end
-      return not view.server and {}
+      if view.candidate then request_ids[view.candidate.id] = status(node).asked end
+      return not view.candidate and {}
     end)
     add(w, "n4", { timeout_ms = 300 })
     w:settle()
@@ -378,7 +378,7 @@ describe("a policy's answer to an admission", function()
 
   -- Asserts that this answer to an admission counts as a failure of the policy, and admits no node.
   local function lets_nobody_in(words)
-    local w <close> = cluster(function(view) return view.server and words or {} end)
+    local w <close> = cluster(function(view) return view.candidate and words or {} end)
     local t = add(w, "n4")
     w:advance(500)
     local code, body = w.n1:reply_to(t)

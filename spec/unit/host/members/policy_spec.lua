@@ -22,8 +22,8 @@ local function fake_policy()
   local says = { admit = { { "admit", "learner" } }, review = {} }
   return says,
     function(view)
-      if view.server then
-        says.server = view.server
+      if view.candidate then
+        says.server = view.candidate
         if type(says.admit) == "string" then return nil, says.admit end
         return says.admit
       end
@@ -63,16 +63,16 @@ describe("a policy's view", function()
       { view.leader, view.quorum, view.tolerance, view.term }
     )
     assert.are.same(
-      { dead_after = 60.0, stable_for = 7.0, lag_max = 1000, voters_min = 2 },
+      { dead_ms = 60000, stable_ms = 7000, lag_max = 1000, voters_min = 2 },
       view.settings
     )
-    assert.is_true(math.abs(w:time() / 1000 - view.time) < 0.3) -- the replicated time
-    assert.is_nil(view.server)
-    assert.are.equal(3, #view.servers)
-    local own, other = view.servers[1], view.servers[2]
+    assert.is_true(math.abs(w:time() - view.time) < 300) -- the replicated time
+    assert.is_nil(view.candidate)
+    assert.are.equal(3, #view.members)
+    local own, other = view.members[1], view.members[2]
     assert.are.same(
       { "n1", "voter", true, true, 0.0 },
-      { own.id, own.role, own.leader, own.healthy, own.silent_for }
+      { own.id, own.role, own.leader, own.healthy, own.silent_ms }
     )
     assert.are.same({ "n2", w.peers[2], "voter", false, true, 0, false, 0 }, {
       other.id,
@@ -84,7 +84,7 @@ describe("a policy's view", function()
       other.promotable,
       other.priority,
     })
-    assert.is_true(other.stable_for >= 1 and other.silent_for < 0.3)
+    assert.is_true(other.stable_ms >= 1000 and other.silent_ms < 300)
   end)
 
   it("counts silence and stable time from this node's election", function()
@@ -92,9 +92,9 @@ describe("a policy's view", function()
     local w <close> = cluster(policy)
     w:isolate "n3"
     w:advance(6000)
-    local silent = says.view.servers[3]
-    assert.is_true(silent.silent_for > 5 and silent.silent_for < 7)
-    assert.are.same({ false, 0.0 }, { silent.healthy, silent.stable_for })
+    local silent = says.view.members[3]
+    assert.is_true(silent.silent_ms > 5000 and silent.silent_ms < 7000)
+    assert.are.same({ false, 0.0 }, { silent.healthy, silent.stable_ms })
     assert.are.equal(0, says.view.tolerance)
     w.n1:crash()
     w:heal "n3"
@@ -102,7 +102,7 @@ describe("a policy's view", function()
     w:isolate "n3"
     w:advance(1100)
     assert.are.equal("n2", says.view.leader)
-    assert.is_true(says.view.servers[3].silent_for < 2)
+    assert.is_true(says.view.members[3].silent_ms < 2000)
   end)
 
   it("counts the silence of a new server from when it was added", function()
@@ -114,9 +114,9 @@ describe("a policy's view", function()
     w:advance(100)
     w:connect_all()
     w:advance(1500)
-    local silent = says.view.servers[4]
+    local silent = says.view.members[4]
     assert.are.equal("n4", silent.id)
-    assert.is_true(silent.silent_for > 0.5 and silent.silent_for < 3, silent.silent_for)
+    assert.is_true(silent.silent_ms > 500 and silent.silent_ms < 3000, silent.silent_ms)
   end)
 
   it("of a joining node has its id, address and labels, except internal labels", function()
@@ -136,7 +136,7 @@ describe("a policy's view", function()
       { says.server.id, says.server.address, says.server.role, says.server.promotable }
     )
     w:advance(1000)
-    assert.are.same({ zone = "b", rack = "7" }, says.view.servers[4].labels)
+    assert.are.same({ zone = "b", rack = "7" }, says.view.members[4].labels)
   end)
 end)
 
@@ -147,7 +147,7 @@ describe("labels", function()
     join(w, "n4", { labels = base.pack { zone = "b" } })
     assert.are.same({ zone = "b" }, says.server.labels)
     w:advance(600)
-    assert.are.same({ zone = "b" }, says.view.servers[4].labels)
+    assert.are.same({ zone = "b" }, says.view.members[4].labels)
     local labels = base.object { zone = "c", rack = "7" }
     assert.are.equal(
       "ok",
@@ -158,9 +158,9 @@ describe("labels", function()
       (done(w, w.n1, w.n1:admin("labels", { id = "n4", labels = { zone = base.null } })))
     )
     w:advance(600)
-    assert.are.same({ zone = "c", rack = "7" }, says.view.servers[1].labels)
-    assert.are.same({}, says.view.servers[4].labels)
-    assert.is_true(says.view.servers[4].promotable) -- Internal labels are not affected.
+    assert.are.same({ zone = "c", rack = "7" }, says.view.members[1].labels)
+    assert.are.same({}, says.view.members[4].labels)
+    assert.is_true(says.view.members[4].promotable) -- Internal labels are not affected.
   end)
 
   it("are rejected if they are malformed or reserved, or the server is unknown", function()
@@ -196,8 +196,8 @@ describe("a server that joins", function()
     join(w, "n4")
     w:advance(5000)
     assert.are.equal("n1 voter, n2 voter, n3 voter, n4 learner", roles(w.n1))
-    assert.is_true(says.view.servers[4].promotable)
-    assert.is_true(says.view.servers[4].stable_for > 3)
+    assert.is_true(says.view.members[4].promotable)
+    assert.is_true(says.view.members[4].stable_ms > 3000)
     says.review = { { "promote", "n4" } }
     w:advance(1000)
     assert.are.equal("n1 voter, n2 voter, n3 voter, n4 voter", roles(w.n4))
@@ -279,7 +279,7 @@ describe("a server that joins", function()
   it("waits if the policy does not respond, and the policy is called again", function()
     local asked, answers = 0, false
     local w <close> = cluster(function(view)
-      if not view.server then return {} end
+      if not view.candidate then return {} end
       asked = asked + 1
       return answers and { { "admit", "learner" } }
     end)
@@ -632,7 +632,7 @@ describe("a policy's reviews", function()
   it("are not requested while a membership change is in progress", function()
     local reviews = 0
     local w <close> = lenient_cluster(function(view)
-      if view.server then return { { "admit", "learner" } } end
+      if view.candidate then return { { "admit", "learner" } } end
       reviews = reviews + 1
       return {}
     end)
@@ -672,8 +672,8 @@ describe("a request to join", function()
   it("is put to the policy once, and again only if one of its fields differs", function()
     local asked = {}
     local w <close> = lenient_cluster(function(view)
-      if not view.server then return {} end
-      asked[#asked + 1] = view.server
+      if not view.candidate then return {} end
+      asked[#asked + 1] = view.candidate
       return false
     end)
     add(w, "n4")
@@ -694,8 +694,8 @@ describe("a request to join", function()
   it("waits for a free slot if the policy is already deciding 16 requests", function()
     local asked = {}
     local w <close> = lenient_cluster(function(view)
-      if view.server then asked[view.server.id] = (asked[view.server.id] or 0) + 1 end
-      return not view.server and {}
+      if view.candidate then asked[view.candidate.id] = (asked[view.candidate.id] or 0) + 1 end
+      return not view.candidate and {}
     end)
     local function sum()
       local count = 0
@@ -717,8 +717,8 @@ describe("a request to join", function()
   it("does not use a decision for another request, or one that has expired", function()
     local answer, views = nil, {}
     local w <close> = lenient_cluster(function(view)
-      if view.server then views[#views + 1] = view end
-      return not view.server and {} or answer or false
+      if view.candidate then views[#views + 1] = view end
+      return not view.candidate and {} or answer or false
     end)
     local first = w.n1:admin(
       "add",
@@ -740,7 +740,7 @@ describe("a request to join", function()
 
   it("is rejected with the policy's reason, truncated to 400 bytes", function()
     local w <close> = lenient_cluster(
-      function(view) return view.server and { { "reject", ("r"):rep(2000) } } or {} end
+      function(view) return view.candidate and { { "reject", ("r"):rep(2000) } } or {} end
     )
     local request_id = add(w, "n4")
     w:advance(500)
@@ -756,7 +756,9 @@ describe("a request to join", function()
       { { "admit", "leader" } },
       { { "promote", "n2" } },
     } do
-      local w <close> = lenient_cluster(function(view) return view.server and answer or {} end)
+      local w <close> = lenient_cluster(
+        function(view) return view.candidate and answer or {} end
+      )
       local request_id = add(w, "n4")
       w:advance(500)
       local code, body = w.n1:reply_to(request_id)
@@ -773,7 +775,7 @@ describe("leadership", function()
   it("is moved by a policy only after the leader has led for four election timeouts", function()
     local wants, asked = "n2", false
     local w <close> = lenient_cluster(
-      function(view) return not view.server and asked and { { "leader", wants } } or {} end,
+      function(view) return not view.candidate and asked and { { "leader", wants } } or {} end,
       { settings = { policy_interval_ms = 100, policy_voters_min = 1 } }
     )
     w:elect "n3"
@@ -790,7 +792,7 @@ describe("leadership", function()
 
   it("is offered to a node that does not take over once per 16 election timeouts", function()
     local w <close> = lenient_cluster(
-      function(view) return not view.server and { { "leader", "n2" } } or {} end
+      function(view) return not view.candidate and { { "leader", "n2" } } or {} end
     )
     local deliver = w.deliver
     function w:deliver(packet)
@@ -808,7 +810,7 @@ describe("a rejected action of a policy", function()
   it("is logged only once, as long as there are at most eight different ones", function()
     local round = 0
     local w <close> = lenient_cluster(function(view)
-      if view.server then return false end
+      if view.candidate then return false end
       round = round + 1
       return { { "evict", "s" .. round % 8 } }
     end)
@@ -820,7 +822,7 @@ describe("a rejected action of a policy", function()
   it("is reported with its argument truncated to 80 bytes", function()
     local long = ("x"):rep(300)
     local w <close> = lenient_cluster(
-      function(view) return not view.server and { { "evict", long } } or {} end
+      function(view) return not view.candidate and { { "evict", long } } or {} end
     )
     w:advance(1000)
     assert.are.equal(

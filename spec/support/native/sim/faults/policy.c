@@ -136,7 +136,7 @@ static void admit_and_promote(struct slice view, bool admission, struct buffer *
         return;
     }
     struct mp_reader reader;
-    uint32_t count = mp_get_array(view, "servers", &reader);
+    uint32_t count = mp_get_array(view, "members", &reader);
     for (uint32_t i = 0; i < count && mp_skip(&reader, &server); i++) {
         if (!mp_is_true(server, "promotable") || !mp_map_get(server, "id", &id)) continue;
         mp_write_array(&list, 2);
@@ -256,7 +256,7 @@ void policy_on_decided(struct sim *sim, struct sim_event *event)
     struct error problem = {.code = ERROR_OK};
     struct before before = {0};
     struct slice server;
-    bool admission = mp_map_get(slice_of(view->data, view->size), "server", &server);
+    bool admission = mp_map_get(slice_of(view->data, view->size), "candidate", &server);
     bool sleeps = !admission && (sim->phase == PHASE_MAJORITY ||
                                  (policy_is_own(sim) && sim->phase != PHASE_SAFETY));
     if (sleeps || !host_raft(node->host)) {

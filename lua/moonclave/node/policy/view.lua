@@ -1,0 +1,41 @@
+-- Completes the host's view of the cluster (src/host/members/policy_view.c) for the functions of a
+-- policy. The simulator gives the same view to the conditions in an app's sim.lua.
+--
+-- Reading an unknown field raises an error. A misspelled `member.helthy` would otherwise be nil,
+-- and make every member look unhealthy.
+local error, ipairs, setmetatable, tostring, type = error, ipairs, setmetatable, tostring, type
+
+-- Returns a metatable that rejects all absent fields except `optional`.
+local function strict(what, optional)
+  return {
+    __index = function(_, name)
+      if name ~= optional then
+        error(("%s has no field `%s`"):format(what, tostring(name)), 2)
+      end
+    end,
+  }
+end
+
+local MEMBER, VIEW, SETTINGS =
+  strict("a member", "zone"), strict "the view", strict "view.settings"
+
+local function complete_member(member)
+  member.zone = member.labels.zone
+  member.leaving, member.wiped = member.leaving or false, member.wiped or false
+  return setmetatable(member, MEMBER)
+end
+
+-- Changes the view in place. Returns it, and the node that asks to join if there is one.
+return function(view)
+  if type(view) ~= "table" or type(view.members) ~= "table" then
+    error("the view has no members", 0)
+  end
+  local candidate = view.candidate
+  view.voters, view.learners, view.candidate = {}, {}, nil
+  for _, member in ipairs(view.members) do
+    local list = member.role == "learner" and view.learners or view.voters
+    list[#list + 1] = complete_member(member)
+  end
+  setmetatable(view.settings, SETTINGS)
+  return setmetatable(view, VIEW), candidate and complete_member(candidate)
+end
