@@ -1,8 +1,10 @@
 /*
  * moonclave.scripts: loads api.lua and policy.lua as a node does, for `moonclave check` and
- * `deploy`. On failure, both functions return nil, the error's code and its text.
+ * `deploy`. On failure, all functions return nil, the error's code and its text.
  *
  *   check_policy(bundle)                     Returns true.
+ *   run_policy(bundle, view, default)        Returns the policy's actions; they and the view are
+ *                                            msgpack bytes. `default` is for policy_vm_choose.
  *   check_api(bundle, config, names, node)   Also calls start(config) and stop(). `config` and
  *                                            `names` are msgpack bytes, as for api_load. node(what)
  *                                            returns the bytes of "status", "members" or "config",
@@ -69,10 +71,28 @@ static int check_policy(lua_State *L)
                                                                : push_failure(L, &error);
 }
 
+static int run_policy(lua_State *L)
+{
+    struct slice bundle = check_slice(L, 1), view = check_slice(L, 2);
+    const char *chosen = luaL_optstring(L, 3, NULL);
+    struct buffer actions = {0};
+    struct error error;
+    struct policy_vm *vm = policy_vm_new(NULL, NULL);
+    policy_vm_choose(vm, chosen);
+    enum error_code code = policy_vm_load(vm, bundle, &error);
+    if (code == ERROR_OK) code = policy_vm_decide(vm, view, &actions, &error);
+    policy_vm_free(vm);
+    return code == ERROR_OK ? push_buffer(L, &actions) : push_failure(L, &error);
+}
+
 int luaopen_moonclave_scripts(lua_State *L)
 {
     static const luaL_Reg functions[] = {
-        {"check_api", check_api}, {"check_policy", check_policy}, {NULL, NULL}};
+        {"check_api", check_api},
+        {"check_policy", check_policy},
+        {"run_policy", run_policy},
+        {NULL, NULL},
+    };
     luaL_newlib(L, functions);
     return 1;
 }

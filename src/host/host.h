@@ -391,6 +391,8 @@ void host_client_ended(struct host *host, uint64_t request_id);
 size_t host_client_bytes(const struct host *host);
 
 /* ---- the membership policy ---- */
+/* Appends the view that the policy would get now. The node must be the leader. */
+void host_policy_view(struct host *host, struct buffer *out);
 /* Takes the policy's response to a view: a msgpack array of [verb, text] (members/policy.c). The
  * host rejects unsafe actions. `problem` is null unless the policy has failed; then nothing
  * changes. */

@@ -37,6 +37,7 @@ void app_open(struct node *node)
         .http = options->http,
         .secret_file = options->secret_file,
         .app_secrets = options->app_secrets,
+        .policy = options->policy,
         .tls_cert = options->tls_cert,
         .tls_key = options->tls_key,
         .origins = options->origins.items,

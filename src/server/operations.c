@@ -44,6 +44,7 @@ static const struct operation operations[] = {
      .report = REPORT_STATS},
     {ROLE_OPERATE, "log/commands", NULL, NULL, .does = OPERATION_REPORT,
      .report = REPORT_LAST_COMMANDS},
+    {ROLE_OPERATE, "policy/view", NULL, NULL, .does = OPERATION_REPORT, .report = REPORT_POLICY},
     {ROLE_READ, "events", "GET", "/v1/events", .does = OPERATION_EVENTS},
     {ROLE_READ, "cluster/overview", "GET, HEAD", "/v1/overview", .does = OPERATION_OVERVIEW},
     {ROLE_OPERATE, "state/page", "POST", "/v1/state", .does = OPERATION_STATE},
@@ -179,6 +180,12 @@ bool operation_write_report(struct server *server, enum operation_report report,
         return write_flag("ready", server_ready(server) && host_votes(server->host), out);
     case REPORT_MEMBERS: host_members(server->host, out); break;
     case REPORT_CONFIG: host_config(server->host, out); break;
+    case REPORT_POLICY: {
+        struct mp_map map = mp_map_begin(out);
+        if (server->options.policy != NULL) mp_put_text(&map, "default", server->options.policy);
+        if (host_is_leader(server->host)) host_policy_view(server->host, mp_put(&map, "view"));
+        break;
+    }
     case REPORT_APP:
         if (server->about.size == 0)
             fsm_about(server->fsm, buffer_slice(&server->app.bundle),

@@ -36,6 +36,7 @@ enum operation_report {
     REPORT_APP,
     REPORT_STATS,
     REPORT_LAST_COMMANDS,
+    REPORT_POLICY,
     REPORT_ALIVE,
     REPORT_READY,
     REPORT_READY_VOTER,

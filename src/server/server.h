@@ -37,6 +37,7 @@ struct server_options {
     const char *address, *advertise, *http;
     const char *secret_file;        /* null: every client has full access */
     const char *app_secrets;        /* the folder with the files of api.secrets, or null */
+    const char *policy;             /* the module that replaces the default policy, or null */
     const char *tls_cert, *tls_key; /* for HTTP and the extension; null: no TLS */
     const char *const *origins;     /* of the web pages that may send requests */
     size_t origin_count;

@@ -34,6 +34,24 @@ end
 describe("moonclave check", function()
   teardown(function() folder.remove() end)
 
+  it("finds a misspelled field in each function of policy.lua", function()
+    for _, name in ipairs { "admit", "promote", "demote", "evict", "replace" } do
+      local policy = ("return { %s = function(server)\nreturn server.labls.zone end }"):format(
+        name
+      )
+      local code, lines = check { ["fsm.lua"] = machine "", ["policy.lua"] = policy }
+      assert.same(
+        { 1, "app/policy.lua:2: a member has no field `labls` [raises]" },
+        { code, lines[1] }
+      )
+    end
+  end)
+
+  it("accepts a policy that relies on labels of the real members", function()
+    local policy = "return { promote = function(member) return #member.labels.rack > 1 end }"
+    assert.equal(0, (check { ["fsm.lua"] = machine "", ["policy.lua"] = policy }))
+  end)
+
   it("notes a result that is an array in one call and an object in another", function()
     local app = [[
       local function toggle(state) state.on = not state.on end

@@ -104,6 +104,14 @@ void policy_poll(struct host *host)
     ask(host, policy->request_id, NULL);
 }
 
+void host_policy_view(struct host *host, struct buffer *out)
+{
+    host_now(host);
+    raft_status(host->raft, &host->status);
+    note_health(host);
+    policy_write_view(host, NULL, out);
+}
+
 uint64_t policy_wakes_us(const struct host *host)
 {
     return host->policy->leads ? host->policy->review_us : 0;

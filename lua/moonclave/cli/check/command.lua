@@ -7,6 +7,7 @@ local fsm = require "moonclave.fsm"
 local json = require "moonclave.json"
 local json_types = require "moonclave.cli.check.json_types"
 local names = require "moonclave.kit.sim.names"
+local policy = require "moonclave.cli.check.policy"
 local replay = require "moonclave.cli.check.replay"
 local selects = require "moonclave.cli.check.selects"
 local source = require "moonclave.cli.check.source"
@@ -76,6 +77,8 @@ local function check_loading(bundle, files, findings)
     {},
     function(file, why) findings[#findings + 1] = finding_of(file, "loading", why) end
   )
+  local mistake = files["policy.lua"] and policy.find_mistake(bundle)
+  if mistake then findings[#findings + 1] = finding_of("policy.lua", "raises", mistake) end
   for _, warning in ipairs(rules and access.undeclared(rules, machine:types()) or {}) do
     findings[#findings + 1] =
       { file = "fsm.lua", line = 0, rule = "undeclared", note = true, text = warning }

@@ -21,7 +21,8 @@ finding with its file, its line and advice. These are the kinds of findings:
 To test that the app is deterministic, the check generates commands as `moonclave sim` does, and
 applies them to three copies of the state machine. The first copy only applies the commands, the
 second also runs queries, and the third is restored from its snapshot every few entries. All three
-must agree.
+must agree. The functions of policy.lua are called on made-up members, to find misspelled fields and
+invalid results.
 
 To suppress a finding, end its line with `-- check: ignore`. To skip a whole file, such as a bundled
 library, use `-- check: ignore file`. The exit code is 1 if there are findings. Notes point to code

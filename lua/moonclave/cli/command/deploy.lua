@@ -11,6 +11,7 @@ local fail = require "moonclave.cli.cluster".fail
 local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsm"
 local lookups = require "moonclave.cli.rows.lookups"
+local policy = require "moonclave.cli.check.policy"
 local reports = require "moonclave.cli.deploy.report"
 local scripts = require "moonclave.cli.deploy.scripts"
 local selects = require "moonclave.cli.check.selects"
@@ -80,6 +81,15 @@ local function check_space(options, cluster, found, machine)
   end
 end
 
+local function try_policy(cluster, found)
+  local leader = cluster:ask_leader("policy/view", true)
+  if leader.view then
+    found.report.policy = policy.try(found.bundle, leader.view, leader.default)
+  else
+    found.report.policy = { error = "it cannot be tested, because the leader does not respond" }
+  end
+end
+
 local function dry_run(options, cluster, found)
   local fetched, reader, about =
     pcall(backups.fetch, cluster, { what = "fetching the state", timeout = options.timeout })
@@ -99,6 +109,7 @@ local function dry_run(options, cluster, found)
     check_space(options, cluster, found, found.trial.machine)
     scripts.check(found, cluster, found.app.config, found.trial.machine, found.report.problems)
     local running = fsm.files(found.app.bundle)
+    if found.contents["policy.lua"] or running["policy.lua"] then try_policy(cluster, found) end
     workflows.check_actions(found.trial.machine, running, found.contents, found.report.warnings)
   end
   check_source(found)
@@ -124,6 +135,9 @@ local function objection(found)
       .. ": nodes that cannot load this file run without it;"
   end
   if not trial then return nil end
+  if report.policy and report.policy.error then
+    return ("the membership policy fails: %s;"):format(report.policy.error)
+  end
   if report.migrates_twice then
     return (
       "the rollback undoes nothing, so the next upgrade would migrate the same data twice (%s): "
@@ -265,6 +279,7 @@ The deploy needs --force in these cases:
   - A pending timer fails only with the new version. The ten earliest of each command are tested.
   - Open workflows do not fit the new code and would be suspended, unless `version` is lower.
   - api.lua does not load here, perhaps because it needs something that only the nodes have.
+  - policy.lua raises an error for the cluster's members, or would if one of them joined or died.
   - A node lacks the disk space to add an index or to drop a column.
 
 A new version may add SQL tables, indexes, and columns that are optional or have a default. It needs

@@ -283,6 +283,15 @@ local function add_access(lines, report)
   table.move(opened, 1, #opened, #lines + 1, lines)
 end
 
+local function add_policy(lines, policy)
+  if policy.error then return add(lines, "policy    ! %s", policy.error) end
+  local changes = {}
+  for i, change in ipairs(policy.changes) do
+    changes[i] = change.action .. " " .. change.id
+  end
+  add(lines, "policy    asks for %s", changes[1] and table.concat(changes, ", ") or "no change")
+end
+
 function M.text(found)
   local report, lines = found.report, {}
   local version = report.version
@@ -328,6 +337,7 @@ function M.text(found)
     if report.timers then add_timers(lines, report.timers) end
     if report.suspends then add_suspended(lines, report.suspends) end
   end
+  if report.policy then add_policy(lines, report.policy) end
   for _, line in ipairs(report.logged or {}) do
     add(lines, "it logs   %s", line)
   end

@@ -175,6 +175,31 @@ describe("a cluster with its own policy.lua", function()
   end)
 end)
 
+cluster.it("the dry run of a deploy calls the new policy on the real members", function()
+  local running <close> = app "return { promote = function() return false end }"
+  local c <close> =
+    cluster.started { nodes = 1, app = running.path, flags = FLAGS, label = "rack=7" }
+  local function deploy(policy, flag)
+    local new <close> = app("return { " .. policy .. " end }")
+    local address = "127.0.0.1:" .. c.nodes.n1.port
+    return cluster.execute(cluster.program, { "deploy", new.path, "--addr", address, flag })
+  end
+  local function shows(code, pattern, exit_code, output)
+    assert.matches(pattern, output)
+    assert.equal(code, exit_code)
+  end
+  local typo = "promote = function(server) return server.labls.zone ~= nil"
+  shows(1, "policy.lua:1: a member has no field `labls`", deploy(typo, "--dry-run"))
+  c:join("n2", "n1")
+  c:wait_for_members("n1", "n1 voter, n2 learner")
+  shows(1, "nothing was sent: .*`labls` %(with the present members%)", deploy(typo, "--yes"))
+  local by_rack = "promote = function(member) return member.labels.rack == '7'"
+  shows(0, "\npolicy    asks for promote n2\n", deploy(by_rack, "--dry-run"))
+  local by_zone =
+    "evict = function(member) return member.silent_ms > 3600000 and #member.zone > 1"
+  shows(1, "field 'zone'%) %(if n2 is dead%); %-%-force sends it", deploy(by_zone, "--yes"))
+end)
+
 describe("moonclave start", function()
   cluster.it(
     "rejects an app with an invalid policy.lua, and names the file and line",

@@ -40,6 +40,7 @@ local OPERATIONS = {
   { "read", "app", "GET, HEAD", "/v1/app" },
   { "read", "app/stats", "GET, HEAD", "/v1/app/stats" },
   { "operate", "log/commands" },
+  { "operate", "policy/view" },
   { "read", "events", "GET", "/v1/events" },
   { "read", "cluster/overview", "GET, HEAD", "/v1/overview" },
   { "operate", "state/page", "POST", "/v1/state" },

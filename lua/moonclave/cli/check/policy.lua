@@ -1,0 +1,127 @@
+-- Calls an app's policy.lua in the VM that runs it on a leader, for `moonclave check` and
+-- `moonclave deploy`. In a healthy cluster, only some functions of a policy are called. So the
+-- policy also gets views in which one member joins, waits for its vote, stops or dies.
+local channel = require "moonclave.channel"
+local scripts = require "moonclave.scripts"
+
+local M = {}
+
+local function with(original, changes)
+  local copy = {}
+  for _, fields in ipairs { original, changes } do
+    for name, value in pairs(fields) do
+      copy[name] = value
+    end
+  end
+  return copy
+end
+
+-- Returns a copy of the view in which member `at` is replaced, or is removed if `member` is nil.
+local function with_member(view, at, member)
+  local members, voters, healthy = with(view.members, {}), 0, 0
+  table.remove(members, at)
+  if member then table.insert(members, at, member) end
+  for _, one in ipairs(members) do
+    if one.role == "voter" then
+      voters, healthy = voters + 1, healthy + (one.healthy and 1 or 0)
+    end
+  end
+  local quorum = voters // 2 + 1
+  return with(view, { members = members, quorum = quorum, tolerance = healthy - quorum })
+end
+
+-- Returns the views to try, each with the words that describe it. The first is the given view.
+local function situations(view)
+  local new =
+    { role = "learner", promotable = false, healthy = false, stable_ms = 0, silent_ms = 0 }
+  local ready =
+    with(new, { promotable = true, healthy = true, stable_ms = view.settings.stable_ms })
+  local dead = { healthy = false, stable_ms = 0, silent_ms = view.settings.dead_ms }
+  local list = { { view = view, when = "with the present members" } }
+  for at, member in ipairs(view.members) do
+    local function add(what, changed)
+      list[#list + 1] = { view = changed, when = ("if %s %s"):format(member.id, what) }
+    end
+    if not member.leader then
+      add("asks to join", with(with_member(view, at), { candidate = with(member, new) }))
+      add("is a learner", with_member(view, at, with(member, ready)))
+      add("is about to stop", with_member(view, at, with(member, { leaving = true })))
+      add("is dead", with_member(view, at, with(member, dead)))
+      add("loses its data", with_member(view, at, with(with(member, dead), { wiped = true })))
+    end
+  end
+  return list
+end
+
+local function decide(bundle, view, default)
+  local actions, _, why = scripts.run_policy(bundle, channel.pack(view), default)
+  return actions and channel.unpack(actions)[1], why
+end
+
+local function made_up_view()
+  local members = {}
+  for i, zone in ipairs { "a", "b", "c", "a", "b" } do
+    members[i] = {
+      id = "n" .. i,
+      address = ("10.0.0.%d:5001"):format(i),
+      role = "voter",
+      leader = i == 1,
+      healthy = true,
+      stable_ms = 60000,
+      silent_ms = 0,
+      lag = 0,
+      promotable = false,
+      priority = 0,
+      labels = { zone = zone },
+    }
+  end
+  return {
+    members = members,
+    leader = "n1",
+    term = 1,
+    quorum = 3,
+    tolerance = 2,
+    time = 1700049600000, -- noon on a Wednesday
+    settings = { stable_ms = 10000, dead_ms = 86400000, lag_max = 1000, voters_min = 3 },
+  }
+end
+
+---Calls the policy on made-up members. Only unknown fields and invalid results count as mistakes,
+---because any other error may mean that these members lack a label which all real members have.
+---@param bundle string
+---@return string? mistake  the first one, with its file and line; nil if the policy does not load
+function M.find_mistake(bundle)
+  if not scripts.check_policy(bundle) then return nil end
+  for _, situation in ipairs(situations(made_up_view())) do
+    local _, why = decide(bundle, situation.view)
+    if why and (why:find " has no field `" or why:find " must return ") then return why end
+  end
+end
+
+---Calls the policy on a cluster's real members.
+---@param bundle string
+---@param view table  the leader's view
+---@param default? string  the module that the leader has in place of the default policy
+---@return { error: string?, changes: { action: string, id: string }[]? } outcome  the policy's
+---  first error, or else the changes that it asks for now
+function M.try(bundle, view, default)
+  local present
+  for _, situation in ipairs(situations(view)) do
+    local actions, why = decide(bundle, situation.view, default)
+    if not actions then return { error = ("%s (%s)"):format(why, situation.when) } end
+    present = present or actions
+  end
+  -- A small cluster does not reach every function.
+  local mistake = M.find_mistake(bundle)
+  if mistake then return { error = mistake } end
+  local changes = {}
+  for _, action in ipairs(present) do
+    local name, id = table.unpack(action)
+    if name ~= "leader" or id ~= view.leader then
+      changes[#changes + 1] = { action = name == "leader" and "prefer_leader" or name, id = id }
+    end
+  end
+  return { changes = changes }
+end
+
+return M
