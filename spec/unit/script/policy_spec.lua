@@ -54,10 +54,8 @@ local function view_of(text, settings)
     if one.leader then leader = id end
     servers[#servers + 1] = one
   end
-  local set = merged(
-    { dead_ms = 86400000, lag_max = 1000, stable_ms = 10000, voters_min = 3 },
-    settings
-  )
+  local set =
+    merged({ dead_ms = 86400000, lag_max = 1000, stable_ms = 10000, voters_min = 3 }, settings)
   return {
     leader = leader,
     quorum = voters // 2 + 1,
@@ -137,6 +135,12 @@ describe("the default policy", function()
     },
     { "removes a dead voter once its zone has a replacement", "a1* b1 c1! c2", "evict c1" },
     { "demotes a voter of a zone that has too many", "a1* a2 b1 c1", "demote a2" },
+    { "demotes a voter of a zone that has two too many", "a1* a2 a3 b1 c1", "demote a3" },
+    {
+      "does not promote a learner in a zone that has too many",
+      "a1* a2 a3? b1 c1",
+      "demote a2",
+    },
     { "does not demote the leader to balance the zones", "a1 a2* b1 c1", "demote a1" },
     { "does not demote a voter while another is not stable", "a1* a2 b1 c1~", "" },
     { "does not demote a voter if that would not balance the zones", "a1* a2 b1", "" },

@@ -76,12 +76,24 @@ local function without(voters, member)
   return list
 end
 
--- Returns true if this member may become a voter. It may not if its promotion would make the quorum
--- depend on a single zone, unless promoting another ready member will fix that.
-local function fits(member, voters, ready)
-  if zone_holds_quorum(voters) or not zone_holds_quorum(with(voters, member)) then
-    return true
+-- Returns the zone whose loss would lose the quorum, if demoting some of its voters can cure that.
+-- It must end up with one vote fewer than the other zones together, so there must be two of those.
+local function crowded_zone(voters, view)
+  local zones, crowded = 0, nil
+  for zone, count in pairs(voters_by_zone(voters)) do
+    local others = #voters - count
+    if count >= others and 2 * others - 1 >= view.settings.voters_min then crowded = zone end
+    zones = zones + 1
   end
+  return zones >= 3 and crowded or nil
+end
+
+-- Returns true if this member may become a voter. It may not if its promotion would make the quorum
+-- depend on a single zone, unless promoting another ready member will fix that. Nor may it undo a
+-- demotion in a crowded zone.
+local function fits(member, voters, ready, view)
+  if zone_holds_quorum(voters) then return zone_of(member) ~= crowded_zone(voters, view) end
+  if not zone_holds_quorum(with(voters, member)) then return true end
   for _, other in ipairs(ready) do
     if other ~= member and not zone_holds_quorum(with(voters, member, other)) then
       return true
@@ -111,7 +123,8 @@ local function to_promote(view)
   for _, candidate in ipairs(ready) do
     local count = counts[zone_of(candidate)] or 0
     if
-      fits(candidate, voters, ready) and (not best or count < (counts[zone_of(best)] or 0))
+      fits(candidate, voters, ready, view)
+      and (not best or count < (counts[zone_of(best)] or 0))
     then
       best = candidate
     end
@@ -119,18 +132,14 @@ local function to_promote(view)
   return best
 end
 
--- Returns a voter whose demotion makes the quorum survive the loss of any zone. Returns nil unless
--- all other voters are stable.
+-- Returns a voter of the crowded zone. Returns nil unless all other voters are stable.
 local function to_demote(view)
   local voters, last = select_from(view.voters, is_living, view), nil
-  if not zone_holds_quorum(voters) then return nil end
+  local crowded = crowded_zone(voters, view)
   for _, candidate in ipairs(voters) do
-    if candidate.zone and not candidate.leader then
+    if zone_of(candidate) == crowded and not candidate.leader then
       local rest = without(voters, candidate)
-      local cures = #rest >= view.settings.voters_min
-        and not zone_holds_quorum(rest)
-        and #select_from(rest, is_stable, view) == #rest
-      if cures then last = candidate end
+      if #select_from(rest, is_stable, view) == #rest then last = candidate end
     end
   end
   return last
