@@ -18,6 +18,7 @@
  *   ended(operation), applied(number, index, time), deployed(time, index)
  *   struck(number, kind, time, what), moment(time, step, kind, ...)
  *   front(node, what, number, bytes) -> bytes, number
+ *   view(node, view) -> the packed actions of the membership policy
  */
 #include "bindings/modules.h"
 #include "bindings/sim/simulation.h"
@@ -262,6 +263,14 @@ static int simulation_admin(lua_State *L)
     return push_boolean(L, sim_admin(self->sim, check_node(L, self, 2), check_slice(L, 3)));
 }
 
+/* operate(node, { action, arguments }) -> whether the node is up */
+static int simulation_operate(lua_State *L)
+{
+    struct simulation *self = check_simulation(L);
+    unsigned node = check_node(L, self, 2);
+    return push_boolean(L, sim_operate(self->sim, node, push_encoded(L, 3)));
+}
+
 /* admin_done() -> nil, or a table: {result}, {error}, or empty if the node has died */
 static int simulation_admin_done(lua_State *L)
 {
@@ -270,6 +279,39 @@ static int simulation_admin_done(lua_State *L)
     lua_newtable(L);
     if (reply.body.size > 0) set_data(L, reply.code == ERROR_OK ? "result" : "error", reply.body);
     return 1;
+}
+
+/* join(node, labels): see sim_join */
+static int simulation_join(lua_State *L)
+{
+    struct simulation *self = check_simulation(L);
+    unsigned count = sim_nodes(self->sim);
+    bool is_new = luaL_checkinteger(L, 2) == count && count < SIM_NODES_MAX;
+    unsigned node = is_new ? count : check_node(L, self, 2);
+    luaL_argcheck(L, is_new || !sim_up(self->sim, node), 2, "the node is up");
+    sim_join(self->sim, node, push_encoded(L, 3));
+    return 0;
+}
+
+/* join_error(node) -> nothing; or nil, code and text */
+static int simulation_join_error(lua_State *L)
+{
+    struct simulation *self = check_simulation(L);
+    const struct error *error = sim_join_error(self->sim, check_node(L, self, 2));
+    return error ? push_failure(L, error) : 0;
+}
+
+/* decide(node, view) -> the policy's log, and its packed actions or nil, code and text */
+static int simulation_decide(lua_State *L)
+{
+    struct simulation *self = check_simulation(L);
+    unsigned node = check_node(L, self, 2);
+    struct slice view = push_encoded(L, 3);
+    struct buffer actions = {0}, log = {0};
+    struct error error;
+    enum error_code code = sim_policy_decide(self->sim, node, view, &actions, &log, &error);
+    push_buffer(L, &log);
+    return 1 + (code == ERROR_OK ? push_buffer(L, &actions) : push_failure(L, &error));
 }
 
 static int simulation_up(lua_State *L)
@@ -357,6 +399,10 @@ int luaopen_moonclave_simcore(struct lua_State *L)
         {"ask", simulation_ask},
         {"admin", simulation_admin},
         {"admin_done", simulation_admin_done},
+        {"operate", simulation_operate},
+        {"join", simulation_join},
+        {"join_error", simulation_join_error},
+        {"decide", simulation_decide},
         {"inject", simulation_inject},
         {"up", simulation_up},
         {"leader", simulation_leader},

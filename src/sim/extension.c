@@ -13,6 +13,7 @@ const struct sim_extension sim_defaults = {
     .check = history_check_host,
     .heal = faults_heal_node,
     .free_host = node_free_host,
+    .new_disk = node_new_disk,
     .serves = clients_may_ask,
     .client_acts = clients_act,
     .judge = judge_reply,

@@ -34,6 +34,7 @@ struct sim_extension {
     void (*check)(struct sim_node *node);                /* history_check_host */
     void (*heal)(struct sim_node *node);                 /* faults_heal_node */
     void (*free_host)(struct sim_node *node);            /* node_free_host */
+    void (*new_disk)(struct sim_node *node);             /* node_new_disk, for sim_join */
 
     /* Requests. */
     bool (*serves)(const struct sim_node *node);                          /* clients_may_ask */

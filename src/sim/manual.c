@@ -59,10 +59,38 @@ bool sim_admin(struct sim *sim, unsigned node, struct slice bundle)
     return true;
 }
 
+bool sim_operate(struct sim *sim, unsigned node, struct slice body)
+{
+    if (!node_up(node_at(sim, node))) return false;
+    admin_operate(sim, node, body, ADMIN_TIMEOUT_MS);
+    return true;
+}
+
 bool sim_admin_done(const struct sim *sim, struct reply *reply)
 {
     *reply = (struct reply){sim->admin.code, buffer_slice(&sim->admin.reply)};
     return !sim->admin.pending;
+}
+
+void sim_join(struct sim *sim, unsigned number, struct slice labels)
+{
+    assert(number < SIM_NODES_MAX);
+    if (number == sim->plan.nodes) node_init(sim, sim->plan.nodes++);
+    struct sim_node *node = node_at(sim, number);
+    assert(!node->host);
+    sim->extension->new_disk(node);
+    node->joins = true;
+    node->denied.code = ERROR_OK;
+    buffer_clear(&node->labels);
+    buffer_append_slice(&node->labels, labels);
+    sim_inject(sim, SIM_INJECT_start, number, 0);
+}
+
+const struct error *sim_join_error(const struct sim *sim, unsigned node)
+{
+    assert(node < sim->plan.nodes);
+    const struct error *error = &sim->nodes[node].denied;
+    return error->code != ERROR_OK ? error : NULL;
 }
 
 void sim_inject(struct sim *sim, enum sim_injection what, unsigned number, int64_t amount)
@@ -83,6 +111,12 @@ void sim_inject(struct sim *sim, enum sim_injection what, unsigned number, int64
         if (node->host) break;
         node->held = false;
         node_start_after(node, 0);
+        break;
+    case SIM_INJECT_leave:
+        if (!node_up(node)) break;
+        node_enter(node);
+        host_leave(node->host, (uint64_t)amount / 1000);
+        node_leave(node);
         break;
     case SIM_INJECT_heal:
         memset(sim->network.blocked, 0, sizeof sim->network.blocked);

@@ -129,6 +129,7 @@ void sim_finish(struct sim *sim, struct sim_result *result)
     memory_free(sim->world.heap);
     clients_deinit(sim);
     buffer_deinit(&sim->admin.bundle);
+    buffer_deinit(&sim->admin.body);
     buffer_deinit(&sim->admin.reply);
     buffer_deinit(&sim->struck);
     memory_free(sim->history.records);

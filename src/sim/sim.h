@@ -10,6 +10,7 @@
 #include "base/buffer.h"
 #include "base/error.h"
 #include "host/event.h"
+#include "host/settings.h"
 #include "protocol/request.h"
 #include "sim/moment.h"
 
@@ -139,6 +140,7 @@ struct sim_options {
     uint64_t safety_us; /* virtual length of the safety phase; 0: drawn */
     uint64_t start_ms;  /* the wall time at the beginning, since 1970; 0: a fixed day in 2023 */
     uint64_t state_bytes_max;            /* the cluster's setting; 0: no limit */
+    struct settings_change settings;     /* replace the values that are drawn */
     const struct sim_workload *workload; /* null: the extension's (extension.h) */
     const struct sim_front *front;       /* may be null */
     struct sim_trim trim;                /* its arrays are borrowed until sim_finish */
@@ -152,6 +154,11 @@ struct sim_options {
     bool late;
     bool slow_links; /* some links have little bandwidth; false: drawn */
     bool manual; /* there are no faults, clients or phases: everything comes from the calls below */
+    /* Appends the membership policy's actions for a leader's view, usually by calling
+     * sim_policy_decide. Only for a manual run; null: there is no policy. */
+    void (*policy)(void *context, unsigned node, struct slice view, struct buffer *actions);
+    bool
+        statefulset; /* the nodes have that policy as their default, and the ids pod-0, pod-1 ... */
     /* the run ends after so many calls of raft_step, without a check of progress; 0: never */
     uint64_t steps_max;
     const struct sim_extension *extension; /* see extension.h; &sim_defaults for none */
@@ -250,15 +257,29 @@ struct reply sim_live_reply(const struct sim *sim); /* an empty body: not answer
 /* Deploys a bundle through a node, or with an empty bundle makes the node take a snapshot. Returns
  * false if the node is down. */
 bool sim_admin(struct sim *sim, unsigned node, struct slice bundle);
-/* Returns whether the last sim_admin has ended. The reply is valid until the next one. Its body is
- * empty if the node has died. */
+/* Like sim_admin, for any other admin request. `body` is [action, arguments], and is copied. */
+bool sim_operate(struct sim *sim, unsigned node, struct slice body);
+/* Returns whether the last admin request has ended. The reply is valid until the next one. Its body
+ * is empty if the node has died. */
 bool sim_admin_done(const struct sim *sim, struct reply *reply);
+
+/* Starts a node with an empty data folder and --join. The node must be down, or have the next
+ * unused number. `labels` is a msgpack map, and is copied. */
+void sim_join(struct sim *sim, unsigned node, struct slice labels);
+/* Returns why the cluster has rejected the node's last sim_join, or null. */
+const struct error *sim_join_error(const struct sim *sim, unsigned node);
+
+/* Runs the policy of the app that a running node has loaded, and fails as policy_vm_decide does.
+ * Appends the lines that the policy logs to `log`, which may be null. */
+enum error_code sim_policy_decide(struct sim *sim, unsigned node, struct slice view,
+                                  struct buffer *actions, struct buffer *log, struct error *error);
 
 /* The faults that sim_inject causes, and the meaning of its `amount`. From `cut` on, the amount is
  * the number of the other node. */
 /* clang-format off */
 #define SIM_INJECTION_TABLE(X) \
     X(crash) X(stop) X(start) /* a node stays down until it is started */ \
+    X(leave)                  /* announces a stop, with a delay of so many microseconds */ \
     X(pause) X(disk_full) X(disk_slow) X(disk_stall) /* for so many microseconds */ \
     X(disk_fail)              /* the next write or read fails */ \
     X(clock_jump)             /* the wall clock jumps by so many milliseconds */ \
@@ -278,7 +299,7 @@ void sim_inject(struct sim *sim, enum sim_injection what, unsigned node, int64_t
 
 bool sim_up(const struct sim *sim, unsigned node);
 int sim_leader(struct sim *sim); /* the running leader of the highest term; -1: none */
-/* Returns whether there is a leader, every running node has applied its log, and every request is
+/* Returns whether there is a leader, every running member has applied its log, and every request is
  * answered. */
 bool sim_settled(struct sim *sim);
 /* Appends the map of host_status. If the node can run the app's health functions, the map also has

@@ -165,6 +165,17 @@ static void on_deployed(void *context, uint64_t at_us, uint64_t index)
     end_call(context, 2, 0);
 }
 
+static void on_policy(void *context, unsigned node, struct slice view, struct buffer *actions)
+{
+    lua_State *L = begin_call(context, "view");
+    if (!L) return;
+    push_u64(L, node);
+    push_data(L, view);
+    if (!end_call(context, 2, 1)) return;
+    buffer_append_slice(actions, value_text(L, -1));
+    lua_pop(L, 1);
+}
+
 static void on_moment(void *context, const struct sim_moment *moment)
 {
     lua_State *L = begin_call(context, "moment");
@@ -256,6 +267,7 @@ static void read_plain_options(lua_State *L, struct sim_options *options)
         {"late", AT(late)},
         {"slow_links", AT(slow_links)},
         {"manual", AT(manual)},
+        {"statefulset", AT(statefulset)},
         {"kinds", AT(trim.kinds)},
         {"calm", AT(trim.calm)},
         {"only_faults", AT(trim.only_faults)},
@@ -273,6 +285,19 @@ static void read_plain_options(lua_State *L, struct sim_options *options)
         luaL_error(L, "clients: 1 to %d, or nil to draw", SIM_CLIENTS_MAX);
 }
 
+/* The option `settings` maps names to numbers. */
+static void read_changed_settings(lua_State *L, struct settings_change *change)
+{
+    struct error error;
+    if (lua_getfield(L, 2, "settings") != LUA_TTABLE) return;
+    for (lua_pushnil(L); lua_next(L, -2); lua_pop(L, 1)) {
+        const char *name = luaL_checkstring(L, -2), *text = luaL_tolstring(L, -1, NULL);
+        if (settings_change_add(change, name, text, 0, &error) != ERROR_OK)
+            luaL_error(L, "settings: %s", error.text);
+        lua_pop(L, 1);
+    }
+}
+
 static void read_trace(lua_State *L, struct simulation *self)
 {
     const char *path = lua_getfield(L, 2, "trace") == LUA_TSTRING ? lua_tostring(L, -1) : NULL;
@@ -285,6 +310,7 @@ void simulation_read_options(lua_State *L, struct simulation *self)
 {
     struct sim_options *options = &self->options;
     read_plain_options(L, options);
+    read_changed_settings(L, &options->settings);
     options->context = self;
     if (has_field(L, 2, "deployed")) options->deployed = on_deployed;
     options->trim.faults = copy_numbers(L, "faults", USER_FAULTS, &options->trim.fault_count);
@@ -295,6 +321,7 @@ void simulation_read_options(lua_State *L, struct simulation *self)
     if (has_field(L, 2, "struck")) options->struck = on_struck;
     if (has_field(L, 2, "moment")) options->moment = on_moment;
     if (options->manual && has_field(L, 2, "front")) options->front = &simulation_front;
+    if (options->manual && has_field(L, 2, "view")) options->policy = on_policy;
     if (has_field(L, 2, "secret_file")) self->secret_file = field_text(L, 2, "secret_file");
     read_trace(L, self);
 }

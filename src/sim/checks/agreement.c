@@ -73,12 +73,20 @@ bool agreement_caught_up(const struct sim_node *node, const struct sim_node *lea
     return true;
 }
 
+static bool is_member(const struct sim_node *node, const struct sim_node *leader)
+{
+    const struct raft_server *server =
+        raft_configuration_find(node_status(leader).configuration, &node->id);
+    return server && server->incarnation == node->disk.incarnation;
+}
+
 bool agreement_reached(struct sim *sim, bool at_end)
 {
     const struct sim_node *leader = agreement_leader(sim, at_end);
     for (unsigned n = 0; leader && n < sim->plan.nodes; n++) {
         const struct sim_node *node = &sim->nodes[n];
-        if ((at_end || node_up(node)) && !agreement_caught_up(node, leader, at_end)) return false;
+        bool counts = at_end || (node_up(node) && is_member(node, leader));
+        if (counts && !agreement_caught_up(node, leader, at_end)) return false;
     }
     return leader != NULL;
 }

@@ -1,5 +1,5 @@
 /*
- * The requests of an operator: a deploy or a snapshot that the test kit asks for, and the deploy of
+ * The requests of an operator: the requests that the test kit sends, and the deploy of
  * an app's next version (options.next). The next version is deployed at a drawn moment of the
  * safety phase, and again after each failure until it runs.
  */
@@ -29,16 +29,28 @@ void admin_on_deploy(struct sim *sim, struct sim_event *event)
     admin_ask(sim, node->number, sim->options.next, (uint32_t)timeout_ms);
 }
 
-void admin_ask(struct sim *sim, unsigned node, struct slice bundle, uint32_t timeout_ms)
+static void begin_request(struct sim_admin *admin, unsigned node, uint32_t timeout_ms)
 {
-    struct sim_admin *admin = &sim->admin;
     admin->node = node;
     admin->timeout_ms = timeout_ms;
     admin->pending = true;
     buffer_clear(&admin->reply);
     buffer_clear(&admin->bundle);
-    buffer_append_slice(&admin->bundle, bundle);
+    buffer_clear(&admin->body);
+}
+
+void admin_ask(struct sim *sim, unsigned node, struct slice bundle, uint32_t timeout_ms)
+{
+    begin_request(&sim->admin, node, timeout_ms);
+    buffer_append_slice(&sim->admin.bundle, bundle);
     sim->extension->send_admin(sim);
+}
+
+void admin_operate(struct sim *sim, unsigned node, struct slice body, uint32_t timeout_ms)
+{
+    begin_request(&sim->admin, node, timeout_ms);
+    buffer_append_slice(&sim->admin.body, body);
+    admin_send(sim);
 }
 
 void admin_send(struct sim *sim)
@@ -47,26 +59,32 @@ void admin_send(struct sim *sim)
     world_push_to(&sim->nodes[sim->admin.node], delay_us, EVENT_ADMIN, 0);
 }
 
-void admin_on_submit(struct sim *sim, struct sim_event *event)
+/* Writes the request of admin_ask. */
+static void write_body(const struct sim_node *node, struct buffer *body)
 {
-    struct sim_node *node = &sim->nodes[event->node];
+    struct sim *sim = node->sim;
     struct slice bundle = buffer_slice(&sim->admin.bundle);
     const char *action = bundle.size > 0 ? "deploy" : "snapshot";
-    struct buffer body = {0};
-    mp_write_array(&body, 2);
-    mp_write_text(&body, action);
-    struct mp_map arguments = mp_map_begin(&body);
+    mp_write_array(body, 2);
+    mp_write_text(body, action);
+    struct mp_map arguments = mp_map_begin(body);
     if (bundle.size > 0) {
         mp_write_string(mp_put(&arguments, "bundle"), bundle);
         if (sim->sql_bytes > 0) mp_put_boolean(&arguments, "drop_data", true);
     }
     TRACE(sim, node, "an operator asks for a %s", action);
+}
+
+void admin_on_submit(struct sim *sim, struct sim_event *event)
+{
+    struct sim_node *node = &sim->nodes[event->node];
+    struct buffer *body = &sim->admin.body;
+    if (body->size == 0) write_body(node, body);
     node_enter(node);
     host_submit(node->host, SIM_ADMIN_IDS,
                 &(struct request){REQUEST_ADMIN, .timeout_ms = sim->admin.timeout_ms,
-                                  .body = buffer_slice(&body)});
+                                  .body = buffer_slice(body)});
     node_leave(node);
-    buffer_deinit(&body);
 }
 
 void admin_finish(struct sim *sim, const struct reply *reply)

@@ -67,7 +67,8 @@ uint64_t clocks_min_ms(struct sim *sim);
 /* The operator's last request. There is one at a time. */
 struct sim_admin {
     unsigned node;
-    struct buffer bundle; /* to deploy; empty: the node is to take a snapshot */
+    struct buffer body;   /* [action, arguments] */
+    struct buffer bundle; /* of admin_ask */
     uint32_t timeout_ms;
     bool pending;
     enum error_code code; /* of the reply */
@@ -76,8 +77,10 @@ struct sim_admin {
 };
 
 void admin_begin(struct sim *sim); /* schedules the deploy of options.next, if there is one */
-/* Fills in sim->admin with a copy of the bundle, and sends the request to a node that is up. */
+/* Asks a node that is up to deploy the bundle, or with an empty bundle to take a snapshot. */
 void admin_ask(struct sim *sim, unsigned node, struct slice bundle, uint32_t timeout_ms);
+/* Sends any other request to a node that is up. The extension does not see such a request. */
+void admin_operate(struct sim *sim, unsigned node, struct slice body, uint32_t timeout_ms);
 void admin_send(struct sim *sim);                              /* sends sim->admin */
 void admin_finish(struct sim *sim, const struct reply *reply); /* ends the pending request */
 void admin_node_died(struct sim_node *node);

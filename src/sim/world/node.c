@@ -21,12 +21,22 @@
 void node_init(struct sim *sim, unsigned number)
 {
     struct sim_node *node = &sim->nodes[number];
-    char id[8];
-    snprintf(id, sizeof id, "n%u", number + 1);
+    char id[16];
+    if (sim->options.statefulset)
+        snprintf(id, sizeof id, "pod-%u", number);
+    else
+        snprintf(id, sizeof id, "n%u", number + 1);
     *node = (struct sim_node){.sim = sim, .number = number};
     node->id = raft_id_of(id);
     snprintf(node->address, sizeof node->address, "10.0.0.%u:5001", number + 1);
-    node->disk.incarnation = random_next(&sim->world.random[STREAM_NODES]) | 1;
+    node_new_disk(node);
+}
+
+void node_new_disk(struct sim_node *node)
+{
+    disk_deinit(&node->disk);
+    uint64_t incarnation = random_next(&node->sim->world.random[STREAM_NODES]) | 1;
+    node->disk = (struct sim_disk){.incarnation = incarnation};
 }
 
 /* A supervisor restarts the process after a while, unless its data is damaged. */
@@ -51,6 +61,7 @@ void node_free_host(struct sim_node *node)
     if (node->front) node->sim->options.front->close(node->front);
     host_free(node->host);
     machine_end(&node->machine);
+    sim_policy_reset(node, (struct slice){0});
     node->host = NULL;
     node->front = NULL;
 }
@@ -82,6 +93,7 @@ void node_end_process(struct sim_node *node)
 void node_deinit(struct sim_node *node)
 {
     memory_free(node->peers);
+    buffer_deinit(&node->labels);
     disk_deinit(&node->disk);
 }
 
@@ -229,7 +241,9 @@ static void port_role(void *context, enum raft_role role, raft_term term,
 static void port_loaded(void *context, struct slice bundle, struct slice config)
 {
     struct sim_node *node = node_port(context);
-    if (node && node->front) node->sim->options.front->loaded(node->front, bundle, config);
+    if (!node) return;
+    sim_policy_reset(node, bundle);
+    if (node->front) node->sim->options.front->loaded(node->front, bundle, config);
 }
 
 /* A host stops when all its writes are done, unless that takes longer than the stop timeout. */
@@ -249,8 +263,8 @@ static void port_stopped(void *context)
     node->stopped = true;
 }
 
-/* A host may give up after its disk has failed or its VM has run out of memory. Any other fatal
- * error is a bug. */
+/* A host may give up after its disk has failed, its VM has run out of memory, or the cluster has
+ * not let it join. Any other fatal error is a bug. */
 static void port_fatal(void *context, const struct error *error)
 {
     struct sim_node *node = context;
@@ -260,7 +274,11 @@ static void port_fatal(void *context, const struct error *error)
     RECORD(node->sim, node, fatal, .number = (uint64_t)error->code, .text = error->text);
     bool exhausted = node->machine.fsm && fsm_exhausted(node->machine.fsm);
     if (exhausted) COVER(node->sim, fsm_exhausted);
-    if (!node->expects_fatal && !exhausted)
+    bool denied = node->joins && !node->disk.configuration &&
+                  (error->code == ERROR_MEMBERSHIP_DENIED || error->code == ERROR_WIPED ||
+                   error->code == ERROR_BAD_REQUEST);
+    if (denied) node->denied = *error;
+    if (!node->expects_fatal && !exhausted && !denied)
         violate(node->sim, node, "fatal", "%s: %s", error_name(error->code), error->text);
     node->dying = true;
 }
@@ -317,6 +335,19 @@ void node_new_host(struct sim_node *node, struct host_options *options, struct s
     node->host = host_new(options, settings, ports, machine);
 }
 
+/* Replaces --peers by --join with all other nodes. `addresses` has space for all nodes. */
+static void set_join(const struct sim_node *node, struct host_options *options,
+                     const char **addresses)
+{
+    options->peers = NULL;
+    options->peer_count = 0;
+    options->join = addresses;
+    options->labels = buffer_slice(&node->labels);
+    for (unsigned n = 0; n < node->sim->plan.nodes; n++) {
+        if (n != node->number) addresses[options->join_count++] = node->sim->nodes[n].address;
+    }
+}
+
 void node_on_start(struct sim *sim, struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
@@ -351,8 +382,10 @@ void node_on_start(struct sim *sim, struct sim_event *event)
         .apply_slice_us = (size_t)sim->plan.apply_slice_us,
     };
     memcpy(options.identity.id, node->id.text, sizeof options.identity.id);
+    if (node->joins) set_join(node, &options, peers);
     struct host_ports ports = node_ports;
     ports.context = node;
+    if (sim->options.policy) ports.policy = sim_policy_note;
     struct settings settings = sim->plan.settings;
     struct machine machine;
     machine_begin(&node->machine, node, &machine);

@@ -45,6 +45,14 @@ struct sim_node {
     raft_term term;
     raft_index checked;     /* the applied index at the last history_check_host */
     uint64_t earlier_steps; /* the raft_step calls of its earlier processes */
+    bool joins;             /* sim_join has started it, so it runs with --join */
+    struct buffer labels;   /* that it joins with: a msgpack map */
+    struct error denied;    /* why the cluster has not let it join; its code is OK otherwise */
+    struct {
+        struct buffer bundle; /* the app that this process has loaded; empty: none yet */
+        struct policy_vm *vm; /* for that app; null: not needed yet */
+        struct buffer *log;   /* borrowed during a decision; may be null */
+    } policy;
 
     /* Only the extension sets these. */
     struct extension_node *extra;
@@ -66,6 +74,7 @@ void node_new_host(struct sim_node *node, struct host_options *options, struct s
  * lost. */
 void node_free_host(struct sim_node *node);
 void node_end_process(struct sim_node *node); /* frees the host, and schedules a restart */
+void node_new_disk(struct sim_node *node);    /* gives a node that is down an empty data folder */
 void node_start_after(struct sim_node *node, uint64_t delay_us);
 bool node_up(const struct sim_node *node);
 bool node_paused(const struct sim_node *node);
@@ -87,6 +96,12 @@ struct sim_node *node_draw(struct sim *sim, enum sim_stream stream,
                            bool (*suits)(const struct sim_node *node));
 /* Returns the status of the node's Raft core. The node must be up and initialized. */
 struct raft_status node_status(const struct sim_node *node);
+
+/* ---- policy.c ---- */
+
+/* Frees the node's policy VM, and copies the app for its next one. */
+void sim_policy_reset(struct sim_node *node, struct slice bundle);
+void sim_policy_note(void *context, uint64_t request_id, struct slice view); /* host_ports.policy */
 
 /* ---- selects.c ---- */
 

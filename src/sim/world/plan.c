@@ -83,6 +83,8 @@ static void draw_settings(struct sim *sim)
     /* Nearly all durations are drawn in election timeouts. Apps use time for leases and expiry, so
      * their runs get realistic timeouts. */
     if (sim->options.workload) election_ms *= APP_ELECTION_FACTOR;
+    if (sim->options.settings.named[SETTING_INDEX_election_timeout_ms])
+        election_ms = sim->options.settings.values.election_timeout_ms;
     sim->plan.election_us = election_ms * 1000;
     settings->election_timeout_ms = election_ms;
     settings->heartbeat_ms = election_ms / ONE_OF(sim, 3, 4, 5, 10);
@@ -248,6 +250,7 @@ void plan_draw(struct sim *sim)
     links_draw(sim);
     calm_down(plan, sim->options.trim.calm);
     plan->settings.state_bytes_max = sim->options.state_bytes_max;
+    settings_change_apply(&sim->options.settings, &plan->settings);
     /* the checks compare all states; the extension turns this on to test it */
     plan->settings.compare_states = 0;
 }

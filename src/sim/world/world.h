@@ -31,11 +31,12 @@
     X(KILL, node_on_kill, false)            /* a stop takes too long */ \
     X(PHASE, phases_on_event, false)        /* checks whether the phase is over */ \
     X(DEPLOY, admin_on_deploy, false)       /* an app's next version is deployed */ \
-    X(ADMIN, admin_on_submit, true)         /* a deploy or snapshot request arrives at its node */ \
+    X(ADMIN, admin_on_submit, true)         /* an operator's request arrives at its node */ \
     X(CLOCKS, clocks_on_jump, false)        /* somebody sets wall clocks */ \
     X(FRONT, node_on_front, true)           /* for the test kit's front (struct sim_front) */ \
     X(TABLES, sql_on_event, true)        /* a job on the SQL tables is done, or reported */ \
-    X(SELECTED, selects_on_event, true)     /* a SELECT is reported */
+    X(SELECTED, selects_on_event, true)     /* a SELECT is reported */ \
+    X(VIEW, sim_policy_on_view, true)       /* the membership policy gets a view */
 /* clang-format on */
 
 enum sim_event_kind {
@@ -131,7 +132,7 @@ bool chance(struct sim *sim, enum sim_stream stream, unsigned permille);
 
 struct sim_plan {
     unsigned founders; /* the first members, which are the first nodes */
-    unsigned nodes;    /* with the extension's spares, which are down at first */
+    unsigned nodes;    /* with the nodes of sim_join, or the extension's spares */
     unsigned clients;
     uint64_t safety_us;
     struct settings settings;

@@ -4,7 +4,7 @@
 --
 -- Time passes only in calls that wait: command, query, request, wait, run, settle. The same calls
 -- with the same seed give the same run. Each node runs api.lua, with its handlers and tasks
--- (front.lua).
+-- (front.lua), and the leader runs the membership policy (policy.lua).
 local app_health = require "moonclave.node.monitor.app"
 local apps = require "moonclave.kit.sim.app"
 local core = require "moonclave.simcore"
@@ -14,6 +14,7 @@ local fsm = require "moonclave.fsm"
 local iso8601 = require "moonclave.kit.iso8601"
 local live = require "moonclave.worker.live_iterator"
 local names = require "moonclave.kit.sim.names"
+local policies = require "moonclave.kit.sim.policy"
 
 local M = {}
 
@@ -21,6 +22,7 @@ local DEFAULT_START = "2023-11-14T22:13:20Z"
 local STEP_US = 500 -- how often to check for a response, in virtual time
 local NOTICE_US = 5 * 1000000 -- the nodes notice a fault, or its end, within this time
 local QUIET_US = 500000 -- a cluster without a new entry for this long may be idle
+local JOIN_US = 60 * 1000000 -- how long `join` waits for the cluster's decision
 local PATIENCE_US = 600 * 1000000 -- a longer wait, in virtual time, counts as a hang
 
 ---@class moonclave.sim.cluster
@@ -31,6 +33,9 @@ cluster.__index = cluster
 ---@field app string        a folder or file
 ---@field config? table    the app's config, which fsm.init and api.start get
 ---@field nodes? integer    1 to 7, named n1, n2 ...; default 3
+---@field labels? table<string, string>[]  the labels of each first node; also sets `nodes`
+---@field policy? "default"|"statefulset"  as for `moonclave start`; pods are named pod-0, pod-1 ...
+---@field settings? table<string, integer>  settings of the policy, such as policy_dead_ms
 ---@field seed? integer     default 1
 ---@field start? string     the date and time at which the nodes start: "2031-01-31T09:00:00Z"
 ---@field disk? "model"|"sqlite"  only for Moonclave's own specs
@@ -51,6 +56,9 @@ cluster.__index = cluster
 local OPTIONS = {
   app = "string",
   nodes = "number",
+  labels = "table",
+  policy = "string",
+  settings = "table",
   seed = "number",
   start = "string",
   disk = "string",
@@ -85,6 +93,13 @@ local function check_options(options)
   if not options.app then
     error("sim.cluster needs an app: a folder with an fsm.lua, or a .lua file", 3)
   end
+  policies.check_options("sim.cluster", options)
+  if options.labels and options.nodes and #options.labels ~= options.nodes then
+    error("sim.cluster: labels must have one table for each of the nodes", 3)
+  end
+  if options.settle == false and options.labels then
+    error("sim.cluster: labels need a leader: leave out `settle = false`", 3)
+  end
 end
 
 local function parse_start(text)
@@ -92,7 +107,7 @@ local function parse_start(text)
   return year > 1970 and year < 2100 and iso8601.parse(text)
     or error(
       'sim.cluster: start must be a time from 1971 to 2099, like "2031-01-31T09:00:00Z"',
-      3
+      4
     )
 end
 
@@ -117,35 +132,45 @@ local function ended(self, reported)
   if reported.error ~= nil then op.error = new_error(reported.error) end
 end
 
----Starts a cluster with all its nodes, and waits for a leader unless options.settle is false.
----Raises an error if the app is invalid.
----@param options moonclave.sim.cluster_options
----@return moonclave.sim.cluster
-function M.new(options)
-  check_options(options)
-  local app, problem = apps.load(options.app, options.config)
-  if not app then error(problem, 2) end
-  local nodes = options.nodes or 3
-  if math.type(nodes) ~= "integer" or nodes < 1 or nodes > 7 then
-    error("sim.cluster: nodes: 1 to 7", 2)
-  end
+-- Returns the name that the next new node gets, as in node_init of src/sim/world/node.c.
+function cluster:next_name()
+  return self.pods and "pod-" .. #self.names or "n" .. #self.names + 1
+end
+
+local function add_name(self)
+  local name = self:next_name()
+  self.numbers[name] = #self.names
+  table.insert(self.names, name)
+end
+
+---Makes a cluster in which no time has passed yet.
+---@param bundle string
+---@param nodes integer
+---@param options moonclave.sim.cluster_options  which must be valid
+---@param observers { view: function?, moment: function? }  for policy.lua and record.lua
+function M.create(bundle, nodes, options, observers)
   local self = setmetatable(
     { operations = {}, served = {}, seed = options.seed or 1, names = {}, numbers = {} },
     cluster
   )
   self.start_ms = parse_start(options.start or DEFAULT_START)
-  self.model = options.model or app:scenario().model
-  for i = 1, nodes do
-    self.names[i] = "n" .. i
-    self.numbers["n" .. i] = i - 1
+  self.pods = options.policy == "statefulset"
+  for _ = 1, nodes do
+    add_name(self)
   end
+  self.policy = policies.new(self, observers.view)
+  self.policy.own = self.pods or policies.is_in(bundle)
   local front = options.api ~= false and fronts.new(self, options) or nil
   self.front = front
   self.box = core.new {
     front = front and function(...) return front:take(...) end,
     secret_file = front and front.secret_file,
     manual = true,
-    bundle = app.bundle,
+    view = function(node, view) return self.policy:decide(node, view) end,
+    moment = observers.moment,
+    settings = options.settings,
+    statefulset = self.pods,
+    bundle = bundle,
     nodes = nodes,
     seed = self.seed,
     start_ms = self.start_ms,
@@ -156,22 +181,57 @@ function M.new(options)
       self.operations[number].index, self.operations[number].time = index, time
     end,
   }
-  if options.settle ~= false then self:settle() end
+  return self
+end
+
+---Waits for a leader, and gives the first nodes their labels before the policy runs.
+---@param labels? table<string, string>[]
+function M.prepare(self, labels)
+  self.policy.suspended = true
+  self:settle()
+  for i, own in ipairs(labels or {}) do
+    local done, err = self:admin("labels", { id = self.names[i], labels = core.object(own) })
+    if not done then error(("the labels of %s: %s"):format(self.names[i], err.message), 0) end
+    self:settle()
+  end
+  self.policy.suspended = false
+end
+
+---Starts a cluster with all its nodes, and waits for a leader unless options.settle is false.
+---Raises an error if the app is invalid.
+---@param options moonclave.sim.cluster_options
+---@return moonclave.sim.cluster
+function M.new(options)
+  check_options(options)
+  local app, problem = apps.load(options.app, options.config)
+  if not app then error(problem, 2) end
+  local nodes = options.nodes or options.labels and #options.labels or 3
+  if math.type(nodes) ~= "integer" or nodes < 1 or nodes > 7 then
+    error("sim.cluster: nodes: 1 to 7", 2)
+  end
+  local self = M.create(app.bundle, nodes, options, {})
+  self.model = options.model or app:scenario().model
+  if options.settle ~= false then M.prepare(self, options.labels) end
   return self
 end
 
 -- ---- time ----
 
+-- Returns the violation that has ended the run, if there is one.
+function cluster:violation()
+  return self.policy.failure or self.box:violated() and self.box:so_far().violation
+end
+
 local function check_violation(self)
   if self.front then self.front:raise() end
-  if not self.box:violated() then return end
-  local result = self.box:so_far()
+  local violation = self:violation()
+  if not violation then return end
   error(
     ("seed %d: %s does not hold at %.6f s\n  %s"):format(
       self.seed,
-      result.violation.invariant,
-      result.violation.time_us / 1e6,
-      result.violation.detail
+      violation.invariant,
+      violation.time_us / 1e6,
+      violation.detail
     ),
     0
   )
@@ -218,20 +278,21 @@ function cluster:now() return open_box(self):now() / 1e6 end
 function cluster:run(seconds)
   local box = open_box(self)
   if type(seconds) ~= "number" or seconds < 0 then error("run takes virtual seconds", 2) end
-  local until_us = box:now() + math.floor(seconds * 1e6)
+  local began_us = box:now()
+  local until_us = began_us + math.floor(seconds * 1e6)
   local step_us = NOTICE_US
   while box:now() + step_us + QUIET_US < until_us do
     advance(self, step_us)
     step_us = QUIET_US
     if not (self.front and self.front:is_busy()) then
-      box:skip_idle(QUIET_US, until_us - QUIET_US - box:now())
+      self.policy:skip_idle(QUIET_US, began_us, until_us - QUIET_US - box:now())
     end
   end
   advance(self, until_us - box:now())
 end
 
----Waits until there is a leader with the app, all running nodes have applied everything, and no
----command or query is pending. Raises if that takes longer than `max` virtual seconds (60).
+---Waits until there is a leader with the app, all running members have applied everything, and
+---no command or query is pending. Raises if that takes longer than `max` virtual seconds (60).
 ---@param max? number
 function cluster:settle(max)
   local function settled()
@@ -518,8 +579,8 @@ end
 ---@return string
 function cluster:token(role, name) return front_of(self):token(role, name or role) end
 
----Returns the lines that api.lua has logged on all nodes, including the output of `print` and the
----errors of handlers and tasks. For example: "n1 error: GET /a failed: api.lua:3: ...".
+---Returns the lines that api.lua and policy.lua have logged, including the output of `print` and
+---the errors of handlers and tasks. For example: "n1 error: GET /a failed: api.lua:3: ...".
 ---@return string[]
 function cluster:log()
   local lines = front_of(self).lines
@@ -541,6 +602,14 @@ end
 
 -- ---- faults ----
 
+local function length_us(seconds, what, default)
+  seconds = seconds or default
+  if type(seconds) ~= "number" or seconds < 0 then
+    error(what .. " takes a node and seconds", 3)
+  end
+  return math.floor(seconds * 1e6)
+end
+
 ---Crashes a node: unsynced writes may be lost. It stays down until `restart`.
 ---@param node string
 function cluster:crash(node)
@@ -550,27 +619,27 @@ end
 
 ---Stops a node gracefully, and waits until it is down.
 ---@param node string
-function cluster:stop(node)
+---@param delay? number  for how many seconds the node first announces its stop, so that the
+---  membership policy sees it as `leaving`
+function cluster:stop(node, delay)
   local number = node_number(self, node)
+  if delay then
+    local delay_us = length_us(delay, "stop")
+    self.box:inject("leave", number, delay_us)
+    advance(self, delay_us)
+  end
   self.box:inject("stop", number)
   until_true(self, function() return not self.box:up(number) end, node .. " did not stop")
 end
 
----Starts a node that is down.
+---Starts a node that is down. If it has been removed from the cluster, it soon stops again.
 ---@param node string
 function cluster:restart(node)
   local number = node_number(self, node)
   if self.box:up(number) then error(node .. " is up: crash or stop it first", 2) end
   self.box:inject("start", number)
+  advance(self, 0)
   until_true(self, function() return self.box:up(number) end, node .. " did not start")
-end
-
-local function length_us(seconds, what, default)
-  seconds = seconds or default
-  if type(seconds) ~= "number" or seconds < 0 then
-    error(what .. " takes a node and seconds", 3)
-  end
-  return math.floor(seconds * 1e6)
 end
 
 ---Pauses a node's process, as SIGSTOP does.
@@ -684,6 +753,7 @@ function cluster:deploy(app)
   end
   local bundle, _, problem = fsm.bundle(app)
   if not bundle then error(problem, 2) end
+  self.policy.own = self.policy.own or policies.is_in(bundle)
   local node = any_node(self)
   local asked = node and self.box:admin(node, bundle)
   if not asked then
@@ -727,6 +797,79 @@ function cluster:disk_fail(node) self.box:inject("disk_fail", node_number(self, 
 function cluster:clock_jump(node, seconds)
   if type(seconds) ~= "number" then error("clock_jump takes a node and seconds", 2) end
   self.box:inject("clock_jump", node_number(self, node), math.floor(seconds * 1000))
+end
+
+-- ---- members ----
+
+local ADMIN_ACTIONS = { "demote", "labels", "priority", "promote", "remove", "set", "transfer" }
+
+local function operate(self, action, arguments)
+  local node = any_node(self)
+  if not (node and self.box:operate(node, { action, core.object(arguments or {}) })) then
+    return nil, new_error { code = "unavailable", message = "no node is up" }
+  end
+  until_true(self, function() return self.box:admin_done() end, action .. " was not answered")
+  local reply = self.box:admin_done()
+  if reply.result then return reply.result end
+  local fields = reply.error or { code = "timeout", message = "the node went down" }
+  return nil, new_error(fields, fields.code == "timeout" or fields.code == "commit_unknown")
+end
+
+---Changes the members as an operator does with POST /v1/admin/ACTION, and waits for the response.
+---@param action "demote"|"labels"|"priority"|"promote"|"remove"|"set"|"transfer"
+---@param arguments? table  for example { id = "n2", labels = { zone = "a" } }
+---@return table? result
+---@return moonclave.error? err
+function cluster:admin(action, arguments)
+  open_box(self)
+  for _, known in ipairs(ADMIN_ACTIONS) do
+    if action == known then return operate(self, action, arguments) end
+  end
+  error(("admin has no action %s%s"):format(action, names.hint(action, ADMIN_ACTIONS)), 2)
+end
+
+---Returns the role of each member by name, as the leader knows it. Waits until there is a leader.
+---@return table<string, "voter"|"learner">
+function cluster:roles()
+  until_true(self, function() return self.box:leader() end, "no leader was elected", JOIN_US)
+  local roles = {}
+  for _, member in ipairs(self.box:status(self.box:leader()).configuration) do
+    if member.role ~= "leaving" then roles[member.id] = member.role end
+  end
+  return roles
+end
+
+---Starts a node with an empty data folder, which asks to join, and waits until it is a member. A
+---node that is rejected stops. After 60 virtual seconds without a decision, the error is "timeout",
+---and the node keeps asking.
+---@param node string  the next unused name, or a node that is down, whose data is deleted
+---@param labels? table<string, string>
+---@return true? joined
+---@return moonclave.error? err  "membership_denied" if the policy has rejected the node
+function cluster:join(node, labels)
+  local box = open_box(self)
+  policies.check_labels("join", labels or {})
+  if not self.numbers[node] then
+    if #self.names == policies.NODES_MAX then
+      error(("a cluster has at most %d nodes: reuse one that is down"):format(#self.names), 2)
+    elseif node ~= self:next_name() then
+      error(("join takes %s, or the name of a node that is down"):format(self:next_name()), 2)
+    end
+    add_name(self)
+  elseif self:up(node) then
+    error(node .. " is up: crash or stop it first", 2)
+  end
+  local number, deadline_us = self.numbers[node], box:now() + JOIN_US
+  box:join(number, core.object(labels or {}))
+  repeat
+    advance(self, 100 * STEP_US)
+    local _, code, message = box:join_error(number)
+    if code then return nil, new_error { code = code, message = message } end
+    local status = box:status(number)
+    -- A node that has stopped without an error was admitted, and removed at once.
+    if not status or status.app.loaded then return true end
+  until box:now() >= deadline_us
+  return nil, new_error({ code = "timeout", message = node .. " still asks to join" }, true)
 end
 
 -- ---- the cluster's state ----

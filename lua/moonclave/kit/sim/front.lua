@@ -190,7 +190,7 @@ function M.new(cluster, options)
   }, front)
   for name, value in pairs(self.secrets) do
     if type(value) ~= "string" then
-      error(("sim.cluster: secrets.%s must be a string"):format(name), 3)
+      error(("sim.cluster: secrets.%s must be a string"):format(name), 4)
     end
   end
   if options.secret then

@@ -3,7 +3,6 @@
 #include "native/sim/extension.h"
 
 #include "base/memory.h"
-#include "script/policy.h"
 
 static void begin(struct sim *sim)
 {
@@ -91,7 +90,6 @@ static void end(struct sim *sim)
     deploys_end(sim);
     rows_free(sim);
     ledger_deinit(&sim->extra->ledger);
-    policy_vm_free(sim->extra->policy);
     memory_free(sim->extra->operators.requests);
     memory_free(sim->extra->settings.seen);
     memory_free(sim->extra->settings.moments);
@@ -102,6 +100,18 @@ static void heal(struct sim_node *node)
 {
     faults_heal_node(node);
     if (node->disk.extra->real) real_heal(node);
+}
+
+/* A node that the test kit has just added has no data of the extension yet. */
+static void new_disk(struct sim_node *node)
+{
+    if (node->extra) {
+        incarnation_begin(node, random_next(&node->sim->world.random[STREAM_NODES]) | 1);
+    } else {
+        node->extra = &node->sim->extra->nodes[node->number];
+        disk_extra_new(node);
+    }
+    node->extra->spare = true;
 }
 
 /* ---- clients ---- */
@@ -163,6 +173,7 @@ const struct sim_extension extension_steps = {
     .check = extension_check,
     .heal = heal,
     .free_host = extension_free_host,
+    .new_disk = new_disk,
     .serves = serves,
     .client_acts = client_acts,
     .judge = judge,

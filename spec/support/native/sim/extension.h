@@ -440,9 +440,7 @@ struct extension_state {
     struct sim_operators operators;
     struct sim_settings settings;
     struct sim_deploys deploys;
-    struct policy_vm *policy; /* shared by all nodes, as it keeps no state; null: not needed yet */
-    unsigned policy_of;       /* the version of the app that the policy belongs to */
-    bool moved;               /* some node has changed its address */
+    bool moved; /* some node has changed its address */
 
     /* The phases. */
     uint64_t settled_us;  /* in the majority phase: when the leader is checked next */

@@ -63,7 +63,7 @@ static void port_send(void *context, const struct raft_message *message)
 /* Nobody reads the replies to an operator's choice of a state. */
 static void port_reply(void *context, uint64_t request_id, const struct reply *reply)
 {
-    if (request_id < SIM_ADMIN_IDS) {
+    if (request_id <= SIM_ADMIN_IDS) {
         node_ports.reply(context, request_id, reply);
         return;
     }
@@ -157,7 +157,7 @@ void extension_new_host(struct sim_node *node, struct host_options *options,
 {
     struct sim *sim = node->sim;
     const char *join[SIM_NODES_MAX];
-    choose_peers(node, options, join);
+    if (!node->joins) choose_peers(node, options, join);
     options->crash_marker = poison_crashes(node);
     *settings = settings_draw_for_boot(sim);
     wrap_ports(sim, ports);
@@ -195,5 +195,5 @@ void extension_free_host(struct sim_node *node)
     poison_process_ended(node);
     rows_damage(node);
     bool removed = node->stopped && !node->stopping;
-    if (removed) operators_retire(node);
+    if (removed && !sim->options.manual) operators_retire(node);
 }

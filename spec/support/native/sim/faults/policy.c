@@ -16,7 +16,6 @@
 #include "base/hash.h"
 #include "base/msgpack/mp.h"
 #include "script/bundle.h"
-#include "script/policy.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -160,14 +159,7 @@ static bool decide(struct sim_node *node, struct slice view, bool admission, str
         admit_and_promote(view, admission, actions);
         return true;
     }
-    unsigned app = node->extra->app != 0 ? node->extra->app : 1;
-    if (!sim->extra->policy || sim->extra->policy_of != app) {
-        policy_vm_free(sim->extra->policy);
-        sim->extra->policy = policy_vm_new(NULL, NULL);
-        sim->extra->policy_of = app;
-        policy_vm_load(sim->extra->policy, buffer_slice(&versions_at(sim, app)->bytes), NULL);
-    }
-    if (policy_vm_decide(sim->extra->policy, view, actions, problem) == ERROR_OK) return true;
+    if (sim_policy_decide(sim, node->number, view, actions, NULL, problem) == ERROR_OK) return true;
     violate(sim, node, "policy_runs", "the policy fails: %s", problem->text);
     return false;
 }

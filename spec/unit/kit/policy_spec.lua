@@ -1,0 +1,122 @@
+-- Membership policies in the test kit: labels, nodes that join, and time that is skipped.
+local shell = require "support.shell"
+local sim = require "moonclave.sim"
+
+local HOUR, FSM = 3600, "return { commands = { ping = function() return true end } }"
+local THREE = { n1 = "voter", n2 = "voter", n3 = "voter" }
+
+local function cluster_with(policy, options)
+  local folder <close> = shell.folder()
+  shell.write(folder.path .. "/fsm.lua", FSM)
+  if policy then shell.write(folder.path .. "/policy.lua", policy) end
+  options = options or {}
+  options.app = folder.path
+  return sim.cluster(options)
+end
+
+describe("a cluster of the test kit", function()
+  it("replaces a dead voter by the default policy if the app has none", function()
+    local cluster <close> = cluster_with()
+    cluster:crash "n3"
+    assert(cluster:join "n4")
+    assert.equal("learner", cluster:roles().n4)
+    assert.is_true(cluster:command("ping", {}, { node = "n4" }))
+    cluster:run(24 * HOUR - 60)
+    assert.same({ "voter", "voter" }, { cluster:roles().n3, cluster:roles().n4 })
+    cluster:run(120)
+    assert.is_nil(cluster:roles().n3)
+    cluster:restart "n3"
+    cluster:run(10)
+    assert.is_false(cluster:up "n3")
+    assert(cluster:join "n3")
+    assert.equal("learner", cluster:roles().n3)
+  end)
+
+  it("counts skipped time as stable or silent only while the member is so", function()
+    local cluster <close> = cluster_with [[return { prefer_leader = function(view)
+      log(view.members[3].stable_ms // 3600000, view.members[3].silent_ms // 3600000)
+      return "n1"
+    end }]]
+    local function after(hours)
+      cluster:run(hours * HOUR + 60)
+      return table.remove(cluster:log())
+    end
+    assert.equal("n1 policy: 5 0", after(5))
+    cluster:crash "n3"
+    assert.equal("n1 policy: 0 2", after(2))
+    cluster:restart "n3"
+    assert.equal("n1 policy: 1 0", after(1))
+  end)
+
+  it("gives the policy the labels and settings from its first call on", function()
+    local cluster <close> = cluster_with(
+      [[return { prefer_leader = function(view)
+        log(view.members[1].zone .. view.members[2].labels.rack, view.settings.dead_ms)
+      end }]],
+      { labels = { { zone = "a" }, { rack = "7" } }, settings = { policy_dead_ms = 5000 } }
+    )
+    cluster:run(3)
+    assert.matches("policy: a7 5000$", cluster:log()[1])
+    assert(cluster:admin("labels", { id = "n1", labels = { zone = "b" } }))
+    cluster:run(3)
+    assert.matches("policy: b7 5000$", table.remove(cluster:log()))
+  end)
+
+  it("raises the policy's error, with its line", function()
+    local cluster <close> =
+      cluster_with "return { admit = function(server)\nreturn server.labls.zone end }"
+    local _, why = pcall(cluster.join, cluster, "n4")
+    assert.matches(
+      "policy_runs does not hold.*policy.lua:2: a member has no field `labls`",
+      why
+    )
+  end)
+
+  it("runs the policy of the version that was deployed last", function()
+    local cluster <close> = cluster_with()
+    cluster:run(3)
+    local closed = 'return { admit = function() return nil, "closed" end }'
+    assert(cluster:deploy { ["fsm.lua"] = FSM, ["policy.lua"] = closed })
+    local _, err = cluster:join "n4"
+    assert.matches("the membership policy rejects n4: closed", err.message)
+    assert.same(THREE, cluster:roles())
+    assert(cluster:deploy { ["fsm.lua"] = FSM })
+    assert(cluster:join "n4")
+  end)
+
+  it("lets a node that has lost its data in once an operator has removed it", function()
+    local cluster <close> = cluster_with()
+    cluster:crash "n2"
+    assert.equal("timeout", select(2, cluster:join "n2").code)
+    cluster:settle()
+    assert(cluster:admin("remove", { id = "n2" }))
+    cluster:run(60)
+    assert.same(THREE, cluster:roles())
+    assert.is_table(cluster:state "n2")
+  end)
+
+  it("runs the StatefulSet policy on pods", function()
+    local cluster <close> = cluster_with(nil, { nodes = 4, policy = "statefulset" })
+    cluster:stop("pod-3", 5)
+    assert.equal("learner", cluster:roles()["pod-3"])
+    cluster:crash "pod-1"
+    assert(cluster:join "pod-1")
+  end)
+
+  it("explains invalid options and arguments for members", function()
+    for text, options in pairs {
+      ["labels is a list for 1 to 7 nodes"] = { labels = { zone = "a" } },
+      ["labels map names to strings"] = { labels = { { rack = 7 } } },
+      ["one table for each of the nodes"] = { labels = { {} }, nodes = 3 },
+      ["did you mean policy_dead_ms"] = { settings = { policy_ded_ms = 1 } },
+      ["settings: .*policy_voters_min"] = { settings = { policy_voters_min = 0 } },
+      ['policy is "default" or "statefulset"'] = { policy = "zones" },
+    } do
+      assert.error_matches(function() cluster_with(nil, options) end, text)
+    end
+    local cluster <close> = cluster_with()
+    assert.error_matches(function() cluster:join "n9" end, "join takes n4")
+    assert.error_matches(function() cluster:join "n1" end, "n1 is up")
+    assert.error_matches(function() cluster:admin "remov" end, "did you mean remove")
+  end)
+end)
