@@ -138,8 +138,8 @@ function nodeTip(node, t) {
   const pair = (key, value) => pairs.append(element("span", { text: key }), element("span", { text: value }));
   const paused = pausedAt(node, t), cut = spanAt(cuts, t);
   if (state.up && state.term) {
-    pair("leader", state.leader ? "n" + state.leader : "\u2013");
-    pair("vote", state.vote ? "n" + state.vote : "\u2013");
+    pair("leader", state.leader ? name(state.leader - 1) : "\u2013");
+    pair("vote", state.vote ? name(state.vote - 1) : "\u2013");
     pair("commit", state.commit);
     pair("applied", state.applied);
     pair("last", state.last);

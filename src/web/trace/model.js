@@ -8,7 +8,7 @@ const rows = record.rows, COUNT = rows.length, NODES = record.nodes;
 const STRINGS = record.strings, TYPES = record.types;
 const KIND_NAMES = record.kinds.map((kind) => kind[0]);
 const FORMATS = record.kinds.map((kind) => kind[1]);
-const name = (node) => node < 0 ? "" : "n" + (node + 1);
+const name = (node) => node < 0 ? "" : record.ids ? record.ids[node] : "n" + (node + 1);
 
 const at = new Float64Array(COUNT), stepAt = new Float64Array(COUNT);
 const kindOf = new Uint8Array(COUNT), nodeOf = new Int8Array(COUNT), peerOf = new Int8Array(COUNT);

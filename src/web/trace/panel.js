@@ -44,12 +44,12 @@ function stateLine(node, i) {
   const paused = pausedAt(node, at[i]);
   const role = !state.up ? "down" : paused ? "paused" : !state.term ? "no term"
     : state.role === LEADER ? "leads" : state.role ? (state.role === 1 ? "pre" : "runs")
-    : state.leader ? "\u2192 n" + state.leader : "follows";
+    : state.leader ? "\u2192 " + name(state.leader - 1) : "follows";
   const off = !state.up;
   return element("tr", {}, element("td", {}, dot, name(node)), cell("role", role, off),
     ...COLUMNS.map(([field]) => {
       const own = field === "diskLast" || field === "queue"; // the disk's, process or not
-      const text = field === "vote" ? (state.vote ? "n" + state.vote : "\u2013") : String(state[field]);
+      const text = field === "vote" ? (state.vote ? name(state.vote - 1) : "\u2013") : String(state[field]);
       return cell(field, off && !own ? "\u2013" : text, off && !own);
     }));
 }

@@ -6,8 +6,11 @@ Tests the app in simulated clusters with a virtual clock, network and disk. The 
 nodes, loses and delays messages, partitions the network, fills and breaks disks, and makes clocks
 jump. A seed determines all of these faults, so the same seed always produces the same run. Each run
 checks that no acknowledged write is lost, that the nodes agree, that responses are linearizable,
-and that the cluster recovers once the faults end. The members never change, so the app's policy.lua
-does not run.
+and that the cluster recovers once the faults end.
+
+If the app has a policy.lua, each seed also runs that policy while nodes join, die and return. The
+seed fails if the policy raises an error, evicts a healthy voter, never stops changing the members,
+or breaks an invariant of sim.lua. See `moonclave help test-a-policy`.
 
 APP/sim.lua defines the clients' requests, a model that checks the responses, and invariants of the
 state. `moonclave new` writes an example. Without that file, every command and query is called with

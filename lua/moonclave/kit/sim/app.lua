@@ -9,6 +9,7 @@ local fsm = require "moonclave.fsm"
 local model_checker = require "moonclave.kit.linearizable.model"
 local modules = require "moonclave.kit.sim.modules"
 local names = require "moonclave.kit.sim.names"
+local policies = require "moonclave.kit.sim.policy"
 
 local M = {}
 
@@ -41,6 +42,22 @@ local GLOBALS = setmetatable({}, {
 ---@field modules? table<string, true|table> The modules whose own test requests the clients also
 ---  send. Each value is true or a table of settings for the module.
 ---@field settings? moonclave.sim.scenario_settings The size and duration of the simulation.
+---@field membership? moonclave.sim.scenario_membership How to test the membership policy.
+
+---The `membership` table of `sim.lua`, which describes how to
+---[test the membership policy](testing.md#membership-policies). All fields are optional.
+---@class moonclave.sim.scenario_membership
+---@field labels? table<string, string>[] The labels of the first nodes, one table for each node. By
+---  default, the nodes are in the zones `a`, `b` and `c` in turn.
+---@field join? fun(random: moonclave.sim.random): table<string, string> Returns the labels of a new
+---  node. By default, a new node gets the labels of one of the first nodes.
+---@field invariants? table<string, fun(view: moonclave.policy.view): boolean, string?> Conditions
+---  that the members must satisfy once the policy has had time to act, by name. Each function
+---  returns true, or false and a reason.
+---@field evicts_healthy? boolean Set this to true if the policy is meant to evict healthy voters.
+---@field policy? "default"|"statefulset" The value of the nodes' flag `--policy`.
+---@field settings? table<string, integer> Values for the policy's settings, such as
+---  `policy_dead_ms`.
 
 ---The `settings` table of `sim.lua`.
 ---@class moonclave.sim.scenario_settings
@@ -68,6 +85,7 @@ local GLOBALS = setmetatable({}, {
 ---@field scenario_path? string  the path of sim.lua; nil: there is none
 ---@field next_path? string     the path of the next version, to deploy during the run
 ---@field next_bundle? string
+---@field has_policy boolean  whether seeds test the membership policy
 local app = {}
 app.__index = app
 
@@ -92,6 +110,15 @@ local FIELDS = {
   answered = "function",
   user = "function",
   modules = "table",
+  membership = "table",
+}
+local MEMBERSHIP = {
+  labels = "table",
+  join = "function",
+  invariants = "table",
+  evicts_healthy = "boolean",
+  policy = "string",
+  settings = "table",
 }
 
 local function exists(path)
@@ -154,6 +181,7 @@ function M.load(path, config)
   if #scenario.list == 0 then
     return nil, path .. ": the app has no commands and no queries to call"
   end
+  self.has_policy = scenario.membership ~= nil or policies.is_in(bundle)
   return self
 end
 
@@ -244,6 +272,15 @@ local function check_settings(where, settings)
   end
 end
 
+local function check_membership(where, membership)
+  check_known(where, membership, MEMBERSHIP)
+  for name, value in pairs(membership) do
+    check_type(where .. "." .. name, value, MEMBERSHIP[name])
+  end
+  check_functions(where .. ".invariants", membership.invariants or {})
+  policies.check_options(where, membership)
+end
+
 local function check(where, scenario, served)
   if type(scenario) ~= "table" then
     error(("%s: it must return a table, it returned %s"):format(where, type(scenario)), 0)
@@ -257,6 +294,7 @@ local function check(where, scenario, served)
   check_weights(where, scenario.weights or {}, served)
   check_functions(where .. ": invariants", scenario.invariants or {})
   check_settings(where, scenario.settings or {})
+  check_membership(where .. ": membership", scenario.membership or {})
   local objection = scenario.model and model_checker.objection(scenario.model)
   if objection then error(where .. ": " .. objection, 0) end
 end
@@ -324,6 +362,7 @@ function app:followed_by(path)
     return nil, path .. ": this is the same app: there is nothing to deploy"
   end
   self.next_path, self.next_bundle = path, bundle
+  self.has_policy = self.has_policy or policies.is_in(bundle)
   return self
 end
 

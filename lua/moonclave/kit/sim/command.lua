@@ -244,6 +244,13 @@ local function report(options, app, run, jobs, state)
       end
       if #state.violations > 20 then print(("and %d more"):format(#state.violations - 20)) end
     end
+    if app.has_policy and not failing and not options.replay then
+      print(
+        ("the membership policy has passed %s"):format(
+          plural(state.sums.policy_events, "event")
+        )
+      )
+    end
     print_never_done(options, app, state)
     if options.situations then print_table("met:", state.sums.coverage) end
     for _, file in ipairs(state.files or {}) do

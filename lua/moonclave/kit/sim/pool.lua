@@ -163,7 +163,7 @@ end
 
 local function add(sums, result)
   sums.seeds = sums.seeds + 1
-  for _, name in ipairs { "steps", "virtual_us", "requests" } do
+  for _, name in ipairs { "steps", "virtual_us", "requests", "policy_events" } do
     sums[name] = sums[name] + (result[name] or 0)
   end
   tallies.add(sums.tally, result.tally)
@@ -221,6 +221,7 @@ function M.search(app, search, progress)
       steps = 0,
       virtual_us = 0,
       requests = 0,
+      policy_events = 0,
       coverage = {},
       lines = {},
       tally = {},

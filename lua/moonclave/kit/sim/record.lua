@@ -41,7 +41,9 @@ record.__index = record
 -- state at its beginning.
 local function new_half(time, step) return { time = time, step = step, preface = 0 } end
 
-local function new(rows_max)
+-- Returns an empty record, whose method `moment` takes the moments of a run.
+function M.new(rows_max)
+  rows_max = rows_max or ROWS_MAX
   if rows_max < 2 or rows_max > ROWS_MAX then
     error(("record_rows: 2 to %d"):format(ROWS_MAX), 0)
   end
@@ -148,14 +150,16 @@ function record:moment(time, step, kind, ...)
   if remember[kind] then remember[kind](self, row) end
 end
 
-function record:text(nodes)
+-- Returns the JSON. Without `ids`, the nodes are named n1, n2 ...
+function record:text(nodes, ids)
   local first, rows, heads = self.older or self.newer, self.newer, {}
   if self.older then rows = table.move(rows, rows.preface + 1, #rows, #first + 1, first) end
   for i, kind in ipairs(kinds) do
     heads[i] = ('["%s","%s"]'):format(kind[1], kind[2])
   end
-  return ('{"version":1,"nodes":%d,"dropped":%d,"time":%d,"step":%d'):format(
+  return ('{"version":1,"nodes":%d,%s"dropped":%d,"time":%d,"step":%d'):format(
     nodes,
+    ids and ('"ids":["%s"],'):format(table.concat(ids, '","')) or "",
     self.dropped,
     first.time,
     first.step
@@ -172,7 +176,7 @@ end
 -- options.record_rows moments.
 function M.run(given, options)
   if not options.record then return core.run(given) end
-  local made = new(options.record_rows or ROWS_MAX)
+  local made = M.new(options.record_rows)
   function given.moment(...) made:moment(...) end
   local result = core.run(given)
   result.record = made:text(math.max(result.nodes, made.node_count)) -- spares may have joined

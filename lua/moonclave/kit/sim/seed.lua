@@ -1,5 +1,9 @@
 -- Runs one seed of an app, and checks the app's model and invariants. The simulator's result is
 -- extended with the run's faults (`strikes`) and requests (`asks`).
+--
+-- If the app has a membership policy, a run of membership.lua comes first. A trim that was shrunk
+-- from one of the two runs selects that run.
+local membership = require "moonclave.kit.sim.membership"
 local records = require "moonclave.kit.sim.record"
 local trims = require "moonclave.kit.sim.trim"
 local workloads = require "moonclave.kit.sim.workload"
@@ -74,12 +78,7 @@ local function report_live(given, report)
   end
 end
 
----Runs one seed. Errors of the app's sim.lua are raised, with file and line.
----@param app moonclave.sim.app
----@param options moonclave.sim.seed_options
----@return moonclave.sim.result result has `strikes`; after a violation it has `asks` too, and
----  `also` holds a second violation if there was one
-function M.run(app, options)
+local function run_clients(app, options)
   math.randomseed(options.seed, 0)
   local workload = workloads.new(app:scenario())
   local given = {
@@ -114,6 +113,22 @@ function M.run(app, options)
     #workload.operations, workload.strikes, workload.tally
   result.deployed = deployed
   if not result.ok then result.asks = asks_of(workload) end
+  return result
+end
+
+---Runs one seed. Errors of the app's sim.lua are raised, with file and line.
+---@param app moonclave.sim.app
+---@param options moonclave.sim.seed_options
+---@return moonclave.sim.result result has `strikes`; after a violation it has `asks` too, and
+---  `also` holds a second violation if there was one
+function M.run(app, options)
+  local trim = options.trim or {}
+  if trim.events then return membership.run(app, options) end
+  local only_clients = not app.has_policy or trim.us or trim.calm or trim.faults or trim.asks
+  local tested = not only_clients and membership.run(app, options)
+  if tested and not tested.ok then return tested end
+  local result = run_clients(app, options)
+  result.policy_events = tested and #tested.happened or nil
   return result
 end
 

@@ -3,6 +3,7 @@
 -- removes single faults and requests (Zeller and Hildebrandt's ddmin). Attempts run in child
 -- processes, several at a time, since each may be aborted.
 local channel = require "moonclave.channel"
+local membership = require "moonclave.kit.sim.membership"
 local pool = require "moonclave.kit.sim.pool"
 local trims = require "moonclave.kit.sim.trim"
 
@@ -203,11 +204,61 @@ local function minimize(self, field)
   end
 end
 
+-- Returns false if the failure is not in the test of the membership policy. Otherwise leaves out
+-- one of its few events at a time, for as long as the run still fails.
+local function fewer_events(self)
+  local function keeping(list)
+    return with(self, function(trim) trim.events = list end)
+  end
+  local all = {}
+  for number = 1, membership.EVENTS do
+    all[number] = number
+  end
+  -- The result of an aborted process does not say which of the seed's two runs has failed.
+  local is_policy = self.best.result.happened
+    or self.app.has_policy and try(self, { keeping(all) })
+  if not is_policy then return false end
+  try(self, { keeping {} })
+  repeat
+    local list, candidates = self.best.result.happened or self.best.trim.events, {}
+    self.best.trim.events = list
+    for i = 1, #list do
+      candidates[i] = keeping(without(list, i, i))
+    end
+  until not try(self, candidates)
+  return true
+end
+
 local function measure(self)
   local result = self.best.result
   return #(result.strikes or {}) * 1000
     + #numbers_of(self, "asks")
     + (self.best.trim.us or 0) // 1000
+end
+
+-- Shrinks the run with clients and faults, and returns its trim.
+local function fewer_faults_and_requests(self)
+  local no_faults = all_of(self, "kinds", trims.fault_names)
+  shorter(self)
+  local calm = all_of(self, "calm", trims.calm_names) or calm_but_for_the_deploy(self)
+  fewer_nodes(self)
+  fewer_clients(self)
+  shorter(self)
+  if not no_faults then each_of(self, "kinds", trims.fault_names) end
+  local before
+  repeat
+    before = measure(self)
+    minimize(self, "faults")
+    shorter(self)
+    minimize(self, "asks")
+    shorter(self)
+  until measure(self) >= before or out_of_time(self)
+  if not calm then each_of(self, "calm", trims.calm_names) end
+  local trim = trims.copy(self.best.trim)
+  -- The faults are listed by number, so their kinds need not be named.
+  trim.kinds = nil
+  trim.faults = numbers_of(self, "faults")
+  return trim
 end
 
 ---Shrinks a failing run. If shrinking fails, returns the original run. In the returned table,
@@ -242,26 +293,7 @@ function M.shrink(app, failing, options)
     }
   end
   local whole = self.best.result
-  local no_faults = all_of(self, "kinds", trims.fault_names)
-  shorter(self)
-  local calm = all_of(self, "calm", trims.calm_names) or calm_but_for_the_deploy(self)
-  fewer_nodes(self)
-  fewer_clients(self)
-  shorter(self)
-  if not no_faults then each_of(self, "kinds", trims.fault_names) end
-  local before
-  repeat
-    before = measure(self)
-    minimize(self, "faults")
-    shorter(self)
-    minimize(self, "asks")
-    shorter(self)
-  until measure(self) >= before or out_of_time(self)
-  if not calm then each_of(self, "calm", trims.calm_names) end
-  local trim = trims.copy(self.best.trim)
-  -- The faults are listed by number, so their kinds need not be named.
-  trim.kinds = nil
-  trim.faults = numbers_of(self, "faults")
+  local trim = fewer_events(self) and self.best.trim or fewer_faults_and_requests(self)
   return {
     trim = trim,
     result = self.best.result,

@@ -31,7 +31,7 @@ end
 local function heading(seed, violation)
   local at = violation.time_us
       and violation.time_us > 0
-      and (" at %.3f s"):format(violation.time_us / 1e6)
+      and " at " .. words.time(violation.time_us)
     or ""
   return ("seed %d: %s does not hold%s"):format(seed, violation.invariant, at)
 end
@@ -54,6 +54,13 @@ function M.lines(failing, found, options)
   if found.not_again then
     lines[#lines + 1] =
       "a second run did not fail: does sim.lua use random numbers or data from elsewhere?"
+  elseif found.runs > 0 and whole.happened then
+    lines[#lines + 1] = ("shrunk in %.1f s, %s: %s to %d"):format(
+      found.seconds,
+      plural(found.runs, "run"),
+      plural(#whole.happened, "event"),
+      #found.result.happened
+    )
   elseif found.runs > 0 then
     lines[#lines + 1] = ("shrunk in %.1f s, %s: %s to %d, %s to %d"):format(
       found.seconds,

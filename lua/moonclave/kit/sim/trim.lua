@@ -9,6 +9,7 @@
 --   kinds          the kinds of faults to leave out
 --   calm           the disturbances to leave out
 --   faults, asks   the numbers of the only faults and requests to keep
+--   events         runs only the test of the membership policy, and keeps only these of its events
 --
 -- `all` and `none` may replace a list.
 local core = require "moonclave.simcore"
@@ -24,6 +25,7 @@ local M = {}
 ---@field calm? table<string, true>
 ---@field faults? integer[]            ascending: only these; nil: all
 ---@field asks? integer[]
+---@field events? integer[]
 
 M.fault_names, M.calm_names = core.faults(), core.calms()
 
@@ -103,6 +105,7 @@ function M.text(trim)
   end
   if trim.faults then parts[#parts + 1] = "faults=" .. numbers_text(trim.faults) end
   if trim.asks then parts[#parts + 1] = "asks=" .. numbers_text(trim.asks) end
+  if trim.events then parts[#parts + 1] = "events=" .. numbers_text(trim.events) end
   return table.concat(parts, " ")
 end
 
@@ -160,6 +163,7 @@ local parsers = {
   calm = function(text) return parse_set(text, M.calm_names, "calm") end,
   faults = function(text) return parse_numbers(text, "faults") end,
   asks = function(text) return parse_numbers(text, "asks") end,
+  events = function(text) return parse_numbers(text, "events") end,
 }
 
 ---Parses a trim. Raises if the text is not valid.

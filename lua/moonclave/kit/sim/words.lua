@@ -6,7 +6,10 @@ local M = {}
 
 local SHORT = 12 -- at most this many lines of requests between two faults, or else a summary
 
-local function seconds(us) return us and ("%.3f s"):format(us / 1e6) or "       " end
+---Formats a virtual time in seconds, or in hours if it is long.
+function M.time(us)
+  return us < 3.6e9 and ("%.3f s"):format(us / 1e6) or ("%.3f h"):format(us / 3.6e9)
+end
 
 local function answer_of(ask)
   if ask.outcome == "unknown" then return " -> no answer" end
@@ -114,7 +117,7 @@ function M.steps(result)
   local lines, waiting = {}, {}
   local until_us = violation.time_us and violation.time_us > 0 and violation.time_us
     or math.huge
-  if result.nodes then
+  if result.nodes and not result.story then
     lines[1] = {
       0,
       ("%d node%s start%s, election timeout %d ms"):format(
@@ -132,7 +135,7 @@ function M.steps(result)
   for i, ask in ipairs(result.asks or {}) do
     events[#events + 1] = { ask.invoked_us or 0, i, ask = ask }
   end
-  for i, one in ipairs(result.deployed or {}) do
+  for i, one in ipairs(result.story or result.deployed or {}) do
     events[#events + 1] = { one.time_us, i, text = one.text }
   end
   if result.safety_us and result.safety_us < until_us then
@@ -168,7 +171,11 @@ end
 function M.schedule(result)
   local texts = {}
   for i, step in ipairs(M.steps(result)) do
-    texts[i] = ("%3d. %9s  %s"):format(i, seconds(step.time_us), step.text)
+    texts[i] = ("%3d. %9s  %s"):format(
+      i,
+      step.time_us and M.time(step.time_us) or "",
+      step.text
+    )
   end
   return texts
 end

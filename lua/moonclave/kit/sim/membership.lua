@@ -1,0 +1,414 @@
+-- Tests an app's membership policy in one seed. A cluster of the test kit goes through random
+-- events, in which nodes join, die and return. After some events, and at the end, the cluster is
+-- left alone for days, so that the policy can reach its goal. Then the app's invariants must hold.
+--
+-- This is a separate run from the one with clients and faults (seed.lua), which lasts only minutes.
+-- A policy cannot see the state machine, so the nodes run an empty one, whose idle time is skipped.
+-- No event takes away the majority, because a policy runs only on a leader.
+local clusters = require "moonclave.kit.sim.cluster"
+local complete_view = require "moonclave.node.policy.view"
+local fsm = require "moonclave.fsm"
+local names = require "moonclave.kit.sim.names"
+local policies = require "moonclave.kit.sim.policy"
+local randoms = require "moonclave.kit.sim.random"
+local records = require "moonclave.kit.sim.record"
+
+local M = {}
+
+M.EVENTS = 10 -- in each run; the replay's `events` names those to keep
+
+local DAY_S = 86400
+local START_S = 1700000000
+local QUIET_S = 600 -- the members have settled if they do not change for this long
+local REPEATS_MAX = 4 -- of one change within a day, without an event in between
+local ZONES = { "a", "b", "c" }
+
+-- ---- the story of a run ----
+
+local function tell(self, format, ...)
+  table.insert(self.story, { time_us = self.cluster.box:now(), text = format:format(...) })
+end
+
+local function with_labels(id, labels)
+  local parts = names.of(labels)
+  for i, name in ipairs(parts) do
+    parts[i] = name .. "=" .. labels[name]
+  end
+  return parts[1] and ("%s (%s)"):format(id, table.concat(parts, " ")) or id
+end
+
+local function describe_members(view)
+  local lines = {}
+  for i, member in ipairs(view.members) do
+    lines[i] = ("  %s: %s%s"):format(
+      with_labels(member.id, member.labels),
+      member.leader and "leader" or member.role,
+      member.healthy and "" or (", silent for %d s"):format(member.silent_ms // 1000)
+    )
+  end
+  return "members:\n" .. table.concat(lines, "\n")
+end
+
+-- Records a violation, which makes the cluster's next wait raise an error.
+local function violate(self, invariant, format, ...)
+  local policy = self.cluster.policy
+  policy.failure = policy.failure
+    or { invariant = invariant, detail = format:format(...), time_us = self.cluster.box:now() }
+end
+
+-- ---- watching the policy ----
+
+local function note_change(self, text)
+  tell(self, "%s", text)
+  local now, times = self.cluster:now(), self.changes[text] or {}
+  self.changes[text], self.changed_at = times, now
+  table.insert(times, now)
+  local first = times[#times - REPEATS_MAX]
+  if first and now - first < DAY_S then
+    local format = "%s %d times in %.0f s, although nothing else happens"
+    violate(self, "policy_settles", format, text, REPEATS_MAX + 1, now - first)
+  end
+end
+
+local function by_id(view)
+  local members = {}
+  for _, member in ipairs(view.members) do
+    members[member.id] = member
+  end
+  return members
+end
+
+local function observe(self, view, actions)
+  local before, members = self.view or view, by_id(view)
+  self.view = complete_view(view)
+  for _, was in ipairs(before.members) do
+    local member = members[was.id]
+    if not member then
+      note_change(self, "the policy removes " .. was.id)
+    elseif member.role ~= was.role then
+      note_change(self, ("the policy makes %s a %s"):format(was.id, member.role))
+    end
+  end
+  if view.leader ~= before.leader then
+    note_change(self, view.leader .. " becomes the leader")
+  end
+  if self.scenario.evicts_healthy then return end
+  for _, action in ipairs(actions) do
+    local member = action[1] == "evict" and members[action[2]]
+    if member and member.role == "voter" and member.healthy and not member.leaving then
+      local format = "evict returns true for %s, which is a healthy voter. "
+        .. "If that is intended, set membership.evicts_healthy in sim.lua"
+      violate(self, "policy_keeps_healthy_voters", format, member.id)
+    end
+  end
+end
+
+-- ---- nodes ----
+
+local function nodes_where(self, test)
+  local list = {}
+  for _, name in ipairs(self.cluster.names) do
+    if test(name) then list[#list + 1] = name end
+  end
+  return list
+end
+
+-- Returns whether a majority of the voters works without these nodes.
+local function can_spare(self, nodes)
+  local gone, voters, left = {}, 0, 0
+  for _, name in ipairs(nodes) do
+    gone[name] = true
+  end
+  for name, role in pairs(self.cluster:roles()) do
+    if role == "voter" then
+      voters = voters + 1
+      if self.cluster:up(name) and not gone[name] then left = left + 1 end
+    end
+  end
+  return left > voters // 2
+end
+
+local function choose(random, list) return list[1] and random:choice(list) end
+
+-- Returns a running node that the cluster can do without, or nil.
+local function victim(self, random)
+  local function suits(name) return self.cluster:up(name) and can_spare(self, { name }) end
+  return choose(random, nodes_where(self, suits))
+end
+
+-- A node that gets no decision, because its former self is still a member, is shut down for good.
+local function join(self, name)
+  local joined, err = self.cluster:join(name, self.labels[name])
+  self.down[name] = nil
+  if joined then return end
+  tell(
+    self,
+    "%s",
+    err.code == "timeout" and name .. " is not admitted, and is shut down" or err.message
+  )
+  self.cluster:crash(name)
+end
+
+local function crash(self, name)
+  self.cluster:crash(name)
+  self.down[name] = true
+end
+
+local function bring_back(self, name)
+  if self.cluster:roles()[name] then
+    tell(self, "%s returns", name)
+    self.cluster:restart(name)
+    self.down[name] = nil
+  else
+    tell(self, "%s was removed, and asks to join with an empty data folder", name)
+    join(self, name)
+  end
+end
+
+-- Lets at least two seconds pass, and waits until the nodes agree. The policy may have changed the
+-- voters just as a node went down, and the majority then needs that node.
+local function wait(self, seconds)
+  local cluster = self.cluster
+  cluster:run(2)
+  if not pcall(cluster.settle, cluster) and not cluster:violation() then
+    for _, name in ipairs(names.of(self.down)) do
+      tell(self, "%s returns, because the cluster has no majority", name)
+      cluster:restart(name)
+    end
+    self.down = {}
+    cluster:settle()
+  end
+  cluster:run(seconds - 2)
+  cluster:settle()
+end
+
+-- ---- events; each returns true if it was possible ----
+
+local function new_node_joins(self, random)
+  if #self.cluster.names == policies.NODES_MAX then return false end
+  local name, draw = self.cluster:next_name(), self.scenario.join
+  if draw then
+    self.labels[name] = draw(random)
+    policies.check_labels("sim.lua: the result of membership.join", self.labels[name])
+  else
+    self.labels[name] = random:choice(self.first_labels)
+  end
+  tell(self, "%s asks to join", with_labels(name, self.labels[name]))
+  join(self, name)
+  return true
+end
+
+local function node_dies(self, random)
+  local name = victim(self, random)
+  if not name then return false end
+  tell(self, "%s dies", name)
+  crash(self, name)
+  return true
+end
+
+local function node_stops(self, random)
+  local name = victim(self, random)
+  if not name then return false end
+  tell(self, "%s announces that it stops, and stops 5 s later", name)
+  self.cluster:stop(name, 5)
+  self.down[name] = true
+  return true
+end
+
+local function zone_fails(self, random)
+  local zone = self.labels[random:choice(self.cluster.names)].zone
+  local function is_hit(name) return self.labels[name].zone == zone and self.cluster:up(name) end
+  local nodes = nodes_where(self, is_hit)
+  if not (zone and nodes[1] and can_spare(self, nodes)) then return false end
+  tell(self, "zone %s fails, with %s", zone, table.concat(nodes, ", "))
+  for _, name in ipairs(nodes) do
+    crash(self, name)
+  end
+  return true
+end
+
+local function node_is_cut_off(self, random)
+  local name, seconds = victim(self, random), random(2, 30)
+  if not name then return false end
+  tell(self, "%s is cut off from the network for %d s", name, seconds)
+  self.cluster:isolate(name)
+  self.cluster:run(seconds)
+  self.cluster:heal()
+  return true
+end
+
+local function node_loses_data(self, random)
+  local name = victim(self, random)
+  if not name then return false end
+  tell(self, "%s dies", name)
+  crash(self, name)
+  wait(self, 2)
+  if not self.down[name] then return true end -- The majority needed its data.
+  tell(self, "%s has lost its data, and asks to join again", name)
+  join(self, name)
+  return true
+end
+
+local function node_returns(self, random)
+  local name = choose(random, names.of(self.down))
+  if not name then return false end
+  bring_back(self, name)
+  return true
+end
+
+local EVENTS = {
+  { weight = 6, happen = new_node_joins },
+  { weight = 3, happen = node_dies },
+  { weight = 2, happen = node_stops },
+  { weight = 2, happen = zone_fails },
+  { weight = 1, happen = node_is_cut_off },
+  { weight = 1, happen = node_loses_data },
+  { weight = 5, happen = node_returns },
+}
+
+-- ---- the course of a run ----
+
+-- Waits until silent members count as dead, and one more day for policies that act only at certain
+-- hours. Then checks the app's invariants.
+local function rest(self)
+  local settings = self.view.settings
+  wait(self, (settings.dead_ms + settings.stable_ms) / 1000 + DAY_S)
+  while self.cluster:now() < self.changed_at + QUIET_S do
+    wait(self, QUIET_S)
+  end
+  local invariants = self.scenario.invariants or {}
+  for _, name in ipairs(names.of(invariants)) do
+    local holds, why = invariants[name](self.view)
+    if not holds then
+      violate(self, "policy_invariant " .. name, "%s", why or "it does not hold")
+    end
+  end
+  self.cluster:run(0) -- raises the violation
+end
+
+-- Returns the app's files with an empty state machine.
+local function policy_only(bundle)
+  local files = fsm.files(bundle)
+  files["fsm.lua"] = "return { commands = {} }"
+  return files
+end
+
+local function deploy(self, bundle)
+  tell(self, "the next version is deployed")
+  local files = policy_only(bundle)
+  for _ = 1, 10 do -- The policy may be transferring the leadership.
+    if self.cluster:deploy(files) then return wait(self, 2) end
+    wait(self, 2)
+  end
+  error("the next version's policy could not be deployed", 0)
+end
+
+-- Each event has its own random numbers, so that leaving one out changes the others little.
+local function play(self, random, kept, next_bundle)
+  local deploy_at = random(M.EVENTS)
+  wait(self, 3)
+  for number = 1, M.EVENTS do
+    local own = randoms.new(random(1 << 52))
+    self.changes = {}
+    if next_bundle and number == deploy_at then deploy(self, next_bundle) end
+    if kept[number] and own:weighted(EVENTS).happen(self, own) then
+      table.insert(self.happened, number)
+      if own:boolean(0.25) then
+        rest(self)
+      else
+        wait(self, own:choice { 2, 5, 15, 60, 3600 })
+      end
+    end
+  end
+  rest(self)
+  if not next(self.down) then return end
+  while next(self.down) do
+    self.changes = {}
+    bring_back(self, names.of(self.down)[1])
+    wait(self, 2)
+  end
+  rest(self)
+end
+
+local function start(self, bundle, seed, random, record)
+  local options = {
+    seed = seed,
+    api = false,
+    start = os.date("!%Y-%m-%dT%H:%M:%SZ", START_S + random(7 * DAY_S)),
+    labels = self.first_labels,
+    policy = self.scenario.policy,
+    -- The real election timeout decides when a member is unhealthy. Few heartbeats save time.
+    settings = { election_timeout_ms = 1000, heartbeat_ms = 333 },
+  }
+  for name, value in pairs(self.scenario.settings or {}) do
+    options.settings[name] = value
+  end
+  self.cluster = clusters.create(fsm.bundle(policy_only(bundle)), #options.labels, options, {
+    view = function(view, actions) observe(self, view, actions) end,
+    moment = record and function(...) record:moment(...) end,
+  })
+  local founders = {}
+  for i, name in ipairs(self.cluster.names) do
+    self.labels[name], founders[i] = options.labels[i], with_labels(name, options.labels[i])
+  end
+  tell(self, "the cluster starts at %s with %s", options.start, table.concat(founders, ", "))
+  clusters.prepare(self.cluster, options.labels)
+end
+
+local function default_labels(nodes)
+  local list = {}
+  for i = 1, nodes do
+    list[i] = { zone = ZONES[(i - 1) % #ZONES + 1] }
+  end
+  return list
+end
+
+local function kept_events(numbers)
+  local kept = {}
+  for i = 1, numbers and #numbers or M.EVENTS do
+    kept[numbers and numbers[i] or i] = true
+  end
+  return kept
+end
+
+---Runs one seed. Errors of the app's sim.lua are raised.
+---@param app moonclave.sim.app
+---@param options moonclave.sim.seed_options
+---@return moonclave.sim.result result  also has `story`, the steps of the run in words, and
+---  `happened`, the numbers of the events that were possible
+function M.run(app, options)
+  math.randomseed(options.seed, 0)
+  local scenario, trim, random = app:scenario(), options.trim or {}, randoms.new(options.seed)
+  local membership, drawn = scenario.membership or {}, random:choice { 3, 3, 5 }
+  local self = {
+    scenario = membership,
+    first_labels = membership.labels
+      or default_labels(trim.nodes or scenario.settings.nodes or drawn),
+    labels = {}, -- by node
+    down = {}, -- the nodes that have died or stopped, and will return
+    changes = {}, -- for each change since the last event, the times at which it was made
+    changed_at = 0,
+    story = {},
+    happened = {},
+  }
+  local record = options.record and records.new(options.record_rows)
+  start(self, app.bundle, options.seed, random, record)
+  local fine, problem = pcall(play, self, random, kept_events(trim.events), app.next_bundle)
+  local violation = self.cluster:violation()
+  local result = self.cluster.box:finish()
+  if violation then
+    violation.step = violation.step or result.steps
+    if self.view then
+      violation.detail = violation.detail .. "\n" .. describe_members(self.view)
+    end
+    result.ok, result.violation = false, violation
+  elseif not fine then
+    error(problem, 0)
+  end
+  result.safety_us = nil -- This run has no phases.
+  result.story, result.happened = self.story, self.happened
+  result.record = record and record:text(#self.cluster.names, self.cluster.names)
+  return result
+end
+
+return M

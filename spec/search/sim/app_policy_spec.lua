@@ -1,0 +1,165 @@
+-- `moonclave sim` finds planted mistakes in an app's policy.lua, and none in the shipped policies.
+local depth = require "support.depth"
+local shell = require "support.shell"
+local sim = require "moonclave.sim"
+
+local FSM = "return { commands = { ping = function() return true end } }"
+
+local function app_with(files)
+  local folder = shell.folder()
+  files["fsm.lua"] = FSM
+  for name, text in pairs(files) do
+    shell.write(folder.path .. "/" .. name, text)
+  end
+  return folder
+end
+
+local SPREAD = [[
+return { membership = { invariants = { spread = function(view)
+  for _, voter in ipairs(view.voters) do
+    if voter.zone ~= view.voters[1].zone then return true end
+  end
+  return false, "all voters are in zone " .. view.voters[1].zone
+end } }, settings = { duration = 0.1 } }]]
+
+local EVICTS_HEALTHY = [[
+return { evict = function(member, view)
+  return #view.voters > 3 and member.stable_ms > view.settings.dead_ms -- It means silent_ms.
+end }]]
+
+-- Each row has the mistake, the policy, the violated invariant, and a pattern for the report.
+local MISTAKES = {
+  {
+    "evicts a healthy voter",
+    EVICTS_HEALTHY,
+    "policy_keeps_healthy_voters",
+    "evict returns true for n%d, which is a healthy voter",
+  },
+  {
+    "promotes and demotes in turn",
+    -- The default `demote` takes the vote away again if it unbalances the zones.
+    "return { promote = function(member) return member.healthy end }",
+    "policy_settles",
+    "asks to join.*makes (n%d) a learner\n[^\n]*makes %1 a voter\n[^\n]*makes %1 a learner",
+  },
+  {
+    "puts all voters into one zone",
+    [[
+    local function is_near(member, view)
+      for _, voter in ipairs(view.voters) do
+        if voter.leader then return voter.zone == member.zone end
+      end
+    end
+    return { promote = is_near, demote = function(member, view)
+      for _, voter in ipairs(view.voters) do
+        if not is_near(voter, view) then return voter == member end
+      end
+    end }]],
+    "policy_invariant spread",
+    "all voters are in zone (%a)\n  members:.*%(zone=%1%): leader",
+  },
+  {
+    "misspells a field",
+    "return { promote = function(server) return server.labls.zone ~= nil end }",
+    "policy_runs",
+    "policy.lua:1: a member has no field `labls`.* events? to 1\n",
+  },
+  {
+    "passes the leadership back and forth",
+    'return { prefer_leader = function(view) return view.leader == "n1" and "n2" or "n1" end }',
+    "policy_settles",
+    "becomes the leader 5 times.*events=none",
+  },
+}
+
+describe("moonclave sim", function()
+  for _, row in ipairs(MISTAKES) do
+    local mistake, policy, invariant, pattern = table.unpack(row)
+    it(
+      ("finds a policy that %s, and prints a command that replays it"):format(mistake),
+      function()
+        local app <close> = app_with { ["policy.lua"] = policy, ["sim.lua"] = SPREAD }
+        local code, report =
+          shell.moonclave { "sim", app.path, "--jobs=1", "--shrink-seconds=600" }
+        assert.equal(1, code, report)
+        assert.matches("^seed %d+: " .. invariant .. " does not hold", report)
+        assert.matches(pattern, report)
+        local _, again = shell.run("%s", report:match "\nreplay: ([^\n]*)")
+        local schedule = "schedule:.- does not hold"
+        assert.equal(assert(report:match(schedule)), again:match(schedule))
+      end
+    )
+  end
+
+  it("tests the policy of the next version, and writes a page of that run", function()
+    local old <close> = app_with {}
+    local new <close> =
+      app_with { ["policy.lua"] = "return { demote = function() return 1 end }" }
+    local page = old.path .. "/run.html"
+    local code, report =
+      shell.moonclave { "sim", old.path, "--deploy", new.path, "--trace", page }
+    assert.equal(1, code, report)
+    assert.matches("demote must return true or false.*the next version is deployed", report)
+    assert.matches("demote must return true or false", shell.read(page))
+  end)
+
+  it("lets a policy evict healthy voters if sim.lua allows it", function()
+    local app <close> = app_with { ["policy.lua"] = EVICTS_HEALTHY }
+    local options = { app = app.path, nodes = 5, replay = "events=none" }
+    assert.is_false(sim.run(options).ok)
+    shell.write(app.path .. "/sim.lua", "return { membership = { evicts_healthy = true } }")
+    assert.is_true(sim.run(options).ok)
+  end)
+
+  it("explains mistakes in the table `membership` of sim.lua", function()
+    for fields, text in pairs {
+      ["lables = {}"] = "membership has no field lables: did you mean labels?",
+      ["join = function() return 'a' end"] = "membership.join: labels map names to strings",
+      ["invariants = { x = function(view) return view.votrs end }"] = "sim.lua:1: the view has no",
+    } do
+      local app <close> =
+        app_with { ["sim.lua"] = ("return { membership = { %s } }"):format(fields) }
+      local code, _, complaint = shell.moonclave { "sim", app.path, "--jobs=1" }
+      assert.equal(1, code)
+      assert.matches(text, complaint, 1, true)
+    end
+  end)
+end)
+
+describe("the simulator finds no mistake in", function()
+  local function passes(path)
+    for seed = 1, depth(3, 300) do
+      local result = sim.run { app = path, seed = seed, replay = "events=1-10" }
+      assert(result.ok, sim.report(result))
+    end
+  end
+
+  it("the policy of examples/zones", function() passes "examples/zones" end)
+
+  it("the default policy, which spreads the votes over the zones", function()
+    local app <close> = app_with {
+      ["sim.lua"] = [[
+        local invariants = dofile("examples/zones/sim.lua").membership.invariants
+        invariants.leader_is_at_home = nil
+        return { membership = { invariants = invariants } }]],
+    }
+    passes(app.path)
+  end)
+
+  it("the StatefulSet policy, in which the first three and all healthy pods vote", function()
+    local app <close> = app_with {
+      ["sim.lua"] = [[
+        local function votes(view)
+          for _, pod in ipairs(view.members) do
+            local should = pod.healthy or pod.id < "pod-3"
+            if should ~= (pod.role == "voter") then return false, pod.id end
+          end
+          return true
+        end
+        return { membership = {
+          policy = "statefulset", labels = { {}, {}, {} }, invariants = { votes = votes },
+        } }]],
+    }
+    passes(app.path)
+  end)
+end)
