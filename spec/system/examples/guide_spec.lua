@@ -38,6 +38,7 @@ describe("the commands of", function()
     "public-pages",
     "rate-limit",
     "test",
+    "test-a-policy",
     "testing",
   } do
     follows(reader.path(topic))
