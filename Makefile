@@ -231,7 +231,7 @@ test:
 asan:
 	@BUILD=$(BUILD)-asan SANITIZE=1 ./scripts/test --all
 
-# Switches off each condition of src/raft and src/host in turn (scripts/verify/mutants/README.md).
+# Switches off each condition of Raft, the host and the SQL file in turn (scripts/verify/mutants/README.md).
 mutants:
 	lua5.4 scripts/verify/mutants/run.lua --build $(BUILD) $(ARGS)
 
@@ -336,7 +336,7 @@ help:
 	@echo '  make explore        search all states of small Raft clusters; make explore-mutants tests that search'
 	@echo '  make soak           real nodes under load and kills for MINUTES=$(MINUTES)'
 	@echo '  make fuzz           libFuzzer on each protocol for MINUTES=$(MINUTES)'
-	@echo '  make mutants        switch off each condition of src/raft and src/host: a seed or a spec must fail'
+	@echo '  make mutants        switch off each condition of Raft, the host and the SQL file: a seed or a spec must fail'
 	@echo '  make compare-redis  send the same requests to examples/redis and to a real Redis'
 	@echo '  make compare-lua    run random scripts in the sandbox on two releases of Lua'
 	@echo '  make bench          measure the speed beside other systems; WHAT= chooses another benchmark'

@@ -1,5 +1,5 @@
 -- Checks the layers that src/README.md describes: which folder may include which folder or library,
--- that the Raft core links with nothing, the order of the host's topics, and the rules for text.
+-- that raft and rows link with no library, the order of the host's topics, and the rules for text.
 local host_order = require "support.host_order"
 local read = require "support.shell".read
 
@@ -353,7 +353,8 @@ describe("the layers", function()
   end)
 
   it("have at most 20 Markdown files beside their C", function()
-    local list = lines_of "find src -name '*.md' | grep -vE '^src/(clients|guide|template|web)/'"
+    local list =
+      lines_of "find src -name '*.md' | grep -vE '^src/(clients|guide|template|web)/'"
     assert(#list <= MARKDOWN_FILES_MAX, report(list))
   end)
 
@@ -368,15 +369,21 @@ describe("the layers", function()
   end)
 end)
 
-describe("the core's objects", function()
-  local objects = lines_of("ls " .. BUILD .. "/raft/*.o 2>/dev/null")
-  local bases = lines_of("find " .. BUILD .. "/base -name '*.o'")
+local function objects_of(folder)
+  return lines_of(("find %s/%s -name '*.o'"):format(BUILD, folder))
+end
+
+describe("the objects of raft and rows", function()
+  local objects = objects_of "raft"
+  for _, object in ipairs(objects_of "rows") do
+    objects[#objects + 1] = object
+  end
 
   it("are all built", function()
     assert(#objects > 0, "no objects in " .. BUILD .. "/raft: build first")
     for _, path in ipairs(SOURCES) do
-      local name = path:match "^src/(raft/.*)%.c$" or path:match "^src/(base/.*)%.c$"
-      if name then
+      local name = path:match "^src/(.*)%.c$"
+      if name and begins_with_any(name, { "raft/", "rows/", "state/", "base/" }) then
         local file = io.open(BUILD .. "/" .. name .. ".o")
         assert(file, BUILD .. "/" .. name .. ".o is missing")
         file:close()
@@ -384,16 +391,19 @@ describe("the core's objects", function()
     end
   end)
 
-  it("need nothing but each other, base, and a few functions on memory", function()
-    local defined = {}
-    local all = table.concat(objects, " ") .. " " .. table.concat(bases, " ")
-    for _, line in ipairs(lines_of("nm --defined-only " .. all)) do
-      local name = line:match "^%x+ [A-Z] (%S+)"
-      if name then defined[name] = true end
+  -- `defined` is the set of further names that the folder may use.
+  local function assert_needs_only(folder, others, defined)
+    for _, other in ipairs { folder, table.unpack(others) } do
+      for _, line in
+        ipairs(lines_of("nm --defined-only " .. table.concat(objects_of(other), " ")))
+      do
+        local name = line:match "^%x+ [A-Z] (%S+)"
+        if name then defined[name] = true end
+      end
     end
-    assert.is_true(defined.raft_entry_encode and defined.error_set and defined.hash_bytes)
+    assert.is_true(defined.error_set and defined.hash_bytes)
     local list = {}
-    for _, object in ipairs(objects) do
+    for _, object in ipairs(objects_of(folder)) do
       local undefined = {}
       for _, line in ipairs(lines_of("nm -u " .. object)) do
         undefined[#undefined + 1] = line:match "^%s+[Uwv] (%S+)"
@@ -403,9 +413,14 @@ describe("the core's objects", function()
       end
     end
     assert(#list == 0, report(list))
+  end
+
+  it("need nothing but the layers below them, and a few pure functions of C", function()
+    assert_needs_only("raft", { "base" }, {})
+    assert_needs_only("rows", { "base", "state" }, { floor = true })
   end)
 
-  it("keep no variables of their own: everything is in struct raft", function()
+  it("keep no variables of their own", function()
     local list = {}
     for _, object in ipairs(objects) do
       local lines = lines_of("nm --format=sysv --defined-only " .. object)

@@ -385,7 +385,8 @@ static int advance(lua_State *L)
         if (!stopped && !host->dead) apply_whole(host, &entry);
         if (stopped || host->dead) break;
         buffer_append_slice(&rows, host->machine.changes(replica->fsm, entry.index));
-        if (has_reader) records_append(host, &rows);
+        const struct slice record = host->machine.reads(replica->fsm, entry.index);
+        if (has_reader && record.size > 0) change_write_record(&rows, entry.index, record);
         buffer_clear(&replica->fired);
         buffer_clear(&replica->logged);
         while (host->staged->sweeps)

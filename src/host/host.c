@@ -170,12 +170,7 @@ void host_sql_done(struct host *host, const struct sql_job *job, const struct sq
 {
     if (!enter(host)) return;
     host_now(host);
-    if (sql_changes_file(job->kind))
-        sql_reported(host, job, report);
-    else if (job->file == SQL_QUEUE && job->kind == SQL_RECEIVE)
-        sql_queued(host, job, report);
-    else
-        copies_reported(host, job, report);
+    sql_reported(host, job, report);
     leave(host);
 }
 
@@ -490,8 +485,7 @@ struct host *host_new(const struct host_options *options, const struct settings 
     host->hashes->first = 1;
     skips_init(host, &options->crash_marker);
     divergence_init(host, options);
-    host->sql->exists[SQL_INCOMING] = host->sql->exists[SQL_QUEUE] = true;
-    host->sql->exists[SQL_OF_BACKUP] = options->has_upload;
+    rows_file_init(&host->sql->file, options->has_upload);
     bootstrap_init(host, options);
     background_init(host);
     return host;
@@ -520,7 +514,7 @@ void host_free(struct host *host)
     memory_free(host->skips->list);
     memory_free(host->members);
     memory_free(host->roster->contacts);
-    sql_free_changes(host->sql);
+    rows_file_deinit(&host->sql->file);
     buffer_deinit(&host->bundle);
     buffer_deinit(&host->config);
     buffer_deinit(&host->first_configuration);

@@ -1,7 +1,7 @@
 /*
  * Jobs on the file of the app's SQL tables: the host's requests and the store's reports. Jobs run
  * one at a time, in the order given, except that those on SQL_QUEUE have an order of their own and
- * wait for no others. host/sql/tables.c has the rules, and store/sql/ the files.
+ * wait for no others. file.h has the rules, and store/sql/ the files.
  */
 #ifndef MOONCLAVE_ROWS_JOBS_H
 #define MOONCLAVE_ROWS_JOBS_H

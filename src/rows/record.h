@@ -5,7 +5,7 @@
  * reads in the same order, and gets its rows from that record. For each read, the record has 4
  * bytes of a hash, the size of the row in 4 bytes, and the row. The hash covers the bounds and all
  * earlier changes of rows, because a file that is ahead may belong to another history, which the
- * host can tell only when the state has reached it (host/sql/tables.c).
+ * host can tell only when the state has reached it (file/events.c).
  */
 #ifndef MOONCLAVE_ROWS_RECORD_H
 #define MOONCLAVE_ROWS_RECORD_H

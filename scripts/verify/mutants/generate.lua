@@ -1,5 +1,5 @@
 -- Makes a copy of src in which conditions can be switched off at run time, with MOONCLAVE_MUTANT.
---   lua5.4 scripts/verify/mutants/generate.lua OUT           every condition of raft and host
+--   lua5.4 scripts/verify/mutants/generate.lua OUT           the conditions of raft, host, rows
 --   lua5.4 scripts/verify/mutants/generate.lua --named OUT   the mutants of named.lua, by name
 -- The first form lists its mutants in OUT/mutants.lua.
 -- The Makefile builds OUT/src in place of src if its SOURCE is set to that folder.
@@ -38,7 +38,7 @@ end
 
 local function mutate_all(texts)
   local c, mutants = require "c", {}
-  for _, path in ipairs(lines_of "find src/raft src/host -name '*.[ch]' | sort") do
+  for _, path in ipairs(lines_of "find src/raft src/host src/rows/file -name '*.[ch]' | sort") do
     local text, found = c.mutate(texts[path], path:sub(5), #mutants + 1)
     texts[path] = text
     table.move(found, 1, #found, #mutants + 1, mutants)

@@ -170,7 +170,7 @@ return {
   {
     "rows_read_early",
     "a read does not wait for the rows that are not written yet",
-    "`tables->first != 0` ? tables->first - 1",
+    "`file->writes.first != 0` ? file->writes.first - 1",
     "!ON && ...",
   },
   {
@@ -221,7 +221,7 @@ return {
   {
     "damaged_source_stays",
     "a node that finds a damaged page in a scan or for a copy keeps its file",
-    "`code == ERROR_CORRUPT` && job->file == SQL_OWN",
+    "`job->file == SQL_OWN` && rows_file_is_open(file)",
     "!ON && ...",
   },
   {
@@ -1158,7 +1158,7 @@ return {
   {
     "failed_batch_kept",
     "a batch that has failed on a damaged file is written to the newer copy",
-    "if (`tables->first == 0`) buffer_clear(&tables->batch);",
+    "if (`writes->first == 0`) buffer_clear(&writes->batch);",
     "!ON && ...",
     killed_by = "does not repeat a failed deletion of read records on a newer copy",
   },

@@ -1,4 +1,4 @@
--- Mutation testing of src/raft and src/host: `make mutants`. README.md here says what the numbers
+-- Mutation testing of raft, host and rows: `make mutants`. README.md here says what the numbers
 -- mean.
 --   lua5.4 scripts/verify/mutants/run.lua [OPTION ...]
 --     --named, --generated   only these (default: both)
@@ -28,7 +28,13 @@ local NAMED_SEEDS, HARM_SEEDS, STORE_SEEDS = 2000, 800, 100
 local STORIES = "spec/unit/raft/bugs_spec.lua spec/unit/host/sessions/sessions_spec.lua "
   .. "spec/unit/host/requests/retry_spec.lua "
   .. "spec/unit/store/snapshot_spec.lua spec/unit/store/journal_spec.lua"
-local SPECS = { "spec/unit/raft", "spec/search/raft", "spec/unit/host", "spec/rules/formats" }
+local SPECS = {
+  "spec/unit/raft",
+  "spec/search/raft",
+  "spec/unit/host",
+  "spec/unit/rows",
+  "spec/rules/formats",
+}
 
 -- ---- options ----
 

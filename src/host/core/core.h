@@ -205,7 +205,6 @@ struct host {
 
     /* sql/ */
     bool has_sql;    /* the app has or has had SQL tables, as of the applied entry */
-    bool sql_full;   /* the last write to their file has found the disk full */
     bool lacks_rows; /* nothing is applied until a copy of that file has arrived */
     /* The file is ahead, and lacks a read record, so a newer snapshot is needed (sql/reads.c). This
      * also sets lacks_rows. */

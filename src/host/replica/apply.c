@@ -367,7 +367,7 @@ static void applied(struct host *host, const struct raft_entry *entry, enum erro
     host->applied_term = entry->term;
     host->applied = entry->index;
     if (host->timers_firing) timers_end(host);
-    sql_applied(host, entry->index);
+    sql_applied(host);
     timers_update(host);
     skip_passed(host, entry->index);
     apply->log_chain = entry->chain;

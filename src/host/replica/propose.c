@@ -90,7 +90,7 @@ static void reject_from(struct host *host, size_t bytes_min, const char *text)
 static void reject_for_space(struct host *host)
 {
     if (host->role != RAFT_LEADER) return;
-    if (host->sql_full)
+    if (sql_is_full(host))
         reject_from(
             host, 0,
             "the leader's disk has no space for the rows of the SQL tables: free some space");

@@ -179,7 +179,7 @@ static const char *why_late(const struct host *host, const struct waiter *waiter
         return "the SELECT did not end within the request's timeout: let it read less, add an "
                "index, or raise the "
                "timeout";
-    if (host->sql_full)
+    if (sql_is_full(host))
         return "this node's disk is full, so its tables lack the newest rows: free some space, or "
                "ask another node";
     return "this node's tables did not catch up with its log in time: try again, or ask another "

@@ -329,7 +329,7 @@ static const char *why_late(const struct host *host, const struct waiter *waiter
         if (waiter->kind != REQUEST_QUERY) return NULL;
         return "the leader did not respond in time: if the query is long, give it a longer timeout";
     case WAITER_READING:
-        if (host->sql_full && waiter->consistency != CONSISTENCY_STALE)
+        if (sql_is_full(host) && waiter->consistency != CONSISTENCY_STALE)
             return "this node's disk is full, so it cannot write its SQL tables: free some space, "
                    "or ask another node";
         if (machine_busy(host))

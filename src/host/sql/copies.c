@@ -44,7 +44,7 @@ static void send_gone(struct host *host, const struct raft_id *to, uint64_t roun
 static void read_window(struct host *host, const struct raft_id *to, uint64_t round,
                         uint64_t offset)
 {
-    struct frozen *frozen = &host->sql->frozen;
+    const struct rows_frozen *frozen = &host->sql->file.frozen;
     struct sql_job job = {.kind = SQL_READ, .copy = frozen->copy, .offset = offset, .token = round};
     job.size = host->settings.snapshot_chunk_bytes > PIECE_BYTES_MIN
                    ? host->settings.snapshot_chunk_bytes
@@ -53,7 +53,8 @@ static void read_window(struct host *host, const struct raft_id *to, uint64_t ro
     if (job.end > frozen->size) job.end = frozen->size;
     memcpy(job.peer, to->text, sizeof job.peer);
     for (; job.offset < job.end; job.offset += job.size) {
-        frozen->reading = round;
+        host->sql->reading_copy = job.copy;
+        host->sql->reading_round = round;
         sql_submit(host, &job);
     }
 }
@@ -62,7 +63,7 @@ static void read_window(struct host *host, const struct raft_id *to, uint64_t ro
  * checks the hash. */
 static void serve(struct host *host, const struct raft_id *to, struct slice note)
 {
-    struct frozen *frozen = &host->sql->frozen;
+    const struct rows_frozen *frozen = &host->sql->file.frozen;
     uint64_t copy = note_number(note, "copy"), min = note_number(note, "min_index"),
              round = note_number(note, "round");
     if (copy != 0 && copy != frozen->copy) {
@@ -74,19 +75,22 @@ static void serve(struct host *host, const struct raft_id *to, struct slice note
         if (sql_offer(host) >= min) host->sql->to_freeze = min;
         return;
     }
-    frozen->asked_us = host->now_us;
-    frozen->until_us = host->now_us + timeouts_us(host, COPY_TIMEOUTS);
+    rows_file_keep_for_node(&host->sql->file, host->now_us,
+                            host->now_us + timeouts_us(host, COPY_TIMEOUTS));
+    const bool is_reading =
+        host->sql->reading_copy == frozen->copy && host->sql->reading_round == round;
     raft_index compared = frozen->index < host->applied ? frozen->index : host->applied;
-    if (frozen->reading != round && divergence_allows_send(host, compared))
+    if (!is_reading && divergence_allows_send(host, compared))
         read_window(host, to, round, note_number(note, "offset"));
 }
 
 static void send_piece(struct host *host, const struct sql_job *job,
                        const struct sql_report *report)
 {
-    struct frozen *frozen = &host->sql->frozen;
+    const struct rows_frozen *frozen = &host->sql->file.frozen;
     const struct raft_id to = raft_id_of(job->peer);
-    if (frozen->reading == job->token && job->offset + job->size >= job->end) frozen->reading = 0;
+    if (host->sql->reading_round == job->token && job->offset + job->size >= job->end)
+        host->sql->reading_round = 0;
     if (report->error.code != ERROR_OK || job->copy != frozen->copy || sql_offer(host) == 0) return;
     struct mp_map note = scratch_map(host);
     mp_write_string(mp_put(&note, "bytes"), buffer_slice(&report->bytes));
@@ -112,11 +116,11 @@ bool copies_admit(struct host *host, const struct raft_message *message)
         host->ports.tables == NULL)
         return true;
     if (message->term < host->term || meta->index <= host->committed ||
-        tables->synced >= meta->index)
+        tables->file.synced >= meta->index)
         return true;
     /* If the log has the snapshot's last entry, the node keeps its log. */
     if (raft_log_term(host->raft, meta->index) == meta->term) return true;
-    tables->active = true;
+    sql_step(host, (struct rows_event){.type = ROWS_EVENT_NEEDED});
     tables->fetch.offered = meta->index;
     tables->fetch.offered_us = host_now(host);
     return false;
@@ -126,7 +130,7 @@ bool sql_fetch_up_to(struct host *host, raft_index index)
 {
     host->sql->fetch.offered = index;
     host->sql->fetch.offered_us = host->now_us;
-    return host->sql->synced >= index;
+    return host->sql->file.synced >= index;
 }
 
 /* Returns the lowest index of a copy that this node could use, or 0 if it needs none. */
@@ -135,14 +139,14 @@ static raft_index needed(const struct host *host)
     const struct sql *tables = host->sql;
     const struct fetch *fetch = &tables->fetch;
     raft_index own = host->applied + half_applied(host);
-    if (own < tables->base) own = tables->base;
+    if (own < tables->file.base) own = tables->file.base;
     /* A source would otherwise send the same wrong copy for as long as it is asked. */
-    if (own == fetch->rejected && own < host->committed) own++;
-    bool offered = fetch->offered > tables->synced &&
+    if (own == tables->file.rejected && own < host->committed) own++;
+    bool offered = fetch->offered > tables->file.synced &&
                    (fetch->offered > host->committed || host->lacks_record) &&
                    host->now_us < fetch->offered_us + timeouts_us(host, COPY_TIMEOUTS);
-    if (!tables->open || tables->restores) return 0;
-    return offered ? fetch->offered : tables->file.index < tables->base ? own : 0;
+    if (!rows_file_is_open(&tables->file) || tables->file.restore.is_pending) return 0;
+    return offered ? fetch->offered : tables->file.position.index < tables->file.base ? own : 0;
 }
 
 /* Returns true if another member than the source has recently offered a copy that did not fit. */
@@ -236,14 +240,12 @@ void copies_arriving(struct host *host, const char *from)
 static void delete_old_files(struct host *host)
 {
     struct sql *tables = host->sql;
-    if (!tables->busy &&
-        host->space.free_bytes + tables->file_bytes >= tables->fetch.needed_bytes) {
+    if (!tables->file.busy &&
+        host->space.free_bytes + tables->file.bytes >= tables->fetch.needed_bytes) {
         host_log(host, LOG_LEVEL_WARN,
                  "deletes its outdated SQL tables to make space for a copy, because two other "
                  "members have the rows");
-        tables->discards = true;
-        tables->synced = 0;
-        sql_submit(host, &(struct sql_job){.kind = SQL_DISCARD});
+        sql_step(host, (struct rows_event){.type = ROWS_EVENT_EVICT});
     }
     sql_submit(host, &(struct sql_job){.kind = SQL_DELETE, .file = SQL_ASIDE});
 }
@@ -352,20 +354,11 @@ static void received(struct host *host, const struct sql_job *job, const struct 
 
 void copies_reported(struct host *host, const struct sql_job *job, const struct sql_report *report)
 {
-    enum error_code code = report->error.code;
-    if (job->kind == SQL_SCAN) host->sql->scan_us = host->now_us + timeouts_us(host, 1);
-    if (job->kind == SQL_THAW) host->sql->wal = report->wal;
-    if (code != ERROR_OK && code != ERROR_DISK_FULL && code != ERROR_UNAVAILABLE &&
-        code != ERROR_CORRUPT)
-        host_fatal(host, &report->error);
-    else if (code == ERROR_CORRUPT && job->file == SQL_OWN && host->sql->open)
-        sql_discard(host, report->error.text);
-    else if (job->kind == SQL_READ)
-        send_piece(host, job, report);
-    else if (job->kind == SQL_PURGE)
-        host->sql->purged = code == ERROR_OK ? job->token : 0;
-    else if (job->kind == SQL_RECEIVE || job->kind == SQL_CHECK)
-        (job->file == SQL_OF_BACKUP ? upload_reported : received)(host, job, report);
+    if (report->thawed)
+        host_log(host, LOG_LEVEL_WARN,
+                 "stops sending the SQL tables, because their WAL would fill the disk");
+    if (job->kind == SQL_READ) send_piece(host, job, report);
+    if (job->file == SQL_INCOMING && job->kind != SQL_DELETE) received(host, job, report);
 }
 
 /* The copy replaces the file only if it is at least as recent as both the file and the state. */
@@ -374,40 +367,42 @@ static void adopt(struct host *host)
     struct sql *tables = host->sql;
     struct fetch *fetch = &tables->fetch;
     bool applied =
-        fetch->index >= host->applied + half_applied(host) && fetch->index >= tables->base;
+        fetch->index >= host->applied + half_applied(host) && fetch->index >= tables->file.base;
     give_up(host, 0);
-    if (!applied || fetch->index < tables->file.index) return;
+    if (!applied || fetch->index < tables->file.position.index) return;
     host_log(host, LOG_LEVEL_INFO, "has a copy of the SQL tables at index %" PRIu64, fetch->index);
     fetch->attempts = 0;
-    sql_submit(host, &(struct sql_job){.kind = SQL_ADOPT});
+    sql_step(host, (struct rows_event){.type = ROWS_EVENT_ADOPT});
 }
 
 void copies_poll(struct host *host)
 {
     struct sql *tables = host->sql;
     struct fetch *fetch = &tables->fetch;
-    if (!tables->active || !host_runs(host)) return;
+    if (!host_runs(host)) return;
     if (host->holds_offers != (host->now_us < tables->hold_until_us)) {
         host->holds_offers = !host->holds_offers;
         core_adjust(host);
     }
-    if (tables->to_freeze != 0 && !tables->busy) {
-        if (tables->frozen.index < tables->to_freeze) sql_freeze(host);
+    if (tables->to_freeze != 0 && !tables->file.busy) {
+        if (tables->file.frozen.index < tables->to_freeze) sql_freeze(host);
         tables->to_freeze = 0;
     }
     raft_index min = needed(host);
-    if (min == 0 || tables->discards) {
+    if (min == 0 || rows_file_is_wrong(&tables->file)) {
         fetch->stage = FETCH_NONE;
         fetch->again_us = 0;
-        if (tables->open) fetch->needed_bytes = 0;
+        if (rows_file_is_open(&tables->file)) fetch->needed_bytes = 0;
         return;
     }
-    if (fetch->stage == FETCH_CHECKED && !tables->busy) adopt(host);
+    if (fetch->stage == FETCH_CHECKED && !tables->file.busy) adopt(host);
     uint64_t patience_us = timeouts_us(host, fetch->copy == 0 ? FIRST_TIMEOUTS : COPY_TIMEOUTS);
     if (fetch->stage == FETCH_RECEIVING && fetch->writing == 0 &&
         host->now_us - fetch->moved_us > patience_us)
         give_up(host, 0);
-    if (fetch->stage == FETCH_NONE && tables->open && host->now_us >= fetch->again_us) begin(host);
+    if (fetch->stage == FETCH_NONE && rows_file_is_open(&tables->file) &&
+        host->now_us >= fetch->again_us)
+        begin(host);
     bool has_window = takes_window(host) && fetch->offset >= fetch->end;
     if (fetch->stage != FETCH_NONE && (has_window || host->now_us >= fetch->again_us))
         ask(host, min);

@@ -15,9 +15,6 @@
  */
 #include "host/sql/internal.h"
 
-#include "host/core/log_usage.h"
-#include "rows/changes.h"
-
 #include <inttypes.h>
 
 /* The machine keeps this many bytes of unwritten changes during a long write, such as an index
@@ -47,46 +44,17 @@ static void look_up(void *context, const struct row_lookup *lookup, struct row_a
 void sql_follow(struct host *host)
 {
     const struct machine *machine = &host->machine;
-    struct row_source file = {look_up, host, host->applied, host->sql->base};
-    if (machine->follow_rows == NULL || !host->sql->active) return;
+    struct row_source file = {look_up, host, host->applied, host->sql->file.base};
+    if (machine->follow_rows == NULL || !sql_is_used(host)) return;
     host->sql->reads.found_index = 0;
     if (machine->follow_rows(machine->context, &file) <= UNWRITTEN_BYTES_MAX) return;
     file.base = host->applied;
     machine->follow_rows(machine->context, &file);
 }
 
-static void begin_change(struct buffer *out, enum rows_change kind, raft_index index)
-{
-    mp_write_array(out, kind == ROWS_RECORD ? 4 : 3);
-    mp_write_u64(out, kind);
-    mp_write_text(out, ROWS_RECORDS);
-    mp_write_u64(out, index);
-}
-
-/* Records count as bytes of the log, because they are kept as long as their entries. So
- * snapshot_log_bytes and trailing_bytes limit them, however small the entries are. */
-void records_append(struct host *host, struct buffer *changes)
-{
-    const struct machine *machine = &host->machine;
-    if (machine->reads == NULL || !host->app_loaded) return;
-    const struct slice record = machine->reads(machine->context, host->applied);
-    if (record.size == 0) return;
-    begin_change(changes, ROWS_RECORD, host->applied);
-    mp_write_string_head(changes, (uint32_t)record.size, false);
-    buffer_append_slice(changes, record);
-    log_usage_add(host, record.size);
-    host->sql->reads.recorded = host->applied;
-}
-
-void records_expire(struct row_reads *reads, struct buffer *changes)
-{
-    if (reads->expired < reads->unneeded) begin_change(changes, ROWS_EXPIRE, reads->unneeded);
-    reads->expired = reads->unneeded;
-}
-
 bool sql_has_records(const struct host *host)
 {
-    return host->sql->reads.recorded <= host->sql->file.index;
+    return host->sql->file.writes.recorded <= host->sql->file.position.index;
 }
 
 /* A follower may be about to fetch a copy for the snapshot that this node offers. */
@@ -154,7 +122,7 @@ bool row_reads_poll(struct host *host)
     const bool is_due = host->now_us >= reads->retry_us || atomic_load(&host->background.interrupt);
     if (applying_long(host) && (!is_due || !atomic_load(&reads->allowed))) return false;
     /* A write may take minutes. When it ends, sql_reported allows the next attempt. */
-    reads->retry_us = host->sql->busy ? UINT64_MAX : retry_at(host);
+    reads->retry_us = host->sql->file.busy ? UINT64_MAX : retry_at(host);
     background_resume(host);
     return true;
 }

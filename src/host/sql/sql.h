@@ -1,7 +1,7 @@
 /*
- * The app's SQL tables on this node. tables.c keeps their file in step with the state, and has the
- * rules. copies.c fetches and serves copies of the file, upload.c receives the file of a backup,
- * and reads.c serves the reads of commands.
+ * The app's SQL tables on this node. rows/file.h has the rules for their file, and tables.c and
+ * poll.c drive it. copies.c fetches and serves copies of the file, upload.c receives the file of a
+ * backup, and reads.c serves the reads of commands.
  */
 #ifndef MOONCLAVE_HOST_SQL_SQL_H
 #define MOONCLAVE_HOST_SQL_SQL_H
@@ -10,6 +10,10 @@
 
 /* ---- copies.c ---- */
 void copies_on_note(struct host *host, const struct identity *from, struct slice note);
+
+/* ---- poll.c ---- */
+/* Adds the keys that begin with "tables" to the node's status. */
+void sql_write_status(const struct host *host, struct mp_map *status);
 
 /* ---- reads.c ---- */
 /* Tells the machine how far the state and the file have come. Call it when host->applied has
@@ -21,7 +25,7 @@ bool sql_has_records(const struct host *host);
 
 /* ---- tables.c ---- */
 /* Collects the changes of rows that the applied entry has made. */
-void sql_applied(struct host *host, raft_index index);
+void sql_applied(struct host *host);
 /* Called before that snapshot is restored. */
 void sql_start_from(struct host *host, const struct raft_snapshot_meta *meta);
 /* Called when the restore of a backup is committed. */
@@ -31,6 +35,8 @@ void sql_discard(struct host *host, const char *why);
 void sql_want(struct host *host, raft_index index);
 /* Returns true if the file of this generation (host_sql) is still open. */
 bool sql_is_open(const struct host *host, uint64_t generation);
+/* Returns true if the last write of rows has found the disk full. */
+bool sql_is_full(const struct host *host);
 /* Returns the index at which a restore has last replaced the file, or 0. */
 raft_index sql_restored_index(const struct host *host);
 /* Returns the size of the free pages that deleted rows have left in the file. */
@@ -47,8 +53,6 @@ bool sql_fetch_up_to(struct host *host, raft_index index);
 /* Returns true if no file of the SQL tables has a row that was deleted before host->purging.
  * Otherwise it starts the work, unless a copy or a queue is still in use: call it again later. */
 bool sql_purge(struct host *host);
-/* Adds the keys that begin with "tables" to the node's status. */
-void sql_write_status(const struct host *host, struct mp_map *status);
 /* Returns whether the file can be frozen now at the applied index. */
 bool sql_may_back_up(const struct host *host);
 /* Returns true if the last attempt to freeze the file has failed, and then schedules another. */

@@ -13,6 +13,12 @@
  * nodes' checks. */
 #define KEPT_US UINT64_C(3600000000)
 
+/* The uploaded file is deleted when it is no longer used. */
+static void set_used(struct host *host, bool is_used)
+{
+    sql_step(host, (struct rows_event){ROWS_EVENT_UPLOAD, .is_used = is_used});
+}
+
 void upload_route(struct host *host, struct waiter *waiter, struct slice arguments)
 {
     struct upload *upload = &host->sql->upload;
@@ -21,7 +27,7 @@ void upload_route(struct host *host, struct waiter *waiter, struct slice argumen
     bool valid = mp_get_u64(arguments, "id", &id) && mp_get_u64(arguments, "offset", &job.offset) &&
                  mp_get_string(arguments, "bytes", &job.bytes) && id != 0 &&
                  host->ports.tables != NULL;
-    bool in_use = restore_is_staged(host) || host->sql->restores;
+    bool in_use = restore_is_staged(host) || host->sql->file.restore.is_pending;
     if (valid && id != upload->id && job.offset == 0 && !upload->busy && !in_use)
         *upload = (struct upload){.id = id};
     if (!valid) {
@@ -38,13 +44,14 @@ void upload_route(struct host *host, struct waiter *waiter, struct slice argumen
                                   : upload->checked.index != 0) {
         answer_number(host, waiter, "bytes", upload->size);
     } else if (host->space.below) {
-        sql_tidy(host, SQL_OF_BACKUP, false);
+        set_used(host, false);
         error_set(&upload->error, ERROR_DISK_FULL,
                   "this node's disk has no space for the SQL tables of the backup");
         answer_error(host, waiter, upload->error.code, upload->error.text);
     } else {
         if (job.bytes.size == 0) job.kind = SQL_CHECK;
-        upload->busy = host->sql->exists[SQL_OF_BACKUP] = true;
+        set_used(host, true);
+        upload->busy = true;
         upload->checked.index = 0;
         sql_submit(host, &job);
         suspend(host, waiter, waiter->deadline_us);
@@ -54,6 +61,8 @@ void upload_route(struct host *host, struct waiter *waiter, struct slice argumen
 void upload_reported(struct host *host, const struct sql_job *job, const struct sql_report *report)
 {
     struct upload *upload = &host->sql->upload;
+    if (sql_takes_upload(job) && report->error.code == ERROR_OK) *upload = (struct upload){0};
+    if (job->file != SQL_OF_BACKUP || job->kind == SQL_DELETE) return;
     upload->busy = false;
     upload->active_us = host->now_us;
     upload->size = job->offset + job->bytes.size;
@@ -64,7 +73,7 @@ void upload_reported(struct host *host, const struct sql_job *job, const struct 
         (job->kind == SQL_CHECK && report->error.code == ERROR_OK && report->position.index == 0))
         error_set(&upload->error, ERROR_BAD_REQUEST,
                   "the SQL tables of the backup are damaged: %.400s", report->error.text);
-    if (upload->error.code != ERROR_OK) sql_tidy(host, SQL_OF_BACKUP, false);
+    if (upload->error.code != ERROR_OK) set_used(host, false);
 }
 
 /* A node that is behind keeps the file, because its log may still hold the restore that needs
@@ -74,12 +83,12 @@ void upload_expire(struct host *host)
     struct upload *upload = &host->sql->upload;
     if (upload->active_us == 0) upload->active_us = host->now_us;
     if (host->now_us - upload->active_us < KEPT_US || upload->busy || restore_is_staged(host) ||
-        host->sql->restores || !host->ready || host->applied < host->committed)
+        host->sql->file.restore.is_pending || !host->ready || host->applied < host->committed)
         return;
     host_log(host, LOG_LEVEL_INFO,
              "deletes tables.restore, because no restore has used it for an hour");
     *upload = (struct upload){0};
-    sql_tidy(host, SQL_OF_BACKUP, false);
+    set_used(host, false);
 }
 
 enum error_code upload_check(const struct host *host, const struct raft_snapshot_meta *meta,

@@ -27,7 +27,7 @@ local TIME_AHEAD_MS = 60000 -- a replicated time that is further ahead degrades 
 local ARCHIVE_AGE_MS = 60000 -- an archive that is further behind degrades the cluster
 local PENDING_ENTRIES = 10000
 local MIB = 1 << 20
-local LONG_WAL_BYTES = 64 * MIB -- the same as in src/host/sql/tables.c
+local LONG_WAL_BYTES = 64 * MIB -- the same as in src/rows/file/freeze.c
 
 -- Returns the formatted text if the condition holds.
 local function when(condition, format, ...) return condition and format:format(...) end

@@ -1,0 +1,327 @@
+-- The state machine of the SQL file (src/rows/file.h). The spec plays the host and the store. The
+-- state machine does not parse changes, so any text serves as one.
+local formats = require "moonclave.rows"
+local rows_file = require "native.rows_file"
+
+local SECOND, BEHIND_BYTES = 1000000, 100
+
+local function hash_at(index) return 7 * index end
+
+describe("the SQL file", function()
+  local file, owner, jobs, scan, comparisons
+
+  before_each(function()
+    file, jobs, scan, comparisons = rows_file.new(), {}, nil, 0
+    owner = {
+      now_us = SECOND,
+      timeout_us = SECOND,
+      retry_us = SECOND,
+      behind_bytes = BEHIND_BYTES,
+      applied = 0,
+      has_tables = true,
+      is_trusted = true,
+    }
+  end)
+
+  -- Gives an event to the file, and collects its jobs apart from scans and deletions.
+  local function step(type, event)
+    event = event or {}
+    event.state_hash = hash_at(owner.applied)
+    local effects = file:step(owner, type, event)
+    for _, job in ipairs(effects.jobs) do
+      if job.kind == "scan" then
+        scan = job
+      elseif job.kind ~= "delete" then
+        jobs[#jobs + 1] = job
+      end
+    end
+    if effects.must_compare then comparisons = comparisons + 1 end
+    return effects
+  end
+
+  local function assert_has(expected, actual)
+    for name, value in pairs(expected) do
+      assert.equal(value, actual[name], name)
+    end
+  end
+
+  local function assert_status(expected) assert_has(expected, file:status(owner)) end
+
+  local function wait(us) owner.now_us = owner.now_us + us end
+
+  -- Ticks, and returns the only new job, which must be of this kind. Nil expects no job.
+  local function expect(kind, fields)
+    step "tick"
+    local job = table.remove(jobs)
+    assert.equal(kind, job and job.kind)
+    assert.equal(0, #jobs)
+    assert_has(fields or {}, job)
+    return job
+  end
+
+  local function finish(job, index)
+    index = index or job.index
+    return step("report", { job = job, index = index, hash = hash_at(index), size = 4096 })
+  end
+
+  local function fail(job, error) return step("report", { job = job, error = error }) end
+
+  local function apply(changes, record)
+    owner.applied = owner.applied + 1
+    step("applied", { changes = changes, record = record })
+  end
+
+  local function compare(matches)
+    assert.equal(1, comparisons)
+    comparisons = 0
+    return step("compared", { matches = matches })
+  end
+
+  local function load_snapshot(index)
+    owner.applied = index
+    step("snapshot", { index = index })
+  end
+
+  -- Starts from a snapshot at index 10, with a file at this index.
+  local function start(index)
+    load_snapshot(10)
+    finish(expect "open", index)
+  end
+
+  it("is created only when an entry has rows", function()
+    expect(nil)
+    assert_status { state = "unused", lets_apply = true }
+    apply "a"
+    assert_status { state = "closed", lets_apply = false }
+    finish(expect "open", 0)
+    assert_status { state = "verified", lets_apply = true }
+    expect("write", { bytes = "a", index = 1, hash = hash_at(1) })
+  end)
+
+  it("is neither written nor selected from while it is ahead of the state", function()
+    start(12)
+    apply "a"
+    expect(nil)
+    assert_status { state = "unverified", lets_apply = true, reached = 0, offer = 12 }
+    apply "b"
+    assert_status { lets_apply = false }
+    compare(true)
+    apply "c"
+    expect("write", { bytes = "c", index = 13 })
+  end)
+
+  it("is not compared with a state that is still being loaded", function()
+    owner.is_loading = true
+    start(10)
+    assert.equal(0, comparisons)
+    owner.is_loading = false
+    step "settle"
+    compare(true)
+  end)
+
+  it("is set aside and replaced by a copy if it belongs to another history", function()
+    start(10)
+    assert.is_true(compare(false).found_damage)
+    assert_status { state = "wrong", lets_apply = false, offer = 0 }
+    finish(expect "discard", 0)
+    assert_status { state = "behind", lets_apply = false, offer = 0 }
+    step "adopt"
+    finish(expect "adopt", 10)
+    compare(true)
+    assert_status { state = "verified", reached = 10 }
+  end)
+
+  it("is set aside if it was found wrong while it was being opened", function()
+    load_snapshot(10)
+    local open = expect "open"
+    step "damaged"
+    assert_status { state = "discarding" }
+    finish(open, 10)
+    assert.is_false(file:sync(10))
+    expect "discard"
+  end)
+
+  it("is not replaced again when a restore is replayed", function()
+    start(15)
+    step("restore", { index = 3 })
+    apply "schema"
+    step "settle"
+    expect(nil)
+    assert_status { state = "unverified", lets_apply = true }
+  end)
+
+  describe("once it is verified", function()
+    before_each(function()
+      start(10)
+      compare(true)
+    end)
+
+    it("collects changes between two writes, unless a reader waits for them", function()
+      apply "a"
+      finish(expect "write")
+      apply "b"
+      apply("c", "read")
+      expect(nil)
+      assert_status { reached = 11, wakes_us = owner.now_us + 20000 }
+      file:want(12)
+      finish(expect("write", { bytes = "bc" .. formats.record_change(13, "read") }))
+      assert_status { reached = 13, wakes_us = 0 }
+    end)
+
+    it("is synced only when a snapshot asks for that", function()
+      apply "a"
+      finish(expect("write", { sync = false }))
+      assert.is_false(file:sync(11))
+      finish(expect("write", { sync = true, index = 11 }))
+      assert.is_true(file:sync(11))
+    end)
+
+    for _, obstacle in ipairs { "full", "locked" } do
+      it("repeats the same batch after a pause if it was " .. obstacle, function()
+        apply "a"
+        assert.is_true(fail(expect "write", obstacle).met_obstacle)
+        apply "b"
+        expect(nil)
+        wait(SECOND)
+        assert.is_false(
+          fail(expect("write", { bytes = "a", index = 11 }), obstacle).met_obstacle
+        )
+      end)
+    end
+
+    it("stops the node after an I/O error", function()
+      apply "a"
+      assert.is_true(fail(expect "write", "io").is_fatal)
+    end)
+
+    it("does not count a sync that ends after a scan has found damage", function()
+      expect(nil)
+      apply "a"
+      file:sync(11)
+      local write = expect "write"
+      assert.is_true(fail(scan, "corrupt").found_damage)
+      expect(nil)
+      finish(write)
+      assert.is_false(file:sync(11))
+      expect "discard"
+    end)
+
+    it("delays first proposals and then entries while the writer is behind", function()
+      apply(("a"):rep(BEHIND_BYTES))
+      local write = expect "write"
+      assert_status { lets_propose = false, lets_apply = true }
+      apply(("b"):rep(3 * BEHIND_BYTES))
+      assert_status { lets_apply = false }
+      finish(write)
+      assert_status { lets_apply = true }
+    end)
+
+    -- Returns a long write, and the job that queues the next entry.
+    local function begin_long_write()
+      apply "a"
+      local write = expect "write"
+      apply(("b"):rep(BEHIND_BYTES))
+      expect(nil)
+      wait(SECOND // 2)
+      return write, expect "receive"
+    end
+
+    it("queues changes during a long write, and then writes them in order", function()
+      local write, append = begin_long_write()
+      apply "c"
+      finish(append)
+      expect(nil)
+      assert_status { lets_propose = true }
+      finish(write)
+      finish(expect("write", { size = BEHIND_BYTES, index = 12 }))
+      wait(SECOND)
+      expect("write", { bytes = "c", index = 13 })
+    end)
+
+    it("does not write queued changes that a snapshot has replaced", function()
+      local write, append = begin_long_write()
+      load_snapshot(11)
+      assert_status { state = "behind" }
+      finish(append)
+      finish(write)
+      compare(true)
+      expect(nil)
+    end)
+
+    it("drops the unwritten changes that a copy already has", function()
+      apply "a"
+      step "adopt"
+      finish(expect "adopt", 11)
+      compare(true)
+      expect(nil)
+    end)
+
+    for index, state in pairs { [10] = "verified", [12] = "unverified" } do
+      it(
+        ("is %s if it opens at index %d after a failed replacement"):format(state, index),
+        function()
+          step "adopt"
+          fail(expect "adopt", "full")
+          wait(SECOND)
+          finish(expect "open", index)
+          assert_status { state = state }
+        end
+      )
+    end
+
+    it("makes space for a copy without reporting damage", function()
+      assert.is_false(step("evict").found_damage)
+      finish(expect "discard", 0)
+      assert_status { state = "behind" }
+    end)
+
+    it("is replaced by the file of a restored backup, even after damage", function()
+      apply "dropped"
+      step("restore", { index = 3 })
+      apply "schema"
+      assert_status { state = "superseded", lets_apply = false }
+      step "damaged"
+      finish(expect "discard", 0)
+      finish(expect("restore", { from = 3, index = 12, hash = hash_at(12), bytes = "schema" }))
+      step "settle"
+      compare(true)
+      expect(nil)
+    end)
+
+    it("needs a copy if the file of a restored backup is missing", function()
+      step("restore", { index = 3 })
+      apply "schema"
+      fail(expect "restore", "corrupt")
+      finish(expect "discard", 0)
+      assert_status { state = "behind" }
+    end)
+
+    it("stays frozen while the snapshot of a backup is taken", function()
+      apply "a"
+      owner.saving = 11
+      step("freeze", { copy = 5 })
+      finish(expect("write", { copy = 5, bytes = "a" }))
+      wait(10 * SECOND)
+      expect(nil)
+      assert_status { copy = 5, may_freeze = false }
+      owner.saving = 0
+      expect "thaw"
+      assert_status { copy = 0, may_freeze = true }
+    end)
+
+    it("is purged only after its read records and an upload are deleted", function()
+      expect(nil)
+      owner.purging, owner.unneeded = 10, 10
+      step "purge"
+      finish(expect "write")
+      step("upload", { is_used = true })
+      step "purge"
+      expect(nil)
+      assert.equal("delete", step("upload", { is_used = false }).jobs[1].kind)
+      step "purge"
+      assert_status { is_purged = false }
+      finish(expect "purge")
+      assert_status { is_purged = true }
+    end)
+  end)
+end)

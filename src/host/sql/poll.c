@@ -1,0 +1,90 @@
+/* The work on the SQL tables in an iteration of the event loop, the reports of their jobs, and
+ * their status. */
+#include "host/sql/internal.h"
+
+#include <inttypes.h>
+
+static void note_lack(struct host *host)
+{
+    const struct rows_file *file = &host->sql->file;
+    const bool is_behind = file->position.index < file->base;
+    const bool lacks = is_behind || host->lacks_record || row_reads_stalled(host);
+    if (!rows_file_is_open(file) || file->restore.is_pending || host->lacks_rows == lacks) return;
+    host->lacks_rows = lacks;
+    resume_requests(host);
+    if (row_reads_stalled(host))
+        host_log(
+            host, LOG_LEVEL_WARN,
+            "a read from tables.db does not return: this node declines leadership until it does");
+    if (is_behind)
+        host_log(
+            host, LOG_LEVEL_WARN,
+            "the SQL tables have the rows up to index %" PRIu64
+            ", and the state needs them up to %" PRIu64
+            ": this node applies nothing until another member has sent a copy. " SQL_LOST_ADVICE,
+            file->position.index, file->base);
+}
+
+bool sql_poll(struct host *host)
+{
+    if (host->sql->file.exists[SQL_OF_BACKUP] && !host->dead) upload_expire(host);
+    if (!sql_is_used(host) || host->dead) return false;
+    copies_poll(host);
+    const bool waited = !sql_let_apply(host), rejected = !sql_let_propose(host);
+    sql_step(host, (struct rows_event){.type = ROWS_EVENT_SETTLE});
+    const bool more = row_reads_poll(host);
+    if (host->dead) return false;
+    sql_step(host, (struct rows_event){.type = ROWS_EVENT_TICK});
+    note_lack(host);
+    return more || (waited && sql_let_apply(host)) || (rejected && sql_let_propose(host));
+}
+
+uint64_t sql_wakes_us(const struct host *host)
+{
+    if (!sql_is_used(host)) return 0;
+    const uint64_t fetch_us = host->sql->fetch.again_us, read_us = host->sql->reads.retry_us;
+    uint64_t at_us = rows_file_wakes_us(&host->sql->file, host->now_us);
+    if (host_runs(host) && fetch_us > host->now_us) at_us = sooner(at_us, fetch_us);
+    if (host->background.is_suspended && read_us > host->now_us && read_us != UINT64_MAX)
+        at_us = sooner(at_us, read_us);
+    return at_us;
+}
+
+void sql_reported(struct host *host, const struct sql_job *job, const struct sql_report *report)
+{
+    sql_step(host, (struct rows_event){ROWS_EVENT_REPORT, .job = job, .report = report});
+    if (host->dead) return;
+    if (sql_changes_file(job->kind)) host->sql->reads.retry_us = 0;
+    copies_reported(host, job, report);
+    upload_reported(host, job, report);
+}
+
+/* `wal_reader` says what would keep a long WAL from being emptied. */
+void sql_write_status(const struct host *host, struct mp_map *status)
+{
+    const struct rows_file *file = &host->sql->file;
+    const struct fetch *fetch = &host->sql->fetch;
+    mp_put_text(status, "tables",
+                host->lacks_rows                           ? "lacking"
+                : sql_is_full(host)                        ? "full"
+                : file->obstacle == ERROR_UNAVAILABLE      ? "locked"
+                : rows_file_is_delayed(file, host->now_us) ? "delayed"
+                : host->has_sql                            ? "ok"
+                                                           : "none");
+    if (fetch->stage != FETCH_NONE && fetch->size > 0) {
+        struct mp_map copy = mp_put_map(status, "tables_copy");
+        mp_put_u64(&copy, "bytes", fetch->size);
+        mp_put_u64(&copy, "received_bytes", fetch->offset);
+    }
+    if (file->damage.code != ERROR_OK) mp_put_text(status, "tables_damage", file->damage.text);
+    struct mp_map map = mp_put_map(status, "tables_file");
+    mp_put_u64(&map, "bytes", file->bytes);
+    mp_put_u64(&map, "needed_bytes", fetch->needed_bytes);
+    mp_put_u64(&map, "wal_bytes", file->wal.bytes);
+    mp_put_text(&map, "wal_reader",
+                file->frozen.size > 0 ? "copy"
+                : file->wal.is_held   ? "program"
+                                      : "select");
+    const char *wait = row_reads_wait(host);
+    if (wait != NULL) mp_put_text(status, "tables_wait", wait);
+}
