@@ -405,11 +405,15 @@ describe("branches", function()
     assert.same({ 21, 32, 13 }, app:get "w".result)
   end)
 
-  it("of flow:all that return nothing leave no gaps in the list of results", function()
+  it("of flow:all whose wait has timed out have no result that counts as true", function()
     local app = main [[
-      local results = flow:all { function() end, function() return false end, function() end }
-      return { #results, results[1] == null, results[2] }]]
-    assert.same({ 3, true, false }, app:start "w".result)
+      local function approval(name) return function() return flow:wait(name, 1000) end end
+      local approved = flow:all { approval "ann", approval "bob" }
+      return { approved[1] or "late", approved[2] or "late" }]]
+    app:start "w"
+    app:signal("w", "bob")
+    app:pass(1000)
+    assert.same({ "late", true }, app:get "w".result)
   end)
 
   it("of flow:all accept hundreds of results in one command", function()

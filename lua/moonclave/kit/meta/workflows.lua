@@ -156,8 +156,7 @@ function flow:wait(name, timeout_ms) end
 ---Runs several branches of a workflow concurrently, and waits for all of them. If a branch raises
 ---an error that has a `code`, the other branches are cancelled, and this method raises that error.
 ---@param branches (fun(): any)[] A list with one function for each branch.
----@return any[] results The results of the branches, in the same order. A nil result is
----  represented by `null`.
+---@return any[] results The results of the branches, in the same order. A nil result leaves a gap.
 function flow:all(branches) end
 
 ---Runs several branches of a workflow concurrently, until one of them ends. If that branch has

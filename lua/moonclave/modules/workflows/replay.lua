@@ -533,9 +533,6 @@ function Flow:all(branches, given)
   local results, returned = run_branches(pass, step, branches, is_rejected, false)
   if not step.decided then
     step.done = returned == #branches or stop(pass)
-    for i = 1, returned do
-      if results[i] == nil then results[i] = null end
-    end
     return results
   end
   if
