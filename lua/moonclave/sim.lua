@@ -62,8 +62,8 @@ M.crypto = require "moonclave.kit.sim.crypto"
 ---  or the default one), or one with random answers; default: random
 ---@field trace? boolean|string true: result.trace has a line for each event; a path: write the
 ---  lines to that file; a path that ends in .html: write an HTML view of the run
----  (moonclave.sim.page)
----@field record? boolean     store the run in result.record, for moonclave.sim.page
+---  (moonclave.kit.sim.page)
+---@field record? boolean     store the run in result.record, for moonclave.kit.sim.page
 ---@field record_rows? integer  how many of the last events to keep in the record (200,000)
 
 ---@class moonclave.sim.result

@@ -2,7 +2,7 @@
 -- has one command in flight at a time. Each command sends the answers and renewals that are ready,
 -- and takes as many calls as the worker has capacity for, so batches grow with the load.
 --
--- The functions run through moonclave.api.attempts, which keeps them out of this process. So the
+-- The functions run through moonclave.worker.attempts, which keeps them out of this process. So the
 -- worker renews their leases whatever they do, and learns whether an attempt was at fault.
 --
 -- The task only decides whether calls are taken. The attempts, the sender and the renewals run
@@ -39,7 +39,7 @@ local function name_of(attempt) return attempt.key .. " " .. attempt.attempt end
 
 -- ---- attempts ----
 
--- Returns the answer for an outcome of moonclave.api.attempts, and its size in bytes.
+-- Returns the answer for an outcome of moonclave.worker.attempts, and its size in bytes.
 local function answer_of(outcome, value, is_disturbed)
   if outcome == "failed" then return { failure = value }, #value end
   if outcome ~= "returned" or is_disturbed and value.answer.failure then

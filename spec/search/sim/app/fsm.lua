@@ -1,4 +1,4 @@
--- The simulator's workload as an app: spec/native/sim/workload.c says what it must answer.
+-- The simulator's workload as an app: spec/support/native/sim/workload.c says what it must answer.
 local fsm = { version = 1, commands = {}, queries = {} }
 
 function fsm.init() return { registers = {}, version = 0 } end

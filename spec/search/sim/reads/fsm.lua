@@ -53,7 +53,7 @@ function fsm.commands.erase(state, a, ctx)
   expect(state, sums(state, a, ctx))
 end
 
--- spec/native/sim/rows.c looks for this text in the replies to queries.
+-- spec/support/native/sim/rows.c looks for this text in the replies to queries.
 local function checked(found, wanted)
   return found == wanted and (found or 0) or "the rows differ from the state"
 end
