@@ -52,9 +52,10 @@ struct reply sim_live_reply(const struct sim *sim)
     return (struct reply){sim->clients.live.code, buffer_slice(&sim->clients.live.reply)};
 }
 
-bool sim_admin(struct sim *sim, unsigned node, struct slice bundle)
+bool sim_admin(struct sim *sim, unsigned node, struct slice bundle, bool drops_data)
 {
     if (!node_up(node_at(sim, node))) return false;
+    sim->admin.drops_data = drops_data;
     admin_ask(sim, node, bundle, ADMIN_TIMEOUT_MS);
     return true;
 }

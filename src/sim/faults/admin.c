@@ -7,6 +7,11 @@
 
 #include "base/msgpack/mp.h"
 
+bool admin_drops_data(const struct sim *sim)
+{
+    return sim->options.manual ? sim->admin.drops_data : sim->sql_bytes > 0;
+}
+
 void admin_begin(struct sim *sim)
 {
     uint64_t at_us = sim->plan.safety_us * draw(sim, STREAM_DEPLOYS, 900) / 1000 + 1;
@@ -70,7 +75,7 @@ static void write_body(const struct sim_node *node, struct buffer *body)
     struct mp_map arguments = mp_map_begin(body);
     if (bundle.size > 0) {
         mp_write_string(mp_put(&arguments, "bundle"), bundle);
-        if (sim->sql_bytes > 0) mp_put_boolean(&arguments, "drop_data", true);
+        if (admin_drops_data(sim)) mp_put_boolean(&arguments, "drop_data", true);
     }
     TRACE(sim, node, "an operator asks for a %s", action);
 }

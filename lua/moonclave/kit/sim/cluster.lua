@@ -739,14 +739,15 @@ function cluster:snapshot(node)
   return nil, new_error { code = code, message = node .. " took no snapshot" }
 end
 
----Deploys another version of the app, and waits until it runs. If the running app has SQL tables,
----this works like `moonclave deploy --drop-data`.
+---Deploys another version of the app, and waits until it runs.
 ---@param app string|table<string, string>  a folder or file, or { ["fsm.lua"] = text }
+---@param options? { drop_data?: boolean }  like `moonclave deploy --drop-data`
 ---@return { index: integer, hash: string, from: integer?, to: integer? }? deployed
 ---  `from` and `to` are the old and new versions; they are absent if this version already ran
 ---@return moonclave.error? err "script_error" if the app does not load or the state cannot be
 ---  converted, in which case nothing has changed
-function cluster:deploy(app)
+function cluster:deploy(app, options)
+  names.check("deploy", options, { "drop_data" }, 2)
   open_box(self)
   if type(app) ~= "table" and type(app) ~= "string" then
     error("deploy takes an app: a folder with an fsm.lua, a .lua file, or a table of files", 2)
@@ -755,7 +756,7 @@ function cluster:deploy(app)
   if not bundle then error(problem, 2) end
   self.policy.own = self.policy.own or policies.is_in(bundle)
   local node = any_node(self)
-  local asked = node and self.box:admin(node, bundle)
+  local asked = node and self.box:admin(node, bundle, options and options.drop_data)
   if not asked then
     return nil, new_error { code = "unavailable", message = "no node is up" }
   end
