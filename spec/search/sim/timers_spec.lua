@@ -141,7 +141,7 @@ describe("a cluster with timers", function()
       c:command("set", { ms = 0, count = 400 })
       local first, second =
         c:start_command("set", { ms = 0, count = 50 }), c:start_command "look"
-      assert.same({ nil, 450 }, { c:wait(first), c:wait(second).rung })
+      assert.same({ sim.null, 450 }, { c:wait(first), c:wait(second).rung })
     end
   )
 
