@@ -373,7 +373,7 @@ cluster.__close = function(self) self:close() end
 -- Returns a cluster that is not yet started. The main options are `nodes` (default 3), `app`
 -- (default "examples/kv", or false to name none), `flags` (a list, for every node) and `redis`. If
 -- `redis` is true, all nodes serve the port `redis_port`, each at its own `redis_host`, and n1 has
--- 127.0.0.1.
+-- 127.0.0.1. Nodes are started with --experimental, unless `stable` is true.
 --
 -- A leader that was stalled for a little longer than a heartbeat adds an entry to its log, which
 -- shifts all later indexes. A spec that predicts the indexes of a single node therefore sets
@@ -483,6 +483,7 @@ function cluster:arguments(name, extra)
   if node.redis_host then
     arguments[#arguments + 1] = ("--redis=%s:%d"):format(node.redis_host, self.redis_port)
   end
+  if not self.options.stable then arguments[#arguments + 1] = "--experimental" end
   local timing = self.options.exact_indexes
     and { "--heartbeat-ms=5000", "--election-timeout-ms=15000" }
   for _, list in ipairs { timing or {}, self.flags, extra or {} } do

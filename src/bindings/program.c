@@ -3,7 +3,7 @@
  *
  *   settings() -> list               Returns the rows of host/settings.h as { name, initial,
  *                                    unit, help, text = the initial value as people write it, scope
- *                                    = "node" or "cluster" }.
+ *                                    = "node" or "cluster", experimental = boolean }.
  *   setting(name, text) -> number    Parses a value: "64MiB" is 67108864. Fails with nil and the
  *                                    reason.
  *   format(name, number) -> text     Formats a setting's value. Returns nil if there is no such
@@ -60,12 +60,13 @@ static int settings(lua_State *L)
     char text[SETTING_TEXT_MAX];
     lua_createtable(L, (int)count, 0);
     for (unsigned i = 0; i < count; i++) {
-        lua_createtable(L, 0, 6);
+        lua_createtable(L, 0, 7);
         set_text(L, "name", rows[i].name);
         set_text(L, "text", settings_format(&rows[i], rows[i].initial, text));
         set_u64(L, "initial", rows[i].initial);
         set_text(L, "unit", rows[i].unit);
         set_text(L, "scope", rows[i].scope == SETTING_NODE ? "node" : "cluster");
+        set_boolean(L, "experimental", rows[i].stability == SETTING_EXPERIMENTAL);
         set_text(L, "help", rows[i].help);
         append_item(L);
     }

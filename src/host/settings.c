@@ -13,8 +13,8 @@
 
 /* Only settings_fit_memory changes a row. */
 static struct setting_row rows[SETTINGS_COUNT] = {
-#define X(name, initial, min, max, unit, scope, live, help) \
-    {#name, initial, min, max, unit, SETTING_##scope, live, help},
+#define X(name, initial, min, max, unit, scope, live, stability, help) \
+    {#name, initial, min, max, unit, SETTING_##scope, live, SETTING_##stability, help},
     SETTINGS_TABLE(X)
 #undef X
 };

@@ -1,8 +1,13 @@
 /*
  * Every setting, in one table: name, default, min, max, unit, scope, whether it changes while
- * running, and its help. Command-line flags (--election-timeout-ms), the Lua config file
- * (election_timeout_ms = ...), `moonclave config` and the documentation are generated from it:
+ * running, its stability, and its help. Command-line flags (--election-timeout-ms), the Lua config
+ * file (election_timeout_ms = ...), `moonclave config` and the documentation are generated from it:
  * adding a setting is adding a row.
+ *
+ * A STABLE setting keeps its name, unit and meaning in later releases (the guide's page on
+ * stability). An EXPERIMENTAL setting may change or disappear, so no error may advise changing it,
+ * and a command line, config file or request that sets it must also say `experimental`. Values
+ * from the log, a snapshot or a backup are accepted without that.
  *
  * Scope NODE is this node's; REPLICATED is the cluster's, stored by INIT and changed through the
  * log (host/replica/settings.c). settings_rules.c says why some settings cannot change while
@@ -22,79 +27,80 @@
 
 /* clang-format off */
 #define SETTINGS_TABLE(X) \
-    /* name, default, min, max, unit, scope, live, help */ \
-    X(election_timeout_ms,     1000, 20, 600000, "ms", NODE, false, "a follower starts an election after a random time between this and twice this without contact to a leader") \
-    X(heartbeat_ms,            100, 1, 60000, "ms", NODE, false, "how often an idle leader sends heartbeats; at most a third of election_timeout_ms") \
-    X(append_bytes_max,        1048576, 1024, 67108864, "bytes", NODE, false, "maximum size of the entries in one append message") \
-    X(append_window,           128, 1, 4096, "messages", NODE, true, "maximum number of append messages in flight to one follower") \
-    X(uncommitted_bytes_max,   67108864, 4096, 1073741824, "bytes", NODE, true, "maximum size of the entries that are not yet committed; further commands wait, and are rejected if commits make no room") \
-    X(log_cache_bytes_max,     67108864, 0, 1073741824, "bytes", NODE, true, "memory for the newest log entries, so that followers catch up without disk reads") \
-    X(leases,                  0, 0, 1, "0 or 1", NODE, false, "1: reads with lease consistency use the leader's lease, if a majority of nodes has this set") \
-    X(clock_drift_ppm,         10000, 0, 500000, "millionths", NODE, false, "maximum error of any node's clock rate; a higher value shortens leases") \
-    X(follower_reads,          0, 0, 1, "0 or 1", NODE, true, "1: a follower gets the read index from the leader and answers queries itself") \
-    X(snapshot_log_bytes,      67108864, 1, 1099511627776, "bytes", NODE, true, "take a snapshot when the log since the last snapshot is larger than this and than that snapshot") \
-    X(snapshot_idle_entries,   10000, 1, 1000000000, "entries", NODE, true, "an idle or stopping node takes a snapshot when a start would replay this many entries, and one per 2 KiB of the last snapshot") \
-    X(trailing_entries,        10000, 0, 1000000000, "entries", NODE, true, "log entries kept after a snapshot, so that a slow follower can catch up without the snapshot") \
-    X(trailing_bytes,          67108864, 0, 1099511627776, "bytes", NODE, true, "approximate maximum size of the trailing entries") \
-    X(history_bytes,           67108864, 0, 1099511627776, "bytes", NODE, true, "the older snapshot and its log are kept for replays until the log after the newest snapshot is this long") \
-    X(snapshot_chunk_bytes,    262144, 1, 8388608, "bytes", NODE, true, "size of the chunks in which a snapshot is sent to a follower") \
-    X(snapshot_window,         8, 1, 1024, "messages", NODE, true, "maximum number of snapshot chunks in flight to one follower") \
-    X(disk_reserve_bytes,      67108864, 4096, 1099511627776, "bytes", NODE, true, "disk space that must stay free besides that of the next snapshot; with less, a leader rejects commands that add data") \
-    X(disk_retry_ms,           500, 1, 60000, "ms", NODE, true, "how often a write is retried while the disk is full") \
-    X(slow_disk_ms,            250, 1, 600000, "ms", NODE, true, "a disk write that takes this long causes an event; a leader with such writes may transfer leadership") \
-    X(slow_apply_ms,           100, 1, 600000, "ms", NODE, true, "an entry that takes this long to apply causes an event") \
-    X(compare_states,          1, 0, 1, "0 or 1", NODE, true, "1: check this node's state against its hash and against the other nodes, and repair it if it differs") \
-    X(events_max,              1024, 16, 65536, "events", NODE, false, "how many of the newest events are kept for clients") \
-    X(request_timeout_ms,      5000, 1, 600000, "ms", NODE, true, "how long a request waits before its outcome is reported as unknown") \
-    X(stop_timeout_ms,         10000, 1, 600000, "ms", NODE, true, "how long running actions may continue after SIGTERM or a deploy, and then how long a graceful stop may take") \
-    X(stop_delay_ms,           0, 0, 600000, "ms", NODE, true, "after SIGTERM the node fails /readyz but serves for this long, and then until the cluster keeps its majority without it; 0: it stops at once") \
-    X(entry_bytes_max,         2097152, 1024, 15728640, "bytes", NODE, true, "maximum size of one encoded command") \
-    X(waiting_requests_max,    100000, 1, 10000000, "requests", NODE, true, "maximum number of requests that wait on this node; further requests are rejected") \
-    X(client_memory_max,       536870912, 65536, 68719476736, "bytes", NODE, true, "memory for the requests and unsent answers of all clients; one connection may hold an eighth of it, and one user a quarter. By default at most an eighth of the node's memory") \
-    X(clients_max,             20000, 1, 1000000, "connections", NODE, true, "maximum number of client connections; above this only operators' requests are served") \
-    X(user_body_bytes_max,     65536, 1024, 1073741824, "bytes", NODE, true, "maximum size of the body of a request from a user or an anonymous client, after decompression") \
-    X(user_rate_max,           50, 0, 100000, "requests", NODE, true, "requests per second that one user or anonymous address may send to this node, and ten times as many at once; each KiB counts as a further request. 0: no limit") \
-    X(user_stream_ms,          60000, 100, 86400000, "ms", NODE, true, "the live query of a user or anonymous client ends after this long, and its client connects again; so signing out ends it") \
-    X(user_streams_max,        500, 1, 1000000, "streams", NODE, true, "maximum number of live queries and streams that one user or anonymous address has on this node") \
-    X(peer_queue_bytes_max,    67108864, 65536, 1073741824, "bytes", NODE, true, "maximum size of the unsent messages to one node; further messages are dropped, and Raft sends them again") \
-    X(frame_bytes_max,         16777216, 65536, 1073741824, "bytes", NODE, false, "maximum size of one message between nodes, and of one msgpack-RPC message") \
-    X(http_head_bytes_max,     65536, 1024, 1048576, "bytes", NODE, true, "maximum size of the request line and headers of an HTTP request") \
-    X(http_body_bytes_max,     8388608, 1024, 1073741824, "bytes", NODE, true, "maximum size of the body of an HTTP request") \
-    X(policy_interval_ms,      1000, 0, 600000, "ms", NODE, false, "how often a leader runs the membership policy; 0: no policy, and a node that joins votes once it has caught up") \
-    X(policy_stable_ms,        10000, 0, 86400000, "ms", NODE, false, "the default policy promotes a learner that has been healthy for this long") \
-    X(policy_lag_max,          1000, 0, 1000000000, "entries", NODE, false, "the default policy does not promote a learner that lags by more entries than this") \
-    X(policy_dead_ms,          86400000, 1, 2592000000, "ms", NODE, false, "the default policy removes a member that is unreachable for this long, if enough healthy voters remain") \
-    X(policy_voters_min,       3, 1, 100, "voters", NODE, false, "no policy removes a voter if fewer than this would remain") \
-    X(http_idle_ms,            60000, 100, 3600000, "ms", NODE, true, "an HTTP connection that sends no request for this long is closed") \
-    X(api_workers,             1, 0, 32, "processes", NODE, false, "number of processes that run api.lua; 0: its routes are not served") \
-    X(api_stall_ms,            5000, 100, 600000, "ms", NODE, true, "a worker that does not respond for this long is restarted") \
-    X(api_memory_max,          2147483648, 33554432, 1099511627776, "bytes", NODE, true, "memory limit of one worker; Lua may use half of it. A change replaces the workers") \
-    X(api_files_max,           4096, 32, 1048576, "files", NODE, true, "maximum number of open files and sockets of one worker. A change replaces the workers") \
-    X(command_steps_max,       10000000, 1000, 100000000000, "VM instructions", REPLICATED, true, "maximum number of Lua instructions of one command. It also bounds the command's memory, at 80 bytes for each") \
-    X(migrate_steps_max,       200000000, 1000, 100000000000, "VM instructions", REPLICATED, true, "maximum number of Lua instructions of the app's migrate function") \
-    X(query_steps_max,         200000000, 1000, 100000000000, "VM instructions", REPLICATED, true, "maximum number of Lua instructions of one query") \
-    X(query_memory_max,        268435456, 1048576, 17179869184, "bytes", REPLICATED, true, "maximum memory for the Lua values of one query") \
-    X(block_bytes_max,         16777216, 65536, 1073741824, "bytes", REPLICATED, true, "maximum size of one Lua string, and of one result") \
-    X(session_timeout_ms,      3600000, 1000, 2592000000, "ms", REPLICATED, true, "a session expires when it is unused for this long") \
-    X(session_window,          128, 1, 4096, "replies", REPLICATED, true, "how many of the newest replies each session keeps; also the limit on its commands in flight") \
-    X(sessions_max,            10000, 1, 1000000, "sessions", REPLICATED, true, "maximum number of open sessions; a further one evicts the session that has been idle longest") \
-    X(session_bytes_max,       268435456, 1024, 17179869184, "bytes", REPLICATED, true, "maximum size of the replies kept in all sessions; above this, the sessions that have been idle longest are evicted") \
-    X(idempotency_min_ms,      300000, 1000, 2592000000, "ms", REPLICATED, true, "every idempotency key is kept for at least this long") \
-    X(idempotency_max_ms,      86400000, 1000, 2592000000, "ms", REPLICATED, true, "while there is capacity, an idempotency key is kept for this long") \
-    X(idempotency_bytes_max,   167772160, 1024, 17179869184, "bytes", REPLICATED, true, "memory for idempotency keys and their replies; the oldest keys make room for new ones. By default a new cluster takes at most a sixteenth of its smallest node's memory") \
-    X(state_bytes_max,         0, 0, 1099511627776, "bytes", REPLICATED, true, "maximum memory for the app's state; commands that would exceed it are rejected. 0: no limit. By default a new cluster chooses a limit that fits its smallest node")
+    /* name, default, min, max, unit, scope, live, stability, help */ \
+    X(election_timeout_ms,     1000, 20, 600000, "ms", NODE, false, STABLE, "a follower starts an election after a random time between this and twice this without contact to a leader") \
+    X(heartbeat_ms,            100, 1, 60000, "ms", NODE, false, STABLE, "how often an idle leader sends heartbeats; at most a third of election_timeout_ms") \
+    X(append_bytes_max,        1048576, 1024, 67108864, "bytes", NODE, false, EXPERIMENTAL, "maximum size of the entries in one append message") \
+    X(append_window,           128, 1, 4096, "messages", NODE, true, EXPERIMENTAL, "maximum number of append messages in flight to one follower") \
+    X(uncommitted_bytes_max,   67108864, 4096, 1073741824, "bytes", NODE, true, STABLE, "maximum size of the entries that are not yet committed; further commands wait, and are rejected if commits make no room") \
+    X(log_cache_bytes_max,     67108864, 0, 1073741824, "bytes", NODE, true, EXPERIMENTAL, "memory for the newest log entries, so that followers catch up without disk reads") \
+    X(leases,                  0, 0, 1, "0 or 1", NODE, false, STABLE, "1: reads with lease consistency use the leader's lease, if a majority of nodes has this set") \
+    X(clock_drift_ppm,         10000, 0, 500000, "millionths", NODE, false, EXPERIMENTAL, "maximum error of any node's clock rate; a higher value shortens leases") \
+    X(follower_reads,          0, 0, 1, "0 or 1", NODE, true, STABLE, "1: a follower gets the read index from the leader and answers queries itself") \
+    X(snapshot_log_bytes,      67108864, 1, 1099511627776, "bytes", NODE, true, STABLE, "take a snapshot when the log since the last snapshot is larger than this and than that snapshot") \
+    X(snapshot_idle_entries,   10000, 1, 1000000000, "entries", NODE, true, EXPERIMENTAL, "an idle or stopping node takes a snapshot when a start would replay this many entries, and one per 2 KiB of the last snapshot") \
+    X(trailing_entries,        10000, 0, 1000000000, "entries", NODE, true, EXPERIMENTAL, "log entries kept after a snapshot, so that a slow follower can catch up without the snapshot") \
+    X(trailing_bytes,          67108864, 0, 1099511627776, "bytes", NODE, true, EXPERIMENTAL, "approximate maximum size of the trailing entries") \
+    X(history_bytes,           67108864, 0, 1099511627776, "bytes", NODE, true, EXPERIMENTAL, "the older snapshot and its log are kept for replays until the log after the newest snapshot is this long") \
+    X(snapshot_chunk_bytes,    262144, 1, 8388608, "bytes", NODE, true, EXPERIMENTAL, "size of the chunks in which a snapshot is sent to a follower") \
+    X(snapshot_window,         8, 1, 1024, "messages", NODE, true, EXPERIMENTAL, "maximum number of snapshot chunks in flight to one follower") \
+    X(disk_reserve_bytes,      67108864, 4096, 1099511627776, "bytes", NODE, true, STABLE, "disk space that must stay free besides that of the next snapshot; with less, a leader rejects commands that add data") \
+    X(disk_retry_ms,           500, 1, 60000, "ms", NODE, true, EXPERIMENTAL, "how often a write is retried while the disk is full") \
+    X(slow_disk_ms,            250, 1, 600000, "ms", NODE, true, EXPERIMENTAL, "a disk write that takes this long causes an event; a leader with such writes may transfer leadership") \
+    X(slow_apply_ms,           100, 1, 600000, "ms", NODE, true, EXPERIMENTAL, "an entry that takes this long to apply causes an event") \
+    X(compare_states,          1, 0, 1, "0 or 1", NODE, true, EXPERIMENTAL, "1: check this node's state against its hash and against the other nodes, and repair it if it differs") \
+    X(events_max,              1024, 16, 65536, "events", NODE, false, EXPERIMENTAL, "how many of the newest events are kept for clients") \
+    X(request_timeout_ms,      5000, 1, 600000, "ms", NODE, true, STABLE, "how long a request waits before its outcome is reported as unknown") \
+    X(stop_timeout_ms,         10000, 1, 600000, "ms", NODE, true, STABLE, "how long running actions may continue after SIGTERM or a deploy, and then how long a graceful stop may take") \
+    X(stop_delay_ms,           0, 0, 600000, "ms", NODE, true, STABLE, "after SIGTERM the node fails /readyz but serves for this long, and then until the cluster keeps its majority without it; 0: it stops at once") \
+    X(entry_bytes_max,         2097152, 1024, 15728640, "bytes", NODE, true, STABLE, "maximum size of one encoded command") \
+    X(waiting_requests_max,    100000, 1, 10000000, "requests", NODE, true, STABLE, "maximum number of requests that wait on this node; further requests are rejected") \
+    X(client_memory_max,       536870912, 65536, 68719476736, "bytes", NODE, true, STABLE, "memory for the requests and unsent answers of all clients; one connection may hold an eighth of it, and one user a quarter. By default at most an eighth of the node's memory") \
+    X(clients_max,             20000, 1, 1000000, "connections", NODE, true, STABLE, "maximum number of client connections; above this only operators' requests are served") \
+    X(user_body_bytes_max,     65536, 1024, 1073741824, "bytes", NODE, true, STABLE, "maximum size of the body of a request from a user or an anonymous client, after decompression") \
+    X(user_rate_max,           50, 0, 100000, "requests", NODE, true, STABLE, "requests per second that one user or anonymous address may send to this node, and ten times as many at once; each KiB counts as a further request. 0: no limit") \
+    X(user_stream_ms,          60000, 100, 86400000, "ms", NODE, true, EXPERIMENTAL, "the live query of a user or anonymous client ends after this long, and its client connects again; so signing out ends it") \
+    X(user_streams_max,        500, 1, 1000000, "streams", NODE, true, STABLE, "maximum number of live queries and streams that one user or anonymous address has on this node") \
+    X(peer_queue_bytes_max,    67108864, 65536, 1073741824, "bytes", NODE, true, EXPERIMENTAL, "maximum size of the unsent messages to one node; further messages are dropped, and Raft sends them again") \
+    X(frame_bytes_max,         16777216, 65536, 1073741824, "bytes", NODE, false, EXPERIMENTAL, "maximum size of one message between nodes, and of one msgpack-RPC message") \
+    X(http_head_bytes_max,     65536, 1024, 1048576, "bytes", NODE, true, STABLE, "maximum size of the request line and headers of an HTTP request") \
+    X(http_body_bytes_max,     8388608, 1024, 1073741824, "bytes", NODE, true, STABLE, "maximum size of the body of an HTTP request") \
+    X(policy_interval_ms,      1000, 0, 600000, "ms", NODE, false, STABLE, "how often a leader runs the membership policy; 0: no policy, and a node that joins votes once it has caught up") \
+    X(policy_stable_ms,        10000, 0, 86400000, "ms", NODE, false, STABLE, "the default policy promotes a learner that has been healthy for this long") \
+    X(policy_lag_max,          1000, 0, 1000000000, "entries", NODE, false, EXPERIMENTAL, "the default policy does not promote a learner that lags by more entries than this") \
+    X(policy_dead_ms,          86400000, 1, 2592000000, "ms", NODE, false, STABLE, "the default policy removes a member that is unreachable for this long, if enough healthy voters remain") \
+    X(policy_voters_min,       3, 1, 100, "voters", NODE, false, STABLE, "no policy removes a voter if fewer than this would remain") \
+    X(http_idle_ms,            60000, 100, 3600000, "ms", NODE, true, EXPERIMENTAL, "an HTTP connection that sends no request for this long is closed") \
+    X(api_workers,             1, 0, 32, "processes", NODE, false, STABLE, "number of processes that run api.lua; 0: its routes are not served") \
+    X(api_stall_ms,            5000, 100, 600000, "ms", NODE, true, STABLE, "a worker that does not respond for this long is restarted") \
+    X(api_memory_max,          2147483648, 33554432, 1099511627776, "bytes", NODE, true, STABLE, "memory limit of one worker; Lua may use half of it. A change replaces the workers") \
+    X(api_files_max,           4096, 32, 1048576, "files", NODE, true, EXPERIMENTAL, "maximum number of open files and sockets of one worker. A change replaces the workers") \
+    X(command_steps_max,       10000000, 1000, 100000000000, "VM instructions", REPLICATED, true, STABLE, "maximum number of Lua instructions of one command. It also bounds the command's memory, at 80 bytes for each") \
+    X(migrate_steps_max,       200000000, 1000, 100000000000, "VM instructions", REPLICATED, true, STABLE, "maximum number of Lua instructions of the app's migrate function") \
+    X(query_steps_max,         200000000, 1000, 100000000000, "VM instructions", REPLICATED, true, STABLE, "maximum number of Lua instructions of one query") \
+    X(query_memory_max,        268435456, 1048576, 17179869184, "bytes", REPLICATED, true, STABLE, "maximum memory for the Lua values of one query") \
+    X(block_bytes_max,         16777216, 65536, 1073741824, "bytes", REPLICATED, true, STABLE, "maximum size of one Lua string, and of one result") \
+    X(session_timeout_ms,      3600000, 1000, 2592000000, "ms", REPLICATED, true, EXPERIMENTAL, "a session expires when it is unused for this long") \
+    X(session_window,          128, 1, 4096, "replies", REPLICATED, true, EXPERIMENTAL, "how many of the newest replies each session keeps; also the limit on its commands in flight") \
+    X(sessions_max,            10000, 1, 1000000, "sessions", REPLICATED, true, STABLE, "maximum number of open sessions; a further one evicts the session that has been idle longest") \
+    X(session_bytes_max,       268435456, 1024, 17179869184, "bytes", REPLICATED, true, STABLE, "maximum size of the replies kept in all sessions; above this, the sessions that have been idle longest are evicted") \
+    X(idempotency_min_ms,      300000, 1000, 2592000000, "ms", REPLICATED, true, STABLE, "every idempotency key is kept for at least this long") \
+    X(idempotency_max_ms,      86400000, 1000, 2592000000, "ms", REPLICATED, true, EXPERIMENTAL, "while there is capacity, an idempotency key is kept for this long") \
+    X(idempotency_bytes_max,   167772160, 1024, 17179869184, "bytes", REPLICATED, true, STABLE, "memory for idempotency keys and their replies; the oldest keys make room for new ones. By default a new cluster takes at most a sixteenth of its smallest node's memory") \
+    X(state_bytes_max,         0, 0, 1099511627776, "bytes", REPLICATED, true, STABLE, "maximum memory for the app's state; commands that would exceed it are rejected. 0: no limit. By default a new cluster chooses a limit that fits its smallest node")
 /* clang-format on */
 
 enum setting_scope { SETTING_NODE, SETTING_REPLICATED };
+enum setting_stability { SETTING_STABLE, SETTING_EXPERIMENTAL };
 
 struct settings {
-#define X(name, initial, min, max, unit, scope, live, help) uint64_t name;
+#define X(name, ...) uint64_t name;
     SETTINGS_TABLE(X)
 #undef X
 };
 
 enum {
-#define X(name, initial, min, max, unit, scope, live, help) SETTING_INDEX_##name,
+#define X(name, ...) SETTING_INDEX_##name,
     SETTINGS_TABLE(X)
 #undef X
         SETTINGS_COUNT
@@ -106,6 +112,7 @@ struct setting_row {
     const char *unit;
     enum setting_scope scope;
     bool live;
+    enum setting_stability stability;
     const char *help;
 };
 

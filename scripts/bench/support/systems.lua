@@ -25,6 +25,7 @@ function M.moonclave(options)
     nodes = options.nodes,
     app = options.app or false,
     patient = true,
+    stable = true,
     redis = options.redis,
     flags = { table.unpack(options.flags) },
     wrap = options.program

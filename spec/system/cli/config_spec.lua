@@ -95,7 +95,7 @@ describe("moonclave config", function()
       assert.is_truthy(text:find "\nblock_bytes_max +16MiB +16MiB +64KiB%.%.1GiB +cluster\n")
       assert.is_truthy(text:find "\nheartbeat_ms +60ms +100ms +1ms%.%.1min +flag +restart\n")
       assert.is_truthy(text:find "\nrequest_timeout_ms +3s +5s +1ms%.%.10min +flag\n")
-      assert.is_truthy(text:find "\nhttp_idle_ms +30s +1min +100ms%.%.1h +file\n")
+      assert.is_truthy(text:find "\nhttp_idle_ms%* +30s +1min +100ms%.%.1h +file\n")
       assert.is_truthy(text:find "\nclients_max +20000 +20000 +1%.%.1000000 +default\n")
       local changed = done(c, "n2", "list", "--changed")
       assert.is_truthy(changed:find "\nclient_memory_max +1GiB +%d+MiB")
@@ -159,7 +159,7 @@ describe("moonclave config", function()
         ["heartbeat_ms=50"] = "start with --heartbeat-ms=50",
         ["waiting_requests_max=5k"] = 'waiting_requests_max is "5k"',
         ["query_memory_max=1MiB"] = "it must be at least 16777216",
-        ["request_timeout_ms=9min,session_timeout_ms=1min"] = "one after the other",
+        ["request_timeout_ms=9min,idempotency_min_ms=1min"] = "one after the other",
       } do
         local list = { "set" }
         for word in words:gmatch "[^,]+" do
@@ -174,7 +174,8 @@ describe("moonclave config", function()
       assert.are.equal(before, done(c, "n1", "list", "--json"))
 
       -- HTTP
-      local answer = c:http("n2", "POST", "/v1/admin/config", '{"session_window": 7}')
+      local answer =
+        c:http("n2", "POST", "/v1/admin/config", '{"experimental":true,"session_window": 7}')
       assert.are.equal(200, answer.status)
       assert.is_truthy(json(answer.body).index > index)
       everywhere(c, "session_window", 7)
@@ -224,7 +225,8 @@ describe("moonclave config", function()
       local cluster = require "moonclave.cluster"
       local api = { routes = {} }
       api.routes["PUT /window/:n"] = function(request)
-        local told, err = cluster.admin("config", { session_window = tonumber(request.params.n) })
+        local change = { experimental = true, session_window = tonumber(request.params.n) }
+        local told, err = cluster.admin("config", change)
         if not told then return cluster.http_status(err), { error = err } end
         return 200, { index = told.index, value = cluster.config().settings.session_window.value }
       end
@@ -279,5 +281,65 @@ describe("settings in flags and config files", function()
       cluster.execute(cluster.program, { "start", "--id=n1", "--client-memory-max=64MB" })
     )
     assert.is_truthy(text:find("or with a unit: B, KiB, MiB, GiB, TiB", 1, true), text)
+  end)
+end)
+
+describe("an experimental setting", function()
+  cluster.it("is rejected by start and dev, as a flag and in a config file", function()
+    cluster.in_folder(function(folder)
+      local file = folder .. "/node.lua"
+      cluster.write_file(file, "return { trailing_entries = 0 }")
+      for _, command in ipairs { "start", "dev" } do
+        for flag, message in pairs {
+          ["--append-window=4"] = "%-%-append%-window is an .* add %-%-experimental\n$",
+          ["--session_window=default"] = "%-%-session%-window is an experimental setting",
+          ["--config=" .. file] = "node.lua: trailing_entries is an .* `experimental = true`",
+        } do
+          assert.matches(
+            message,
+            expect.exit(2, cluster.moonclave(command, "examples/kv", flag))
+          )
+        end
+      end
+    end)
+  end)
+
+  cluster.it("is allowed by a config file at the start, but not for later requests", function()
+    local c <close> = cluster.new { nodes = 1, stable = true }
+    local file = c.folder .. "/node.lua"
+    cluster.write_file(file, "return { experimental = true, trailing_entries = 5 }")
+    c.flags = { "--config=" .. file, "--append-window=4" }
+    c:start()
+    local text = expect.exit(1, config(c, "n1", "set", "trailing_entries=6"))
+    assert.matches("trailing_entries is an experimental setting.* add %-%-experimental", text)
+    assert.equal(400, c:http("n1", "POST", "/v1/admin/config", '{"append_window":6}').status)
+    assert.same(
+      { 5, 4 },
+      { value(c, "n1", "trailing_entries"), value(c, "n1", "append_window") }
+    )
+    assert.matches("\n  experimental: needs", done(c, "n1", "get", "append_window"))
+    assert.matches("\nappend_window%* .*\n%* experimental: needs", done(c, "n1", "list"))
+  end)
+
+  cluster.it("of the cluster needs no flag to restart, join or restore a backup", function()
+    local c <close> = cluster.started { nodes = 1, stable = true, flags = FAST }
+    local backup = c.folder .. "/backup"
+    local function restart()
+      c:kill "n1"
+      c:start "n1"
+      assert.equal(7, value(c, "n1", "session_window"))
+    end
+    done(c, "n1", "set", "session_window=7", "--experimental")
+    restart() -- from the log
+    expect.exit(0, cluster.moonclave("snapshot", "--addr", c:address "n1"))
+    restart()
+    expect.exit(0, cluster.moonclave("backup", backup, "--addr", c:address "n1"))
+    c:join("n2", "n1")
+    cluster.eventually("n2 is ready", function() return c:ready "n2" end)
+    everywhere(c, "session_window", 7)
+
+    local other <close> = cluster.started { nodes = 1, stable = true, flags = FAST }
+    expect.exit(0, cluster.moonclave("restore", backup, "--yes", "--addr", other:address "n1"))
+    everywhere(other, "session_window", 7)
   end)
 end)

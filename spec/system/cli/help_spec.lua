@@ -24,11 +24,13 @@ for _, name in ipairs(names) do
   if not groups[name] then commands[#commands + 1] = name end
 end
 
-local function setting_flags()
+-- Returns the sorted flags of the stable settings, or of the experimental ones.
+local function setting_flags(experimental)
   local list = {}
-  for i, row in ipairs(require "moonclave.program".settings()) do
-    list[i] = row.name:gsub("_", "-")
+  for _, row in ipairs(require "moonclave.program".settings()) do
+    if row.experimental == experimental then list[#list + 1] = row.name:gsub("_", "-") end
   end
+  table.sort(list)
   return list
 end
 
@@ -96,45 +98,44 @@ describe("the commands", function()
     end
   )
 
-  local function listed_settings()
-    local listed, count = {}, 0
-    for flag in expect.exit(0, run "help settings"):gmatch "\n  %-%-([%l-]+) N" do
-      assert.is_nil(listed[flag], flag)
-      listed[flag], count = true, count + 1
+  it(
+    "leave the settings to `help settings`, which lists the experimental ones apart",
+    function()
+      local function flags_in(text)
+        local list = {}
+        for flag in text:gmatch "\n[ .B]+%-%-([%l-]+) [fI]*N" do
+          assert.is_nil(help_of "start".flags[flag] or help_of "dev".flags[flag], flag)
+          list[#list + 1] = flag
+        end
+        table.sort(list)
+        return list
+      end
+      for _, words in ipairs { "help settings", "help --man settings" } do
+        local text = expect.exit(0, run(words)):gsub("\\", "")
+        local stable, experimental = text:match "^(.*)Experimental settings(.*)$"
+        assert.same(setting_flags(false), flags_in(stable))
+        assert.same(setting_flags(true), flags_in(experimental))
+      end
+      assert.is_true(takes_settings(help_of "start") and takes_settings(help_of "dev"))
     end
-    return listed, count
-  end
+  )
 
-  it("leave the settings to `help settings`, which lists about 30 of them", function()
-    local listed, count = listed_settings()
-    local page = expect.exit(0, run "help --man settings")
-    assert.is_true(count >= 25 and count <= 35, count .. " settings are listed")
-    assert.same({ true }, { listed["election-timeout-ms"], listed["append-window"] })
-    for _, flag in ipairs(setting_flags()) do
-      local in_page = page:find("\n.B \\-\\-" .. flag:gsub("-", "\\-"), 1, true)
-      assert.equal(listed[flag] or false, in_page ~= nil, flag)
-      assert.is_nil(help_of "start".flags[flag] or help_of "dev".flags[flag], flag)
-    end
-    assert.is_true(takes_settings(help_of "start") and takes_settings(help_of "dev"))
-  end)
-
-  it("list each setting that an error or a health warning advises raising", function()
-    local listed, advised = listed_settings(), 0
+  it("advise raising only stable settings in errors and health warnings", function()
+    local advised = 0
     local _, lines =
       sh "grep -rhE 'OR_RAISE|[Rr]aise [a-z]+_' src lua --include=*.[ch] --include=*.lua"
-    for _, flag in ipairs(setting_flags()) do
-      local name = flag:gsub("-", "_")
-      if lines:find("OR_RAISE[%u_]*%(%s*" .. name) or lines:find("aise " .. name) then
-        assert.is_true(listed[flag] or false, name .. " is internal")
+    for _, row in ipairs(require "moonclave.program".settings()) do
+      if lines:find("OR_RAISE[%u_]*%(%s*" .. row.name) or lines:find("aise " .. row.name) then
+        assert.is_false(row.experimental, row.name .. " is experimental")
         advised = advised + 1
       end
     end
     assert.is_true(advised >= 10)
   end)
 
-  it("explain a setting by its name, even if it is internal", function()
+  it("explain a setting by its name, and say if it is experimental", function()
     for name, start in pairs {
-      append_window = "^An internal setting:\n  %-%-append%-window N +maximum number",
+      append_window = "^An experimental setting.-:\n  %-%-append%-window N +maximum number",
       ["request-timeout-ms"] = "^A setting:\n  %-%-request%-timeout%-ms N +how long",
     } do
       assert.matches(start, expect.exit(0, run("help " .. name)))
@@ -366,7 +367,7 @@ _moonclave
       for flag in pairs(help_of(name).flags) do
         flags[#flags + 1] = "--" .. flag
       end
-      for _, flag in ipairs(takes_settings(help_of(name)) and setting_flags() or {}) do
+      for _, flag in ipairs(takes_settings(help_of(name)) and setting_flags(false) or {}) do
         flags[#flags + 1] = "--" .. flag
       end
       table.sort(flags)

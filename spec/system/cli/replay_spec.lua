@@ -320,7 +320,7 @@ describe("moonclave inspect replay", function()
       function()
         local zero, _ <close> = start { 10, 10 }, node
         add(30)
-        expect.exit(0, ask("config", "set", "snapshot_idle_entries=20"))
+        expect.exit(0, ask("config", "set", "snapshot_idle_entries=20", "--experimental"))
         node:stop "n1"
         has(
           expect.exit(0, replay(node.nodes.n1.data)),

@@ -359,7 +359,16 @@ describe("a worker", function()
     assert.equal("77", run(c, "return 200, io.popen 'ulimit -Hn':read()").body)
     assert.equal(
       0,
-      (cluster.moonclave("config", "set", "api_files_max=99", "--addr", c:address "n1"))
+      (
+        cluster.moonclave(
+          "config",
+          "set",
+          "api_files_max=99",
+          "--experimental",
+          "--addr",
+          c:address "n1"
+        )
+      )
     )
     cluster.eventually(
       "a new worker has the raised limit",

@@ -3,6 +3,9 @@
  * settings at once. Replicated settings go to the leader, which checks and proposes them, and every
  * node checks them again when it applies the entry (replica/settings.c). A rejected request changes
  * nothing.
+ *
+ * A request that changes an experimental setting must also have the pair `experimental: true`. The
+ * flags of the node play no part, so that the outcome does not depend on which node leads.
  */
 #include "host/replica/internal.h"
 
@@ -35,6 +38,21 @@ static enum error_code add_pair(struct settings_change *change, struct slice nam
     return settings_change_add(change, key, text, 0, error);
 }
 
+static enum error_code check_stable(const struct settings_change *change, struct error *error)
+{
+    unsigned count;
+    const struct setting_row *rows = settings_rows(&count);
+    for (unsigned i = 0; i < count; i++) {
+        if (!change->named[i] || rows[i].stability == SETTING_STABLE) continue;
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "%s is an experimental setting, which any release may change or remove: "
+                         "to set it anyway, add --experimental to `moonclave config set`, or set "
+                         "`experimental` to true in the same request",
+                         rows[i].name);
+    }
+    return ERROR_OK;
+}
+
 /* Reads {name: value}, where a value is a number, or a text as on the command line. */
 static enum error_code read_change(struct slice arguments, struct settings_change *change,
                                    struct error *error)
@@ -42,14 +60,20 @@ static enum error_code read_change(struct slice arguments, struct settings_chang
     struct mp_reader reader = mp_reader_of(arguments);
     uint32_t count = 0;
     *change = (struct settings_change){0};
+    bool experimental = false;
     bool map = mp_read_map(&reader, &count);
     for (uint32_t i = 0; map && i < count; i++) {
         struct slice name;
-        if (!mp_read_string(&reader, &name)) map = false;
-        enum error_code code = map ? add_pair(change, name, &reader, error) : ERROR_OK;
-        if (code != ERROR_OK) return code;
+        map = mp_read_string(&reader, &name);
+        if (!map) break;
+        if (slice_is(name, "experimental")) {
+            if (!mp_read_boolean(&reader, &experimental))
+                return error_set(error, ERROR_BAD_REQUEST, "`experimental` must be true or false");
+        } else if (add_pair(change, name, &reader, error) != ERROR_OK) {
+            return error->code;
+        }
     }
-    if (map && count > 0) return ERROR_OK;
+    if (map && change->count > 0) return experimental ? ERROR_OK : check_stable(change, error);
     return error_set(error, ERROR_BAD_REQUEST,
                      "the arguments are {name: value} of the settings to change");
 }
@@ -91,9 +115,10 @@ static enum error_code check_own(const struct host *host, const struct settings_
         snprintf(flag, sizeof flag, "%s", rows[i].name);
         for (char *at = flag; *at != 0; at++)
             *at = *at == '_' ? '-' : *at;
+        const char *opt_in = rows[i].stability == SETTING_EXPERIMENTAL ? " --experimental" : "";
         return error_set(error, ERROR_BAD_REQUEST,
-                         "%s needs a restart (%s): start with --%s=%" PRIu64, rows[i].name, why,
-                         flag, settings_get(&after, &rows[i]));
+                         "%s needs a restart (%s): start with --%s=%" PRIu64 "%s", rows[i].name,
+                         why, flag, settings_get(&after, &rows[i]), opt_in);
     }
     return settings_check_change(&host->settings, &after, false, error);
 }

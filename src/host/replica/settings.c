@@ -212,6 +212,7 @@ static void write_setting(const struct host *host, const struct setting_row *row
         else
             mp_write_u64(out, fields[i].number);
     }
+    mp_put_boolean(&map, "experimental", row->stability == SETTING_EXPERIMENTAL);
 }
 
 void host_config(const struct host *host, struct buffer *out)

@@ -3,6 +3,8 @@ local printer = require "moonclave.cli.printer"
 local program = require "moonclave.program"
 
 local COLUMNS = { "name", "value", "default", "limits", "from", "" }
+local EXPERIMENTAL =
+  "experimental: needs --experimental, and any release may change or remove it"
 local SOURCES = {
   default = "the default",
   file = "from its config file",
@@ -21,7 +23,7 @@ end
 
 local function row_of(name, setting)
   return {
-    name,
+    setting.experimental and name .. "*" or name,
     shown(name, setting.value),
     shown(name, setting.default),
     shown(name, setting.min) .. ".." .. shown(name, setting.max),
@@ -74,6 +76,14 @@ local function scope_text(response, scope, changed)
   return head .. "\n" .. aligned(rows) .. table.concat(ignored)
 end
 
+local function list(options, cluster)
+  local response = cluster:rpc "config"
+  local text = scope_text(response, "cluster", options.changed)
+    .. "\n"
+    .. scope_text(response, "node", options.changed)
+  return response, text:find "%*" and text .. "\n\n* " .. EXPERIMENTAL or text
+end
+
 -- ---- one setting ----
 
 local function setting_text(response, name, setting)
@@ -101,6 +111,7 @@ local function setting_text(response, name, setting)
   if setting.restart then
     lines[#lines + 1] = "  changes only with a restart: " .. setting.restart
   end
+  if setting.experimental then lines[#lines + 1] = "  " .. EXPERIMENTAL end
   return table.concat(lines, "\n")
 end
 
@@ -137,7 +148,7 @@ local function check_set(options)
 end
 
 local function set(options, cluster)
-  local changes, lines = {}, {}
+  local changes, lines = { experimental = options.experimental }, {}
   for i = 2, #options do
     changes[options[i][1]] = options[i][2]
   end
@@ -156,6 +167,9 @@ local function set(options, cluster)
         )
     )
   end
+  if options.experimental and not response.index then
+    lines[#lines + 1] = "  experimental = true"
+  end
   return response, table.concat(lines, "\n")
 end
 
@@ -164,7 +178,8 @@ return {
   usage = "[list | get NAME ... | set NAME=VALUE ...] [flags]",
   help = [[
 Shows or changes the settings of a running cluster. A setting belongs either to the whole cluster or
-to one node, and `list` shows the two kinds separately, with the source of each value.
+to one node, and `list` shows the two kinds separately, with the source of each value. It marks
+experimental settings with *.
 
 You can change a cluster setting through any node. The change is permanent, and takes effect on all
 nodes at the same log index. A node setting changes only on the node at --addr, and only until that
@@ -176,6 +191,7 @@ restart, or is unsafe in combination with other settings, it is rejected with an
   moonclave config set command_steps_max=1000000 query_memory_max=64MiB
   moonclave config set request_timeout_ms=2s --addr 127.0.0.1:5002
   moonclave config set snapshot_log_bytes=default
+  moonclave config set trailing_entries=50000 --experimental
 
 Values are whole numbers in the setting's unit, or have a unit: B KiB MiB GiB TiB, ms s min h d. The
 config file and the flags of `start` accept the same.
@@ -184,6 +200,7 @@ config file and the flags of `start` accept the same.
   arguments = { "list|get|set", "NAME..." },
   flags = {
     { "changed", "list: only settings that differ from the default" },
+    flags.EXPERIMENTAL,
     {
       "timeout",
       "how long to wait (10)",
@@ -209,12 +226,6 @@ config file and the flags of `start` accept the same.
   run = function(options, cluster)
     if options[1] == "get" then return get(options, cluster) end
     if options[1] == "set" then return set(options, cluster) end
-    local response = cluster:rpc "config"
-    return response,
-      scope_text(response, "cluster", options.changed) .. "\n" .. scope_text(
-        response,
-        "node",
-        options.changed
-      )
+    return list(options, cluster)
   end,
 }

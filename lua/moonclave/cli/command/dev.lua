@@ -175,6 +175,7 @@ data was last used, they are deployed as soon as the cluster is ready, except wi
     { "no-reload", "do not deploy the app when a file is saved" },
     { "no-repl", "do not open a REPL" },
     { "no-open", "do not open the dashboard in a browser" },
+    flags.EXPERIMENTAL,
     { "relay", hidden = true }, -- runs the relay of one node, which the argument describes
   },
   settings = true,

@@ -3,8 +3,8 @@ return {
   usage = "[flags]",
   help = [[
 The node at --addr writes a snapshot of its applied state and deletes the log before it. Nodes do
-this by themselves when the log is long (snapshot_log_bytes), and sooner when they are idle or stop
-(snapshot_idle_entries). Waits until the snapshot is on disk, and prints its index and size.
+this by themselves when the log is long (snapshot_log_bytes), and sooner when they are idle or stop.
+The command waits until the snapshot is on disk, and prints its index and size.
 
   moonclave snapshot --addr 127.0.0.1:5002
 ]],

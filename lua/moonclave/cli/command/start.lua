@@ -44,10 +44,10 @@ local function set_from_file(command, options, name, value)
   end
 end
 
--- Returns the options in the config file.
+-- Returns the options in the config file, which are empty if `path` is nil.
 local function read_file(command, path)
   local options = { settings = {}, defaults = {} }
-  for name, value in pairs(config.read(path)) do
+  for name, value in pairs(path and config.read(path) or {}) do
     local done, err = pcall(set_from_file, command, options, name, value)
     if not done then
       if err.message then err.message = path .. ": " .. err.message end
@@ -280,15 +280,29 @@ may be a list, `app` is the path of the app, and `app_config` is passed to fsm.i
       one_of = { "debug", "info", "warn", "error" },
     },
     { "log-json", "write the log as JSON objects, one per line" },
+    flags.EXPERIMENTAL,
     { "stop-with-stdin", "stop when standard input ends", hidden = true },
   },
   settings = true,
 }
 
+-- Returns the options in the file that --config names. Raises an error if that file or the command
+-- line has an experimental setting without allowing it. `moonclave dev` checks its flags with this
+-- function too.
+function start.read_config(options)
+  local file = read_file(start, options.config)
+  if options.experimental == nil then options.experimental = file.experimental end
+  if not options.experimental then
+    flags.check_stable(options)
+    flags.check_stable(file, options.config)
+  end
+  return file
+end
+
 -- Returns the options for running the node in C: struct node_options of src/node/node.h, read in
 -- src/cli/cli.c.
 function start.run(options)
-  local file = options.config and read_file(start, options.config) or { settings = {} }
+  local file = start.read_config(options)
   local given = options.settings
   for name in pairs(options.defaults) do
     file.settings[name] = nil

@@ -1,11 +1,11 @@
 -- Prepares a cluster on this machine, for `moonclave dev`: the app, ports, a folder, the nodes'
 -- command lines.
-local config = require "moonclave.cli.shell.config"
 local credentials = require "moonclave.cli.client.credentials"
 local fsm = require "moonclave.fsm"
 local program = require "moonclave.program"
 local relay = require "moonclave.cli.nodes.relay"
 local sockets = require "moonclave.sockets"
+local start = require "moonclave.cli.command.start"
 
 local fail = require "moonclave.cli.cluster".fail
 
@@ -29,12 +29,9 @@ end
 -- Reads the nodes' config file, if there is one. From now on this process uses the secret that it
 -- names.
 function M.read_config(options)
-  local file = options.config and config.read(options.config) or {}
-  local secret_file = file.secret_file or file["secret-file"]
-  if secret_file then credentials.use(secret_file) end
-  options.redis_port = options.redis_port
-    or not file.redis and (file.redis_port or file["redis-port"])
-    or nil
+  local file = start.read_config(options)
+  if file.secret_file then credentials.use(file.secret_file) end
+  options.redis_port = options.redis_port or not file.redis and file.redis_port or nil
 end
 
 -- ---- ports and folders ----
@@ -164,6 +161,7 @@ function M.plan_nodes(options, folder, ports, http_ports, has_relays)
     if has_relays then words[#words + 1] = "--advertise=" .. address end
     if not options.data then words[#words + 1] = "--temporary-data" end
     if options.config then words[#words + 1] = "--config=" .. options.config end
+    if options.experimental then words[#words + 1] = "--experimental" end
     for name, value in pairs(options.settings) do
       words[#words + 1] = ("--%s=%d"):format(name, value)
     end

@@ -78,7 +78,7 @@ end
 
 -- ---- settings ----
 
-local CONFIG_COLUMNS = { "name", "value", "default", "scope", "source" }
+local CONFIG_COLUMNS = { "name", "value", "default", "scope", "source", "stability" }
 
 local function config_rows(response)
   local rows = {}
@@ -91,6 +91,7 @@ local function config_rows(response)
       default = setting.default,
       scope = setting.scope,
       source = source,
+      stability = setting.experimental and "experimental" or "stable",
     }
   end
   table.sort(rows, function(a, b)
@@ -100,12 +101,12 @@ local function config_rows(response)
   return rows
 end
 
--- Describes a change, as in "trailing_entries becomes 5000 on n1 only, until it restarts". The node
+-- Describes a change, as in "clients_max becomes 5000 on n1 only, until it restarts". The node
 -- itself rejects unknown settings.
 local function consequence_of_config(changes, response)
   local lines, names = {}, {}
   for name in pairs(changes) do
-    names[#names + 1] = tostring(name)
+    if name ~= "experimental" then names[#names + 1] = tostring(name) end
   end
   table.sort(names)
   for i, name in ipairs(names) do
@@ -275,7 +276,7 @@ function M.install(session, env)
       return response
     end
     if type(changes) ~= "table" or next(changes) == nil then
-      fail("usage", "config takes a table, as in config{ session_timeout_ms = 7200000 }")
+      fail("usage", "config takes a table, as in config{ command_steps_max = 1000000 }")
     end
     local response = session:ask_leader "config"
     session:confirm(consequence_of_config(changes, response))

@@ -99,11 +99,11 @@ M.functions = {
     "show the settings, or change them with config{ NAME = value }",
     "A change needs confirmation. A cluster setting changes on every node. A node "
       .. "setting changes only on the leader, or on the node chosen with `\\use`, and lasts"
-      .. " until that node restarts.",
+      .. " until that node restarts. To change an experimental setting, add `experimental = true`.",
     {
       "config().settings.command_steps_max",
       "config{ command_steps_max = 1000000 }",
-      'on("n2", function() return config{ trailing_entries = 5000 } end)',
+      'on("n2", function() return config{ clients_max = 5000 } end)',
     },
   },
   {

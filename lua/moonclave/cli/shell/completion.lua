@@ -31,14 +31,14 @@ local function kind_of(name, words)
   return words and { words, "(" .. words .. ")" } or KINDS[name] or ANY
 end
 
--- Returns the visible flags of a command, with the settings if it takes them.
+-- Returns the visible flags of a command, with the stable settings if it takes them.
 local function flags_of(command)
   local rows = {}
   for _, row in ipairs(command.flags or {}) do
     if not row.hidden then rows[#rows + 1] = row end
   end
   for _, row in ipairs(command.settings and program.settings() or {}) do
-    rows[#rows + 1] = { row.name, row.help, value = "N" }
+    if not row.experimental then rows[#rows + 1] = { row.name, row.help, value = "N" } end
   end
   return rows
 end

@@ -25,6 +25,10 @@ M.SECRET = { "secret-file", "the cluster's secret (MOONCLAVE_SECRET_FILE)", valu
 M.CONFIG =
   { "config", "a node's config file: use its secret_file and its address", value = "FILE" }
 
+-- Every command that sets settings has this flag.
+M.EXPERIMENTAL =
+  { "experimental", "allow experimental settings, which any release may change or remove" }
+
 function M.usage(text, ...) error(errors.new("usage", text:format(...)), 0) end
 
 -- Raises a usage error unless `text` has the form HOST:PORT.
@@ -115,6 +119,21 @@ function M.set(name, command, options, flag, text)
     table.insert(options[key], value)
   else
     options[key] = value
+  end
+end
+
+-- Raises an error if `options` name an experimental setting, even to give it its default. `path`
+-- is the config file from which the options were read, or nil for the command line.
+function M.check_stable(options, path)
+  for _, row in ipairs(program.settings()) do
+    if row.experimental and (options.settings[row.name] or options.defaults[row.name]) then
+      usage(
+        "%s is an experimental setting, which any release may change or remove: to set it "
+          .. "anyway, add %s",
+        path and path .. ": " .. row.name or "--" .. dashed(row.name),
+        path and "`experimental = true` to the file" or "--experimental"
+      )
+    end
   end
 end
 

@@ -141,7 +141,7 @@ function M.command(name)
   return table.concat(lines, "\n")
 end
 
--- Returns the description of one setting, even an internal one, or nil if there is no such setting.
+-- Returns the description of one setting, or nil if there is no such setting.
 function M.setting(name)
   local section, lines = settings.section_of(name), {}
   if not section then return nil end

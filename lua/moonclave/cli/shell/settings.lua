@@ -15,8 +15,8 @@ A value is a whole number in the setting's unit, or has a unit: B KiB MiB GiB Ti
 default and the unit. A setting that is marked "cluster" is equal on all nodes: its flag counts only when the cluster
 is created, and after that `moonclave config set` changes it.
 
-Internal settings, which few clusters need to change, are not listed here. `moonclave help NAME`
-explains any setting, and `moonclave config list` shows them all.
+The settings in the last section are experimental: any release may change or remove them, so they
+need the flag --experimental. The others are stable, as `moonclave help stability` explains.
 ]]
 
 local function one_of(names)
@@ -26,14 +26,6 @@ end
 local is_common =
   one_of [[election_timeout_ms heartbeat_ms request_timeout_ms leases follower_reads snapshot_log_bytes
   clients_max client_memory_max api_workers command_steps_max query_memory_max state_bytes_max]]
-
--- These settings are left out of the list. No error or health warning may advise raising one.
-local is_internal = one_of [[
-  append_bytes_max append_window clock_drift_ppm log_cache_bytes_max peer_queue_bytes_max
-  frame_bytes_max snapshot_idle_entries snapshot_chunk_bytes snapshot_window trailing_entries
-  trailing_bytes history_bytes disk_retry_ms slow_disk_ms slow_apply_ms compare_states events_max
-  stop_timeout_ms user_stream_ms http_idle_ms api_files_max policy_interval_ms policy_lag_max
-  session_timeout_ms session_window idempotency_max_ms]]
 
 -- Describes a setting in the form of a flag (flags.lua).
 local function as_flag(row)
@@ -46,14 +38,16 @@ function M.sections()
   local common, node = { heading = "The most common settings" }, { heading = "Tuning a node" }
   local cluster = { heading = "Limits of the app, of sessions and of idempotency keys" }
   local policy = { heading = "The membership policy" }
+  local experimental = { heading = "Experimental settings" }
   for _, row in ipairs(program.settings()) do
-    local section = is_common(row) and common
+    local section = row.experimental and experimental
+      or is_common(row) and common
       or row.name:find "^policy_" and policy
       or row.scope == "cluster" and cluster
       or node
-    if not is_internal(row) then section[#section + 1] = as_flag(row) end
+    section[#section + 1] = as_flag(row)
   end
-  return { common, node, cluster, policy }
+  return { common, node, cluster, policy, experimental }
 end
 
 -- Returns a section that has only the setting with this name, or nil if there is no such setting.
@@ -64,7 +58,8 @@ function M.section_of(name)
     if row.name == name then
       return {
         as_flag(row),
-        heading = is_internal(row) and "An internal setting" or "A setting",
+        heading = row.experimental and "An experimental setting, which needs --experimental"
+          or "A setting",
       }
     end
   end

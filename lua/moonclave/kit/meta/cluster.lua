@@ -107,7 +107,8 @@ function cluster.live(query, arguments, options) end
 ---In `cluster.admin`, the operation "transfer" hands leadership to another node, which you can
 ---choose with `id`. "snapshot" saves this node's state to disk. "config" changes settings, and
 ---takes new values by setting name, as numbers or as text such as "64MiB". A change to a per-node
----setting applies only to this node, until it restarts.
+---setting applies only to this node, until it restarts. To change an experimental setting, add
+---`experimental = true`.
 ---@async
 ---@param action string The name of the operation, such as "add" or "transfer".
 ---@param arguments? table<string, any> The arguments of the operation, by name.
@@ -144,6 +145,7 @@ function cluster.members() end
 ---@field max integer The highest value that the setting accepts.
 ---@field unit string The unit of the value, such as "ms", "bytes" or "0 or 1".
 ---@field scope "cluster"|"node" Whether the setting applies to the whole cluster or to one node.
+---@field experimental boolean Whether any release may change or remove the setting.
 ---@field source "default"|"file"|"flag"|"cluster"|"changed" Where the current value comes from.
 ---@field index? integer The index of the log entry that changed the setting.
 ---@field restart? string If a change to the setting requires a restart, the reason for that.

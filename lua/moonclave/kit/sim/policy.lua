@@ -13,7 +13,7 @@ local M = {}
 
 local HOUR_US = 3600 * 1000000
 local NO_ACTIONS = "\x90" -- an empty msgpack array
-local SETTINGS = { "policy_dead_ms", "policy_lag_max", "policy_stable_ms", "policy_voters_min" }
+local SETTINGS = { "policy_dead_ms", "policy_stable_ms", "policy_voters_min" }
 
 M.NODES_MAX = 7
 

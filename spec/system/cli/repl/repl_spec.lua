@@ -582,7 +582,7 @@ describe("moonclave repl", function()
           "unconfirmed: command_steps_max becomes 1000000 in the whole cluster",
         },
         {
-          { "\\use n2", "config{ trailing_entries = 7 }" },
+          { "\\use n2", "config{ experimental = true, trailing_entries = 7 }" },
           "unconfirmed: trailing_entries becomes 7 on n2 only, until it restarts",
         },
         { { 'on("n9", status)' }, "there is no node n9: the members are n1, n2, n3" },
@@ -773,18 +773,18 @@ error "not reached"
         "-e",
         "health()",
         "-e",
-        "config{ session_timeout_ms = 7200000 }.index > 0",
+        "config{ experimental = true, session_timeout_ms = 7200000 }.index > 0",
         "-e",
-        'config{ session_timeout_ms = "1h" }.index > 0',
+        'config{ experimental = true, session_timeout_ms = "1h" }.index > 0',
         "-e",
-        'on("n3", function() return config{ trailing_entries = 7777 } end).id',
+        'on("n3", function() return config{ experimental = true, trailing_entries = 7777 } end).id',
         "-e",
         "all 'config().settings.trailing_entries.value'",
       }
       assert.equal("", complaint)
       assert.equal(0, code)
       assert.matches(
-        "^name +value +default +scope +source\nblock_bytes_max +16777216 +16777216 "
+        "^name +value +default +scope +source +stability.*\nblock_bytes_max +16777216 +16777216 "
           .. "+cluster +cluster\n",
         text
       )

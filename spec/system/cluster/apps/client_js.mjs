@@ -164,8 +164,8 @@ test("ends live queries whose token cannot be renewed", async t => {
 test("reconnects silently when the node reauthenticates the user, and ends after signing out", async t => {
   const operator = (method, path, body) => fetch(`http://${addresses[0]}/v1/${path}`,
     { method, body: JSON.stringify(body), headers: { authorization: "Bearer " + operatorToken } });
-  await operator("POST", "admin/config", { user_stream_ms: 100 });
-  t.after(() => operator("POST", "admin/config", { user_stream_ms: 60_000 }));
+  await operator("POST", "admin/config", { experimental: true, user_stream_ms: 100 });
+  t.after(() => operator("POST", "admin/config", { experimental: true, user_stream_ms: 60_000 }));
   await operator("POST", "command/sign_in", { token: "session", id: "eve" });
   const via = await proxy(t), seen = [];
   client(t, { addresses: via.addresses, token: "session", onStatus: connected => seen.push(connected) })

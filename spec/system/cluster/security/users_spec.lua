@@ -521,7 +521,7 @@ describe("an app with users", function()
   cluster.it(
     "reauthenticates the user of a stream periodically, so that signing out ends it",
     function()
-      must(admin, "POST", "/v1/admin/config", '{"user_stream_ms":100}')
+      must(admin, "POST", "/v1/admin/config", '{"experimental":true,"user_stream_ms":100}')
       local lasting = "lee." .. in_ms(600000)
       local service <close> = open(admin, "/v1/query/me?live")
       local all = {
@@ -540,7 +540,7 @@ describe("an app with users", function()
         '"changed":false',
         must("lee", "GET", "/v1/query/me?wait=10m&after=" .. tag)
       )
-      must(admin, "POST", "/v1/admin/config", '{"user_stream_ms":60000}')
+      must(admin, "POST", "/v1/admin/config", '{"experimental":true,"user_stream_ms":60000}')
       assert.not_matches("<end>", service.text)
     end
   )

@@ -677,7 +677,17 @@ return fsm
         "trailing_entries=0",
         "append_window=4",
       } do
-        expect.exit(0, cluster.moonclave("config", "set", setting, "--addr", c:address(name)))
+        expect.exit(
+          0,
+          cluster.moonclave(
+            "config",
+            "set",
+            setting,
+            "--experimental",
+            "--addr",
+            c:address(name)
+          )
+        )
       end
     end
     post(other, "/v1/command/put", '{"rows":40}')

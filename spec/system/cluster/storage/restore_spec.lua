@@ -267,7 +267,10 @@ describe("the settings of a backup", function()
     )
     assert.equal(32 << 20, setting(new, "state_bytes_max"))
 
-    assert.equal(200, old:http("n1", "POST", "/v1/admin/config", '{"session_window":7}').status)
+    assert.equal(
+      200,
+      old:http("n1", "POST", "/v1/admin/config", '{"experimental":true,"session_window":7}').status
+    )
     assert.matches("setting:  session_window stays 7; the backup has 128", restore(old, path))
     restore(old, path, "--settings=backup")
     assert.equal(128, setting(old, "session_window"))

@@ -601,7 +601,7 @@ describe("the list of last commands", function()
     for i = 1, 201 do
       w.n1:submit "\1"
       if i == 2 then w.n1:iterate() end
-      if i == 2 then w.n1:admin("config", { session_window = 7 }) end
+      if i == 2 then w.n1:admin("config", { experimental = true, session_window = 7 }) end
       if i == 2 or i == 201 then w:settle() end
     end
     local list = last_commands(w.n1, 4, 4, "\xC1") -- This payload could not be decoded.
@@ -615,7 +615,8 @@ describe("the list of last commands", function()
     assert.same({}, last_commands(w.n1, 1, 4))
     assert.same({ 4, 5 }, last_commands(w.n1, 4, 5))
     assert.same({ 3, 4, 5 }, last_commands(w.n1, 1, 5))
-    w.n1:admin("config", { session_window = 7 }) -- The bytes of this entry do not count.
+    -- The bytes of this entry do not count.
+    w.n1:admin("config", { experimental = true, session_window = 7 })
     w:settle()
     assert.same({ 4, 5 }, last_commands(w.n1, 3, 5, base.pack(("x"):rep((2 << 20) - 5))))
   end)

@@ -13,10 +13,10 @@ local function cluster(settings, nodes)
   return world.cluster { nodes = nodes, settings = settings }
 end
 
--- Requests the change through `node`. Returns the reply's code, its message, index or node id, and
--- the request id.
+-- Requests the change through `node`, and allows experimental settings. Returns the reply's code,
+-- its message, index or node id, and the request id.
 local function set(w, node, values)
-  local request_id = w[node]:admin("config", values)
+  local request_id = w[node]:admin("config", merged({ experimental = true }, values))
   w:settle()
   local code, body = w[node]:reply_to(request_id)
   return code, body and (body.message or body.index or body.id), request_id
@@ -651,7 +651,13 @@ describe("the arguments of a change of settings", function()
     local w <close> = cluster()
     assert.equal(
       "ok",
-      (ask_config(w, "n1", { follower_reads = true, log_cache_bytes_max = 0 }))
+      (
+        ask_config(
+          w,
+          "n1",
+          { follower_reads = true, experimental = true, log_cache_bytes_max = 0 }
+        )
+      )
     )
     assert.same(
       { 1, 0 },
@@ -719,7 +725,10 @@ describe("a leader that gets a forwarded change of settings", function()
       "bad_request",
       "there is no setting comand_steps_max: did you mean command_steps_max?",
     }, { code, message })
-    code, message = passed_on(w, base.pack { waiting_requests_max = 5, session_window = 5 })
+    code, message = passed_on(
+      w,
+      base.pack { waiting_requests_max = 5, experimental = true, session_window = 5 }
+    )
     assert.equal("bad_request", code)
     assert.matches("change them one after the other", message, 1, true)
     code, message = passed_on(w, base.pack { waiting_requests_max = 5 })
@@ -734,7 +743,7 @@ describe("a leader that gets a forwarded change of settings", function()
     code, message = passed_on(bare, base.pack { comand_steps_max = 5 })
     assert.equal("bad_request", code)
     assert.matches("there is no setting comand_steps_max", message, 1, true)
-    code, message = passed_on(bare, base.pack { session_window = 5 })
+    code, message = passed_on(bare, base.pack { experimental = true, session_window = 5 })
     assert.equal("unavailable", code)
     assert.matches("no app yet", message, 1, true)
   end)
@@ -744,7 +753,7 @@ describe("a leader that gets a forwarded change of settings", function()
     w.n1.host:forwarded(w.n2:identity(), 78, {
       kind = "admin",
       timeout_ms = 5000,
-      body = base.pack { "config", base.object { session_window = 5 } },
+      body = base.pack { "config", base.object { experimental = true, session_window = 5 } },
     })
     w:advance(150)
     for _, node in ipairs(w.nodes) do
@@ -763,7 +772,7 @@ describe("a change of settings", function()
       assert.is_true(rawequal(machine, w.n1.machine.settings))
       assert.is_false(rawequal(node, w.n1.settings))
       node = w.n1.settings
-      assert.equal("ok", (ask_config(w, "n1", { session_window = 77 })))
+      assert.equal("ok", (ask_config(w, "n1", { experimental = true, session_window = 77 })))
       assert.is_false(rawequal(machine, w.n1.machine.settings))
       assert.same(
         { 77, 77 },
@@ -778,7 +787,7 @@ describe("a change of settings", function()
     w.n1.options.no_configure = true
     w.n1:start()
     w:settle()
-    assert.equal("ok", (ask_config(w, "n1", { session_window = 77 })))
+    assert.equal("ok", (ask_config(w, "n1", { experimental = true, session_window = 77 })))
     assert.same(
       { 77, 77 },
       { setting(w.n1, "session_window").value, w.n1.settings.session_window }
@@ -789,7 +798,8 @@ describe("a change of settings", function()
   it("is logged once per changed value, with its index if it is replicated", function()
     local w <close> = cluster()
     w.n1.log, w.n2.log = {}, {}
-    local _, _, answer = ask_config(w, "n1", { session_window = 77, sessions_max = 10000 })
+    local _, _, answer =
+      ask_config(w, "n1", { experimental = true, session_window = 77, sessions_max = 10000 })
     w:advance(150)
     for _, node in ipairs { w.n1, w.n2 } do
       assert.equal(1, node:logged ", was ")
@@ -803,7 +813,13 @@ describe("a change of settings", function()
     w.n2.log = {}
     assert.equal(
       "ok",
-      (ask_config(w, "n2", { waiting_requests_max = 5, trailing_entries = 10000 }))
+      (
+        ask_config(
+          w,
+          "n2",
+          { waiting_requests_max = 5, experimental = true, trailing_entries = 10000 }
+        )
+      )
     )
     assert.equal(1, w.n2:logged ", was ")
     assert.equal(
@@ -821,12 +837,12 @@ describe("a change of settings", function()
         ask_config(
           w,
           "n2",
-          { waiting_requests_max = 5, trailing_entries = 10000, heartbeat_ms = 100 }
+          { waiting_requests_max = 5, clients_max = 20000, heartbeat_ms = 100 }
         )
       )
     )
     for name, now in pairs(w.n2.host:config().settings) do
-      local named = name == "waiting_requests_max" or name == "trailing_entries"
+      local named = name == "waiting_requests_max" or name == "clients_max"
       assert.equal(named and "changed" or before[name].source, now.source, name)
       -- Only replicated settings have started_with.
       assert.equal(base.null, now.started_with, name)
@@ -837,10 +853,10 @@ describe("a change of settings", function()
     local w <close> = cluster()
     for name, flag in pairs {
       policy_stable_ms = "--policy-stable-ms=7",
-      events_max = "--events-max=16",
+      events_max = "--events-max=16 --experimental",
     } do
       local code, message =
-        ask_config(w, "n1", { [name] = tonumber(flag:match "%d+$"), waiting_requests_max = 5 })
+        set(w, "n1", { [name] = tonumber(flag:match "%d+"), waiting_requests_max = 5 })
       assert.equal("bad_request", code)
       assert.equal(
         name .. " needs a restart (it is read at the start only): start with " .. flag,
@@ -935,6 +951,7 @@ describe("a node's report of its settings", function()
     local help = config.settings.leases.help
     assert.same({
       default = 0,
+      experimental = false,
       help = help,
       index = base.null,
       min = 0,
@@ -947,5 +964,28 @@ describe("a node's report of its settings", function()
       value = 0,
     }, config.settings.leases)
     assert.matches("^1: reads with lease consistency", help)
+  end)
+end)
+
+describe("a request to change an experimental setting", function()
+  it("is rejected as a whole unless it has experimental = true", function()
+    local w <close> = cluster()
+    local before = w.n2.host:config()
+    for text, values in pairs {
+      ["append_window is an experimental setting"] = { append_window = 4, clients_max = 9 },
+      ["session_window is an experimental setting"] = {
+        session_window = 4,
+        experimental = false,
+      },
+      ["`experimental` must be true or false"] = { session_window = 4, experimental = "yes" },
+      ["{name: value} of the settings to change"] = { experimental = true },
+    } do
+      local code, message = ask_config(w, "n2", values)
+      assert.equal("bad_request", code)
+      assert.matches(text, message, 1, true)
+    end
+    assert.same(before, w.n2.host:config())
+    assert.equal("ok", (ask_config(w, "n2", { session_window = 4, experimental = true })))
+    assert.equal(4, value(w.n1, "session_window"))
   end)
 end)

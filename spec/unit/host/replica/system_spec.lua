@@ -49,7 +49,7 @@ describe("revoked tokens", function()
     } do
       assert.equal(code, (w.n1:run_admin("revoke", { name = name })))
     end
-    w.n1:admin("config", { session_window = 7 }) -- This revokes nothing.
+    w.n1:admin("config", { experimental = true, session_window = 7 }) -- This revokes nothing.
     w:advance(150)
     w.n2:run_admin "snapshot"
     w.n2:restart()

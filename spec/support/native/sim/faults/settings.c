@@ -108,6 +108,7 @@ void settings_on_event(struct sim *sim)
 void settings_write_request(const struct sim_new_settings *change, struct buffer *out)
 {
     struct mp_map map = mp_map_begin(out);
+    mp_put_boolean(&map, "experimental", true);
     for (unsigned i = 0; i < change->count; i++)
         mp_put_u64(&map, change->rows[i]->name, change->values[i]);
 }
