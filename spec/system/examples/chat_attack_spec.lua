@@ -189,7 +189,7 @@ describe("the chat example under attack", function()
       end
       figures = use_chat(ann)
       figures.live_queries = metric(c, "live_queries")
-      figures.live_runs = metric(c, "live_runs_total")
+      figures.live_runs = metric(c, "live_query_runs_total")
       figures.raft_bytes = metric(c, "disk_written_bytes_total")
       figures.resident_bytes = metric(c, "process_resident_memory_bytes")
       figures.log_lines = select(2, c:log("n1"):gsub("\n", ""))

@@ -110,7 +110,7 @@ describe("a node's RPC port", function()
     alone({}, function(c, node)
       local function blobs()
         return tonumber(
-          assert(c:http("n1", "GET", "/metrics")).body:match "\nmoonclave_blobs%S* (%d+)"
+          assert(c:http("n1", "GET", "/metrics")).body:match "\nmoonclave_debug_blobs%S* (%d+)"
         )
       end
       local before, sockets = blobs(), {}

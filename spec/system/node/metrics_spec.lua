@@ -74,7 +74,7 @@ end
 
 local function check_names(order)
   for _, family in ipairs(order) do
-    assert.matches("^moonclave_", family.name)
+    assert(family.name:find "^moonclave_" or family.name:find "^process_", family.name)
     assert.equal(family.type == "counter", family.name:match "_total$" ~= nil, family.name)
     assert.is_nil(
       family.name:match "_ms$" or family.name:match "_us$" or family.name:match "milli",
@@ -87,11 +87,11 @@ local function check_names(order)
   end
 end
 
--- Checks the buckets of each route, in the order in which they appear.
+-- Checks the buckets of each kind of request, in the order in which they appear.
 local function check_histogram(family)
   local groups = {}
   for _, sample in ipairs(family.samples) do
-    local key = sample.labels.route or ""
+    local key = sample.labels.kind or ""
     local group = groups[key] or { buckets = {} }
     groups[key] = group
     if sample.name:match "_bucket$" then
@@ -219,12 +219,12 @@ describe("the metrics", function()
         )
         assert.equal(0, value(families, "moonclave_role", { role = "candidate" }))
         assert.equal(3, value(families, "moonclave_voters"))
-        assert.is_true(value(families, "moonclave_process_open_fds") > 5)
-        assert.is_true(value(families, "moonclave_process_resident_memory_bytes") > 1048576)
+        assert.is_true(value(families, "process_open_fds") > 5)
+        assert.is_true(value(families, "process_resident_memory_bytes") > 1048576)
         assert.equal(1, value(families, "moonclave_events_total", { type = "started" }))
         assert.is_true(
           value(families, "moonclave_disk_persist_duration_seconds", { le = "+Inf" })
-            >= value(families, "moonclave_disk_commits_total") // 2
+            >= value(families, "moonclave_debug_disk_commits_total") // 2
         )
       end
       local after = metrics(c, leader)
@@ -234,22 +234,22 @@ describe("the metrics", function()
       assert.equal(40, grew "moonclave_proposals_total")
       assert.equal(
         20,
-        grew("moonclave_http_request_duration_seconds", { route = "command", le = "+Inf" })
+        grew("moonclave_http_request_duration_seconds", { kind = "command", le = "+Inf" })
       )
       assert.equal(
         20,
-        grew("moonclave_http_request_duration_seconds", { route = "query", le = "+Inf" })
+        grew("moonclave_http_request_duration_seconds", { kind = "query", le = "+Inf" })
       )
       -- This includes the request that got 404.
       assert.equal(
         21,
-        grew("moonclave_http_request_duration_seconds", { route = "app", le = "+Inf" })
+        grew("moonclave_http_request_duration_seconds", { kind = "app", le = "+Inf" })
       )
-      assert.equal(40, grew("moonclave_proposal_duration_seconds", { le = "+Inf" }))
+      assert.equal(40, grew("moonclave_command_duration_seconds", { le = "+Inf" }))
       assert.is_true(grew("moonclave_commit_duration_seconds", { le = "+Inf" }) >= 1)
       assert.equal(40, grew("moonclave_apply_duration_seconds", { le = "+Inf" }))
       assert.is_true(grew("moonclave_read_round_duration_seconds", { le = "+Inf" }) >= 20)
-      assert.equal(1, grew("moonclave_http_responses_total", { code = "4xx" }))
+      assert.equal(1, grew("moonclave_http_responses_total", { class = "4xx" }))
       local peers = {}
       for _, sample in ipairs(after.moonclave_peer_lag_entries.samples) do
         peers[#peers + 1] = sample.labels.peer
@@ -392,7 +392,7 @@ return { routes = {
       assert.same({ 1, 1, 0 }, counts(families, "route", "GET /raise"))
       assert.same({ 1, 0, 1 }, counts(families, "route", "GET /forward"))
       assert.is_true(
-        value(families, "moonclave_app_seconds_total", { name = "GET /forward" }) > 0
+        value(families, "moonclave_app_call_seconds_total", { name = "GET /forward" }) > 0
       )
     end
   )
@@ -422,11 +422,12 @@ return { routes = {
       end)
       assert.same({ 1, 0, 0 }, counts(families, "command", "crawl"))
       -- loading the app also counts
-      assert.is_true(value(families, "moonclave_long_calls_total") > 1)
-      local longest = value(families, "moonclave_app_longest_seconds", { name = "crawl" })
+      assert.is_true(value(families, "moonclave_debug_long_calls_total") > 1)
+      local longest = value(families, "moonclave_app_call_longest_seconds", { name = "crawl" })
       assert.is_true(
         longest > 0.001
-          and longest < value(families, "moonclave_app_seconds_total", { name = "crawl" })
+          and longest
+            < value(families, "moonclave_app_call_seconds_total", { name = "crawl" })
       )
       cluster.eventually("health names the command", function()
         -- On a busy machine, another entry may have been slower.

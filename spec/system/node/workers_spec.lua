@@ -158,7 +158,7 @@ describe("a worker", function()
         cluster.all {
           function() assert.equal("1", c:http("n1", "POST", "/add/a", ("x"):rep(5 << 20)).body) end,
           function()
-            await_metric(c, "api_requests 2")
+            await_metric(c, "api_waiting_requests 2")
             assert.equal(429, c:http("n1", "POST", "/add/a").status, "the queue is bounded")
             assert.equal("1", add(c, "b").body, "the node commits meanwhile")
             uv.kill(first, "sigkill")

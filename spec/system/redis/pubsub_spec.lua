@@ -99,7 +99,8 @@ describe("subscribers of the Redis port", function()
       local asker <close> = connect(c, "n1")
       local function turns()
         return tonumber(
-          c:http("n1", "GET", "/metrics").body:match "\nmoonclave_turns_total (%d+)"
+          c:http("n1", "GET", "/metrics").body
+            :match "\nmoonclave_debug_event_loop_iterations_total (%d+)"
         )
       end
       local function in_turns(wanted, ...)

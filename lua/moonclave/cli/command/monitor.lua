@@ -3,6 +3,7 @@
 local flags = require "moonclave.cli.shell.flags"
 local json = require "moonclave.cli.printer".json
 local metric_groups = require "moonclave.node.monitor.metrics"
+local prometheus = require "moonclave.node.monitor.prometheus"
 
 -- Returns the cells of each row of the table under a heading.
 local function rows_of(heading)
@@ -21,7 +22,7 @@ end
 local function scoped(expression, matcher)
   return (
     expression:gsub("([%w_]+)({?)", function(name, brace)
-      if name == "up" or name:find "^moonclave_" then
+      if name == "up" or name:find "^moonclave_" or name:find "^process_" then
         return name .. "{" .. matcher .. (brace == "" and "}" or ",")
       end
     end)
@@ -74,8 +75,8 @@ local FIGURES = { -- title, expression, unit, legend
   },
   { "State", 'max(moonclave_limit_used{limit="state"})', "bytes" },
 }
-local OVERVIEW = [[proposals_total proposal_duration_seconds disk_persist_duration_seconds
-  peer_lag_entries http_responses_total process_resident_memory_bytes app_seconds_total
+local OVERVIEW = [[proposals_total command_duration_seconds disk_persist_duration_seconds
+  peer_lag_entries http_responses_total process_resident_memory_bytes app_call_seconds_total
   app_errors_total app_table_bytes]]
 local UNITS = { -- the first pattern that matches counts
   { "_bytes_total$", "Bps" },
@@ -103,7 +104,7 @@ end
 -- A metric's name tells its type and its unit.
 local function graph(name, labels)
   local metric, legend, targets =
-    "moonclave_" .. name, "{{instance}}" .. labels:gsub(",?(%l+)", " {{%1}}"), {}
+    prometheus.full_name(name), "{{instance}}" .. labels:gsub(",?(%l+)", " {{%1}}"), {}
   if name:find "_duration_seconds$" then
     for i, percent in ipairs { 50, 99 } do
       local quantile = ("histogram_quantile(0.%d, rate(%s_bucket[$__rate_interval]))"):format(

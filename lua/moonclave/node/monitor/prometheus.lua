@@ -3,6 +3,12 @@ local groups = require "moonclave.node.monitor.metrics"
 
 local M = {}
 
+---Returns the name under which a metric of metrics.lua is served. The metrics of the process have
+---the standard names of Prometheus, which have no prefix.
+---@param name string
+---@return string
+function M.full_name(name) return name:find "^process_" and name or "moonclave_" .. name end
+
 -- The type of a metric follows from its name.
 local function type_of(name)
   return name:find "_total$" and "counter"
@@ -68,7 +74,7 @@ local function add_histogram(lines, name, labels, histogram)
 end
 
 local function add_metric(lines, metric, status)
-  local name, source, help = "moonclave_" .. metric[1], metric[2], metric[3]
+  local name, source, help = M.full_name(metric[1]), metric[2], metric[3]
   local kind = type_of(name)
   lines[#lines + 1] = ("# HELP %s %s\n# TYPE %s %s"):format(name, help, name, kind)
   for _, series in ipairs(series_of(metric, status)) do

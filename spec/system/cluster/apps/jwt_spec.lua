@@ -230,7 +230,8 @@ describe("in api.lua", function()
         local gate, answers = folder .. "/gate", { ["false"] = 0, overloaded = 0 }
         shell.must("mkfifo '%s'", gate)
         local function waiting()
-          return c:http("n1", "GET", "/metrics").body:match "\nmoonclave_api_requests (%d+)"
+          return c:http("n1", "GET", "/metrics").body
+            :match "\nmoonclave_api_waiting_requests (%d+)"
         end
         local clients = { function() run 'read "gate"' end }
         for i = 2, 71 do

@@ -54,7 +54,7 @@ describe("a live query", function()
       put(c, "n1", "1")
       stream:sees 'data: {"revision":%d+,"value":"1"}\n\n'
       poll:sees '{"changed":true,"index":%d+,"result":{"revision":%d+,"value":"1"},"tag":'
-      assert.equal(2, metric(c, "live_runs_total"))
+      assert.equal(2, metric(c, "live_query_runs_total"))
       for path, status in pairs {
         ["/v1/query/no?live"] = 404,
         [A .. "&live&x=1"] = 400,

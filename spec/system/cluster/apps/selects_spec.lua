@@ -202,10 +202,10 @@ describe("a named SELECT", function()
       ann:sees '{"n":3}%]\n'
       bob:sees "data: %[%]\n"
       events:sees '"count":60}'
-      local runs = metric "live_runs_total"
+      local runs = metric "live_query_runs_total"
       emit { count = 1 }
       events:sees '"count":61}'
-      assert.equal(runs + 1, metric "live_runs_total")
+      assert.equal(runs + 1, metric "live_query_runs_total")
       events.socket:close()
       note { owner = "bob", n = 9 }
       bob:sees 'data: %[{"n":9}%]\n'
@@ -231,8 +231,8 @@ describe("a named SELECT", function()
     )
     assert.equal(200, get "slowly?timeout=30".status)
     -- No processor makes 300,000 rows faster.
-    assert.is_true(figure("seconds_total", "slowly") > 0.005)
-    assert.is_true(figure("longest_seconds", "slowly") > 0.005)
+    assert.is_true(figure("call_seconds_total", "slowly") > 0.005)
+    assert.is_true(figure("call_longest_seconds", "slowly") > 0.005)
   end)
 
   cluster.it(
@@ -269,9 +269,12 @@ describe("a named SELECT", function()
     function()
       for _ = 1, 3 do
         emit { count = 1 }
-        local runs = metric "live_runs_total"
+        local runs = metric "live_query_runs_total"
         local _ <close> = open "/v1/query/slowly?wait=1s&timeout=30"
-        cluster.eventually("it runs", function() return metric "live_runs_total" > runs end)
+        cluster.eventually(
+          "it runs",
+          function() return metric "live_query_runs_total" > runs end
+        )
         local count = tonumber(emit { count = 1 })
         assert.equal(count, json.decode(get "slowly?wait=1s&timeout=30".body).result[1].count)
       end

@@ -58,7 +58,7 @@ end
 function node:closes_some()
   cluster.eventually(
     "stalled clients are closed",
-    function() return self:metric "clients_closed_total" > 0 end
+    function() return self:metric "client_evictions_total" > 0 end
   )
 end
 
@@ -158,7 +158,7 @@ describe("readers that stall", function()
     self:grew_less(24 * MIB)
     local text = crowd[1]:read_until 'v5."\n\n'
     assert.is_truthy(text:find('data: "' .. ("v"):rep(MIB) .. '0."\n\nid: ', 1, true))
-    assert.equal(0, self:metric "clients_closed_total")
+    assert.equal(0, self:metric "client_evictions_total")
   end, { budget = "64MiB" })
 
   scenario("share one copy of identical responses on every port #extra", function(self, crowd)

@@ -47,7 +47,9 @@ local function set(key, json)
   must(admin, "POST", "/v1/command/set", ('{"key":"%s","value":%s}'):format(key, json))
 end
 local function runs()
-  return tonumber(must(admin, "GET", "/metrics"):match "\nmoonclave_live_runs_total (%d+)")
+  return tonumber(
+    must(admin, "GET", "/metrics"):match "\nmoonclave_live_query_runs_total (%d+)"
+  )
 end
 
 local function in_ms(ms)

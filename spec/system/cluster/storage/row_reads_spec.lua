@@ -158,7 +158,7 @@ describe("reads of rows", function()
   cluster.it("make a live query run again only when its row changes", function()
     local function runs()
       return tonumber(
-        c:http(leader, "GET", "/metrics").body:match "\nmoonclave_live_runs_total (%d+)"
+        c:http(leader, "GET", "/metrics").body:match "\nmoonclave_live_query_runs_total (%d+)"
       )
     end
     local stream <close> = streams.open(c, leader, "/v1/query/get?id=20&live")
