@@ -9,14 +9,10 @@ local terminal = require "moonclave.cli.shell.terminal"
 local tty = require "moonclave.tty"
 
 local RESPONSE_S = 5.0
-local UNIT_S = { s = 1, m = 60, h = 3600, d = 86400 }
 
 local function seconds_of(flag, text)
-  local count, unit = text:match "^(%d%d?%d?%d?%d?%d?)([smhd])$"
-  if not count then
-    flags.usage("--%s %s: give a number and a unit, as in 30s, 15m, 6h or 7d", flag, text)
-  end
-  return tonumber(count) * UNIT_S[unit]
+  return flags.seconds(text)
+    or flags.usage("--%s %s: give a number and a unit, as in 30s, 15min, 6h or 7d", flag, text)
 end
 
 local function check_follow(options)

@@ -6,7 +6,7 @@
 --   { "timeout", "how long to wait (60)", value = "SECONDS" }
 --
 -- A flag may also have these fields:
---   min, max   the value is a whole number within these limits
+--   min, max   the value is a whole number within these limits; SECONDS may also have a unit
 --   one_of     the value is a word of this list
 --   default    the value if the flag is not given
 --   short      a letter: with "e", -e is the same flag
@@ -19,6 +19,7 @@ local program = require "moonclave.program"
 local M = {}
 
 local NAME_MAX = 64
+local UNIT_S = { s = 1, min = 60, h = 3600, d = 86400 }
 
 -- Every command that talks to nodes has these two flags (client/credentials.lua).
 M.SECRET = { "secret-file", "the cluster's secret (MOONCLAVE_SECRET_FILE)", value = "FILE" }
@@ -39,6 +40,13 @@ function M.check_address(text)
 end
 
 local usage = M.usage
+
+-- Returns the seconds of a duration such as "15min", or nil if the text is not one. The units are
+-- those of the settings.
+function M.seconds(text)
+  local count, unit = text:match "^(%d%d?%d?%d?%d?%d?)(%l+)$"
+  return UNIT_S[unit] and tonumber(count) * UNIT_S[unit]
+end
 
 local function dashed(name) return (name:gsub("_", "-")) end
 
@@ -87,6 +95,14 @@ local function value_of(row, text)
   end
   if not row.min then return text end
   local number = text:find "^%d+$" and math.tointeger(tonumber(text))
+  if not number and row.value == "SECONDS" then
+    number = M.seconds(text)
+      or usage(
+        "--%s %s: not a whole number of seconds, nor a duration such as 30s or 5min",
+        row[1],
+        text
+      )
+  end
   if not number then usage("--%s %s: not a whole number", row[1], text) end
   if number < row.min or number > row.max then
     usage("--%s %s: must be %d to %d", row[1], text, row.min, row.max)
