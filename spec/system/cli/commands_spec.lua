@@ -159,6 +159,17 @@ describe("the command line", function()
     {
       {
         "start",
+        "--id=n1",
+        "--addr=127.0.0.1:1",
+        "--join=a:1",
+        "--label=zone",
+        "--label=rack=7",
+      },
+      "start: --label zone,rack=7: labels are NAME=TEXT",
+    },
+    {
+      {
+        "start",
         "--id",
         "n1",
         "--addr",

@@ -1,5 +1,7 @@
 -- Parses a command line by the command's table of flags: --name VALUE or --name=VALUE. Names may
--- have `_` for `-`. `--` ends the flags. Everything else is an argument.
+-- have `_` for `-`. `--` ends the flags. Everything else is an argument. If a flag is repeated,
+-- the last value counts, except that lists are joined: those whose `value` has a comma, as "A,B,C".
+-- A later --addr does replace an earlier one, which may belong to another cluster.
 --
 -- A flag is either a boolean, or takes a string as its value:
 --   { "force", "what it does" }
@@ -133,6 +135,8 @@ function M.set(name, command, options, flag, text)
   if row.list then
     options[key] = options[key] or {}
     table.insert(options[key], value)
+  elseif options[key] and row.value and row.value:find "," and key ~= "addr" then
+    options[key] = options[key] .. "," .. value
   else
     options[key] = value
   end
