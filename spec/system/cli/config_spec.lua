@@ -21,7 +21,13 @@ end
 
 local function json(text) return (base.unpack(assert(http.json_to_value(text)))) end
 
-local function value(c, node, name) return json(done(c, node, "get", name, "--json")).value end
+local function get(c, node, name)
+  local settings = json(done(c, node, "get", name, "--json")).settings
+  assert.same({ [name] = settings[name] }, settings)
+  return settings[name]
+end
+
+local function value(c, node, name) return get(c, node, name).value end
 
 local function everywhere(c, name, wanted)
   for _, node in ipairs(c.names) do
@@ -100,6 +106,8 @@ describe("moonclave config", function()
       local changed = done(c, "n2", "list", "--changed")
       assert.is_truthy(changed:find "\nclient_memory_max +1GiB +%d+MiB")
       assert.is_nil(changed:find("clients_max", 1, true))
+      changed = json(done(c, "n2", "list", "--changed", "--json")).settings
+      assert.same({ 1 << 30 }, { changed.client_memory_max.value, changed.clients_max })
       local all = json(done(c, "n1", "list", "--json"))
       assert.are.equal("n1", all.id)
       assert.are.same(
@@ -211,7 +219,7 @@ describe("moonclave config", function()
         value(c, "n2", "follower_reads"),
         value(c, "n2", "request_timeout_ms"),
       })
-      assert.are.equal("changed", json(done(c, "n2", "get", "session_window", "--json")).source)
+      assert.are.equal("changed", get(c, "n2", "session_window").source)
     end
   )
 
@@ -250,7 +258,7 @@ describe("settings in flags and config files", function()
       cluster.write_file(c.folder .. "/node.lua", "return { client_memory_max = '1GiB' }")
       c.flags = { "--config=" .. c.folder .. "/node.lua", "--client-memory-max=default" }
       c:start()
-      local setting = json(done(c, "n1", "get", "client_memory_max", "--json"))
+      local setting = get(c, "n1", "client_memory_max")
       assert.are.same({ "default", setting.default }, { setting.source, setting.value })
     end
   )
@@ -272,10 +280,7 @@ describe("settings in flags and config files", function()
       value(c, "n1", "http_body_bytes_max"),
       value(c, "n1", "follower_reads"),
     })
-    assert.are.equal(
-      "default",
-      json(done(c, "n1", "get", "snapshot_log_bytes", "--json")).source
-    )
+    assert.are.equal("default", get(c, "n1", "snapshot_log_bytes").source)
     local text = expect.exit(
       2,
       cluster.execute(cluster.program, { "start", "--id=n1", "--client-memory-max=64MB" })

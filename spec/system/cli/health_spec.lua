@@ -90,6 +90,8 @@ describe("moonclave health", function()
       c:kill(leader)
       text = expect.exit(3, health(c, one, two))
       assert.matches("^unavailable: no node responds: ", text)
+      text = expect.exit(3, cluster.moonclave("health", "--json", "--addr", c:address(leader)))
+      assert.matches('"problems":[],"state":"unavailable"', text, 1, true)
 
       c:start()
       cluster.eventually("healthy again", function()

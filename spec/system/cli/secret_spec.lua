@@ -35,6 +35,10 @@ describe("secrets on the command line", function()
       "^mct1%.admin%.",
       select(2, run "token --name x --role admin --days 1 --secret-file cluster.secret")
     )
+    assert.matches(
+      '^{"expires_ms":(%d+)000,"token":"mct1%.read%.x%.%1%.%x+"}\n$',
+      select(2, run "token --name x --json --secret-file cluster.secret")
+    )
     for flags, why in pairs {
       ["--secret-file cluster.secret"] = "--name is missing",
       ["--name x"] = "--secret-file is missing",

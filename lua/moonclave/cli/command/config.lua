@@ -1,3 +1,4 @@
+local channel = require "moonclave.channel"
 local flags = require "moonclave.cli.shell.flags"
 local printer = require "moonclave.cli.printer"
 local program = require "moonclave.program"
@@ -49,14 +50,12 @@ local function aligned(rows)
   return table.concat(lines, "\n")
 end
 
-local function scope_text(response, scope, changed)
+local function scope_text(response, scope)
   local rows, ignored = { COLUMNS }, {}
   for _, name in ipairs(printer.sorted_keys(response.settings)) do
     local setting = response.settings[name]
     if setting.scope == scope then
-      if not changed or setting.value ~= setting.default then
-        rows[#rows + 1] = row_of(name, setting)
-      end
+      rows[#rows + 1] = row_of(name, setting)
       if setting.started_with then
         ignored[#ignored + 1] = string.format(
           "\n%s was started with %s = %s, which has no effect: the cluster's applies",
@@ -78,9 +77,13 @@ end
 
 local function list(options, cluster)
   local response = cluster:rpc "config"
-  local text = scope_text(response, "cluster", options.changed)
-    .. "\n"
-    .. scope_text(response, "node", options.changed)
+  local listed = channel.object {}
+  for name, setting in pairs(response.settings) do
+    local is_changed = setting.value ~= setting.default or setting.started_with
+    if is_changed or not options.changed then listed[name] = setting end
+  end
+  response.settings = listed
+  local text = scope_text(response, "cluster") .. "\n" .. scope_text(response, "node")
   return response, text:find "%*" and text .. "\n\n* " .. EXPERIMENTAL or text
 end
 
@@ -116,7 +119,7 @@ local function setting_text(response, name, setting)
 end
 
 local function get(options, cluster)
-  local response, texts = cluster:rpc "config", {}
+  local response, named, texts = cluster:rpc "config", {}, {}
   for i = 2, #options do
     local name = options[i]:gsub("-", "_")
     local setting = response.settings[name]
@@ -125,10 +128,10 @@ local function get(options, cluster)
       if meant then flags.usage("there is no setting %s: did you mean %s?", name, meant) end
       flags.usage("there is no setting %s: `%s config list` shows them all", name, arg[0])
     end
-    texts[i - 1] = options.json and printer.json(setting)
-      or setting_text(response, name, setting)
+    named[name], texts[i - 1] = setting, setting_text(response, name, setting)
   end
-  return nil, table.concat(texts, "\n")
+  response.settings = named
+  return response, table.concat(texts, "\n")
 end
 
 -- ---- changes ----

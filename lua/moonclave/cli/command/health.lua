@@ -140,7 +140,8 @@ The exit code describes the result. During a rolling restart, it is safe to stop
   flags = { { "json", "one JSON object, with every problem" } },
   unreachable = function(err)
     local text = "unavailable: no node responds: " .. err.failures
-    return { state = "unavailable", text = text }, text, STATUS.unavailable
+    local report = { state = "unavailable", text = text, problems = channel.array {} }
+    return report, text, STATUS.unavailable
   end,
   run = function(_, cluster)
     local first = cluster:rpc "health"

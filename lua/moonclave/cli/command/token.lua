@@ -48,14 +48,11 @@ does not confirm this within 5 seconds, the exit code is 1.
     if not path then
       flags.usage "--secret-file is missing: a token is made from the cluster's secret"
     end
-    local token, code, text = require "moonclave.secret".token(
-      path,
-      options.role,
-      options.name,
-      os.time() + options.days * 86400
-    )
+    local expires_s = os.time() + options.days * 86400
+    local token, code, text =
+      require "moonclave.secret".token(path, options.role, options.name, expires_s)
     if not token then error({ code = code, message = text }, 0) end
-    return token, token
+    return { token = token, expires_ms = expires_s * 1000 }, token
   end,
   run = function(options, cluster)
     return cluster:revoke(options.revoke), "all nodes reject tokens of " .. options.revoke
