@@ -536,7 +536,7 @@ describe("an archive of one node #extra", function()
       local oldest
       for round = 1, 3 do -- Each archiver begins a file of the log, and takes a snapshot.
         add(1)
-        follow(via, "--every=0s", round < 3 and "--keep=1d" or "--keep=0s")
+        follow(via, "--snapshot-every=0s", round < 3 and "--keep=1d" or "--keep=0s")
         cluster.eventually(
           "a snapshot",
           function() return said():find "snapshot at", said() end
@@ -573,7 +573,7 @@ describe("an archive of one node #extra", function()
   cluster.it("frees space in a full remote store when its retention is shortened", function()
     local via = "--via=sh " .. shell.quote(path "command")
     add(1)
-    follow(via, "--every=0s")
+    follow(via, "--snapshot-every=0s")
     cluster.eventually(
       "a second snapshot",
       function() return said():find "snapshot at", said() end
@@ -804,7 +804,7 @@ describe("an archive on a remote that shows interrupted uploads #extra", functio
 
   cluster.it("never has a part of a snapshot under a snapshot's name", function()
     local via = "--via=sh " .. shell.quote(path "command")
-    tear("partial", via, "--every=0s")
+    tear("partial", via, "--snapshot-every=0s")
     must("restore", "--verify", place, via)
     follow(via)
     cluster.eventually(
@@ -845,7 +845,7 @@ describe("an archive of a cluster whose time was ahead #extra", function()
       shim.set(c, "n1", { clock_ms = 86400000 })
       c:start "n1"
       add(1)
-      follow "--every=0s"
+      follow "--snapshot-every=0s"
       cluster.eventually("a snapshot", function() return said():find "snapshot at", said() end)
       end_archiver "sigterm"
       shim.set(c, "n1", {})
@@ -873,7 +873,7 @@ describe("an archive of a cluster whose time was ahead #extra", function()
     "deletes a snapshot with a future time once a later snapshot has expired",
     function()
       local ahead = place .. "/" .. names "backup"[2]
-      follow("--every=0s", "--keep=0s")
+      follow("--snapshot-every=0s", "--keep=0s")
       cluster.eventually("the snapshot is deleted", function()
         add(1)
         return not uv.fs_stat(ahead), said()
@@ -909,6 +909,7 @@ describe("the command line of an archive", function()
 
   it("explains what is wrong with invalid arguments", function()
     for pattern, words in pairs {
+      ["every goes with"] = { "backup", "x", "--snapshot-every=15min" },
       ["give a number and a unit"] = { "backup", "--follow=x", "--keep=7" },
       ["goes with %-%-follow"] = { "backup", "x", "--via=rclone" },
       ["say which moment"] = { "restore", "." },

@@ -80,7 +80,13 @@ describe("moonclave deploy", function()
     for _, row in ipairs {
       { 2, "which app? `moonclave deploy APP`, a folder with an fsm.lua or a .lua file" },
       { 1, "there is no app at " .. nothing, nothing },
-      { 2, "--dry-run and --no-dry-run: give one of them", c.app, "--dry-run", "--no-dry-run" },
+      {
+        2,
+        "--dry-run and --skip-dry-run: give one of them",
+        c.app,
+        "--dry-run",
+        "--skip-dry-run",
+      },
       { 2, "--json cannot ask for confirmation: add --yes or --dry-run", c.app, "--json" },
       { 2, "there is no flag --dryrun: did you mean --dry-run?", c.app, "--dryrun" },
       { 1, "no node responds", c.app, "--addr", "127.0.0.1:1" },
@@ -175,7 +181,7 @@ describe("moonclave deploy", function()
       )
       return (select(2, deploy(next_version, ...)))
     end
-    for _, flag in ipairs { "--dry-run", "--no-dry-run" } do -- Without --yes, nothing is sent.
+    for _, flag in ipairs { "--dry-run", "--skip-dry-run" } do -- Without --yes, nothing is sent.
       local text = printed('{ put = "public" }', flag)
       assert.matches("\naccess    public    put\n", text)
       assert.matches("\nopens     write %-> public: put\n +nobody %-> write: fresh\n%S", text)
@@ -395,7 +401,7 @@ fsm.rollback = { [3] = %s }]]):format(undo)
     local function one() return tonumber((select(2, eval "state.flat.one"))) end
     local older = app(2, "fsm.rollback = { [2] = function(state) return state end }")
     expect.exit(0, deploy(cents "nil", "-y"))
-    for _, flag in ipairs { "--force", "--no-dry-run", "--drop-data" } do
+    for _, flag in ipairs { "--force", "--skip-dry-run", "--drop-data" } do
       local _, complaint = expect.exit(1, deploy(older, "-y", flag))
       assert.matches("the running app has no fsm.rollback[3]", complaint, 1, true)
     end
@@ -411,20 +417,20 @@ fsm.rollback = { [3] = %s }]]):format(undo)
     assert.equal(1, one())
   end)
 
-  it("skips the trial with --no-dry-run, and leaves the checks to the cluster", function()
+  it("skips the trial with --skip-dry-run, and leaves the checks to the cluster", function()
     local back = app(1)
     local broken = app(3, "nonsense(")
-    local code, _, complaint = deploy(broken, "--no-dry-run", "-y")
+    local code, _, complaint = deploy(broken, "--skip-dry-run", "-y")
     assert.equal(1, code)
     assert.matches("the app does not load, nothing was sent: fsm%.lua:6: ", complaint)
     local raises = app(3, "function fsm.migrate() error 'not here' end")
-    code, _, complaint = deploy(raises, "--no-dry-run", "-y") -- found by the cluster itself
+    code, _, complaint = deploy(raises, "--skip-dry-run", "-y") -- found by the cluster itself
     assert.equal(1, code)
     assert.matches(
       "the app is rejected, nothing has changed: migrate from version 2: fsm%.lua:5: not here",
       complaint
     )
-    local done, printed = deploy(back, "--no-dry-run", "--yes", "--json")
+    local done, printed = deploy(back, "--skip-dry-run", "--yes", "--json")
     assert.equal(0, done)
     assert.matches('"deployed":true.*"index":%d+.*"version":{"from":2,"to":1}', printed)
   end)
@@ -438,7 +444,7 @@ fsm.commands.later = %s]]
     expect.exit(0, deploy(app(1, LATER:format("remind", "1", "fsm.commands.later")), "-y"))
     expect.exit(0, eval "command.later{}")
     local renamed = version("notify", "1")
-    for _, flag in ipairs { "--force", "--no-dry-run" } do
+    for _, flag in ipairs { "--force", "--skip-dry-run" } do
       local _, complaint = expect.exit(1, deploy(renamed, "-y", flag))
       assert.matches("50 of the pending timers would fail.*no command 'remind'", complaint)
     end

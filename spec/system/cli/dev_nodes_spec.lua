@@ -71,7 +71,7 @@ describe("moonclave dev", function()
         }, {
           columns = 200,
           rows = 100,
-          environment = { TMPDIR = folder, MOONCLAVE_HISTORY = "" },
+          environment = { TMPDIR = folder, MOONCLAVE_REPL_HISTORY = "" },
         })
         local function ask(text, pattern)
           screen:type(text .. "\n")

@@ -69,7 +69,7 @@ end
 
 describe("moonclave monitor", function()
   local rules = shell.must("'%s' monitor alerts --job shop", shell.program)
-  local board = shell.must("'%s' monitor board", shell.program)
+  local board = shell.must("'%s' monitor grafana", shell.program)
 
   local function promtool(verb, input)
     local folder <close> = shell.folder()

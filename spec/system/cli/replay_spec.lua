@@ -83,7 +83,7 @@ describe("moonclave inspect replay", function()
     for _, name in ipairs { "mix", "deep", "reject" } do
       send(name)
     end
-    ask("deploy", app(2, 1000), "--yes", "--no-dry-run")
+    ask("deploy", app(2, 1000), "--yes", "--skip-dry-run")
     send("add", '{"id":7,"by":90}')
     ask("restore", folder .. backup, "--yes")
     send "mix"

@@ -114,7 +114,7 @@ function Archiver:snapshot_is_due()
   local newest = self.snapshot
   return newest.index < self.due
     or newest.index < self.last
-      and (channel.clock() - newest.at >= self.options.every or self.log_bytes >= math.max(
+      and (channel.clock() - newest.at >= self.options.snapshot_every or self.log_bytes >= math.max(
         REPLAY_BYTES,
         newest.size
       ))
@@ -439,8 +439,8 @@ local function connect(options)
 end
 
 -- Archives until a signal arrives, and then runs one more round. `options` has `follow` (the
--- archive's location), `addr`, `via`, `timeout`, and `keep` and `every` in seconds. Returns the
--- index of the last archived entry.
+-- archive's location), `addr`, `via`, `timeout`, and `keep` and `snapshot_every` in seconds.
+-- Returns the index of the last archived entry.
 return function(options)
   process.take_signal()
   program.protect_output()

@@ -24,8 +24,9 @@ local function check_follow(options)
   if options.consistency == "stale" then
     flags.usage "--consistency stale cannot be used with --follow"
   end
-  options.keep, options.every =
-    seconds_of("keep", options.keep or "7d"), seconds_of("every", options.every or "6h")
+  options.keep, options.snapshot_every =
+    seconds_of("keep", options.keep or "7d"),
+    seconds_of("snapshot-every", options.snapshot_every or "6h")
 end
 
 -- Tells all members that the cluster no longer has an archiver.
@@ -84,7 +85,11 @@ The exit code is 70 if the file is damaged.
     },
     { "follow", "keep writing to this archive", value = "DIR" },
     { "keep", "with --follow: how far back every moment is kept (7d)", value = "DURATION" },
-    { "every", "with --follow: the longest time between snapshots (6h)", value = "DURATION" },
+    {
+      "snapshot-every",
+      "with --follow: the longest time between snapshots (6h)",
+      value = "DURATION",
+    },
     files.VIA,
     { "history", "add an older state and the log since, for `moonclave inspect replay FILE`" },
     { "json", "print what is in it as JSON" },
@@ -108,8 +113,8 @@ The exit code is 70 if the file is damaged.
   check = function(options)
     local path = options[1]
     if options.follow then return check_follow(options) end
-    for _, flag in ipairs { "keep", "every", "via" } do
-      if options[flag] then flags.usage("--%s goes with --follow", flag) end
+    for _, flag in ipairs { "keep", "snapshot-every", "via" } do
+      if options[flag:gsub("-", "_")] then flags.usage("--%s goes with --follow", flag) end
     end
     if options.unfollow then
       if path or options.verify then flags.usage "--unfollow takes no FILE" end

@@ -311,7 +311,7 @@ is never applied twice.
     },
     { "json", "print everything as one JSON object; needs --yes or --dry-run" },
     {
-      "no-dry-run",
+      "skip-dry-run",
       "do not fetch the state and try the app on it: for a state that is too large",
     },
     { "yes", "do not ask for confirmation" },
@@ -320,8 +320,8 @@ is never applied twice.
     if not options[1] then
       flags.usage "which app? `moonclave deploy APP`, a folder with an fsm.lua or a .lua file"
     end
-    if options.dry_run and options.no_dry_run then
-      flags.usage "--dry-run and --no-dry-run: give one of them"
+    if options.dry_run and options.skip_dry_run then
+      flags.usage "--dry-run and --skip-dry-run: give one of them"
     end
     if options.json and not options.yes and not options.dry_run then
       flags.usage "--json cannot ask for confirmation: add --yes or --dry-run"
@@ -335,10 +335,10 @@ is never applied twice.
   end,
   run = function(options, cluster)
     local found = begin_report(options, cluster)
-    if not found.report.same and options.no_dry_run then
+    if not found.report.same and options.skip_dry_run then
       check_without_state(options, cluster, found)
     end
-    if not found.report.same and not options.no_dry_run then
+    if not found.report.same and not options.skip_dry_run then
       dry_run(options, cluster, found)
     end
     if found.report.same then

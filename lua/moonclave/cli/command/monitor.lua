@@ -199,17 +199,17 @@ local function board(job)
 end
 
 return {
-  summary = "print alert rules for Prometheus, or a board for Grafana",
-  usage = "alerts | board [--job NAME]",
+  summary = "print alert rules for Prometheus, or a dashboard for Grafana",
+  usage = "alerts | grafana [--job NAME]",
   help = [[
-`alerts` prints a rule file for Prometheus. `board` prints a dashboard to import into Grafana: an
+`alerts` prints a rule file for Prometheus. `grafana` prints a dashboard to import into Grafana: an
 overview, and a graph of every metric. Both expect one Prometheus job for each cluster. Neither
 needs a running node.
 
   moonclave monitor alerts > moonclave.rules.yml
-  moonclave monitor board > moonclave.json
+  moonclave monitor grafana > moonclave.json
 ]],
-  arguments = { "alerts|board" },
+  arguments = { "alerts|grafana" },
   flags = {
     {
       "job",
@@ -219,9 +219,9 @@ needs a running node.
     },
   },
   run = function(options)
-    local make = ({ alerts = alerts, board = board })[options[1]]
+    local make = ({ alerts = alerts, grafana = board })[options[1]]
     if not make then
-      flags.usage("say what to print: `%s monitor alerts`, or `board`", arg[0])
+      flags.usage("say what to print: `%s monitor alerts`, or `grafana`", arg[0])
     end
     if not options.job:find "^[%w_./-]+$" then
       flags.usage "--job: use only letters, digits and _ . / -"

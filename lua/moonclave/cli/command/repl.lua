@@ -22,8 +22,8 @@ success, 1 if an expression failed or no node responds, and 2 for an invalid com
   moonclave repl --json -e 'members()' | jq '.[].id'
   moonclave repl data/n1 -e 'count(state.items)'
 
-The history is kept in ~/.moonclave_history. Set MOONCLAVE_HISTORY to use another file, or to an
-empty value to keep no history. Set NO_COLOR to turn colours off.
+The history is kept in ~/.moonclave_history. Set MOONCLAVE_REPL_HISTORY to use another file, or to
+an empty value to keep no history. Set NO_COLOR to turn colours off.
 ]],
   arguments = { "ADDR" },
   flags = {

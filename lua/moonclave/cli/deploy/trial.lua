@@ -20,7 +20,7 @@ local TRY_S = 5.0 -- how long to try commands, and how long to try timers
 -- Returns the results of a machine's call, without the code. Raises unless the code is `ok`.
 local function check(what, code, ...)
   if code == "internal" then
-    fail(code, "not enough memory for the state here: use --no-dry-run")
+    fail(code, "not enough memory for the state here: use --skip-dry-run")
   end
   if code ~= "ok" then fail(code, "%s%s", what, (...)) end
   return ...
@@ -281,7 +281,7 @@ function M.run(reader, about, bundle, log, may_drop, select)
   if err and err.code then
     fail(
       err.code,
-      "the dry run cannot read rows (%s): try again, or use --no-dry-run",
+      "the dry run cannot read rows (%s): try again, or use --skip-dry-run",
       err.message
     )
   end

@@ -8,7 +8,7 @@ local M = {}
 local KEPT = 2000
 
 function M.path()
-  local given = os.getenv "MOONCLAVE_HISTORY"
+  local given = os.getenv "MOONCLAVE_REPL_HISTORY"
   if given then return given ~= "" and given or nil end
   local home = os.getenv "HOME"
   return home and home ~= "" and home .. "/.moonclave_history" or nil

@@ -1,4 +1,4 @@
--- Every metric that a node serves at /metrics, in groups. `moonclave monitor board` draws a graph
+-- Every metric that a node serves at /metrics, in groups. `moonclave monitor grafana` draws a graph
 -- of each, and `make reference` writes their names into guide/reference/monitoring.md.
 --
 -- A metric is { name, source, help }:

@@ -16,7 +16,8 @@ end
 
 local function open(c, options)
   options = options or {}
-  options.environment = options.environment or { MOONCLAVE_HISTORY = c.folder .. "/history" }
+  options.environment = options.environment
+    or { MOONCLAVE_REPL_HISTORY = c.folder .. "/history" }
   local command = { cluster.program, "repl", options.address or addresses(c) }
   if options.kept then
     -- Call the program by its short name, and save the terminal's settings before and after the run
@@ -362,7 +363,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
       assert.equal(384, stat.mode & 511) -- 0600
       local screen <close> = open(
         c,
-        { environment = { NO_COLOR = "1", MOONCLAVE_HISTORY = c.folder .. "/history" } }
+        { environment = { NO_COLOR = "1", MOONCLAVE_REPL_HISTORY = c.folder .. "/history" } }
       )
       screen:type '"text"\n'
       screen:expect '\n"text" +%-%- '
@@ -381,7 +382,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
   cluster.it("supports multi-line editing in a terminal of an unknown type", function()
     local c <close> = cluster.started { nodes = 1 }
     local screen <close> =
-      open(c, { environment = { TERM = "unheard-of", MOONCLAVE_HISTORY = "" } })
+      open(c, { environment = { TERM = "unheard-of", MOONCLAVE_REPL_HISTORY = "" } })
     assert.matches("^moonclave [^\n]+ends it.\nn1 leader", screen:text())
     screen:type "for i = 1, 2 do\n  print(i * 11)\nend\n"
     screen:expect "end\n11\n22\nn1 leader t%d+ #%d+>$"
@@ -501,7 +502,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
       tostring(http),
       "--data",
       folder .. "/data",
-    }, { columns = 100, environment = { MOONCLAVE_HISTORY = "" } })
+    }, { columns = 100, environment = { MOONCLAVE_REPL_HISTORY = "" } })
     screen:expect "\nn1 leader t%d+ #%d+>$"
     screen:type 'add{ name = "x", by = 3 }\n'
     screen:expect "\n3 +%-%- "

@@ -161,7 +161,7 @@ describe("a deploy to a cluster of three", function()
           c:kill(dead)
           assert.equal("old", c:http(leader, "GET", "/old").body)
 
-          local code, text = deploy(raises, "--no-dry-run", "-y") -- so that it comes to the nodes
+          local code, text = deploy(raises, "--skip-dry-run", "-y") -- so that it comes to the nodes
           assert.equal(1, code)
           assert.matches(
             "nothing has changed: migrate from version 1: fsm.lua:%d+: half way",
@@ -253,7 +253,7 @@ describe("a deploy to a cluster of three", function()
     end
     local code, text = cluster.execute(
       cluster.program,
-      { "deploy", v2, "--addr", address, "--no-dry-run", "-y", "--timeout", "1" }
+      { "deploy", v2, "--addr", address, "--skip-dry-run", "-y", "--timeout", "1" }
     )
     assert.equal(1, code)
     assert.matches(
@@ -303,7 +303,7 @@ describe("a deploy to a cluster of three", function()
             "deploy",
             slow,
             "-y",
-            "--no-dry-run",
+            "--skip-dry-run",
             "--timeout",
             "60",
             "--addr",
@@ -407,7 +407,7 @@ describe("moonclave deploy", function()
             "deploy",
             path,
             "--yes",
-            "--no-dry-run",
+            "--skip-dry-run",
             "--addr",
             c:address(leader)
           )

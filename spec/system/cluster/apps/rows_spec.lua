@@ -188,7 +188,7 @@ describe("rows in SQL tables", function()
   it("lose a column only with --drop-data, and survive the addition of a column", function()
     run 'put("items", { owner = "a", order = 1, text = "x", rate = 1 })'
     local without = APP:gsub('text = "string%?"', 'note = "string?"')
-    for _, flag in ipairs { "--dry-run", "--no-dry-run" } do
+    for _, flag in ipairs { "--dry-run", "--skip-dry-run" } do
       local code, _, complaint = deploy(without, flag)
       assert.matches(
         "--drop-data`: it drops the column items.text",

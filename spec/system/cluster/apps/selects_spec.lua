@@ -289,7 +289,7 @@ describe("a named SELECT", function()
         folder .. "/bad.lua",
         (source:gsub("SELECT n, text,", "SELECT n, txet,"))
       )
-      for _, flag in ipairs { "--force", "--no-dry-run" } do
+      for _, flag in ipairs { "--force", "--skip-dry-run" } do
         local code, text = run("deploy", folder .. "/bad.lua", "-y", flag)
         assert.equal(1, code)
         assert.matches(

@@ -91,7 +91,7 @@ describe("a command with wrong arguments", function()
     cluster.write_file(folder .. "/fsm.lua", FSM:format(4))
     assert.equal(
       0,
-      (cluster.moonclave("deploy", folder, "-y", "--no-dry-run", "--addr", c:address(leader)))
+      (cluster.moonclave("deploy", folder, "-y", "--skip-dry-run", "--addr", c:address(leader)))
     )
     assert.equal(first, add "old")
     assert.matches("not one of 8", add "new")

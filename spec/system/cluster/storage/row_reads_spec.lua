@@ -222,7 +222,7 @@ describe("reads of rows", function()
       ', rank = { type = "integer", default = 7 } }, indexes = { { "value" } }, key ='
     cluster.write_file(path, (FSM:gsub(" }, key =", more)))
     shim.set(c, leader, { sql_write_ms = STALLED_MS })
-    run("deploy", path, "--yes", "--force", "--no-dry-run")
+    run("deploy", path, "--yes", "--force", "--skip-dry-run")
     assert.same({ 1, 2 }, { add(50), add(50) })
     assert.equal(7, post(leader, "query/get", '{"id":250}').rank)
     for _ = 1, 33 do

@@ -304,7 +304,7 @@ describe("the SQL tables of a cluster", function()
     )
     assert.matches(
       "nothing was sent: .* about 1.%d MB",
-      deploy(', text = "string"', "", "--drop-data", "--no-dry-run")
+      deploy(', text = "string"', "", "--drop-data", "--skip-dry-run")
     )
     assert.matches(
       "dry run: nothing was sent",
