@@ -338,6 +338,23 @@ describe("a change of voters", function()
     return code, text, asked
   end
 
+  cluster.it("exits with 1 if the user declines at a terminal", function()
+    local node <close> = fake_node(
+      function(method) return method == "members" and members "" or { state = "healthy" } end
+    )
+    local terminal <close> = require "support.screen".open {
+      cluster.program,
+      "member",
+      "remove",
+      "n4",
+      "--addr=" .. node.address,
+    }
+    terminal:expect "continue%?"
+    terminal:keys("n", "Enter")
+    assert.equal(1, terminal:ended())
+    terminal:expect "not done"
+  end)
+
   cluster.it(
     "says which failures the cluster will survive, counting the servers that answer",
     function()

@@ -17,9 +17,9 @@ M.EXIT_CODES = {
   { 2, "wrong usage" },
   {
     70,
-    "damaged data or an internal error; the node stopped so that it gives no wrong answers",
+    "damaged data or an internal error; a node stops, so that it gives no wrong answers",
   },
-  { 74, "the disk failed" },
+  { 74, "a file could not be read or written, or the disk failed" },
 }
 
 -- Returns the topics of the guide as `help` takes them. A topic that is named like a command has

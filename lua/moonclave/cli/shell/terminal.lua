@@ -34,7 +34,7 @@ function terminal:confirm(what)
   if self.yes then return end
   io.stdout:flush()
   io.stderr:write "continue? [y/N] "
-  if not (tty.stdin():read() or ""):find "^[yY]" then fail("usage", "not done") end
+  if not (tty.stdin():read() or ""):find "^[yY]" then fail("unconfirmed", "not done") end
 end
 
 terminal.__close = function(self) self.client:close() end

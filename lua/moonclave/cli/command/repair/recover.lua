@@ -177,7 +177,9 @@ local function confirm(id)
   io.stdout:flush()
   local line = tty.stdin():read()
   if not line then print() end
-  if line ~= id then fail("usage", "not done: nothing was changed") end
+  if line ~= id then
+    fail(line and "unconfirmed" or "usage", "not done: nothing was changed")
+  end
 end
 
 local function print_next_steps(about, others, done)
