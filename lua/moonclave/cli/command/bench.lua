@@ -271,6 +271,7 @@ end
 
 return {
   summary = "measure throughput and latency of a running cluster",
+  unstable = true,
   usage = "[--addr A,B,C] [--clients N] [--pipeline N] [--size BYTES] [--reads PERCENT] "
     .. "[--seconds N] [--http]",
   help = [[

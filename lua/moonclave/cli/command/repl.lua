@@ -2,6 +2,7 @@ local flags = require "moonclave.cli.shell.flags"
 
 return {
   summary = "call the app and manage the cluster in a Lua REPL",
+  unstable = true,
   usage = "[ADDR | DATA_FOLDER] [-e EXPR ...] [-y] [flags]",
   help = [[
 Opens a Lua REPL that is connected to a cluster. Each command and query of the app is a function, as

@@ -233,7 +233,7 @@ may be a list, `app` is the path of the app, and `app_config` is passed to fsm.i
     { "http", "address for HTTP, if the host differs", value = "HOST:PORT" },
     {
       "redis-port",
-      "port for Redis clients, on the host of --addr",
+      "port for Redis clients, on the host of --addr; may change in any release",
       value = "PORT",
       min = 1,
       max = 65535,

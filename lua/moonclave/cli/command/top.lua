@@ -129,6 +129,7 @@ end
 
 return {
   summary = "watch the cluster in a live, full-screen view",
+  unstable = true,
   usage = "[--addr HOST:PORT] [--interval MS]",
   help = [[
 Shows a full-screen view of the cluster, which is updated every second. The top of the screen has

@@ -10,6 +10,7 @@
 --   arguments           the names of the arguments, in order; a last name like "ID..." may repeat
 --   needs               how many arguments are required
 --   flags               a list of flags, as flags.lua describes them
+--   unstable            true if any release may change the command, which its help then says
 --   settings            true if each setting of a node is a flag as well
 --   connects            true if the command talks to a cluster, which adds the flags --addr, --json
 --                       and --timeout; or a function(options) that decides for each run
@@ -24,7 +25,8 @@
 -- (default 0), and an action for the C code to take after the Lua state is closed:
 -- `{ start = the options of a node }`.
 --
--- A group is a table with `summary`, `help` and `subcommands`, the list of their names.
+-- A group is a table with `summary`, `help` and `subcommands`, the list of their names. If a group
+-- is `unstable`, so are its subcommands.
 local errors = require "moonclave.cli.client.errors"
 local flags = require "moonclave.cli.shell.flags"
 local program = require "moonclave.program"
@@ -50,6 +52,12 @@ local SECTIONS = {
 -- `moonclave help` mentions these in a sentence below its sections.
 M.UNLISTED =
   { heading = "Other commands", "help", "version", "env", "snapshot", "purge", "sql" }
+
+local UNSTABLE = [[
+
+Any release may change this command, its flags and its output, so scripts should not depend on it.
+See `moonclave help stability`.
+]]
 
 -- Words that users try as commands, and the subcommands to suggest for them.
 local LIKELY_MEANT = { members = "member list", voters = "member set-voters" }
@@ -160,6 +168,9 @@ function M.load(name)
   end
   if command.connects then command.flags = with_connection_flags(command.flags or {}) end
   if command.subcommands then command.usage = "COMMAND [flags]" end
+  local group = name:match "^(%S+) "
+  command.unstable = command.unstable or group and M.load(group).unstable
+  if command.unstable then command.help = command.help .. UNSTABLE end
   loaded[name] = command
   return command
 end

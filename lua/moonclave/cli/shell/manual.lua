@@ -119,6 +119,12 @@ API for clients from Lua scripts.
   lines[#lines + 1] = [[
 .SH ENVIRONMENT
 .TP
+.B MOONCLAVE_SECRET_FILE
+the file with the cluster's secret, unless a flag or a config file names one.
+.TP
+.B MOONCLAVE_TOKEN
+a token with which commands connect; it takes precedence over MOONCLAVE_SECRET_FILE.
+.TP
 .B MOONCLAVE_TEMPORARY_DATA
 if set, a data folder on tmpfs or on a container's overlay draws no warning.
 .TP
