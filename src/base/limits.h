@@ -36,11 +36,11 @@
     X(LIVE_RESULTS,     "live_results",     NODE,    BYTES, "the results of live queries", "Follow fewer or smaller queries" OR_RAISE_ON_NODE(client_memory_max), "client_memory_max") \
     X(QUERY_MEMORY,     "query_memory",     CLUSTER, BYTES, "the Lua values of one query", "Hold fewer values at once" OR_RAISE(query_memory_max), "query_memory_max") \
     X(QUERY_STEPS,      "query_steps",      CLUSTER, COUNT, "the Lua instructions of one query", "Do the work in several calls" OR_RAISE(query_steps_max), "query_steps_max") \
-    X(RESULT_SIZE,      "result_size",      CLUSTER, BYTES, "the size of one string or result", "Handle the data in smaller pieces" OR_RAISE(block_bytes_max), "block_bytes_max") \
     X(SESSION_REPLIES,  "session_replies",  CLUSTER, BYTES, "the replies kept in sessions", "Close unused sessions" OR_RAISE(session_bytes_max), "session_bytes_max") \
     X(SESSIONS,         "sessions",         CLUSTER, COUNT, "open sessions", "Close unused sessions" OR_RAISE(sessions_max), "sessions_max") \
     X(STATE,            "state",            CLUSTER, BYTES, "the app's state", "Delete what is not needed" OR_RAISE(state_bytes_max), "state_bytes_max") \
     X(UNCOMMITTED,      "uncommitted",      NODE,    BYTES, "entries that are not committed yet", "Start the missing nodes, send commands more slowly" OR_RAISE_ON_NODE(uncommitted_bytes_max), "uncommitted_bytes_max") \
+    X(VALUE_SIZE,       "value_size",       CLUSTER, BYTES, "the size of one string or result", "Handle the data in smaller pieces" OR_RAISE(value_bytes_max), "value_bytes_max") \
     X(WAITING_REQUESTS, "waiting_requests", NODE,    COUNT, "requests that wait for an answer", "Send requests more slowly" OR_RAISE_ON_NODE(waiting_requests_max), "waiting_requests_max") \
     X(WORKER_MEMORY,    "worker_memory",    NODE,    BYTES, "the Lua values of api.lua in one worker", "Look for a table that only grows" OR_RAISE_ON_NODE(api_memory_max), "api_memory_max")
 /* clang-format on */

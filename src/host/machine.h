@@ -42,7 +42,7 @@ struct machine_versions {
 };
 
 /* A request that runs many calls stops when its reply has reached this size, so a reply exceeds
- * block_bytes_max by at most this much. Changing the value changes the outcome of entries. */
+ * value_bytes_max by at most this much. Changing the value changes the outcome of entries. */
 #define MACHINE_REPLY_EXTRA_BYTES 1048576
 
 enum machine_seen { MACHINE_TIME = 1, MACHINE_USER = 2 };

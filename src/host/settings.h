@@ -34,8 +34,8 @@
     X(append_window,           128, 1, 4096, "messages", NODE, true, EXPERIMENTAL, "maximum number of append messages in flight to one follower") \
     X(uncommitted_bytes_max,   67108864, 4096, 1073741824, "bytes", NODE, true, STABLE, "maximum size of the entries that are not yet committed; further commands wait, and are rejected if commits make no room") \
     X(log_cache_bytes_max,     67108864, 0, 1073741824, "bytes", NODE, true, EXPERIMENTAL, "memory for the newest log entries, so that followers catch up without disk reads") \
-    X(leases,                  0, 0, 1, "0 or 1", NODE, false, STABLE, "1: reads with lease consistency use the leader's lease, if a majority of nodes has this set") \
-    X(clock_drift_ppm,         10000, 0, 500000, "millionths", NODE, false, EXPERIMENTAL, "maximum error of any node's clock rate; a higher value shortens leases") \
+    X(lease_reads,             0, 0, 1, "0 or 1", NODE, false, STABLE, "1: reads with lease consistency use the leader's lease, if a majority of nodes has this set") \
+    X(clock_drift_ppm,         10000, 0, 500000, "millionths", NODE, false, EXPERIMENTAL, "maximum error of any node's clock rate; a higher value shortens the leader's lease") \
     X(follower_reads,          0, 0, 1, "0 or 1", NODE, true, STABLE, "1: a follower gets the read index from the leader and answers queries itself") \
     X(snapshot_log_bytes,      67108864, 1, 1099511627776, "bytes", NODE, true, STABLE, "take a snapshot when the log since the last snapshot is larger than this and than that snapshot") \
     X(snapshot_idle_entries,   10000, 1, 1000000000, "entries", NODE, true, EXPERIMENTAL, "an idle or stopping node takes a snapshot when a start would replay this many entries, and one per 2 KiB of the last snapshot") \
@@ -63,7 +63,7 @@
     X(user_streams_max,        500, 1, 1000000, "streams", NODE, true, STABLE, "maximum number of live queries and streams that one user or anonymous address has on this node") \
     X(peer_queue_bytes_max,    67108864, 65536, 1073741824, "bytes", NODE, true, EXPERIMENTAL, "maximum size of the unsent messages to one node; further messages are dropped, and Raft sends them again") \
     X(frame_bytes_max,         16777216, 65536, 1073741824, "bytes", NODE, false, EXPERIMENTAL, "maximum size of one message between nodes, and of one msgpack-RPC message") \
-    X(http_head_bytes_max,     65536, 1024, 1048576, "bytes", NODE, true, STABLE, "maximum size of the request line and headers of an HTTP request") \
+    X(http_header_bytes_max,   65536, 1024, 1048576, "bytes", NODE, true, STABLE, "maximum size of the request line and headers of an HTTP request") \
     X(http_body_bytes_max,     8388608, 1024, 1073741824, "bytes", NODE, true, STABLE, "maximum size of the body of an HTTP request") \
     X(policy_interval_ms,      1000, 0, 600000, "ms", NODE, false, STABLE, "how often a leader runs the membership policy; 0: no policy, and a node that joins votes once it has caught up") \
     X(policy_stable_ms,        10000, 0, 86400000, "ms", NODE, false, STABLE, "the default policy promotes a learner that has been healthy for this long") \
@@ -79,7 +79,7 @@
     X(migrate_steps_max,       200000000, 1000, 100000000000, "VM instructions", REPLICATED, true, STABLE, "maximum number of Lua instructions of the app's migrate function") \
     X(query_steps_max,         200000000, 1000, 100000000000, "VM instructions", REPLICATED, true, STABLE, "maximum number of Lua instructions of one query") \
     X(query_memory_max,        268435456, 1048576, 17179869184, "bytes", REPLICATED, true, STABLE, "maximum memory for the Lua values of one query") \
-    X(block_bytes_max,         16777216, 65536, 1073741824, "bytes", REPLICATED, true, STABLE, "maximum size of one Lua string, and of one result") \
+    X(value_bytes_max,         16777216, 65536, 1073741824, "bytes", REPLICATED, true, STABLE, "maximum size of one Lua string, and of one result") \
     X(session_timeout_ms,      3600000, 1000, 2592000000, "ms", REPLICATED, true, EXPERIMENTAL, "a session expires when it is unused for this long") \
     X(session_window,          128, 1, 4096, "replies", REPLICATED, true, EXPERIMENTAL, "how many of the newest replies each session keeps; also the limit on its commands in flight") \
     X(sessions_max,            10000, 1, 1000000, "sessions", REPLICATED, true, STABLE, "maximum number of open sessions; a further one evicts the session that has been idle longest") \

@@ -38,7 +38,7 @@ static const struct rule {
      "to hold one entry of entry_bytes_max, or it would always be rejected"},
     {"client_memory_max", "entry_bytes_max", 1, FRAME_OVERHEAD,
      "to hold one request of entry_bytes_max, or it would always be rejected"},
-    {"query_memory_max", "block_bytes_max", 1, 0, "to hold one block of block_bytes_max"},
+    {"query_memory_max", "value_bytes_max", 1, 0, "to hold one value of value_bytes_max"},
     {"session_timeout_ms", "request_timeout_ms", 1, 0,
      "(request_timeout_ms), or a session may expire while a request waits in it"},
 };
@@ -51,7 +51,7 @@ static const struct {
     {"election_timeout_ms", "voters' promises, and the leader's lease, depend on it"},
     {"heartbeat_ms", "it goes with election_timeout_ms"},
     {"append_bytes_max", "frame_bytes_max of every other node must hold it"},
-    {"leases", "leases of other nodes depend on what this one promises"},
+    {"lease_reads", "leases of other nodes depend on what this one promises"},
     {"clock_drift_ppm", "leases already given depend on it"},
     {"frame_bytes_max", "messages in flight were made with it"},
 };

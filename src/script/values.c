@@ -553,8 +553,8 @@ static void encode(struct encoder *encoder, int index, int depth, const struct s
     if (rules->bytes_max > 0 && encoder->out->size + text.size > rules->bytes_max) {
         char limit[ERROR_TEXT_MAX];
         snprintf(limit, sizeof limit, "%zu. %s", rules->bytes_max - encoder->size_before,
-                 limit_way_out(LIMIT_RESULT_SIZE));
-        reject(encoder, where, "the value is too large: block_bytes_max is %s", limit);
+                 limit_way_out(LIMIT_VALUE_SIZE));
+        reject(encoder, where, "the value is too large: value_bytes_max is %s", limit);
     }
     if (type == LUA_TSTRING) {
         if (text.size > UINT32_MAX)

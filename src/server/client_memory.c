@@ -167,7 +167,7 @@ void client_memory_poll(struct server *server)
         memory->checked_ms = now_ms;
     }
     /* The margin is for the one result that may exceed the limit, which is larger as JSON. */
-    size_t held_max = settings->client_memory_max + 2 * settings->block_bytes_max;
+    size_t held_max = settings->client_memory_max + 2 * settings->value_bytes_max;
     for (size_t each = held_max; each >= NET_HOLDER_BYTES && net_held_bytes(server->net) > held_max;
          each /= 2)
         close_clients(server, each);

@@ -18,7 +18,7 @@ local CURSOR = "walks in the order of names, and returns each once. A cursor is 
   .. "state, so the command is a "
   .. "write, and fails in EVALSHA_RO and FCALL_RO if there is a next page; "
   .. "after an hour the scan begins again"
-local WHOLE = "copies the string, which may have at most 16 MiB (`block_bytes_max`)"
+local WHOLE = "copies the string, which may have at most 16 MiB (`value_bytes_max`)"
 local NODES = "with `~`, removes whole runs of 100 entries; Redis also ends a run at 4 kB"
 local BUDGET = "a script that uses up its steps changes nothing"
 local SCRIPT = "for\ti=1,6e7\tdo\tend"

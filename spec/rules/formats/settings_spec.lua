@@ -7,10 +7,10 @@ describe("the payload of a SETTINGS entry", function()
   it("equals the golden bytes: a map sorted by name", function()
     for bytes, values in pairs {
       ["\x81\xAEsession_window\x07"] = { session_window = 7 },
-      ["\x83\xAFblock_bytes_max\xCE\x00\x10\x00\x00\xB1command_steps_max\xCF\x00\x00\x00\x17\x48\x76\xE8\x00" .. "\xACsessions_max\xCD\x03\xE8"] = {
+      ["\x83\xB1command_steps_max\xCF\x00\x00\x00\x17\x48\x76\xE8\x00" .. "\xACsessions_max\xCD\x03\xE8\xAFvalue_bytes_max\xCE\x00\x10\x00\x00"] = {
         sessions_max = 1000,
         command_steps_max = 100000000000,
-        block_bytes_max = 1048576,
+        value_bytes_max = 1048576,
       },
     } do
       assert.equal(bytes, formats.settings_encode(values))

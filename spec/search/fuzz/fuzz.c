@@ -368,7 +368,7 @@ int main(int count, char **words)
     options.settings.snapshot_log_bytes = options.settings.log_cache_bytes_max = 1 << 20;
     options.settings.state_bytes_max = 1 << 16;
     /* within an input's reach */
-    options.settings.http_head_bytes_max = options.settings.http_body_bytes_max = 1024;
+    options.settings.http_header_bytes_max = options.settings.http_body_bytes_max = 1024;
     if (target == fuzz_redis) {
         options.app = "examples/redis";
         options.redis = address_of(16380, &redis_port, redis);

@@ -30,24 +30,24 @@ end
 
 -- Written at format level 1: a state of {a = 1, b = {true, "text"}}, a session, a key.
 local GOLDEN = base64 [[
-  bWNCMQEAAAAAAAEAyQAAAL1U441pa++YN+/puqIBAAA3iXoli4Yg+YjzR6KPDHGWAQAAAAAAAAAFAAAAAAAAAAEAAAAAAAAA
-  /+Kbh9JU70Y27duQ57bzBVJJNVS6PDMY7QMAAAAAAAAAAAAAAAAAAHkAAAAAAAAAGlbfOjQ0ONmEqG91dGdvaW5nkKhwcmV2
-  aW91cwCnc2VydmVyc5GGqWFkZHJlc3Nlc5GTpG5vZGWpMTI3LjAuMC4xzWMSomlkom4xq2luY2FybmF0aW9uz7Sq70k4PN9v
-  pmxhYmVsc4CocHJpb3JpdHkApHJvbGUAp3ZlcnNpb24BsrtoJR1YhHWJo2FwcIWmYnVuZGxlxJ2DpWZpbGVzgadmc20ubHVh
+  bWNCMQEAAAAAAAEAyQAAAE4gfvw2SnsnFt1kv6IBAAA3iXoli4Yg+XvfMFsLIT2oAQAAAAAAAAAFAAAAAAAAAAEAAAAAAAAA
+  cODWtb8gqAbVDMhWO8s0vlJJNVS6PDMY9QMAAAAAAAAAAAAAAAAAAHkAAAAAAAAAPPUsf6teZ8qEqG91dGdvaW5nkKhwcmV2
+  aW91cwCnc2VydmVyc5GGqWFkZHJlc3Nlc5GTpG5vZGWpMTI3LjAuMC4xzWMSomlkom4xq2luY2FybmF0aW9uz+yZF8BOlscZ
+  pmxhYmVsc4CocHJpb3JpdHkApHJvbGUAp3ZlcnNpb24BN+2VvisOR6KJo2FwcIWmYnVuZGxlxJ2DpWZpbGVzgadmc20ubHVh
   2XRsb2NhbCBmc20gPSB7IGNvbW1hbmRzID0ge30gfQpmdW5jdGlvbiBmc20uY29tbWFuZHMucHV0KHN0YXRlLCBjKSBzdGF0
   ZVtjLmtleV0gPSBjLnZhbHVlIHJldHVybiB0cnVlIGVuZApyZXR1cm4gZnNtCqRoYXNoz/kghosleok3p3ZlcnNpb24BpmNv
-  bmZpZ8QBgKVlbnRyeYesZmVuY2Vfb2Zmc2V0AKVpbmRleAKkc2VlZNORzHb0Yrw+DahzZXF1ZW5jZQCnc2Vzc2lvbgCkdGVy
-  bQGndGltZV9tc88AAAGiuunjwKRoYXNo0/kghosleok3pWluZGV4AqVjaGFpbtPKsCDk2azS46hjbG9ja19tc88AAAGiuunv
-  N6VlbnRyeYesZmVuY2Vfb2Zmc2V0AKVpbmRleAWkc2VlZM8WbgLBWURA16hzZXF1ZW5jZQCnc2Vzc2lvbgCkdGVybQGndGlt
-  ZV9tc88AAAGiuunvN6xmZW5jZV9vZmZzZXQArGZvcm1hdF9sZXZlbAGuc2Vzc2lvbl9vZmZzZXTPAAJHMdvRivCoc2Vzc2lv
-  bnPTjpUZeO7Da/Goc2V0dGluZ3ONr2Jsb2NrX2J5dGVzX21heM4BAAAAsWNvbW1hbmRfc3RlcHNfbWF4zgCYloC1aWRlbXBv
-  dGVuY3lfYnl0ZXNfbWF4zgoAAACyaWRlbXBvdGVuY3lfbWF4X21zzgUmXACyaWRlbXBvdGVuY3lfbWluX21zzgAEk+CxbWln
-  cmF0ZV9zdGVwc19tYXjOC+vCALBxdWVyeV9tZW1vcnlfbWF4zhAAAACvcXVlcnlfc3RlcHNfbWF4zgvrwgCxc2Vzc2lvbl9i
-  eXRlc19tYXjOEAAAALJzZXNzaW9uX3RpbWVvdXRfbXPOADbugK5zZXNzaW9uX3dpbmRvd8yArHNlc3Npb25zX21heM0nEK9z
-  dGF0ZV9ieXRlc19tYXgAhahjbG9ja19tc88AAAGiuunvN6hrZXlfaGVhZMR4AAAAAAAAAAAAAAAAAAAAACAAAAAAAAAAAQAA
-  AAAAAABnSQAAAAAAAOCTBAAAAAAA4JMEAAAAAAAAAAAAAAAAAGOH4gMqjhGj10BEWcECbhYAAAAAAAAAAHGkcvDmumDVGzhC
-  89EKGQJnSQAAAADRXODFi61epwHDpGtleXOApG9wZW6BzwACRzHb0YrzhaZhY3RpdmXPAAABorrp7w6lZmxvb3IApW93bmVy
-  AKRyYW5rAKdyZXBsaWVzgKd2ZXJzaW9uAYKhYQGhYpLDpHRleHRtY0JFAAAAAF/cAIZ2CMeM
+  bmZpZ8QBgKVlbnRyeYesZmVuY2Vfb2Zmc2V0AKVpbmRleAKkc2VlZNPwIuMooLhNHqhzZXF1ZW5jZQCnc2Vzc2lvbgCkdGVy
+  bQGndGltZV9tc88AAAGiv2TbAKRoYXNo0/kghosleok3pWluZGV4AqVjaGFpbtO2KESpIFqQG6hjbG9ja19tc88AAAGiv2Td
+  FqVlbnRyeYesZmVuY2Vfb2Zmc2V0AKVpbmRleAWkc2VlZNOWZ8JwxhlKZqhzZXF1ZW5jZQCnc2Vzc2lvbgCkdGVybQGndGlt
+  ZV9tc88AAAGiv2TdFqxmZW5jZV9vZmZzZXQArGZvcm1hdF9sZXZlbAGuc2Vzc2lvbl9vZmZzZXTPAAPAi4yiguGoc2Vzc2lv
+  bnPT516TP5fCMYeoc2V0dGluZ3ONsWNvbW1hbmRfc3RlcHNfbWF4zgCYloC1aWRlbXBvdGVuY3lfYnl0ZXNfbWF4zgoAAACy
+  aWRlbXBvdGVuY3lfbWF4X21zzgUmXACyaWRlbXBvdGVuY3lfbWluX21zzgAEk+CxbWlncmF0ZV9zdGVwc19tYXjOC+vCALBx
+  dWVyeV9tZW1vcnlfbWF4zhAAAACvcXVlcnlfc3RlcHNfbWF4zgvrwgCxc2Vzc2lvbl9ieXRlc19tYXjOEAAAALJzZXNzaW9u
+  X3RpbWVvdXRfbXPOADbugK5zZXNzaW9uX3dpbmRvd8yArHNlc3Npb25zX21heM0nEK9zdGF0ZV9ieXRlc19tYXjPAAAAAlAg
+  AACvdmFsdWVfYnl0ZXNfbWF4zgEAAACFqGNsb2NrX21zzwAAAaK/ZN0WqGtleV9oZWFkxHgAAAAAAAAAAAAAAAAAAAAAIAAA
+  AAAAAAABAAAAAAAAAMhJAAAAAAAA4JMEAAAAAADgkwQAAAAAAAAAAAAAAAAARW+ZpsQhlmFmShnGcMJnlgAAAAAAAAAAcaRy
+  8Oa6YNUbOELz0QoZAshJAAAAANFc4MWLrV6nAcOka2V5c4Ckb3BlboHPAAPAi4yiguSFpmFjdGl2Zc8AAAGiv2TcjKVmbG9v
+  cgClb3duZXIApHJhbmsAp3JlcGxpZXOAp3ZlcnNpb24BgqFhAaFiksOkdGV4dG1jQkUAAAAAJTkBFiJtBvM=
 ]]
 
 local function with_file(bytes, body)
@@ -105,14 +105,14 @@ describe("a backup file", function()
   it("of format level 1 is read with exactly the expected contents", function()
     local found = by_the_page(GOLDEN)
     assert.equal(5, found.meta.index)
-    assert.equal(1798432223031, found.time_ms)
+    assert.equal(1798507388182, found.time_ms)
     assert.equal("\x82\xa1a\x01\xa1b\x92\xc3\xa4text", found.data:sub(-13))
     local text = expect.exit(0, verify(GOLDEN, "--json"))
     for _, field in ipairs {
       '"app":"f920868b257a8937"',
-      '"bytes":1005',
-      '"checksum":"96710c8fa247f388"',
-      '"cluster":"98ef6b698de354bd"',
+      '"bytes":1013',
+      '"checksum":"a83d210b5b30df7b"',
+      '"cluster":"277b4a36fc7e204e"',
       '"index":5',
       '"items":3',
       '"keys":1',
@@ -121,13 +121,13 @@ describe("a backup file", function()
       '"members":[{"address":"127.0.0.1:25362","id":"n1","role":"voter"}]',
       '"session_window":128',
       '"state_hash":"18333cba54354952"',
-      '"time_ms":1798432223031',
+      '"time_ms":1798507388182',
     } do
       assert.matches(field, text, 1, true)
     end
     text = expect.exit(0, verify(GOLDEN))
     assert.matches("a complete backup, all checksums and hashes match", text)
-    assert.matches("index     5, term 1, 2026-12-28 04:30:23 UTC", text, 1, true)
+    assert.matches("index     5, term 1, 2026-12-29 01:23:08 UTC", text, 1, true)
     assert.matches("sessions  1 open, 1 idempotency keys", text)
   end)
 

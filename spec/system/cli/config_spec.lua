@@ -98,7 +98,7 @@ describe("moonclave config", function()
       end
       assert.is_truthy(text:find "settings of the cluster, as n2 has them at index %d+\n")
       assert.is_truthy(text:find "\nname +value +default +limits +from\n")
-      assert.is_truthy(text:find "\nblock_bytes_max +16MiB +16MiB +64KiB%.%.1GiB +cluster\n")
+      assert.is_truthy(text:find "\nvalue_bytes_max +16MiB +16MiB +64KiB%.%.1GiB +cluster\n")
       assert.is_truthy(text:find "\nheartbeat_ms +60ms +100ms +1ms%.%.1min +flag +restart\n")
       assert.is_truthy(text:find "\nrequest_timeout_ms +3s +5s +1ms%.%.10min +flag\n")
       assert.is_truthy(text:find "\nhttp_idle_ms%* +30s +1min +100ms%.%.1h +file\n")

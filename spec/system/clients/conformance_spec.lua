@@ -31,7 +31,7 @@ describe("every client library #extra", function()
     local flags = {
       "--heartbeat-ms=50",
       "--election-timeout-ms=500",
-      "--block-bytes-max=1MiB",
+      "--value-bytes-max=1MiB",
       "--http-body-bytes-max=64KiB",
     }
     cluster.run(

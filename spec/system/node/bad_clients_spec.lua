@@ -169,7 +169,7 @@ describe("the HTTP port", function()
   end)
 
   it("answers 413 or 431 to an oversized request, even while it is still being sent", function()
-    alone({ "--http-body-bytes-max=10000", "--http-head-bytes-max=2000" }, function(_, node)
+    alone({ "--http-body-bytes-max=10000", "--http-header-bytes-max=2000" }, function(_, node)
       local head = "PUT /kv/a HTTP/1.1\r\ncontent-length: 5000000\r\n\r\n"
       local answer, closed = talk(node.http_port, { head, ("x"):rep(5000000) })
       assert.are.same({ "HTTP/1.1 413", true }, { answer:sub(1, 12), closed })

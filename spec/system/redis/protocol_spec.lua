@@ -517,7 +517,7 @@ describe("the Redis port", function()
   cluster.it(
     "gets a reply from the leader that is larger than frame_bytes_max #extra",
     function()
-      local c <close> = start(3, { "--frame-bytes-max=3MiB", "--block-bytes-max=3MiB" })
+      local c <close> = start(3, { "--frame-bytes-max=3MiB", "--value-bytes-max=3MiB" })
       local client <close> = connect(c, c:others(c:leader())[1])
       client:write "INCR\r\nVALUE string.rep([[v]],900000)\r\nVALUE string.rep([[v]],3000000)\r\n"
       assert.same(

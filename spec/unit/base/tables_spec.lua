@@ -161,7 +161,7 @@ describe("settings", function()
         uncommitted_bytes_max = true,
         client_memory_max = true,
         query_memory_max = true,
-        block_bytes_max = true,
+        value_bytes_max = true,
         session_timeout_ms = true,
       }
       for _, row in ipairs(rows) do
@@ -465,8 +465,8 @@ describe("settings", function()
       true
     )
     assert.matches(
-      "block_bytes_max",
-      change({}, { block_bytes_max = 268435457 }, true),
+      "value_bytes_max",
+      change({}, { value_bytes_max = 268435457 }, true),
       1,
       true
     )

@@ -114,7 +114,7 @@ struct raft_settings core_settings(const struct host *host)
         .append_window = host->settings.append_window,
         .uncommitted_bytes_max = host->settings.uncommitted_bytes_max,
         .log_cache_bytes_max = host->settings.log_cache_bytes_max,
-        .leases = host->settings.leases != 0,
+        .leases = host->settings.lease_reads != 0,
         .clock_drift_ppm = (uint32_t)host->settings.clock_drift_ppm,
         .snapshot_chunk_bytes = host->settings.snapshot_chunk_bytes,
         .snapshot_window = host->settings.snapshot_window,

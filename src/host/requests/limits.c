@@ -45,8 +45,8 @@ void host_limits(const struct host *host, struct limits *limits)
         (struct limit_use){limit_peak_get(peaks->memory, now_us), settings->query_memory_max};
     of[LIMIT_QUERY_STEPS] =
         (struct limit_use){limit_peak_get(peaks->query_steps, now_us), settings->query_steps_max};
-    of[LIMIT_RESULT_SIZE] =
-        (struct limit_use){limit_peak_get(peaks->result, now_us), settings->block_bytes_max};
+    of[LIMIT_VALUE_SIZE] =
+        (struct limit_use){limit_peak_get(peaks->result, now_us), settings->value_bytes_max};
     of[LIMIT_SESSION_REPLIES] =
         (struct limit_use){host->system->sessions.bytes, settings->session_bytes_max};
     of[LIMIT_SESSIONS] = (struct limit_use){host->system->sessions.count, settings->sessions_max};

@@ -43,7 +43,7 @@ static struct round *round_new(struct reads *reads)
 void reads_add(struct host *host, struct waiter *waiter)
 {
     struct reads *reads = &host->requests->reads;
-    bool lease = waiter->consistency == CONSISTENCY_LEASE && host->settings.leases != 0;
+    bool lease = waiter->consistency == CONSISTENCY_LEASE && host->settings.lease_reads != 0;
     struct round **round = &reads->open[lease ? RAFT_READ_LEASE : RAFT_READ_ROUND];
     if (waiter->consistency == CONSISTENCY_STALE) {
         waiter_move(&host->waiters, waiter, WAITER_READING);

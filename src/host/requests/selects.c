@@ -105,7 +105,7 @@ uint64_t selects_start(struct host *host, const struct select_query *query,
         .tag = query->tag,
         .token = ++selects->token,
         .bytes = slice_of(memcpy(select + 1, host->scratch.data, size), size),
-        .bytes_max = host->settings.block_bytes_max,
+        .bytes_max = host->settings.value_bytes_max,
         .ms_max = result != NULL ? host->settings.request_timeout_ms : SELECT_MS_MAX,
     };
     select->index = host->applied;

@@ -188,8 +188,8 @@ static int head_too_large(struct http_connection *connection)
 {
     connection->status = 431;
     error_set(&connection->failure, ERROR_TOO_LARGE,
-              "the request's head has more than %zu bytes (http_head_bytes_max) or %d headers. "
-              "Send long arguments in the body" OR_RAISE_ON_NODE(http_head_bytes_max),
+              "the request's head has more than %zu bytes (http_header_bytes_max) or %d headers. "
+              "Send long arguments in the body" OR_RAISE_ON_NODE(http_header_bytes_max),
               connection->limits.head_bytes_max, HEADERS_MAX);
     return STOP;
 }

@@ -139,7 +139,7 @@ const char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX])
                  budget->memory_max);
         break;
     case BUDGET_BLOCK:
-        snprintf(text, FSM_MESSAGE_MAX, "a string of more than %" PRIu64 " bytes (block_bytes_max)",
+        snprintf(text, FSM_MESSAGE_MAX, "a string of more than %" PRIu64 " bytes (value_bytes_max)",
                  budget->block_max);
         break;
     case BUDGET_STATE: fsm_full_text(fsm, text); break;
@@ -168,7 +168,7 @@ static const char *remedy(const struct fsm *fsm)
             return "Leave a part of the work to later commands" OR_RAISE(migrate_steps_max);
         return limit_way_out(fsm_has_query_limits(fsm) ? LIMIT_QUERY_STEPS : LIMIT_COMMAND_STEPS);
     case BUDGET_MEMORY: return limit_way_out(LIMIT_QUERY_MEMORY);
-    case BUDGET_BLOCK: return limit_way_out(LIMIT_RESULT_SIZE);
+    case BUDGET_BLOCK: return limit_way_out(LIMIT_VALUE_SIZE);
     default: return NULL;
     }
 }

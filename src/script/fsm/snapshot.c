@@ -42,7 +42,7 @@ static enum error_code restore_begin(void *context, const struct machine_entry *
     const struct settings limits = fsm->settings;
     struct settings none = limits;
     none.command_steps_max = INT64_MAX / 16; /* This limit is also converted to bytes. */
-    none.block_bytes_max = SIZE_MAX / 2;     /* Sizes are added to this limit. */
+    none.value_bytes_max = SIZE_MAX / 2;     /* Sizes are added to this limit. */
     fsm_set_limits(fsm, &none);
     enum error_code code = fsm_load(fsm, entry, bundle, NULL, error);
     fsm_set_limits(fsm, &limits);

@@ -244,8 +244,8 @@ static int string_rep(lua_State *L)
     }
     uint64_t count_max = budget_of(L)->block_max / (text.size + separator.size);
     if ((lua_Unsigned)count > count_max)
-        return luaL_error(L, "resulting string too large: block_bytes_max is %I. %s",
-                          (LUAI_UACINT)budget_of(L)->block_max, limit_way_out(LIMIT_RESULT_SIZE));
+        return luaL_error(L, "resulting string too large: value_bytes_max is %I. %s",
+                          (LUAI_UACINT)budget_of(L)->block_max, limit_way_out(LIMIT_VALUE_SIZE));
     luaL_Buffer out;
     luaL_buffinitsize(L, &out, (size_t)count * (text.size + separator.size));
     for (lua_Integer i = 0; i < count; i++) {

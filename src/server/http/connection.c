@@ -267,7 +267,7 @@ void web_accept(struct server *server, struct net_stream *stream, web_handler *h
     struct web_connection *connection = connection_new(server, &web_type, stream, false);
     if (connection == NULL) return;
     const struct http_parser_limits limits = {
-        .head_bytes_max = server->settings->http_head_bytes_max,
+        .head_bytes_max = server->settings->http_header_bytes_max,
         .body_bytes_max = server->settings->http_body_bytes_max,
         .user_bytes_max = user_bytes_max,
         .context = connection,

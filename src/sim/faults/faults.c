@@ -137,7 +137,7 @@ void strike_clock_rate(struct sim *sim)
     struct sim_node *node = faults_any_node(sim);
     uint64_t rate = draw_between(sim, STREAM_FAULTS, 250000, 1000000);
     if (chance(sim, STREAM_FAULTS, 500)) rate = 1000000000000 / rate;
-    if (sim->plan.settings.leases) {
+    if (sim->plan.settings.lease_reads) {
         uint64_t drift = sim->plan.settings.clock_drift_ppm;
         rate = 1000000 - drift + draw(sim, STREAM_FAULTS, 2 * drift + 1);
     }

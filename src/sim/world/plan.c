@@ -44,7 +44,7 @@ static void calm_limits(struct sim_plan *plan)
     plan->settings.disk_retry_ms = shrunken.disk_retry_ms;
     plan->settings.request_timeout_ms = shrunken.request_timeout_ms;
     plan->settings.stop_timeout_ms = shrunken.stop_timeout_ms;
-    plan->settings.leases = shrunken.leases;
+    plan->settings.lease_reads = shrunken.lease_reads;
     plan->settings.follower_reads = shrunken.follower_reads;
     plan->settings.clock_drift_ppm = shrunken.clock_drift_ppm;
     plan->apply_slice_us = 0;
@@ -136,11 +136,11 @@ static void draw_network(struct sim *sim)
 static void draw_leases(struct sim *sim)
 {
     struct sim_plan *plan = &sim->plan;
-    plan->settings.leases = ONE_OF(sim, 0, 1, 1);
+    plan->settings.lease_reads = ONE_OF(sim, 0, 1, 1);
     plan->settings.follower_reads = ONE_OF(sim, 0, 0, 1);
     plan->settings.clock_drift_ppm = plan->clock_drift_ppm * ONE_OF(sim, 1, 2);
-    if (sim->options.manual) plan->settings.leases = plan->settings.follower_reads = 0;
-    if (plan->settings.leases) plan->reading_clock_us = 0;
+    if (sim->options.manual) plan->settings.lease_reads = plan->settings.follower_reads = 0;
+    if (plan->settings.lease_reads) plan->reading_clock_us = 0;
 }
 
 static void draw_disk_and_nodes(struct sim *sim)

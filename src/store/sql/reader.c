@@ -329,7 +329,7 @@ static enum error_code fail(const struct sql_reader *reader, int status, struct 
     case SQLITE_MISMATCH:
         return error_set(error, ERROR_BAD_REQUEST, "LIMIT and OFFSET take only integers");
     case SQLITE_TOOBIG:
-        return error_set(error, ERROR_TOO_LARGE, "a value is larger than block_bytes_max");
+        return error_set(error, ERROR_TOO_LARGE, "a value is larger than value_bytes_max");
     case SQLITE_NOMEM:
         return error_set(error, ERROR_TOO_LARGE,
                          "the SELECT needs too much memory: let it read fewer large values");
@@ -565,7 +565,7 @@ static enum error_code write_result(struct sql_reader *reader, sqlite3_stmt *sta
         write_row(statement, &columns, as_maps, bytes_max, &rows);
         if (++count > SELECT_ROWS_MAX || rows.size > bytes_max)
             code = error_set(error, ERROR_TOO_LARGE,
-                             "the result has more than %d rows or %zu bytes (block_bytes_max): "
+                             "the result has more than %d rows or %zu bytes (value_bytes_max): "
                              "read it in pages, with "
                              "WHERE and LIMIT",
                              SELECT_ROWS_MAX, bytes_max);

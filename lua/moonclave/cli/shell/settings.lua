@@ -24,8 +24,9 @@ local function one_of(names)
 end
 
 local is_common =
-  one_of [[election_timeout_ms heartbeat_ms request_timeout_ms leases follower_reads snapshot_log_bytes
-  clients_max client_memory_max api_workers command_steps_max query_memory_max state_bytes_max]]
+  one_of [[election_timeout_ms heartbeat_ms request_timeout_ms lease_reads follower_reads
+  snapshot_log_bytes clients_max client_memory_max api_workers command_steps_max query_memory_max
+  state_bytes_max]]
 
 -- Describes a setting in the form of a flag (flags.lua).
 local function as_flag(row)

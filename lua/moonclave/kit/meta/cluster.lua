@@ -33,8 +33,8 @@ cluster cannot be called while `api.lua` is loading.
 ---The options of `cluster.query` and `cluster.sql`.
 ---@class moonclave.query_options
 ---@field consistency? "linearizable"|"lease"|"stale" How current the result must be. The default,
----  "linearizable", sees every completed command. "lease" is faster if the setting `leases` is on,
----  but relies on the nodes' clocks, and "stale" reads this node's data even if it is behind.
+---  "linearizable", sees every completed command. "lease" is faster if the setting `lease_reads` is
+---  on, but relies on the nodes' clocks, and "stale" reads this node's data even if it is behind.
 ---@field timeout_ms? number How long to wait for the result, in milliseconds.
 
 ---@class moonclave.cluster

@@ -487,7 +487,7 @@ function M.wake_now(world, run)
 end
 
 ---Wakes a workflow in a separate transaction, using two timers. If the wake-up exceeds a limit that
----cannot be caught, such as block_bytes_max, the second timer suspends the workflow. Otherwise the
+---cannot be caught, such as value_bytes_max, the second timer suspends the workflow. Otherwise the
 ---first timer cancels the second.
 function M.wake_later(world, run)
   if run.guard then return run end

@@ -45,7 +45,7 @@ void copies_plan(struct sim *sim)
         plan->weight[i] = 0;
     plan->settings.snapshot_log_bytes = NEVER;
     plan->settings.snapshot_idle_entries = 1000000000;
-    plan->settings.leases = plan->settings.follower_reads = 0;
+    plan->settings.lease_reads = plan->settings.follower_reads = 0;
     sim->extra->drawn.settings_us = sim->extra->drawn.deploys_us = 0;
     sim->extra->drawn.policy = SIM_POLICY_NONE;
     sim->extra->plan.retrying_clients = 0;

@@ -154,7 +154,7 @@ static enum sim_outcome judge(struct sim_node *node, struct sim_op *op, uint64_t
     }
     enum sim_outcome outcome = judge_reply(node, op, number, reply, shown);
     if (outcome != OUTCOME_ANSWERED || !sim->result.ok || sim->checks_off) return outcome;
-    bool by_lease = op->consistency == CONSISTENCY_LEASE && sim->plan.settings.leases != 0;
+    bool by_lease = op->consistency == CONSISTENCY_LEASE && sim->plan.settings.lease_reads != 0;
     if (op->kind == REQUEST_QUERY && op->consistency != CONSISTENCY_STALE && !by_lease)
         check_read(node, op->invoked_us);
     workload_judge(node, clients_find(sim, op->first), op->first, reply, *shown);

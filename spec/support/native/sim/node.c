@@ -18,7 +18,7 @@ static void see_rejection(struct sim_node *node)
     if (!node->leader_refused) return;
     const struct settings *settings = host_settings(node->host);
     node->leader_refused = false;
-    if (settings->leases)
+    if (settings->lease_reads)
         node->extra->checker.bound_us =
             node->extra->checker.heard_us + settings->election_timeout_ms * 1000;
 }

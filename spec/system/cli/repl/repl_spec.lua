@@ -784,8 +784,8 @@ error "not reached"
       assert.equal("", complaint)
       assert.equal(0, code)
       assert.matches(
-        "^name +value +default +scope +source +stability.*\nblock_bytes_max +16777216 +16777216 "
-          .. "+cluster +cluster\n",
+        "^name +value +default +scope +source +stability\ncommand_steps_max +10000000 +10000000 "
+          .. "+cluster +cluster +stable\n",
         text
       )
       assert.matches(

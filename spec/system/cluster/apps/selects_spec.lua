@@ -459,7 +459,7 @@ describe("an ad hoc SQL statement", function()
     end
     rejected(
       413,
-      "larger than block_bytes_max",
+      "larger than value_bytes_max",
       sql "SELECT length(printf('%20000000d', 1)) AS n"
     )
     assert.equal(
@@ -472,7 +472,7 @@ describe("an ad hoc SQL statement", function()
   end)
 
   cluster.it("cannot return a gigabyte", function()
-    rejected(413, "larger than block_bytes_max", sql "SELECT zeroblob(1000000000)")
+    rejected(413, "larger than value_bytes_max", sql "SELECT zeroblob(1000000000)")
     rejected(413, "read it in pages", sql(FOREVER .. "SELECT zeroblob(100000) FROM c"))
     rejected(413, "more than 100000 rows", sql(FOREVER .. "SELECT x FROM c"))
   end)

@@ -122,7 +122,7 @@ local function scenario(title, body, options)
         flags = {
           "--user-rate-max=0",
           "--client-memory-max=" .. (options.budget or "8MiB"),
-          "--block-bytes-max=2MiB",
+          "--value-bytes-max=2MiB",
           "--request-timeout-ms=60s",
         },
       }

@@ -203,7 +203,7 @@ describe("the limit", function()
 
   scenario(
     "query_memory",
-    { flags = { "--query-memory-max=1MiB", "--block-bytes-max=64KiB" } },
+    { flags = { "--query-memory-max=1MiB", "--value-bytes-max=64KiB" } },
     function(self)
       succeeds(self:query("texts", "count=500"))
       -- The first list is garbage when the second is built, so it causes no warning.
@@ -278,12 +278,12 @@ describe("the limit", function()
     succeeds(send("c", 1))
   end)
 
-  scenario("result_size", { flags = { "--block-bytes-max=100000" } }, function(self)
+  scenario("value_size", { flags = { "--value-bytes-max=100000" } }, function(self)
     succeeds(self:query("texts", "count=90&returns=1"))
     self:warns()
     self:rejects(500, self:query("texts", "count=110&returns=1"))
     self:rejects(500, self:command("text", '{"size":110000}'))
-    self:set "block_bytes_max=1MiB"
+    self:set "value_bytes_max=1MiB"
     succeeds(self:query("texts", "count=110&returns=1"))
   end)
 

@@ -453,7 +453,6 @@ describe("an INIT entry", function()
     assert.are.equal(2, init.type)
     assert.are.equal(
       "\x84\xA6bundle\xA6BUNDLE\xA6config\x81\xA1a\x01\xACformat_level\x01\xA8settings\x8D"
-        .. "\xAFblock_bytes_max\xCE\x01\x00\x00\x00"
         .. "\xB1command_steps_max\xCE\x00\x98\x96\x80"
         .. "\xB5idempotency_bytes_max\xCE\x0A\x00\x00\x00"
         .. "\xB2idempotency_max_ms\xCE\x05\x26\x5C\x00"
@@ -465,7 +464,8 @@ describe("an INIT entry", function()
         .. "\xB2session_timeout_ms\xCE\x00\x36\xEE\x80"
         .. "\xAEsession_window\xCC\x80"
         .. "\xACsessions_max\xCD\x27\x10"
-        .. "\xAFstate_bytes_max\x00",
+        .. "\xAFstate_bytes_max\x00"
+        .. "\xAFvalue_bytes_max\xCE\x01\x00\x00\x00",
       init.payload
     )
   end)

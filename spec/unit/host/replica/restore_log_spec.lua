@@ -534,7 +534,7 @@ describe("a restored backup", function()
       backup.settings = wrong
       assert.equal("bad_request", select(2, begin(w, backup)))
     end
-    -- This query_memory_max is less than block_bytes_max.
+    -- This query_memory_max is less than value_bytes_max.
     backup.settings = { session_window = 5, query_memory_max = 1 << 20 }
     local id = begin(w, backup)
     send(w, backup, id)

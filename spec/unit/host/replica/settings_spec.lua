@@ -82,10 +82,10 @@ describe("replicated settings", function()
     local w <close> = cluster()
     local bytes = {
       n2 = "\x81\xAEsession_window\x07",
-      n1 = "\x82\xAFblock_bytes_max\xCE\x00\x10\x00\x00\xB1command_steps_max\xCE\x00\x01\xE2\x40",
+      n1 = "\x82\xB1command_steps_max\xCE\x00\x01\xE2\x40\xAFvalue_bytes_max\xCE\x00\x10\x00\x00",
     }
     for node, values in pairs {
-      n1 = { command_steps_max = 123456, block_bytes_max = "1MiB" },
+      n1 = { command_steps_max = 123456, value_bytes_max = "1MiB" },
       n2 = { session_window = 7 },
     } do
       local code, index = set(w, node, values)
@@ -200,7 +200,7 @@ describe("replicated settings", function()
     local w <close> = cluster()
     local a = w.n1:admin("config", { query_memory_max = "16MiB" })
     -- This is checked before the first change is applied.
-    local b = w.n1:admin("config", { block_bytes_max = "17MiB" })
+    local b = w.n1:admin("config", { value_bytes_max = "17MiB" })
     w:settle()
     w:advance(150)
     assert.equal("ok", (w.n1:reply_to(a)))
@@ -210,10 +210,10 @@ describe("replicated settings", function()
     for _, node in ipairs(w.nodes) do
       assert.same(
         { 16 * MIB, 16 * MIB },
-        { value(node, "query_memory_max"), value(node, "block_bytes_max") }
+        { value(node, "query_memory_max"), value(node, "value_bytes_max") }
       )
-      assert.equal(16 * MIB, node.machine.settings.block_bytes_max)
-      assert.equal(base.null, node.host:config().settings.block_bytes_max.index)
+      assert.equal(16 * MIB, node.machine.settings.value_bytes_max)
+      assert.equal(base.null, node.host:config().settings.value_bytes_max.index)
     end
     everywhere_alike(w)
   end)
@@ -472,7 +472,7 @@ describe("a node's own setting", function()
     for name, v in pairs {
       heartbeat_ms = 50,
       election_timeout_ms = 2000,
-      leases = 1,
+      lease_reads = 1,
       clock_drift_ppm = 5,
       append_bytes_max = 5000,
       frame_bytes_max = "20MiB",
@@ -948,7 +948,7 @@ describe("a node's report of its settings", function()
     assert.same(wanted, found)
     assert.is_true(#found > 40)
     assert.same({ config.applied_index, "n1" }, { (w.n1.host:applied()), config.id })
-    local help = config.settings.leases.help
+    local help = config.settings.lease_reads.help
     assert.same({
       default = 0,
       experimental = false,
@@ -962,7 +962,7 @@ describe("a node's report of its settings", function()
       started_with = base.null,
       unit = "0 or 1",
       value = 0,
-    }, config.settings.leases)
+    }, config.settings.lease_reads)
     assert.matches("^1: reads with lease consistency", help)
   end)
 end)

@@ -236,7 +236,7 @@ end)
 
 describe("a query that accepts the leader's lease", function()
   it("is answered at once, while an ordinary query waits for a majority", function()
-    local w <close> = cluster_with { leases = 1 }
+    local w <close> = cluster_with { lease_reads = 1 }
     local before = w.n1:counters()
     local q, r = w.n1:query("q", { lease = true }), w.n1:query "r"
     w.n1:iterate()
@@ -266,7 +266,7 @@ describe("a query that accepts the leader's lease", function()
   end)
 
   it("is answered without a confirmation round when a follower forwards it", function()
-    local w <close> = cluster_with { leases = 1 }
+    local w <close> = cluster_with { lease_reads = 1 }
     local q = w.n2:query("q", { lease = true })
     w.n2:iterate()
     w:deliver_all()
@@ -278,7 +278,7 @@ end)
 
 describe("a confirmation round", function()
   it("is neither completed nor lost when a lease query is answered", function()
-    local w <close> = cluster_with { leases = 1 }
+    local w <close> = cluster_with { lease_reads = 1 }
     local q = w.n1:query "q" -- This query needs a majority's confirmation.
     w.n1:iterate()
     local r = w.n1:query("r", { lease = true })

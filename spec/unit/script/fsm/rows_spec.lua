@@ -202,7 +202,7 @@ describe("ctx.sql.put", function()
 
   it("rejects a row above 16 MiB, even if the other limits allow it", function()
     local machine = new(nil, {
-      block_bytes_max = 64 << 20,
+      value_bytes_max = 64 << 20,
       command_steps_max = 1 << 30,
     })
     local _, _, reply = run(

@@ -156,7 +156,7 @@ describe("a state machine's snapshot", function()
       return { commands = { spin = spin, idle = function() return #text end } }]]
     local machine = support.machine(code)
     local bytes, hash = written(machine, 100)
-    local small = { command_steps_max = 1000, block_bytes_max = 65536 }
+    local small = { command_steps_max = 1000, value_bytes_max = 65536 }
     local other = fsm.new(small)
     assert.equal("script_error", (other:load(fsm.bundle { ["fsm.lua"] = code }, nil, INIT)))
     other = fsm.new(small)

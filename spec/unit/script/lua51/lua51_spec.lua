@@ -221,7 +221,7 @@ describe("moonclave.lua51", function()
   it("ends a script that exceeds its step limit, even if the script catches errors", function()
     local m = machine {
       command_steps_max = 300000,
-      block_bytes_max = 1 << 20,
+      value_bytes_max = 1 << 20,
     }
     local long = "local a, b = ('0'):rep(400000), ('0'):rep(400000) local t = { [a] = 1 } for i = "
       .. "1, 100 do %s end"
@@ -255,9 +255,9 @@ describe("moonclave.lua51", function()
     for _, text in ipairs(texts) do
       assert.matches("^failed: .*more than 300000 steps", outcome(m, text), text)
     end
-    m = machine { block_bytes_max = 1 << 20 }
+    m = machine { value_bytes_max = 1 << 20 }
     assert.matches(
-      "block_bytes_max",
+      "value_bytes_max",
       outcome(m, "local a = ('a'):rep(600000) pcall(cjson.encode, { a, a })")
     )
     assert.equal(5, outcome(m, "return 10 / 2"))

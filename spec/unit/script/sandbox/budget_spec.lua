@@ -5,14 +5,14 @@ local fsm = require "native.machine"
 
 local small = {
   command_steps_max = 1000000,
-  block_bytes_max = 1024 * 1024,
+  value_bytes_max = 1024 * 1024,
 }
 local steps =
   "more than 1000000 steps %(command_steps_max%): is there an endless loop%? Do the work in "
 
 local many_steps = {
   command_steps_max = 100000000,
-  block_bytes_max = 1024 * 1024,
+  value_bytes_max = 1024 * 1024,
 }
 
 -- Asserts that the body fails with the same reply on two machines, and that each machine then
@@ -167,10 +167,10 @@ describe("the step limit", function()
 end)
 
 describe("a command", function()
-  it("fails if it builds a string larger than block_bytes_max", function()
-    local message = "a string of more than 1048576 bytes (block_bytes_max). "
+  it("fails if it builds a string larger than value_bytes_max", function()
+    local message = "a string of more than 1048576 bytes (value_bytes_max). "
       .. "Handle the data in smaller pieces, "
-      .. "or raise the limit with `moonclave config set block_bytes_max=...`"
+      .. "or raise the limit with `moonclave config set value_bytes_max=...`"
     assert.equal(message, spent("local s = 'x' while true do s = s .. s end", many_steps))
     assert.equal(
       message,
@@ -225,7 +225,7 @@ describe("a command", function()
     function() assert.equal("not enough memory", spent "error('not enough memory', 0)") end
   )
 
-  it("fails if its result is larger than block_bytes_max", function()
+  it("fails if its result is larger than value_bytes_max", function()
     local message = spent(
       "local s, t = ('x'):rep(100000), {} for i = 1, 20 do t[i] = s end return t",
       many_steps
@@ -304,7 +304,7 @@ describe("recursion", function()
   it("that is too deep fails with the same reply on every node", function()
     local default = {
       command_steps_max = 50000000,
-      block_bytes_max = 16 * 1024 * 1024,
+      value_bytes_max = 16 * 1024 * 1024,
     }
     assert.matches(
       "^fsm.lua:3: stack overflow",

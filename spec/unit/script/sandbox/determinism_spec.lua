@@ -5,8 +5,8 @@ local fsm = require "native.machine"
 local merged = require "support.merged"
 
 local MIB = 1 << 20
-local SMALL = { block_bytes_max = MIB }
-local ROOMY = { block_bytes_max = 16 * MIB }
+local SMALL = { value_bytes_max = MIB }
+local ROOMY = { value_bytes_max = 16 * MIB }
 
 -- The command and the query `run` execute BODY with the size `n`. So do the timer that `later`
 -- sets, and `migrate`.
@@ -267,8 +267,8 @@ describe("a command that allocates has the same outcome at the step limit", func
   )
 end)
 
-describe("a command has the same outcome on every node at block_bytes_max", function()
-  local BLOCK = { block_bytes_max = 65536 }
+describe("a command has the same outcome on every node at value_bytes_max", function()
+  local BLOCK = { value_bytes_max = 65536 }
 
   for _, body in ipairs {
     [[local s = ("x"):rep(30000) .. ("y"):rep(n)]],
@@ -282,7 +282,7 @@ describe("a command has the same outcome on every node at block_bytes_max", func
         sweep {
           body = body,
           settings = BLOCK,
-          limit = "block_bytes_max",
+          limit = "value_bytes_max",
           low = 1000,
           high = 60000,
         }
@@ -429,11 +429,11 @@ describe("a command has the same outcome on every node at the stack limit", func
   end
 
   it(
-    "for nested calls with a small block_bytes_max",
+    "for nested calls with a small value_bytes_max",
     function()
       sweep {
         body = "deep(n)",
-        settings = { block_bytes_max = 65536 },
+        settings = { value_bytes_max = 65536 },
         limit = "stack overflow",
         low = 100,
         high = 30000,

@@ -19,7 +19,7 @@ return {
 
 local function machine(body)
   local files = { ["fsm.lua"] = app:format(body), ["found.lua"] = found }
-  return support.machine(files, { settings = { block_bytes_max = 65536 } })
+  return support.machine(files, { settings = { value_bytes_max = 65536 } })
 end
 
 -- Returns { result }, or "CODE: MESSAGE" without the position.
@@ -32,9 +32,9 @@ end
 local twins = "command_failed: the key 1 is there as an integer and as a string: "
   .. "in JSON both would have the same name"
 
-local TOO_LARGE = "too large: block_bytes_max is 65536. Handle the data in smaller pieces, "
+local TOO_LARGE = "too large: value_bytes_max is 65536. Handle the data in smaller pieces, "
   .. "or raise the limit with "
-  .. "`moonclave config set block_bytes_max=...`"
+  .. "`moonclave config set value_bytes_max=...`"
 
 -- The body of a command, and its outcome.
 local commands = {

@@ -306,7 +306,7 @@ static void check_asked(struct sim_node *node, const struct raft_message *messag
                was->term, was->leader.text);
     bool free_to_vote = message->term < was->term || (!leads && (!knows || asks_own));
     /* an earlier promise to a leader may bind the node */
-    if (sim->plan.settings.leases) free_to_vote = false;
+    if (sim->plan.settings.lease_reads) free_to_vote = false;
     if (free_to_vote && !changed && before->quiet && !was->disk_full &&
         !node->extra->checker.answers_vote) {
         breach(sim, node, "asked_answers",

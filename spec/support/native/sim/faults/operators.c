@@ -288,7 +288,7 @@ void strike_forget(struct sim *sim)
 {
     const struct sim_node *leader = node_leading(sim);
     unsigned challenger = (unsigned)draw(sim, STREAM_FAULTS, sim->plan.nodes);
-    if (!sim->plan.settings.leases || !leader || leader->number == challenger) return;
+    if (!sim->plan.settings.lease_reads || !leader || leader->number == challenger) return;
     describe_strike(sim, "does not hear its leader:", &sim->nodes[challenger]);
     faults_part(sim, leader->number, challenger);
     sim->extra->operators.challenger = challenger + 1;

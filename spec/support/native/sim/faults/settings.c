@@ -4,7 +4,7 @@
  * the same moment.
  *
  * The settings in force are computed a second time here, along the one history of applied entries:
- * a SETTINGS entry changes them, unless block_bytes_max would exceed query_memory_max. Every host
+ * a SETTINGS entry changes them, unless value_bytes_max would exceed query_memory_max. Every host
  * and every machine must use exactly these settings at every index, and a snapshot must bring them.
  */
 #include "native/sim/extension.h"
@@ -26,8 +26,8 @@ static const struct option {
 } options[] = {
     {"command_steps_max", true, {2, 3, 4, 20}},
     {"query_memory_max", true, {1, 2, 2, 4}},
-    {"block_bytes_max", false, {16 << 20, 32 << 20, 200 << 20, 300 << 20}},
-    {"block_bytes_max", false, {16 << 20, 100 << 20, 256 << 20, 300 << 20}},
+    {"value_bytes_max", false, {16 << 20, 32 << 20, 200 << 20, 300 << 20}},
+    {"value_bytes_max", false, {16 << 20, 100 << 20, 256 << 20, 300 << 20}},
     {"session_timeout_ms", true, {1, 2, 2, 4}},
     {"session_window", false, {1, 3, 8, 128}},
     {"sessions_max", false, {2, 10000, 10000, 10000}},
@@ -60,7 +60,7 @@ struct settings settings_draw_for_boot(struct sim *sim)
     if (!sim->extra->drawn.mixed) return settings;
     settings.election_timeout_ms =
         (sim->plan.election_us + draw(sim, STREAM_BOOT_SETTINGS, 2) * sim->plan.election_us) / 1000;
-    if (chance(sim, STREAM_BOOT_SETTINGS, 250)) settings.leases = 0;
+    if (chance(sim, STREAM_BOOT_SETTINGS, 250)) settings.lease_reads = 0;
     return settings;
 }
 
@@ -140,9 +140,9 @@ static const struct sim_change *seen_at(const struct sim *sim, raft_index index,
 
 static bool is_allowed(const struct settings *before, const struct settings *after)
 {
-    bool touched = before->block_bytes_max != after->block_bytes_max ||
+    bool touched = before->value_bytes_max != after->value_bytes_max ||
                    before->query_memory_max != after->query_memory_max;
-    return !touched || after->block_bytes_max <= after->query_memory_max;
+    return !touched || after->value_bytes_max <= after->query_memory_max;
 }
 
 void settings_follow(struct sim *sim, raft_index index, raft_term term)
