@@ -1,0 +1,66 @@
+-- The lists in the guide's page on stability equal the program's own tables, so that nothing
+-- becomes stable, or stops being stable, without a change to that page.
+local fsm = require "moonclave.fsm"
+local program = require "moonclave.program"
+local shell = require "support.shell"
+
+local PAGE = shell.read "src/guide/reference/stability.md"
+
+-- Returns "stable" or "unstable" for each name in the page's table of this subject.
+local function listed(subject)
+  local names = {}
+  local rows = PAGE:match("\n| Stability | " .. subject .. " |(.-)\n\n")
+  for stability, cell in rows:gmatch "\n| (%a+) |([^\n]*)" do
+    for name in cell:gmatch "`(.-)`" do
+      assert.is_nil(names[name], name .. " is listed twice")
+      names[name] = stability:lower()
+    end
+  end
+  return names
+end
+
+local function set_of(text, pattern)
+  local set = {}
+  for match in text:gmatch(pattern) do
+    set[match] = true
+  end
+  return set
+end
+
+local function help(words) return shell.must("'%s' help %s", shell.program, words) end
+
+describe("the page on stability", function()
+  it(
+    "lists each public module",
+    function() assert.same(fsm.public_names(), listed "Modules") end
+  )
+
+  it("lists each setting", function()
+    local settings = {}
+    for _, row in ipairs(program.settings()) do
+      settings[row.name] = row.experimental and "unstable" or "stable"
+    end
+    assert.same(settings, listed "Settings")
+  end)
+
+  it("lists each command, and calls it unstable if its help and its subcommands' do", function()
+    local commands = {}
+    for _, name in ipairs(shell.lines(help "--commands")) do
+      local stability = help(name):find "may change this command" and "unstable" or "stable"
+      local first = name:match "^%S+"
+      assert.equal(commands[first] or stability, stability, name)
+      commands[first] = stability
+    end
+    assert.same(commands, listed "Commands")
+  end)
+
+  it(
+    "lists each exit code",
+    function() assert.same(set_of(help "", "\n  (%d+) "), set_of(PAGE, "\n| (%d+) |")) end
+  )
+
+  it("names each of Moonclave's environment variables", function()
+    local reads = shell.must "grep -rh getenv lua src --include=*.lua --include=*.c"
+    assert.same(set_of(reads, "MOONCLAVE_[%u_]+"), set_of(PAGE, "MOONCLAVE_[%u_]+"))
+  end)
+end)
