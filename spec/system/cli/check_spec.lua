@@ -125,6 +125,9 @@ describe("moonclave check", function()
       ['SELECT "nope" FROM t'] = "no such column: ",
       ["DELETE FROM t"] = "only SELECT is allowed",
       ["SELECT 1; SELECT 2"] = "give one statement",
+      ["SELECT k FROM t NATURAL JOIN t AS u"] = "NATURAL JOIN is not supported",
+      ["SELECT 'a' FROM t natural left join t AS u"] = "NATURAL JOIN is not supported",
+      ["SELECT 'a natural join', nope FROM t"] = "no such column: nope",
       ["SELECT k, k FROM t"] = "two columns of the result are named k",
     } do
       local code, line = findings(statement)

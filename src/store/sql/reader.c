@@ -345,6 +345,39 @@ static enum error_code fail(const struct sql_reader *reader, int status, struct 
     }
 }
 
+/* Reads the next word of a statement from the offset *at, in lower case. Returns false at the
+ * end. */
+static bool next_word(struct slice sql, size_t *at, char word[ROWS_NAME_MAX])
+{
+    size_t size = 0;
+    for (; *at < sql.size; ++*at) {
+        const uint8_t byte = sql.data[*at];
+        const bool is_in_word = isalnum(byte) || byte == '_';
+        if (!is_in_word && size > 0) break;
+        if (is_in_word && size < ROWS_NAME_MAX - 1) word[size++] = (char)tolower(byte);
+    }
+    word[size] = 0;
+    return size > 0;
+}
+
+/* A NATURAL JOIN would also compare the columns `_index` and `_number`, which every table has, and
+ * so would match no rows. */
+static bool has_natural_join(struct slice sql)
+{
+    char word[ROWS_NAME_MAX];
+    bool in_string = false, follows_natural = false;
+    for (size_t at = 0, seen = 0; next_word(sql, &at, word);) {
+        for (; seen < at; seen++)
+            in_string ^= sql.data[seen] == '\'';
+        if (follows_natural &&
+            slice_is_listed(slice_text(word), "join, inner, cross, left, right, full"))
+            return true;
+        follows_natural =
+            !in_string && strcmp(word, "natural") == 0 && at < sql.size && isspace(sql.data[at]);
+    }
+    return false;
+}
+
 /* The caller finalizes *statement, also after an error. */
 static enum error_code prepare(struct sql_reader *reader, struct slice sql, size_t bytes_max,
                                sqlite3_stmt **statement, struct error *error)
@@ -355,6 +388,9 @@ static enum error_code prepare(struct sql_reader *reader, struct slice sql, size
     reader->denied = NULL;
     if (sql.size == 0 || memchr(text, 0, sql.size) != NULL || !utf8_valid(sql))
         return error_set(error, ERROR_COMMAND_FAILED, "the statement is empty, or is not text");
+    if (has_natural_join(sql))
+        return error_set(error, ERROR_COMMAND_FAILED,
+                         "NATURAL JOIN is not supported: name the columns with USING or ON");
     /* SQLite would create an empty WAL, and so hide the loss from the writer. */
     if (reader->path != NULL &&
         (access(reader->path, F_OK) || access(sqlite3_filename_wal(reader->path), F_OK)) &&
@@ -378,24 +414,8 @@ static enum error_code prepare(struct sql_reader *reader, struct slice sql, size
     return error_set(error, ERROR_COMMAND_FAILED, "give one statement at a time");
 }
 
-/* Reads the next word of a statement from the offset *at, in lower case. Returns false at the
- * end. */
-static bool next_word(struct slice sql, size_t *at, char word[ROWS_NAME_MAX])
-{
-    size_t size = 0;
-    for (; *at < sql.size; ++*at) {
-        const uint8_t byte = sql.data[*at];
-        const bool is_in_word = isalnum(byte) || byte == '_';
-        if (!is_in_word && size > 0) break;
-        if (is_in_word && size < ROWS_NAME_MAX - 1) word[size++] = (char)tolower(byte);
-    }
-    word[size] = 0;
-    return size > 0;
-}
-
 /* Returns the set of the tables whose names are words of the statement. The authorizer cannot
- * collect them, because it is not asked about a table that is read only for USING or NATURAL
- * JOIN. */
+ * collect them, because it is not asked about a table that is read only for USING. */
 static uint64_t named_tables(sqlite3 *db, struct slice sql)
 {
     uint64_t set = 0;
