@@ -167,6 +167,8 @@ struct host {
     struct stop stop;
     struct monitor monitor;
     struct space space;
+    struct hashes *hashes;       /* consistency.h */
+    struct log_usage *log_usage; /* log_usage.h */
     struct host_counters counters;
 
     /* The facts that each topic publishes to the others. Only that topic changes them. */
@@ -189,8 +191,6 @@ struct host {
     raft_index purging;    /* the PURGE entry whose work is not complete here; 0: none */
     raft_index purged;     /* the last PURGE entry whose work is complete here; 0: none */
     struct system *system; /* the replicated data besides the app's state (replica/system.h) */
-    struct hashes *hashes; /* core/consistency.h */
-    struct log_usage *log_usage; /* core/log_usage.h */
 
     /* snapshot/ */
     raft_index snapshot_index; /* of the newest snapshot; 0: none */
