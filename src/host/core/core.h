@@ -209,7 +209,9 @@ struct host {
     /* The file is ahead, and lacks a read record, so a newer snapshot is needed (sql/reads.c). This
      * also sets lacks_rows. */
     bool lacks_record;
-    bool holds_offers;    /* a follower is fetching that file for the snapshot that it is offered */
+    /* Until this time the same snapshot is offered, because a follower is fetching the SQL file for
+     * it; 0: no follower is. */
+    uint64_t hold_until_us;
     uint64_t sql_changed; /* a sql_bit for each changed table; live queries reset the set */
 
     /* The state of each topic. Its internal.h defines the struct, so other topics cannot use it. */

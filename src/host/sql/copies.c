@@ -33,6 +33,14 @@
 
 /* ---- the source ---- */
 
+/* Makes the Raft core offer the same snapshot until this time. 0 ends that. */
+static void hold_offers(struct host *host, uint64_t until_us)
+{
+    const bool changes = (host->hold_until_us != 0) != (until_us != 0);
+    host->hold_until_us = until_us;
+    if (changes) core_adjust(host);
+}
+
 static void send_gone(struct host *host, const struct raft_id *to, uint64_t round)
 {
     struct mp_map note = scratch_map(host);
@@ -321,7 +329,7 @@ void copies_on_note(struct host *host, const struct identity *from, struct slice
     struct slice value;
     if (from->cluster != host->identity.cluster) return;
     if (mp_is_true(note, "hold")) {
-        host->sql->hold_until_us = host->now_us + timeouts_us(host, COPY_TIMEOUTS);
+        if (sql_is_used(host)) hold_offers(host, host->now_us + timeouts_us(host, COPY_TIMEOUTS));
         if (member == NULL) return;
         member->copied_bytes = note_number(note, "offset");
         member->copy_bytes = note_number(note, "size");
@@ -380,10 +388,7 @@ void copies_poll(struct host *host)
     struct sql *tables = host->sql;
     struct fetch *fetch = &tables->fetch;
     if (!host_runs(host)) return;
-    if (host->holds_offers != (host->now_us < tables->hold_until_us)) {
-        host->holds_offers = !host->holds_offers;
-        core_adjust(host);
-    }
+    if (host->now_us >= host->hold_until_us) hold_offers(host, 0);
     if (tables->to_freeze != 0 && !tables->file.busy) {
         if (tables->file.frozen.index < tables->to_freeze) sql_freeze(host);
         tables->to_freeze = 0;

@@ -30,7 +30,6 @@ struct sql {
     /* The copy that this node serves. */
     raft_index to_freeze; /* a copy that includes this index was asked for; 0: none */
     uint64_t reading_copy, reading_round; /* whose pieces are being read; round 0: none */
-    uint64_t hold_until_us; /* a follower has asked this node to keep offering the same snapshot */
 
     /* The copy that this node fetches. */
     struct fetch {

@@ -61,7 +61,7 @@ bool sql_has_records(const struct host *host)
 static void find_unneeded(struct host *host)
 {
     struct row_reads *reads = &host->sql->reads;
-    if (reads->snapshot != host->snapshot_index && !host->holds_offers) {
+    if (reads->snapshot != host->snapshot_index && host->hold_until_us == 0) {
         reads->previous = reads->snapshot;
         reads->snapshot = host->snapshot_index;
     }
