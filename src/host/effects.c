@@ -40,7 +40,7 @@ static void on_send(struct host *host, const struct raft_effect *effect)
         message.append_result.state_index = host->applied;
         message.append_result.eager = host->requests->live != NULL;
         message.append_result.declines |=
-            state_diverged(host) || host->lacks_rows || host->stop.stage != STOP_NONE;
+            state_diverged(host) || lacks_rows(host) || host->stop.stage != STOP_NONE;
     } else if (message.type == RAFT_READ_INDEX_RESULT) {
         message.read_index_result.time_ms = clock_sure_ms(host);
     }

@@ -44,7 +44,7 @@ static void update_ready(struct host *host)
 {
     bool able = host_runs(host) && !raft_id_none(&host->leader) && host->app_loaded &&
                 host->roster->is_member && host->stop.stage == STOP_NONE && !host->halted &&
-                state_trusted(host) && !host->lacks_rows;
+                state_trusted(host) && !lacks_rows(host);
     if (able && !host->requests->ready_armed) host->requests->ready_floor = host->committed;
     host->requests->ready_armed = able;
     host->ready = able && host->applied >= host->requests->ready_floor;
@@ -261,7 +261,7 @@ void host_receive(struct host *host, const struct identity *from,
     if (!enter(host)) return;
     bool for_us = is_self(host, message->to.text) && strcmp(message->from.text, from->id) == 0;
     /* A node with a wrong state, or without its SQL rows, does not take over leadership. */
-    if (message->type == RAFT_TIMEOUT_NOW && (state_diverged(host) || host->lacks_rows))
+    if (message->type == RAFT_TIMEOUT_NOW && (state_diverged(host) || lacks_rows(host)))
         for_us = false;
     if (for_us && host_runs(host) && member_may_send(host, from, message->type) &&
         copies_admit(host, message)) {

@@ -1173,7 +1173,7 @@ return {
     "lacking_node_spins",
     "the event loop of a node that waits for a copy of the SQL tables never sleeps",
     "if (host->requests->selects.first == NULL) return `false`;",
-    "ON ? host->lacks_rows : ...",
+    "ON ? lacks_rows(host) : ...",
     killed_by = "lets its event loop sleep while it waits for a copy",
   },
   {

@@ -109,6 +109,13 @@ struct trust {
     raft_index undisputed;     /* the newest index at which a comparison ended without a dispute */
 };
 
+/* Why a node cannot get the rows of its SQL tables. */
+enum sql_lack {
+    LACKS_NOTHING,
+    LACKS_FILE,   /* the file needs a copy from another node, or a read from it does not return */
+    LACKS_RECORD, /* the file is ahead without a read record, so a newer snapshot is needed */
+};
+
 /* The calls that go against the order of the topics (README.md), because the caller cannot continue
  * until they are done. host_new sets them. */
 struct hooks {
@@ -204,11 +211,8 @@ struct host {
     size_t member_count;
 
     /* sql/ */
-    bool has_sql;    /* the app has or has had SQL tables, as of the applied entry */
-    bool lacks_rows; /* nothing is applied until a copy of that file has arrived */
-    /* The file is ahead, and lacks a read record, so a newer snapshot is needed (sql/reads.c). This
-     * also sets lacks_rows. */
-    bool lacks_record;
+    bool has_sql; /* the app has or has had SQL tables, as of the applied entry */
+    enum sql_lack sql_lack;
     /* Until this time the same snapshot is offered, because a follower is fetching the SQL file for
      * it; 0: no follower is. */
     uint64_t hold_until_us;
@@ -240,6 +244,18 @@ static inline bool host_runs(const struct host *host)
 static inline bool restore_is_staged(const struct host *host)
 {
     return host->staged_id != 0;
+}
+
+/* A node that lacks rows applies nothing, forwards queries and gives up leadership. */
+static inline bool lacks_rows(const struct host *host)
+{
+    return host->sql_lack != LACKS_NOTHING;
+}
+
+/* Returns true if only a member's snapshot can end the lack of rows (sql/reads.c). */
+static inline bool lacks_record(const struct host *host)
+{
+    return host->sql_lack == LACKS_RECORD;
 }
 
 /* Returns the earlier of two times, where 0 means "never". */

@@ -113,7 +113,7 @@ static uint64_t disk_waits_us(const struct host *host)
 
 bool disk_blocked(const struct host *host)
 {
-    return host->disk_full || host->lacks_rows || disk_waits_us(host) >= timeouts_us(host, 1);
+    return host->disk_full || lacks_rows(host) || disk_waits_us(host) >= timeouts_us(host, 1);
 }
 
 /* A write that is still pending counts as slow, too. */

@@ -74,7 +74,7 @@ bool snapshot_route(struct host *host, struct waiter *waiter)
     if (backup_needs_rows(host, waiter) && sql_retry_freeze(host)) {
         wait_for_copy(host, waiter);
     } else if (!is_admin_action(waiter, "backup", NULL) || (stale && host->raft == NULL) ||
-               host->lacks_rows) {
+               lacks_rows(host)) {
         snapshot_ask(host, waiter);
     } else if (stale) {
         route_stale(host, waiter);

@@ -296,7 +296,7 @@ static void on_heartbeat(struct host *host)
     /* A leader that removes itself gets no notes, so its dispute cannot end. Meanwhile it sends no
      * snapshot, which a voter may need before the removal can be committed. */
     bool stays_disputed = self == NULL && host->trust.consistency == HOST_DISPUTED;
-    if ((state_diverged(host) || host->lacks_rows || stays_disputed) && host->role == RAFT_LEADER)
+    if ((state_diverged(host) || lacks_rows(host) || stays_disputed) && host->role == RAFT_LEADER)
         transfer_leadership(host);
     divergence->heartbeat_us = retry_at(host);
 }

@@ -71,7 +71,7 @@ void repair_stored(struct host *host);
 /* Returns true if the state must be replaced by a snapshot of the leader. */
 static inline bool needs_repair(const struct host *host)
 {
-    return state_diverged(host) || host->lacks_record;
+    return state_diverged(host) || lacks_record(host);
 }
 void repair_end(struct host *host); /* Ends the repair, complete or not, if one is running. */
 

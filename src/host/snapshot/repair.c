@@ -163,10 +163,10 @@ bool repair_poll(struct host *host)
         snapshot_abandon(host);
         return true;
     }
-    const bool waits = machine_busy(host) && !host->lacks_record;
+    const bool waits = machine_busy(host) && !lacks_record(host);
     if (waits) repair->moved_us = host->now_us;
     if (waits && repair->stage != REPAIR_FETCHING) return false;
-    if (repair->stage == REPAIR_REACHING && host->lacks_record &&
+    if (repair->stage == REPAIR_REACHING && lacks_record(host) &&
         host->committed >= host->apply_limit) {
         repair->moved_us = host->now_us;
         if (sql_fetch_up_to(host, host->apply_limit)) {
@@ -237,12 +237,12 @@ void repair_on_note(struct host *host, const struct raft_id *from, struct slice 
     }
     if (note_number(note, "offset") != repair->offset || bytes.size > meta.size - repair->offset)
         return;
-    assert(host->applied == meta.index || host->lacks_record);
+    assert(host->applied == meta.index || lacks_record(host));
     assert(host->snapshots->meta.index == meta.index);
     if (meta.size <= COMPARED_BYTES) buffer_append_slice(&repair->theirs, bytes);
     repair->offset += bytes.size;
     advance(host, REPAIR_FETCHING);
-    if (repair->offset == meta.size && !host->lacks_record) record_difference(host);
+    if (repair->offset == meta.size && !lacks_record(host)) record_difference(host);
     snapshot_store(host, bytes, repair->offset == meta.size ? &meta : NULL);
 }
 

@@ -51,7 +51,7 @@ void snapshot_ask(struct host *host, struct waiter *waiter)
                      "a backup is being restored: no snapshots and no backups until that is done, "
                      "or given up with "
                      "`moonclave restore --abort`");
-    } else if (host->lacks_rows) {
+    } else if (lacks_rows(host)) {
         answer_error(host, waiter, ERROR_UNAVAILABLE,
                      "this node is waiting for a copy of the SQL tables: use another node, or see "
                      "`moonclave health`");
@@ -84,7 +84,7 @@ static void job(struct host *host, struct host_snapshot_job *job)
 static bool may_take(const struct host *host)
 {
     return host->snapshots->installing == 0 && !host->restoring && host->system->initialised &&
-           !restore_is_staged(host) && !host->lacks_rows;
+           !restore_is_staged(host) && !lacks_rows(host);
 }
 
 /* Answers all waiting requests, because the newest snapshot has the current state. */
@@ -316,7 +316,7 @@ bool snapshot_poll(struct host *host)
     struct snapshots *snapshots = host->snapshots;
     bool idle = check_idle(host);
     /* Requests that were waiting when the rows were lost get their error now. */
-    while (host->lacks_rows && host->waiters.lists[WAITER_SNAPSHOT].first != NULL)
+    while (lacks_rows(host) && host->waiters.lists[WAITER_SNAPSHOT].first != NULL)
         snapshot_ask(host, host->waiters.lists[WAITER_SNAPSHOT].first);
     /* While the state is wrong, repair.c writes the next snapshot. */
     if (state_diverged(host) && host->stop.stage == STOP_NONE) return false;

@@ -151,7 +151,7 @@ static raft_index needed(const struct host *host)
     /* A source would otherwise send the same wrong copy for as long as it is asked. */
     if (own == tables->file.rejected && own < host->committed) own++;
     bool offered = fetch->offered > tables->file.synced &&
-                   (fetch->offered > host->committed || host->lacks_record) &&
+                   (fetch->offered > host->committed || lacks_record(host)) &&
                    host->now_us < fetch->offered_us + timeouts_us(host, COPY_TIMEOUTS);
     if (!rows_file_is_open(&tables->file) || tables->file.restore.is_pending) return 0;
     return offered ? fetch->offered : tables->file.position.index < tables->file.base ? own : 0;

@@ -8,9 +8,9 @@ static void note_lack(struct host *host)
 {
     const struct rows_file *file = &host->sql->file;
     const bool is_behind = file->position.index < file->base;
-    const bool lacks = is_behind || host->lacks_record || row_reads_stalled(host);
-    if (!rows_file_is_open(file) || file->restore.is_pending || host->lacks_rows == lacks) return;
-    host->lacks_rows = lacks;
+    const bool lacks = is_behind || lacks_record(host) || row_reads_stalled(host);
+    if (!rows_file_is_open(file) || file->restore.is_pending || lacks_rows(host) == lacks) return;
+    host->sql_lack = lacks ? LACKS_FILE : LACKS_NOTHING;
     resume_requests(host);
     if (row_reads_stalled(host))
         host_log(
@@ -65,7 +65,7 @@ void sql_write_status(const struct host *host, struct mp_map *status)
     const struct rows_file *file = &host->sql->file;
     const struct fetch *fetch = &host->sql->fetch;
     mp_put_text(status, "tables",
-                host->lacks_rows                           ? "lacking"
+                lacks_rows(host)                           ? "lacking"
                 : sql_is_full(host)                        ? "full"
                 : file->obstacle == ERROR_UNAVAILABLE      ? "locked"
                 : rows_file_is_delayed(file, host->now_us) ? "delayed"

@@ -89,10 +89,10 @@ bool row_reads_stalled(const struct host *host)
 
 const char *row_reads_wait(const struct host *host)
 {
-    if (host->lacks_record) return "snapshot";
+    if (lacks_record(host)) return "snapshot";
     if (read_has_taken(host, 1)) return "disk";
     if (!host->background.is_suspended) return NULL;
-    return host->lacks_rows ? "copy" : "writer";
+    return lacks_rows(host) ? "copy" : "writer";
 }
 
 bool row_reads_poll(struct host *host)
@@ -108,14 +108,15 @@ bool row_reads_poll(struct host *host)
     else if (reads->error.code != ERROR_OK)
         host_fatal(host, &reads->error);
     reads->error.code = ERROR_OK;
-    if (!machine_busy(host) || host->lacks_record || host->dead) return false;
+    if (!machine_busy(host) || lacks_record(host) || host->dead) return false;
     if (applying_long(host) && reads->found_index > host->applied && background_lacked_rows(host)) {
         host_log(host, LOG_LEVEL_WARN,
                  "the SQL tables are at index %" PRIu64
                  ", and do not have the rows that entry %" PRIu64
                  " has read: this node applies nothing until a member has sent a newer snapshot",
                  reads->found_index, host->applied + 1);
-        host->lacks_record = true;
+        if (!lacks_rows(host)) resume_requests(host);
+        host->sql_lack = LACKS_RECORD;
         host->hooks.abandon_snapshot(host);
         return true;
     }

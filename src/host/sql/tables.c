@@ -103,7 +103,7 @@ static struct sql_position position_of(const struct raft_snapshot_meta *meta)
 void sql_start_from(struct host *host, const struct raft_snapshot_meta *meta)
 {
     host->has_sql = meta->has_sql_tables;
-    host->lacks_record = false;
+    if (lacks_record(host)) host->sql_lack = LACKS_FILE; /* until sql_poll has checked the file */
     if (host->ports.tables != NULL)
         sql_step(host, (struct rows_event){ROWS_EVENT_SNAPSHOT, .position = position_of(meta)});
 }
@@ -131,7 +131,7 @@ bool sql_let_propose(const struct host *host)
 {
     if (!sql_is_used(host)) return true;
     const struct rows_owner owner = owner_of(host);
-    return !host->lacks_rows && rows_file_lets_propose(&host->sql->file, &owner);
+    return !lacks_rows(host) && rows_file_lets_propose(&host->sql->file, &owner);
 }
 
 bool sql_sync(struct host *host, raft_index index)
@@ -224,7 +224,7 @@ struct host_sql host_sql(const struct host *host)
     return (struct host_sql){
         .declared = host->has_sql,
         .readable = rows_file_is_readable(file, &owner),
-        .lacking = host->lacks_rows,
+        .lacking = lacks_rows(host),
         .needed_bytes = host->sql->fetch.needed_bytes,
         .reached = rows_file_reached(file, &owner),
         .generation = file->generation,

@@ -463,7 +463,7 @@ void rows_offered(struct sim_node *node)
     struct sim_sql *tables = &node->disk.tables;
     struct sim *sim = node->sim;
     if (sim->options.manual) return;
-    if (node->host->lacks_record) COUNT(sim, sql_record_lacking);
+    if (lacks_record(node->host)) COUNT(sim, sql_record_lacking);
     /* A repair does not sync the file, because its rows are wrong. */
     if (machine_is_wrong(node) || host_consistency(node->host) == HOST_DIVERGED)
         node->disk.extra->sql_harmed = true;

@@ -17,7 +17,7 @@ static void check_begun(struct sim_node *node, const struct raft_snapshot_meta *
     struct sim *sim = node->sim;
     raft_index applied = host_applied(node->host).index;
     /* A node that cannot replay an entry stores the leader's snapshot of a committed index. */
-    const bool fits = node->host->lacks_record
+    const bool fits = lacks_record(node->host)
                           ? meta->index > applied && meta->index <= host_committed(node->host)
                           : meta->index == applied;
     if (meta->index == 0 || !fits || meta->index <= node->disk.snapshots.meta.index) {
