@@ -204,7 +204,6 @@ return {
   ["raft/election.c goes_before bound: strcmp(one->text, other->text) < 0"] = "no server is compared with itself",
   ["raft/raft.c trim_unneeded bound: unneeded > SPARE_ENTRIES"] = EQUAL,
   ["raft/leader.c raft_advance_commit never: raft->role != RAFT_LEADER"] = CALLERS,
-  ["raft/election.c has_granted remove: peer"] = "every voter but oneself is a peer",
   ["raft/gate.c has_unwritten remove: given->last > given->index"] = "a truncation is always followed by an append, "
     .. "which the operand before it sees",
   ["raft/log.c raft_log_trim remove: log->tail_count > 0"] = "an empty tail weighs nothing",
