@@ -45,8 +45,8 @@ struct buffer *overlay_begin_change(struct overlay *overlay, uint64_t index);
 void overlay_end_schema(struct overlay *overlay, struct slice schema);
 /* Undoes the changes of the open transaction from this offset on. */
 void overlay_truncate(struct overlay *overlay, size_t size);
-void overlay_commit(
-    struct overlay *overlay); /* Ends the open transaction, and keeps its changes. */
+/* Ends the open transaction, and keeps its changes. */
+void overlay_commit(struct overlay *overlay);
 /* Returns the changes of the entry at this index, or no bytes if it is not the current entry. */
 struct slice overlay_changes_of(const struct overlay *overlay, uint64_t index);
 /* Returns the key of the row that the change at the offset *at affects, and advances *at past that
