@@ -131,3 +131,46 @@ describe("a node whose disk has no space for a copy of the SQL tables", function
     assert.is_true(w.n1.disk.tables == w.n2.disk.tables)
   end)
 end)
+
+describe("a leader whose follower fetches the SQL tables for a snapshot", function()
+  it("keeps the log after that snapshot until the follower stops asking for it", function()
+    local w <close> = world.cluster { settings = { compare_states = 0, trailing_entries = 0 } }
+    w.n1:request "x"
+    w:advance(500)
+    for _, node in ipairs(w.nodes) do
+      node:run_admin "snapshot"
+      node.disk.snapshot.has_tables = true
+      node.disk.tables =
+        files.tables_file(node.disk.snapshot.index, "rows", node.machine.hash_value)
+    end
+    for _, node in ipairs(w.nodes) do
+      node:restart()
+    end
+    w:connect_all()
+    w:elect "n1"
+
+    local dropped = { piece = true }
+    function w:deliver(packet)
+      if packet.kind == "state_note" and dropped[base.unpack(packet.note).tables] then
+        return
+      end
+      return getmetatable(self).deliver(self, packet)
+    end
+    local function take_snapshot()
+      assert.matches("^ok", w.n1:request "y")
+      w:advance(30000)
+      w.n1:run_admin "snapshot"
+      w:advance(30000)
+      return w.n1.disk.snapshot.index
+    end
+
+    w:isolate "n2"
+    local offered = take_snapshot()
+    w:heal "n2"
+    local newest = take_snapshot()
+    assert.equal(offered + 1, w.n1.host:status().first_index)
+    dropped.hold = true
+    take_snapshot()
+    assert.is_true(w.n1.host:status().first_index > newest)
+  end)
+end)
