@@ -273,6 +273,28 @@ describe("a declared compensation", function()
     assert.same({ "cancelled", "1=own own=own" }, cancel(app))
   end)
 
+  it("explains its arguments if its command fails on them or does not accept them", function()
+    local function problem(step)
+      local app = apps.new(source(step .. ' flow:wait "go"') .. [[
+        function flows.define.quick() end
+        function fsm.commands.shout(_, order) return order.name:upper() end
+        function fsm.commands.deny() error { code = "no", message = "too late" } end]])
+      app:start("w", { name = "tea" })
+      settle(app)
+      if app:get "w".status == "running" then cancel(app) end
+      return app:get(app:query("flows.list", { status = "suspended" }).workflows[1].id).problem
+    end
+    for step, is_explained in pairs {
+      ['flow:command("echo", order, { compensation = "shout" })'] = true,
+      ['flow:command("echo", order, { compensation = "flows.cancel" })'] = true,
+      ['flow:child("quick", order, { compensation = "flows.cancel" })'] = true,
+      ['flow:command("echo", order, { compensation = "deny" })'] = false,
+      ['flow:add_compensation("shout", {})'] = false,
+    } do
+      assert.equal(is_explained, problem(step):find "receives { input = " ~= nil, step)
+    end
+  end)
+
   for step, problem in pairs {
     ['flow:command("note", {}, { compensaton = "undo" })'] = "there is no option compensaton",
     ['flow:call("x", 1, { compensation = print })'] = "must be the name of a command or action",
@@ -425,10 +447,10 @@ describe("a deploy suspends a workflow until it is reverted, if it", function()
     ["removes a compensation"] = {
       "order, UNDO",
       "order",
-      "compensation undo, and now has nil",
+      "had the compensation undo, and now has none",
     },
     ["replaces a compensation"] = { "order, UNDO", "order, REFUND", "and now has refund" },
-    ["adds a compensation"] = { "1, nil", "1, UNDO", "compensation nil, and now has undo" },
+    ["adds a compensation"] = { "1, nil", "1, UNDO", "had no compensation, and now has undo" },
     ["removes its command"] = { "commands.undo", "commands.other", "needs the command undo" },
   } do
     it(what, function()

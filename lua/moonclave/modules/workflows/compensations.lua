@@ -117,6 +117,14 @@ function M.carry(run, steps)
   return carried
 end
 
+-- Returns a sentence for the end of a message, because a command that is declared as a compensation
+-- is easily written as if it received the input of its step.
+local function arguments_advice(step)
+  local is_declared_command = step.place:find "%+" and not step.options
+  if not is_declared_command then return "" end
+  return ". A compensation receives { input = ..., result = ... }, which describes its step"
+end
+
 ---Returns the reason why the app would reject the command of the open compensation that a step is
 ---or declares, or nil.
 function M.objection_to(world, step)
@@ -128,8 +136,7 @@ function M.objection_to(world, step)
   if not M.is_open(step) then return nil end
   local accepted, why = world.ctx.check(step.name, values.decode(step.input))
   if accepted then return nil end
-  local advice = step.place:find "%+" and ". Its arguments are { input = ..., result = ... }"
-    or ""
+  local advice = arguments_advice(step)
   return ("step %s, %s, would fail: %s%s"):format(step.place, history.title(step), why, advice)
 end
 
@@ -171,6 +178,13 @@ function M.run(world, run, step)
     step.done, step.calling, step.error = nil, nil, nil
   end
   return err
+end
+
+---Returns the message for an error that M.run has returned.
+function M.failure_message(step, err)
+  local is_mistake = err.code == "command_failed" or err.code == "bad_request"
+  local advice = is_mistake and arguments_advice(step) or ""
+  return ("%s failed: %s%s"):format(history.title(step), err.message or err.code, advice)
 end
 
 return M

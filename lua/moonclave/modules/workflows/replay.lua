@@ -275,8 +275,10 @@ local function compare_compensation(pass, step, given)
   local world, name = pass.world, options.compensation_of(given)
   if name == step.compensation then return end
   if not (name and compensations.declares_unserved(world.state, step)) then
-    local message = "step %s, %s, had the compensation %s, and now has %s"
-    bug(pass, message, step.place, history.title(step), step.compensation, name)
+    local had = step.compensation and "the compensation " .. step.compensation
+      or "no compensation"
+    local message = "step %s, %s, had %s, and now has %s"
+    bug(pass, message, step.place, history.title(step), had, name or "none")
   end
   declare(pass, step, given)
   pass.corrected = true

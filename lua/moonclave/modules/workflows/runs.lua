@@ -381,7 +381,7 @@ local function run_compensations(world, run, steps)
     if step.kind == "compensation" and (runs_all or step.urgent) and not step.dropped then
       local err = compensations.run(world, run, step)
       if err then
-        local message = ("%s failed: %s"):format(history.title(step), err.message or err.code)
+        local message = compensations.failure_message(step, err)
         return false, { message = message, traceback = err.traceback }
       end
       if compensations.is_unserved(world.state, step) then
