@@ -823,6 +823,9 @@ end
 ---@return moonclave.error? err
 function cluster:admin(action, arguments)
   open_box(self)
+  if arguments ~= nil and type(arguments) ~= "table" then
+    error('admin takes an action and a table of arguments, such as { id = "n2" }', 2)
+  end
   for _, known in ipairs(ADMIN_ACTIONS) do
     if action == known then return operate(self, action, arguments) end
   end
