@@ -154,7 +154,8 @@ describe("the command line", function()
     { { "bench", "--addr", "," }, "bench: --addr: no address given" },
     {
       { "start", "--id", "n1", "--addr", "127.0.0.1:1", "--label", "zone=a" },
-      "start: --label goes with --join",
+      "start: --label needs --join: label other nodes once the cluster runs, with "
+        .. "`moonclave member label ID NAME=TEXT`",
     },
     {
       {

@@ -168,7 +168,10 @@ end
 local function read_labels(options)
   if not options.label then return nil end
   if not options.join then
-    usage "--label goes with --join; a first member gets its labels from POST /v1/admin/labels"
+    usage(
+      "--label needs --join: label other nodes once the cluster runs, with "
+        .. "`moonclave member label ID NAME=TEXT`"
+    )
   end
   return channel.pack(require "moonclave.cli.shell.labels".read("--label", options.label))
 end
