@@ -208,7 +208,7 @@ return {
     assert.is_true(requests > 100, text)
   end)
 
-  it("finds replicas that disagree in an app without a sim.lua", function()
+  it("finds replicas that disagree in an app without a sim.lua #extra", function()
     local folder = app {
       ["fsm.lua"] = "return { commands = { add = function(state, _, ctx) state.sum = ctx.index % "
         .. "12345.0 end } }",

@@ -64,7 +64,7 @@ describe("clusters on the real store", function()
     end
   )
 
-  it("replay to the byte, with every call of the disk in the trace hash", function()
+  it("replay to the byte, with every call of the disk in the trace hash #extra", function()
     local seen = {}
     for seed = 1, depth(1, 12) do
       local first, again =

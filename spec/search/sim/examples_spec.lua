@@ -81,8 +81,8 @@ local MISTAKES = {
   },
 }
 
--- One seed of these apps takes several seconds.
-local SLOW = { billing = true, mailer = true, scheduler = true }
+-- The default run simulates these apps, and `scripts/test --all` also the others.
+local QUICK = { bank = true, locks = true, redis = true }
 
 describe("under the simulator's faults", function()
   for _, app in ipairs {
@@ -97,7 +97,7 @@ describe("under the simulator's faults", function()
     "mailer",
     "redis",
   } do
-    it(app .. " passes `sim` and `check`" .. (SLOW[app] and " #extra" or ""), function()
+    it(app .. " passes `sim` and `check`" .. (QUICK[app] and "" or " #extra"), function()
       sim.check(
         "examples/" .. app,
         { seeds = depth(1, ({ billing = 1, redis = 2 })[app] or 5) }

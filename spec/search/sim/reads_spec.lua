@@ -51,7 +51,7 @@ describe("reads of rows under all faults", function()
   )
 
   it(
-    "are replayed around the restore of a backup, or replaced by a snapshot",
+    "are replayed around the restore of a backup, or replaced by a snapshot #extra",
     function()
       assert_meets(
         { "sql_restored", "sql_replayed", "sql_record_lacking" },
@@ -60,7 +60,7 @@ describe("reads of rows under all faults", function()
     end
   )
 
-  it("see a new column in migrate", function()
+  it("see a new column in migrate #extra", function()
     local folder = shell.must("mktemp -d"):match "%S+"
     finally(function() shell.must("rm -r '%s'", folder) end)
     assert(io.open(folder .. "/fsm.lua", "w")):write(NEXT):close()

@@ -56,13 +56,16 @@ describe("a seed", function()
     end
   )
 
-  it("gives the same trace, line by line, and the trace does not change the run", function()
-    local plain, traced = sim.run { seed = 3 }, sim.run { seed = 3, trace = true }
-    local again = sim.run { seed = 3, trace = true }
-    assert.are.equal(plain.trace_hash, traced.trace_hash)
-    assert.are.equal(traced.trace, again.trace)
-    assert.is_truthy(traced.trace:find("is leader of term", 1, true))
-  end)
+  it(
+    "gives the same trace, line by line, and the trace does not change the run #extra",
+    function()
+      local plain, traced = sim.run { seed = 3 }, sim.run { seed = 3, trace = true }
+      local again = sim.run { seed = 3, trace = true }
+      assert.are.equal(plain.trace_hash, traced.trace_hash)
+      assert.are.equal(traced.trace, again.trace)
+      assert.is_truthy(traced.trace:find("is leader of term", 1, true))
+    end
+  )
 
   it("can be limited to a number of steps, or given a duration in virtual seconds", function()
     local cut = sim.run { seed = 5, steps = 500 }

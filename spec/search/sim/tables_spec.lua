@@ -17,22 +17,28 @@ describe("SQL tables under all faults", function()
     end
   end)
 
-  it("are restored from backups that have their rows, and from backups that do not", function()
-    local seeds = depth(1, 25)
-    local found = search.seeds {
-      first = 1,
-      last = seeds,
-      machine = "lua",
-      app = "spec/search/sim/app_rows",
-      restores = true,
-    }
-    assert.same({ {}, seeds }, { found.violations, found.sums.seeds })
-    if not depth.is_deep then return end
-    assert.is_true(found.sums["coverage.sql_restored"] > 0)
-    assert.is_true(found.sums["coverage.sql_queued"] > 0, "commands go on during a long write")
-  end)
+  it(
+    "are restored from backups that have their rows, and from backups that do not #extra",
+    function()
+      local seeds = depth(1, 25)
+      local found = search.seeds {
+        first = 1,
+        last = seeds,
+        machine = "lua",
+        app = "spec/search/sim/app_rows",
+        restores = true,
+      }
+      assert.same({ {}, seeds }, { found.violations, found.sums.seeds })
+      if not depth.is_deep then return end
+      assert.is_true(found.sums["coverage.sql_restored"] > 0)
+      assert.is_true(
+        found.sums["coverage.sql_queued"] > 0,
+        "commands go on during a long write"
+      )
+    end
+  )
 
-  it("follow a deploy that adds a table and a column, and changes indexes", function()
+  it("follow a deploy that adds a table and a column, and changes indexes #extra", function()
     local file <close> = assert(io.open(APP .. "/fsm.lua"))
     local changed = file:read "a":gsub(
       "return fsm",

@@ -146,7 +146,7 @@ describe("a cluster with timers", function()
   )
 
   it(
-    "serves commands and queries during a burst of timers, and lets keys expire on time",
+    "serves commands and queries during a burst of timers, and lets keys expire on time #extra",
     function()
       begin_burst(20000)
       c:run(0.02)

@@ -365,28 +365,31 @@ describe("records", function()
     end
   end)
 
-  it("with unique field names are found in a large table while their sizes change", function()
-    math.randomseed(1)
-    local tree, plain = state.new(), {}
-    for round = 1, 300 do
-      in_transaction(tree, function(root)
-        for _ = 1, 200 do
-          local key = ("key/%08d"):format(random(round * 60))
-          local there = root:get(key)
-          assert((there and there:scan()()) == (plain[key] and next(plain[key])), key)
-          if there then there:release() end
-          plain[key] = chance(80) and { ["f" .. random(1 << 40)] = ("v"):rep(random(500)) }
-            or nil
-          if plain[key] then
-            root:put_record(key, plain[key])
-          else
-            root:put(key, nil)
+  it(
+    "with unique field names are found in a large table while their sizes change #extra",
+    function()
+      math.randomseed(1)
+      local tree, plain = state.new(), {}
+      for round = 1, 300 do
+        in_transaction(tree, function(root)
+          for _ = 1, 200 do
+            local key = ("key/%08d"):format(random(round * 60))
+            local there = root:get(key)
+            assert((there and there:scan()()) == (plain[key] and next(plain[key])), key)
+            if there then there:release() end
+            plain[key] = chance(80) and { ["f" .. random(1 << 40)] = ("v"):rep(random(500)) }
+              or nil
+            if plain[key] then
+              root:put_record(key, plain[key])
+            else
+              root:put(key, nil)
+            end
           end
-        end
-      end)
-      tree:pack()
-      if round == 150 then restore_into(tree, tree:encode(), tree:hash(), 65536) end
+        end)
+        tree:pack()
+        if round == 150 then restore_into(tree, tree:encode(), tree:hash(), 65536) end
+      end
+      assert_alike(tree_of(plain), tree)
     end
-    assert_alike(tree_of(plain), tree)
-  end)
+  )
 end)

@@ -111,7 +111,7 @@ local function first_violation(app)
 end
 
 describe("with workers that are slow, hang and die,", function()
-  it("healthy work finishes, and a seed can be repeated", function()
+  it("healthy work finishes, and a seed can be repeated #extra", function()
     for seed = 1, depth(1, 3) do
       local result = run(APP, seed, 3)
       assert(result.ok, sim.report(result))

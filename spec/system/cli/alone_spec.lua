@@ -65,27 +65,30 @@ describe("the program alone in an empty " .. (rooted and "root" or "folder"), fu
     os.remove(process.log)
   end)
 
-  cluster.it("starts a node with the key-value example, and opens a REPL on it", function()
-    local one <close>, address = node()
-    assert.equal(200, one:http("n1", "PUT", "/kv/a", "1").status)
-    assert.equal('"1"\n', alone("repl", address, "--json", "-e", "get{ key = 'a' }.value"))
-    -- Each file that is compiled into the program equals the file in the source tree.
-    local files =
-      shell.must "cd lua && find moonclave -type f ! -name README.md ! -name package.json | sort"
-    local read = {
-      "repl",
-      address,
-      "--json",
-      "-e",
-      ([[
+  cluster.it(
+    "starts a node with the key-value example, and opens a REPL on it #extra",
+    function()
+      local one <close>, address = node()
+      assert.equal(200, one:http("n1", "PUT", "/kv/a", "1").status)
+      assert.equal('"1"\n', alone("repl", address, "--json", "-e", "get{ key = 'a' }.value"))
+      -- Each file that is compiled into the program equals the file in the source tree.
+      local files =
+        shell.must "cd lua && find moonclave -type f ! -name README.md ! -name package.json | sort"
+      local read = {
+        "repl",
+        address,
+        "--json",
+        "-e",
+        ([[
       local all = {}
       for file in ('%s'):gmatch '%%S+' do all[#all + 1] = file .. require('moonclave.library').read(file) end
       return table.concat(all)]]):format(files:gsub("\n", " ")),
-    }
-    local text = alone(table.unpack(read))
-    assert.is_true(#text > 400000, text:sub(1, 1000))
-    assert.is_true(text == select(2, cluster.execute(cluster.program, read)))
-  end)
+      }
+      local text = alone(table.unpack(read))
+      assert.is_true(#text > 400000, text:sub(1, 1000))
+      assert.is_true(text == select(2, cluster.execute(cluster.program, read)))
+    end
+  )
 
   cluster.it("formats numbers as Lua 5.1 does in a client's script", function()
     shell.write(

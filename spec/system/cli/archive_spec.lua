@@ -371,7 +371,7 @@ describe("an archive of three nodes", function()
   )
 end)
 
-describe("a node whose archiver has stopped", function()
+describe("a node whose archiver has stopped #extra", function()
   if not shim.library() then return pending "needs a C compiler and LD_PRELOAD" end
   set_up(1, shim.wrap)
 
@@ -384,7 +384,7 @@ describe("a node whose archiver has stopped", function()
   end
 
   cluster.it(
-    "keeps the entries that the archive lacks, after a restart on a small disk #extra",
+    "keeps the entries that the archive lacks, after a restart on a small disk",
     function()
       follow()
       wait_for_archive()
@@ -632,7 +632,7 @@ describe("an archive of one node #extra", function()
   end)
 end)
 
-describe("an archive with three snapshots and three log files", function()
+describe("an archive with three snapshots and three log files #extra", function()
   local logs, snapshots
   set_up(1)
 
@@ -651,7 +651,7 @@ describe("an archive with three snapshots and three log files", function()
   local function index_of(name) return tonumber(name:match "%d+") end
 
   cluster.it(
-    "is searched for a key from its oldest snapshot, or within --from and --to #extra",
+    "is searched for a key from its oldest snapshot, or within --from and --to",
     function()
       follow()
       wait_for_archive()

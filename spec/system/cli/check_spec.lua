@@ -191,7 +191,7 @@ describe("moonclave check", function()
     assert.equal(100, select(2, text_of("user"):gsub("c%d+", "")))
   end)
 
-  it("has no findings for the examples", function()
+  it("has no findings for the examples #extra", function()
     for app, files in pairs { ["examples/kv"] = "3 files", ["examples/counter.lua"] = "1 file" } do
       local code, text = shell.run("'%s' check %s --entries 300", shell.program, app)
       assert.same({

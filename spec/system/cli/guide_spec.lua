@@ -260,7 +260,7 @@ describe("the guide's page about HTTP", function()
     end
   end)
 
-  cluster.it("shows the real output of its commands", function()
+  cluster.it("shows the real output of its commands #extra", function()
     local someone <close> = reader.new(uv.cwd())
     assert.is_true(someone:follow(reader.path "http") >= 10)
   end)

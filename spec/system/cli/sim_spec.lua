@@ -112,7 +112,7 @@ describe("moonclave sim", function()
     assert.matches('^{.*"seeds":3,.*"violations":0}\n$', json)
   end)
 
-  it("merges the line coverage of all processes, without changing the runs", function()
+  it("merges the line coverage of all processes, without changing the runs #extra", function()
     local path = os.tmpname()
     local function lcov(jobs)
       local text = expect.exit(

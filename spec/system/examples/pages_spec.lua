@@ -4,7 +4,8 @@ local cluster = require "support.cluster"
 local reader = require "support.reader"
 local uv = require "luv"
 
-local SLOW = { billing = true, redis = true, scheduler = true }
+-- The default run follows these READMEs, and `scripts/test --all` also the others.
+local QUICK = { locks = true, orders = true, queue = true }
 
 describe("the commands of", function()
   cluster.it("the installation guide print the version that it describes", function()
@@ -12,7 +13,7 @@ describe("the commands of", function()
     assert.equal(1, someone:follow "src/guide/howto/install.md")
   end)
 
-  cluster.it("the README of chat print the output that it shows", function()
+  cluster.it("the README of chat print the output that it shows #extra", function()
     local someone <close> = reader.new(uv.cwd())
     local _ <close> = setmetatable({}, { __close = function() uv.os_unsetenv "LOGIN_KEY" end })
     uv.os_setenv("LOGIN_KEY", select(2, cluster.moonclave "secret"))
@@ -42,7 +43,7 @@ describe("the commands of", function()
     "redis",
   } do
     local title = ("the README of %s print the output that it shows"):format(name)
-    cluster.it(title .. (SLOW[name] and " #extra" or ""), function()
+    cluster.it(title .. (QUICK[name] and "" or " #extra"), function()
       local someone <close> = reader.new(uv.cwd())
       assert.is_true(someone:follow(("examples/%s/README.md"):format(name)) > 2)
     end)

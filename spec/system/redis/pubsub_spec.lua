@@ -134,7 +134,7 @@ describe("subscribers of the Redis port", function()
   )
 
   cluster.it(
-    "of a dead node are dropped, and a restarted node learns of all the others",
+    "of a dead node are dropped, and a restarted node learns of all the others #extra",
     function()
       local c <close> = start { "--entry-bytes-max=64KiB" }
       local dying <close> = connect(c, "n3")

@@ -74,7 +74,7 @@ describe("a client in a blocking command", function()
   )
 
   cluster.it(
-    "is served in order of arrival, whichever node it uses, and after SWAPDB",
+    "is served in order of arrival, whichever node it uses, and after SWAPDB #extra",
     function()
       local c <close> = start()
       local other <close> = connect(c, "n1")

@@ -203,7 +203,7 @@ describe("query_memory_max", function()
     end
   )
 
-  it("does not count garbage", function()
+  it("does not count garbage #extra", function()
     local machine = machine_of "for i = 1, 50000 do local _ = { ('x'):rep(1000) .. i } end"
     assert.equal("ok", (machine:query "run"))
   end)

@@ -381,7 +381,7 @@ describe("assert.linearizable", function()
 end)
 
 describe("sim.check", function()
-  it("runs seeds of an app", function()
+  it("runs seeds of an app #extra", function()
     local seeds = depth(1, 3)
     local sums = sim.check("examples/kv", { seeds = seeds, nodes = 3 })
     assert.equal(seeds, sums.seeds)

@@ -614,7 +614,7 @@ describe("the state tree, under random changes,", function()
     end
   end)
 
-  it("keeps its keys in order while a large table grows and shrinks", function()
+  it("keeps its keys in order while a large table grows and shrinks #extra", function()
     for seed, shape in ipairs { "user/account/%06d", "%06d", "%d" } do
       math.randomseed(seed)
       local tree, world = state.new(), model.node(true)

@@ -455,7 +455,7 @@ describe("a local snapshot", function()
     s:close()
   end)
 
-  it("is rejected, at open or when read, if any bit is flipped", function()
+  it("is rejected, at open or when read, if any bit is flipped #extra", function()
     local disk = support.disk(5)
     local s, model = with_log(disk, 5)
     local _, bytes = take(s, model, 5, 150)

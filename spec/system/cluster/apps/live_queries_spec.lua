@@ -119,7 +119,7 @@ describe("a live query", function()
     end
   )
 
-  cluster.it("resumes on another node, and continues across a restore", function()
+  cluster.it("resumes on another node, and continues across a restore #extra", function()
     local c <close> = cluster.started { flags = FAST }
     local first = c:leader()
     local other = c:others(first)[1]

@@ -185,29 +185,32 @@ describe("rows in SQL tables", function()
     assert.equal("kept1", keys())
   end)
 
-  it("lose a column only with --drop-data, and survive the addition of a column", function()
-    run 'put("items", { owner = "a", order = 1, text = "x", rate = 1 })'
-    local without = APP:gsub('text = "string%?"', 'note = "string?"')
-    for _, flag in ipairs { "--dry-run", "--skip-dry-run" } do
-      local code, _, complaint = deploy(without, flag)
+  it(
+    "lose a column only with --drop-data, and survive the addition of a column #extra",
+    function()
+      run 'put("items", { owner = "a", order = 1, text = "x", rate = 1 })'
+      local without = APP:gsub('text = "string%?"', 'note = "string?"')
+      for _, flag in ipairs { "--dry-run", "--skip-dry-run" } do
+        local code, _, complaint = deploy(without, flag)
+        assert.matches(
+          "--drop-data`: it drops the column items.text",
+          expect.exit(1, code, complaint),
+          1,
+          true
+        )
+      end
+      assert.matches('"text":"x"', export())
       assert.matches(
-        "--drop-data`: it drops the column items.text",
-        expect.exit(1, code, complaint),
-        1,
-        true
+        "\nsql +%+ the column items.note\n +%- the column items.text\n",
+        must(deploy(without, "--drop-data"))
       )
+      run 'put("items", { owner = "a", order = 2, note = "y" })'
+      assert.equal(
+        '{"table":"items","row":{"order":1,"owner":"a","rate":1.0}}\n'
+          .. '{"table":"items","row":{"note":"y","order":2,"owner":"a"}}\n',
+        export()
+      )
+      must(deploy(APP, "--drop-data"))
     end
-    assert.matches('"text":"x"', export())
-    assert.matches(
-      "\nsql +%+ the column items.note\n +%- the column items.text\n",
-      must(deploy(without, "--drop-data"))
-    )
-    run 'put("items", { owner = "a", order = 2, note = "y" })'
-    assert.equal(
-      '{"table":"items","row":{"order":1,"owner":"a","rate":1.0}}\n'
-        .. '{"table":"items","row":{"note":"y","order":2,"owner":"a"}}\n',
-      export()
-    )
-    must(deploy(APP, "--drop-data"))
-  end)
+  )
 end)

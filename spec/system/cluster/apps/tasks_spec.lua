@@ -195,7 +195,7 @@ describe("a task", function()
     end
   )
 
-  cluster.it("that stalls or kills its worker restarts in a new worker", function()
+  cluster.it("that stalls or kills its worker restarts in a new worker #extra", function()
     give "stall"
     give "kill"
     local c <close> = start(

@@ -147,19 +147,23 @@ end
 local function call(id, method, arguments) return base.pack { 0, id, method, { arguments } } end
 
 describe("readers that stall", function()
-  scenario("share one copy of a live result, and then get the newest", function(self, crowd)
-    for _ = 1, 40 do
-      crowd:open(self.http, get "newest?live"):read_until "data: "
-    end
-    for _ = 1, 5 do
-      self:write(1)
-    end
-    assert.is_true(self:used() < 12 * MIB, self:used())
-    self:grew_less(24 * MIB)
-    local text = crowd[1]:read_until 'v5."\n\n'
-    assert.is_truthy(text:find('data: "' .. ("v"):rep(MIB) .. '0."\n\nid: ', 1, true))
-    assert.equal(0, self:metric "client_evictions_total")
-  end, { budget = "64MiB" })
+  scenario(
+    "share one copy of a live result, and then get the newest #extra",
+    function(self, crowd)
+      for _ = 1, 40 do
+        crowd:open(self.http, get "newest?live"):read_until "data: "
+      end
+      for _ = 1, 5 do
+        self:write(1)
+      end
+      assert.is_true(self:used() < 12 * MIB, self:used())
+      self:grew_less(24 * MIB)
+      local text = crowd[1]:read_until 'v5."\n\n'
+      assert.is_truthy(text:find('data: "' .. ("v"):rep(MIB) .. '0."\n\nid: ', 1, true))
+      assert.equal(0, self:metric "client_evictions_total")
+    end,
+    { budget = "64MiB" }
+  )
 
   scenario("share one copy of identical responses on every port #extra", function(self, crowd)
     for _ = 1, 10 do
@@ -234,7 +238,7 @@ describe("the client memory limit", function()
   )
 
   scenario(
-    "of a connection rejects its large results until it has read the others",
+    "of a connection rejects its large results until it has read the others #extra",
     function(self, crowd)
       local calls = {}
       for id = 1, 10 do

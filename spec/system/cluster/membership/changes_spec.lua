@@ -86,7 +86,7 @@ end
 
 describe("a cluster of real processes", function()
   cluster.it(
-    "grows from one node to five and shrinks to one under load, losing nothing",
+    "grows from one node to five and shrinks to one under load, losing nothing #extra",
     function()
       local c <close> = cluster.started { nodes = 1, flags = FLAGS }
       under_load(c, function()
@@ -113,7 +113,7 @@ describe("a cluster of real processes", function()
     end
   )
 
-  cluster.it("has every server replaced, one after another, under load #extra", function()
+  cluster.it("has every server replaced, one after another, under load", function()
     local c <close> = cluster.started { nodes = 3, flags = FLAGS }
     under_load(c, function()
       for number = 1, 3 do
@@ -131,7 +131,7 @@ describe("a cluster of real processes", function()
     end)
   end)
 
-  cluster.it("lets a wiped server rejoin after it has been removed", function()
+  cluster.it("lets a wiped server rejoin after it has been removed #extra", function()
     local c <close> = cluster.started { nodes = 3, flags = FLAGS }
     assert.are.equal(200, c:http("n1", "PUT", "/kv/a", "1").status)
     c:kill "n3"

@@ -113,7 +113,7 @@ end
 
 describe("a cluster", function()
   cluster.it(
-    "without a majority lets 10,000 commands wait, and rejects further ones at once",
+    "without a majority lets 10,000 commands wait, and rejects further ones at once #extra",
     function()
       local c <close> = cluster.started {
         flags = { "--waiting-requests-max=10000", "--request-timeout-ms=60000" },

@@ -320,7 +320,7 @@ describe("a token in a URL path", function()
 end)
 
 describe("an unauthenticated client", function()
-  it("that does not read its responses is no longer read from", function()
+  it("that does not read its responses is no longer read from #extra", function()
     with_app("", function(c)
       for port, request in pairs {
         http_port = "GET /healthz HTTP/1.1\r\n\r\n",

@@ -170,7 +170,7 @@ describe("a node without a secret", function()
     assert.matches("n1 was started with --insecure", text, 1, true)
   end)
 
-  cluster.it("warns of a data folder that other users can read", function()
+  cluster.it("warns of a data folder that other users can read #extra", function()
     local data = c.nodes.n1.data
     local function warns(_, text)
       return text:find "other users .*can read.*: chmod 700 /" ~= nil

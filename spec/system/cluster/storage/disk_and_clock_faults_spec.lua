@@ -109,7 +109,7 @@ describe("under disk and clock faults", function()
   )
 
   cluster.it(
-    "a leader whose disk hangs transfers leadership within two election timeouts",
+    "a leader whose disk hangs transfers leadership within two election timeouts #extra",
     function()
       local c <close> = started()
       local load <close> = history.start(c, { clients = 4, seed = 2 })

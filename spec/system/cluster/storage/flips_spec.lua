@@ -156,7 +156,7 @@ describe("a flipped bit in the SQL file of a node #extra", function()
       )
     )
     print(
-      ("    %d answers and %d backups were right, %d backups failed, no damaged page was sent"):format(
+      ("    %d answers and %d backups were right, %d backups failed"):format(
         counts.answers,
         counts.backups,
         counts.failed_backups

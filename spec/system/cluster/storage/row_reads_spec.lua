@@ -200,7 +200,7 @@ describe("reads of rows", function()
     end
   )
 
-  cluster.it("cause no election while the leader's file is stalled", function()
+  cluster.it("cause no election while the leader's file is stalled #extra", function()
     local term = status(leader).term
     empty_caches()
     shim.set(c, leader, { sql_read_ms = STALLED_MS, sql_write_ms = STALLED_MS })

@@ -279,7 +279,7 @@ describe("repair salvage", function()
     return text, lost
   end
 
-  it("corrects a page in which one bit has flipped", function()
+  it("corrects a page in which one bit has flipped #extra", function()
     damage(
       c,
       "n1",

@@ -113,7 +113,8 @@ describe("a backup that begins during a long SELECT", function()
         "the backup begins",
         function() return status(c).snapshot.taken > 0 end
       )
-      -- If each attempt of the backup stopped the writer, these rounds would outlast the long SELECT.
+      -- If each attempt of the backup stopped the writer, these rounds would outlast the long
+      -- SELECT.
       for round = 1, 100 do
         fill(c, round % 2 == 0 and "c" or "d")
       end

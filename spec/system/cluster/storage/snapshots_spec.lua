@@ -117,7 +117,7 @@ end
 local function other_than(leader) return leader == "n1" and "n2" or "n1" end
 
 describe("snapshots of real nodes", function()
-  cluster.it("keep the log and the files small under load, and restarts fast", function()
+  cluster.it("keep the log and the files small under load, and restarts fast #extra", function()
     local c <close> =
       cluster.started { flags = flags("--snapshot-log-bytes=65536", "--trailing-entries=100") }
     local function key(n) return "k" .. n % 40 end

@@ -185,7 +185,8 @@ describe("the SQL tables of a cluster", function()
   )
 
   cluster.it(
-    "can be compared between members, which finds a wrong value in a page with a right checksum",
+    "can be compared between members, "
+      .. "which finds a wrong value in a page with a right checksum #extra",
     function()
       local function compare()
         return moonclave("repair", "doctor", "--rows", "--addr", c:address "n1")
@@ -362,24 +363,27 @@ describe("the SQL tables of a cluster", function()
     end
   )
 
-  cluster.it("must be present on the survivor from which a cluster is recovered", function()
-    local pair <close> = cluster.started { nodes = 2, app = c.app, flags = FLAGS }
-    local data, count = pair.nodes.n1.data, "SELECT count(*) AS n FROM entries"
-    run("repl", pair:address "n1", "-e", "command.add { rows = 7 }")
-    for _, name in ipairs(pair.names) do
-      run("backup", pair.folder .. "/backup", "--addr", pair:address(name))
+  cluster.it(
+    "must be present on the survivor from which a cluster is recovered #extra",
+    function()
+      local pair <close> = cluster.started { nodes = 2, app = c.app, flags = FLAGS }
+      local data, count = pair.nodes.n1.data, "SELECT count(*) AS n FROM entries"
+      run("repl", pair:address "n1", "-e", "command.add { rows = 7 }")
+      for _, name in ipairs(pair.names) do
+        run("backup", pair.folder .. "/backup", "--addr", pair:address(name))
+      end
+      pair:kill("n1", "n2")
+      assert(os.remove(data .. "/tables.db"))
+      local code, text = moonclave("repair", "recover", data, "--yes")
+      assert.equal(70, code, text)
+      assert.matches("tables.db: it is missing. First run .* repair salvage", text)
+      run("repair", "salvage", data, "--from", pair.nodes.n2.data)
+      local copy = run("repair", "recover", data, "--yes"):match "&& mv (%S+)"
+      assert.equal("7", sqlite(copy .. "/tables.db", count))
+      pair:start "n1"
+      assert.equal('[{"n":7}]\n', run("sql", count, "--json", "--addr", pair:address "n1"))
     end
-    pair:kill("n1", "n2")
-    assert(os.remove(data .. "/tables.db"))
-    local code, text = moonclave("repair", "recover", data, "--yes")
-    assert.equal(70, code, text)
-    assert.matches("tables.db: it is missing. First run .* repair salvage", text)
-    run("repair", "salvage", data, "--from", pair.nodes.n2.data)
-    local copy = run("repair", "recover", data, "--yes"):match "&& mv (%S+)"
-    assert.equal("7", sqlite(copy .. "/tables.db", count))
-    pair:start "n1"
-    assert.equal('[{"n":7}]\n', run("sql", count, "--json", "--addr", pair:address "n1"))
-  end)
+  )
 
   cluster.it(
     "are reported as missing, with advice, by a node that cannot fetch a copy",

@@ -589,23 +589,26 @@ describe("a replicated time that is ahead", function()
     end
   end)
 
-  it("is correct for a command that arrives before a new leader replays the rewind", function()
-    for _, away_ms in ipairs { HOUR_MS, DAY_MS - 3000, 2 * DAY_MS } do
-      for _, snapshots in ipairs { false, true } do
-        local w <close> = ahead()
-        near(DAY_MS, rewind(w.n1))
-        if snapshots then assert.equal("ok", (w.n3:run_admin("snapshot", {}))) end
-        restart(w, away_ms)
-        w:pass(3000)
-        w.n3:submit "early"
-        w.n3.host:timer()
-        w:settle()
-        local commands = w.n3.machine.commands
-        assert.equal("early", commands[#commands].body)
-        near(w:time(), commands[#commands].entry.time_ms)
+  it(
+    "is correct for a command that arrives before a new leader replays the rewind #extra",
+    function()
+      for _, away_ms in ipairs { HOUR_MS, DAY_MS - 3000, 2 * DAY_MS } do
+        for _, snapshots in ipairs { false, true } do
+          local w <close> = ahead()
+          near(DAY_MS, rewind(w.n1))
+          if snapshots then assert.equal("ok", (w.n3:run_admin("snapshot", {}))) end
+          restart(w, away_ms)
+          w:pass(3000)
+          w.n3:submit "early"
+          w.n3.host:timer()
+          w:settle()
+          local commands = w.n3.machine.commands
+          assert.equal("early", commands[#commands].body)
+          near(w:time(), commands[#commands].entry.time_ms)
+        end
       end
     end
-  end)
+  )
 
   it("leaves sessions their remaining time when it is rewound", function()
     local w <close> = ahead { settings = { session_timeout_ms = 10000 } }

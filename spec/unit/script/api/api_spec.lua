@@ -580,7 +580,7 @@ describe("a handler", function()
     assert.equal(200, node.answers[exchange].status, node.lines[1])
   end)
 
-  it("that runs out of memory does not affect later requests", function()
+  it("that runs out of memory does not affect later requests #extra", function()
     local node = serving [[
       routes["POST /x"] = function() local s = ("x"):rep(1 << 20) while true do s = s .. s end end
       routes["GET /fine"] = function() return 200, "fine" end]]

@@ -234,7 +234,7 @@ describe("a command that allocates has the same outcome at the step limit", func
     },
   } do
     it(
-      "for " .. case[1],
+      "for " .. case[1] .. " #extra",
       function()
         sweep {
           body = case[2] .. [[ local rest = ("x"):rep(n) linger()]],
