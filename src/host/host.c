@@ -568,7 +568,7 @@ static bool maintain(struct host *host, bool more)
 {
     members_poll(host);
     more |= snapshot_poll(host);
-    more |= selects_poll(host);
+    if (host->requests->selects.first != NULL) more |= selects_poll(host);
     more |= sql_poll(host);
     return long_poll(host, more) || more;
 }

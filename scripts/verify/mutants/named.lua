@@ -1172,8 +1172,8 @@ return {
   {
     "lacking_node_spins",
     "the event loop of a node that waits for a copy of the SQL tables never sleeps",
-    "if (host->requests->selects.first == NULL) return `false`;",
-    "ON ? lacks_rows(host) : ...",
+    "if (`host->requests->selects.first != NULL`) more |=",
+    "ON || ...",
     killed_by = "lets its event loop sleep while it waits for a copy",
   },
   {

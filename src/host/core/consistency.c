@@ -47,7 +47,9 @@ bool divergence_allows_send(const struct host *host, raft_index index)
 
 uint64_t applied_hash(const struct host *host)
 {
-    return host->timers_firing ? host->hashes->before_timers : machine_figures(host).hash;
+    if (host->timers_firing) return host->hashes->before_timers;
+    if (machine_busy(host)) return host->background.figures.hash;
+    return host->app_loaded ? host->machine.hash(host->machine.context) : 0;
 }
 
 bool hash_at(const struct host *host, raft_index index, uint64_t *hash)

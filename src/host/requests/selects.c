@@ -249,10 +249,10 @@ void selects_done(struct host *host, uint64_t token, const struct select_outcome
 }
 
 /* A query runs again after a deploy, because its statement may no longer fit the tables, and also
- * if the state is no longer trusted. live.c ends the live results in both cases. */
+ * if the state is no longer trusted. live.c ends the live results in both cases. Call this only
+ * while there are SELECTs. */
 bool selects_poll(struct host *host)
 {
-    if (host->requests->selects.first == NULL) return false;
     const struct host_sql tables = host_sql(host);
     for (struct select *select = host->requests->selects.first, *next;
          select != NULL && !host->dead; select = next) {
