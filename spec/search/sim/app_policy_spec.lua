@@ -146,20 +146,24 @@ describe("the simulator finds no mistake in", function()
     passes(app.path)
   end)
 
-  it("the StatefulSet policy, in which the first three and all healthy pods vote", function()
-    local app <close> = app_with {
-      ["sim.lua"] = [[
+  it(
+    "the StatefulSet policy, which gives votes to healthy pods and takes spare ones",
+    function()
+      local app <close> = app_with {
+        ["sim.lua"] = [[
         local function votes(view)
           for _, pod in ipairs(view.members) do
-            local should = pod.healthy or pod.id < "pod-3"
-            if should ~= (pod.role == "voter") then return false, pod.id end
+            local is_spare = not pod.healthy and pod.id >= "pod-3" and #view.voters > 3
+            if pod.role == "voter" and is_spare then return false, pod.id .. " votes" end
+            if pod.role == "learner" and pod.healthy then return false, pod.id .. " has no vote" end
           end
           return true
         end
         return { membership = {
           policy = "statefulset", labels = { {}, {}, {} }, invariants = { votes = votes },
         } }]],
-    }
-    passes(app.path)
-  end)
+      }
+      passes(app.path)
+    end
+  )
 end)
