@@ -39,8 +39,8 @@ static void on_send(struct host *host, const struct raft_effect *effect)
         message.append_result.clock_ms = host->ports.wall_ms(host->ports.context);
         message.append_result.state_index = host->applied;
         message.append_result.eager = host->requests->live != NULL;
-        message.append_result.declines |=
-            state_diverged(host) || lacks_rows(host) || host->stop.stage != STOP_NONE;
+        message.append_result.declines |= state_diverged(host) || lacks_rows(host) ||
+                                          host_leaving(host) || host->stop.stage != STOP_NONE;
     } else if (message.type == RAFT_READ_INDEX_RESULT) {
         message.read_index_result.time_ms = clock_sure_ms(host);
     }

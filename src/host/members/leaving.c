@@ -117,8 +117,8 @@ void leaving_begin(struct host *host, uint64_t delay_ms)
     leaving->warn_us = leaving->ask_us + timeouts_us(host, 1);
 }
 
-/* Leadership is handed over only during the delay, because a node with a high priority gets it back
- * every time. */
+/* Leadership is handed over only during the delay. After that, a leader decides about its own stop,
+ * which it cannot do during a transfer. */
 void leaving_poll(struct host *host)
 {
     struct leaving *leaving = &host->roster->leaving;

@@ -277,6 +277,8 @@ static void check_leader(struct action *action)
         UNSAFE(action, "it does not keep up, or is not heard");
     } else if (host->now_us < host->policy->transfer_us) {
         action->postponed = true;
+    } else if (!peer->willing) {
+        UNSAFE(action, "it declines leadership, or has recently failed to take over");
     }
 }
 
