@@ -39,6 +39,7 @@ function policy.prefer_leader(view)
     if member.zone == HOME and member.leader then return nil end
     local well = member.zone == HOME
       and member.healthy
+      and not member.leaving
       and member.stable_ms >= view.settings.stable_ms
     if well and (not best or member.stable_ms > best.stable_ms) then best = member end
   end

@@ -35,7 +35,8 @@ local function server(id, role, more)
 end
 
 -- Builds a view from a text such as "a1 b1 c1* a2?". The first character of an id is the server's
--- zone (0: none). The marks are: ? learner, * leader, ! dead, ~ not stable, + higher priority.
+-- zone (0: none). The marks are: ? learner, * leader, ! dead, ~ not stable, + higher priority,
+-- > leaving.
 local function view_of(text, settings)
   local servers, voters, heard, leader = {}, 0, 0, ""
   for id, marks in text:gmatch "(%w+)(%S*)" do
@@ -45,6 +46,7 @@ local function view_of(text, settings)
       leader = marks:find("*", 1, true) ~= nil,
       priority = marks:find("+", 1, true) and 5 or 0,
       healthy = not dead,
+      leaving = marks:find(">", 1, true) ~= nil,
       silent_ms = dead and 100000000 or 0,
       stable_ms = (dead or shaky) and 0 or 1000000,
     })
@@ -83,6 +85,9 @@ describe("the default policy", function()
   -- Each row has the title, the servers, the expected actions, and optionally settings.
   local rows = {
     { "takes no action in a healthy cluster", "01* 02 03", "" },
+    { "does not promote a learner that is leaving", "01* 02?> 03?", "promote 03" },
+    { "does not demote a voter while another is leaving", "a1* a2 b1> c1", "" },
+    { "does not prefer a leader that is leaving", "01* 02+> 03", "" },
     { "promotes a learner that is stable", "01* 02 03 04?", "promote 04" },
     { "does not promote a learner that is not stable", "01* 02 03 04?~", "" },
     {

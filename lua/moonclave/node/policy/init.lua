@@ -17,7 +17,7 @@ local policy = {}
 local function is_dead(member, view) return member.silent_ms >= view.settings.dead_ms end
 
 local function is_stable(member, view)
-  return member.healthy and member.stable_ms >= view.settings.stable_ms
+  return member.healthy and not member.leaving and member.stable_ms >= view.settings.stable_ms
 end
 
 local function is_ready(member, view)
