@@ -103,6 +103,15 @@ describe("a cluster of the test kit", function()
     assert(cluster:join "pod-1")
   end)
 
+  it("gives one of the first three pods its vote back, whatever its zone", function()
+    local labels = { { zone = "a" }, { zone = "b" }, { zone = "c" }, { zone = "a" } }
+    local cluster <close> = cluster_with(nil, { labels = labels, policy = "statefulset" })
+    cluster:crash "pod-0"
+    assert(cluster:join("pod-0", labels[1]))
+    cluster:run(60)
+    assert.equal("voter", cluster:roles()["pod-0"])
+  end)
+
   it("explains invalid options and arguments for members", function()
     for text, options in pairs {
       ["labels is a list for 1 to 7 nodes"] = { labels = { zone = "a" } },

@@ -38,8 +38,14 @@ local function to_demote(view)
   return leaving
 end
 
+-- A pod of the base votes even if that unbalances the zones, because scaling down leaves only the
+-- base.
 function policy.promote(member, view)
-  return not member.leaving and default.promote(member, view)
+  if is_beyond_base(member, view) then return default.promote(member, view) end
+  return member.healthy
+    and not member.leaving
+    and member.stable_ms >= view.settings.stable_ms
+    and member.lag <= view.settings.lag_max
 end
 
 function policy.demote(member, view)
