@@ -98,30 +98,47 @@ function M.find_mistake(bundle)
   end
 end
 
----Calls the policy on a cluster's real members.
----@param bundle string
----@param view table  the leader's view
----@param default? string  the module that the leader has in place of the default policy
----@return { error: string?, changes: { action: string, id: string }[]? } outcome  the policy's
----  first error, or else the changes that it asks for now
-function M.try(bundle, view, default)
-  local present
-  for _, situation in ipairs(situations(view)) do
-    local actions, why = decide(bundle, situation.view, default)
-    if not actions then return { error = ("%s (%s)"):format(why, situation.when) } end
-    present = present or actions
-  end
-  -- A small cluster does not reach every function.
-  local mistake = M.find_mistake(bundle)
-  if mistake then return { error = mistake } end
+local function changes_of(actions, view)
   local changes = {}
-  for _, action in ipairs(present) do
+  for _, action in ipairs(actions) do
     local name, id = table.unpack(action)
     if name ~= "leader" or id ~= view.leader then
       changes[#changes + 1] = { action = name == "leader" and "prefer_leader" or name, id = id }
     end
   end
-  return { changes = changes }
+  return changes
+end
+
+---Calls the policy on a cluster's real members. Where the running policy fails too, a failure is
+---only a warning, so that it does not hold up a rollback or the repair of another file.
+---@param bundle string
+---@param running string  the bundle that the cluster runs
+---@param leader { view: table?, default: string? }  the response to `policy/view`
+---@return { error: string?, changes: { action: string, id: string }[]? }? outcome  the policy's
+---  first new error, or else the changes that it asks for now; nil if those are unknown
+---@return string? warning
+function M.try(bundle, running, leader)
+  local outcome, old_error
+  for i, situation in ipairs(leader.view and situations(leader.view) or {}) do
+    local actions, why = decide(bundle, situation.view, leader.default)
+    if not actions then
+      why = ("%s (%s)"):format(why, situation.when)
+      if decide(running, situation.view, leader.default) then return { error = why } end
+      old_error = old_error or why
+    elseif i == 1 then
+      outcome = { changes = changes_of(actions, leader.view) }
+    end
+  end
+  -- A small cluster does not reach every function.
+  local mistake = M.find_mistake(bundle)
+  if mistake and not M.find_mistake(running) then return { error = mistake } end
+  old_error = old_error or mistake
+  if old_error then
+    return outcome, "the membership policy fails, as does the running one: " .. old_error
+  elseif not leader.view then
+    return nil, "the policy was not tried on the real members: the leader cannot be reached"
+  end
+  return outcome
 end
 
 return M

@@ -83,11 +83,9 @@ end
 
 local function try_policy(cluster, found)
   local leader = cluster:ask_leader("policy/view", true)
-  if leader.view then
-    found.report.policy = policy.try(found.bundle, leader.view, leader.default)
-  else
-    found.report.policy = { error = "it cannot be tested, because the leader does not respond" }
-  end
+  local outcome, warning = policy.try(found.bundle, found.app.bundle, leader)
+  found.report.policy = outcome
+  if warning then table.insert(found.report.warnings, warning) end
 end
 
 local function dry_run(options, cluster, found)
@@ -279,7 +277,7 @@ The deploy needs --force in these cases:
   - A pending timer fails only with the new version. The ten earliest of each command are tested.
   - Open workflows do not fit the new code and would be suspended, unless `version` is lower.
   - api.lua does not load here, perhaps because it needs something that only the nodes have.
-  - policy.lua raises an error for the cluster's members, or would if one of them joined or died.
+  - Only the new policy.lua fails for the cluster's members, or would if one joined or died.
   - A node lacks the disk space to add an index or to drop a column.
 
 A new version may add SQL tables, indexes, and columns that are optional or have a default. It needs

@@ -179,10 +179,10 @@ cluster.it("the dry run of a deploy calls the new policy on the real members", f
   local running <close> = app "return { promote = function() return false end }"
   local c <close> =
     cluster.started { nodes = 1, app = running.path, flags = FLAGS, label = "rack=7" }
-  local function deploy(policy, flag)
+  local function deploy(policy, ...)
     local new <close> = app("return { " .. policy .. " end }")
     local address = "127.0.0.1:" .. c.nodes.n1.port
-    return cluster.execute(cluster.program, { "deploy", new.path, "--addr", address, flag })
+    return cluster.execute(cluster.program, { "deploy", new.path, "--addr", address, ... })
   end
   local function shows(code, pattern, exit_code, output)
     assert.matches(pattern, output)
@@ -198,6 +198,16 @@ cluster.it("the dry run of a deploy calls the new policy on the real members", f
   local by_zone =
     "evict = function(member) return member.silent_ms > 3600000 and #member.zone > 1"
   shows(1, "field 'zone'%) %(if n2 is dead%); %-%-force sends it", deploy(by_zone, "--yes"))
+
+  -- An error that the cluster already has does not hold up other changes, but a further one does.
+  shows(0, "deployed at", deploy(by_zone, "--yes", "--force"))
+  shows(
+    0,
+    "as does the running one: .*if n2 is dead.*deployed at",
+    deploy(by_zone .. "0", "--yes")
+  )
+  local worse = by_zone .. " end, admit = function(member) return member.zone:lower()"
+  shows(1, "nothing was sent: .*if n2 asks to join", deploy(worse, "--yes"))
 end)
 
 describe("moonclave start", function()
