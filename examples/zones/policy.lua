@@ -7,7 +7,7 @@ local HOME = "a" -- the zone nearest to the clients, where the leader should be
 
 local policy = {}
 
--- A member with the label role=replica only keeps a copy. It never votes.
+-- A member with the label role=replica only keeps a copy. It is never promoted.
 local function is_replica(member) return member.labels.role == "replica" end
 
 function policy.admit(member, view)
