@@ -35,6 +35,7 @@ static const struct name {
     {"moonclave.jwt", STABLE, PROGRAM, NULL},
     /* For policy.lua. */
     {"moonclave.policy", STABLE, PROGRAM, "moonclave/node/policy"},
+    {"moonclave.policy.statefulset", STABLE, PROGRAM, "moonclave/node/policy/statefulset"},
     /* For tests and other Lua programs. */
     {"moonclave.sim", STABLE, PROGRAM, NULL},
     {"moonclave", UNSTABLE, PROGRAM, NULL},
