@@ -89,7 +89,7 @@ local MODULES = {
   { { "runs", "lanes" }, "calls", "call", "of workflows will be made, even if made since" },
   { { "lanes", "dead" }, "calls", "job", "will run, even if completed since" },
   {
-    { "failing", "waiting", "invalid" },
+    { "failing", "waiting" },
     "schedules",
     "schedule",
     "will continue, and each that is overdue runs at once",
