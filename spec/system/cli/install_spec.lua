@@ -113,7 +113,7 @@ describe("make install", function()
       package.cpath = tree .. "/lib/lua/5.4/?.so"
       require "moonclave.sim"
       -- The modules of fsm.use run in a node, which provides these.
-      moonclave = {}
+      moonclave, copy = {}, function(value) return value end
       for _, name in ipairs { "http", "cluster", "sha256" } do package.loaded["moonclave." .. name] = {} end
     ]],
     }

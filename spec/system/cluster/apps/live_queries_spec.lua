@@ -194,7 +194,7 @@ describe("a live query", function()
     c.app = app_with(
       c,
       [[return { routes = { ["GET /first"] = function()
-      for item in require("moonclave.cluster"):live("get", { key = "a" }) do
+      for item in require("moonclave.cluster").live("get", { key = "a" }) do
         if item ~= null then return 200, item.value end
       end
     end } }]]
