@@ -254,7 +254,7 @@ local function text_objections(path, text)
     number = number + 1
     if line:find "\t" then object "a tab" end
     if line:find "\r" then object "a carriage return" end
-    if line:find "[ \t]$" then object "spaces at the end" end
+    if line:find("[ \t]", -1) then object "spaces at the end" end
     local opening = path:find "%.lua$" and not closing and line:match "%[(=*)%["
     local is_data = closing or opening or cannot_be_wrapped(line)
     closing = opening and "]" .. opening .. "]" or closing
@@ -264,7 +264,9 @@ local function text_objections(path, text)
       object("more than " .. columns_max .. " columns")
     end
     for _, word in ipairs(UNFINISHED) do
-      if line:find("%f[%w]" .. word .. "%f[%W]") then object("unfinished: " .. word) end
+      if line:find(word, 1, true) and line:find("%f[%w]" .. word .. "%f[%W]") then
+        object("unfinished: " .. word)
+      end
     end
   end
   return list
