@@ -175,7 +175,7 @@ describe("an app's next version", function()
   end)
 
   it(
-    "is reported with a short schedule that replays if its migrate raises on some states",
+    "is reported with a short schedule that replays if its migrate raises on some states #extra",
     function()
       local code, text = try(
         second "if count > 2 then error('too many') end state.counts[name] = { n = count }",

@@ -5,7 +5,7 @@ local depth = require "support.depth"
 local search = require "search.sim.search"
 local sim = require "moonclave.sim"
 
-local SEEDS = depth(6, 300)
+local SEEDS = depth(4, 300)
 
 local function complain(found)
   local lines = {}

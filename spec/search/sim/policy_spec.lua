@@ -53,7 +53,7 @@ describe("a simulated cluster", function()
     end
   end)
 
-  it("reports a violation if the app's own policy raises an error", function()
+  it("reports a violation if the app's own policy raises an error #extra", function()
     local folder = cluster.folder()
     cluster.write_file(folder .. "/fsm.lua", cluster.read_file "spec/search/sim/app/fsm.lua")
     cluster.write_file(

@@ -40,7 +40,7 @@ describe("a seed", function()
     end
   end)
 
-  it("gives the same run in another process", function()
+  it("gives the same run in another process #extra", function()
     local seeds = depth(2, 5)
     assert.are.same(here(seeds), elsewhere(package.cpath, seeds))
   end)

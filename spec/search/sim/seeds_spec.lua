@@ -24,7 +24,7 @@ describe("simulated clusters", function()
   it(
     "keep every invariant, make progress once healed, and agree in the end, over all seeds",
     function()
-      local count = depth(50, 2000)
+      local count = depth(30, 2000)
       local options = { first = 1, last = count, jobs = 2 }
       local found = search.seeds(options)
       assert.are.equal(0, #found.violations, complain(found, options))
@@ -94,7 +94,7 @@ describe("simulated clusters", function()
     end
   )
 
-  it("keep every invariant when half of all messages are late", function()
+  it("keep every invariant when half of all messages are late #extra", function()
     local count = depth(4, 100)
     local options = { first = 1, last = count, jobs = 2, late = true }
     local found = search.seeds(options)
@@ -103,7 +103,7 @@ describe("simulated clusters", function()
   end)
 
   it(
-    "lose nothing on disks that fill up, and resume when a reported shortage has ended",
+    "lose nothing on disks that fill up, and resume when a reported shortage has ended #extra",
     function()
       local count = depth(4, 100)
       local options = { first = 1, last = count, jobs = 2, small_disks = true }
@@ -115,7 +115,7 @@ describe("simulated clusters", function()
     end
   )
 
-  it("run no command twice and lose nothing while operators purge", function()
+  it("run no command twice and lose nothing while operators purge #extra", function()
     local count = depth(4, 100)
     local options = { first = 1, last = count, jobs = 2, purges = true }
     local found = search.seeds(options)

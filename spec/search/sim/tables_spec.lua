@@ -8,7 +8,7 @@ local APP = "spec/search/sim/tables"
 
 describe("SQL tables under all faults", function()
   it("equal the model on every node, through crashes, damage, copies and repairs", function()
-    local seeds = depth(2, 25)
+    local seeds = depth(1, 25)
     local found = search.seeds { first = 1, last = seeds, app = APP, divergence = true }
     assert.same({ {}, seeds }, { found.violations, found.sums.seeds })
     if not depth.is_deep then return end

@@ -311,7 +311,7 @@ describe("after a commit is durable,", function()
 end)
 
 both("a full disk at every write", function()
-  it("rejects the write, which succeeds when it is retried with free space", function()
+  it("rejects the write, which succeeds when it is retried with free space #extra", function()
     local story = support.story()
     local call, rejected = 0, 0
     repeat

@@ -177,7 +177,7 @@ describe("examples/orders", function()
     end
   )
 
-  it("has at most 90 lines, and passes `sim` and `check`", function()
+  it("has at most 90 lines, and passes `sim` and `check` #extra", function()
     assert.is_true(
       tonumber((shell.must "cat examples/orders/fsm.lua examples/orders/api.lua | wc -l")) <= 90
     )

@@ -367,7 +367,7 @@ end
 
 for topic, commands in pairs { debugging = 5, profiling = 8 } do
   cluster.it(
-    ("the commands of the %s guide print the output that it shows"):format(topic),
+    ("the commands of the %s guide print the output that it shows #extra"):format(topic),
     function()
       cluster.in_folder(function(folder)
         shell.must("mkdir %s/examples && cp -r examples/bank %s/examples", folder, folder)

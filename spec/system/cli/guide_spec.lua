@@ -56,7 +56,7 @@ describe("moonclave help", function()
     end
   )
 
-  it("finds the section for a word, and names sections that it can show", function()
+  it("finds the section for a word, and names sections that it can show #extra", function()
     local text = help "503"
     assert.matches("^## Errors\n.*\n503 +`unavailable` +no +There is no leader", text)
     assert.is_nil(text:find "too_large")

@@ -506,7 +506,7 @@ describe("in a single state machine, examples/redis", function()
     end
   )
 
-  it("needs few steps to access one item of a large value", function()
+  it("needs few steps to access one item of a large value #extra", function()
     machine:configure { command_steps_max = 4000, query_steps_max = 4000 }
     for i = 1, 6000 do
       for _, line in ipairs {

@@ -61,15 +61,18 @@ describe("the comparison of replies", function()
 end)
 
 describe("compared with a real Redis, a script", function()
-  cluster.it("treats numbers identically in replies, conversions and libraries", function()
-    local commands = {}
-    for number in corpus.numbers:gmatch "%S+" do
-      for use in corpus.uses:gmatch "[^\n]+" do
-        commands[#commands + 1] = eval(("%s local x = %s %s"):format(SHOW, number, use))
+  cluster.it(
+    "treats numbers identically in replies, conversions and libraries #extra",
+    function()
+      local commands = {}
+      for number in corpus.numbers:gmatch "%S+" do
+        for use in corpus.uses:gmatch "[^\n]+" do
+          commands[#commands + 1] = eval(("%s local x = %s %s"):format(SHOW, number, use))
+        end
       end
+      compare(commands)
     end
-    compare(commands)
-  end)
+  )
 
   cluster.it("gets the same results from the language and its libraries", function()
     compare(

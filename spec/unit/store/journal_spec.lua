@@ -234,24 +234,27 @@ describe("a damaged journal", function()
   s:close()
   local image = images[8]
 
-  it("is rejected, with file and offset, only if an acknowledged byte is flipped", function()
-    for name, used in pairs { [CLOSED] = SEGMENT, [OPEN] = 1536 } do
-      for at = 0, SEGMENT - 1 do
-        local last, code, text = last_of(with(image, name, flip(image[name], at)))
-        if at < used then
-          assert.are.equal("corrupt", code, name .. " " .. at)
-          assert(
-            text:find(name, 1, true) and text:find("offset " .. at - at % 512 .. ":", 1, true),
-            text
-          )
-        else
-          assert.are.equal(8, last, text)
+  it(
+    "is rejected, with file and offset, only if an acknowledged byte is flipped #extra",
+    function()
+      for name, used in pairs { [CLOSED] = SEGMENT, [OPEN] = 1536 } do
+        for at = 0, SEGMENT - 1 do
+          local last, code, text = last_of(with(image, name, flip(image[name], at)))
+          if at < used then
+            assert.are.equal("corrupt", code, name .. " " .. at)
+            assert(
+              text:find(name, 1, true) and text:find("offset " .. at - at % 512 .. ":", 1, true),
+              text
+            )
+          else
+            assert.are.equal(8, last, text)
+          end
         end
       end
     end
-  end)
+  )
 
-  it("is rejected without a watermark too, except in its last batch", function()
+  it("is rejected without a watermark too, except in its last batch #extra", function()
     for at = 0, 1535 do
       local last, code =
         last_of(with(with(image, support.WATERMARK, nil), OPEN, flip(image[OPEN], at)))

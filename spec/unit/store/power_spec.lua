@@ -68,12 +68,15 @@ describe("after a power loss, batches that the synced watermark covers", functio
     assert(s:sync_watermark())
   end)
 
-  it("are rejected if any byte of a header, an entry or the padding is flipped", function()
-    assert.are.same({ 5, 0, 0 }, (start(image)))
-    for at = 0, 2047 do
-      expect.failure("corrupt", start(with(image, SEGMENT, flip(image[SEGMENT], at))))
+  it(
+    "are rejected if any byte of a header, an entry or the padding is flipped #extra",
+    function()
+      assert.are.same({ 5, 0, 0 }, (start(image)))
+      for at = 0, 2047 do
+        expect.failure("corrupt", start(with(image, SEGMENT, flip(image[SEGMENT], at))))
+      end
     end
-  end)
+  )
 
   it("are rejected if their segment is zeroed, truncated or deleted", function()
     assert.matches("was acknowledged", expect.failure("corrupt", start(zeroed(image))))

@@ -309,7 +309,7 @@ describe("snapshots of real nodes", function()
   end)
 
   cluster.it(
-    "lose no acknowledged write when nodes are repeatedly killed while taking them",
+    "lose no acknowledged write when nodes are repeatedly killed while taking them #extra",
     function()
       local c <close> = cluster.started {
         flags = flags(

@@ -62,17 +62,20 @@ describe("an observed command", function()
     end)
   end
 
-  it("runs out of steps and of stack with the same reply as an unobserved one", function()
-    for body, message in pairs {
-      ["local t = {} while true do t[#t + 1] = {} end"] = "steps",
-      ["local function f() return 1 + f() end f()"] = "stack overflow",
-    } do
-      local settings = { command_steps_max = 200000 }
-      local plain = { machine_of(app(body), settings):apply({}, "run") }
-      assert.matches(message, plain[2].message)
-      assert.same(plain, select(2, profiled(app(body), settings)))
+  it(
+    "runs out of steps and of stack with the same reply as an unobserved one #extra",
+    function()
+      for body, message in pairs {
+        ["local t = {} while true do t[#t + 1] = {} end"] = "steps",
+        ["local function f() return 1 + f() end f()"] = "stack overflow",
+      } do
+        local settings = { command_steps_max = 200000 }
+        local plain = { machine_of(app(body), settings):apply({}, "run") }
+        assert.matches(message, plain[2].message)
+        assert.same(plain, select(2, profiled(app(body), settings)))
+      end
     end
-  end)
+  )
 
   it("completes if the observer raises an error, which is raised again afterwards", function()
     local machine, events, answer = machine_of(app "state.n = 1 return 5"), 0, nil
