@@ -245,6 +245,7 @@ function M.wait(process, limit_ms)
       if not timer:is_closing() then timer:close() end
       resume()
     end
+    uv.update_time() -- A blocking call may have stopped the loop, and with it its clock.
     timer:start(limit_ms or LIMIT_MS, 0, function()
       timer:close()
       resume()
@@ -327,6 +328,7 @@ function client:request(method, path, body, options)
       if not answer then self:close() end
       resume(answer, why)
     end
+    uv.update_time() -- A blocking call may have stopped the loop, and with it its clock.
     timer:start(options.limit_ms or LIMIT_MS, 0, function() finish(nil, "timeout") end)
 
     local function on_read(problem, chunk)
