@@ -89,8 +89,8 @@ function History:hold(table)
   return table
 end
 
-function History:key_in(node, depth)
-  if depth == 1 then return chance(80) and "key" .. random(self.keys) or random(8) end
+function History:key_in(node, level)
+  if level == 1 then return chance(80) and "key" .. random(self.keys) or random(8) end
   if next(node.values) and chance(70) then return pick(model.keys(node)) end
   return chance(40) and model.length(node) + 1 or random_name()
 end
