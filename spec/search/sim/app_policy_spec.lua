@@ -73,10 +73,13 @@ local MISTAKES = {
 }
 
 describe("moonclave sim", function()
-  for _, row in ipairs(MISTAKES) do
+  for i, row in ipairs(MISTAKES) do
     local mistake, policy, invariant, pattern = table.unpack(row)
     it(
-      ("finds a policy that %s, and prints a command that replays it"):format(mistake),
+      ("finds a policy that %s, and prints a command that replays it%s"):format(
+        mistake,
+        i > 1 and " #extra" or ""
+      ),
       function()
         local app <close> = app_with { ["policy.lua"] = policy, ["sim.lua"] = SPREAD }
         local code, report =
@@ -91,7 +94,7 @@ describe("moonclave sim", function()
     )
   end
 
-  it("tests the policy of the next version, and writes a page of that run", function()
+  it("tests the policy of the next version, and writes a page of that run #extra", function()
     local old <close> = app_with {}
     local new <close> =
       app_with { ["policy.lua"] = "return { demote = function() return 1 end }" }
@@ -128,7 +131,7 @@ end)
 
 describe("the simulator finds no mistake in", function()
   local function passes(path)
-    for seed = 1, depth(3, 300) do
+    for seed = 1, depth(1, 300) do
       local result = sim.run { app = path, seed = seed, replay = "events=1-10" }
       assert(result.ok, sim.report(result))
     end

@@ -158,7 +158,7 @@ function fsm.commands.put(state, command, ctx)
     assert.matches("fault %d+: ", (steps(text)))
   end)
 
-  it("reports the seed and the output of a run that aborts its process", function()
+  it("reports the seed and the output of a run that aborts its process #extra", function()
     local folder = app {
       ["fsm.lua"] = read "examples/kv/fsm.lua",
       ["sim.lua"] = function(text)

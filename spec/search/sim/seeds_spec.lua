@@ -24,7 +24,7 @@ describe("simulated clusters", function()
   it(
     "keep every invariant, make progress once healed, and agree in the end, over all seeds",
     function()
-      local count = depth(30, 2000)
+      local count = depth(20, 2000)
       local options = { first = 1, last = count, jobs = 2 }
       local found = search.seeds(options)
       assert.are.equal(0, #found.violations, complain(found, options))

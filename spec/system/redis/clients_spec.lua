@@ -85,24 +85,30 @@ local function survive(c, process)
 end
 
 describe("while leaders are killed", function()
-  cluster.it("redis-cli counts without a gap, and stays blocked and subscribed", function()
-    local c <close> = start()
-    local counter <close> = tool(c, "redis-cli", "-r", "-1", "INCR", "counter")
-    local waiter <close> = tool(c, "redis-cli", "BLPOP", "list", "0")
-    local subscriber <close> = tool(c, "redis-cli", "SUBSCRIBE", "news")
-    wait_for(counter, "1\n")
-    wait_for(subscriber, "subscribe\n")
-    for _ = 1, KILLS do
-      c:start(kill_leader(c))
+  cluster.it(
+    "redis-cli counts without a gap, and stays blocked and subscribed #extra",
+    function()
+      local c <close> = start()
+      local counter <close> = tool(c, "redis-cli", "-r", "-1", "INCR", "counter")
+      local waiter <close> = tool(c, "redis-cli", "BLPOP", "list", "0")
+      local subscriber <close> = tool(c, "redis-cli", "SUBSCRIBE", "news")
+      wait_for(counter, "1\n")
+      wait_for(subscriber, "subscribe\n")
+      for _ = 1, KILLS do
+        c:start(kill_leader(c))
+      end
+      wait_for(counter, ("\n%d\n"):format(ask(c, "GET", "counter") + 2))
+      for i, line in ipairs(shell.lines(printed(counter):match ".*\n")) do
+        assert(line == tostring(i), line)
+      end
+      assert.equal(
+        "1\n1\n",
+        ask(c, "RPUSH", "list", "job") .. ask(c, "PUBLISH", "news", "hello")
+      )
+      wait_for(waiter, "list\njob\n")
+      wait_for(subscriber, "subscribe\nnews\n1\nmessage\nnews\nhello\n")
     end
-    wait_for(counter, ("\n%d\n"):format(ask(c, "GET", "counter") + 2))
-    for i, line in ipairs(shell.lines(printed(counter):match ".*\n")) do
-      assert(line == tostring(i), line)
-    end
-    assert.equal("1\n1\n", ask(c, "RPUSH", "list", "job") .. ask(c, "PUBLISH", "news", "hello"))
-    wait_for(waiter, "list\njob\n")
-    wait_for(subscriber, "subscribe\nnews\n1\nmessage\nnews\nhello\n")
-  end)
+  )
 
   cluster.it(
     "redis-benchmark gets no error, and each of its writes is applied once #extra",

@@ -423,7 +423,7 @@ describe("a node's disk threads on a failing disk", function()
 end)
 
 describe("a node's disk threads under load", function()
-  it("keep snapshots and the log consistent when their jobs are interleaved", function()
+  it("keep snapshots and the log consistent when their jobs are interleaved #extra", function()
     in_folder(function(folder)
       local t <close> = open(folder)
       local random, adopted = 12345, 0

@@ -276,27 +276,30 @@ support.both(describe, setup, teardown)("a series of snapshots and compactions",
     s:close()
   end)
 
-  it("29: survives a power cut at every call, and the recovered state is durable", function()
-    local function check(loss)
-      return function(disk, story, done, s, context)
-        disk:power_cut(loss)
-        if s then s:close() end
-        local again, code, text = open(disk)
-        assert(again, ("%s: %s %s"):format(context, tostring(code), tostring(text)))
-        local found = assert_one_of(again, context, states(story, done))
-        assert(snapshot_files(disk) <= 2, context) -- the current one and an incoming one
-        disk:power_cut "all"
-        again:close()
-        local third = assert(open(disk))
-        assert_one_of(third, context .. ", second cut", found)
-        third:close()
+  it(
+    "29: survives a power cut at every call, and the recovered state is durable #extra",
+    function()
+      local function check(loss)
+        return function(disk, story, done, s, context)
+          disk:power_cut(loss)
+          if s then s:close() end
+          local again, code, text = open(disk)
+          assert(again, ("%s: %s %s"):format(context, tostring(code), tostring(text)))
+          local found = assert_one_of(again, context, states(story, done))
+          assert(snapshot_files(disk) <= 2, context) -- the current one and an incoming one
+          disk:power_cut "all"
+          again:close()
+          local third = assert(open(disk))
+          assert_one_of(third, context .. ", second cut", found)
+          third:close()
+        end
+      end
+      assert.is_true(at_every_call("crash", 1, check "all") > 150)
+      for seed = 2, 1 + depth(1, 5) do
+        at_every_call("crash", seed, check "some")
       end
     end
-    assert.is_true(at_every_call("crash", 1, check "all") > 150)
-    for seed = 2, 1 + depth(1, 5) do
-      at_every_call("crash", seed, check "some")
-    end
-  end)
+  )
 
   it("29: survives a killed process at every call", function()
     at_every_call("crash", 7, function(disk, story, done, s, context)

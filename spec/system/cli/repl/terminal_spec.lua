@@ -103,7 +103,7 @@ end
 
 describe("moonclave repl at a terminal", function()
   cluster.it(
-    "shows a whole session in which members join, lead, die and are removed",
+    "shows a whole session in which members join, lead, die and are removed #extra",
     function()
       local c <close> = cluster.started()
       lead(c, "n1")

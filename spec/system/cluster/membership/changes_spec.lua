@@ -113,7 +113,7 @@ describe("a cluster of real processes", function()
     end
   )
 
-  cluster.it("has every server replaced, one after another, under load", function()
+  cluster.it("has every server replaced, one after another, under load #extra", function()
     local c <close> = cluster.started { nodes = 3, flags = FLAGS }
     under_load(c, function()
       for number = 1, 3 do

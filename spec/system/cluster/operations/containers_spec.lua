@@ -115,7 +115,7 @@ local function survives(nodes, make_secret, typed)
 end
 
 describe("a cluster keeps its data when all nodes get new addresses", function()
-  cluster.it("with kubernetes.yaml", function()
+  cluster.it("with kubernetes.yaml #extra", function()
     local set, names = read "kubernetes.yaml"
     assert.same(
       { "Parallel", true },

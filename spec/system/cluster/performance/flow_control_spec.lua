@@ -159,7 +159,8 @@ describe("a cluster", function()
   )
 
   cluster.it(
-    "with a paused follower accepts large values in bounded memory, and the follower catches up",
+    "with a paused follower accepts large values in bounded memory, "
+      .. "and the follower catches up #extra",
     function()
       local limits = {
         "--log-cache-bytes-max=16777216",

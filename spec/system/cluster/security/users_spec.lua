@@ -301,7 +301,7 @@ describe("an app with users", function()
     end
   )
 
-  cluster.it("caches the results of authenticate for many users at once", function()
+  cluster.it("caches the results of authenticate for many users at once #extra", function()
     local function round()
       local before, requests = tonumber(must(admin, "GET", "/calls")), {}
       for i = 1, 700 do
@@ -651,7 +651,7 @@ describe("the users of a module", function()
   end)
 
   cluster.it(
-    "get only their own live results, from its SELECT and from a query that the app calls",
+    "get only their own live results, from its SELECT and from a query that the app calls #extra",
     function()
       local list = '[{"query":"notes.mine"},{"query":"nested"},{"query":"notes.all"},'
         .. '{"query":"$sql","arguments":{"sql":"SELECT * FROM notes_rows"}}]'

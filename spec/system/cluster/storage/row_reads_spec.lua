@@ -375,7 +375,7 @@ describe("a range after a value in the middle of the key", function()
   end)
 
   -- See findings/sqlite-row-value-visits-equal-rows.sh.
-  cluster.it("does not read the rows that have this value", function()
+  cluster.it("does not read the rows that have this value #extra", function()
     c = cluster.new { nodes = 1 }
     c.app = c.folder .. "/fsm.lua"
     cluster.write_file(

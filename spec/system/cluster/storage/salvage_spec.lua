@@ -291,7 +291,7 @@ describe("repair salvage", function()
     assert.matches("entries: 599 rows saved, none lost", (salvage()))
   end)
 
-  it("finds the rows below a damaged root page", function()
+  it("finds the rows below a damaged root page #extra", function()
     local hit = damage(
       c,
       "n1",
