@@ -7,7 +7,12 @@ local M = {}
 -- Returns { redis, ours }, a client of each, their `redis_port` and `port`, the node's `address`
 -- and its `cluster`. Close it. `hz` lets Redis end short waits soon.
 function M.start()
-  local c = cluster.new { nodes = 1, redis = true, app = "examples/redis" }
+  local c = cluster.new {
+    nodes = 1,
+    redis = true,
+    app = "examples/redis",
+    flags = { "--request-timeout-ms=60000" },
+  }
   local pair = setmetatable(
     { redis_port = cluster.free_port(c.claims), port = c.redis_port, folder = c.folder },
     {}

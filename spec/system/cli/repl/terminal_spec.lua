@@ -303,7 +303,7 @@ n2  127.0..  voter  leader      11    0        -
 n3  127.0..  voter  follo..     11    0    17 ms]]
       screen:resize(80, 24)
       screen:keys "Enter"
-      shows "\nn2 leader t3 #11>"
+      shows "n2 leader t3 #11>" -- A last redraw may erase the terminal's echo of Enter.
       screen:type "\\quit\n"
       assert.equal(0, screen:ended())
       screen:expect("\n" .. PROMPT .. " \\quit") -- nothing after it, except for what tmux says
