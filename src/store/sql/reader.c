@@ -575,7 +575,7 @@ static enum error_code write_result(struct sql_reader *reader, sqlite3_stmt *sta
                                     bool as_maps, size_t bytes_max, struct buffer *out,
                                     struct error *error)
 {
-    struct columns columns;
+    struct columns columns = {0};
     struct buffer rows = {0};
     uint32_t count = 0;
     int status = step(reader, statement);
@@ -667,7 +667,7 @@ enum error_code sql_check_select(struct slice schema, struct slice sql, struct b
                                  struct error *error)
 {
     struct sql_reader reader = {0};
-    struct columns columns;
+    struct columns columns = {0};
     sqlite3_stmt *statement = NULL;
     int status = sqlite3_open(":memory:", &reader.db);
     if (status == SQLITE_OK) status = store_sql_migrate(reader.db, (struct slice){0}, schema);
