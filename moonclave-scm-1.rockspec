@@ -58,5 +58,7 @@ build = {
 }
 test = {
   type = "command",
-  command = "make all natives && busted --lua=lua5.4 --exclude-tags=extra",
+  -- Some specs start other Lua processes, which do not read the paths in .busted.
+  command = "make all natives && LUA_PATH='lua/?.lua;lua/?/init.lua;spec/?.lua;;' "
+    .. "LUA_CPATH='build/spec/?.so;build/lua/?.so;;' busted --lua=lua5.4 --exclude-tags=extra",
 }
