@@ -397,6 +397,8 @@ static void follow_upload(struct extension_disk *extra, const struct sql_job *jo
     if (job->kind != SQL_RESTORE || job->from.index == 0) return;
     if (report->error.code == ERROR_CORRUPT && extra->sql_upload != job->from.index)
         extra->sql_harmed = true;
+    /* A restore uses up the file, so a second restore of the same backup needs it again. */
+    if (report->error.code == ERROR_OK) extra->sql_upload = 0;
 }
 
 static void check_job(struct sim_node *node, const struct sql_job *job,
