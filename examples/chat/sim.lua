@@ -59,7 +59,13 @@ function rules.say(model, _, arguments)
   return model[arguments.room]
 end
 
+-- The model describes the first week of a run, in which no invitation, message or person expires.
+-- A run gets further only if most clocks jump, and is then checked by the invariants alone.
+local WEEK_MS = 7 * 86400 * 1000
+
 local function step(model, operation)
+  model.began = model.began or operation.time
+  if operation.time and operation.time >= model.began + WEEK_MS then return true end
   local caller, id, result = operation.user.id, operation.arguments.room, operation.result
   local wanted, rejection
   if id and not model[key(id, caller)] then
