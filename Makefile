@@ -325,7 +325,7 @@ help:
 	@echo '  make release        archives, packages and the rockspec in build/release, each tested'
 	@echo '  make clean          remove $(BUILD)'
 	@echo 'Change'
-	@echo '  make check          the unit specs, the rules and 20 simulated seeds: under two minutes'
+	@echo '  make check          the unit specs, the rules and 20 simulated seeds: about two minutes'
 	@echo '  make test           every feature on real processes (./scripts/test)'
 	@echo '  make format         format the C with clang-format, and the Lua with StyLua'
 	@echo '  make lint           luacheck, cppcheck, and a check of the format'
