@@ -128,6 +128,7 @@ describe("moonclave check", function()
       ["SELECT k FROM t NATURAL JOIN t AS u"] = "NATURAL JOIN is not supported",
       ["SELECT 'a' FROM t natural left join t AS u"] = "NATURAL JOIN is not supported",
       ["SELECT 'a natural join', nope FROM t"] = "no such column: nope",
+      ["SELECT * FROM t EXCEPT SELECT * FROM t"] = "SELECT * cannot be combined with UNION",
       ["SELECT k, k FROM t"] = "two columns of the result are named k",
     } do
       local code, line = findings(statement)
