@@ -460,6 +460,71 @@ describe("branches", function()
     end
   )
 
+  -- Starts a workflow with so many branches, whose body can use `i`.
+  local function wide(count, body, ending)
+    local app = main(([[
+      local branches = {}
+      for i = 1, %d do branches[i] = function() %s end end
+      %s]]):format(count, body, ending or "return flow:all(branches)"))
+    app:start "w"
+    return app
+  end
+
+  for what, case in pairs {
+    signals = { 'return flow:wait("s" .. i)' },
+    ["signals within a timeout"] = {
+      'return flow:wait("s" .. i)',
+      [[return select(2, flow:first {
+        function() return flow:all(branches) end, function() flow:sleep(60000) end })]],
+    },
+    ["answers of calls"] = { 'return flow:call("x", i)' },
+  } do
+    it("are replayed a few times for 500 " .. what .. " in any order", function()
+      local app = wide(500, table.unpack(case))
+      local replay_steps, steps, expected = app.machine:steps(), 0, {}
+      local calls = app:must("flows.work", { actions = { "x" }, take = 500 }).calls
+      for n = 1, 500 do
+        local i = n * 137 % 500 + 1
+        if calls[i] then
+          app:must(
+            "flows.work",
+            { answers = { { key = calls[i].key, attempt = 1, result = n } } }
+          )
+        else
+          app:signal("w", "s" .. i, n)
+        end
+        expected[i], steps = n, steps + app.machine:steps()
+      end
+      app:pass(100)
+      assert.same(expected, app:get "w".result)
+      assert.is_true(steps < 50 * replay_steps, steps // replay_steps)
+    end)
+  end
+
+  it("act in the order of their signals, also if those were collected in a batch", function()
+    local app = wide(100, 'if flow:wait("s" .. i) then flow:command("note", { text = i }) end')
+    for _, i in ipairs { 1, 9, 2, 7, 8, 3 } do
+      app:signal("w", "s" .. i, i > 3)
+    end
+    assert.equal("", app:notes())
+    app:pass(100)
+    app:pass(1)
+    assert.equal("9 7 8", app:notes())
+  end)
+
+  it("do not take the signals of a batch that follow a failure", function()
+    local app = wide(
+      100,
+      'if not flow:wait("s" .. i) then error { code = "vetoed" } end',
+      'pcall(flow.all, flow, branches) return flow:wait "s2"'
+    )
+    for _, i in ipairs { 1, 9, 2, 3 } do
+      app:signal("w", "s" .. i, i ~= 9)
+    end
+    app:pass(100)
+    assert.is_true(app:get "w".result)
+  end)
+
   it("of flow:first see the results of one command in their order", function()
     local app = main [[
       local function call() return flow:call "x" end

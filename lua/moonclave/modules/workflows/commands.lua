@@ -107,7 +107,7 @@ function clients.signal(world, command)
   check_capacity(world, run, command.name)
   local value = command.value == nil and "true" or encode(command.value, "the value")
   runs.post(world.state, run.id, { signal = command.name, result = value })
-  return reply(notify(world, run.id, runs.wake))
+  return reply(notify(world, run.id, runs.wake_for_batch))
 end
 
 function clients.cancel(world, command)
@@ -236,7 +236,7 @@ local function on_calls_ended(world, endings, careful)
     end
     runs.post(world.state, id, calls.event_of(ending))
     if not wakes[id] then
-      ids[#ids + 1], wakes[id] = id, runs.wake
+      ids[#ids + 1], wakes[id] = id, runs.wake_for_batch
     end
     if careful or ending.call.attempt > 1 then wakes[id] = runs.wake_later end
   end
@@ -249,7 +249,8 @@ end
 
 function timers.wake(world, id)
   local run = runs.find(world.state, id)
-  if run and not run.ended then runs.wake_now(world, run) end
+  -- Without a guard, the workflow has been woken since this timer was set.
+  if run and run.guard and not run.ended then runs.wake_now(world, run) end
 end
 
 function timers.guard(world, id)

@@ -33,6 +33,12 @@ local function stop(pass)
   moonclave.stop()
 end
 
+-- Stops a dry pass where another pass would go on.
+local function hold_back(pass)
+  pass.would_go_on = true
+  stop(pass)
+end
+
 -- The debugger stops at this function, and finds it by its name.
 local function note_bug(pass, message, traceback)
   pass.bug = pass.bug or { message = message, traceback = traceback or debug.traceback() }
@@ -160,7 +166,8 @@ local function next_step(flow, kind, name, input)
     local now = history.title { kind = kind, name = name }
     bug(pass, "step %s, %s, is new in a branch that had ended", place, now)
   end
-  if pass.dry or pass.draining and not WHILE_DRAINING[kind] then stop(pass) end
+  if pass.draining and not WHILE_DRAINING[kind] then stop(pass) end
+  if pass.dry then hold_back(pass) end
   if #pass.steps >= pass.world.options.steps_max then
     bug(
       pass,
@@ -512,7 +519,10 @@ local function run_branches(pass, step, branches, decides, force)
     local ended, result = attempt(pass, branches[i])
     if pass.bug then stop(pass) end
     results[i], returned = result, returned + (ended and 1 or 0)
-    if not step.decided and decides(ended) and not pass.dry then
+    local is_deciding = not step.decided and decides(ended)
+    if is_deciding and pass.dry then
+      pass.would_go_on = true
+    elseif is_deciding then
       step.decided = i
       M.drop(pass.world, pass.run, pass.steps, step.place .. ".", force)
     end
@@ -537,9 +547,8 @@ function Flow:all(branches, given)
     step.done = returned == #branches or stop(pass)
     return results
   end
-  if
-    not step.done and (pass.dry or M.drop(pass.world, pass.run, pass.steps, step.place .. "."))
-  then
+  if not step.done and pass.dry then hold_back(pass) end
+  if not step.done and M.drop(pass.world, pass.run, pass.steps, step.place .. ".") then
     stop(pass)
   end
   step.done = true
@@ -587,6 +596,7 @@ end
 ---  restart  holds the `input` and the first `steps` of the next round
 ---  ended    together with `result` or `error`
 ---It also has `corrected` if it has changed the name of a step (compensations.is_unserved).
+---A dry pass has `would_go_on` if another pass would have added a step, or decided a race.
 ---If `dry` is "lines", the pass also has `lines`: the debug.getinfo of each step, by its place.
 function M.run(world, run, steps, dry)
   local recorded, known = {}, #steps

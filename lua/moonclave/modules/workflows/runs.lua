@@ -9,6 +9,11 @@
 -- A wake-up delivers a workflow's oldest event, and runs one pass. The workflow's decisions and the
 -- cost of a wake-up therefore do not depend on how many events are queued. A wake-up runs in one
 -- savepoint, so a bug leaves the history and the events unchanged.
+--
+-- With hundreds of waiting branches, one pass for each event is expensive, and most passes only
+-- find that the workflow still waits. After such a pass the workflow collects a *batch*: up to
+-- `batch_size` events, until the time `batch_until`. One dry pass then shows whether the events
+-- cause anything. If they do not, their order is irrelevant, and they are delivered together.
 local calls = require "moonclave.workflows.calls"
 local children = require "moonclave.workflows.children"
 local compensations = require "moonclave.workflows.compensations"
@@ -32,6 +37,9 @@ local HISTORY_BYTES_MAX = 4 << 20
 local INLINE_BYTES = 64 << 10
 -- The steps that follow this many sleeps share the budget of one wake-up.
 local MERGED_TIMERS_MAX = 100
+-- A workflow with at least BATCH_STEPS_MIN steps collects at most this many events, for this long.
+-- The size must be well below the limit of unread signals.
+local BATCH_STEPS_MIN, BATCH_SIZE_MAX, BATCH_MS = 100, 50, 100
 -- The line at which a budget runs out may differ between releases of Lua, so it must not be stored
 -- in the state.
 M.TOO_LONG = "a wake-up took more than instructions_max. If the history is large, call "
@@ -171,6 +179,44 @@ local function apply_event(world, run, steps)
     local is_later = last_timer and is_timer(step) and step.due > last_timer.due
     if is_later and history.precedes(step, last_timer) then return end
   end
+end
+
+-- ---- batches of events ----
+
+local function open_batch(world, run, steps)
+  if #steps < BATCH_STEPS_MIN or run.cancel then return end
+  local pending = 0
+  for _, step in ipairs(steps) do
+    if history.is_pending(step) then pending = pending + 1 end
+  end
+  run.batch_size, run.batch_until = math.min(pending, BATCH_SIZE_MAX), world.ctx.time + BATCH_MS
+end
+
+-- Delivers the queued events except for the newest, which is left to the wake-up. Raises an error,
+-- which undoes the delivery, if the workflow would do anything because of these events.
+local function deliver_batch(world, run)
+  local state, steps = world.state, history.decode(run.steps)
+  local known, waiting_for, delivered = #steps, history.index(steps), 0
+  local newest = range(state.events, { prefix = key(run.id), reverse = true })()
+  local event, step, position = next_event(state, run.id, waiting_for)
+  while event and position ~= newest do
+    complete(world, run, steps, step, event)
+    state.events[position], delivered = nil, delivered + 1
+    event, step, position = next_event(state, run.id, waiting_for, position)
+  end
+  if delivered == 0 then return end
+  world.replayed = world.replayed + M.size(run)
+  local pass = replay.run(world, run, steps, "check")
+  if pass.would_go_on or pass.ended or pass.bug or pass.corrected or #steps > known then
+    error "the events must be delivered one at a time"
+  end
+  M.save(run, steps)
+end
+
+local function close_batch(world, run)
+  run.batch_size, run.batch_until = nil, nil
+  if run.cancel or count(world.state.events, { prefix = key(run.id) }) <= 2 then return end
+  moonclave.limited(world.options.instructions_max // 8, deliver_batch, tostring, world, run)
 end
 
 -- ---- starting and ending ----
@@ -433,7 +479,7 @@ local function advance(world, run)
     end
     return compensate(world, run, steps)
   end
-  local was_suspended = run.status == "suspended"
+  local was_suspended, known = run.status == "suspended", #steps
   run = move(world.state, run, "running")
   local goes_on = not cancel or replay.drop(world, run, steps, "", cancel == "force")
   local pass = goes_on and replay_event(world, run, steps) or {}
@@ -461,8 +507,11 @@ local function advance(world, run)
   if unfit then error { message = unfit } end
   M.save(run, steps)
   if bug then return M.suspend(world, run, bug) end
-  return next_event(world.state, run.id, history.index(steps)) and M.wake_later(world, run)
-    or run
+  if next_event(world.state, run.id, history.index(steps)) then
+    return M.wake_later(world, run)
+  end
+  if #steps == known then open_batch(world, run, steps) end
+  return run
 end
 
 local function as_bug(err) return type(err) == "table" and err or { message = tostring(err) } end
@@ -475,6 +524,7 @@ function M.wake_now(world, run)
     run.guard = nil
   end
   state.busy = true
+  if run.batch_size then close_batch(world, run) end
   local fine, outcome =
     moonclave.limited(world.options.instructions_max, advance, as_bug, world, run)
   state.busy = nil
@@ -488,11 +538,11 @@ end
 
 ---Wakes a workflow in a separate transaction, using two timers. If the wake-up exceeds a limit that
 ---cannot be caught, such as value_bytes_max, the second timer suspends the workflow. Otherwise the
----first timer cancels the second.
-function M.wake_later(world, run)
+---first timer cancels the second. `delay_ms` is 0 by default.
+function M.wake_later(world, run, delay_ms)
   if run.guard then return run end
-  world.ctx.after(0, "wake", run.id)
-  run.guard = world.ctx.after(0, "guard", run.id)
+  world.ctx.after(delay_ms or 0, "wake", run.id)
+  run.guard = world.ctx.after(delay_ms or 0, "guard", run.id)
   return run
 end
 
@@ -501,6 +551,15 @@ end
 function M.wake(world, run)
   if world.state.busy or world.replayed > INLINE_BYTES then return M.wake_later(world, run) end
   return M.wake_now(world, run)
+end
+
+---Like M.wake, for a new event that may wait for the rest of its batch.
+function M.wake_for_batch(world, run)
+  local delay_ms = run.batch_size and math.min(run.batch_until - world.ctx.time, BATCH_MS) or 0
+  if delay_ms > 0 and count(world.state.events, { prefix = key(run.id) }) < run.batch_size then
+    return M.wake_later(world, run, delay_ms)
+  end
+  return M.wake(world, run)
 end
 
 return M
