@@ -184,6 +184,25 @@ void tls_certificate_free(struct tls_certificate *certificate)
     memory_free(certificate);
 }
 
+static uint64_t not_after_s(const X509 *certificate)
+{
+    struct tm date;
+    time_t seconds = ASN1_TIME_to_tm(X509_get0_notAfter(certificate), &date) ? timegm(&date) : 0;
+    return seconds > 0 ? (uint64_t)seconds : 0;
+}
+
+uint64_t tls_certificate_until_s(const struct tls_certificate *certificate)
+{
+    STACK_OF(X509) *chain = NULL;
+    uint64_t until_s = not_after_s(SSL_CTX_get0_certificate(certificate->context));
+    SSL_CTX_get0_chain_certs(certificate->context, &chain);
+    for (int i = 0; i < sk_X509_num(chain); i++) {
+        uint64_t issuer_s = not_after_s(sk_X509_value(chain, i));
+        if (issuer_s < until_s) until_s = issuer_s;
+    }
+    return until_s;
+}
+
 /* ---- opening and closing ---- */
 
 static struct tls *tls_new(SSL_CTX *context)

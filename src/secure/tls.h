@@ -29,6 +29,8 @@ struct tls_certificate *tls_certificate_read(const char *path, const char *key_p
                                              struct error *error);
 /* Frees the certificate, which may be null. Connections that use it stay open. */
 void tls_certificate_free(struct tls_certificate *certificate);
+/* Returns the earliest expiry of the certificates in the chain, in seconds since 1970. */
+uint64_t tls_certificate_until_s(const struct tls_certificate *certificate);
 /* Begins the server side of a connection that uses a certificate. */
 struct tls *tls_serve(const struct tls_certificate *certificate);
 

@@ -32,11 +32,11 @@ static struct slice host_of(struct slice address)
 /* ---- the secret file and the certificate ---- */
 
 /* Returns true if the file has changed since the last check. Any change counts, so a file that was
- * rejected for its mode is read again after a chmod. */
+ * rejected for its mode is read again after a chmod, and a deleted file is reported. */
 static bool has_changed(const char *path, struct stat *seen)
 {
     struct stat now;
-    if (path == NULL || stat(path, &now) != 0) return false;
+    if (path == NULL || stat(path, &now) != 0) now = (struct stat){0};
     bool same = now.st_ino == seen->st_ino && now.st_size == seen->st_size &&
                 now.st_ctim.tv_sec == seen->st_ctim.tv_sec &&
                 now.st_ctim.tv_nsec == seen->st_ctim.tv_nsec;
@@ -60,6 +60,7 @@ static enum error_code read_certificate(struct server *server, struct error *err
     if (certificate == NULL) return ERROR_USAGE;
     tls_certificate_free(server->auth.certificate);
     server->auth.certificate = certificate;
+    server->expiry.certificate_logged_s = 0;
     return ERROR_OK;
 }
 
@@ -74,14 +75,24 @@ enum error_code auth_open(struct server *server, struct error *error)
     return code == ERROR_OK && options->tls_cert != NULL ? read_certificate(server, error) : code;
 }
 
+/* Reads a file that has changed, and keeps the `outcome` for health. Returns true on success. */
+static bool reread(struct server *server,
+                   enum error_code (*read_file)(struct server *, struct error *),
+                   struct error *outcome)
+{
+    outcome->code = read_file(server, outcome);
+    if (outcome->code != ERROR_OK)
+        log_write(LOG_LEVEL_ERROR, "node", "%s; the previous contents stay in use", outcome->text);
+    return outcome->code == ERROR_OK;
+}
+
 bool auth_reload(struct server *server)
 {
     struct auth *auth = &server->auth;
     const struct server_options *options = &server->options;
     uint64_t now_ms = net_loop_ms(server->net);
-    struct error error = {.code = ERROR_OK};
     bool changed = has_changed(options->secret_file, &auth->secrets_seen) &&
-                   read_secrets(server, &error) == ERROR_OK;
+                   reread(server, read_secrets, &auth->secrets_error);
     if (changed) {
         auth->changed_ms = now_ms;
         log_write(LOG_LEVEL_INFO, "node", "%s has changed; it has %zu secret%s now",
@@ -90,11 +101,9 @@ bool auth_reload(struct server *server)
     /* Either file may be the last to be written. */
     bool renewed = has_changed(options->tls_cert, &auth->certificate_seen);
     renewed |= has_changed(options->tls_key, &auth->key_seen);
-    if (renewed && read_certificate(server, &error) == ERROR_OK)
+    if (renewed && reread(server, read_certificate, &auth->certificate_error))
         log_write(LOG_LEVEL_INFO, "node", "%s has changed: new connections get it",
                   options->tls_cert);
-    if (error.code != ERROR_OK)
-        log_write(LOG_LEVEL_ERROR, "node", "%s; the previous contents stay in use", error.text);
     if (auth->changed_ms != 0) server->ports.renew_peers(server->ports.context);
     if (auth->changed_ms != 0 && now_ms - auth->changed_ms >= GRACE_MS) {
         auth->changed_ms = 0;
@@ -131,16 +140,16 @@ static void make_anonymous(const struct server *server, struct principal *princi
     principal->invalid_since_ms = net_loop_ms(server->net);
 }
 
-bool auth_recheck(const struct server *server, struct principal *principal)
+bool auth_recheck(struct server *server, struct principal *principal)
 {
     const struct access *access = &principal->access;
     if (access->role > ROLE_ANYBODY && (has_expired(server, access) || is_revoked(server, access)))
         make_anonymous(server, principal);
+    expiry_note_use(server, access);
     return principal->invalid_since_ms == 0;
 }
 
-bool auth_grace_has_ended(const struct server *server, struct principal *principal,
-                          bool secrets_changed)
+bool auth_grace_has_ended(struct server *server, struct principal *principal, bool secrets_changed)
 {
     if (secrets_changed && principal->credential.identity[0] != 0 &&
         !auth_accepts(server, &principal->credential))
@@ -156,13 +165,14 @@ bool auth_grace_has_ended(const struct server *server, struct principal *princip
 
 /* Reads the access that a credential gives, and checks it. `known` means that its key was verified
  * earlier. */
-static enum error_code check(const struct server *server, const struct credential *credential,
-                             bool known, struct access *access, struct error *error)
+static enum error_code check(struct server *server, const struct credential *credential, bool known,
+                             struct access *access, struct error *error)
 {
     if (!access_parse(slice_text(credential->identity), access) ||
         (!known && !secrets_accept(&server->auth.secrets, credential)))
         return error_set(error, ERROR_UNAUTHORIZED,
                          "this token is from another cluster, or was modified");
+    expiry_note_use(server, access);
     if (has_expired(server, access))
         return error_set(error, ERROR_UNAUTHORIZED,
                          "this token has expired: `moonclave token` makes a new one");
@@ -183,7 +193,7 @@ enum error_code auth_still_valid(const struct server *server, const struct acces
 
 static bool find_key(void *context, struct slice key_name, struct credential *credential)
 {
-    const struct server *server = context;
+    struct server *server = context;
     struct access access;
     struct error error;
     return secrets_find_key(&server->auth.secrets, key_name, credential) &&

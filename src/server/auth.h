@@ -94,11 +94,10 @@ struct web_page auth_page(const struct server *server, const struct http_request
 /* Makes the client anonymous if its token has expired or was revoked. Call it before a client that
  * was identified earlier is served, or is sent more data. Returns false if the client has lost the
  * identity that it had. */
-bool auth_recheck(const struct server *server, struct principal *principal);
+bool auth_recheck(struct server *server, struct principal *principal);
 /* Does auth_recheck, and also checks the client's secret if `secrets_changed`. Returns true, once,
  * when the client has been without its identity for the grace period. */
-bool auth_grace_has_ended(const struct server *server, struct principal *principal,
-                          bool secrets_changed);
+bool auth_grace_has_ended(struct server *server, struct principal *principal, bool secrets_changed);
 /* Checks a request that was admitted earlier. Fails with UNAUTHORIZED if its token or secret is no
  * longer valid. */
 enum error_code auth_still_valid(const struct server *server, const struct access *access,

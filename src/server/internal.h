@@ -15,6 +15,7 @@
 #include "server/auth.h"
 #include "server/client_memory.h"
 #include "server/events.h"
+#include "server/expiry.h"
 #include "server/pending.h"
 #include "server/server.h"
 
@@ -29,6 +30,7 @@ struct auth {
     /* for --tls-cert; null: the ports that would use it do not speak TLS */
     struct tls_certificate *certificate;
     struct stat secrets_seen, certificate_seen, key_seen; /* the files when they were last read */
+    struct error secrets_error, certificate_error;        /* the outcomes of those reads */
     uint64_t changed_ms; /* when the secrets last changed; 0: long ago */
 };
 
@@ -85,6 +87,7 @@ struct server {
     /* descriptions of the app, kept until it changes; empty: not made yet */
     struct buffer about, openapi;
     struct auth auth;
+    struct expiry expiry;
     struct events events;
     struct client_memory client_memory;
     struct server_extension *extension; /* null: there is none, or it is closed */

@@ -42,6 +42,7 @@ static void auth_tick(uv_timer_t *timer)
 {
     struct server *server = timer->data;
     connections_recheck(server, auth_reload(server));
+    expiry_check_certificate(server);
     users_forget(server, net_loop_ms(server->net));
 }
 

@@ -217,6 +217,9 @@ struct server_metrics {
 };
 
 const struct server_metrics *server_metrics(const struct server *server);
+/* Adds to the node's status when its certificate and its clients' tokens expire, and whether the
+ * files of its credentials can still be read. */
+void server_write_credentials(const struct server *server, struct mp_map *map);
 /* Adds the histograms and series that only /metrics shows to a map of the node's status. */
 void server_write_measurements(const struct server *server, struct mp_map *map);
 /* Fills in the current use of the limits that belong to the server. */

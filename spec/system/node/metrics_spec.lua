@@ -83,6 +83,7 @@ local function check_names(order)
     local may_be_empty = family.name:match "^moonclave_peer_"
       or family.name:match "^moonclave_app_"
       or family.name == "moonclave_disk_free_bytes" -- only a member measures its disk
+      or family.name:match "_remaining_seconds$" -- these nodes have no certificate and no tokens
     assert(#family.samples > 0 or may_be_empty, family.name .. " has no samples")
   end
 end

@@ -124,6 +124,7 @@ static struct mp_map write_tree(struct node *node, struct buffer *out)
     mp_put_u64(&map, "uptime_ms", uptime_ms);
     mp_put_optional_text(&map, "volatile_storage", node->volatile_data);
     mp_put_u64(&map, "wall_ms", net_wall_ms());
+    server_write_credentials(node->server, &map);
     workers_write_status(node->workers, &map);
     return map;
 }

@@ -41,7 +41,7 @@ static void disconnect(struct redis_client *client, const char *why)
 /* While a new api.lua loads, the roles of the last one apply. */
 static bool may_listen(struct redis_client *client)
 {
-    const struct server *server = client->redis->server;
+    struct server *server = client->redis->server;
     auth_recheck(server, &client->base.principal);
     enum role needed = server->app.api_failed
                            ? ROLE_ADMIN

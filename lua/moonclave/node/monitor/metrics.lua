@@ -14,6 +14,7 @@
 -- collection. Each element is one series, and `source` applies to the element. In a map, the key is
 -- the value of the only label. In a list, a label is the element's field of that name, or its `id`.
 local app = require "moonclave.node.monitor.app"
+local expiry = require "moonclave.node.monitor.expiry"
 
 local function roles(status)
   local has = { follower = false, ["pre-candidate"] = false, candidate = false, leader = false }
@@ -62,6 +63,11 @@ local function app_problems(status)
     add(problem.code, problem.severity, problem.count)
   end
   return list
+end
+
+local function certificate_remaining_s(status)
+  local remaining_ms = expiry.certificate_remaining_ms(status)
+  return remaining_ms and remaining_ms / 1000
 end
 
 local CALLS, TABLES = "measurements.app.calls", "measurements.app.tables"
@@ -256,6 +262,13 @@ return {
     { "debug_net_writes_total", "node_counters.net_writes", "write calls" },
     { "net_accept_failures_total", "node_counters.accepts_failed",
       "connections that could not be accepted" },
+  },
+  { title = "Credentials",
+    { "certificate_remaining_seconds", certificate_remaining_s,
+      "time until the TLS certificate expires; negative afterwards" },
+    { "token_remaining_seconds", "remaining_ms",
+      "time until a token that is in use expires, if that is less than two weeks",
+      each = expiry.tokens, labels = "token" },
   },
   { title = "Process",
     { "process_resident_memory_bytes", "process.resident_bytes", "resident memory" },

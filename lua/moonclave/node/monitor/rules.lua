@@ -8,7 +8,7 @@
 --   subject   what the rule examines, and which node the problem is reported for:
 --               "node"     the node that reports
 --               "cluster"  the cluster as a whole
---               "node"   each element of status.configuration
+--               "server"   each element of status.configuration
 --               "peer"     each element of status.peers, on the leader. Only the first problem of a
 --                          peer is reported, so these rules begin with the most serious one.
 --               "node limit", "cluster limit"
@@ -19,6 +19,7 @@
 --   check     function(status, element) returns the text of the problem, or a false value. The text
 --             is shown after the id of the node, so it begins with a verb.
 
+local expiry = require "moonclave.node.monitor.expiry"
 local purge = require "moonclave.node.monitor.purge"
 
 local SILENT_TIMEOUTS = 2 -- a peer counts as silent after this many election timeouts
@@ -276,6 +277,20 @@ return {
   end },
   { "undone", "node", "degrades", function(s)
     return s.divergence.undone
+  end },
+
+  -- ---- credentials ----
+  -- A coming expiry is only a note, so that it does not stop the rolling restart that may cure it.
+  { "certificate", "node", "degrades", function(s)
+    return (expiry.certificate_remaining_ms(s) or 0) < 0 and expiry.certificate_problem(s)
+  end },
+  { "certificate", "node", "note", function(s)
+    return (expiry.certificate_remaining_ms(s) or 0) >= 0 and expiry.certificate_problem(s)
+  end },
+  { "token", "node", "note", expiry.token_problem },
+  { "credentials", "node", "degrades", function(s)
+    return when(s.credentials_error,
+      "uses the previous contents of a file, and could not start again: %s", s.credentials_error)
   end },
 
   -- ---- the archive ----

@@ -1,0 +1,172 @@
+-- Health, the metrics and the log report certificates and tokens before they expire.
+local cluster = require "support.cluster"
+local secret = require "moonclave.secret"
+local shell = require "support.shell"
+
+local DAY_S = 86400
+
+describe("a node with a secret and a certificate", function()
+  local c, file
+
+  -- Replaces the node's certificate with a chain of certificates that last so many days. A negative
+  -- number gives one that has expired.
+  local function certify(...)
+    local chain = ""
+    for _, days in ipairs { ... } do
+      local dates = os.date(
+        "!-startdate 20200101000000Z -enddate %Y%m%d%H%M%SZ",
+        os.time() + math.floor(days * DAY_S)
+      )
+      chain = chain
+        .. shell.must(
+          "cd '%s' && : >issued && openssl ca -batch -config ca -selfsign -keyfile key -in request "
+            .. "-md sha256 -outdir . -rand_serial -notext %s 2>/dev/null",
+          c.folder,
+          dates
+        )
+    end
+    cluster.write_file(c.folder .. "/next", chain)
+    assert(os.rename(c.folder .. "/next", c.folder .. "/chain"))
+  end
+
+  local function token(name, days)
+    return assert(secret.token(file, "read", name, os.time() + math.floor(days * DAY_S)))
+  end
+
+  local function get(path, bearer)
+    local url = ("https://127.0.0.1:%d%s"):format(c.nodes.n1.http_port, path)
+    local header = "Authorization: Bearer " .. bearer
+    return select(2, cluster.execute("/usr/bin/env", { "curl", "-sk", "-H", header, url }))
+  end
+
+  local monitor
+  local function problem(code)
+    for _, found in ipairs(require "moonclave.json".decode(get("/v1/health", monitor)).problems) do
+      if found.code == code then return found end
+    end
+  end
+
+  local function await_problem(code, text)
+    cluster.eventually(
+      code,
+      function() return ((problem(code) or {}).text or ""):find(text) end
+    )
+    return problem(code)
+  end
+
+  local function metric_days(pattern)
+    local seconds = get("/metrics", monitor):match("\nmoonclave_" .. pattern .. " (%S+)")
+    return seconds and tonumber(seconds) // DAY_S
+  end
+
+  setup(function()
+    cluster.run(function()
+      c = cluster.new { nodes = 1 }
+      file = c.folder .. "/secret"
+      cluster.write_file(file, secret.make() .. "\n")
+      cluster.write_file(
+        c.folder .. "/ca",
+        "[ca]\ndefault_ca=own\n[own]\ndatabase=issued\nserial=serial\npolicy=any\n"
+          .. "[any]\nCN=supplied\n"
+      )
+      shell.must(
+        "cd '%s' && chmod 600 secret && openssl req -newkey ec -pkeyopt "
+          .. "ec_paramgen_curve:prime256v1 -nodes -subj /CN=node -keyout key -out request 2>&1",
+        c.folder
+      )
+      certify(14.5)
+      monitor = token("monitor", 14.5)
+      c.flags = {
+        "--secret-file=" .. file,
+        "--tls-cert=" .. c.folder .. "/chain",
+        "--tls-key=" .. c.folder .. "/key",
+      }
+      c:launch()
+      cluster.eventually(
+        "n1 serves",
+        function() return get("/v1/query/list", monitor):find "^%[" end
+      )
+    end)
+  end)
+  teardown(function()
+    cluster.run(function() c:close() end)
+  end)
+
+  cluster.it("reports no credentials that last longer than two weeks", function()
+    assert.is_nil(problem "certificate")
+    assert.is_nil(problem "token")
+    assert.equal(14, metric_days "certificate_remaining_seconds")
+  end)
+
+  cluster.it(
+    "reports the first certificate of its chain to expire, until it is renewed",
+    function()
+      certify(90, 13.5)
+      assert.is_true(await_problem("certificate", "expires in 13 days").note)
+      certify(-3)
+      assert.is_false(await_problem("certificate", "expired 3 days ago").note)
+      assert.is_true(metric_days "certificate_remaining_seconds" < 0)
+      certify(90)
+      await_problem("certificate", "^$")
+      assert.matches("chain expires at %d.*chain expired at %d", c:log "n1")
+    end
+  )
+
+  cluster.it("names an expiring token for as long as some client has not renewed it", function()
+    local old, new = token("billing", 13.5), token("billing", 90)
+    get("/v1/status", old)
+    assert.matches("token billing expires in 13 days", problem "token".text)
+    assert.equal(13, metric_days 'token_remaining_seconds{token="billing"}')
+    cluster.eventually(
+      "a warning",
+      function() return c:log "n1":find "token billing expires" end
+    )
+    get("/v1/status", new)
+    assert.is_nil(problem "token")
+    get("/v1/status", old)
+    get("/v1/status", new)
+    assert.matches("token billing", problem "token".text)
+    assert.equal(
+      0,
+      (
+        cluster.moonclave(
+          "token",
+          "--revoke=billing",
+          "--secret-file",
+          file,
+          "--addr",
+          c:address "n1"
+        )
+      )
+    )
+    assert.is_nil(problem "token")
+  end)
+
+  cluster.it(
+    "names an expired token that a client still tries, but not a forged one",
+    function()
+      local expired = token("nightly", -3.5)
+      assert.matches("was modified", get("/v1/status", (expired:gsub("nightly", "forged"))))
+      assert.is_nil(problem "token")
+      assert.matches("has expired", get("/v1/status", expired))
+      assert.matches("token nightly expired 3 days ago", problem "token".text)
+    end
+  )
+
+  cluster.it("names the most urgent of more tokens than it can list #extra", function()
+    for i = 1, 40 do
+      get("/v1/status", token("agent" .. i, 10))
+    end
+    get("/v1/status", token("urgent", 1.5))
+    assert.equal(1, metric_days 'token_remaining_seconds{token="urgent"}')
+  end)
+
+  cluster.it("reports a secret file or a key with which it could not start again", function()
+    shell.must("cd '%s' && chmod 644 secret && mv key moved", c.folder)
+    await_problem("credentials", "could not start again.*secret")
+    shell.must("chmod 600 '%s'", file)
+    await_problem("credentials", "key cannot be used for TLS")
+    assert(os.rename(c.folder .. "/moved", c.folder .. "/key"))
+    await_problem("credentials", "^$")
+  end)
+end)

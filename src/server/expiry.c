@@ -1,0 +1,114 @@
+/* See expiry.h. */
+#include "server/expiry.h"
+
+#include "base/msgpack/mp.h"
+#include "server/internal.h"
+
+#include <time.h>
+
+#define DAY_S            86400
+#define NOTICE_S         (14 * DAY_S) /* the same as in the health rules and the alert rules */
+#define LISTED_S         (DAY_S + 3600)
+#define LISTED_RENEWED_S 600
+
+static uint64_t wall_s(const struct server *server)
+{
+    return host_wall_ms(server->host) / 1000;
+}
+
+static void warn(const struct server *server, const char *kind, const char *name, uint64_t until_s)
+{
+    char date[32];
+    strftime(date, sizeof date, "%FT%TZ", gmtime_r(&(time_t){(time_t)until_s}, &(struct tm){0}));
+    log_write(LOG_LEVEL_WARN, "node", "the %s %s %s at %s: replace it with a new one", kind, name,
+              until_s < wall_s(server) ? "expired" : "expires", date);
+}
+
+/* ---- tokens ---- */
+
+/* Returns the place for another token, or null if the list is full of more urgent ones. */
+static struct expiring_token *find_place(struct expiry *expiry, uint64_t until_s, uint64_t now_s)
+{
+    if (expiry->token_count < EXPIRING_TOKENS_MAX) return &expiry->tokens[expiry->token_count++];
+    struct expiring_token *latest = expiry->tokens;
+    for (struct expiring_token *at = latest; at < expiry->tokens + expiry->token_count; at++) {
+        if (at->listed_until_s < now_s) return at;
+        if (at->until_s > latest->until_s) latest = at;
+    }
+    return latest->until_s > until_s ? latest : NULL;
+}
+
+void expiry_note_use(struct server *server, const struct access *access)
+{
+    if (access->until_s == 0) return;
+    struct expiry *expiry = &server->expiry;
+    struct expiring_token *token = NULL;
+    const uint64_t now_s = wall_s(server);
+    for (size_t i = 0; i < expiry->token_count; i++) {
+        struct expiring_token *at = &expiry->tokens[i];
+        if (strcmp(at->name, access->name) != 0) continue;
+        if (at->until_s == access->until_s) token = at;
+        if (at->until_s >= access->until_s || at->renewed) continue;
+        at->renewed = true;
+        at->listed_until_s = 0;
+    }
+    if (access->until_s > now_s + NOTICE_S) return;
+    if (token == NULL) {
+        token = find_place(expiry, access->until_s, now_s);
+        if (token == NULL) return;
+        *token = (struct expiring_token){.until_s = access->until_s};
+        memcpy(token->name, access->name, sizeof token->name);
+        warn(server, "token", token->name, token->until_s);
+    }
+    token->used_s = now_s;
+    token->listed_until_s = now_s + (token->renewed ? LISTED_RENEWED_S : LISTED_S);
+    /* A token that was made for one job may expire. It matters again only if a client tries it. */
+    if (now_s <= token->until_s && token->listed_until_s > token->until_s)
+        token->listed_until_s = token->until_s;
+}
+
+static bool is_listed(const struct server *server, const struct expiring_token *token,
+                      uint64_t now_s)
+{
+    return now_s <= token->listed_until_s && !host_revoked(server->host, token->name);
+}
+
+static void write_tokens(const struct server *server, struct buffer *out)
+{
+    const struct expiry *expiry = &server->expiry;
+    const uint64_t now_s = wall_s(server);
+    uint32_t count = 0;
+    for (size_t i = 0; i < expiry->token_count; i++)
+        count += is_listed(server, &expiry->tokens[i], now_s);
+    mp_write_array(out, count);
+    for (size_t i = 0; i < expiry->token_count; i++) {
+        const struct expiring_token *token = &expiry->tokens[i];
+        if (!is_listed(server, token, now_s)) continue;
+        struct mp_map map = mp_map_begin(out);
+        mp_put_u64(&map, "expires_ms", token->until_s * 1000);
+        mp_put_text(&map, "name", token->name);
+        mp_put_u64(&map, "used_ms", token->used_s * 1000);
+    }
+}
+
+/* ---- the certificate, and the status ---- */
+
+void expiry_check_certificate(struct server *server)
+{
+    if (server->auth.certificate == NULL) return;
+    uint64_t until_s = tls_certificate_until_s(server->auth.certificate), now_s = wall_s(server);
+    if (until_s > now_s + NOTICE_S || now_s < server->expiry.certificate_logged_s + DAY_S) return;
+    server->expiry.certificate_logged_s = now_s;
+    warn(server, "TLS certificate", server->options.tls_cert, until_s);
+}
+
+void server_write_credentials(const struct server *server, struct mp_map *map)
+{
+    const struct auth *auth = &server->auth;
+    const struct error *error =
+        auth->secrets_error.code != ERROR_OK ? &auth->secrets_error : &auth->certificate_error;
+    uint64_t until_s = auth->certificate != NULL ? tls_certificate_until_s(auth->certificate) : 0;
+    mp_put_optional(map, "certificate_expires_ms", auth->certificate != NULL, until_s * 1000);
+    mp_put_optional_text(map, "credentials_error", error->code != ERROR_OK ? error->text : NULL);
+    write_tokens(server, mp_put(map, "expiring_tokens"));
+}
