@@ -515,6 +515,7 @@ void host_free(struct host *host)
     memory_free(host->members);
     memory_free(host->roster->contacts);
     rows_file_deinit(&host->sql->file);
+    unwritten_deinit(&host->sql->unwritten);
     buffer_deinit(&host->bundle);
     buffer_deinit(&host->config);
     buffer_deinit(&host->first_configuration);

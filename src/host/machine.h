@@ -171,6 +171,9 @@ struct machine {
      * changes so far. The result is borrowed until the machine next changes. Null if the machine
      * has no tables. */
     struct slice (*changes)(void *context, uint64_t index);
+    /* If those changes include a schema, returns the schema before it, or no bytes if there was
+     * none. The result is borrowed like the changes. May be null. */
+    struct slice (*replaced_schema)(void *context);
     /* Like `changes`, but returns the entry's read record, which is empty if it has read no row.
      * May be null. */
     struct slice (*reads)(void *context, uint64_t index);

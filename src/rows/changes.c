@@ -20,15 +20,6 @@ bool change_read(struct mp_reader *changes, struct row_change *change)
     return true;
 }
 
-uint64_t changed_tables(struct slice changes)
-{
-    uint64_t set = 0;
-    struct row_change change;
-    for (struct mp_reader reader = mp_reader_of(changes); change_read(&reader, &change);)
-        set |= change.kind == ROWS_SCHEMA ? UINT64_MAX : sql_bit(change.table);
-    return set;
-}
-
 /* Appends the head of a change that has `count` elements after the name of its table. */
 static void begin(struct buffer *out, enum rows_change kind, struct slice table, uint32_t count)
 {

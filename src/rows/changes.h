@@ -50,8 +50,6 @@ struct row_change {
 
 /* Reads the next change. Returns false at the end, and if the next value is not a change. */
 bool change_read(struct mp_reader *changes, struct row_change *change);
-/* Returns the sql_bit of each table that is changed. A new schema changes all tables. */
-uint64_t changed_tables(struct slice changes);
 
 /* These append a whole change. */
 void change_write_schema(struct buffer *out, struct slice schema);

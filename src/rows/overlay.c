@@ -172,6 +172,12 @@ void overlay_end_schema(struct overlay *overlay, struct slice schema)
     buffer_append(&overlay->schemas, &old, sizeof old);
 }
 
+struct slice overlay_replaced_schema(const struct overlay *overlay)
+{
+    if (overlay->schemas.size == 0) return (struct slice){0};
+    return buffer_slice(&LAST(overlay->schemas, old_schema).bytes);
+}
+
 static void free_schema(struct old_schema *schema)
 {
     buffer_deinit(&schema->bytes);

@@ -43,6 +43,8 @@ size_t overlay_follow(struct overlay *overlay, const struct row_source *file);
 struct buffer *overlay_begin_change(struct overlay *overlay, uint64_t index);
 /* Notes that the next change replaces this schema, which is copied. */
 void overlay_end_schema(struct overlay *overlay, struct slice schema);
+/* Returns the schema that the newest unwritten ROWS_SCHEMA has replaced, or no bytes. */
+struct slice overlay_replaced_schema(const struct overlay *overlay);
 /* Undoes the changes of the open transaction from this offset on. */
 void overlay_truncate(struct overlay *overlay, size_t size);
 /* Ends the open transaction, and keeps its changes. */

@@ -1,6 +1,7 @@
 /* Parses a schema, and handles the values of its columns. schema.h describes the formats. */
 #include "rows/schema.h"
 
+#include <ctype.h>
 #include <assert.h>
 #include <math.h>
 
@@ -144,4 +145,17 @@ void row_convert(struct buffer *out, struct slice row, const struct sql_table *f
             position < from->column_count ? values[2 + position] : column->initial;
         value.size > 0 ? mp_write_raw(out, value) : mp_write_nil(out);
     }
+}
+
+bool sql_next_word(struct slice sql, size_t *at, char word[ROWS_NAME_MAX])
+{
+    size_t size = 0;
+    for (; *at < sql.size; ++*at) {
+        const uint8_t byte = sql.data[*at];
+        const bool is_in_word = isalnum(byte) || byte == '_';
+        if (!is_in_word && size > 0) break;
+        if (is_in_word && size < ROWS_NAME_MAX - 1) word[size++] = (char)tolower(byte);
+    }
+    word[size] = 0;
+    return size > 0;
 }

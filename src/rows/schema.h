@@ -70,6 +70,10 @@ void row_values(const struct sql_table *table, struct slice row, struct mp_item 
 void row_convert(struct buffer *out, struct slice row, const struct sql_table *from,
                  const struct sql_table *to);
 
+/* Reads the next word of an SQL statement from the offset *at, in lower case like the names of a
+ * schema. Returns false at the end. */
+bool sql_next_word(struct slice sql, size_t *at, char word[ROWS_NAME_MAX]);
+
 /* Returns the bit of an SQL table in a 64-bit set of tables. Several tables may share a bit. */
 static inline uint64_t sql_bit(struct slice name)
 {

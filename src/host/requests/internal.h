@@ -149,6 +149,8 @@ bool select_has_user(const struct select_query *query);
 void selects_queue(struct host *host, struct waiter *waiter, const struct select_query *query);
 uint64_t selects_start(struct host *host, const struct select_query *query,
                        struct live_result *result);
+/* Returns the message that says why this SELECT has no result yet. It may point into *error. */
+const char *selects_why_late(const struct host *host, uint64_t token, struct error *error);
 void selects_cancel(struct host *host, uint64_t token); /* An unknown token is ignored. */
 /* Answers a request for a SELECT at its deadline. */
 void selects_expire(struct host *host, struct waiter *waiter);

@@ -659,6 +659,9 @@ void live_leave(struct host *host, struct waiter *waiter, bool answers)
         set_deadline(host, waiter, waiter->deadline_us);
     } else if (result->value != NULL && waiter->live_hash == result->hash) {
         send_result(host, result, waiter);
+    } else if (result->stage == STAGE_SELECTING) {
+        answer_error(host, waiter, ERROR_UNAVAILABLE,
+                     selects_why_late(host, result->select->token, &(struct error){0}));
     } else {
         answer_error(host, waiter, ERROR_UNAVAILABLE,
                      "this node was too busy to run the query in time: try again");

@@ -4,8 +4,8 @@
  * one implementation of those checks.
  *
  * After the read round, the state has everything that the result must show. But the tables' file is
- * written in the background. So the SELECT waits here until the file has the rows of all entries
- * that were applied by then, and only then goes to ports.select.
+ * written in the background. So the SELECT waits here until the file has all changes that were
+ * applied by then to the tables that it reads, and only then goes to ports.select.
  *
  * The file may have advanced further when the SELECT runs. It has only committed rows, so every
  * later read sees them too.
@@ -108,7 +108,9 @@ uint64_t selects_start(struct host *host, const struct select_query *query,
         .bytes_max = host->settings.value_bytes_max,
         .ms_max = result != NULL ? host->settings.request_timeout_ms : SELECT_MS_MAX,
     };
-    select->index = host->applied;
+    struct slice sql = {0};
+    (void)mp_get_string(select->job.bytes, "sql", &sql);
+    select->index = sql_needed_index(host, sql);
     select->epoch = host->epoch;
     select->result = result;
     select->back = selects->first != NULL ? selects->end : &selects->first;
@@ -167,30 +169,35 @@ void selects_cancel(struct host *host, uint64_t token)
     select_free(host, select);
 }
 
-/* Returns the message that says why the request has reached its deadline. `select` is null if the
- * request has no SELECT on this node. */
-static const char *why_late(const struct host *host, const struct waiter *waiter,
-                            const struct select *select)
+/* A long write can also slow a SELECT that has started, because it lacks its new index, or because
+ * the writer excludes readers on a disk that is nearly full. */
+const char *selects_why_late(const struct host *host, uint64_t token, struct error *error)
 {
-    if (waiter->client_left)
-        return "the SELECT was ended because the client had shut down its side of the connection: "
-               "keep it open";
-    if (select != NULL && select->started)
+    const struct select *select = find(host, token);
+    const bool has_started = select != NULL && select->started;
+    const char *cause = sql_why_behind(host);
+    if (cause == NULL && has_started)
         return "the SELECT did not end within the request's timeout: let it read less, add an "
-               "index, or raise the "
-               "timeout";
-    if (sql_is_full(host))
-        return "this node's disk is full, so its tables lack the newest rows: free some space, or "
-               "ask another node";
-    return "this node's tables did not catch up with its log in time: try again, or ask another "
-           "node";
+               "index, or raise the timeout";
+    if (cause == NULL)
+        return "this node's tables did not catch up with its log in time: try again, or ask "
+               "another node";
+    error_set(error, ERROR_TIMEOUT, "the SELECT %s %s",
+              has_started ? "did not end within the request's timeout, perhaps because"
+                          : "reads a table whose newest changes are not written yet, because",
+              cause);
+    return error->text;
 }
 
 void selects_expire(struct host *host, struct waiter *waiter)
 {
     const struct select *select =
         waiter->state == WAITER_SELECTING ? find(host, waiter->number) : NULL;
-    const char *why = why_late(host, waiter, select);
+    struct error error;
+    const char *why = waiter->client_left
+                          ? "the SELECT was ended because the client had shut down its side of "
+                            "the connection: keep it open"
+                          : selects_why_late(host, waiter->number, &error);
     if (select != NULL) {
         uint64_t took_us = select->started ? host->now_us - select->started_us : 0;
         count(host, select, &(struct select_outcome){.code = ERROR_TIMEOUT, .took_us = took_us});
@@ -266,8 +273,7 @@ bool selects_poll(struct host *host)
             send_elsewhere(host, select);
         } else if (!select->started && tables.reached < select->index) {
             sql_want(host, select->index);
-        } else if (!select->started) {
-            assert(tables.readable);
+        } else if (!select->started && tables.readable) {
             select->started = true;
             select->started_us = host->now_us;
             select->generation = tables.generation;

@@ -6,6 +6,7 @@
 
 #include "host/sql/sql.h"
 #include "rows/file.h"
+#include "rows/unwritten.h"
 
 struct row_reads {
     atomic_bool allowed; /* rows_file_is_usable, for the thread of a lookup */
@@ -25,6 +26,7 @@ struct row_reads {
 
 struct sql {
     struct rows_file file;
+    struct rows_unwritten unwritten;
     struct row_reads reads;
 
     /* The copy that this node serves. */

@@ -59,6 +59,23 @@ void sql_reported(struct host *host, const struct sql_job *job, const struct sql
     upload_reported(host, job, report);
 }
 
+/* Writes the list of the tables whose new schema the file does not have yet, or, without `altered`,
+ * of those for which SELECTs wait. */
+static void write_unwritten(const struct sql *sql, bool altered, struct buffer *out)
+{
+    struct buffer names = {0};
+    uint32_t count = 0;
+    for (size_t i = 0; i < sql->unwritten.count; i++) {
+        const struct unwritten_table *table = &sql->unwritten.tables[i];
+        if ((altered ? table->altered : table->changed) <= sql->file.base) continue;
+        mp_write_string(&names, slice_text(table->name));
+        count++;
+    }
+    mp_write_array(out, count);
+    buffer_append_slice(out, buffer_slice(&names));
+    buffer_deinit(&names);
+}
+
 /* `wal_reader` says what would keep a long WAL from being emptied. */
 void sql_write_status(const struct host *host, struct mp_map *status)
 {
@@ -77,6 +94,11 @@ void sql_write_status(const struct host *host, struct mp_map *status)
         mp_put_u64(&copy, "received_bytes", fetch->offset);
     }
     if (file->damage.code != ERROR_OK) mp_put_text(status, "tables_damage", file->damage.text);
+    if (rows_file_is_delayed(file, host->now_us)) {
+        struct mp_map delay = mp_put_map(status, "tables_delay");
+        write_unwritten(host->sql, true, mp_put(&delay, "altering"));
+        write_unwritten(host->sql, false, mp_put(&delay, "waiting"));
+    }
     struct mp_map map = mp_put_map(status, "tables_file");
     mp_put_u64(&map, "bytes", file->bytes);
     mp_put_u64(&map, "needed_bytes", fetch->needed_bytes);

@@ -31,6 +31,11 @@ void sql_start_from(struct host *host, const struct raft_snapshot_meta *meta);
 /* Called when the restore of a backup is committed. */
 void sql_take_backup(struct host *host, const struct raft_snapshot_meta *meta);
 void sql_discard(struct host *host, const char *why);
+/* Returns the index that a readable file must have reached before this SELECT shows the effects of
+ * all applied entries. */
+raft_index sql_needed_index(const struct host *host, struct slice sql);
+/* Returns why rows stay unwritten for long, and what to do about it; or null if they do not. */
+const char *sql_why_behind(const struct host *host);
 /* Has the rows up to `index` written without delay, because a reader waits for them. */
 void sql_want(struct host *host, raft_index index);
 /* Returns true if the file of this generation (host_sql) is still open. */

@@ -78,6 +78,15 @@ void sql_submit(struct host *host, const struct sql_job *job)
 
 /* ---- following the state ---- */
 
+static void note_changed_tables(struct host *host, struct slice changes)
+{
+    const struct machine *machine = &host->machine;
+    struct slice replaced = {0};
+    if (machine->replaced_schema != NULL) replaced = machine->replaced_schema(machine->context);
+    unwritten_forget(&host->sql->unwritten, host->sql->file.base);
+    host->sql_changed |= unwritten_add(&host->sql->unwritten, host->applied, changes, replaced);
+}
+
 void sql_applied(struct host *host)
 {
     const struct machine *machine = &host->machine;
@@ -88,7 +97,7 @@ void sql_applied(struct host *host)
     if (!host->has_sql || host->ports.tables == NULL) return;
     if (machine->reads != NULL && host->app_loaded)
         event.record = machine->reads(machine->context, host->applied);
-    host->sql_changed |= changed_tables(event.changes);
+    if (event.changes.size > 0) note_changed_tables(host, event.changes);
     sql_step(host, event);
     sql_follow(host);
 }
@@ -103,6 +112,7 @@ static struct sql_position position_of(const struct raft_snapshot_meta *meta)
 void sql_start_from(struct host *host, const struct raft_snapshot_meta *meta)
 {
     host->has_sql = meta->has_sql_tables;
+    unwritten_deinit(&host->sql->unwritten);
     if (lacks_record(host)) host->sql_lack = LACKS_FILE; /* until sql_poll has checked the file */
     if (host->ports.tables != NULL)
         sql_step(host, (struct rows_event){ROWS_EVENT_SNAPSHOT, .position = position_of(meta)});
@@ -191,6 +201,27 @@ void host_sql_hold(struct host *host, uint64_t copy, int change)
 }
 
 /* ---- readers ---- */
+
+raft_index sql_needed_index(const struct host *host, struct slice sql)
+{
+    if (host->sql->file.writes.first == 0) return host->applied; /* No SELECT has to wait. */
+    return unwritten_needed(&host->sql->unwritten, sql, host->applied);
+}
+
+const char *sql_why_behind(const struct host *host)
+{
+    const struct sql *sql = host->sql;
+    if (sql_is_full(host)) return "this node's disk is full: free some space, or ask another node";
+    if (sql->file.obstacle == ERROR_UNAVAILABLE)
+        return "another program has locked this node's tables.db: end its transaction";
+    if (!rows_file_is_delayed(&sql->file, host->now_us)) return NULL;
+    for (size_t i = 0; i < sql->unwritten.count; i++) {
+        if (sql->unwritten.tables[i].altered > sql->file.base)
+            return "this node is building an index or changing a table after a deploy: try again "
+                   "when `moonclave health` no longer reports that";
+    }
+    return "this node is writing or deleting many rows, or has a slow disk: try again later";
+}
 
 void sql_want(struct host *host, raft_index index)
 {

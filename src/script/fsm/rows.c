@@ -87,6 +87,12 @@ static size_t machine_follow_rows(void *context, const struct row_source *file)
     return overlay_follow(&fsm->rows.overlay, file);
 }
 
+static struct slice machine_replaced_schema(void *context)
+{
+    const struct fsm *fsm = context;
+    return overlay_replaced_schema(&fsm->rows.overlay);
+}
+
 static struct slice machine_changes(void *context, uint64_t index)
 {
     const struct fsm *fsm = context;
@@ -484,6 +490,7 @@ int rows_delete(lua_State *L)
 void fsm_machine_rows(struct machine *machine)
 {
     machine->changes = machine_changes;
+    machine->replaced_schema = machine_replaced_schema;
     machine->reads = machine_reads;
     machine->follow_rows = machine_follow_rows;
 }

@@ -280,6 +280,12 @@ static struct slice checked_changes(void *context, uint64_t index)
     return machine->inner.changes(machine->inner.context, index);
 }
 
+static struct slice checked_replaced_schema(void *context)
+{
+    struct sim_machine *machine = context;
+    return machine->inner.replaced_schema(machine->inner.context);
+}
+
 static struct slice checked_reads(void *context, uint64_t index)
 {
     struct sim_machine *machine = context;
@@ -315,6 +321,7 @@ const struct machine machine_checker = {
     .find_select = checked_find_select,
     .pending = checked_pending,
     .changes = checked_changes,
+    .replaced_schema = checked_replaced_schema,
     .reads = checked_reads,
     .follow_rows = checked_follow_rows,
 };

@@ -345,28 +345,13 @@ static enum error_code fail(const struct sql_reader *reader, int status, struct 
     }
 }
 
-/* Reads the next word of a statement from the offset *at, in lower case. Returns false at the
- * end. */
-static bool next_word(struct slice sql, size_t *at, char word[ROWS_NAME_MAX])
-{
-    size_t size = 0;
-    for (; *at < sql.size; ++*at) {
-        const uint8_t byte = sql.data[*at];
-        const bool is_in_word = isalnum(byte) || byte == '_';
-        if (!is_in_word && size > 0) break;
-        if (is_in_word && size < ROWS_NAME_MAX - 1) word[size++] = (char)tolower(byte);
-    }
-    word[size] = 0;
-    return size > 0;
-}
-
 /* Returns true if one of the words in `first` is directly followed by one in `second`, outside of
  * strings. Both are lists as for slice_is_listed. */
 static bool has_phrase(struct slice sql, const char *first, const char *second)
 {
     char word[ROWS_NAME_MAX];
     bool in_string = false, follows_first = false;
-    for (size_t at = 0, seen = 0; next_word(sql, &at, word);) {
+    for (size_t at = 0, seen = 0; sql_next_word(sql, &at, word);) {
         for (; seen < at; seen++)
             in_string ^= sql.data[seen] == '\'';
         if (follows_first && slice_is_listed(slice_text(word), second)) return true;
@@ -425,7 +410,7 @@ static uint64_t named_tables(sqlite3 *db, struct slice sql)
 {
     uint64_t set = 0;
     char word[ROWS_NAME_MAX];
-    for (size_t at = 0; next_word(sql, &at, word);) {
+    for (size_t at = 0; sql_next_word(sql, &at, word);) {
         if (sqlite3_table_column_metadata(db, NULL, word, NULL, NULL, NULL, NULL, NULL, NULL) !=
             SQLITE_ERROR)
             set |= sql_bit(slice_text(word));
@@ -511,7 +496,7 @@ static bool is_hidden(sqlite3_stmt *statement, const char *name)
     if (strcmp(name, "_index") != 0 && strcmp(name, "_number") != 0) return false;
     const struct slice sql = slice_text(sqlite3_sql(statement));
     char word[ROWS_NAME_MAX];
-    for (size_t at = 0; next_word(sql, &at, word);) {
+    for (size_t at = 0; sql_next_word(sql, &at, word);) {
         if (strcmp(word, name) == 0) return false;
     }
     return true;

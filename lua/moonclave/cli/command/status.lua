@@ -116,7 +116,7 @@ local function add_warnings(lines, status)
   )
   warn(
     status.tables == "delayed",
-    " is behind with the SQL tables, as while it builds an index: SELECTs wait"
+    " is behind with the SQL tables, as while it builds an index: SELECTs of new rows wait"
   )
   warn(status.wiped, " has lost its data: remove it, then let it join again")
   warn(

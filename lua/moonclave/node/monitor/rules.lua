@@ -256,8 +256,13 @@ return {
         .. "commands and queries wait meanwhile"):format(s.applied_index + 1)
   end },
   { "tables", "node", "note", function(s)
-    return s.tables == "delayed" and not s.tables_copy
-      and "is building an index, deleting many rows or has a slow disk: SELECTs wait meanwhile"
+    if s.tables ~= "delayed" or s.tables_copy then return nil end
+    local altering, waiting = s.tables_delay.altering, s.tables_delay.waiting
+    local work = altering[1]
+      and "is building the indexes or changing the columns of " .. table.concat(altering, ", ")
+      or "is writing or deleting many rows, or has a slow disk"
+    return when(waiting[1], "%s: SELECTs of %s wait meanwhile", work, table.concat(waiting, ", "))
+      or work
   end },
   { "tables_damage", "node", "note", function(s)
     return when(s.tables_damage, "%s set a file of the SQL tables aside: %s",

@@ -1,9 +1,16 @@
--- Numbered rows, which only SELECTs read.
+-- Numbered rows, which only SELECTs read. Every fourth is also in a second table, whose SELECT
+-- often runs while the file lacks rows of the first.
 local fsm = { commands = {} }
 
 fsm.sql = {
-  tables = { rows = { columns = { n = "integer" }, key = { "n" } } },
-  queries = { rows = "SELECT count(*) AS count, coalesce(max(n), 0) AS last FROM rows" },
+  tables = {
+    rows = { columns = { n = "integer" }, key = { "n" } },
+    fourths = { columns = { n = "integer" }, key = { "n" } },
+  },
+  queries = {
+    rows = "SELECT count(*) AS count, coalesce(max(n), 0) AS last FROM rows",
+    fourths = "SELECT count(*) AS count FROM fourths",
+  },
 }
 
 function fsm.init() return { count = 0 } end
@@ -11,6 +18,7 @@ function fsm.init() return { count = 0 } end
 function fsm.commands.add(state, _, ctx)
   state.count = state.count + 1
   ctx.sql.put("rows", { n = state.count })
+  if state.count % 4 == 0 then ctx.sql.put("fourths", { n = state.count }) end
   return state.count
 end
 

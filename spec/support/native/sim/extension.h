@@ -316,7 +316,7 @@ void rows_written(struct sim_node *node, const struct sql_job *job,
 row_reader rows_look_up; /* host_ports.look_up */
 void rows_check_reply(struct sim_node *node, struct slice reply);
 void rows_offered(struct sim_node *node);
-void rows_selected(struct sim_node *node, raft_index applied);
+void rows_selected(struct sim_node *node, const struct host_select *select);
 void rows_free(struct sim *sim);
 void rows_damage(struct sim_node *node); /* may damage the file of an ended process */
 bool rows_are_lacking(const struct sim *sim);

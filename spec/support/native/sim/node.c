@@ -49,7 +49,7 @@ static void port_snapshot(void *context, const struct host_snapshot_job *job)
 
 static void port_select(void *context, const struct host_select *select)
 {
-    if (acting(context)) rows_selected(context, (uint32_t)select->tag);
+    if (acting(context)) rows_selected(context, select);
     node_ports.select(context, select);
 }
 

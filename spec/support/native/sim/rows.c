@@ -479,11 +479,30 @@ void rows_offered(struct sim_node *node)
                 tables->index);
 }
 
-void rows_selected(struct sim_node *node, raft_index applied)
+/* Returns true if the entries after `from` and up to `to` restore a backup, or change the rows of a
+ * table that the statement names. */
+static bool affects(const struct sim_rows *model, raft_index from, raft_index to, struct slice sql)
+{
+    if (step_at(model, from).begin != step_at(model, to).begin) return true;
+    struct mp_reader changes =
+        mp_reader_of(slice_from(changes_up_to(model, to), changes_up_to(model, from).size));
+    char word[ROWS_NAME_MAX];
+    for (struct row_change change; change_read(&changes, &change);) {
+        for (size_t at = 0; sql_next_word(sql, &at, word);) {
+            if (slice_is(change.table, word)) return true;
+        }
+    }
+    return false;
+}
+
+void rows_selected(struct sim_node *node, const struct host_select *select)
 {
     struct sim *sim = node->sim;
-    raft_index reached = node->disk.tables.index;
-    if (reached < applied && hash_after(sim, reached) != hash_after(sim, applied))
+    const raft_index reached = node->disk.tables.index, applied = (uint32_t)select->tag;
+    struct slice sql;
+    if (reached < applied && hash_after(sim, reached) != hash_after(sim, applied) &&
+        mp_get_string(select->bytes, "sql", &sql) &&
+        affects(sim->extra->rows, reached, applied, sql))
         violate(sim, node, "rows_fresh",
                 "it runs a SELECT of index %" PRIu64 " on a file at %" PRIu64, applied, reached);
 }
