@@ -75,7 +75,7 @@ end
 
 local function check_space(options, cluster, found, machine)
   local tables = not options.force and (machine:sql() or {}).tables
-  local why = tables and space.check(cluster, tables, found.report.warnings, options.timeout)
+  local why = tables and space.check(cluster, tables, found.report, options.timeout)
   if why then
     fail("disk_full", "nothing was sent: %s: free some space; --force sends it anyway", why)
   end

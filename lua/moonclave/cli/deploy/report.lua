@@ -8,6 +8,7 @@ local backups = require "moonclave.cli.backups"
 local files = require "moonclave.cli.deploy.files"
 local fsm = require "moonclave.fsm"
 local printer = require "moonclave.cli.printer"
+local view = require "moonclave.cli.shell.view"
 
 local M = {}
 
@@ -276,6 +277,20 @@ local function add_suspended(lines, unfit)
   if unfit.count > #unfit.first then add(lines, "            ... and more") end
 end
 
+local function add_builds(lines, builds)
+  local texts = {}
+  for i, build in ipairs(builds) do
+    texts[i] = ("%s, %d row%s: %s"):format(
+      build.table,
+      build.rows,
+      build.rows == 1 and "" or "s",
+      build.takes_ms < 1000 and "under 1 s" or "roughly " .. view.duration(build.takes_ms)
+    )
+  end
+  texts[#texts + 1] = "meanwhile, SELECTs wait for tables whose rows or columns have changed"
+  add_all(lines, "builds", texts)
+end
+
 local function add_access(lines, report)
   local all, opened =
     access.lines(report.access), access.opened_lines(report.opens, report.access)
@@ -337,6 +352,7 @@ function M.text(found)
     if report.timers then add_timers(lines, report.timers) end
     if report.suspends then add_suspended(lines, report.suspends) end
   end
+  if report.builds then add_builds(lines, report.builds) end
   if report.policy then add_policy(lines, report.policy) end
   for _, line in ipairs(report.logged or {}) do
     add(lines, "it logs   %s", line)

@@ -1,6 +1,7 @@
--- Estimates whether the nodes have enough disk space for a change of the SQL tables. A node cannot
--- reject a committed deploy, and writes no rows until it has made the change.
+-- Estimates the disk space and the time that a change of the SQL tables needs. A node cannot reject
+-- a committed deploy, and writes no rows until it has made the change.
 local backups = require "moonclave.cli.backups"
+local channel = require "moonclave.channel"
 local sql = require "moonclave.cli.sql"
 
 local M = {}
@@ -8,6 +9,10 @@ local M = {}
 local RESPONSE_S = 2
 local INDEX_COPIES = 3 -- in the files of the sort, in the WAL, and in the database
 local ROW_BYTES = 8 -- the overhead of a row, in addition to its values
+-- Building an index or dropping a column takes about this many times as long as the SELECT that
+-- measures its table, plus the time for writing.
+local SCANS_PER_PASS = 2
+local WRITTEN_BYTES_PER_S = 100e6
 local OF_STRING = 'length(CAST("%s" AS BLOB))'
 local VALUE_BYTES = {
   boolean = "0",
@@ -18,9 +23,9 @@ local VALUE_BYTES = {
 }
 
 -- Returns an SQL expression for the space that the change of a table needs for each row, or nil if
--- it needs none.
+-- it needs none. Also returns how often the change passes over the table.
 local function bytes_per_row(old, new)
-  local copies, rows, had, kept = {}, 0, {}, {}
+  local copies, rows, passes, had, kept = {}, 0, 0, {}, {}
   local function add(names, count)
     for _, name in ipairs(names) do
       copies[name] = (copies[name] or 0) + count
@@ -33,7 +38,7 @@ local function bytes_per_row(old, new)
     if not had[table.concat(index, " ")] then
       add(index, INDEX_COPIES)
       add(old.key, INDEX_COPIES)
-      rows = rows + INDEX_COPIES
+      rows, passes = rows + INDEX_COPIES, passes + 1
     end
   end
   local rewrites = 0 -- Dropping columns writes the whole table to the WAL.
@@ -41,7 +46,9 @@ local function bytes_per_row(old, new)
     kept[column.name] = true
   end
   for _, column in ipairs(old.columns) do
-    rewrites = kept[column.name] and rewrites or 1
+    if not kept[column.name] then
+      rewrites, passes = 1, passes + 1
+    end
   end
   local terms = { (rows + rewrites) * ROW_BYTES }
   for _, column in ipairs(old.columns) do
@@ -51,19 +58,34 @@ local function bytes_per_row(old, new)
       terms[#terms + 1] = ("%d * (1 + coalesce(%s, 0))"):format(count, bytes)
     end
   end
-  return terms[2] and table.concat(terms, " + ")
+  return terms[2] and table.concat(terms, " + "), passes
 end
 
-local function needed_bytes(cluster, tables, timeout)
-  local needed = 0
+-- Returns { table, rows, bytes, takes_ms } for each table with rows that the change passes over.
+local function measure(cluster, tables, timeout)
+  local builds = {}
   for name, old in pairs((cluster:rpc "app".sql or {}).tables or {}) do
-    local each = tables[name] and bytes_per_row(old, tables[name])
+    local each, passes = bytes_per_row(old, tables[name] or old)
     if each then
-      local statement = ('SELECT coalesce(sum(%s), 0) AS bytes FROM "%s"'):format(each, name)
-      needed = needed + sql.select(cluster, statement, nil, { timeout = timeout })[1].bytes
+      local statement = ('SELECT count(*) AS count, sum(%s) AS bytes FROM "%s"'):format(
+        each,
+        name
+      )
+      local began = channel.clock()
+      local found = sql.select(cluster, statement, nil, { timeout = timeout })[1]
+      local reading_s = passes * SCANS_PER_PASS * (channel.clock() - began)
+      if found.count > 0 then
+        builds[#builds + 1] = {
+          table = name,
+          rows = found.count,
+          bytes = found.bytes,
+          takes_ms = math.ceil(1000 * (reading_s + found.bytes / WRITTEN_BYTES_PER_S)),
+        }
+      end
     end
   end
-  return needed
+  table.sort(builds, function(a, b) return a.table < b.table end)
+  return builds
 end
 
 -- Returns a text that names the members with less than `needed` bytes of free disk space, or nil
@@ -89,18 +111,25 @@ function M.shortage(cluster, what, needed, warnings)
 end
 
 -- Returns an error message if a node lacks the space for the change to the schema `tables`, or nil.
--- Adds a message to `warnings` for anything that could not be checked.
-function M.check(cluster, tables, warnings, timeout)
-  local measured, needed = pcall(needed_bytes, cluster, tables, timeout)
+-- Sets report.builds to the estimates, if there are any, and adds a message to report.warnings for
+-- anything that could not be checked.
+function M.check(cluster, tables, report, timeout)
+  local measured, builds = pcall(measure, cluster, tables, timeout)
   if not measured then
-    if type(needed) ~= "table" then error(needed, 0) end
+    if type(builds) ~= "table" then error(builds, 0) end
     table.insert(
-      warnings,
-      "the disk space for the change of the SQL tables is not checked: " .. needed.message
+      report.warnings,
+      "the change of the SQL tables may take long, and its disk space is not checked: "
+        .. builds.message
     )
   end
-  if not measured or needed == 0 then return nil end
-  return M.shortage(cluster, "the change of the SQL tables", needed, warnings)
+  if not measured or not builds[1] then return nil end
+  report.builds = builds
+  local needed = 0
+  for _, build in ipairs(builds) do
+    needed = needed + build.bytes
+  end
+  return M.shortage(cluster, "the change of the SQL tables", needed, report.warnings)
 end
 
 return M

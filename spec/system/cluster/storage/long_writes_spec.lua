@@ -10,7 +10,7 @@ local EVENTS = 'events = { columns = { n = "integer", padding = "string?" }, key
 local INDEXED = EVENTS:gsub("key =", 'indexes = { { "padding" } }, key =')
 local NARROWED = EVENTS:gsub(', padding = "string%?"', "")
 
-describe("during a long write to the SQL tables", function()
+describe("a long write to the SQL tables:", function()
   local c
 
   local function post(path, body) return c:http("n1", "POST", "/v1/" .. path, json.encode(body)) end
@@ -109,5 +109,14 @@ describe("during a long write to the SQL tables", function()
     selects({ { n = 1 } }, "SELECT n FROM notes")
     resume()
     selects({ { count = 5 } }, "SELECT count(*) AS count FROM events")
+  end)
+
+  cluster.it("the dry run estimates the time for a new index or a dropped column", function()
+    assert.matches("\nbuilds    events, 1 row: ", deploy(INDEXED, "--dry-run"))
+    assert.not_matches("builds", deploy(EVENTS .. " ", "--dry-run"))
+    post("command/emit", { count = 3, padding = 1000000 })
+    local build = json.decode(deploy(NARROWED, "--skip-dry-run", "--json")).builds[1]
+    assert.same({ "events", 4 }, { build.table, build.rows })
+    assert.is_true(build.takes_ms > 30) -- the time for writing 3 MB
   end)
 end)
