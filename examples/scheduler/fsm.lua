@@ -39,7 +39,7 @@ function fsm.commands.notify(_, args, ctx)
   if deliveries.counts().dead > DEAD_LETTERS_MAX then
     assert(deliveries.delete { id = deliveries.dead({ limit = 1 }).jobs[1].id })
   end
-  -- Groups take turns, so the jobs of a slow receiver do not queue up ahead of the others.
+  -- Each webhook is a group, so the jobs of slow receivers leave slots for the others.
   return deliveries.push {
     body = { name = args.name, url = args.url, time = ctx.due },
     group = args.name,

@@ -104,7 +104,8 @@ Attempt.__index = Attempt
 function Attempt:stop() halt(self, KILL_AFTER_MS, "stopped") end
 
 ---Starts an attempt of the function `name`, and returns it without waiting. `key` is the same for
----all attempts of a call. `timeout_ms` does not include the wait for a free process.
+---all attempts of a call. `timeout_ms` does not include the wait for a free process. An attempt
+---that `is_urgent` may get a spare process if all others are blocked.
 ---
 ---`on_end(outcome, value, is_disturbed)` is called once, never within `start` or `stop`, and must
 ---not wait. The outcomes are:
@@ -113,7 +114,7 @@ function Attempt:stop() halt(self, KILL_AFTER_MS, "stopped") end
 ---  "failed"    with a text: it has raised an error, timed out or crashed its process
 ---  "stopped"   after Attempt:stop
 ---  "released"  through no fault of its own: its worker drains, or its process has ended
----@param given { name: string, argument: any, key: any, timeout_ms: integer?, on_end: function }
+---@param given table has name, argument and on_end, and optionally key, timeout_ms and is_urgent
 function M.start(given)
   started = started + 1
   local attempt = setmetatable({
@@ -122,6 +123,7 @@ function M.start(given)
     argument = given.argument,
     key = given.key or started,
     timeout_ms = given.timeout_ms,
+    is_urgent = given.is_urgent,
     on_end = given.on_end,
   }, Attempt)
   open[started] = attempt

@@ -7,6 +7,8 @@
 --     idle process. If it may start no more, it uses a process that has only slow attempts.
 --   - After an attempt has ended its process, or may have done so, the next attempt of that call
 --     runs alone. So every crash is eventually blamed on the right call.
+--   - An urgent attempt that finds no process gets a spare one to itself. So the calls of one
+--     customer cannot block all the processes that another could use.
 -- The other attempts of a process that ends are released.
 --
 -- call(name, argument) runs a function in this process. finish(attempt, outcome, value) ends an
@@ -18,6 +20,7 @@ local SEND, PROBE, KILL, DISMISS, HOLD = 0, 1, 2, 3, 4 -- enum api_post
 local PARENT = 0
 
 local PROCESSES_MAX = 32 -- of one group. At most half of them run an attempt alone
+local SPARES_MAX = 8 -- of one group, in addition
 local SLOW_MS = 1000 -- a block or an attempt of this length counts as long
 local CAREFUL_MS, IDLE_MS, LOAD_MS_MAX = 60000, 60000, 60000
 local SUSPECTS_MAX = 10000
@@ -46,18 +49,20 @@ end
 -- ---- choosing a process ----
 
 -- The node starts the process when it gets the first attempt for it.
-local function add_process(group)
-  if #group.processes == PROCESSES_MAX then return nil end
+local function add_process(group, is_spare)
+  local list = is_spare and group.spares or group.processes
+  if #list == (is_spare and SPARES_MAX or PROCESSES_MAX) then return nil end
   last_process = last_process + 1
-  local process = { number = last_process, group = group, attempts = {}, used_ms = now_ms() }
+  local process =
+    { number = last_process, group = group, list = list, attempts = {}, used_ms = now_ms() }
   processes[last_process] = process
-  table.insert(group.processes, process)
+  table.insert(list, process)
   return process
 end
 
 local function remove_process(process)
   processes[process.number] = nil
-  local list = process.group.processes
+  local list = process.list
   for i = #list, 1, -1 do
     if list[i] == process then table.remove(list, i) end
   end
@@ -99,6 +104,15 @@ local function choose_alone(group)
   return reserved < PROCESSES_MAX // 2 and (find(group, is_idle) or add_process(group))
 end
 
+local function choose_spare(group)
+  for _, process in ipairs(group.spares) do
+    if is_idle(process) and not (process.blocked_ms or process.is_killed) then
+      return process
+    end
+  end
+  return add_process(group, true)
+end
+
 local function send(process, attempt)
   last_id = last_id + 1
   local message = { id = last_id, name = attempt.name, argument = attempt.argument }
@@ -128,11 +142,22 @@ local function dispatch(group)
   dispatch_queue(group, group.shared, choose_shared)
 end
 
+local function dispatch_urgent(group)
+  for i, attempt in ipairs(group.shared) do
+    if attempt.is_urgent and not attempt.halt then
+      local process = choose_spare(group)
+      if not process then return end
+      send(process, table.remove(group.shared, i))
+      return dispatch_urgent(group)
+    end
+  end
+end
+
 local function queue_of(group, attempt) return attempt.is_alone and group.alone or group.shared end
 
 function M.start(attempt)
   local group = groups[attempt.name]
-    or { processes = {}, shared = {}, alone = {}, suspects = {}, suspected = 0 }
+    or { processes = {}, spares = {}, shared = {}, alone = {}, suspects = {}, suspected = 0 }
   groups[attempt.name] = group
   attempt.is_alone, group.suspects[attempt.key] = group.suspects[attempt.key], nil
   table.insert(queue_of(group, attempt), attempt)
@@ -322,6 +347,7 @@ function M.tick(now)
   for _, group in pairs(groups) do
     group.is_careful = group.is_careful and now - group.harmed_ms < CAREFUL_MS
     dispatch(group)
+    dispatch_urgent(group)
   end
   return next(processes) ~= nil
 end

@@ -43,7 +43,7 @@ local MISTAKES = {
     "worker",
     "capacity[action] = M.held_max - held",
     "local all = self.held.first + self.held.second + self.held.limited "
-      .. "capacity[action] = math.max(M.held_max - all, 0)",
+      .. "capacity[action] = math.max(M.held_max - 4 * all, 0)",
     "starves",
   },
   {

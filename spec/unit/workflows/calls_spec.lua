@@ -444,6 +444,41 @@ describe("a worker that has no capacity for one action", function()
   end)
 end)
 
+describe("the groups of an action", function()
+  local function start(app, group, calls)
+    for i = 1, calls do
+      app:start(group .. i, { group = group })
+    end
+  end
+
+  it("get a free slot in the order of how few calls they have running", function()
+    local app, work = caller(), { actions = { "x" } }
+    start(app, "slow", 3)
+    start(app, "fast", 3)
+    assert.equal("slow1", ids(app:must("flows.work", work).calls))
+    for i = 1, 3 do
+      local call = app:must("flows.work", work).calls[1]
+      assert.equal("fast" .. i, call.id)
+      app:answer(call, {})
+    end
+  end)
+
+  it("leave half of the free slots, and get one each from the worker's reserve", function()
+    local app, free, taken = caller(), 19, {}
+    for group in ("abcdefghi"):gmatch "." do
+      start(app, group, 10)
+      local work = { actions = { "x" }, take = 99, capacity = { x = free }, reserve = 3 }
+      local reply = app:must("flows.work", work)
+      assert.is_false(reply.more)
+      for i, call in ipairs(reply.calls) do
+        assert.same({ group .. i, i == 1 or nil }, { call.id, call.first })
+      end
+      taken[#taken + 1], free = #reply.calls, free - #reply.calls
+    end
+    assert.same({ 8, 4, 2, 1, 1, 1, 1, 1, 0 }, taken)
+  end)
+end)
+
 describe("the summary of a module's calls", function()
   it("has the failing, slow and waiting calls of each action", function()
     local app = apps.new [[

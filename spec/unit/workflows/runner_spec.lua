@@ -9,6 +9,11 @@ local flows = fsm.use("flows", require "moonclave.workflows", {
   actions = { single = { concurrency = 1 } },
 })
 fsm.use("jobs", require "moonclave.queue", { action = "job", attempts = 2 })
+function fsm.commands.hang(_, groups)
+  for i = 1, 600 do
+    fsm.command("jobs.push", { body = 1e9, group = "hangs" .. i % groups })
+  end
+end
 function flows.define.main(flow, plan)
   local function call()
     return flow:call(plan.action or "nap", plan.ms, { attempts = 1, timeout_ms = plan.timeout_ms })
@@ -197,6 +202,20 @@ describe("a queue with the option `action`", function()
     cluster:run(20)
     assert.same({ pushed = 1, ready = 0, dead = 0, done = 1 }, cluster:query("jobs.counts", {}))
   end)
+
+  for _, groups in ipairs { 1, 300 } do
+    it(("runs a group's jobs while 600 jobs hang in %d other groups"):format(groups), function()
+      cluster:close()
+      cluster = sim.cluster { app = folder.path, nodes = 1 }
+      assert.is_nil(select(2, cluster:command("hang", groups)))
+      cluster:run(0.5)
+      for _ = 1, 3 do
+        assert(cluster:command("jobs.push", { body = 1, group = "works" }))
+      end
+      cluster:run(1)
+      assert.equal(3, cluster:query("jobs.counts", {}).done)
+    end)
+  end
 
   it("stops a job that is discarded", function()
     local id = cluster:command("jobs.push", { body = FOREVER_MS })

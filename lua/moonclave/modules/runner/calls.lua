@@ -3,13 +3,14 @@
 --   state.calls[key]                  a call: queued (`ticket`), `leased`, or in a pause (`timer`)
 --   state.lanes[key(action, group)]   counts the calls that share limits; deleted if there are none
 --   state.queue[lane .. key(ticket)]  the keys of the queued calls, oldest first
---   state.ready[key(action, ticket)]  the lanes from which a worker may take a call now
+--   state.ready[key(action, leased, ticket)]     the lanes from which a worker may take a call now
 --   state.retrying[key(action, failed_at, key)]  the keys of the open calls that have failed
 --   state.renewed[key(action, began, key)]       the keys of the calls whose attempt was renewed
 --   state.served[action]              the time at which a worker last took a call of the action
 --
--- Ticket numbers only increase. A lane gets a new ticket after each turn in which calls are taken
--- from it, so groups are served round-robin.
+-- The lane with the fewest leased calls is served first, so a group whose calls are slow does not
+-- collect the slots of the others. Ticket numbers only increase, and a lane gets a new ticket with
+-- each new `position` in state.ready, so lanes with equally many are served round-robin.
 --
 -- A call's `attempt` numbers all its attempts. Its `failures` counts only the attempts that were at
 -- fault, and the option `attempts` limits those. An attempt is not at fault if its worker releases
@@ -77,13 +78,15 @@ end
 -- Marks a lane as ready if it has a queued call and its limits allow another call. Call this after
 -- each change to the lane.
 local function review(world, name, lane)
-  local state, ticket, is_ready = world.state, lane.ticket, available(world, lane) > 0
-  if is_ready and not ticket then
-    ticket = M.next_ticket(state)
-    state.ready[key(lane.action, ticket)], lane.ticket, lane.since =
-      name, ticket, world.ctx.time
-  elseif ticket and not is_ready then
-    state.ready[key(lane.action, ticket)], lane.ticket = nil, nil
+  local state, old, is_ready = world.state, lane.position, available(world, lane) > 0
+  if old and is_ready and select(2, unkey(old)) == lane.leased then return end
+  if old then
+    state.ready[old], lane.position = nil, nil
+  end
+  if is_ready then
+    local position = key(lane.action, lane.leased, M.next_ticket(state))
+    state.ready[position], lane.position = name, position
+    if not old then lane.since = world.ctx.time end
   end
   if lane.leased == 0 and lane.queued == 0 and lane.recent == 0 then state.lanes[name] = nil end
 end
@@ -100,7 +103,8 @@ end
 local function count_down(world, name, field)
   local lane = world.state.lanes[name]
   lane[field] = lane[field] - 1
-  review(world, name, lane)
+  if not world.unreviewed then return review(world, name, lane) end
+  world.unreviewed[name] = true
 end
 
 ---The timer after which an attempt no longer counts towards the rate limit of its lane.
@@ -119,7 +123,7 @@ local function enqueue(world, call_key, call)
   end
   call.ticket, lane.queued = M.next_ticket(state), lane.queued + 1
   state.queue[name .. key(call.ticket)] = call_key
-  if not lane.ticket then review(world, name, lane) end
+  if not lane.position then review(world, name, lane) end
 end
 
 -- ---- leases ----
@@ -241,7 +245,7 @@ function M.ready(state, actions)
   local highest = false
   for _, action in ipairs(actions or ready_actions(state)) do
     local position = first_ready(state, action)
-    if position then highest = math.max(highest or 0, (select(2, unkey(position)))) end
+    if position then highest = math.max(highest or 0, (select(3, unkey(position)))) end
   end
   return highest
 end
@@ -258,7 +262,7 @@ end
 
 -- Begins the next attempt of a call that has left its queue, and appends the call to `batch` as a
 -- worker receives it.
-local function begin_attempt(world, batch, action, call_key)
+local function begin_attempt(world, batch, action, call_key, is_first)
   local call, limits = world.state.calls[call_key], options.of_action(world.options, action)
   local worker, attempt, input = batch.worker, call.attempt + 1, call.input
   local lease_ms = worker.lease_ms or call.lease_ms or limits.lease_ms
@@ -277,18 +281,29 @@ local function begin_attempt(world, batch, action, call_key)
     lease_ms = lease_ms,
     timeout_ms = call.timeout_ms or limits.timeout_ms,
     limited = limits.concurrency < math.maxinteger or nil,
+    first = worker.reserve and is_first or nil,
   }
+end
+
+-- Returns how many calls of a lane a worker with `free` slots takes. The last worker.reserve slots
+-- are for lanes without a leased call. Of the other slots, a lane leaves as many free as it holds.
+local function fair_share(worker, lane, free)
+  if not worker.reserve then return free end
+  local leased = lane.leased
+  return math.max((free - worker.reserve - leased) // 2, leased == 0 and 1 or 0)
 end
 
 -- Leases up to `wanted` calls from the action's next lane, or only one if other lanes wait for
 -- their turn. Returns their number. `batch` has the `worker`, its `calls`, and the `bytes` of
--- their inputs if those are limited.
-local function take_turn(world, batch, action, wanted)
+-- their inputs if those are limited. The worker has `free` slots for the action.
+local function take_turn(world, batch, action, wanted, free)
   local state, ctx = world.state, world.ctx
   local lanes = range(state.ready, { prefix = key(action) })
   local position, name = lanes()
   if not name then return 0 end
   local lane, limits, taken = state.lanes[name], options.of_action(world.options, action), 0
+  wanted = math.min(wanted, fair_share(batch.worker, lane, free))
+  if wanted == 0 then return 0 end -- The following lanes hold at least as many slots.
   wanted = wanted > 1 and not lanes() and math.min(wanted, available(world, lane)) or 1
   for queued, call_key in range(state.queue, { prefix = name }) do
     state.queue[queued], taken = nil, taken + 1
@@ -296,11 +311,11 @@ local function take_turn(world, batch, action, wanted)
       lane.recent = lane.recent + 1
       ctx.after(limits.per_ms, "end_period", name)
     end
-    begin_attempt(world, batch, action, call_key)
+    begin_attempt(world, batch, action, call_key, taken == 1 and lane.leased == 0)
     if taken >= wanted or batch.bytes >= BATCH_BYTES then break end
   end
   state.ready[position], state.served[action] = nil, ctx.time
-  lane.ticket, lane.queued, lane.leased = nil, lane.queued - taken, lane.leased + taken
+  lane.position, lane.queued, lane.leased = nil, lane.queued - taken, lane.leased + taken
   review(world, name, lane)
   return taken
 end
@@ -310,7 +325,7 @@ end
 ---an attempt that has killed its process.
 function M.take_one(world, action, worker)
   local batch = { worker = worker, calls = {} }
-  take_turn(world, batch, action, 1)
+  take_turn(world, batch, action, 1, 1)
   return batch.calls[1]
 end
 
@@ -333,9 +348,10 @@ function M.take(world, worker)
     turn, turns_left = turn % #turns + 1, turns_left - 1
     local action = turns[turn]
     local before, taken = counts[action] or 0, 0
-    local wanted = math.min(share, (tonumber(capacity[action]) or worker.take) - before)
+    local free = (tonumber(capacity[action]) or worker.take) - before
+    local wanted = math.min(share, free)
     while taken < wanted and batch.bytes < BATCH_BYTES do
-      local more = take_turn(world, batch, action, wanted - taken)
+      local more = take_turn(world, batch, action, wanted - taken, free - taken)
       if more == 0 then break end
       taken = taken + more
     end
@@ -514,6 +530,25 @@ function M.answer(world, answer, lease_ms)
     return ending
   end
   return conclude(world, call_key, call, field, text)
+end
+
+---Like M.answer, for a list. Returns the endings, and the rejections as a worker receives them.
+function M.answer_all(world, answers, lease_ms)
+  local endings, rejected, lanes = {}, {}, {}
+  world.unreviewed = lanes -- Each lane moves in state.ready once, and not for each answer.
+  for _, answer in ipairs(answers) do
+    local ending, code, message = M.answer(world, answer, lease_ms)
+    endings[#endings + 1] = ending
+    if code then
+      rejected[#rejected + 1] =
+        { key = answer.key, attempt = answer.attempt, code = code, message = message }
+    end
+  end
+  world.unreviewed = nil
+  for name in pairs(lanes) do
+    review(world, name, world.state.lanes[name])
+  end
+  return endings, rejected
 end
 
 -- ---- for monitoring ----

@@ -22,6 +22,7 @@ local WORK = {
   actions = ACTIONS,
   take = { type = "integer", default = 1, min = 0, max = 1000 },
   capacity = "table",
+  reserve = { type = "integer", min = 0 },
   lease_ms = { type = "integer", min = 1, max = 1 << 48 },
   supervised = "boolean",
   careful = "boolean",
@@ -76,15 +77,8 @@ function M.mount(module, world_of, on_end)
 
   -- For workers: accepts `answers`, and then takes up to `take` calls of `actions`.
   function module.commands.work(state, command, ctx)
-    local world, endings, rejected = world_of(state, ctx), {}, {}
-    for _, answer in ipairs(command.answers or {}) do
-      local ending, code, message = calls.answer(world, answer, command.lease_ms)
-      endings[#endings + 1] = ending
-      if code then
-        rejected[#rejected + 1] =
-          { key = answer.key, attempt = answer.attempt, code = code, message = message }
-      end
-    end
+    local world = world_of(state, ctx)
+    local endings, rejected = calls.answer_all(world, command.answers or {}, command.lease_ms)
     on_end(world, endings, command.careful)
     local taken, more = calls.take(world, command)
     return { calls = taken, more = more, rejected = rejected }

@@ -16,6 +16,7 @@ local sleep = sleep -- the app may have a global of that name
 -- The calls of a node that has died are repeated after LEASE_MS. A lease is renewed after each
 -- fifth of its length.
 local LEASE_MS, RENEWALS_PER_LEASE = 10000, 5
+local TAKE_MAX = 256 -- calls that one command takes
 local BATCH_MAX = 500 -- answers in one command, and also renewals
 local BATCH_BYTES = 1 << 19 -- a batch gets no further answer after this size
 -- If its command fails FAILURES_MAX times in a row although the cluster is available, the worker
@@ -26,8 +27,10 @@ local UNAVAILABLE = { not_leader = true, overloaded = true, timeout = true, unav
 local M = {}
 
 ---How many calls of one action may be taken and not answered. There is no limit for all actions
----together, because one action whose attempts hang could use it up. The simulator lowers this.
-M.held_max = 256
+---together, because one action whose attempts hang could use it up. Half of these slots are the
+---reserve for groups that hold none, so one group gets at most a quarter (fair_share in calls.lua).
+---The simulator lowers this number.
+M.held_max = 1024
 
 local Worker = {}
 Worker.__index = Worker
@@ -90,6 +93,7 @@ function Worker:start(call, sent_ms)
     name = self.name .. "." .. call.action,
     argument = call,
     key = call.key,
+    is_urgent = call.first,
     timeout_ms = call.timeout_ms,
     on_end = function(...)
       if self.running[name] == running then self.running[name] = nil end
@@ -136,8 +140,9 @@ function Worker:compose(limit, now_ms)
   return {
     answers = answers,
     actions = self.names,
-    take = self.is_leading and M.held_max or 0,
+    take = self.is_leading and TAKE_MAX or 0,
     capacity = capacity,
+    reserve = M.held_max // 2,
     lease_ms = LEASE_MS,
     supervised = true,
   },

@@ -57,7 +57,7 @@ return {
         if lane.action == "work" and lane.leased > 2 or lane.recent > 3 then
           return false, "a limit is exceeded"
         end
-        if (lane.ticket ~= nil) ~= (lane.queued > 0 and not is_full) then
+        if (lane.position ~= nil) ~= (lane.queued > 0 and not is_full) then
           return false, "a lane is listed wrongly"
         end
         queued, leased = queued - lane.queued, leased - lane.leased

@@ -57,6 +57,7 @@ local function new_world()
       name = "action",
       argument = { key = key, kind = kind },
       key = key,
+      is_urgent = key == "urgent",
       timeout_ms = timeout_ms,
       on_end = function(outcome, value, is_disturbed)
         assert(not world.ends[key], "an attempt has ended twice")
@@ -172,6 +173,19 @@ describe("the attempts of an action", function()
     end
     w.run(10000)
     assert.is_not_nil(w.places[200])
+  end)
+
+  it("that are urgent get a spare process while all others are blocked", function()
+    for key = 1, 50 do
+      w.start(key, "blocks")
+    end
+    w.run(10000)
+    w.start("urgent", "waits")
+    w.run(200)
+    w.finish "urgent"
+    w.run(1000)
+    assert.same({ 33, { "returned" } }, { w.count(), w.ends.urgent })
+    assert.is_nil(w.places[33])
   end)
 
   it("fail if their process cannot be started, or never finishes loading", function()

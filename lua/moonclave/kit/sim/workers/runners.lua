@@ -8,7 +8,7 @@ local processes = require "moonclave.kit.sim.workers.process"
 local M = {}
 
 local LEASES_MS = { 1000, 2500, 10000 }
-local HELD_MAX = 4
+local HELD_MAX = 16 -- four calls of one group
 local TIMEOUT_LEASES = 3 -- an attempt times out after at most this many leases
 local REQUEST_TIMEOUT_MS = 5000
 -- The probability of each fault of an attempt, and that all attempts of one action hang.
