@@ -33,7 +33,13 @@ end
 
 function M:entry()
   self.index = self.index + 1
-  return { index = self.index, term = self.term or 1, time = self.time, seed = self.index }
+  return {
+    index = self.index,
+    term = self.term or 1,
+    time = self.time,
+    seed = self.index,
+    no_growth = self.is_disk_low,
+  }
 end
 
 local function outcome(code, reply)

@@ -53,10 +53,10 @@ describe("api.actions", function()
       raises = "api.lua:3: oh",
       busy = "busy",
       host = "no_such_command",
-      large = "300002",
     } do
       assert.matches("^the last of 2 attempts of act failed: .*" .. why, get(id).error.message)
     end
+    assert.matches("^the last of 1 attempts of act failed: .*300002", get "large".error.message)
     assert.same(
       { "no", 1, 20 },
       { get "rejects".error.code, get "long".result, get "slow1".result }

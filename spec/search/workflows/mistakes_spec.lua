@@ -19,8 +19,8 @@ local MISTAKES = {
   {
     "does not renew leases",
     "worker",
-    "now_ms >= running.renew_ms and #answers",
-    "false and #answers",
+    "now_ms >= running.renew_ms and not is_ending",
+    "false and not is_ending",
     "was healthy, but was stopped",
     or_else = "overlaps",
   },
@@ -64,7 +64,8 @@ local MISTAKES = {
     "stops its attempts as soon as a deploy begins",
     "worker",
     "worker.is_leading = false",
-    "worker.is_leading = false for _, one in pairs(worker.running) do one.attempt:stop() end",
+    "worker.is_leading = false for _, one in pairs(worker.running) do "
+      .. "if one.attempt then one.attempt:stop() end end",
     "was healthy, but was stopped",
   },
   {

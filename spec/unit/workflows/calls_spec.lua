@@ -186,16 +186,17 @@ describe("a workflow's call", function()
     )
   end)
 
-  it("can be answered again after an answer that is too large or malformed", function()
+  it("can be answered again after a malformed answer, but not after one too large", function()
     local app = caller "{ retry_ms = 1 }"
     app:start "w"
     local call = app:take "x"[1]
     assert.equal("bad_request", app:answer(call, { error = { message = "no code" } }))
     assert.equal("bad_request", app:answer(call, { result = 1, failure = "both" }))
     assert.equal("too_large", app:answer(call, { result = ("x"):rep(300000) }))
-    assert.matches("the result has 300002 bytes", app:get "w".waits[1].failure)
+    assert.matches("the result has 300002 bytes", app:get "w".error.message)
+    app:start "next"
     app:answer(app:take "x"[1], { result = false })
-    assert.is_false(app:get "w".result)
+    assert.is_false(app:get "next".result)
   end)
 
   it("is taken by the same command that answers the previous call", function()
@@ -377,6 +378,22 @@ describe("an attempt", function()
     assert.equal(3, app:take "x"[1].attempt)
     app:pass(1000)
     assert.matches("no worker answered within the lease", app:get "w".error.message)
+  end)
+
+  it("gets an expired lease back, unless another attempt has taken its place", function()
+    local app, work = caller(ONCE), { actions = { "x" }, supervised = true }
+    app:start "w"
+    app:start "other"
+    local call = app:must("flows.work", work).calls[1]
+    app:pass(1000)
+    assert.is_nil(app:answer(call, { renew = true }))
+    assert.same({}, app:take "x")
+    app:pass(1000)
+    local other = app:take "x"[1]
+    assert.equal("lease_ended", app:answer(call, { renew = true }))
+    app:answer(other, {})
+    assert.equal(2, app:take "x"[1].attempt)
+    assert.equal("lease_ended", app:answer(call, { failure = "late" }))
   end)
 
   it("is not a failure if it is lost in a failover, even after its timeout_ms", function()

@@ -104,6 +104,22 @@ describe("the health of workflows", function()
     assert.equal("flows.workers_busy? 1", (problems.of(c)))
   end)
 
+  it("names attempts that wait for a process, or for space for their outcome", function()
+    local c <close> = start(CALLS)
+    begin(c, "order", "ann")
+    local call = take(c, "charge", 1)[1]
+    local function after(answer)
+      answer.key, answer.attempt = call.key, call.attempt
+      assert(c:command("flows.work", { answers = { answer } }))
+      return (problems.of(c))
+    end
+    assert.equal("flows.not_started 1", after { renew = true, waiting_for = "process" })
+    assert.equal("", after { renew = true })
+    assert.equal("flows.not_stored 1", after { renew = true, waiting_for = "space" })
+    assert.equal("ann", c:health()[1].detail)
+    assert.equal("", after { result = 1 })
+  end)
+
   it("does not report calls that wait because of the action's concurrency", function()
     local c <close> = start(CALLS, nil, "{ actions = { charge = { concurrency = 1 } } }")
     begin(c, "order", "ann", "bob")

@@ -12,5 +12,10 @@ return function(name, options, app)
       0
     )
   end
-  return { tasks = { jobs = worker.task(name, { job = action }) }, reads = { "actions" } }
+  -- A queue keeps no results, so a job must not fail because its result cannot be stored.
+  local function job(body, call)
+    local result, err = action(body, call)
+    if not result then return nil, err end
+  end
+  return { tasks = { jobs = worker.task(name, { job = job }) }, reads = { "actions" } }
 end

@@ -84,6 +84,7 @@ end
 -- Passes a worker's report to the runner, and rejects the command if the report does not count.
 local function report(world, command, answer)
   answer.key, answer.attempt = tostring(command.id), command.attempt
+  world.ctx.overdraw(runner.OVERDRAFT_PERCENT.outcomes)
   local ending, code, message = calls.answer(world, answer)
   if code == "timed_out" then reject(code, message) end
   if code then reject("not_taken", "this attempt is over, or there is no such job") end
@@ -154,25 +155,25 @@ return function(name, given)
 
   -- Starts the lease of an attempt again. If this is rejected, the worker should stop the job.
   function M.commands.renew(state, command, ctx)
-    return report(worker_world(state, ctx), command, { renew = true })
+    return report(world(state, ctx), command, { renew = true })
   end
 
   -- Gives a job back unfinished. It is ready again at once, and has not used up an attempt.
   function M.commands.release(state, command, ctx)
-    return report(worker_world(state, ctx), command, { release = true })
+    return report(world(state, ctx), command, { release = true })
   end
 
   -- The job is done. This also counts after the lease has ended.
   function M.commands.ack(state, command, ctx)
     if not state.dead[command.id] then check_open(state, command.id) end
-    return report(worker_world(state, ctx), command, {})
+    return report(world(state, ctx), command, {})
   end
 
   -- The attempt has failed. Returns the job's new status: "delayed", "ready" or "dead".
   function M.commands.fail(state, command, ctx)
     check_open(state, command.id)
     local answer = { failure = command.failure, retry_after_ms = command.retry_after_ms }
-    report(worker_world(state, ctx), command, answer)
+    report(world(state, ctx), command, answer)
     local job = open_job(state, command.id)
     return not job and "dead" or job.ticket and "ready" or "delayed"
   end

@@ -48,7 +48,9 @@ return function(action, call)
     end -- without its metatable
   end
   local text, wrong = values.encode(result)
-  answer[field], answer.failure =
-    values.decode(text), wrong and ("the %s %s"):format(field, wrong)
+  answer[field] = values.decode(text)
+  if wrong then
+    answer.failure, answer.final = values.cut(("the %s %s"):format(field, wrong)), true
+  end
   return answer, #(text or "")
 end

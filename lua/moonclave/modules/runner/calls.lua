@@ -6,6 +6,8 @@
 --   state.ready[key(action, leased, ticket)]     the lanes from which a worker may take a call now
 --   state.retrying[key(action, failed_at, key)]  the keys of the open calls that have failed
 --   state.renewed[key(action, began, key)]       the keys of the calls whose attempt was renewed
+--   state.waiting[what][key]          the ids of the calls whose attempt waits for a "process" to
+--                                     run in, or for "space" to store its outcome
 --   state.served[action]              the time at which a worker last took a call of the action
 --
 -- The lane with the fewest leased calls is served first, so a group whose calls are slow does not
@@ -46,6 +48,7 @@ local SEARCHES_MAX, ACTIONS_MAX = 300, 15
 function M.init(state)
   state.calls, state.lanes, state.queue, state.ready = {}, {}, {}, {}
   state.retrying, state.renewed, state.served, state.tickets = {}, {}, {}, 0
+  state.waiting = { process = {}, space = {} }
   return state
 end
 
@@ -135,7 +138,16 @@ local function lease(world, call_key, call, lease_ms)
   call.downtime, call.timer = ctx.downtime, ctx.after(lease_ms, "end_lease", call_key)
 end
 
--- Removes a call from its queue, its pause or its lease, without changing the call's record.
+-- Notes what the attempt of a leased call waits for, or with nil, that it does not wait.
+local function set_waiting(world, call_key, call, what)
+  local old = call.waiting_for
+  if old == what then return end
+  if old then world.state.waiting[old][call_key] = nil end
+  if what then world.state.waiting[what][call_key] = call.id end
+  call.waiting_for = what
+end
+
+-- Removes a call from its queue, its pause or its lease. Its record keeps the fields of those.
 local function withdraw(world, call_key, call)
   local ticket = call.ticket
   if ticket then
@@ -143,6 +155,7 @@ local function withdraw(world, call_key, call)
     return count_down(world, call.lane, "queued")
   end
   world.ctx.cancel(call.timer)
+  set_waiting(world, call_key, call, nil)
   if call.is_renewed then
     world.state.renewed[key(M.action_of(call), call.began, call_key)] = nil
   end
@@ -201,6 +214,7 @@ function M.drop(world, call_key)
   if not call then return end
   if not call.leased then return delete(world, call_key, call) end
   end_failing(world, call_key, call)
+  set_waiting(world, call_key, call, nil)
   call.dropped, call.id, call.input, call.failure, call.failed_at = true, nil, nil, nil, nil
 end
 
@@ -388,12 +402,18 @@ local function note_failure(world, call_key, call, failure)
   if world.on_failing then world.on_failing(world.state, call, true) end
 end
 
--- Ends an attempt that was at fault. The next attempt follows a pause of at least `retry_after_ms`.
-local function fail(world, call_key, call, failure, retry_after_ms)
+-- Ends an attempt that was at fault. The next attempt follows a pause of at least `retry_after_ms`,
+-- unless the failure is final.
+local function fail(world, call_key, call, failure, retry_after_ms, is_final)
   local ctx, failures = world.ctx, call.failures + 1
   unlease(world, call_key, call)
   call.failures, failure = failures, values.cut(failure)
-  if call.dropped or call.stopping or failures >= option(world, call, "attempts") then
+  if
+    is_final
+    or call.dropped
+    or call.stopping
+    or failures >= option(world, call, "attempts")
+  then
     return conclude(world, call_key, call, "failure", failure)
   end
   note_failure(world, call_key, call, failure)
@@ -442,7 +462,8 @@ end
 ---
 ---The attempt may have killed its worker, so it is at fault, with two exceptions. A supervised
 ---worker would have reported that, so its silence means that its node has gone. And after a change
----of leader, any worker may have lost the reply that gave it the call.
+---of leader, any worker may have lost the reply that gave it the call. An attempt that is known
+---to have run to its end always counts.
 function M.end_lease(world, call_key)
   local call, ctx = world.state.calls[call_key], world.ctx
   local ends = ctx.due + ctx.downtime - call.downtime
@@ -450,19 +471,37 @@ function M.end_lease(world, call_key)
     call.downtime, call.timer = ctx.downtime, ctx.at(ends, "end_lease", call_key)
     return nil
   end
+  if call.waiting_for == "space" then
+    return fail(world, call_key, call, "its outcome was lost while there was no space for it")
+  end
   if not call.supervised and call.term == ctx.term then
     local failure = timeout_of(world, call) or "no worker answered within the lease"
     return fail(world, call_key, call, failure)
   end
+  call.expired = call.attempt
   return hand_back(world, call_key, call)
 end
 
-local function renew(world, call_key, call, lease_ms)
-  local timeout = timeout_of(world, call)
+-- If the cluster has rejected a worker's commands for longer than a lease, the worker still has the
+-- attempt. Gives that attempt its lease back, unless another has taken its place.
+local function restore_lease(world, call_key, call, answer)
+  local lane = call.ticket and call.attempt == answer.attempt and world.state.lanes[call.lane]
+  if not lane or answer.renew and lane.leased >= option(world, call, "concurrency") then
+    return
+  end
+  lane.leased = lane.leased + 1
+  withdraw(world, call_key, call)
+  call.ticket, call.expired = nil, nil
+  lease(world, call_key, call, call.granted_ms)
+end
+
+local function renew(world, call_key, call, lease_ms, waiting_for)
+  local timeout = waiting_for ~= "space" and timeout_of(world, call)
   if timeout then return nil, "timed_out", timeout end
+  set_waiting(world, call_key, call, waiting_for)
   world.ctx.cancel(call.timer)
   lease(world, call_key, call, lease_ms or call.granted_ms)
-  if call.is_renewed then return nil end
+  if call.is_renewed or waiting_for then return nil end
   call.is_renewed = true
   world.state.renewed[key(M.action_of(call), call.began, call_key)] = call_key
 end
@@ -494,6 +533,9 @@ end
 function M.answer(world, answer, lease_ms)
   local call_key = answer.key
   local call = world.state.calls[call_key]
+  if call and call.expired == answer.attempt then
+    restore_lease(world, call_key, call, answer)
+  end
   local is_current = call and call.leased and call.attempt == answer.attempt
   if not call and world.on_late_success and is_success(answer) then
     if world.on_late_success(world.state, call_key, answer.attempt) then return nil end
@@ -513,16 +555,16 @@ function M.answer(world, answer, lease_ms)
       "bad_request",
       "an answer has at most one of result, error (with a code), failure, renew and release"
   end
-  if answer.renew then return renew(world, call_key, call, lease_ms) end
+  if answer.renew then return renew(world, call_key, call, lease_ms, answer.waiting_for) end
   if answer.release then return release(world, call_key, call) end
   if answer.failure then
-    return fail(world, call_key, call, answer.failure, answer.retry_after_ms)
+    return fail(world, call_key, call, answer.failure, answer.retry_after_ms, answer.final)
   end
   local field = answer.error and "error" or "result"
   local text, wrong, code = values.encode(answer[field])
-  if wrong then
+  if wrong then -- The action has had its effect, and would probably return the same again.
     wrong = ("the %s %s"):format(field, wrong)
-    return is_current and fail(world, call_key, call, wrong) or nil, code, wrong
+    return is_current and fail(world, call_key, call, wrong, nil, true) or nil, code, wrong
   end
   if call.leased and not is_current then -- A later attempt holds the lease until it has stopped.
     local ending = { call = shallow_copy(call), [field] = text }

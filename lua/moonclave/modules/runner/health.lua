@@ -45,7 +45,7 @@ local function waiting_problem(one, subject, now_ms, words)
     count = one.queued,
     detail = M.detail(one.queued_ids, one.queued),
     code = "not_taken",
-    message = ("no worker has taken %s for %s: %s"):format(
+    message = ("no worker has taken %s for %s: unless the state or a disk is full, %s"):format(
       subject,
       M.duration(waited_ms),
       words.not_taken
@@ -61,11 +61,36 @@ local function waiting_problem(one, subject, now_ms, words)
   return problem
 end
 
+-- The problem of the attempts that wait for each thing in state.waiting.
+local WAITING = {
+  process = {
+    code = "not_started",
+    message = "actions wait, because their processes cannot load api.lua: see the leader's log",
+  },
+  space = {
+    code = "not_stored",
+    message = "actions have finished, but the state or the leader's disk has no space for their "
+      .. "outcomes: free some space before you deploy or restart, which would lose them",
+  },
+}
+
+local function add_waiting(problems, state)
+  for what, index in pairs(state.waiting) do
+    local problem, ids = copy(WAITING[what]), {}
+    for _, id in range(index, { limit = M.IDS_SHOWN }) do
+      ids[#ids + 1] = id
+    end
+    problem.count, problem.detail = count(index), M.detail(ids, count(index))
+    if ids[1] then problems[#problems + 1] = problem end
+  end
+end
+
 ---Appends the problems of the calls in `state` to a list, and returns that list. `words` has:
 ---  subject    function(action) that names the action's calls in the plural, such as "jobs"
 ---  failing    the remedy for calls that keep failing
 ---  not_taken  the remedy for calls that no worker takes
 function M.add_problems(problems, state, ctx, words)
+  add_waiting(problems, state)
   local summary, is_incomplete = calls.summary(state, ctx.time - FAILING_MS)
   for _, one in ipairs(summary) do
     local subject = words.subject(one.action)

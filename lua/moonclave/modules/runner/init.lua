@@ -3,6 +3,11 @@ local calls = require "moonclave.runner.calls"
 
 local M = {}
 
+---The percentages by which a worker's command may exceed state_bytes_max if it takes no calls and
+---runs no code of the app. Otherwise a full state would make finished work run again. Renewals add
+---little, and must still fit when outcomes no longer do.
+M.OVERDRAFT_PERCENT = { outcomes = 20, renewals = 100 }
+
 local ANSWER = {
   type = "table",
   fields = {
@@ -12,7 +17,9 @@ local ANSWER = {
     error = "table",
     failure = "string",
     retry_after_ms = "integer",
+    final = "boolean",
     renew = "boolean",
+    waiting_for = { type = "string", one_of = { "process", "space" } },
     release = "boolean",
   },
 }
@@ -69,8 +76,8 @@ end
 
 ---Adds the command `work`, the query `ready` and the commands of the timers to a module's table.
 ---`world_of(state, ctx)` returns the `world` for calls.lua. `on_end(world, endings, careful)` gets
----a list of the endings of calls (calls.lua). If `careful` is true, it should handle each in a
----transaction of its own if that may exceed a limit.
+---a list of the endings of calls (calls.lua). If `careful` is true, it must only record them, and
+---leave the app's code to other transactions.
 function M.mount(module, world_of, on_end)
   add_timers(module, world_of, on_end)
   module.arguments.work = WORK
@@ -79,6 +86,9 @@ function M.mount(module, world_of, on_end)
   function module.commands.work(state, command, ctx)
     local world = world_of(state, ctx)
     local endings, rejected = calls.answer_all(world, command.answers or {}, command.lease_ms)
+    if command.take == 0 and (command.careful or not endings[1]) then
+      ctx.overdraw(M.OVERDRAFT_PERCENT[endings[1] and "outcomes" or "renewals"])
+    end
     on_end(world, endings, command.careful)
     local taken, more = calls.take(world, command)
     return { calls = taken, more = more, rejected = rejected }

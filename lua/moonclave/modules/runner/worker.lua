@@ -8,9 +8,14 @@
 -- The task only decides whether calls are taken. The attempts, the sender and the renewals run
 -- outside it, so that they continue after a deploy, a signal or a change of leader has cancelled
 -- it.
+--
+-- The worker never discards an outcome, because the action would then run again. If a command is
+-- rejected, its answers are sent apart (Worker:record). An outcome for which there is no space is
+-- *deferred*: the worker keeps renewing its lease, and tries again later.
 local attempts = require "moonclave.worker.attempts"
 local cluster = require "moonclave.cluster"
 local run_action = require "moonclave.runner.action"
+local values = require "moonclave.runner.values"
 local sleep = sleep -- the app may have a global of that name
 
 -- The calls of a node that has died are repeated after LEASE_MS. A lease is renewed after each
@@ -19,10 +24,17 @@ local LEASE_MS, RENEWALS_PER_LEASE = 10000, 5
 local TAKE_MAX = 256 -- calls that one command takes
 local BATCH_MAX = 500 -- answers in one command, and also renewals
 local BATCH_BYTES = 1 << 19 -- a batch gets no further answer after this size
--- If its command fails FAILURES_MAX times in a row although the cluster is available, the worker
--- drops the answers, and lets their leases expire.
-local PAUSE_MS, FAILURES_MAX = 250, 40
-local UNAVAILABLE = { not_leader = true, overloaded = true, timeout = true, unavailable = true }
+local PAUSE_MS, DEFER_MS, WARN_MS = 250, 1000, 60000
+-- The errors that do not depend on the command, and those that waiting does not cure.
+local UNAVAILABLE = {
+  commit_unknown = true,
+  not_leader = true,
+  overloaded = true,
+  shutting_down = true,
+  timeout = true,
+  unavailable = true,
+}
+local UNACCEPTABLE = { bad_request = true, command_failed = true, too_large = true }
 
 local M = {}
 
@@ -44,14 +56,17 @@ local function name_of(attempt) return attempt.key .. " " .. attempt.attempt end
 
 -- Returns the answer for an outcome of moonclave.worker.attempts, and its size in bytes.
 local function answer_of(outcome, value, is_disturbed)
-  if outcome == "failed" then return { failure = value }, #value end
-  if outcome ~= "returned" or is_disturbed and value.answer.failure then
+  if outcome == "failed" then return { failure = values.cut(value) }, #value end
+  if
+    outcome ~= "returned" or is_disturbed and value.answer.failure and not value.answer.final
+  then
     return { release = true }, 0
   end
   return value.answer, value.bytes
 end
 
-function Worker:post(call, answer, bytes)
+function Worker:post(running, answer, bytes)
+  local call = running.call
   answer.key, answer.attempt = call.key, call.attempt
   if answer.failure then
     warn(
@@ -63,7 +78,7 @@ function Worker:post(call, answer, bytes)
       answer.failure
     )
   end
-  table.insert(self.answers, { answer = answer, bytes = bytes, action = call.action })
+  table.insert(self.outcomes, { answer = answer, bytes = bytes, running = running })
   self:notify()
 end
 
@@ -85,10 +100,12 @@ function Worker:start(call, sent_ms)
   local running, name = { call = call }, name_of(call)
   self.held[call.action] = self.held[call.action] + 1
   note_lease(running, sent_ms)
-  if must_stop(running, attempts.now_ms()) then
-    return self:post(call, { release = true }, 0)
-  end
   self.running[name] = running
+  self.tick_ms = math.min(self.tick_ms, call.lease_ms // (2 * RENEWALS_PER_LEASE) + 1)
+  self:run_once "watch_leases"
+  if must_stop(running, attempts.now_ms()) then
+    return self:post(running, { release = true }, 0)
+  end
   running.attempt = attempts.start {
     name = self.name .. "." .. call.action,
     argument = call,
@@ -96,12 +113,10 @@ function Worker:start(call, sent_ms)
     is_urgent = call.first,
     timeout_ms = call.timeout_ms,
     on_end = function(...)
-      if self.running[name] == running then self.running[name] = nil end
-      self:post(call, answer_of(...))
+      running.attempt = nil
+      self:post(running, answer_of(...))
     end,
   }
-  self.tick_ms = math.min(self.tick_ms, call.lease_ms // (2 * RENEWALS_PER_LEASE) + 1)
-  self:run_once "watch_leases"
 end
 
 function Worker:watch_leases()
@@ -109,7 +124,7 @@ function Worker:watch_leases()
     sleep(self.tick_ms)
     local now_ms = attempts.now_ms()
     for _, running in pairs(self.running) do
-      if must_stop(running, now_ms) then running.attempt:stop() end
+      if running.attempt and must_stop(running, now_ms) then running.attempt:stop() end
       if now_ms >= running.renew_ms then self:notify() end
     end
   end
@@ -117,60 +132,68 @@ end
 
 -- ---- commands ----
 
--- Returns the arguments of the next command, and the number of its answers that end attempts. Those
--- come first, and the renewals follow.
-function Worker:compose(limit, now_ms)
-  local answers, bytes, capacity = moonclave.array {}, 0, moonclave.object {}
+-- A *report* is an `answer` with the entry of self.running to which it belongs.
+local function renewal_of(running)
+  local answer = { key = running.call.key, attempt = running.call.attempt, renew = true }
+  answer.waiting_for = running.is_deferred and "space" or nil
+  return { answer = answer, running = running }
+end
+
+-- Returns the reports for the next command: outcomes, and then renewals. The second result is false
+-- if a renewal is left out. That lease may have expired, so the command must not take calls.
+function Worker:compose(now_ms)
+  local reports, bytes, open, is_ending = {}, 0, {}, {}
+  for _, report in ipairs(self.outcomes) do
+    if not report.is_handled then
+      open[#open + 1] = report
+      if #reports < BATCH_MAX and bytes <= BATCH_BYTES then
+        reports[#reports + 1], is_ending[report.running] = report, true
+        bytes = bytes + report.bytes
+      end
+    end
+  end
+  self.outcomes = open
+  local limit = #reports + BATCH_MAX
+  for _, running in pairs(self.running) do
+    if now_ms >= running.renew_ms and not is_ending[running] then
+      if #reports == limit then return reports, false end
+      reports[#reports + 1] = renewal_of(running)
+    end
+  end
+  return reports, true
+end
+
+-- Returns the free slots of each action after these reports.
+function Worker:capacity(reports)
+  local capacity = moonclave.object {}
   for action, held in pairs(self.held) do
     capacity[action] = M.held_max - held
   end
-  for i = 1, math.min(#self.answers, limit) do
-    if bytes > BATCH_BYTES then break end
-    local posted = self.answers[i]
-    answers[i], bytes = posted.answer, bytes + posted.bytes
-    capacity[posted.action] = capacity[posted.action] + 1
+  for _, report in ipairs(reports) do
+    local action = report.running.call.action
+    if not report.answer.renew then capacity[action] = capacity[action] + 1 end
   end
-  local ended = #answers
-  for _, running in pairs(self.running) do
-    if now_ms >= running.renew_ms and #answers < ended + BATCH_MAX then
-      local call = running.call
-      answers[#answers + 1] = { key = call.key, attempt = call.attempt, renew = true }
-    end
-  end
-  return {
-    answers = answers,
-    actions = self.names,
-    take = self.is_leading and TAKE_MAX or 0,
-    capacity = capacity,
-    reserve = M.held_max // 2,
-    lease_ms = LEASE_MS,
-    supervised = true,
-  },
-    ended
+  return capacity
 end
 
-function Worker:forget(count)
-  for i = 1, count do
-    local action = self.answers[i].action
-    self.held[action] = self.held[action] - 1
-  end
-  self.answers = table.move(self.answers, count + 1, #self.answers, 1, {})
-end
-
--- Handles the reply to a command that was sent at `sent_ms` with these answers.
-function Worker:receive(reply, answers, sent_ms)
+-- Handles the reply to a command that was sent at `sent_ms` with these reports.
+function Worker:receive(reply, reports, sent_ms)
   local rejections = {}
   for _, rejection in ipairs(reply.rejected) do
     rejections[name_of(rejection)] = rejection
   end
-  for _, answer in ipairs(answers) do
-    local name = name_of(answer)
-    local running, rejection = answer.renew and self.running[name], rejections[name]
-    if running then
+  for _, report in ipairs(reports) do
+    local answer, running, name = report.answer, report.running, name_of(report.answer)
+    local rejection, action = rejections[name], running.call.action
+    if answer.renew then
       note_lease(running, sent_ms)
-      if rejection then running.attempt:stop() end
-    elseif rejection and not answer.renew and not answer.release then
-      warn("the answer for the call %s was rejected: %s", answer.key, rejection.message)
+      if rejection and running.attempt then running.attempt:stop() end
+    else
+      report.is_handled, self.held[action] = true, self.held[action] - 1
+      if self.running[name] == running then self.running[name] = nil end
+      if rejection and not answer.release then
+        warn("the answer for the call %s was rejected: %s", answer.key, rejection.message)
+      end
     end
   end
   for _, call in ipairs(reply.calls) do
@@ -178,32 +201,101 @@ function Worker:receive(reply, answers, sent_ms)
   end
 end
 
+-- Sends one command, and returns its error or nil. A command that takes nothing is kept small,
+-- because a leader that is low on disk space accepts only 1 KiB.
+function Worker:send(reports, take, careful)
+  local command = {
+    answers = moonclave.array {},
+    take = take,
+    careful = careful,
+    lease_ms = LEASE_MS,
+    supervised = true,
+  }
+  for i, report in ipairs(reports) do
+    command.answers[i] = report.answer
+  end
+  if take > 0 then
+    command.actions, command.capacity = self.names, self:capacity(reports)
+    command.reserve, self.has_news = M.held_max // 2, false
+  end
+  local sent_ms = attempts.now_ms()
+  local reply, err = cluster.command(self.name .. ".work", command)
+  if take == 0 or not reply or reply.more then self.has_news = true end
+  if not reply then return err end
+  self:receive(reply, reports, sent_ms)
+end
+
+-- Handles an outcome that the cluster has rejected although it was sent alone.
+function Worker:set_aside(report, err)
+  local running, answer = report.running, report.answer
+  report.is_handled = true
+  if UNACCEPTABLE[err.code] and not (running.is_replaced or answer.release) then
+    running.is_replaced = true
+    local failure = values.cut("the outcome cannot be stored: " .. err.message)
+    return self:post(
+      running,
+      { failure = failure, final = answer.final or not answer.failure },
+      0
+    )
+  end
+  if not (running.is_deferred or answer.release) then
+    warn("the outcome of the call %s cannot be stored yet: %s", answer.key, err.message)
+    running.is_deferred, running.renew_ms = true, 0
+  end
+  table.insert(self.deferred, report)
+  self.retry_ms = attempts.now_ms() + DEFER_MS
+end
+
+-- Sends reports in the form that needs least of the cluster: without taking calls or running the
+-- app's code, and in halves until they are accepted. Returns false if it gives up, because the
+-- cluster is unavailable or rejects even one renewal.
+function Worker:record(reports)
+  local err, half = self:send(reports, 0, true), #reports // 2
+  if not err then return true end
+  if UNAVAILABLE[err.code] then return false end
+  if half > 0 then
+    return self:record { table.unpack(reports, 1, half) }
+      and self:record { table.unpack(reports, half + 1) }
+  end
+  if reports[1].answer.renew then return false end
+  self:set_aside(reports[1], err)
+  return true
+end
+
+function Worker:retry_deferred()
+  local report = table.remove(self.deferred, 1)
+  local err = self:send({ report }, 0, true)
+  if err then self:set_aside(report, err) end
+end
+
+-- Handles the error of a command. Returns false if the worker should pause.
+function Worker:recover(reports, err)
+  if UNAVAILABLE[err.code] then return false end
+  if attempts.now_ms() >= self.warn_ms then
+    warn("%s.work fails: %s", self.name, err.message)
+    self.warn_ms = attempts.now_ms() + WARN_MS
+  end
+  if reports[1] then return self:record(reports) end
+  self.take = math.max(self.take // 2, 1)
+  return self.take > 1
+end
+
 -- Sends commands while there is anything to answer, to renew or to take.
 function Worker:exchange()
-  local failures, limit, careful = 0, BATCH_MAX, nil
   while true do
-    local sent_ms = attempts.now_ms()
-    local command, ended = self:compose(limit, sent_ms)
-    if not command.answers[1] and not (self.is_leading and self.has_news) then return end
-    self.has_news, command.careful = false, careful
-    local reply, err = cluster.command(self.name .. ".work", command)
-    if reply then
-      self:forget(ended)
-      failures, careful, self.has_news = 0, nil, self.has_news or reply.more
-      self:receive(reply, command.answers, sent_ms)
-    else
-      careful, self.has_news = careful or err.code == "command_failed", true
-      if err.code == "too_large" then limit = math.max(ended // 2, 1) end
-      if not UNAVAILABLE[err.code] then failures = failures + 1 end
-      if failures == FAILURES_MAX then
-        cluster.log(
-          "error",
-          ("%s.work fails, so %d calls will be repeated: %s"):format(self.name, ended, err)
-        )
-        self:forget(ended)
-        failures = 0
+    local is_retrying = self.deferred[1] and attempts.now_ms() >= self.retry_ms
+    if is_retrying then self:retry_deferred() end
+    local reports, may_take = self:compose(attempts.now_ms())
+    local take = self.is_leading and may_take and self.take or 0
+    if reports[1] or take > 0 and self.has_news then
+      local err = self:send(reports, take)
+      if not err then
+        self.take = math.min(2 * self.take, TAKE_MAX)
+      elseif not self:recover(reports, err) then
+        sleep(PAUSE_MS)
       end
-      sleep(PAUSE_MS)
+    elseif not is_retrying then
+      return
     end
   end
 end
@@ -252,8 +344,12 @@ function M.task(name, actions)
     name = name,
     names = {},
     held = {}, -- for each action, the number of calls that are taken and not answered
-    running = {}, -- the attempts that have not ended, by name_of
-    answers = {}, -- the answers that the cluster has not yet accepted, oldest first
+    running = {}, -- those calls by name_of, each with its lease, and its `attempt` until that ends
+    outcomes = {}, -- the reports that end attempts, and are still to be sent, oldest first
+    deferred = {}, -- the reports that the cluster has rejected
+    retry_ms = 0, -- the time at which the first of those is sent again
+    warn_ms = 0, -- the time from which the next rejected command is logged
+    take = TAKE_MAX, -- less after the cluster has rejected a command that only takes calls
     active = {}, -- the methods that run_once is running
     tick_ms = LEASE_MS,
   }, Worker)
