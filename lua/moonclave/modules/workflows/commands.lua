@@ -13,6 +13,7 @@ local clients, timers = {}, {}
 
 local SIGNALS_MAX, SIGNALS_FROM_WORKFLOWS_MAX = 100, 10000 -- unread signals for one workflow
 local SUSPEND_BATCH = 100 -- how many workflows one timer suspends or wakes
+local GUARD_AGAIN_MS = 60000
 
 local function reject(code, format, ...) error { code = code, message = format:format(...) } end
 
@@ -253,9 +254,20 @@ function timers.wake(world, id)
   if run and run.guard and not run.ended then runs.wake_now(world, run) end
 end
 
-function timers.guard(world, id)
-  local run = runs.find(world.state, id)
+-- Only ctx.cancel tells whether a timer is pending, so its effect is rolled back.
+local function is_pending(ctx, timer)
+  return not moonclave.savepoint(function() assert(not ctx.cancel(timer)) end, tostring)
+end
+
+-- `guarded` has the id of a workflow, and that of the timer which was to wake it. That timer is
+-- still pending if it has found the state full, which is no fault of the workflow.
+function timers.guard(world, guarded)
+  local run = runs.find(world.state, guarded[1])
   if not run or run.guard ~= world.ctx.timer then return end
+  if is_pending(world.ctx, guarded[2]) then
+    run.guard = world.ctx.after(GUARD_AGAIN_MS, "guard", guarded)
+    return
+  end
   run.guard = nil
   if run.ended then return end
   runs.suspend(

@@ -541,8 +541,8 @@ end
 ---first timer cancels the second. `delay_ms` is 0 by default.
 function M.wake_later(world, run, delay_ms)
   if run.guard then return run end
-  world.ctx.after(delay_ms or 0, "wake", run.id)
-  run.guard = world.ctx.after(delay_ms or 0, "guard", run.id)
+  local wake = world.ctx.after(delay_ms or 0, "wake", run.id)
+  run.guard = world.ctx.after(delay_ms or 0, "guard", { run.id, wake })
   return run
 end
 
