@@ -39,6 +39,7 @@ static struct {
     uv_prepare_t iteration_end;
     struct link_page *page;
     struct api *api;
+    bool has_loaded;
     /* batch: messages that are being served; `in` may grow meanwhile */
     struct buffer in, batch, out, scratch;
     struct sleeper *sleepers[BUCKETS]; /* by request_id */
@@ -385,6 +386,7 @@ static void load(struct slice body)
     self.api = api_new(&ports);
     enum error_code code = confine(&setup, &error);
     if (code == ERROR_OK) code = api_load(self.api, bundle, config, names, &error);
+    self.has_loaded = code == ERROR_OK;
     buffer_clear(&self.scratch);
     if (code == ERROR_OK) api_outline(self.api, &self.scratch);
     send_message(LINK_LOADED, code,
@@ -406,9 +408,10 @@ static void serve(const struct link_head *head, struct slice body)
         respond(NULL, head->exchange, &(struct http_response){.status = 404});
 }
 
-/* Returns false if the node has recalled the attempt. */
+/* Returns false if the node has recalled the attempt, or if this process cannot run it. */
 static bool claim(uint64_t attempt)
 {
+    if (!self.has_loaded) return false;
     uint64_t begun = self.page->begun;
     return begun < attempt && atomic_compare_exchange_strong(&self.page->begun, &begun, attempt);
 }

@@ -103,6 +103,9 @@ Attempt.__index = Attempt
 ---instead, its process is killed. Does not wait: `on_end` is called when the attempt has ended.
 function Attempt:stop() halt(self, KILL_AFTER_MS, "stopped") end
 
+---Returns true while the attempt waits because no process can be started, or can load api.lua.
+function Attempt:cannot_start() return isolated and isolated.cannot_start(self) or false end
+
 ---Starts an attempt of the function `name`, and returns it without waiting. `key` is the same for
 ---all attempts of a call. `timeout_ms` does not include the wait for a free process. An attempt
 ---that `is_urgent` may get a spare process if all others are blocked.

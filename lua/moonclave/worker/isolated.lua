@@ -9,7 +9,8 @@
 --     runs alone. So every crash is eventually blamed on the right call.
 --   - An urgent attempt that finds no process gets a spare one to itself. So the calls of one
 --     customer cannot block all the processes that another could use.
--- The other attempts of a process that ends are released.
+-- The other attempts of a process that ends are released. If a process ends before it has loaded
+-- api.lua, its attempts have not run. They wait, and the group tries one process per RESTART_MS.
 --
 -- call(name, argument) runs a function in this process. finish(attempt, outcome, value) ends an
 -- attempt, and may start others.
@@ -23,6 +24,7 @@ local PROCESSES_MAX = 32 -- of one group. At most half of them run an attempt al
 local SPARES_MAX = 8 -- of one group, in addition
 local SLOW_MS = 1000 -- a block or an attempt of this length counts as long
 local CAREFUL_MS, IDLE_MS, LOAD_MS_MAX = 60000, 60000, 60000
+local RESTART_MS = 1000
 local SUSPECTS_MAX = 10000
 
 local M = {}
@@ -52,6 +54,10 @@ end
 local function add_process(group, is_spare)
   local list = is_spare and group.spares or group.processes
   if #list == (is_spare and SPARES_MAX or PROCESSES_MAX) then return nil end
+  if group.restart_ms then
+    if now_ms() < group.restart_ms then return nil end
+    group.restart_ms = now_ms() + RESTART_MS
+  end
   last_process = last_process + 1
   local process =
     { number = last_process, group = group, list = list, attempts = {}, used_ms = now_ms() }
@@ -199,6 +205,17 @@ function M.is_held_up(attempt)
   return blocker and blocker ~= attempt
 end
 
+---Returns true if the attempt has not begun, and the last process of its group has failed to load.
+function M.cannot_start(attempt)
+  local group, process = groups[attempt.name], attempt.process
+  return group and group.restart_ms and not (process and process.has_loaded)
+end
+
+local function note_loaded(process)
+  if process.has_loaded then return end
+  process.has_loaded, process.group.restart_ms = true, nil
+end
+
 local function note_progress(process, report)
   local now = now_ms()
   local is_same_block = process.running == report.running and process.blocked_ms
@@ -235,7 +252,8 @@ end
 local function receive_report(process, report)
   local recalled_id = report.ended and last_id or report.blocked and process.probed_id or 0
   local recalled = {}
-  process.probed_id, process.has_loaded = nil, report.begun > 0
+  process.probed_id = nil
+  if report.begun > 0 then note_loaded(process) end
   for _, attempt in ipairs(sorted(process.attempts)) do
     if attempt.id <= report.begun then
       attempt.began_ms = attempt.began_ms or now_ms()
@@ -244,18 +262,19 @@ local function receive_report(process, report)
       table.insert(recalled, attempt)
     end
   end
-  if report.ended then
+  if not report.ended then
+    note_progress(process, report)
+  elseif process.has_loaded then
     remove_process(process)
     blame(process, report)
   else
-    note_progress(process, report)
+    remove_process(process)
+    process.group.restart_ms = now_ms() + RESTART_MS
   end
   for i = #recalled, 1, -1 do
     local attempt = recalled[i]
     if attempt.halt or is_draining then
       abort(attempt, "released")
-    elseif not process.has_loaded then
-      abort(attempt, "failed", "its process could not load api.lua")
     else
       table.insert(queue_of(process.group, attempt), 1, attempt)
     end
@@ -273,7 +292,7 @@ local function receive_end(process, message)
     return kill(process, "ran out of memory (api_memory_max)")
   end
   local attempt = process.attempts[message.id]
-  process.has_loaded = true
+  note_loaded(process)
   if not attempt then return end
   if process.running == attempt.id then process.blocked_ms = nil end
   detach(attempt)

@@ -16,6 +16,7 @@ local API = [[
 local function exists(name) return os.rename(FOLDER .. name, FOLDER .. name) end
 local function note(text) io.open(FOLDER .. "notes", "a"):write(text, "\n"):close() end
 local api = { actions = {}, routes = { ["GET /version"] = function() return 200, VERSION end } }
+function api.start() assert(not exists "broken", "no database") end
 function api.actions.quick() return VERSION end
 function api.actions.waits(_, call)
   note("waits " .. call.attempt)
@@ -114,6 +115,27 @@ describe("running attempts", function()
     noted "blocks 1, blocks 2, waits 1, waits 2"
     go()
     assert.same({ "new", "new" }, { result_of("n1", "waits"), result_of("n1", "blocks") })
+  end)
+
+  cluster.it("that cannot load api.lua are reported, and follow the leader #extra", function()
+    write "old"
+    local nodes <close> = cluster.started { app = folder .. "/app" }
+    c = nodes
+    local old = c:leader()
+    cluster.write_file(folder .. "/broken", "")
+    start(old, "quick")
+    cluster.eventually(
+      "health reports the call",
+      function() return c:http(old, "GET", "/v1/health").body:find "flows.not_started" end
+    )
+    local new = c:others(old)[1]
+    post(old, "/v1/admin/transfer", { id = new })
+    cluster.eventually(
+      "another node tries",
+      function() return c:log(new):find "no database" end
+    )
+    os.remove(folder .. "/broken")
+    assert.equal("old", result_of(new, "quick"))
   end)
 
   cluster.it("finish after SIGTERM, while a new leader takes new calls", function()

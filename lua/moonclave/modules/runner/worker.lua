@@ -124,7 +124,10 @@ function Worker:watch_leases()
     sleep(self.tick_ms)
     local now_ms = attempts.now_ms()
     for _, running in pairs(self.running) do
-      if running.attempt and must_stop(running, now_ms) then running.attempt:stop() end
+      local attempt = running.attempt
+      -- The next leader may be able to start an attempt that this node cannot.
+      local is_stranded = attempt and not self.is_leading and attempt:cannot_start()
+      if is_stranded or attempt and must_stop(running, now_ms) then attempt:stop() end
       if now_ms >= running.renew_ms then self:notify() end
     end
   end
@@ -135,7 +138,8 @@ end
 -- A *report* is an `answer` with the entry of self.running to which it belongs.
 local function renewal_of(running)
   local answer = { key = running.call.key, attempt = running.call.attempt, renew = true }
-  answer.waiting_for = running.is_deferred and "space" or nil
+  if running.is_deferred then answer.waiting_for = "space" end
+  if running.attempt and running.attempt:cannot_start() then answer.waiting_for = "process" end
   return { answer = answer, running = running }
 end
 

@@ -163,12 +163,15 @@ describe("an attempt", function()
     assert.matches("^failed its process ran out of memory", end_of "hog")
   end)
 
-  it("fails if its process cannot load api.lua, or its result is not plain data", function()
+  it("waits until api.lua loads, and fails if its result is not plain data", function()
     give "broken"
     start { { key = "first", code = "return 1" } }
-    assert.matches("^failed its process could not load api.lua", end_of "first")
-    assert.matches("no database", c:log "n1")
+    cluster.eventually(
+      "two loads fail",
+      function() return c:log("n1"):find "no database.*\n.*no database" end
+    )
     os.remove(folder .. "/broken")
+    assert.equal("returned 1", end_of "first")
     start { { key = "second", code = "return print" } }
     assert.matches("^failed .*a function is not plain data", end_of "second")
   end)

@@ -188,14 +188,20 @@ describe("the attempts of an action", function()
     assert.is_nil(w.places[33])
   end)
 
-  it("fail if their process cannot be started, or never finishes loading", function()
+  it("wait while their process cannot be started, or never finishes loading", function()
     w.cannot_start = true
-    w.start(1, "waits")
-    w.run(100)
+    local attempt = w.start(1, "waits", 1000)
+    w.run(5000)
+    assert.is_true(attempt:cannot_start())
     w.cannot_start, w.hangs_loading = false, true
-    w.start(2, "waits")
-    w.run(61000)
-    local failed = { "failed", "its process could not load api.lua" }
-    assert.same({ 0, { failed, failed } }, { w.count(), w.ends })
+    w.run(5000)
+    w.hangs_loading = false
+    repeat
+      w.run(100)
+      assert.same({}, w.ends)
+    until w.places[1] or w.now_ms > 70000
+    w.run(200)
+    assert.is_false(attempt:cannot_start())
+    assert.is_true(w.places[1].process.number <= 7) -- One process per second was tried.
   end)
 end)
