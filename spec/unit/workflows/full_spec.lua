@@ -7,6 +7,7 @@ local shell = require "support.shell"
 
 local SOURCE = [[
 fsm.use("jobs", require "moonclave.queue", { attempts = 1 })
+fsm.use("cron", require "moonclave.scheduler", { commands = { "free", "note" } })
 function flows.define.main(flow, options)
   flow:call("job", nil, options)
   flow:command("note", { text = ("x"):rep(2000) })
@@ -203,6 +204,21 @@ describe("background work", function()
     fill(9)
     run(2)
     assert.same({ 100, 100 }, { runs, app:query "jobs.counts".done })
+  end)
+
+  it("on a schedule can free a full state, and otherwise waits without piling up", function()
+    start_worker("flows", error)
+    local note = { text = ("x"):rep(2000) }
+    app:must(
+      "cron.set",
+      { name = "a", cron = "* * * * * *", command = "note", arguments = note }
+    )
+    local due = app:must("cron.set", { name = "b", cron = "0 * * * * *", command = "free" })
+    fill(0)
+    run((due - app.time) // 1000 + 60)
+    assert.is_nil(app.machine:state().filling)
+    local schedule = app:query("cron.get", { name = "a" })
+    assert.is_true(schedule.runs > 0 and schedule.runs < 65, schedule.runs)
   end)
 
   it("is not suspended because its wake-up has found the state full", function()

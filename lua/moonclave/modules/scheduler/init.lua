@@ -7,6 +7,9 @@ local workflows = require "moonclave.scheduler.workflows"
 
 local commands, queries = {}, {}
 
+local NOT_ENDED = "the command has not ended"
+local OVERDRAFT_PERCENT = 5
+
 -- The app passes this module as an option. If this file had its name in quotes, every app with a
 -- scheduler would be deployed with the rules of all zones.
 local TIMEZONES_OPTION = ("timezones = require %q"):format [[moonclave.timezones]]
@@ -165,8 +168,11 @@ function commands.wake(state, command, ctx)
   if not schedule or schedule.timer ~= ctx.timer then
     reject "only the timer of a schedule calls this command"
   end
+  -- The command may free space, so it must also run in a full state. If it needs space instead, its
+  -- timer waits, and no further runs pile up behind it.
+  if schedule.failure ~= NOT_ENDED then ctx.overdraw(OVERDRAFT_PERCENT) end
   if not runs_now(state, command.name, schedule, ctx) then return end
-  record(state, command.name, "the command has not ended", ctx)
+  record(state, command.name, NOT_ENDED, ctx)
   ctx.at(schedule.time, "run", command)
   times.advance(schedule, ctx)
   set_timer(command.name, schedule, ctx)
