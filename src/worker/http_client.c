@@ -27,8 +27,10 @@ void fetch_cancel(uint64_t request_id)
 #error "curl/curl.h is missing: install libcurl4-openssl-dev (Debian) or libcurl-devel (Fedora)"
 #endif
 #include <curl/curl.h>
+#include <pthread.h>
 
-#define HEAD_BYTES_MAX 262144
+#define HEAD_BYTES_MAX     262144
+#define THREAD_STACK_BYTES 524288
 
 struct received {
     struct buffer bytes;
@@ -232,8 +234,20 @@ static void set_response(struct transfer *transfer, struct slice options)
     curl_easy_setopt(easy, CURLOPT_PRIVATE, transfer);
 }
 
+/* libcurl looks up each host name in a thread, whose whole stack counts towards api_memory_max.
+ * With the usual 8 MiB, 256 lookups that hang would leave no memory for any other request. */
+static void shrink_thread_stacks(void)
+{
+    pthread_attr_t attributes;
+    if (pthread_attr_init(&attributes) != 0) return;
+    if (pthread_attr_setstacksize(&attributes, THREAD_STACK_BYTES) == 0)
+        pthread_setattr_default_np(&attributes);
+    pthread_attr_destroy(&attributes);
+}
+
 static bool start_libcurl(uv_loop_t *loop)
 {
+    shrink_thread_stacks();
     if (curl_global_init(CURL_GLOBAL_DEFAULT) != CURLE_OK ||
         (client.multi = curl_multi_init()) == NULL)
         return false;

@@ -1,6 +1,7 @@
 -- Tests moonclave.http in the handlers of a real node, against HTTP servers that the spec runs.
 local cluster = require "support.cluster"
 local shell = require "support.shell"
+local shim = require "support.shim"
 local uv = require "luv"
 
 local API = [[
@@ -65,6 +66,27 @@ describe("moonclave.http", function()
   end)
   before_each(function()
     peers, answer = {}, nil
+  end)
+
+  cluster.it("reaches a host while the lookups of 300 other names hang #extra", function()
+    -- The shim reads each address from a file, and opening a pipe without a writer blocks.
+    local hosts <close> = shell.folder()
+    shell.must("mkfifo %s", shell.quote(hosts.path .. "/silent"))
+    cluster.write_file(hosts.path .. "/working", "127.0.0.1")
+    local node <close> = cluster.started {
+      nodes = 1,
+      app = folder,
+      hosts = hosts.path,
+      wrap = function(...)
+        local program, arguments = shim.wrap(...)
+        return program, { "no_proxy=*", table.unpack(arguments) }
+      end,
+    }
+    answer = response(200, "reached")
+    local code = [[
+      for _ = 1, 300 do http.request { url = "http://silent/", timeout_ms = 5 } end
+      return assert(http.request { url = url:gsub("127.0.0.1", "working"), timeout_ms = 30000 }).body]]
+    assert.equal("reached", node:http("n1", "POST", path(), code).body)
   end)
 
   cluster.it("sends JSON and headers, and returns the status, headers and body", function()
