@@ -7,8 +7,8 @@
 --     idle process. If it may start no more, it uses a process that has only slow attempts.
 --   - After an attempt has ended its process, or may have done so, the next attempt of that call
 --     runs alone. So every crash is eventually blamed on the right call.
---   - An urgent attempt that finds no process gets a spare one to itself. So the calls of one
---     customer cannot block all the processes that another could use.
+--   - An urgent attempt that finds no process, or a blocked one, gets a spare one to itself. So the
+--     calls of one customer cannot block all the processes that another could use.
 -- The other attempts of a process that ends are released. If a process ends before it has loaded
 -- api.lua, its attempts have not run. They wait, and the group tries one process per RESTART_MS.
 --
@@ -148,15 +148,19 @@ local function dispatch(group)
   dispatch_queue(group, group.shared, choose_shared)
 end
 
+-- Returns true if the attempt is urgent, and has got a spare process.
+local function send_to_spare(group, attempt)
+  local process = attempt.is_urgent and not attempt.halt and choose_spare(group)
+  if process then send(process, attempt) end
+  return process and true
+end
+
 local function dispatch_urgent(group)
-  for i, attempt in ipairs(group.shared) do
-    if attempt.is_urgent and not attempt.halt then
-      local process = choose_spare(group)
-      if not process then return end
-      send(process, table.remove(group.shared, i))
-      return dispatch_urgent(group)
-    end
+  local others = {}
+  for _, attempt in ipairs(group.shared) do
+    if not send_to_spare(group, attempt) then others[#others + 1] = attempt end
   end
+  group.shared = others
 end
 
 local function queue_of(group, attempt) return attempt.is_alone and group.alone or group.shared end
@@ -275,7 +279,7 @@ local function receive_report(process, report)
     local attempt = recalled[i]
     if attempt.halt or is_draining then
       abort(attempt, "released")
-    else
+    elseif not send_to_spare(process.group, attempt) then
       table.insert(queue_of(process.group, attempt), 1, attempt)
     end
   end

@@ -175,6 +175,15 @@ describe("the attempts of an action", function()
     assert.is_not_nil(w.places[200])
   end)
 
+  it("that are urgent do not follow blocking attempts from process to process", function()
+    for key = 1, 50 do
+      w.start(key, "blocks")
+    end
+    w.start("urgent", "waits")
+    w.run(300)
+    assert.is_not_nil(w.places.urgent)
+  end)
+
   it("that are urgent get a spare process while all others are blocked", function()
     for key = 1, 50 do
       w.start(key, "blocks")
