@@ -39,8 +39,6 @@ static void on_send(struct host *host, const struct raft_effect *effect)
         message.append_result.clock_ms = host->ports.wall_ms(host->ports.context);
         message.append_result.state_index = host->applied;
         message.append_result.eager = host->requests->live != NULL;
-        message.append_result.declines |= state_diverged(host) || lacks_rows(host) ||
-                                          host_leaving(host) || host->stop.stage != STOP_NONE;
     } else if (message.type == RAFT_READ_INDEX_RESULT) {
         message.read_index_result.time_ms = clock_sure_ms(host);
     }
@@ -106,6 +104,21 @@ static void on_deadline(struct host *host, const struct raft_effect *effect)
     host->raft_deadline_us = effect->deadline_us;
 }
 
+static void on_hand_over(struct host *host, const struct raft_effect *effect)
+{
+    const char *reason = raft_fitness_name(effect->hand_over.reason);
+    bool is_planned =
+        effect->hand_over.reason == RAFT_UNFIT_LEAVING || host->stop.stage != STOP_NONE;
+    host_log(host, is_planned ? LOG_LEVEL_INFO : LOG_LEVEL_WARN,
+             "is not fit to lead (%s): transferring leadership to %s", reason,
+             effect->hand_over.target.text);
+    if (is_planned) return;
+    host->counters.transfers++;
+    struct mp_map data = scratch_map(host);
+    mp_put_text(&data, "reason", reason);
+    event_send(host, EVENT_TRANSFER);
+}
+
 static void on_transfer_failed(struct host *host, const struct raft_effect *effect)
 {
     host_log(host, LOG_LEVEL_INFO, "still leads: %s did not take over", effect->target.text);
@@ -134,6 +147,7 @@ static void (*const effect_rows[])(struct host *host, const struct raft_effect *
     [RAFT_EFFECT_ROLE] = on_role,
     [RAFT_EFFECT_CONFIGURATION] = on_configuration,
     [RAFT_EFFECT_DEADLINE] = on_deadline,
+    [RAFT_EFFECT_HAND_OVER] = on_hand_over,
     [RAFT_EFFECT_TRANSFER_FAILED] = on_transfer_failed,
     [RAFT_EFFECT_FORGOT] = on_forgot,
     [RAFT_EFFECT_CHUNK_READ] = snapshot_chunk,

@@ -22,7 +22,7 @@
     X(TERM,                "term",                "a higher term is known: {leader, role, term}") \
     X(LEADER,              "leader",              "another leader is known, or none: {leader, role, term}") \
     X(CONFIGURATION,       "configuration",       "the membership has changed: {index, learners, voters}") \
-    X(TRANSFER,            "transfer",            "this leader transfers leadership by itself: {reason}") \
+    X(TRANSFER,            "transfer",            "this leader transfers leadership to a fitter node: {reason}") \
     X(SNAPSHOT_TAKEN,      "snapshot_taken",      "a snapshot of this node is complete: {index, size}") \
     X(SNAPSHOT_INSTALLING, "snapshot_installing", "a snapshot from the leader has arrived and replaces this node's state: {index, size}") \
     X(SNAPSHOT_INSTALLED,  "snapshot_installed",  "the replacement is complete: {index}") \

@@ -260,9 +260,6 @@ void host_receive(struct host *host, const struct identity *from,
 {
     if (!enter(host)) return;
     bool for_us = is_self(host, message->to.text) && strcmp(message->from.text, from->id) == 0;
-    /* A node with a wrong state, or without its SQL rows, does not take over leadership. */
-    if (message->type == RAFT_TIMEOUT_NOW && (state_diverged(host) || lacks_rows(host)))
-        for_us = false;
     if (for_us && host_runs(host) && member_may_send(host, from, message->type) &&
         copies_admit(host, message)) {
         contact_heard(host, from->id);
@@ -580,6 +577,7 @@ static void finish(struct host *host)
     assert(host->applied <= host->committed);
     assert(host->apply->reported <= host->applied);
     assert(!host->restoring || !machine_busy(host));
+    host->fitness = fitness_assess(host);
     stop_poll(host);
     submit_send_rejections(host);
     update_ready(host);

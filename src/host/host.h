@@ -417,6 +417,8 @@ bool host_was_removed(const struct host *host);
 /* Returns whether this node is a member, knows the leader, has loaded the app, and has applied all
  * entries that were committed when it first knew the leader and the app. */
 bool host_ready(const struct host *host);
+/* Reports whether this node cannot run the app's api.lua, which makes it less fit to lead. */
+void host_set_lacks_api(struct host *host, bool lacks_api);
 /* Returns the current replicated time if the caller may run a short read-only call of the machine
  * now, and otherwise 0. Unlike the time of the state, it advances while no entry is applied. */
 uint64_t host_readable_time_ms(const struct host *host);
@@ -542,7 +544,7 @@ struct host_counters {
     uint64_t forwards;
     uint64_t timers_run, timers_failed, keys_expired, clock_entries;
     uint64_t steps;                     /* events given to the core */
-    uint64_t transfers;                 /* started because the disk was stalled or slow */
+    uint64_t transfers;                 /* started because this node was not fit to lead */
     uint64_t slow_writes, slow_applies; /* slower than slow_disk_ms, slow_apply_ms */
     /* views given to the policy and views on which it failed; actions carried out and actions
      * rejected */

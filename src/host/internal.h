@@ -17,4 +17,7 @@ void effects_carry_out(struct host *host, const struct raft_effects *effects);
 /* ---- stop.c ---- */
 void stop_poll(struct host *host);
 
+/* ---- fitness.c ---- */
+enum raft_fitness fitness_assess(const struct host *host);
+
 #endif

@@ -168,6 +168,7 @@ static void write_peers(const struct host *host, const struct raft_status *statu
         write_clock(host, peer->id.text, mp_put(&map, "clock_off_ms"));
         mp_put_boolean(&map, "departed", peer->membership == RAFT_MEMBERSHIP_DEPARTED);
         mp_put_boolean(&map, "diverged", host_member_diverged(host, peer->id.text));
+        mp_put_text(&map, "fitness", raft_fitness_name(peer->fitness));
         mp_put_boolean(&map, "forgot", peer->forgot);
         mp_put_text(&map, "id", peer->id.text);
         mp_put_u64(&map, "in_flight", peer->in_flight);
@@ -260,11 +261,13 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
         mp_put_u64(&map, "disk_free_bytes", host->space.free_bytes);
     mp_put_boolean(&map, "disk_full", host->disk_full);
     mp_put_boolean(&map, "disk_slow", monitor->disk.on);
+    mp_put_boolean(&map, "disk_stalled", disk_stalled(host));
     mp_put_u64(&map, "disk_waits_us", elapsed_us(host, monitor->disk_since_us));
     write_divergence(host_divergence(host), mp_put(&map, "divergence"));
     mp_put_u64(&map, "dropped_index", status.dropped.index);
     mp_put_u64(&map, "durable_index", status.durable_index);
     mp_put_u64(&map, "first_index", status.first_index);
+    mp_put_text(&map, "fitness", raft_fitness_name(host->fitness));
     mp_put_optional_text(&map, "foreign_address", host_foreign_address(host));
     mp_put_u64(&map, "format_level", FORMAT_LEVEL);
     mp_put_u64(&map, "halted_at", host_halted(host));

@@ -67,11 +67,12 @@ struct raft_peer {
     bool forgot;          /* it lost entries acknowledged in this term; counts in no quorum */
     uint64_t forgot_us;   /* when the loss was detected */
     bool paused; /* probing: an append is in flight, or nothing may be sent until it answers */
-    bool send_heartbeat;    /* at the end of this step */
-    uint64_t round;         /* the newest heartbeat round that it has echoed */
-    uint64_t answered_us;   /* when it last answered in this term; 0: never */
-    uint64_t contact_us;    /* answered_us, or a later sign of life (slow_link.c) */
-    bool declines;          /* its last response said that it would not take over leadership */
+    bool send_heartbeat;       /* at the end of this step */
+    uint64_t round;            /* the newest heartbeat round that it has echoed */
+    uint64_t answered_us;      /* when it last answered in this term; 0: never */
+    uint64_t contact_us;       /* answered_us, or a later sign of life (slow_link.c) */
+    enum raft_fitness fitness; /* as in its last response */
+    uint64_t longest_write_us; /* as in its last response */
     uint64_t ignored_us;    /* when it last failed to take over leadership in this term; 0: never */
     raft_index commit_sent; /* the newest commit index it was told */
     bool eager;             /* it wants to hear of commits at once */
@@ -126,13 +127,21 @@ struct raft_asking {
     bool asked_for_round, waiting_for_round; /* some of them need a round, not a lease */
 };
 
+/* The voters among which a leader chooses the target of a transfer. */
+enum raft_successors {
+    RAFT_SUCCESSORS_ALL,        /* the leader must step down */
+    RAFT_SUCCESSORS_ACCEPTABLE, /* the owner has asked for a transfer */
+    RAFT_SUCCESSORS_PREFERRED,  /* voters of higher priority that are as fit as the leader */
+    RAFT_SUCCESSORS_FITTER,
+};
+
 /* A transfer of leadership that is under way. */
 struct raft_transfer {
     struct raft_id target; /* empty if no transfer is under way */
     uint64_t resend_us;    /* when TIMEOUT_NOW is sent again, if the target has the whole log */
     uint64_t deadline_us;
-    uint64_t next_us;      /* when another voter replaces the target; 0: never */
-    uint64_t priority_min; /* the minimum priority of that other voter */
+    uint64_t next_us;                /* when another voter replaces the target; 0: never */
+    enum raft_successors successors; /* the voters that may replace it */
 };
 #define RAFT_OFFER_TIMEOUTS 4 /* election timeouts before a leader offers a transfer */
 
@@ -204,6 +213,7 @@ struct raft {
     struct random random;
     bool started;
     uint64_t now_us;
+    struct raft_condition condition; /* from the last event */
     struct error *error; /* receives the message of a failure during a step; may be null */
 
     /* persistent on all servers, by way of the gate */
@@ -225,6 +235,7 @@ struct raft {
     struct raft_asking asking;
     struct raft_early_election early;
     bool own_vote;            /* its own vote counts: it is durable, or only a pre-vote */
+    bool awaits_late_votes;   /* a pre-candidate whose campaign in this term has timed out */
     bool removed_granted;     /* the voter whose removal is not committed has granted its vote */
     bool by_transfer;         /* the candidate got TIMEOUT_NOW, so voters accept it at once */
     uint64_t silent_until_us; /* no voting until then, because of a promise before a restart */
@@ -247,6 +258,7 @@ struct raft {
     struct raft_transfer transfer;
     bool lease_forgone;         /* a server was told to campaign in this term */
     uint64_t offer_transfer_us; /* leadership is offered to a voter of higher priority after this */
+    uint64_t fitter_since_us;   /* a voter has been fitter since then; 0: none is */
     uint64_t log_read_token;    /* of the last READ_LOG */
 
     struct raft_arena arena;
@@ -365,14 +377,25 @@ raft_event_handler raft_request_transfer;
 raft_message_handler raft_receive_timeout_now;
 /* Sends TIMEOUT_NOW once the target has the whole log. */
 void raft_advance_transfer(struct raft *raft);
-/* Abandons a transfer that has timed out, or begins a transfer to a preferred server. */
+/* Abandons a transfer that has timed out, or begins a transfer to a fitter or preferred server. */
 void raft_transfer_timer(struct raft *raft);
 uint64_t raft_transfer_deadline(const struct raft *raft);
 /* Sends TIMEOUT_NOW to the best voter whose match index is at least `match`, if there is one. */
 void raft_transfer_at_once(struct raft *raft, raft_index match);
-bool raft_declines(const struct raft *raft); /* this server would not take over leadership now */
-/* Returns true if the peer is expected to accept a leadership transfer. */
-bool raft_willing(const struct raft *raft, const struct raft_peer *peer);
+/* Returns true if the peer is as fit as this leader, and has not recently ignored a transfer. */
+bool raft_eligible(const struct raft *raft, const struct raft_peer *peer);
+
+/* ---- fitness.c ---- */
+enum raft_fitness raft_own_fitness(const struct raft *raft); /* as reported to other servers */
+/* These two include the comparison of this leader's disk with the peer's. */
+enum raft_fitness raft_leader_fitness(const struct raft *raft, const struct raft_peer *peer);
+enum raft_fitness raft_peer_fitness(const struct raft *raft, const struct raft_peer *peer);
+/* Returns a positive number if the peer is fitter than this leader, a negative one if it is less
+ * fit, and otherwise 0. */
+int raft_compare_fitness(const struct raft *raft, const struct raft_peer *peer);
+/* Returns the time to add to a deadline that depends on a disk whose writes take `write_us`. It is
+ * 0 unless that disk is slow. */
+uint64_t raft_disk_allowance_us(const struct raft *raft, uint64_t write_us);
 
 /* ---- slow_link.c ---- */
 raft_event_handler raft_arriving;

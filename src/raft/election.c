@@ -33,6 +33,10 @@
  *   that was granted because of entries that it has lost.
  * - A server whose disk has dropped the end of its log gives only an unsure vote to a log that may
  *   lack those entries.
+ * - Storing a vote may take longer than an election timeout. So a server's timeout begins when its
+ *   vote is durable, and it ignores pre-votes until then. A candidate that has timed out resumes
+ *   its campaign if a vote arrives before a majority of pre-votes.
+ * - A server that is unfit to lead (fitness.c) campaigns later than the others.
  */
 #include "raft/core.h"
 
@@ -68,6 +72,8 @@ static void assign_role(struct raft *raft, enum raft_role role)
         [RAFT_LEADER] = {[RAFT_FOLLOWER] = true},
     };
     assert(legal[raft->role][role]);
+    raft->awaits_late_votes =
+        role == RAFT_PRE_CANDIDATE && (raft->role == RAFT_CANDIDATE || raft->awaits_late_votes);
     raft->role = role;
 }
 
@@ -321,6 +327,7 @@ static void send_vote_request(struct raft *raft, const struct raft_id *to)
     message.request_vote.transfer = raft->by_transfer;
     message.request_vote.last_index = raft->log.last_index;
     message.request_vote.last_term = raft_log_last_term(&raft->log);
+    message.request_vote.fitness = (uint8_t)raft_own_fitness(raft);
     raft_gate_hold(raft, &message);
 }
 
@@ -340,6 +347,16 @@ static void ask_for_votes(struct raft *raft)
     }
 }
 
+/* Asks all voters, and forgets their earlier responses. */
+static void begin_asking(struct raft *raft)
+{
+    raft->removed_granted = false;
+    for (size_t i = 0; i < raft->peers.count; i++)
+        raft->peers.peers[i].granted = false;
+    raft_restart_election_timeout(raft);
+    ask_for_votes(raft);
+}
+
 /* A candidate enters the next term and votes for itself; that vote counts once it is durable. A
  * pre-candidate does neither, so its own pre-vote counts at once. */
 static void campaign(struct raft *raft, enum raft_role role, bool by_transfer)
@@ -349,14 +366,20 @@ static void campaign(struct raft *raft, enum raft_role role, bool by_transfer)
     if (role == RAFT_CANDIDATE) raft->early = (struct raft_early_election){0};
     raft->own_vote = role == RAFT_PRE_CANDIDATE;
     raft->by_transfer = by_transfer;
-    raft->removed_granted = false;
     raft->leader = (struct raft_id){{0}};
     raft_fail_reads(raft);
     raft->following = (struct raft_following){.verified = raft->commit_index};
-    for (size_t i = 0; i < raft->peers.count; i++)
-        raft->peers.peers[i].granted = false;
-    raft_restart_election_timeout(raft);
-    ask_for_votes(raft);
+    begin_asking(raft);
+}
+
+/* The server has only asked for pre-votes since it was a candidate, so its term, vote and log are
+ * unchanged. Resuming is therefore as safe as a longer timeout would have been. */
+static void resume_campaign(struct raft *raft)
+{
+    assert(raft_is_self(raft, &raft->hard_state.vote));
+    assert(raft_gate_hard_state_durable(raft));
+    assign_role(raft, RAFT_CANDIDATE);
+    begin_asking(raft);
 }
 
 static void become_leader(struct raft *raft)
@@ -435,8 +458,10 @@ enum error_code raft_receive_vote(struct raft *raft, const struct raft_message *
     const struct raft_vote *vote = &message->vote;
     raft_term asked = raft->hard_state.term + (vote->pre ? 1 : 0);
     enum raft_role asking = vote->pre ? RAFT_PRE_CANDIDATE : RAFT_CANDIDATE;
-    if (!vote->granted || raft->role != asking) return ERROR_OK;
+    if (!vote->granted) return ERROR_OK;
     if (message->term != asked) return ERROR_OK;
+    if (!vote->pre && raft->awaits_late_votes) resume_campaign(raft);
+    if (raft->role != asking) return ERROR_OK;
     struct raft_peer *peer = raft_peers_find(&raft->peers, &message->from);
     const struct raft_id *removed = removed_voter(raft);
     if (peer) {
@@ -450,18 +475,30 @@ enum error_code raft_receive_vote(struct raft *raft, const struct raft_message *
     return ERROR_OK;
 }
 
+/* Returns how long an unfit server lets the others go first. A server that could still serve waits
+ * less, because all servers may have its problem. */
+static uint64_t unfit_delay_us(const struct raft *raft)
+{
+    enum raft_fitness fitness = raft_own_fitness(raft);
+    if (fitness == RAFT_FIT || raft->peers.count == 0) return 0;
+    if (is_early(raft)) return (raft->peers.count + 1) * early_step_us(raft);
+    return raft->settings.election_timeout_us / (raft_fitness_serves(fitness) ? 2 : 1);
+}
+
 /* A campaign is a vote for oneself: it too must wait while a promise to a leader may hold. */
 static uint64_t campaign_due(const struct raft *raft)
 {
-    if (raft->role == RAFT_FOLLOWER && is_early(raft)) return raft->early.campaign_us;
-    return raft_max(raft->waiting_since_us + raft->election_timeout_us, raft->silent_until_us);
+    uint64_t delay_us = unfit_delay_us(raft);
+    if (raft->role == RAFT_FOLLOWER && is_early(raft)) return raft->early.campaign_us + delay_us;
+    return raft_max(raft->waiting_since_us + raft->election_timeout_us + delay_us,
+                    raft->silent_until_us);
 }
 
 /* Begins a new campaign if no leader was heard, or no candidate has won, for an election
  * timeout. */
 void raft_election_timer(struct raft *raft)
 {
-    if (!raft_may_campaign(raft)) return;
+    if (!raft_may_campaign(raft) || raft_gate_vote_pending(raft)) return;
     if (raft->now_us >= campaign_due(raft)) {
         raft_campaign(raft);
     } else if (raft->role != RAFT_FOLLOWER && raft->now_us >= raft->ask_again_us) {
@@ -471,7 +508,7 @@ void raft_election_timer(struct raft *raft)
 
 uint64_t raft_election_deadline(const struct raft *raft)
 {
-    if (!raft_may_campaign(raft)) return 0;
+    if (!raft_may_campaign(raft) || raft_gate_vote_pending(raft)) return 0;
     uint64_t due_us = campaign_due(raft);
     return raft->role == RAFT_FOLLOWER ? due_us : raft_min(due_us, raft->ask_again_us);
 }
@@ -514,15 +551,17 @@ static bool free_to_vote(const struct raft *raft, const struct raft_id *candidat
     return raft_id_none(vote) && raft_id_none(&raft->leader);
 }
 
-/* Of two servers with equal logs in an early election, only the server that is first in the order
- * of goes_before gets the other's pre-vote. */
+/* Of two servers with equal logs in an early election, only one gets the other's pre-vote: the
+ * fitter one, or else the first in the order of goes_before. */
 static bool goes_first(const struct raft *raft, const struct raft_message *message)
 {
     const struct raft_request_vote *request = &message->request_vote;
     bool equal = request->last_index == raft->log.last_index &&
                  request->last_term == raft_log_last_term(&raft->log);
-    return equal && is_early(raft) && raft_may_campaign(raft) &&
-           goes_before(raft, &raft->id, &message->from);
+    if (!equal || !is_early(raft) || !raft_may_campaign(raft)) return false;
+    enum raft_fitness fitness = raft_own_fitness(raft);
+    return fitness != request->fitness ? fitness < request->fitness
+                                       : goes_before(raft, &raft->id, &message->from);
 }
 
 /* In an early election a server defers its own campaign after it has granted a pre-vote. */
@@ -572,6 +611,7 @@ enum error_code raft_receive_request_vote(struct raft *raft, const struct raft_m
 
     /* A pre-vote changes neither term nor vote, and delays only an early election. */
     if (request->pre) {
+        if (raft_gate_vote_pending(raft)) return ERROR_OK;
         bool free = message->term > raft->hard_state.term || free_to_vote(raft, &message->from);
         bool could_win = free && up_to_date(raft, request) && !goes_first(raft, message);
         if (could_win && is_early(raft)) yield_to_candidate(raft);

@@ -81,7 +81,8 @@ static void answer_success(struct raft *raft)
         .last_index = raft->log.last_index,
         .round = following->round,
         .promise_us = raft_lease_promised(raft),
-        .declines = raft_declines(raft),
+        .fitness = (uint8_t)raft_own_fitness(raft),
+        .longest_write_us = raft->condition.longest_write_us,
     };
     raft_gate_hold(raft, &message);
 }
@@ -105,7 +106,8 @@ static void answer_failure(struct raft *raft, const struct raft_message *request
         .conflict_index = maybe + 1,
         .round = present ? append->round : 0,
         .promise_us = present ? raft_lease_promised(raft) : 0,
-        .declines = raft_declines(raft),
+        .fitness = (uint8_t)raft_own_fitness(raft),
+        .longest_write_us = raft->condition.longest_write_us,
     };
     raft_gate_hold(raft, &message);
 }

@@ -28,6 +28,14 @@ bool raft_gate_hard_state_durable(const struct raft *raft)
     return hard_state_equal(&raft->gate.durable.hard_state, &raft->hard_state);
 }
 
+bool raft_gate_vote_pending(const struct raft *raft)
+{
+    const struct raft_hard_state *now = &raft->hard_state,
+                                 *durable = &raft->gate.durable.hard_state;
+    return !raft_id_none(&now->vote) &&
+           (durable->term != now->term || raft_id_none(&durable->vote));
+}
+
 bool raft_gate_stalled(const struct raft *raft)
 {
     const struct raft_gate *gate = &raft->gate;
@@ -178,7 +186,6 @@ bool raft_gate_persisted(struct raft_gate *gate, uint64_t sequence, uint64_t now
     if (done == 0) return false;
     gate->write_count -= done;
     memmove(gate->writes, gate->writes + done, gate->write_count * sizeof *gate->writes);
-    gate->took_us = now_us - gate->waiting_us;
     gate->waiting_us = now_us;
     if (gate->retrying && gate->write_count == 0) gate->rejected = gate->retrying = false;
     return true;

@@ -49,8 +49,6 @@ struct raft_gate {
     struct raft_write *writes; /* the outstanding writes, oldest first */
     size_t write_count, write_capacity;
     uint64_t waiting_us;          /* when the wait for the next completion began */
-    uint64_t took_us;             /* how long the wait for the last completion took */
-    uint64_t stalled_us;          /* when the last stall of the disk ended; 0: never */
     uint64_t sequence;            /* of the last write emitted */
     uint64_t persisted;           /* the sequence of the last write reported as durable */
     uint64_t hard_state_sequence; /* of the write that holds the present hard state */
@@ -89,5 +87,7 @@ bool raft_gate_rejected(struct raft_gate *gate, uint64_t sequence, uint64_t retr
 /* Returns true if writes are outstanding, and none has completed for an election timeout. */
 bool raft_gate_stalled(const struct raft *raft);
 bool raft_gate_hard_state_durable(const struct raft *raft);
+/* Returns true if this server has voted in the present term, and the vote is not durable yet. */
+bool raft_gate_vote_pending(const struct raft *raft);
 
 #endif

@@ -454,7 +454,8 @@ enum error_code raft_receive_append_result(struct raft *raft, const struct raft_
         return ERROR_OK;
     notice_loss(raft, peer, result);
     peer->contact_us = peer->answered_us = raft->now_us;
-    peer->declines = result->declines;
+    peer->fitness = result->fitness;
+    peer->longest_write_us = result->longest_write_us;
     peer->round = raft_max(peer->round, result->round);
     if (result->promise_us != 0) raft_lease_answered(raft, peer, result);
     if (result->success) {
@@ -481,7 +482,8 @@ static void forget_progress(struct raft *raft)
         peer->send_heartbeat = false;
         peer->round = 0;
         peer->contact_us = peer->answered_us = peer->ignored_us = 0;
-        peer->declines = false;
+        peer->fitness = RAFT_FIT;
+        peer->longest_write_us = 0;
         peer->commit_sent = 0;
         peer->log_read_token = 0;
         peer->lease_until_us = 0;
@@ -496,9 +498,12 @@ void raft_begin_leadership(struct raft *raft)
 {
     raft->leader_since_us = raft->now_us;
     raft->heartbeat_due_us = raft->now_us + raft->settings.heartbeat_us;
-    raft->quorum_check_us = raft->now_us + raft->settings.election_timeout_us;
+    /* Followers may have to store a promise before their first response. */
+    raft->quorum_check_us = raft->now_us + raft->settings.election_timeout_us +
+                            raft_disk_allowance_us(raft, raft->condition.longest_write_us);
     raft->commit_push_us = 0;
     raft->lease_forgone = false;
+    raft->fitter_since_us = 0;
     raft->offer_transfer_us =
         raft->now_us + RAFT_OFFER_TIMEOUTS * raft->settings.election_timeout_us;
     forget_progress(raft);

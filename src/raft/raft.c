@@ -8,8 +8,8 @@
  * - Committed entries are applied, in order: see emit_apply.
  *
  * Continue with election.c, leader.c and follower.c (AppendEntries), reads.c, membership.c,
- * transfer.c, snapshot.c and install.c, slow_link.c, gate.h (messages that wait for the disk) and
- * log.h.
+ * fitness.c, transfer.c, snapshot.c and install.c, slow_link.c, gate.h (messages that wait for the
+ * disk) and log.h.
  */
 #include "raft/core.h"
 
@@ -88,6 +88,7 @@ enum error_code raft_step(struct raft *raft, const struct raft_event *event,
     assert(raft->started == (event->type != RAFT_EVENT_START));
     assert(event->now_us >= raft->now_us);
     raft->now_us = event->now_us;
+    raft->condition = event->condition;
     raft->error = error;
     arena_reset(&raft->arena);
     enum error_code code = handlers[event->type](raft, event);
@@ -149,9 +150,10 @@ static enum error_code on_persisted(struct raft *raft, const struct raft_event *
 {
     assert(event->persisted <= raft->gate.sequence);
     bool was_rejected = raft->gate.rejected;
-    if (raft_gate_stalled(raft)) raft->gate.stalled_us = raft->now_us;
+    bool was_voting = raft_gate_vote_pending(raft);
     if (!raft_gate_persisted(&raft->gate, event->persisted, raft->now_us)) return ERROR_OK;
     if (was_rejected && !raft->gate.rejected) raft_restart_election_timeout(raft);
+    if (was_voting) raft->waiting_since_us = raft->now_us;
 
     /* A candidate's own vote counts once it is durable; so do a leader's own entries. */
     if (raft->role == RAFT_CANDIDATE && !raft->own_vote && raft_gate_hard_state_durable(raft)) {

@@ -138,9 +138,18 @@ struct raft_configure {
     enum raft_rejection rejection; /* out: the reason, when the step does not return OK */
 };
 
+/* What the owner knows about this server's fitness to lead (fitness.c). All zero means fit. */
+struct raft_condition {
+    enum raft_fitness fitness;  /* without regard to the speed of the disk */
+    uint64_t pending_write_us;  /* how long the disk has had work without completing any */
+    uint64_t longest_write_us;  /* of the recent writes, including a pending one */
+    uint64_t shortest_write_us; /* of the last few writes; 0 unless one has just ended */
+};
+
 struct raft_event {
     enum raft_event_type type;
     uint64_t now_us; /* never less than in the previous event */
+    struct raft_condition condition;
     /* SNAPSHOT_TAKEN: entries before this index may be removed despite trailing_entries; or 0. */
     raft_index keep_from;
     union {
@@ -214,6 +223,8 @@ enum raft_effect_type {
      * new time is earlier than the pending one, so a TIMER may find nothing to do and only set the
      * next deadline. */
     RAFT_EFFECT_DEADLINE,
+    /* This leader has begun a transfer to a fitter voter: tell the operator. */
+    RAFT_EFFECT_HAND_OVER,
     /* The target did not take over in time, and this server remains the leader. */
     RAFT_EFFECT_TRANSFER_FAILED,
     /* a follower has lost entries that it acknowledged in this term: tell the operator */
@@ -268,6 +279,10 @@ struct raft_effect {
         uint64_t deadline_us;
         struct raft_id target; /* TRANSFER_FAILED */
         struct {
+            struct raft_id target;
+            enum raft_fitness reason;
+        } hand_over;
+        struct {
             struct raft_id peer;
             raft_index acknowledged; /* it had acknowledged entries up to here */
             raft_index last;         /* and now says that its log ends here */
@@ -310,19 +325,14 @@ void raft_adjust(struct raft *raft, const struct raft_settings *settings);
  *   TRANSFER_FAILED). Nothing was appended.
  * - For CONFIGURE: NOT_LEADER, DISK_FULL, UNAVAILABLE (try again soon), CONFLICT (`expected` is
  *   stale) or BAD_REQUEST. Nothing was appended, and configure->rejection gives the reason.
- * - For TRANSFER: NOT_LEADER, UNAVAILABLE (no voter is suitable, or a transfer is under way) or
- *   NOT_FOUND (the target is not another voter).
+ * - For TRANSFER: NOT_LEADER, UNAVAILABLE (the target is less fit than this leader, no voter is
+ *   suitable, or a transfer is under way) or NOT_FOUND (the target is not another voter).
  * - CORRUPT, if the input contradicts committed entries or the hash chain. The node must stop.
  *
  * Even after an error there may be effects that must be carried out, such as a DEADLINE.
  */
 enum error_code raft_step(struct raft *raft, const struct raft_event *event,
                           struct raft_effects *effects, struct error *error);
-
-/* Returns true if a server whose writes take slow_us should leave leadership to a server whose
- * writes take quick_us. Returns false if slow_us is below min_us. The comparison has a margin, so
- * that leadership does not alternate between similar disks. */
-bool raft_much_slower(uint64_t slow_us, uint64_t quick_us, uint64_t min_us);
 
 /* Returns the entry at an index while it is in memory (the tail), or null if it must be read from
  * the disk. Every unapplied entry that was received since the start is in memory. Borrowed until
@@ -350,7 +360,8 @@ struct raft_peer_status {
     bool caught_up;
     bool stuck;  /* it lacks entries, but has accepted none for several election timeouts */
     bool forgot; /* it has lost entries that it acknowledged in this term: it counts in no quorum */
-    bool willing; /* it does not decline leadership, and has not recently ignored a transfer */
+    enum raft_fitness fitness; /* as it has reported, or by its disk compared with the leader's */
+    bool eligible; /* it is as fit as the leader, and has not recently ignored a transfer */
     raft_index snapshot_index; /* of the snapshot being sent to it; 0: none */
     uint64_t snapshot_offset;  /* bytes that have arrived */
     uint64_t snapshot_size;

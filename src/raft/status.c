@@ -27,7 +27,8 @@ static void fill_peer(const struct raft *raft, const struct raft_peer *peer,
         .caught_up = raft_caught_up(raft, peer),
         .stuck = raft_stuck(raft, peer),
         .forgot = peer->forgot,
-        .willing = raft_willing(raft, peer),
+        .fitness = raft_peer_fitness(raft, peer),
+        .eligible = raft_eligible(raft, peer),
     };
     if (peer->progress != RAFT_SNAPSHOT) return;
     status->snapshot_index = peer->sending.index;

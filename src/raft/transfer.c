@@ -1,6 +1,6 @@
 /*
- * Leadership transfer (Ongaro §3.10): to a server that an operator names, to a preferred one, or
- * because a leader must step down.
+ * Leadership transfer (Ongaro §3.10): to a server that an operator names, to a fitter or preferred
+ * one, or because a leader must step down.
  *
  * The paper's steps:
  * 1. The leader accepts no more proposals, so that the target can catch up.
@@ -12,23 +12,18 @@
  * voters accept it. So no lease holds in the rest of that term, even if the transfer is abandoned
  * (bugs 5, 6).
  *
- * Followers say in their responses whether they would take over, and the leader chooses among those
- * that would. If the target that it has chosen is not the leader after half an election timeout,
- * the next best voter gets the other half. A voter that has ignored an offer is the last choice for
- * the next one.
+ * If the target that the leader has chosen is not the leader after half an election timeout, the
+ * next best voter gets the other half. A voter that has ignored an offer is the last choice for the
+ * next one. A target with a slow disk gets more time, because it must store its vote.
  *
- * Preference is not in the paper. A leader that has led for a while offers leadership to a voter of
- * higher priority that has caught up; preferred servers also campaign first (election.c). Neither
- * prevents the only capable server from leading. A server whose disk is much slower than the
- * leader's gets no offer: it would transfer leadership back.
+ * Fitness and preference are not in the paper. A leader hands over to a fitter voter (fitness.c)
+ * that has caught up. A leader that has led for a while also offers leadership to a voter of higher
+ * priority, unless that voter is less fit: it would transfer leadership back.
  */
 #include "raft/core.h"
 
-/* For this many election timeouts after a stall of its disk, a server does not take over. */
-#define STALLED_TIMEOUTS         8
 #define TRANSFER_FAILED_TIMEOUTS 16 /* election timeouts until leadership is offered again */
-/* The margin of raft_much_slower, so that leadership does not alternate between similar disks. */
-#define SLOWER_FACTOR 4
+#define GRACE_TIMEOUTS           2 /* election timeouts for which a leader with a mild problem stays */
 
 /* ---- choosing the target ---- */
 
@@ -53,33 +48,69 @@ static uint64_t ignored_us(const struct raft *raft, const struct raft_peer *peer
     return raft->now_us - peer->ignored_us < recently_us ? peer->ignored_us : 0;
 }
 
-bool raft_willing(const struct raft *raft, const struct raft_peer *peer)
+bool raft_eligible(const struct raft *raft, const struct raft_peer *peer)
 {
-    return !peer->declines && ignored_us(raft, peer) == 0;
+    return raft_compare_fitness(raft, peer) >= 0 && ignored_us(raft, peer) == 0;
+}
+
+/* One slow write is not a reason to reject a transfer that the owner has asked for. */
+static bool is_acceptable(const struct raft *raft, const struct raft_peer *peer)
+{
+    return raft_peer_fitness(raft, peer) <=
+           raft_max(raft_leader_fitness(raft, peer), RAFT_UNFIT_SLOW_DISK);
+}
+
+/* A transfer delays commands and changes of membership. So a leader that still serves begins one
+ * only between such changes, and only if the transfer is likely to succeed. */
+static bool is_worth_offering(const struct raft *raft, const struct raft_peer *peer)
+{
+    if (!raft_caught_up(raft, peer)) return false;
+    if (!raft_fitness_serves(raft_leader_fitness(raft, peer))) return true;
+    return !raft_configuration_pending(raft) && raft->commit_index >= raft->term_start &&
+           raft_eligible(raft, peer);
+}
+
+static bool is_among(const struct raft *raft, const struct raft_peer *peer,
+                     enum raft_successors successors)
+{
+    switch (successors) {
+    case RAFT_SUCCESSORS_ALL: break;
+    case RAFT_SUCCESSORS_ACCEPTABLE: return is_acceptable(raft, peer);
+    case RAFT_SUCCESSORS_PREFERRED:
+        return priority_of(raft, &peer->id) > priority_of(raft, &raft->id) &&
+               raft_eligible(raft, peer) && is_worth_offering(raft, peer);
+    case RAFT_SUCCESSORS_FITTER:
+        return raft_compare_fitness(raft, peer) > 0 && is_worth_offering(raft, peer);
+    }
+    return true;
 }
 
 /* Returns true if `a` is a better target than `b`. Servers that have ignored an offer come last,
- * the most recent at the very end. Before them come servers that decline. The others are ordered by
- * whether they have caught up (otherwise the transfer would take too long), then by priority, then
- * by the length of their logs. */
+ * the most recent at the very end. Before them come servers that could not serve. The others are
+ * ordered by whether they have caught up (otherwise the transfer would take too long), then by
+ * fitness, then by priority, then by the length of their logs. */
 static bool is_better_target(const struct raft *raft, const struct raft_peer *a,
                              const struct raft_peer *b)
 {
     if (ignored_us(raft, a) != ignored_us(raft, b))
         return ignored_us(raft, a) < ignored_us(raft, b);
-    if (a->declines != b->declines) return b->declines;
+    enum raft_fitness of_a = raft_peer_fitness(raft, a), of_b = raft_peer_fitness(raft, b);
+    if (raft_fitness_serves(of_a) != raft_fitness_serves(of_b)) return of_a < of_b;
     bool keeps_up = raft_caught_up(raft, a);
     if (keeps_up != raft_caught_up(raft, b)) return keeps_up;
+    if (of_a != of_b) return of_a < of_b;
     uint32_t priority = priority_of(raft, &a->id), other = priority_of(raft, &b->id);
     return priority != other ? priority > other : a->match > b->match;
 }
 
-/* Returns the best of the voters that answer and have at least `match`, or null. */
-static const struct raft_peer *best_of(const struct raft *raft, raft_index match)
+/* Returns the best of the successors that answer and have at least `match`, or null. */
+static const struct raft_peer *best_of(const struct raft *raft, enum raft_successors successors,
+                                       raft_index match)
 {
     const struct raft_peer *best = NULL;
     for (size_t i = 0; i < raft->peers.count; i++) {
         const struct raft_peer *peer = &raft->peers.peers[i];
+        if (!is_among(raft, peer, successors)) continue;
         if (!reachable(raft, peer) || peer->match < match) continue;
         if (!best || is_better_target(raft, peer, best)) best = peer;
     }
@@ -88,10 +119,11 @@ static const struct raft_peer *best_of(const struct raft *raft, raft_index match
 
 /* An empty `wanted` asks for the best voter. */
 static enum error_code choose_target(const struct raft *raft, const struct raft_id *wanted,
-                                     struct raft_id *target)
+                                     const struct raft_peer **target)
 {
     bool any = raft_id_none(wanted);
-    const struct raft_peer *peer = any ? best_of(raft, 0) : raft_peers_find(&raft->peers, wanted);
+    const struct raft_peer *peer =
+        any ? best_of(raft, RAFT_SUCCESSORS_ACCEPTABLE, 0) : raft_peers_find(&raft->peers, wanted);
     if (!peer && any)
         return error_set(raft->error, ERROR_UNAVAILABLE, "no other voter is there to take over");
     if (!peer || !raft_configuration_stays_voter(raft_effective(raft), &peer->id))
@@ -99,34 +131,35 @@ static enum error_code choose_target(const struct raft *raft, const struct raft_
     if (peer->forgot)
         return error_set(raft->error, ERROR_UNAVAILABLE,
                          "%s has lost entries that it acknowledged: remove it", wanted->text);
-    *target = peer->id;
+    if (!is_acceptable(raft, peer))
+        return error_set(raft->error, ERROR_UNAVAILABLE, "%s is not fit to lead", wanted->text);
+    *target = peer;
     return ERROR_OK;
 }
 
 /* ---- the steps ---- */
 
 /* 1. From now on proposals are rejected (leader.c). */
-static void begin_transfer(struct raft *raft, const struct raft_id *target)
+static void begin_transfer(struct raft *raft, const struct raft_peer *target)
 {
     raft->transfer = (struct raft_transfer){
-        .target = *target,
-        .deadline_us = raft->now_us + raft->settings.election_timeout_us,
+        .target = target->id,
+        .deadline_us = raft->now_us + raft->settings.election_timeout_us +
+                       raft_disk_allowance_us(raft, target->longest_write_us),
     };
 }
 
-/* The leader has chosen the target itself, so another voter of at least that priority may replace
- * it. */
-static void allow_fallback_target(struct raft *raft, uint64_t priority_min)
+/* The leader has chosen the target itself, so another of these successors may replace it. */
+static void allow_fallback_target(struct raft *raft, enum raft_successors successors)
 {
-    raft->transfer.next_us = raft->now_us + raft->settings.election_timeout_us / 2;
-    raft->transfer.priority_min = priority_min;
+    raft->transfer.next_us = raft->transfer.deadline_us - raft->settings.election_timeout_us / 2;
+    raft->transfer.successors = successors;
 }
 
 /* 2. Voters accept the target at once, so no lease holds in this term any more. */
 static void send_timeout_now(struct raft *raft, const struct raft_id *target)
 {
     struct raft_message message = raft_message_to(raft, RAFT_TIMEOUT_NOW, target);
-    message.timeout_now.stalled = raft_gate_stalled(raft);
     raft->lease_forgone = true;
     raft_send(raft, &message);
 }
@@ -143,11 +176,8 @@ static void try_fallback_target(struct raft *raft)
     struct raft_transfer *transfer = &raft->transfer;
     transfer->next_us = 0;
     note_ignored(raft);
-    const struct raft_peer *next = best_of(raft, 0);
-    if (!next || !raft_caught_up(raft, next) ||
-        priority_of(raft, &next->id) < transfer->priority_min)
-        return;
-    if (next->declines && !raft_gate_stalled(raft)) return;
+    const struct raft_peer *next = best_of(raft, transfer->successors, 0);
+    if (!next || !raft_caught_up(raft, next)) return;
     transfer->target = next->id;
     transfer->resend_us = 0;
 }
@@ -164,7 +194,7 @@ static void abandon_transfer(struct raft *raft)
 
 enum error_code raft_request_transfer(struct raft *raft, const struct raft_event *event)
 {
-    struct raft_id target;
+    const struct raft_peer *target = NULL;
     if (raft->role != RAFT_LEADER)
         return error_set(raft->error, ERROR_NOT_LEADER, "this node does not lead");
     if (raft_transferring(raft))
@@ -172,8 +202,8 @@ enum error_code raft_request_transfer(struct raft *raft, const struct raft_event
                          raft->transfer.target.text);
     enum error_code code = choose_target(raft, &event->target, &target);
     if (code) return code;
-    begin_transfer(raft, &target);
-    if (raft_id_none(&event->target)) allow_fallback_target(raft, 0);
+    begin_transfer(raft, target);
+    if (raft_id_none(&event->target)) allow_fallback_target(raft, RAFT_SUCCESSORS_ACCEPTABLE);
     return ERROR_OK;
 }
 
@@ -197,24 +227,37 @@ void raft_advance_transfer(struct raft *raft)
  * `match`, if any, so that the others need not wait for an election timeout. */
 void raft_transfer_at_once(struct raft *raft, raft_index match)
 {
-    const struct raft_peer *peer = best_of(raft, match);
+    const struct raft_peer *peer = best_of(raft, RAFT_SUCCESSORS_ALL, match);
     if (peer) send_timeout_now(raft, &peer->id);
 }
 
-/* ---- preference ---- */
+/* ---- fitness and preference ---- */
 
-bool raft_much_slower(uint64_t slow_us, uint64_t quick_us, uint64_t min_us)
+/* A mild problem often reaches all servers, but not at the same moment, as after a deploy. A slow
+ * disk has already been observed for several writes. */
+static uint64_t grace_us(const struct raft *raft, enum raft_fitness reason)
 {
-    return min_us > 0 && slow_us >= min_us && slow_us / SLOWER_FACTOR >= quick_us;
+    bool is_mild = reason > RAFT_UNFIT_SLOW_DISK && reason < RAFT_UNFIT_LEAVING;
+    return is_mild ? GRACE_TIMEOUTS * raft->settings.election_timeout_us : 0;
 }
 
-/* Returns true if the peer's recent writes were much slower than this leader's. */
-static bool was_slow_recently(const struct raft *raft, const struct raft_peer *peer)
+/* Begins a transfer to a fitter voter if that is due, and returns true if it has done so. */
+static bool hand_over(struct raft *raft)
 {
-    const struct raft_catch_up *catch_up = &peer->catch_up;
-    uint64_t recently_us = TRANSFER_FAILED_TIMEOUTS * raft->settings.election_timeout_us;
-    return raft->now_us - catch_up->began_us < recently_us &&
-           raft_much_slower(catch_up->round_us, raft->gate.took_us, raft->settings.slow_write_us);
+    const struct raft_peer *best = best_of(raft, RAFT_SUCCESSORS_FITTER, 0);
+    if (!best) {
+        raft->fitter_since_us = 0;
+        return false;
+    }
+    if (raft->fitter_since_us == 0) raft->fitter_since_us = raft->now_us;
+    enum raft_fitness reason = raft_leader_fitness(raft, best);
+    if (raft->now_us - raft->fitter_since_us < grace_us(raft, reason)) return false;
+    begin_transfer(raft, best);
+    allow_fallback_target(raft, RAFT_SUCCESSORS_FITTER);
+    struct raft_effect *effect = raft_emit(raft, RAFT_EFFECT_HAND_OVER);
+    effect->hand_over.target = best->id;
+    effect->hand_over.reason = reason;
+    return true;
 }
 
 /* Begins a transfer to a voter of higher priority than this leader's, if one has caught up. */
@@ -222,13 +265,10 @@ static void offer_to_preferred(struct raft *raft)
 {
     raft->offer_transfer_us =
         raft->now_us + RAFT_OFFER_TIMEOUTS * raft->settings.election_timeout_us;
-    if (raft_configuration_pending(raft) || raft->commit_index < raft->term_start) return;
-    const struct raft_peer *best = best_of(raft, 0);
-    if (!best || priority_of(raft, &best->id) <= priority_of(raft, &raft->id)) return;
-    if (was_slow_recently(raft, best)) return;
-    if (!raft_willing(raft, best) || !raft_caught_up(raft, best)) return;
-    begin_transfer(raft, &best->id);
-    allow_fallback_target(raft, (uint64_t)priority_of(raft, &raft->id) + 1);
+    const struct raft_peer *best = best_of(raft, RAFT_SUCCESSORS_PREFERRED, 0);
+    if (!best) return;
+    begin_transfer(raft, best);
+    allow_fallback_target(raft, RAFT_SUCCESSORS_PREFERRED);
 }
 
 void raft_transfer_timer(struct raft *raft)
@@ -238,7 +278,7 @@ void raft_transfer_timer(struct raft *raft)
             abandon_transfer(raft);
         else if (raft->transfer.next_us != 0 && raft->now_us >= raft->transfer.next_us)
             try_fallback_target(raft);
-    } else if (raft->now_us >= raft->offer_transfer_us) {
+    } else if (!hand_over(raft) && raft->now_us >= raft->offer_transfer_us) {
         offer_to_preferred(raft);
     }
 }
@@ -254,31 +294,15 @@ uint64_t raft_transfer_deadline(const struct raft *raft)
 
 /* ---- the server that is told to campaign ---- */
 
-/* Returns true if the disk is stalled, or was stalled recently. */
-static bool stalled_recently(const struct raft *raft)
-{
-    uint64_t since_us = raft->gate.stalled_us;
-    uint64_t until_us = since_us + STALLED_TIMEOUTS * raft->settings.election_timeout_us;
-    return raft_gate_stalled(raft) || (since_us != 0 && raft->now_us < until_us);
-}
-
-bool raft_declines(const struct raft *raft)
-{
-    return raft->gate.rejected || stalled_recently(raft);
-}
-
 /* A TIMEOUT_NOW of an older term is ignored. The sender may not know everything about this server:
  * it campaigns only if it still may, and if its disk is not stalled. Otherwise the vote request
- * would wait for the disk and later, accepted by all, depose the leader of that time. Nor does the
- * server campaign soon after such a stall, unless the leader's disk is stalled now: leadership
- * would alternate between a preferred server with such a disk and the others. */
+ * would wait for the disk and later, accepted by all, depose the leader of that time. */
 enum error_code raft_receive_timeout_now(struct raft *raft, const struct raft_message *message)
 {
     if (message->term != raft->hard_state.term) return ERROR_OK;
     bool stranger = !raft_id_none(&raft->leader) && !raft_id_equal(&raft->leader, &message->from);
     if (raft->role != RAFT_FOLLOWER || stranger || !raft_may_campaign(raft)) return ERROR_OK;
-    if (message->timeout_now.stalled ? raft_gate_stalled(raft) : stalled_recently(raft))
-        return ERROR_OK;
+    if (raft_gate_stalled(raft)) return ERROR_OK;
     raft_campaign_at_once(raft);
     return ERROR_OK;
 }

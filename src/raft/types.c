@@ -25,7 +25,7 @@ struct raft_id raft_id_of(const char *text)
         .name = "term", FIELD_PLAIN(struct raft_message, term) \
     }
 
-static const struct field message_fields[][17] =
+static const struct field message_fields[][19] =
     {
         [RAFT_REQUEST_VOTE] =
             {
@@ -34,6 +34,7 @@ static const struct field message_fields[][17] =
                 MESSAGE_FIELD(request_vote, transfer),
                 MESSAGE_FIELD(request_vote, last_index),
                 MESSAGE_FIELD(request_vote, last_term),
+                MESSAGE_FIELD(request_vote, fitness),
             },
         [RAFT_VOTE] =
             {
@@ -70,9 +71,10 @@ static const struct field message_fields[][17] =
                 MESSAGE_FIELD(append_result, promise_us),
                 MESSAGE_FIELD(append_result, clock_ms),
                 MESSAGE_FIELD(append_result, eager),
-                MESSAGE_FIELD(append_result, declines),
+                MESSAGE_FIELD(append_result, fitness),
+                MESSAGE_FIELD(append_result, longest_write_us),
             },
-        [RAFT_TIMEOUT_NOW] = {ENVELOPE, MESSAGE_FIELD(timeout_now, stalled)},
+        [RAFT_TIMEOUT_NOW] = {ENVELOPE},
         [RAFT_INSTALL_SNAPSHOT] =
             {
                 ENVELOPE,
@@ -118,6 +120,18 @@ static const struct field message_fields[][17] =
 const struct field *raft_message_fields(unsigned type)
 {
     return type < MESSAGE_TYPES && message_fields[type]->name != NULL ? message_fields[type] : NULL;
+}
+
+const char *raft_fitness_name(enum raft_fitness fitness)
+{
+    switch (fitness) {
+    case RAFT_FIT: return "fit";
+#define X(name, number, text) \
+    case RAFT_UNFIT_##name: return text;
+        RAFT_FITNESS_TABLE(X)
+#undef X
+    }
+    return "unfit";
 }
 
 const char *raft_message_name(unsigned type)

@@ -236,6 +236,42 @@ struct raft_persist {
     raft_index committed;
 };
 
+/* ---- fitness to lead (fitness.c) ---- */
+
+/* The reasons why a server is unfit to lead, from the mildest to the most serious: name, number on
+ * the wire, text. The numbers are compared, and the gaps between them are for new reasons. A halted
+ * server comes before the other broken ones, because only a halted leader can skip an entry. */
+/* clang-format off */
+#define RAFT_FITNESS_TABLE(X) \
+    X(SLOW_DISK,          10, "slow_disk") \
+    X(BEHIND,             20, "behind") \
+    X(NO_API,             30, "no_api") \
+    X(LOW_SPACE,          40, "low_space") \
+    X(TABLES_UNWRITABLE,  50, "tables_unwritable") \
+    X(LEAVING,            60, "leaving") \
+    X(DISK_STALLED,       70, "disk_stalled") \
+    X(HALTED,             80, "halted") \
+    X(TABLES_LACKING,     90, "tables_lacking") \
+    X(DIVERGED,          100, "diverged") \
+    X(DISK_FULL,         110, "disk_full") \
+    X(STOPPING,          120, "stopping")
+/* clang-format on */
+
+enum raft_fitness {
+    RAFT_FIT = 0,
+#define X(name, number, text) RAFT_UNFIT_##name = number,
+    RAFT_FITNESS_TABLE(X)
+#undef X
+};
+
+/* Returns "fit", a text of the table, or "unfit" for an unknown number. */
+const char *raft_fitness_name(enum raft_fitness fitness);
+/* Returns true if a leader in this condition still answers commands. */
+static inline bool raft_fitness_serves(enum raft_fitness fitness)
+{
+    return fitness < RAFT_UNFIT_DISK_STALLED;
+}
+
 /* ---- messages between cores ---- */
 
 /* One row per message: name, number on the wire, text. */
@@ -266,6 +302,7 @@ struct raft_request_vote {
     bool transfer; /* a leadership transfer: accepted even by servers that hear a leader */
     raft_index last_index;
     raft_term last_term;
+    uint8_t fitness; /* the candidate's enum raft_fitness */
 };
 
 /* The response to RequestVote. A granted pre-vote carries the requested term as message.term; a
@@ -314,15 +351,12 @@ struct raft_append_result {
     uint64_t promise_us;
     uint64_t clock_ms; /* the follower's wall clock, set and read by the core's owner; 0: unknown */
     bool eager;        /* the follower wants to hear of commits at once; set by the core's owner */
-    /* the follower would not take over leadership now; the core's owner may also set it */
-    bool declines;
+    uint8_t fitness;   /* the follower's enum raft_fitness */
+    uint64_t longest_write_us; /* the follower's, as in raft_condition */
 };
 
-/* TimeoutNow (Ongaro §3.10): the leader of message.term asks the receiver to campaign at once. */
-struct raft_timeout_now {
-    /* The leader's disk is stalled, so any server with a working disk is a better leader. */
-    bool stalled;
-};
+/* TimeoutNow (Ongaro §3.10) has no fields of its own. The leader of message.term asks the receiver
+ * to campaign at once. */
 
 /* RECEIVING has no fields of its own. It tells a server that one of its messages is still arriving
  * over a slow link (slow_link.c). */
@@ -386,7 +420,6 @@ struct raft_message {
         struct raft_vote vote;
         struct raft_append append;
         struct raft_append_result append_result;
-        struct raft_timeout_now timeout_now;
         struct raft_read_index read_index;
         struct raft_read_index_result read_index_result;
         struct raft_install_snapshot install_snapshot;

@@ -309,9 +309,9 @@ enum error_code connections_know_roles(const struct server *server, struct error
             error, ERROR_UNAVAILABLE,
             "api.lua is loading, so the roles that it requires are not known yet: try again");
     if (app->api_failed)
-        return error_set(error, ERROR_SCRIPT,
+        return error_set(error, ERROR_UNAVAILABLE,
                          "api.lua does not load on this node, so the roles that it requires are "
-                         "not known: see the node's log");
+                         "not known: use another node, and see this node's log");
     return ERROR_OK;
 }
 

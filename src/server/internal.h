@@ -129,4 +129,10 @@ struct server {
     struct buffer scratch;     /* for use within one call */
 };
 
+/* Returns true if the app has an api.lua, and this node cannot run it. */
+static inline bool server_lacks_api(const struct server *server)
+{
+    return server->app.api_failed || server->app.api_down;
+}
+
 #endif

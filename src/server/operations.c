@@ -160,7 +160,7 @@ bool server_ready(const struct server *server)
 {
     bool takes_tokens = server->caught_up || !auth_required(server);
     bool has_api =
-        server->app.api_tried && (!server->app.api_failed || server->settings->api_workers == 0);
+        server->app.api_tried && (!server_lacks_api(server) || server->settings->api_workers == 0);
     return has_api && takes_tokens && !server->leaving && host_ready(server->host);
 }
 

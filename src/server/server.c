@@ -5,8 +5,9 @@
 #include "server/http/connection.h"
 #include "server/users.h"
 
-#define SPARE_FILES  128 /* descriptors for the store, the other nodes, operators and the loop */
-#define AUTH_TICK_MS 1000
+#define SPARE_FILES     128 /* descriptors for the store, the other nodes, operators and the loop */
+#define AUTH_TICK_MS    1000
+#define ACTIONS_DOWN_MS 60000
 
 /* ---- starting and stopping ---- */
 
@@ -65,6 +66,8 @@ void server_poll(struct server *server, uint64_t leader_commit)
 {
     struct raft_status status;
     client_memory_poll(server);
+    bool lacks_actions = net_loop_ms(server->net) < server->app.actions_down_ms;
+    host_set_lacks_api(server->host, server_lacks_api(server) || lacks_actions);
     if (server->caught_up || !server->app.loaded || !host_ready(server->host)) return;
     raft_status(host_raft(server->host), &status);
     server->caught_up =
@@ -226,6 +229,8 @@ void server_api_loaded(struct server *server, struct outline *outline)
     outline_free(server->app.outline);
     server->app.outline = outline;
     server->app.outlines++;
+    server->app.api_down = false;
+    server->app.actions_down_ms = 0;
     users_forget(server, UINT64_MAX);
     if (outline_authenticates(outline)) {
         users_open(server);
@@ -234,6 +239,16 @@ void server_api_loaded(struct server *server, struct outline *outline)
     buffer_clear(&server->about);
     buffer_clear(&server->openapi);
     end_loading(server, false);
+}
+
+void server_set_api_down(struct server *server, bool is_down)
+{
+    server->app.api_down = is_down;
+}
+
+void server_actions_loaded(struct server *server, bool loaded)
+{
+    server->app.actions_down_ms = loaded ? 0 : net_loop_ms(server->net) + ACTIONS_DOWN_MS;
 }
 
 void server_api_failed(struct server *server)

@@ -167,7 +167,10 @@ struct server_app {
     bool loaded;       /* the node has had an app at least once */
     bool api_loading;  /* the routes and roles of the bundle's api.lua are not known yet */
     bool api_failed;   /* the bundle's api.lua does not load, so its roles stay unknown */
-    bool api_tried;    /* loading has ended at least once */
+    bool api_down;     /* no worker is serving, and the last one could not load api.lua */
+    /* until this time on the loop's clock, actions are assumed not to run on this node */
+    uint64_t actions_down_ms;
+    bool api_tried; /* loading has ended at least once */
 };
 
 const struct server_app *server_app(const struct server *server);
@@ -179,7 +182,11 @@ void server_api_loading(struct server *server);
 /* Reports that api.lua has loaded, and takes ownership of `outline`, which is null if the app has
  * no api.lua. */
 void server_api_loaded(struct server *server, struct outline *outline);
-void server_api_failed(struct server *server); /* api.lua does not load */
+void server_api_failed(struct server *server);                 /* api.lua does not load */
+void server_set_api_down(struct server *server, bool is_down); /* see server_app.api_down */
+/* Reports whether a process for actions has loaded api.lua. Only a leader starts such processes, so
+ * a failure is forgotten after a minute. */
+void server_actions_loaded(struct server *server, bool loaded);
 
 /* ---- other nodes, with which the server's extension may exchange frames ---- */
 

@@ -130,6 +130,7 @@ void sim_inject(struct sim *sim, enum sim_injection what, unsigned number, int64
     case SIM_INJECT_disk_full: node->disk.full_until_us = until_us; break;
     case SIM_INJECT_disk_slow: node->disk.slow_until_us = until_us; break;
     case SIM_INJECT_disk_stall: node->disk.stalled_until_us = until_us; break;
+    case SIM_INJECT_disk_latency: node->disk.latency_us = (uint64_t)amount; break;
     case SIM_INJECT_disk_fail: node->disk.fail_next = true; break;
     case SIM_INJECT_cut: sim->network.blocked[number][other] = other != number; break;
     case SIM_INJECT_mend: sim->network.blocked[number][other] = false; break;

@@ -281,6 +281,7 @@ enum error_code sim_policy_decide(struct sim *sim, unsigned node, struct slice v
     X(crash) X(stop) X(start) /* a node stays down until it is started */ \
     X(leave)                  /* announces a stop, with a delay of so many microseconds */ \
     X(pause) X(disk_full) X(disk_slow) X(disk_stall) /* for so many microseconds */ \
+    X(disk_latency)           /* from now on every write takes so many microseconds longer */ \
     X(disk_fail)              /* the next write or read fails */ \
     X(clock_jump)             /* the wall clock jumps by so many milliseconds */ \
     X(loss)                   /* so many of a thousand messages between any two nodes are lost */ \

@@ -102,9 +102,10 @@ static void note_fault(struct workers *pool, const char *what, char id[LOG_ID_SI
 static void start_failed(struct workers *pool, bool trial)
 {
     if (trial) server_api_failed(pool->server);
-    if (!pool->app->api_loading && oldest(pool, WORKER_SERVING) == NULL)
-        dispatch_waiting(pool, ERROR_UNAVAILABLE,
-                         "no worker runs api.lua on this node: try again, or use another node");
+    if (pool->app->api_loading || oldest(pool, WORKER_SERVING) != NULL) return;
+    server_set_api_down(pool->server, true);
+    dispatch_waiting(pool, ERROR_UNAVAILABLE,
+                     "no worker runs api.lua on this node: try again, or use another node");
 }
 
 /* Records the fault and retires the worker. `exchange` is the job whose handler is at fault, or
@@ -184,6 +185,7 @@ static bool receive_loaded(struct worker *worker, bool loads, struct slice body)
 {
     struct workers *pool = worker->pool;
     bool trial = pool->trial == worker;
+    if (worker->parent != NULL) server_actions_loaded(pool->server, loads);
     if (worker->parent != NULL && !loads) {
         log_write(LOG_LEVEL_ERROR, "app", "%.*s", shown(body), body.data);
         fail_worker(worker, "could not load api.lua", 0);
@@ -195,6 +197,7 @@ static bool receive_loaded(struct worker *worker, bool loads, struct slice body)
         if (trial && outline == NULL) return false;
         if (trial) adopt(pool, outline);
         if (!pool->app->api_failed) pool->load_error[0] = 0;
+        server_set_api_down(pool->server, false);
         worker->state = WORKER_SERVING;
         worker->quiet_ticks = 0;
         maintain_later(pool);

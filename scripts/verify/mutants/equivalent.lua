@@ -26,7 +26,6 @@ return {
   ["host/core/core.c address_valid remove: raft_address_split(address, name, &port)"] = "where there is no address no port is read",
   ["host/snapshot/compare.c holds remove: member != NULL"] = "every server of the configuration is a member",
   ["host/snapshot/compare.c has_answered remove: member != NULL"] = "every server of the configuration is a member",
-  ["host/snapshot/compare.c on_heartbeat remove: host->role == RAFT_LEADER"] = "the core rejects a transfer in any other role",
   ["host/members/contacts.c contact_prove_lead remove: host->role != RAFT_LEADER"] = "the core rejects a proposal in any other role",
   ["host/snapshot/difference.c descend bound: order <= 0"] = EQUAL,
   ["host/snapshot/snapshot.c compact_last bound: index > trailing"] = EQUAL,
@@ -180,8 +179,6 @@ return {
   ["host/replica/apply.c apply_or_defer bound: apply->reported >= host->committed"] = SPEED,
   ["host/snapshot/restore.c feed_tree remove: code != ERROR_OK"] = "after an error the tree is still there",
   ["host/core/log_usage.c log_usage_keep_from remove: sample->index > 0"] = "an unused sample keeps from 1 on, as 0 does",
-  ["host/core/monitor.c compare_disks remove: took_us >= min_us"] = SPEED,
-  ["host/core/monitor.c compare_disks remove: host->role == RAFT_LEADER"] = "only a leader's status has peers",
   ["host/replica/system.c system_feed remove: code != ERROR_OK"] = "after an error the tree is not whole, "
     .. "or state_restore_finish "
     .. "returns the same error",
@@ -235,7 +232,7 @@ return {
   ["raft/leader.c reader_of remove: token == 0"] = "a read has a token: they count from 1",
   ["raft/election.c ask_for_votes bound: i < raft->peers.count"] = SPARE,
   ["raft/leader.c forget_progress bound: i < raft->peers.count"] = SPARE,
-  ["raft/election.c campaign bound: i < raft->peers.count"] = SPARE,
+  ["raft/election.c begin_asking bound: i < raft->peers.count"] = SPARE,
   ["raft/leader.c raft_heartbeat_all bound: i < raft->peers.count"] = SPARE,
   ["raft/install.c reader_of bound: i < raft->peers.count"] = SPARE,
   ["raft/follower.c raft_ack_durable bound: following->verified > raft->gate.durable.index"] = "what becomes durable next has been appended since, and an answer is due for that",

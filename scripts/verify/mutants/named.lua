@@ -540,15 +540,14 @@ return {
   {
     "stalled_disk_campaigns",
     "a server whose disk does not answer obeys a TimeoutNow",
-    "if (message->timeout_now.stalled ? raft_gate_stalled(raft) : "
-      .. "stalled_recently(raft)) return ERROR_OK;",
+    "if (raft_gate_stalled(raft)) return ERROR_OK;",
     "if (!ON) ...",
   },
   {
     "stalled_disk_leads",
     "a leader whose disk does not answer leads on",
-    "if ((!stalled && !slower) || host->now_us < monitor->transfer_us) return;",
-    "... if (ON) return;",
+    "uint64_t pending_us = `raft->condition.pending_write_us`;",
+    "ON ? 0 : ...",
   },
   {
     "apply_not_durable",

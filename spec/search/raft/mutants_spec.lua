@@ -18,8 +18,8 @@ local once = {
   },
   {
     "stalled_disk_campaigns",
-    "host/core/monitor",
-    "ignores a request to campaign, so that it",
+    "raft/transfer",
+    "ignores that during a disk stall",
   },
   { "retry_run_again", "host/sessions/sessions", "runs a sequence once" },
   { "floor_not_kept", "host/sessions/sessions", "releases the replies" },

@@ -343,6 +343,7 @@ static void check_event(lua_State *L, int table, struct raft_event *event)
         if (strcmp(rows[i].name, name) != 0) continue;
         event->type = rows[i].type;
         event->now_us = field_u64(L, table, "now_us");
+        event->condition.fitness = (enum raft_fitness)field_u64(L, table, "fitness");
         rows[i].check(L, table, event);
         return;
     }
@@ -435,6 +436,12 @@ static void push_deadline(lua_State *L, const struct raft_effect *effect)
     set_u64(L, "at_us", effect->deadline_us);
 }
 
+static void push_hand_over(lua_State *L, const struct raft_effect *effect)
+{
+    set_text(L, "target", effect->hand_over.target.text);
+    set_text(L, "reason", raft_fitness_name(effect->hand_over.reason));
+}
+
 static void push_transfer_failed(lua_State *L, const struct raft_effect *effect)
 {
     set_text(L, "target", effect->target.text);
@@ -483,6 +490,7 @@ static void push_effects(lua_State *L, const struct raft_effects *effects)
         [RAFT_EFFECT_ROLE] = {"role", push_role},
         [RAFT_EFFECT_CONFIGURATION] = {"configuration", push_configuration_effect},
         [RAFT_EFFECT_DEADLINE] = {"deadline", push_deadline},
+        [RAFT_EFFECT_HAND_OVER] = {"hand_over", push_hand_over},
         [RAFT_EFFECT_TRANSFER_FAILED] = {"transfer_failed", push_transfer_failed},
         [RAFT_EFFECT_FORGOT] = {"forgot", push_forgot},
         [RAFT_EFFECT_CHUNK_READ] = {"chunk_read", push_chunk},

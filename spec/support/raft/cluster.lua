@@ -97,6 +97,7 @@ end
 function Server:event(event)
   assert(self.core, self.id .. " is down")
   event.now_us = math.floor(self.cluster.now_us * self.rate)
+  event.fitness = self.fitness
   local effects, code, text = self.core:step(event)
   self.effects, self.code, self.text = effects, code, text
   self.steps = self.steps + 1
@@ -128,6 +129,7 @@ end
 
 function Server:on_read_log(effect) self.log_reads[#self.log_reads + 1] = effect end
 
+function Server:on_hand_over(effect) self.handed_over = effect.reason end
 function Server:on_transfer_failed(effect) self.transfer_failed = effect.target end
 function Server:on_forgot(effect) self.forgotten[#self.forgotten + 1] = effect end
 

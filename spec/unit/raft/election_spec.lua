@@ -31,6 +31,7 @@ describe("an election", function()
         ids[i] = "n" .. i
       end
       local c = Cluster.new { ids = ids, seed = size }
+      c:settle()
       c:advance(6 * T)
       local leader = c:leader()
       assert(leader, size .. " servers elect nobody")
@@ -243,6 +244,7 @@ describe("a vote", function()
     local d = played()
     d.now_us = d.a.deadline_us - 1
     ask(d, "b", 2)
+    d.a:persist()
     d.now_us = d.now_us + 1
     d.a:timer()
     assert.equal("follower", d.a:role())

@@ -105,7 +105,7 @@ describe("taking a snapshot", function()
 
   it("lets a single server restart from that snapshot", function()
     local c = Cluster.new { ids = { "a" }, settings = { trailing_entries = 1 } }
-    c:advance(3 * T)
+    c:settle()
     for i = 1, 5 do
       c.a:propose("x" .. i)
       c:settle()

@@ -455,18 +455,16 @@ describe("a voter", function()
 end)
 
 describe("a server that is told to campaign", function()
-  it("ignores that during a disk stall, and for eight election timeouts afterwards", function()
+  it("ignores that during a disk stall, but not afterwards", function()
     for i, row in ipairs {
       { write_us = T - 1, term = 2 },
       { write_us = T, term = 1 },
-      { write_us = T, after_us = 8 * T - 1, term = 1 },
-      { write_us = T, after_us = 8 * T, term = 2 },
+      { write_us = T, ended = true, term = 2 },
     } do
       local c = played()
       c:append("b", "a", 1, Cluster.log { 1 }, 0, 1)
       c.now_us = c.now_us + row.write_us
-      if row.after_us then c.a:persist() end
-      c.now_us = c.now_us + (row.after_us or 0)
+      if row.ended then c.a:persist() end
       c.a:receive { type = "timeout_now", from = "b", term = 1 }
       assert.equal(row.term, c.a:status().term, i)
     end
@@ -474,19 +472,6 @@ describe("a server that is told to campaign", function()
 end)
 
 describe("a transfer whose target the leader chooses", function()
-  -- The disks of these servers stall for more than an election timeout, and then recover.
-  local function stall(c, ...)
-    for _, id in ipairs { ... } do
-      c[id].stuck = true
-    end
-    c.a:propose "x"
-    c:advance(T + 6 * HEARTBEAT)
-    for _, id in ipairs { ... } do
-      c[id].stuck = false
-    end
-    c:advance(2 * HEARTBEAT)
-  end
-
   -- These servers answer, but never get a TIMEOUT_NOW. Returns the list of servers that were sent
   -- one, in order.
   local function ignore(c, ignoring)
@@ -498,25 +483,6 @@ describe("a transfer whose target the leader chooses", function()
     end
     return offered
   end
-
-  it("skips a follower whose disk has recently stalled", function()
-    local c = scenes.led()
-    stall(c, "b")
-    c.a:transfer()
-    c:settle()
-    assert.equal("leader", c.c:role())
-  end)
-
-  it("is accepted by a recently stalled follower if the leader's disk is stalled", function()
-    local c = scenes.led()
-    stall(c, "b", "c")
-    c.a.stuck = true
-    c.a:propose "y"
-    c:advance(T)
-    c.a:transfer()
-    c:settle()
-    assert.equal("leader", c.b:role())
-  end)
 
   it("switches to the next follower after half an election timeout", function()
     local c = scenes.led()

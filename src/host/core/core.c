@@ -139,6 +139,7 @@ enum error_code host_step(struct host *host, struct raft_event *event)
     host->stepping = true;
     host->counters.steps++;
     event->now_us = host_now(host);
+    event->condition = monitor_condition(host);
     enum error_code code = raft_step(host->raft, event, &effects, &error);
     if (code == ERROR_CORRUPT || code == ERROR_VERSION) {
         host_fatal(host, &error);

@@ -21,6 +21,7 @@
 #include "raft/entry.h"
 
 #define COMMIT_SAMPLES 64
+#define WRITES_KEPT    4 /* a leader's disk is slow if this many writes in a row are */
 
 /* A slow phase is reported when it begins, and again when all operations have been fast for a
  * while. */
@@ -38,16 +39,16 @@ struct commit_sample {
     uint64_t proposed_us;
 };
 
+struct timed_write {
+    uint64_t ended_us, took_us;
+};
+
 struct monitor {
     /* when the disk last completed a write or became busy; 0: it has no pending work */
     uint64_t disk_since_us;
-    bool disk_counted;    /* the pending write is already counted as slow */
-    uint64_t transfer_us; /* when a leader with a slow disk may try to transfer leadership again */
-    /* a write has ended, and its duration has not yet been compared with the other servers' */
-    bool written;
-    uint64_t write_us;      /* how long that write took */
-    unsigned slower_writes; /* writes in a row that took much longer here than on faster_voter */
-    struct raft_id faster_voter;
+    bool disk_counted;                      /* the pending write is already counted as slow */
+    struct timed_write writes[WRITES_KEPT]; /* the last writes, newest first */
+    struct timed_write longest; /* replaced by a longer write, or when it is no longer recent */
     struct slow_phase disk, apply;
     uint64_t leaderless_us; /* when this node last lost its leader; 0: a leader is known */
     bool ready;             /* as last reported in an event */
@@ -158,6 +159,8 @@ struct host {
     uint64_t persist_done;  /* the last sequence that is durable or rolled back */
     uint64_t persist_noted; /* a durable sequence that is not yet reported to the core; 0: none */
     bool disk_full;
+    bool lacks_api;            /* from host_set_lacks_api */
+    enum raft_fitness fitness; /* as of the last iteration (fitness.c) */
 
     /* The values that the core last reported. */
     enum raft_role role;
@@ -383,6 +386,10 @@ void answer_at_limit(struct host *host, struct waiter *waiter, enum limit limit)
 void monitor_poll(struct host *host);
 /* Returns when the monitor needs its next iteration. */
 uint64_t monitor_wakes_us(const struct host *host);
+struct raft_condition monitor_condition(const struct host *host); /* for the Raft core */
+/* Returns true if a write has been pending for an election timeout, and for much longer than the
+ * previous write took. A disk that is steadily slow is not stalled. */
+bool disk_stalled(const struct host *host);
 /* Returns true if nothing can be applied for now, because the disk is full or stalled, or the SQL
  * rows are missing. */
 bool disk_blocked(const struct host *host);

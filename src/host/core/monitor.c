@@ -1,7 +1,7 @@
 /*
  * A node measures its disk writes and the time that applying takes, and reports slowness as events
- * (host/event.h). A leader whose disk is stalled, or much slower than that of another voter,
- * transfers leadership.
+ * (host/event.h). The Raft core uses the same measurements to compare the disks of the voters
+ * (raft/fitness.c).
  *
  * The disk is measured here, not on its thread, as the time for which it has had work without
  * completing any. A write that never ends is therefore noticed while it is pending, and a long
@@ -14,10 +14,9 @@
 #include <stdio.h>
 
 /* a slow phase ends after this time without a slow operation */
-#define FAST_AGAIN_US UINT64_C(10000000)
-/* election timeouts until a leader with a slow disk tries again */
-#define TRANSFER_RETRY_TIMEOUTS 4
-#define SLOWER_WRITES           4 /* slower writes in a row until a leader transfers leadership */
+#define FAST_AGAIN_US   UINT64_C(10000000)
+#define RECENT_TIMEOUTS 8 /* election timeouts for which a write counts as recent */
+#define STALLED_FACTOR  4 /* a stall is at least this many times as long as the previous write */
 
 /* ---- slow phases ---- */
 
@@ -87,6 +86,12 @@ void monitor_write_started(struct host *host)
     if (host->monitor.disk_since_us == 0) host->monitor.disk_since_us = host->now_us;
 }
 
+/* Returns the duration of a write, or 0 if it has not ended recently. */
+static uint64_t recent_us(const struct host *host, struct timed_write write)
+{
+    return host->now_us - write.ended_us < timeouts_us(host, RECENT_TIMEOUTS) ? write.took_us : 0;
+}
+
 /* Called when writes have ended. Even a failed write shows that the disk responds. */
 void monitor_write_ended(struct host *host)
 {
@@ -101,8 +106,9 @@ void monitor_write_ended(struct host *host)
     if (monitor->disk_counted) monitor->disk.last_us = now_us;
     monitor->disk_counted = false;
     monitor->disk_since_us = outstanding ? now_us : 0;
-    monitor->written = true;
-    monitor->write_us = took_us;
+    memmove(monitor->writes + 1, monitor->writes, sizeof monitor->writes - sizeof *monitor->writes);
+    monitor->writes[0] = (struct timed_write){now_us, took_us};
+    if (took_us >= recent_us(host, monitor->longest)) monitor->longest = monitor->writes[0];
 }
 
 static uint64_t disk_waits_us(const struct host *host)
@@ -111,9 +117,37 @@ static uint64_t disk_waits_us(const struct host *host)
     return since_us != 0 ? host->now_us - since_us : 0;
 }
 
+struct raft_condition monitor_condition(const struct host *host)
+{
+    const struct monitor *monitor = &host->monitor;
+    uint64_t pending_us = disk_waits_us(host), longest_us = recent_us(host, monitor->longest);
+    bool is_fresh = host->now_us - monitor->writes[0].ended_us < timeouts_us(host, 1);
+    uint64_t shortest_us = UINT64_MAX;
+    for (size_t i = 0; i < WRITES_KEPT; i++) {
+        const struct timed_write write = monitor->writes[i];
+        if (recent_us(host, write) > longest_us) longest_us = write.took_us;
+        if (write.took_us < shortest_us) shortest_us = write.took_us;
+    }
+    /* A disk that was steadily slow is assumed to stay so while it is idle. */
+    if (shortest_us > longest_us) longest_us = shortest_us;
+    return (struct raft_condition){
+        .fitness = host->fitness,
+        .pending_write_us = pending_us,
+        .longest_write_us = pending_us > longest_us ? pending_us : longest_us,
+        .shortest_write_us = is_fresh ? shortest_us : 0,
+    };
+}
+
+bool disk_stalled(const struct host *host)
+{
+    uint64_t waits_us = disk_waits_us(host);
+    return waits_us >= timeouts_us(host, 1) &&
+           waits_us / STALLED_FACTOR >= recent_us(host, host->monitor.writes[0]);
+}
+
 bool disk_blocked(const struct host *host)
 {
-    return host->disk_full || lacks_rows(host) || disk_waits_us(host) >= timeouts_us(host, 1);
+    return host->disk_full || lacks_rows(host) || disk_stalled(host);
 }
 
 /* A write that is still pending counts as slow, too. */
@@ -124,61 +158,6 @@ static void check_pending_write(struct host *host)
     if (waits_us < host->settings.slow_disk_ms * 1000 || monitor->disk_counted) return;
     note_slow(host, &monitor->disk, EVENT_SLOW_DISK, waits_us, 0);
     monitor->disk_counted = monitor->disk_since_us != 0;
-}
-
-/* A leader answers a command only when it is durable on the leader's own disk, so a slow disk
- * delays all clients. The speed of the followers' disks is inferred from how long they took to
- * acknowledge the same entries. */
-static void compare_disks(struct host *host)
-{
-    struct monitor *monitor = &host->monitor;
-    uint64_t took_us = monitor->write_us, min_us = host->settings.slow_disk_ms * 1000;
-    if (!monitor->written) return;
-    monitor->written = false;
-    const struct raft_peer_status *fastest = NULL;
-    bool slow_leader = took_us >= min_us && host->role == RAFT_LEADER && host_runs(host);
-    if (slow_leader) raft_status(host->raft, &host->status);
-    for (size_t i = 0; slow_leader && i < host->status.peer_count; i++) {
-        const struct raft_peer_status *peer = &host->status.peers[i];
-        bool fit = peer->membership == RAFT_MEMBERSHIP_VOTER && peer->caught_up && peer->willing;
-        if (!fit || !raft_much_slower(took_us, peer->round_us, min_us)) continue;
-        if (fastest == NULL || peer->round_us < fastest->round_us) fastest = peer;
-    }
-    monitor->slower_writes = fastest != NULL ? monitor->slower_writes + 1 : 0;
-    if (fastest != NULL) monitor->faster_voter = fastest->id;
-}
-
-/*
- * A leader whose disk is stalled cannot apply, so it answers nobody, but its heartbeats prevent an
- * election. It therefore transfers leadership to an up-to-date voter. It keeps trying while the
- * stall lasts, because commands cannot be answered anyway.
- */
-static void transfer_leadership(struct host *host)
-{
-    struct monitor *monitor = &host->monitor;
-    uint64_t timeout_us = timeouts_us(host, 1);
-    if (host->role != RAFT_LEADER || host->stop.stage != STOP_NONE) return;
-    bool stalled = disk_waits_us(host) >= timeout_us,
-         slower = monitor->slower_writes >= SLOWER_WRITES;
-    if ((!stalled && !slower) || host->now_us < monitor->transfer_us) return;
-    monitor->transfer_us = retry_at(host);
-    enum error_code code = core_transfer(host, stalled ? raft_id_of("") : monitor->faster_voter);
-    if (code != ERROR_OK) return; /* no voter can take over, or a transfer is in progress */
-    monitor->transfer_us = host->now_us + (stalled ? 1 : TRANSFER_RETRY_TIMEOUTS) * timeout_us;
-    monitor->slower_writes = 0;
-    host->counters.transfers++;
-    if (stalled) {
-        host_log(host, LOG_LEVEL_WARN,
-                 "the disk has not responded for %" PRIu64 " ms: transferring leadership",
-                 disk_waits_us(host) / 1000);
-    } else {
-        host_log(host, LOG_LEVEL_WARN,
-                 "the disk is much slower than that of %s: transferring leadership to it",
-                 monitor->faster_voter.text);
-    }
-    struct mp_map data = scratch_map(host);
-    mp_put_text(&data, "reason", "slow_disk");
-    event_send(host, EVENT_TRANSFER);
 }
 
 /* ---- applying ---- */
@@ -205,11 +184,7 @@ void monitor_role(struct host *host, enum raft_role before, raft_term term_befor
                   const struct raft_id *leader_before)
 {
     struct monitor *monitor = &host->monitor;
-    if (before != host->role) { /* These belong to the last period of leadership. */
-        monitor->transfer_us = 0;
-        monitor->slower_writes = 0;
-        monitor->sample_count = 0;
-    }
+    if (before != host->role) monitor->sample_count = 0;
     bool none = raft_id_none(&host->leader);
     if (!none) monitor->leaderless_us = 0;
     if (none && monitor->leaderless_us == 0) monitor->leaderless_us = host->now_us;
@@ -301,8 +276,6 @@ void monitor_poll(struct host *host)
     struct monitor *monitor = &host->monitor;
     if (host->dead) return;
     check_pending_write(host);
-    compare_disks(host);
-    transfer_leadership(host);
     end_phase(host, &monitor->disk, EVENT_SLOW_DISK);
     end_phase(host, &monitor->apply, EVENT_SLOW_APPLY);
 

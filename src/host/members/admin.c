@@ -311,11 +311,18 @@ static void run_transfer(struct task *task)
         return;
     }
     enum error_code code = core_transfer(host, raft_id_of(task->id));
+    raft_status(host->raft, &host->status);
+    enum raft_fitness fitness = peer_status(&host->status, task->id)->fitness;
     if (code == ERROR_OK) {
         task->waiter->transferring = true;
         admin_follow_transfer(host, task->waiter);
     } else if (code == ERROR_NOT_FOUND) {
         answer_error(host, task->waiter, code, "only a voter can lead, and no voter has this id");
+    } else if (fitness > host->fitness) {
+        struct error error;
+        error_set(&error, code, "%s is not fit to lead (%s): see `moonclave health`", task->id,
+                  raft_fitness_name(fitness));
+        answer_error(host, task->waiter, code, error.text);
     } else {
         answer_error(host, task->waiter, code,
                      "no voter can take over now, or a transfer is under way");

@@ -48,19 +48,6 @@ static bool can_spare(struct host *host, const struct member *leaving)
     return !leaving->votes || left > voters / 2;
 }
 
-static void hand_over(struct host *host)
-{
-    if (!admin_may_edit(host)) return;
-    for (size_t i = 0; i < host->member_count; i++) {
-        const struct member *member = &host->members[i];
-        if (!member->votes || member_is_leaving(host, member) || !keeps_up(host, member)) continue;
-        if (!peer_status(&host->status, member->id.text)->willing || member->comparison.diverged)
-            continue;
-        core_transfer(host, member->id);
-        return;
-    }
-}
-
 /* ---- notes ---- */
 
 /* A note is {"leaving": step}, with the steps "soon", "asks" and "goes". The leader answers "asks"
@@ -117,8 +104,6 @@ void leaving_begin(struct host *host, uint64_t delay_ms)
     leaving->warn_us = leaving->ask_us + timeouts_us(host, 1);
 }
 
-/* Leadership is handed over only during the delay. After that, a leader decides about its own stop,
- * which it cannot do during a transfer. */
 void leaving_poll(struct host *host)
 {
     struct leaving *leaving = &host->roster->leaving;
@@ -134,7 +119,6 @@ void leaving_poll(struct host *host)
     for (size_t i = 0; i < host->member_count; i++) {
         if (&host->members[i] != self) send_step(host, &host->members[i], step);
     }
-    if (!asks && host_is_leader(host)) hand_over(host);
     if (leaving->may_stop || leaving->warn_us == 0 || host->now_us < leaving->warn_us) return;
     leaving->warn_us = 0;
     host_log(host, LOG_LEVEL_WARN,

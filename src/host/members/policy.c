@@ -62,7 +62,8 @@ static void note_health(struct host *host)
         struct member *member = &host->members[i];
         const struct raft_peer_status *peer = peer_status(&host->status, member->id.text);
         bool own = is_self(host, member->id.text);
-        bool well = own || (policy_heard(host, member->id.text) && peer->caught_up);
+        bool is_broken = peer->fitness >= RAFT_UNFIT_HALTED && peer->fitness > host->fitness;
+        bool well = own || (policy_heard(host, member->id.text) && peer->caught_up && !is_broken);
         if (!well)
             member->healthy_us = 0;
         else if (member->healthy_us == 0)
@@ -277,8 +278,8 @@ static void check_leader(struct action *action)
         UNSAFE(action, "it does not keep up, or is not heard");
     } else if (host->now_us < host->policy->transfer_us) {
         action->postponed = true;
-    } else if (!peer->willing) {
-        UNSAFE(action, "it declines leadership, or has recently failed to take over");
+    } else if (!peer->eligible) {
+        UNSAFE(action, "it is less fit than the leader, or has recently failed to take over");
     }
 }
 

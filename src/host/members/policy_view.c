@@ -31,6 +31,7 @@ static void write_server(const struct host *host, const struct raft_server *serv
     raft_server_address(server, "node", address);
     struct mp_map map = mp_map_begin(out);
     mp_put_text(&map, "address", address);
+    mp_put_text(&map, "fitness", raft_fitness_name(own ? host->fitness : peer->fitness));
     mp_put_boolean(&map, "healthy", healthy_us != 0);
     mp_put_text(&map, "id", server->id.text);
     policy_write_labels(server, mp_put(&map, "labels"));

@@ -3,9 +3,9 @@
  *
  * Before each call of the machine the owner is told the index of the entry (ports.applying), so
  * after a crash the next process knows which entry killed the last one. After two crashes in a row
- * at the same entry the node halts before that entry. It still stores entries, votes, and may lead,
- * but it applies nothing. It rejects commands and all queries except stale ones; a halted follower
- * sends them to the leader.
+ * at the same entry the node halts before that entry. It still stores entries and votes, but it
+ * applies nothing, and leads only while no voter is fitter. It rejects commands and all queries
+ * except stale ones; a halted follower sends them to the leader.
  *
  * An operator may then skip the entry, if it is a command or a DEPLOY. A SKIP entry has the index
  * of the entry to skip. All nodes then reject that entry with the same reply and leave the state

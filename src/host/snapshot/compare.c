@@ -264,23 +264,6 @@ void compare_on_note(struct host *host, struct member *member, struct slice note
 
 /* ---- every heartbeat ---- */
 
-/* A node with a wrong state may win an election, because it may be the only one with the whole log.
- * It replicates that log, and transfers leadership to a random voter that is heard, has not
- * diverged, and is willing to lead. If it knows no such voter, the core chooses one. */
-static void transfer_leadership(struct host *host)
-{
-    struct raft_id target = raft_id_of("");
-    uint64_t fit = 0;
-    raft_status(host->raft, &host->status);
-    for (size_t i = 0; i < host->status.peer_count; i++) {
-        const struct member *member = member_find(host, host->status.peers[i].id.text);
-        if (member == NULL || !host->status.peers[i].willing) continue;
-        if (!member->votes || !is_heard(host, member) || member->comparison.diverged) continue;
-        if (random_next(&host->random) % ++fit == 0) target = member->id;
-    }
-    core_transfer(host, target);
-}
-
 static void on_heartbeat(struct host *host)
 {
     struct divergence *divergence = host->divergence;
@@ -293,11 +276,6 @@ static void on_heartbeat(struct host *host)
         const struct member *member = &host->members[i];
         if (member != self) send_note(host, member);
     }
-    /* A leader that removes itself gets no notes, so its dispute cannot end. Meanwhile it sends no
-     * snapshot, which a voter may need before the removal can be committed. */
-    bool stays_disputed = self == NULL && host->trust.consistency == HOST_DISPUTED;
-    if ((state_diverged(host) || lacks_rows(host) || stays_disputed) && host->role == RAFT_LEADER)
-        transfer_leadership(host);
     divergence->heartbeat_us = retry_at(host);
 }
 

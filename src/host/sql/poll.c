@@ -59,6 +59,11 @@ void sql_reported(struct host *host, const struct sql_job *job, const struct sql
     upload_reported(host, job, report);
 }
 
+bool sql_is_locked(const struct host *host)
+{
+    return host->sql->file.obstacle == ERROR_UNAVAILABLE;
+}
+
 /* Writes the list of the tables whose new schema the file does not have yet, or, without `altered`,
  * of those for which SELECTs wait. */
 static void write_unwritten(const struct sql *sql, bool altered, struct buffer *out)
@@ -84,7 +89,7 @@ void sql_write_status(const struct host *host, struct mp_map *status)
     mp_put_text(status, "tables",
                 lacks_rows(host)                           ? "lacking"
                 : sql_is_full(host)                        ? "full"
-                : file->obstacle == ERROR_UNAVAILABLE      ? "locked"
+                : sql_is_locked(host)                      ? "locked"
                 : rows_file_is_delayed(file, host->now_us) ? "delayed"
                 : host->has_sql                            ? "ok"
                                                            : "none");

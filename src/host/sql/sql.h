@@ -49,6 +49,7 @@ uint64_t sql_unused_bytes(const struct host *host);
 /* These two return false while the file is wrong, or too far behind the state. */
 bool sql_let_apply(const struct host *host);
 bool sql_let_propose(const struct host *host);
+bool sql_is_locked(const struct host *host); /* Another program has locked the file. */
 /* Returns true if the file durably has the entries up to `index`, or if this node needs no file.
  * Otherwise it schedules a sync. */
 bool sql_sync(struct host *host, raft_index index);

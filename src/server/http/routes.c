@@ -12,6 +12,10 @@
 #include "server/options.h"
 #include "server/users.h"
 
+#define ROUTES_UNKNOWN \
+    "api.lua does not load on this node, so its routes are not known: use another node, and see " \
+    "this node's log"
+
 #define USER_HEADER "moonclave-user"
 
 struct call {
@@ -217,10 +221,7 @@ static enum error_code describe_app(const struct call *call, struct error *error
     if (!server->app.loaded || server->app.load_due)
         return error_set(error, ERROR_UNAVAILABLE,
                          "this node does not have the app yet: try again");
-    if (server->app.api_failed)
-        return error_set(error, ERROR_SCRIPT,
-                         "api.lua does not load on this node, so its routes are not known: see "
-                         "the node's log");
+    if (server->app.api_failed) return error_set(error, ERROR_UNAVAILABLE, ROUTES_UNKNOWN);
     enum error_code code = ERROR_OK;
     if (server->openapi.size == 0)
         code = openapi_write(server->fsm, buffer_slice(&server->app.bundle), server->app.outline,
@@ -329,6 +330,8 @@ static void route(struct web_connection *connection, const struct http_request *
         reject_verb(connection, operation);
     } else if (!server->app.loaded) {
         web_fail(connection, ERROR_UNAVAILABLE, "this node does not have the app yet: try again");
+    } else if (server->app.api_failed && server->settings->api_workers > 0) {
+        web_fail(connection, ERROR_UNAVAILABLE, ROUTES_UNKNOWN);
     } else if (path_known) {
         web_send_error(
             connection, 405, NULL,
@@ -383,10 +386,8 @@ static enum error_code check_app_known(const struct server *server, struct error
     if (!server->caught_up)
         return error_set(error, ERROR_UNAVAILABLE,
                          "this node has not caught up since its start: try again");
-    if (outline_authenticates(server->app.outline) ||
-        connections_know_roles(server, error) == ERROR_OK)
-        return ERROR_OK;
-    return error->code = ERROR_UNAVAILABLE;
+    if (outline_authenticates(server->app.outline)) return ERROR_OK;
+    return connections_know_roles(server, error);
 }
 
 /* Calls of api.authenticate have a rate limit of their own, under the complement of a client's key,

@@ -17,9 +17,10 @@
 #define FREQUENT_WEIGHT 100 /* the weights of a seed's other faults add up to about 40 */
 
 /* In how many of a thousand seeds each of these happens. */
-#define OPERATED       600 /* the extension's operators are at work */
-#define SLUGGISH       150 /* one disk is much slower than the others */
-#define SETTING_CLOCKS 250 /* somebody sets wall clocks to another day or year */
+#define OPERATED          600 /* the extension's operators are at work */
+#define SLUGGISH          150 /* one disk is much slower than the others */
+#define SLUGGISH_TOGETHER 400 /* permille of those seeds in which it is not the only one */
+#define SETTING_CLOCKS    250 /* somebody sets wall clocks to another day or year */
 
 const char *sim_calm_name(unsigned calm)
 {
@@ -200,16 +201,22 @@ static void draw_faults(struct sim *sim)
     }
 }
 
-/* One disk may be much slower than the others. A leader with such a disk transfers leadership. */
+/* One disk may be much slower than the others. A leader with such a disk transfers leadership. In
+ * other seeds several or all disks take about an election timeout for each write, or longer. */
 static void draw_sluggish(struct sim *sim)
 {
     struct sim_plan *plan = &sim->plan;
     bool some = chance(sim, STREAM_SLUGGISH, SLUGGISH) && !sim->options.manual;
     uint64_t longer_us = plan->election_us / DRAW_ONE(sim, STREAM_SLUGGISH, 2, 3, 5);
-    plan->sluggish = (unsigned)draw(sim, STREAM_SLUGGISH, plan->founders);
+    plan->sluggish = 1u << draw(sim, STREAM_SLUGGISH, plan->founders);
     if (!some) return;
     plan->sluggish_us = longer_us;
     plan->settings.slow_disk_ms = longer_us / 1000;
+    if (!chance(sim, STREAM_SLUGGISH, SLUGGISH_TOGETHER)) return;
+    bool all = chance(sim, STREAM_SLUGGISH, 500);
+    plan->sluggish |= all ? UINT32_MAX : (uint32_t)draw(sim, STREAM_SLUGGISH, 1u << plan->nodes);
+    plan->sluggish_us =
+        draw_between(sim, STREAM_SLUGGISH, plan->election_us / 2, 2 * plan->election_us);
 }
 
 /* In half of the seeds that set wall clocks, only those of a minority of the first members are

@@ -149,7 +149,7 @@ struct sim_plan {
     /* disk */
     uint64_t write_min_us, write_max_us, report_max_us;
     unsigned slow_write;  /* permille */
-    unsigned sluggish;    /* the node whose writes take longer in the safety phase */
+    uint32_t sluggish;    /* a bit for each node whose writes take longer in the safety phase */
     uint64_t sluggish_us; /* how much longer they take; may be 0 */
     /* nodes */
     uint64_t iteration_max_us; /* from a call of the host to the end of that loop iteration */

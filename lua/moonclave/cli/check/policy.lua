@@ -70,6 +70,7 @@ local function made_up_view()
       stable_ms = 60000,
       silent_ms = 0,
       lag = 0,
+      fitness = "fit",
       promotable = false,
       priority = 0,
       labels = { zone = zone },

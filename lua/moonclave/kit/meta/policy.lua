@@ -53,6 +53,9 @@ when a node is removed. Apps without this file use the default policy.
 ---  learner.
 ---@field leader boolean True if the node is the current leader.
 ---@field healthy boolean True if the node responds, has caught up, and is making progress.
+---@field fitness string "fit", or the reason why the node is
+---  [not fit to lead](operating.md#which-node-leads), such as "halted". The leader rejects a
+---  `prefer_leader` that names a node less fit than itself.
 ---@field stable_ms integer The number of milliseconds for which this leader has seen the node
 ---  continuously healthy, or 0 if it is unhealthy.
 ---@field silent_ms integer The number of milliseconds since the node last responded to this

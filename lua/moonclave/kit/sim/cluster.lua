@@ -780,6 +780,13 @@ function cluster:disk_slow(node, seconds)
   self.box:inject("disk_slow", node_number(self, node), length_us(seconds, "disk_slow", 1))
 end
 
+---Makes every write to the node's log take longer from now on, also after a restart.
+---@param node string
+---@param seconds number  the additional time for each write; 0 ends the fault
+function cluster:disk_latency(node, seconds)
+  self.box:inject("disk_latency", node_number(self, node), length_us(seconds, "disk_latency"))
+end
+
 ---Stalls the node's disk, so that no operation completes. A leader then transfers its leadership.
 ---@param node string
 ---@param seconds? number  default 1

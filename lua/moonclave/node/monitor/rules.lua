@@ -30,6 +30,9 @@ local PENDING_ENTRIES = 10000
 local MIB = 1 << 20
 local LONG_WAL_BYTES = 64 * MIB -- the same as in src/rows/file/freeze.c
 
+local HALTED = "has stopped applying: it crashed twice on one entry. Give it what it lacks, such as "
+  .. "memory, and restart it"
+
 -- Returns the formatted text if the condition holds.
 local function when(condition, format, ...) return condition and format:format(...) end
 
@@ -43,10 +46,6 @@ local function clock_offset(off_ms)
     end
   end
   return ("%.1f %s %s"):format(seconds / unit_seconds, unit, off_ms < 0 and "behind" or "ahead")
-end
-
-local function disk_is_stalled(s)
-  return s.disk_waits_us >= s.settings.election_timeout_ms * 1000
 end
 
 local function workers_are_ready(s)
@@ -142,9 +141,10 @@ return {
   { "disk_full", "node", "disables", function(s)
     return s.disk_full and "has a full disk: free some space, and it resumes by itself"
   end },
+  -- A halted node remains the leader only if no other voter can apply entries.
   { "apply_stopped", "node", "disables", function(s)
-    return s.halted_at > 0
-      and "has stopped applying: it crashed twice on one entry (`moonclave help repair skip`)"
+    return when(s.halted_at > 0, "%s%s", HALTED,
+      s.leads and ". If the entry crashes every node, see `moonclave help repair skip`" or "")
   end },
   { "deploying", "node", "degrades", function(s)
     return s.deploying_at > 0 and "is upgrading the app: requests wait until it is done"
@@ -191,7 +191,7 @@ return {
   { "no_workers", "node", "note", function(s)
     return s.leads and s.workers.api_failed and s.settings.api_workers == 0
       and "leads, but runs no api.lua, so the app's tasks and actions do not run: start it "
-      .. "without --api-workers 0, or transfer the leadership"
+      .. "without --api-workers 0"
   end },
 
   -- ---- lost entries and wrong states ----
@@ -319,11 +319,11 @@ return {
 
   -- ---- delays ----
   { "disk_stalled", "node", "disables", function(s)
-    return when(disk_is_stalled(s),
+    return when(s.disk_stalled,
       "has a disk that has not answered for %.1f s", s.disk_waits_us / 1e6)
   end },
   { "slow_disk", "node", "degrades", function(s)
-    return when(s.disk_slow and not disk_is_stalled(s),
+    return when(s.disk_slow and not s.disk_stalled,
       "has a slow disk: writes take %d ms or longer", s.settings.slow_disk_ms)
   end },
   { "slow_apply", "node", "degrades", function(s)
@@ -371,6 +371,9 @@ return {
   end },
   { "diverged", "peer", "disables", function(_, peer)
     return peer.diverged and "has a wrong state and waits for its repair"
+  end },
+  { "apply_stopped", "peer", "disables", function(_, peer)
+    return peer.fitness == "halted" and HALTED
   end },
   { "snapshot", "peer", "disables", function(s, peer)
     local sent, copy = peer.snapshot_transfer, peer.tables_copy

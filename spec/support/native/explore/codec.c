@@ -10,7 +10,7 @@
  *   the followers on a server that does not lead. It is loaded as POISON, so that a core which does
  *   read it is likely to fail a check.
  * - Fields that only serve the status, priorities, or the effects ROLE, CONFIGURATION and DEADLINE
- *   are left out.
+ *   are left out. So is the condition that the owner reports, which is always zero here.
  *
  * A sample of the schedules of each search also runs on cores that are never loaded, and cluster.c
  * compares the two after each move. That comparison reports a field that is missing here.
@@ -21,7 +21,7 @@
 #include "raft/snapshot_meta.h"
 
 _Static_assert(sizeof(void *) != 8 ||
-                   (sizeof(struct raft) == 2152 && sizeof(struct raft_peer) == 360),
+                   (sizeof(struct raft) == 2176 && sizeof(struct raft_peer) == 368),
                "the core has other fields now: save them in this file, and correct these sizes");
 
 #define POISON  77
@@ -198,9 +198,6 @@ static void gate(struct codec *codec, struct raft *raft)
         NUMBER(gate->held[i].own_term), WRITE_NUMBER(gate->held[i].sequence);
     }
     NUMBER(gate->rejected), NUMBER(gate->retry_due), NUMBER(gate->retrying);
-    gate->stalled_us =
-        one_of(codec, gate->stalled_us, gate->stalled_us + ELECTION_US > codec->now_us,
-               (const uint64_t[]){0, codec->now_us});
     ONLY_IF(gate->write_count > 0), PAST_TIME(gate->waiting_us);
     ONLY_IF(true);
 }
@@ -230,7 +227,7 @@ static void peer(struct codec *codec, const struct raft *raft, struct raft_peer 
     ONLY_IF(!codec->is_dead && peer->granted), NUMBER(peer->unsure), NUMBER(peer->behind);
     ONLY_IF(leads);
     NUMBER(peer->next), NUMBER(peer->match), NUMBER(peer->paused), NUMBER(peer->flight_bytes);
-    NUMBER(peer->round), NUMBER(peer->forgot), NUMBER(peer->declines);
+    NUMBER(peer->round), NUMBER(peer->forgot), NUMBER(peer->fitness);
     PAST_TIME(peer->answered_us), PAST_TIME(peer->contact_us), PAST_TIME(peer->ignored_us);
     PENDING(peer->lease_until_us);
     ONLY_IF(leads && peer->match > 0), NUMBER(peer->match_round);
@@ -289,6 +286,7 @@ static void roles(struct codec *codec, struct raft *raft)
     struct raft_following *following = &raft->following;
     ID(raft->transfer.target), DEADLINE(raft->transfer.resend_us);
     DEADLINE(raft->transfer.deadline_us), DEADLINE(raft->transfer.next_us);
+    NUMBER(raft->transfer.successors), NUMBER(raft->awaits_late_votes);
     PENDING(raft->silent_until_us), PENDING(raft->slow_until_us), PENDING(raft->early.until_us);
     NUMBER(following->ack_due), NUMBER(following->round);
     ONLY_IF(following->ack_due), NUMBER(following->prev_index);

@@ -88,11 +88,11 @@ describe("a leader whose disk lags", function()
     assert.is_false(w.n1.host:is_leader())
     local leader = w.n2.host:is_leader() and w.n2 or w.n3
     assert.is_true(leader.host:is_leader())
-    assert.same({ { reason = "slow_disk" } }, w.n1:events_of "transfer")
+    assert.same({ { reason = "disk_stalled" } }, w.n1:events_of "transfer")
     assert.equal(1, w.n1:counters().transfers)
     assert.equal(
       1,
-      w.n1:logged "warn the disk has not responded for 1%d%d%d ms: transferring leadership"
+      w.n1:logged "warn is not fit to lead %(disk_stalled%): transferring leadership to n[23]"
     )
     assert.equal(1, #leader.machine.commands) -- The entry was sent in parallel with the write.
     local other = w.n1:submit("y", { timeout_ms = 60000 }) -- This is forwarded to the new leader.
@@ -183,6 +183,21 @@ describe("a leader whose disk lags", function()
     assert.equal(0, w.n1:counters().transfers)
   end)
 
+  it("reports neither a stall nor lagging followers if all disks are steadily slow", function()
+    local w <close> = world.cluster()
+    w.n1.held, w.n2.held, w.n3.held = true, true, true
+    for i = 1, 6 do
+      w.n1:submit "x"
+      w:advance(1400)
+      local status = w.n1.host:status()
+      assert.same({ i == 1, true }, { status.disk_stalled, status.peers[1].caught_up })
+      for _, node in ipairs(w.nodes) do
+        node:flush()
+      end
+    end
+    assert.equal(0, w.n1:counters().transfers)
+  end)
+
   it("stays the leader if it is the only node", function()
     local w <close> = world.lone()
     w.n1.held = true
@@ -224,7 +239,7 @@ describe("a leader whose writes are slow", function()
       assert.same({ { reason = "slow_disk" } }, w.n1:events_of "transfer")
       assert.equal(
         1,
-        w.n1:logged "warn the disk is much slower than that of n[23]: transferring leadership to it"
+        w.n1:logged "warn is not fit to lead %(slow_disk%): transferring leadership to n[23]"
       )
       local quick = w.n2.host:is_leader() and w.n2 or w.n3
       assert.is_true(quick.host:is_leader())
@@ -572,45 +587,27 @@ describe("a disk", function()
 end)
 
 describe("a leader whose disk is stalled", function()
-  it("transfers leadership after exactly one election timeout", function()
-    local w <close> = world.cluster()
-    local since = stand(w)
-    w:advance(950)
-    w.now = since + 999999
-    w.n1:iterate()
-    assert.same({ 0, {} }, { w.n1:counters().transfers, w.n1:events_of "transfer" })
-    w.now = since + 1000000
-    w.n1:iterate()
-    assert.same(
-      { 1, { { reason = "slow_disk" } } },
-      { w.n1:counters().transfers, w.n1:events_of "transfer" }
-    )
+  it("keeps leadership if only a learner could take over", function()
+    local w <close> = with_a_learner()
+    stand(w)
+    w:advance(3 * ELECTION_MS)
+    assert.same({ 0, true }, { w.n1:counters().transfers, w.n1.host:is_leader() })
   end)
 
-  it("looks for a successor once per heartbeat", function()
-    local w <close> = with_a_learner()
-    local since = stand(w)
-    w:advance(950)
-    local steps = w.n1:counters().steps
-    local function turn_at(us)
-      w.now = since + us
-      w.n1:iterate()
-      return w.n1:counters().steps - steps
+  it("passes over followers whose disks have stalled, for eight election timeouts", function()
+    for _, both in ipairs { false, true } do
+      local w <close> = world.cluster()
+      w.n2.held, w.n3.held = true, both
+      w.n1:submit "x"
+      w:advance(3 * ELECTION_MS)
+      w.n2.held, w.n3.held = nil, nil
+      w:settle()
+      stand(w)
+      w:advance(7 * ELECTION_MS)
+      assert.equal(both and "n1" or "n3", w.n2.leader)
+      w:advance(2 * ELECTION_MS)
+      assert.equal(both and "n2" or "n3", w.n2.leader)
     end
-    assert.same({ 0, 1, 1, 1, 2, 2, 3 }, {
-      turn_at(999999),
-      turn_at(1000000),
-      turn_at(1000000),
-      turn_at(1099999),
-      turn_at(1100000),
-      turn_at(1100001),
-      turn_at(1200000),
-    })
-    assert.same({ 0, {}, 0 }, {
-      w.n1:counters().transfers,
-      w.n1:events_of "transfer",
-      w.n1:logged "transferring leadership",
-    })
   end)
 
   it("retries the transfer every election timeout while no follower takes over", function()
@@ -678,11 +675,11 @@ describe("disks of different speeds", function()
     end
   end
 
-  it("move leadership to the fastest up-to-date voter, if it is four times as fast", function()
+  it("move leadership to an up-to-date voter, if it is four times as fast", function()
     for i, row in ipairs {
       { 249, 10, 20, "n1" },
       { 250, 10, 20, "n2" },
-      { 400, 20, 10, "n3" },
+      { 400, 200, 10, "n3" },
       { 400, 100, 100, "n2" },
       { 400, 101, 101, "n1" },
       { 400, false, 20, "n3" },
@@ -694,6 +691,7 @@ describe("disks of different speeds", function()
         w.n1:submit "x"
         timed_write(w, row)
       end
+      w:advance(100)
       assert.equal(row[4], w.n3.leader, i)
     end
   end)

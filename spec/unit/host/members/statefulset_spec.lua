@@ -321,9 +321,11 @@ describe("a node with a stop delay", function()
     it("waits as a " .. role .. " while another voter is down", function()
       local w <close> = replicas(3, 1)
       w:kill(pod(0))
-      leave(w, 2)
       run(w, 10)
       members.done(w, leader(w), leader(w):admin("transfer", { id = pod(leading) }))
+      local deliver = w.deliver -- The leader's attempt to hand over fails.
+      function w.deliver(_, p) return p.name ~= "timeout_now" and deliver(w, p) end
+      leave(w, 2)
       run(w, 20)
       assert.same({ "1 2", pod(leading) }, { running(w), leader(w).id })
       assert.equal(1, w[pod(2)]:logged "would lose its majority")

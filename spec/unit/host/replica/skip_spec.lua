@@ -428,7 +428,7 @@ describe("a node that meets a crashing entry", function()
 
   it("stops if it has applied it before its SKIP, and skips it after a restart", function()
     local w <close> = cluster()
-    -- n3 has more memory than the others, and n2 leads.
+    -- n3 has more memory than the others, and is cut off during the skip.
     w.n3.strong = true
     local index = poison(w)
     for _ = 1, 3 do
@@ -438,11 +438,10 @@ describe("a node that meets a crashing entry", function()
       w:advance(100)
     end
     die_twice(w)
+    assert.equal("n3", leader(w).id)
+    w:isolate "n3"
+    w:advance(5000)
     local n = leader(w)
-    if n == w.n3 then
-      w:elect "n2"
-      n = w.n2
-    end
     w:advance(1500)
     assert.are.same({ index, index, 0 }, { halted(w.n1), halted(w.n2), halted(w.n3) })
     assert.is_true(w.n3.host:status().applied_index > index)
@@ -450,6 +449,8 @@ describe("a node that meets a crashing entry", function()
     w:settle()
     w:advance(300)
     assert.are.same({ "ok", { skipped = index } }, { n:reply_to(request_id) })
+    w:heal "n3"
+    w:advance(300)
     assert.are.equal("corrupt", w.n3.fatal.code)
     assert.is_truthy(
       w.n3.fatal.text:find("the cluster skips entry " .. index, 1, true),
@@ -529,25 +530,13 @@ describe("a SKIP entry", function()
 end)
 
 describe("a SKIP entry that could not be written", function()
-  -- Returns a cluster of three and an index. n1 is the leader and has halted before that index, and
-  -- the others have enough memory for it.
+  -- Returns a cluster of three that n1 leads, and the index before which all nodes have halted.
   local function three()
-    local w = world.elected { nodes = 3, settings = NEVER }
-    w.n1:submit "c1"
-    w:settle()
-    w.n2.strong, w.n3.strong = true, true
-    w.n1:submit "exhaust it"
-    w:settle()
-    local index = #w.n1.disk.entries
-    for _ = 1, 2 do
-      assert.equal("internal", w.n1.fatal.code)
-      w:kill "n1"
-      w.n1:start()
-      w:connect_all()
-      w:advance(3000)
-    end
+    local w = cluster()
+    local index = poison(w)
+    die_twice(w)
     assert.equal(index, w.n1.host:status().halted_at)
-    w:elect "n1"
+    leader(w):run_admin("transfer", { id = "n1" })
     w:advance(300)
     return w, index
   end
@@ -561,8 +550,6 @@ describe("a SKIP entry that could not be written", function()
     w.n1:reject()
     w.n1:iterate()
     w:elect "n2"
-    w.n2:submit "c2"
-    w:settle()
     w:heal "n1"
     w:advance(3000)
     assert.is_nil(w.n1.fatal)

@@ -432,15 +432,14 @@ describe("a node that does not trust its state", function()
     assert.equal(8, w.n2.disk.snapshot.index)
   end)
 
-  it("transfers leadership to a voter that is heard and has not diverged", function()
-    for seed = 1, 4 do
-      local w <close>, node = cluster("n1", { nodes = 5, n1 = { seed = seed } })
-      node:run_admin("demote", { id = "n4" })
-      answer(node, "n5", WRONG)
-      say(node, "n3", { diverged = 1 })
-      say(node, "n4", { chosen = "n5" })
-      assert.equal("leader", w.n5.role)
-    end
+  it("transfers leadership once it has diverged, and does not get it back", function()
+    local w <close>, node = cluster "n1"
+    node.muted = true -- so it is not repaired
+    support.outvote(node)
+    w:advance(300)
+    assert.same({ { reason = "diverged" } }, node:events_of "transfer")
+    local _, body = w[node.leader]:run_admin("transfer", { id = "n1" })
+    assert.matches("n1 is not fit to lead (diverged)", body.message, 1, true)
   end)
 end)
 

@@ -32,6 +32,19 @@ local function is_below(node)
 end
 
 describe("a leader below its free-space threshold", function()
+  it("hands over to a voter that has space, in spite of its priority", function()
+    local w <close> = on_large_disks()
+    w.n1:run_admin("priority", { id = "n1", priority = 1 })
+    resize(w, w.n2, RESERVE - 1)
+    resize(w, w.n1, RESERVE - 1)
+    w:advance(12000)
+    assert.same(
+      { "n3", { { reason = "low_space" } } },
+      { w.n1.leader, w.n1:events_of "transfer" }
+    )
+    assert.equal("ok", (run(w, 2000)))
+  end)
+
   it(
     "rejects large commands with the remedy, and accepts them again when it has space",
     function()

@@ -186,9 +186,10 @@ local golden = {
       transfer = false,
       last_index = 300,
       last_term = 5,
+      fitness = 0,
     },
-    [[0e000000 01 00 0000 f592f03fb6b4f571
-      97a26e31a26e3206c3c2cd012c05]],
+    [[0f000000 01 00 0000 6a0c7dfc1a84bb42
+      98a26e31a26e3206c3c2cd012c0500]],
   },
   {
     "vote",
@@ -240,16 +241,17 @@ local golden = {
       promise_us = 300,
       clock_ms = 6,
       eager = true,
-      declines = true,
+      fitness = 80,
+      longest_write_us = 7,
     },
-    [[23000000 04 00 0000 939eb3cb4090f8c1
-      dc0010a26e32a26e3105c20a00080306cd012c40cffffffffffffffffecd012c06c3c3]],
+    [[24000000 04 00 0000 d439d54715130c54
+      dc0011a26e32a26e3105c20a00080306cd012c40cffffffffffffffffecd012c06c35007]],
   },
   {
     "timeout_now",
-    { type = "timeout_now", from = "n1", to = "n2", term = 6, stalled = true },
-    [[09000000 08 00 0000 54bbbf8fb4654057
-      94a26e31a26e3206c3]],
+    { type = "timeout_now", from = "n1", to = "n2", term = 6 },
+    [[08000000 08 00 0000 04357e4c19504f3c
+      93a26e31a26e3206]],
   },
   {
     "read_index",

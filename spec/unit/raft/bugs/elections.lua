@@ -208,11 +208,13 @@ return function(bug)
         { "b", true, "b", true },
         { pre_vote.from, pre_vote.pre, vote.from, vote.granted }
       )
+      c.c:persist()
       c:isolate "a" -- both are late, and come twice
       c:elect "b"
       c.b:propose "x"
       c:settle()
       assert.equal(2, c.acknowledged)
+      c.a:restart() -- ends its campaign in term 1 for good
       for _ = 1, 2 do -- the second time it would be in a term that nobody leads
         c:timeout "a"
         c.a:receive(pre_vote)

@@ -16,11 +16,9 @@ local function ask_members(cluster, index, force)
       cluster.fail(
         "conflict",
         "not done: %s has applied entry %d, so it does not crash every node: "
-          .. "`%s member transfer %s`, and give the nodes that crashed more memory",
+          .. "give the nodes that crashed more memory, and restart them",
         member.id,
-        index,
-        arg[0],
-        member.id
+        index
       )
     end
   end
@@ -44,8 +42,8 @@ memory, give it more and restart it, so that it tries again.
 Use this command if the entry crashes every node. The entry then fails with command_failed on all
 nodes, and does not change the state. Timers that are due at that entry are cancelled and logged,
 including periodic ones. The leader accepts the request only if it has itself stopped at the entry.
-If any member has applied the entry, nothing is skipped, and you should transfer leadership to that
-member instead.
+If any member has applied the entry, nothing is skipped. A voter that has applied it takes over as
+the leader automatically.
 
   moonclave repair skip 4711 --addr 127.0.0.1:5001
 ]],

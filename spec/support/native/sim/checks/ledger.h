@@ -22,6 +22,7 @@ struct sim_checker {
     bool configuration_known;
     uint64_t heard_us; /* when the node last heard its leader, on its own clock */
     uint64_t bound_us; /* its leader seems gone, but has its promise until then, on its own clock */
+    raft_term asked_term;          /* the latest term in which it has asked for votes */
     raft_term pre_term;            /* the latest term for which it was granted a pre-vote */
     uint32_t pre_granted;          /* the nodes that granted it, as bits */
     uint64_t round;                /* the newest round sent */

@@ -24,9 +24,13 @@ static void check_echo(struct sim_node *node, const struct raft_message *message
 
 /* Before it asks for votes, a majority has told a candidate that it could win (Ongaro 9.6).
  * Otherwise it would disturb a cluster that has a leader. */
-static void check_pre_voted(struct sim_node *node, raft_term term)
+static void check_pre_voted(struct sim_node *node, raft_term term, bool by_transfer)
 {
-    const struct sim_checker *checker = &node->extra->checker;
+    struct sim_checker *checker = &node->extra->checker;
+    /* Only the first request of a term is checked, because a campaign may be resumed. */
+    bool is_first = checker->asked_term != term;
+    checker->asked_term = term;
+    if (!is_first || by_transfer) return;
     uint32_t granted = checker->pre_term == term ? checker->pre_granted : 0;
     if (check_is_quorum(node, granted | 1u << node->number)) return;
     breach(node->sim, node, "pre_voted",
@@ -66,7 +70,7 @@ static void check_request_vote(struct sim_node *node, const struct raft_message 
     }
     COUNT(sim, request_votes);
     if (message->request_vote.transfer) operators_see_campaign(node);
-    if (!message->request_vote.transfer) check_pre_voted(node, message->term);
+    check_pre_voted(node, message->term, message->request_vote.transfer);
     promise(node, message->term, node);
     if (ledger_ballot(&sim->extra->ledger, node->number, message->term)->durable !=
         node->number + 1) {

@@ -1,0 +1,41 @@
+-- Every sync takes 700 ms longer on all nodes, or as many as the variable SYNC_MS says.
+local cluster = require "support.cluster"
+local shim = require "support.shim"
+local sick = require "support.sick"
+local uv = require "luv"
+
+local seconds, sync_ms = tonumber(arg[1]), tonumber(os.getenv "SYNC_MS" or 700)
+
+-- Returns the seconds until a command succeeds on this node.
+local function outage_s(c, name)
+  local began = uv.now()
+  cluster.eventually("a command succeeds", function() return sick.add(c, name) end, 120000)
+  return (uv.now() - began) / 1000
+end
+
+cluster.run(function()
+  local c <close> = sick.new { wrap = shim.wrap }
+  c:start()
+  local term, sent, succeeded = sick.status(c, c:leader(), "term"), 0, 0
+  for _, name in ipairs(c.names) do
+    shim.set(c, name, { sync_ms = sync_ms })
+  end
+  cluster.with_clients(#c.names, function(number, going)
+    while going() do
+      local ok = sick.add(c, c.names[number])
+      sent, succeeded = sent + 1, succeeded + (ok and 1 or 0)
+    end
+  end, function() cluster.sleep(seconds * 1000) end)
+  local leader = c:leader()
+  local terms = sick.status(c, leader, "term") - term + 1
+  print(("%d of %d writes succeeded, in %d term(s)"):format(succeeded, sent, terms))
+
+  c:kill(leader)
+  local failover_s = outage_s(c, c:others(leader)[1])
+  c:kill(table.unpack(c:others(leader)))
+  c:launch()
+  local report =
+    "the first write took %.1f s after the leader's death, and %.1f s after a cold start"
+  print(report:format(failover_s, outage_s(c, leader)))
+  assert(succeeded == sent and terms == 1, "every write must succeed, in one term")
+end)
