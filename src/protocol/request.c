@@ -66,6 +66,17 @@ struct slice caller_role(struct slice caller, struct slice *name)
     return slice_text(role_name(has_user ? ROLE_USER : ROLE_INTERNAL));
 }
 
+uint64_t caller_owner(struct slice caller)
+{
+    if (caller_user(caller).size > 0) return access_user_owner(caller);
+    struct access access = {0};
+    struct slice name;
+    const struct slice role = caller_role(caller, &name);
+    if (slice_is(role, role_name(ROLE_ANYBODY))) return OWNER_ANONYMOUS;
+    if (!role_from_name(role, &access.role)) return 0;
+    return slice_to_text(name, access.name, sizeof access.name) ? access_owner(&access) : 0;
+}
+
 void reply_write_error(struct buffer *out, enum error_code code, const char *message)
 {
     reply_write_logged(out, code, "", message);

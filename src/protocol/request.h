@@ -65,6 +65,8 @@ struct slice call_split(struct slice body, struct slice *caller);
 struct slice caller_user(struct slice caller);
 /* Returns the role of a caller. *name is the name of its token, the id of its user, or empty. */
 struct slice caller_role(struct slice caller, struct slice *name);
+/* Returns the access_owner of a caller, or 0 if the app itself has made the call. */
+uint64_t caller_owner(struct slice caller);
 
 /* If `code` is OK, `body` is the result as one msgpack value. Otherwise it is a msgpack map with at
  * least "code" and "message", and for REJECTED its "code" is the app's own. Borrowed for the

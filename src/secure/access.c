@@ -68,7 +68,7 @@ uint64_t access_user_owner(struct slice user)
     uint64_t hash[2];
     if (!mp_get_string(user, "id", &id)) return 0;
     digest_128(id, hash);
-    return hash[0] >> 2 | UINT64_C(1) << 62; /* neither a reserved owner nor that of a token */
+    return hash[0] >> 2 | CLIENT_USER;
 }
 
 uint64_t access_owner(const struct access *access)
@@ -79,5 +79,5 @@ uint64_t access_owner(const struct access *access)
     bool is_reserved = slice_is(name, "operator") || slice_is(name, "node");
     bool has_secret = access->role >= ROLE_ADMIN && access->until_s == 0 && is_reserved;
     if (has_secret || name.size == 0) return OWNER_OPERATOR;
-    return hash_bytes(name.data, name.size) | ACCESS_TOKEN_OWNER;
+    return hash_bytes(name.data, name.size) | CLIENT_TOKEN;
 }

@@ -10,6 +10,7 @@
 #define MOONCLAVE_SECURE_ACCESS_H
 
 #include "base/buffer.h"
+#include "base/shares.h"
 
 #include <stdbool.h>
 #include <stdint.h>
@@ -50,7 +51,6 @@ bool access_name_valid(struct slice name);
 bool access_parse(struct slice identity, struct access *access);
 /* Writes the identity of a token. Returns false if the token's name is not valid. */
 bool access_identity(const struct access *access, char identity[ACCESS_IDENTITY_MAX + 1]);
-#define ACCESS_TOKEN_OWNER (UINT64_C(1) << 63) /* the bit that only the owners of tokens have */
 /* Returns the owner of this client's sessions and idempotency keys (raft/provenance.h). It depends
  * only on a token's name or a user's id, so it stays the same when credentials are renewed. */
 uint64_t access_owner(const struct access *access);

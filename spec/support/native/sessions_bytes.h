@@ -18,8 +18,12 @@ static inline void sessions_encode(const struct sessions *sessions, struct buffe
     mp_write_string(mp_put(&map, "key_head"), buffer_slice(&head));
     state_encode(sessions->keys.blocks, mp_put(&map, "keys"));
     state_encode(sessions->open, mp_put(&map, "open"));
-    const struct state_table *shares = state_get_table(state_root(sessions->tree), KEYS_SHARES);
-    if (shares != NULL) state_encode(shares, mp_put(&map, "shares"));
+    for (uint64_t period = 0; period < 2; period++) {
+        const struct state_table *shares =
+            state_get_table(state_root(sessions->tree), KEYS_SHARES(period));
+        if (shares != NULL)
+            state_encode(shares, mp_put(&map, period == 0 ? "shares_even" : "shares_odd"));
+    }
     mp_write_integer(mp_put(&map, "version"), FORMAT_LEVEL);
     buffer_deinit(&head);
 }

@@ -16,7 +16,7 @@
 #include "host/sessions/idempotency.h"
 
 #include "base/hash.h"
-#include "base/limits.h"
+#include "base/shares.h"
 #include "raft/provenance.h"
 
 #include <assert.h>
@@ -26,7 +26,6 @@
 #define BLOCK_HEAD  8
 #define ERASE_BYTES (4u << 20) /* of the blocks that one entry erases */
 #define GAP_PARTS   16 /* a gap between entries ages keys by at most the minimum divided by this */
-#define USER_PARTS  16 /* a user may take the free capacity divided by this */
 
 #define AGE_AT      16
 #define AGE_MASK    ((UINT64_C(1) << 40) - 1)
@@ -208,9 +207,9 @@ uint64_t idempotency_reach_ms(const struct idempotency_keys *keys)
     return record_at(keys, &block, keys->first.position).age_ms;
 }
 
-/* Bisects to the last block that begins with a key older than the minimum, and scans the records
- * from there. */
-uint64_t idempotency_promised_bytes(const struct idempotency_keys *keys)
+/* Returns the place of the oldest key that is younger than the minimum. Bisects to the last block
+ * that begins with an older key, and scans the records from there. */
+static struct key_mark first_promised(const struct idempotency_keys *keys)
 {
     struct key_mark mark = keys->first;
     uint64_t low = keys->first.position, high = keys->end.position;
@@ -225,14 +224,63 @@ uint64_t idempotency_promised_bytes(const struct idempotency_keys *keys)
             low = block_end(&block);
         }
     }
-    if (mark.position == low) return bytes_from(keys, mark);
+    if (mark.position == low) return mark;
     const struct block block = block_at(keys, mark.position);
     while (mark.position < low) {
         struct record record = record_at(keys, &block, mark.position);
         if (record.age_ms < keys->min_ms) break;
         mark = (struct key_mark){mark.position + record.size, mark.number + 1};
     }
-    return bytes_from(keys, mark);
+    return mark;
+}
+
+uint64_t idempotency_promised_bytes(const struct idempotency_keys *keys)
+{
+    return bytes_from(keys, first_promised(keys));
+}
+
+/* ---- shares ---- */
+
+static uint64_t stored_in(const struct idempotency_keys *keys, uint64_t period, uint64_t sharer)
+{
+    const struct state_table *shares = state_get_table(state_root(keys->tree), KEYS_SHARES(period));
+    struct state_value bytes =
+        shares != NULL ? state_get(shares, state_key_integer((int64_t)sharer)) : state_nil();
+    return bytes.type == STATE_INTEGER ? (uint64_t)bytes.integer : 0;
+}
+
+static void charge(struct idempotency_keys *keys, uint64_t sharer, uint64_t bytes)
+{
+    const uint64_t period = keys->age_ms / keys->min_ms;
+    bytes += stored_in(keys, period, sharer);
+    state_begin(keys->tree);
+    struct state_table *shares =
+        state_make_table(keys->tree, state_root(keys->tree), KEYS_SHARES(period));
+    state_put(keys->tree, shares, state_key_integer((int64_t)sharer),
+              state_integer((int64_t)bytes));
+    state_commit(keys->tree);
+}
+
+/* Counts the keys after keys->aged as young. A client cannot hold more than all of those, which
+ * makes the count exact for a cluster's only client. */
+static bool exceeds_share(const struct idempotency_keys *keys, uint64_t capacity, uint64_t sharer)
+{
+    const uint64_t used = bytes_from(keys, keys->aged);
+    uint64_t held = stored_in(keys, 0, sharer) + stored_in(keys, 1, sharer);
+    if (held > used) held = used;
+    if (sharer == OWNER_ANONYMOUS) return held > 0 && used + held > capacity;
+    return share_is_full(sharer, held, (struct limit_use){used, capacity}) ||
+           (OWNER_IS_ADDRESS(sharer) && exceeds_share(keys, capacity, OWNER_ANONYMOUS));
+}
+
+/* Finding the young keys takes some microseconds, so it is done only before a rejection. An older
+ * mark overestimates them, and so the result does not depend on when a node last moved its mark. */
+bool idempotency_share_is_full(struct idempotency_keys *keys, const struct settings *settings,
+                               uint64_t sharer)
+{
+    if (sharer == 0 || !exceeds_share(keys, settings->idempotency_bytes_max, sharer)) return false;
+    keys->aged = first_promised(keys);
+    return exceeds_share(keys, settings->idempotency_bytes_max, sharer);
 }
 
 /* ---- forgetting ---- */
@@ -241,25 +289,6 @@ bool idempotency_full(const struct idempotency_keys *keys, const struct settings
 {
     return idempotency_bytes(keys) >= settings->idempotency_bytes_max &&
            idempotency_reach_ms(keys) < keys->min_ms;
-}
-
-static uint64_t share_used(const struct idempotency_keys *keys, uint64_t sharer)
-{
-    const struct state_table *shares = state_get_table(state_root(keys->tree), KEYS_SHARES);
-    struct state_value bytes =
-        shares != NULL ? state_get(shares, state_key_integer((int64_t)sharer)) : state_nil();
-    return bytes.type == STATE_INTEGER ? (uint64_t)bytes.integer : 0;
-}
-
-bool idempotency_share_is_full(const struct idempotency_keys *keys, const struct settings *settings,
-                               uint64_t sharer)
-{
-    uint64_t capacity = settings->idempotency_bytes_max;
-    uint64_t needed = sharer == 0 ? 0 : share_used(keys, sharer) * USER_PARTS;
-    uint64_t together = OWNER_IS_ADDRESS(sharer) ? share_used(keys, OWNER_ANONYMOUS) : 0;
-    if (needed < together) needed = together;
-    return needed > 0 && needed + idempotency_bytes(keys) > capacity &&
-           needed + idempotency_promised_bytes(keys) > capacity;
 }
 
 bool idempotency_overdue(const struct idempotency_keys *keys, const struct settings *settings)
@@ -312,12 +341,15 @@ void idempotency_advance(struct idempotency_keys *keys, const struct settings *s
     bool lowered = settings->idempotency_min_ms < keys->setting_ms;
     keys->setting_ms = settings->idempotency_min_ms;
     if (lowered && keys->min_ms > KEYS_GRACE_MS) keys->min_ms = KEYS_GRACE_MS;
-    if (keys->min_ms < keys->setting_ms) keys->min_ms = keys->setting_ms;
+    if (keys->min_ms < keys->setting_ms) {
+        keys->min_ms = keys->setting_ms;
+        keys->aged = keys->first;
+    }
     uint64_t gap_ms_max = keys->min_ms / GAP_PARTS,
              gap_ms = passed_ms < gap_ms_max ? passed_ms : gap_ms_max;
     keys->age_ms += gap_ms;
     if (keys->age_ms % keys->min_ms < gap_ms)
-        put(keys, state_root(keys->tree), KEYS_SHARES, state_nil());
+        put(keys, state_root(keys->tree), KEYS_SHARES(keys->age_ms / keys->min_ms), state_nil());
     if (lowered) keys->lower_ms = keys->age_ms + keys->min_ms;
     if (keys->age_ms >= keys->lower_ms) keys->min_ms = keys->setting_ms;
     forget_slice(keys, settings);
@@ -386,15 +418,8 @@ void idempotency_add(struct idempotency_keys *keys, const struct settings *setti
     keys->chain = hash_seeded(keys->newest.data + at, size, keys->chain);
     keys->end = (struct key_mark){keys->end.position + size, keys->end.number + 1};
     index_block(keys);
-    for (; sharer != 0; sharer = OWNER_IS_ADDRESS(sharer) ? OWNER_ANONYMOUS : 0) {
-        uint64_t used = share_used(keys, sharer) + size + KEY_INDEX_COST;
-        state_begin(keys->tree);
-        struct state_table *shares =
-            state_make_table(keys->tree, state_root(keys->tree), KEYS_SHARES);
-        state_put(keys->tree, shares, state_key_integer((int64_t)sharer),
-                  state_integer((int64_t)used));
-        state_commit(keys->tree);
-    }
+    if (sharer != 0) charge(keys, sharer, size + KEY_INDEX_COST);
+    if (OWNER_IS_ADDRESS(sharer)) charge(keys, OWNER_ANONYMOUS, size + KEY_INDEX_COST);
     if (keys->newest.size >= BLOCK_BYTES) close_newest(keys);
     forget_slice(keys, settings);
 }

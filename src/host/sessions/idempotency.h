@@ -6,10 +6,11 @@
  * idempotency_bytes_max, or when it is older than idempotency_max_ms. A new key is rejected only if
  * the keys that are younger than the minimum fill idempotency_bytes_max.
  *
- * Each user is limited to a share: in each period of the minimum, a sixteenth of the capacity that
- * young keys leave free. So is each group of anonymous addresses, and anonymous clients together
- * may take as much as then remains free. The table KEYS_SHARES has the bytes of this period, by
- * owner.
+ * Each token, user and group of anonymous addresses is limited to its share (base/shares.h) of the
+ * capacity that young keys leave free. Anonymous clients together may take as much as then remains
+ * free. A key does not record its client. Instead, time is divided into periods of the minimum, and
+ * two tables have the bytes that each client has stored in this period and in the previous one.
+ * Their sum includes all young keys of the client.
  *
  * Keys age by a clock of their own, on which a gap between two entries counts as at most a
  * sixteenth of the minimum. So a leader whose clock is far ahead cannot make all keys expire at
@@ -43,9 +44,9 @@
 #define KEY_INDEX_COST   16
 #define KEYS_SLICE_BYTES 262144
 #define KEYS_GRACE_MS    300000
-/* The key of the table of shares in the root of the tree. An empty table is left out. */
-#define KEYS_SHARES state_key_text("shares")
-#define KEYS_NEVER  UINT64_MAX
+/* The key of a period's table of shares in the root of the tree. An empty table is left out. */
+#define KEYS_SHARES(period) state_key_text((period) % 2 == 0 ? "shares_even" : "shares_odd")
+#define KEYS_NEVER          UINT64_MAX
 
 /* The code of a kept reply whose bytes were erased. No command's own reply is kept with it. */
 #define KEPT_ERASED ERROR_SEQUENCE_TOO_OLD
@@ -78,6 +79,8 @@ struct idempotency_keys {
     struct key_index index;
     /* the index has the keys before this position; after a restore it lags behind `end` */
     uint64_t indexed;
+    /* the keys before this mark are known to be older than the minimum; it only saves searches */
+    struct key_mark aged;
 };
 
 /* Initializes an empty queue. `blocks` must be an empty table in `tree`. */
@@ -89,7 +92,8 @@ void idempotency_deinit(struct idempotency_keys *keys);
  *
  * idempotency_advance is called before each entry, with the replicated time since the previous
  * entry. idempotency_add stores a new key with a copy of its reply. `seed` must be random. The key
- * counts against the share of `sharer`, which is a user, a group of addresses, or 0 for none. */
+ * counts against the share of `sharer`, which is a token, a user, a group of addresses,
+ * OWNER_ANONYMOUS, or 0 for none. */
 void idempotency_advance(struct idempotency_keys *keys, const struct settings *settings,
                          uint64_t passed_ms);
 void idempotency_add(struct idempotency_keys *keys, const struct settings *settings,
@@ -107,7 +111,7 @@ bool idempotency_find(struct idempotency_keys *keys, const uint8_t name[KEY_NAME
 /* Returns true if a new key must be rejected, because young keys fill idempotency_bytes_max. */
 bool idempotency_full(const struct idempotency_keys *keys, const struct settings *settings);
 /* Returns true if a new key must be rejected, because `sharer` has used up its share. */
-bool idempotency_share_is_full(const struct idempotency_keys *keys, const struct settings *settings,
+bool idempotency_share_is_full(struct idempotency_keys *keys, const struct settings *settings,
                                uint64_t sharer);
 /* Returns whether keys are due to be forgotten, which only another entry can do. */
 bool idempotency_overdue(const struct idempotency_keys *keys, const struct settings *settings);

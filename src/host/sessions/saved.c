@@ -1,5 +1,5 @@
-/* Sessions and keys in a snapshot: a canonical msgpack map {clock_ms, key_head, keys, open, shares,
- * version}. */
+/* Sessions and keys in a snapshot: a canonical msgpack map {clock_ms, key_head, keys, open,
+ * shares_even, shares_odd, version}. */
 #include "host/sessions/internal.h"
 
 #include "base/format.h"
@@ -51,9 +51,12 @@ static bool take_root(struct sessions *sessions)
     struct state_value head = state_get(root, state_key_text("key_head"));
     struct state_table *blocks = state_get_table(root, state_key_text("keys"));
     sessions->open = state_get_table(root, state_key_text("open"));
-    if (state_count(root) != 5u + (state_get_table(root, KEYS_SHARES) != NULL) ||
-        clock.type != STATE_INTEGER || head.type != STATE_STRING || blocks == NULL ||
-        sessions->open == NULL || !idempotency_restored(&sessions->keys, head.string, blocks))
+    size_t fields = 5;
+    for (uint64_t period = 0; period < 2; period++)
+        fields += state_get_table(root, KEYS_SHARES(period)) != NULL;
+    if (state_count(root) != fields || clock.type != STATE_INTEGER || head.type != STATE_STRING ||
+        blocks == NULL || sessions->open == NULL ||
+        !idempotency_restored(&sessions->keys, head.string, blocks))
         return false;
     sessions->clock_ms = (uint64_t)clock.integer;
     for (size_t i = 0; i < PASSING; i++)

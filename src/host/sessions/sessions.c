@@ -380,13 +380,15 @@ static bool replay(const struct raft_entry *entry, const struct kept *kept, enum
     return false;
 }
 
-/* Returns the owner against whose share a new key counts, or 0 if it counts against none. */
+/* Returns the owner against whose share a new key counts, or 0 if it counts against none. A key
+ * that a handler has chosen counts against the handler's caller. */
 static uint64_t sharer_of(const struct raft_entry *entry)
 {
+    const uint64_t owner = entry->provenance.owner;
+    if (OWNER_IS_ADDRESS(owner) || owner & (CLIENT_TOKEN | CLIENT_USER)) return owner;
     struct slice caller;
     call_split(entry->payload.bytes, &caller);
-    return OWNER_IS_ADDRESS(entry->provenance.owner) ? entry->provenance.owner
-                                                     : access_user_owner(caller);
+    return caller_owner(caller);
 }
 
 static bool admit_keyed(struct sessions *sessions, const struct settings *settings,
@@ -399,8 +401,8 @@ static bool admit_keyed(struct sessions *sessions, const struct settings *settin
     if (idempotency_share_is_full(&sessions->keys, settings, sharer_of(entry)))
         return reject(code, reply, ERROR_OVERLOADED,
                       "this client's recent idempotency keys fill its share of "
-                      "idempotency_bytes_max: the command was "
-                      "not applied. Send fewer commands");
+                      "idempotency_bytes_max: the command was not applied. %s",
+                      limit_way_out(LIMIT_IDEMPOTENCY_KEYS));
     if (!idempotency_full(&sessions->keys, settings)) return true;
     return reject(code, reply, ERROR_OVERLOADED,
                   "the idempotency keys of the last %" PRIu64

@@ -32,8 +32,8 @@
  * The new command or session is then rejected (OVERLOADED).
  *
  * The replicated part is a state tree {keys = {position -> block}, open = {id -> {active, floor,
- * owner, rank, replies}}, shares}, with an incremental hash and canonical bytes. The list of
- * sessions beside it is rebuilt from it.
+ * owner, rank, replies}}, shares_even, shares_odd}, with an incremental hash and canonical bytes.
+ * The list of sessions beside it is rebuilt from it.
  */
 #ifndef MOONCLAVE_HOST_SESSIONS_SESSIONS_H
 #define MOONCLAVE_HOST_SESSIONS_SESSIONS_H

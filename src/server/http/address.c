@@ -94,8 +94,8 @@ struct slice address_find(struct connection *connection, const struct http_reque
             !follow(connection->server, http->headers[i].value, &address, &ip))
             break;
     }
-    /* One IPv6 subscriber has a whole /64. Bit 63 keeps the key apart from those of users. */
+    /* One IPv6 subscriber has a whole /64. */
     size_t size = IN6_IS_ADDR_V4MAPPED(&ip) ? 16 : 8;
-    connection->address_key = hash_bytes(&ip, size) | UINT64_C(1) << 63;
+    connection->address_key = hash_bytes(&ip, size) >> 3 | CLIENT_ADDRESS;
     return address;
 }
