@@ -152,7 +152,7 @@ static int finish(lua_State *L)
     set_u64(L, "format_level", FORMAT_LEVEL);
     set_u64(L, "items", count_values(state_root(trees->state)));
     set_u64(L, "keys", idempotency_count(&system->sessions.keys));
-    set_u64(L, "sessions", system->sessions.count);
+    set_u64(L, "sessions", system->sessions.count.total);
     return 1;
 }
 

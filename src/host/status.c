@@ -193,11 +193,11 @@ static void write_peers(const struct host *host, const struct raft_status *statu
 static void write_sessions(const struct sessions *sessions, struct buffer *out)
 {
     struct mp_map map = mp_map_begin(out);
-    mp_put_u64(&map, "bytes", sessions->bytes);
+    mp_put_u64(&map, "bytes", sessions->bytes.total);
     mp_put_u64(&map, "key_bytes", idempotency_bytes(&sessions->keys));
     mp_put_u64(&map, "key_reach_ms", idempotency_reach_ms(&sessions->keys));
     mp_put_u64(&map, "keys", idempotency_count(&sessions->keys));
-    mp_put_u64(&map, "open", sessions->count);
+    mp_put_u64(&map, "open", sessions->count.total);
 }
 
 /* Writes the newest snapshot, the log since then, and snapshots in progress. */

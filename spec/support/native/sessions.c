@@ -162,8 +162,8 @@ static int figures(lua_State *L)
 {
     const struct sessions *sessions = &check_fixture(L)->sessions;
     lua_createtable(L, 0, 4);
-    set_u64(L, "open", sessions->count);
-    set_u64(L, "bytes", sessions->bytes);
+    set_u64(L, "open", sessions->count.total);
+    set_u64(L, "bytes", sessions->bytes.total);
     set_u64(L, "keys", idempotency_count(&sessions->keys));
     set_u64(L, "key_bytes", idempotency_bytes(&sessions->keys));
     return 1;

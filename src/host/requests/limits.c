@@ -48,8 +48,9 @@ void host_limits(const struct host *host, struct limits *limits)
     of[LIMIT_VALUE_SIZE] =
         (struct limit_use){limit_peak_get(peaks->result, now_us), settings->value_bytes_max};
     of[LIMIT_SESSION_REPLIES] =
-        (struct limit_use){host->system->sessions.bytes, settings->session_bytes_max};
-    of[LIMIT_SESSIONS] = (struct limit_use){host->system->sessions.count, settings->sessions_max};
+        (struct limit_use){host->system->sessions.bytes.total, settings->session_bytes_max};
+    of[LIMIT_SESSIONS] =
+        (struct limit_use){host->system->sessions.count.total, settings->sessions_max};
     of[LIMIT_STATE] = (struct limit_use){load.state_bytes, settings->state_bytes_max};
     of[LIMIT_UNCOMMITTED] = (struct limit_use){uncommitted, settings->uncommitted_bytes_max};
     of[LIMIT_WAITING_REQUESTS] = (struct limit_use){load.waiting, settings->waiting_requests_max};

@@ -124,7 +124,7 @@ static bool take_open(struct sessions *sessions)
 enum error_code sessions_restored(struct sessions *sessions, struct error *error)
 {
     struct state_value version = state_get(state_root(sessions->tree), state_key_text("version"));
-    assert(sessions->count == 0 && idempotency_count(&sessions->keys) == 0);
+    assert(sessions->count.total == 0 && idempotency_count(&sessions->keys) == 0);
     if (version.type != STATE_INTEGER) return corrupt(sessions, error);
     if (version.integer != FORMAT_LEVEL) {
         corrupt(sessions, error); /* resets the sessions */

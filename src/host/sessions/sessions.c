@@ -64,6 +64,8 @@ void sessions_deinit(struct sessions *sessions)
 {
     state_free(sessions->tree);
     memory_free(sessions->slots);
+    shares_deinit(&sessions->count);
+    shares_deinit(&sessions->bytes);
     idempotency_deinit(&sessions->keys);
     memset(sessions, 0, sizeof *sessions);
 }
@@ -225,16 +227,16 @@ void sessions_attach(struct sessions *sessions, uint64_t id, struct state_table 
     if (state_scan_next(&cursor, &last, &value)) session->highest = (uint64_t)last.integer;
     state_table_set_tag(table, slot);
     link_newest(sessions, session);
-    sessions->count++;
-    sessions->bytes += session->bytes;
+    shares_add(&sessions->count, session->owner, 1);
+    shares_add(&sessions->bytes, session->owner, session->bytes);
 }
 
 static void close_session(struct sessions *sessions, struct session *session)
 {
     uint32_t slot = state_table_tag(session->table);
     unlink_session(sessions, session);
-    sessions->count--;
-    sessions->bytes -= session->bytes;
+    shares_remove(&sessions->count, session->owner, 1);
+    shares_remove(&sessions->bytes, session->owner, session->bytes);
     sessions_put(sessions, sessions->open, state_key_integer((int64_t)session->id), state_nil());
     *session = (struct session){.next = sessions->free};
     sessions->free = slot;
@@ -246,7 +248,7 @@ static void raise_floor(struct sessions *sessions, struct session *session, uint
     if (floor <= session->floor) return;
     size_t freed = bytes_below(session, floor);
     session->bytes -= freed;
-    sessions->bytes -= freed;
+    shares_remove(&sessions->bytes, session->owner, freed);
     session->floor = floor;
     put(sessions, session->table, state_key_text("floor"), state_integer((int64_t)floor));
     struct state_key last = state_key_integer((int64_t)floor), key;
@@ -274,8 +276,25 @@ static bool close_idle(struct sessions *sessions, uint64_t idle_ms_min)
  * idle. */
 static bool free_space(struct sessions *sessions, uint64_t bytes_max)
 {
-    while (sessions->bytes >= bytes_max) {
+    while (sessions->bytes.total >= bytes_max) {
         if (!close_idle(sessions, SESSION_IDLE_MS)) return false;
+    }
+    return true;
+}
+
+/* Evicts idle sessions until the owner is within its share of `max`. Only tokens have shares.
+ * Returns false if too few sessions are idle. */
+static bool free_share(struct sessions *sessions, const struct shares *shares, uint64_t owner,
+                       uint64_t max)
+{
+    uint32_t slot = sessions->oldest;
+    while (owner & CLIENT_TOKEN && shares_rejects(shares, owner, max)) {
+        if (slot == 0) return false;
+        struct session *session = &sessions->slots[slot - 1];
+        if (sessions->clock_ms - session->active_ms < SESSION_IDLE_MS) return false;
+        slot = session->next;
+        if (shares_of(shares, session->owner) >= shares_of(shares, owner))
+            close_session(sessions, session);
     }
     return true;
 }
@@ -421,6 +440,13 @@ static bool reject_bytes(const struct settings *settings, enum error_code *code,
                   settings->session_bytes_max, limit_way_out(LIMIT_SESSION_REPLIES));
 }
 
+static bool reject_share(enum limit limit, enum error_code *code, struct buffer *reply)
+{
+    return reject(code, reply, ERROR_OVERLOADED,
+                  "this token's busy sessions fill its share of %s: it was not applied. %s",
+                  limit_setting(limit), limit_way_out(limit));
+}
+
 static bool admit_in_session(struct sessions *sessions, const struct settings *settings,
                              const struct raft_entry *entry, enum error_code *code,
                              struct buffer *reply)
@@ -443,12 +469,15 @@ static bool admit_in_session(struct sessions *sessions, const struct settings *s
                       "session %" PRIu64 " keeps no replies up to sequence %" PRIu64 ": %" PRIu64
                       " was not applied now",
                       entry->session, session->floor, sequence);
-    if (sessions->bytes < settings->session_bytes_max) return true;
+    const uint64_t max = settings->session_bytes_max;
+    if (sessions->bytes.total < max && !shares_rejects(&sessions->bytes, session->owner, max))
+        return true;
     uint64_t highest = sequence > session->highest ? sequence : session->highest;
     uint64_t window = settings->session_window;
     size_t freed = highest > window ? bytes_below(session, highest - window) : 0;
-    return free_space(sessions, settings->session_bytes_max + freed) ||
-           reject_bytes(settings, code, reply);
+    if (!free_share(sessions, &sessions->bytes, session->owner, max + freed))
+        return reject_share(LIMIT_SESSION_REPLIES, code, reply);
+    return free_space(sessions, max + freed) || reject_bytes(settings, code, reply);
 }
 
 bool sessions_admit(struct sessions *sessions, const struct settings *settings,
@@ -483,7 +512,7 @@ static void keep_in_session(struct sessions *sessions, const struct settings *se
         state_string(bytes));
     size_t cost = REPLY_COST + bytes.size - KEPT_HEAD;
     session->bytes += cost;
-    sessions->bytes += cost;
+    shares_add(&sessions->bytes, session->owner, cost);
     if (entry->sequence > session->highest) session->highest = entry->sequence;
     if (session->highest > settings->session_window)
         raise_floor(sessions, session, session->highest - settings->session_window);
@@ -533,12 +562,17 @@ static void write_session(const struct sessions *sessions, const struct settings
 static bool open_session(struct sessions *sessions, const struct settings *settings, uint64_t id,
                          uint64_t owner, enum error_code *code, struct buffer *reply)
 {
-    while (sessions->count >= settings->sessions_max) {
+    if (!free_share(sessions, &sessions->count, owner, settings->sessions_max))
+        return reject_share(LIMIT_SESSIONS, code, reply);
+    if (!free_share(sessions, &sessions->bytes, owner, settings->session_bytes_max))
+        return reject_share(LIMIT_SESSION_REPLIES, code, reply);
+    while (sessions->count.total >= settings->sessions_max) {
         if (close_idle(sessions, SESSION_IDLE_MS)) continue;
         return reject(code, reply, ERROR_OVERLOADED,
-                      "%zu sessions were used within the last second, and sessions_max is %" PRIu64
+                      "%" PRIu64
+                      " sessions were used within the last second, and sessions_max is %" PRIu64
                       ". %s",
-                      sessions->count, settings->sessions_max, limit_way_out(LIMIT_SESSIONS));
+                      sessions->count.total, settings->sessions_max, limit_way_out(LIMIT_SESSIONS));
     }
     if (!free_space(sessions, settings->session_bytes_max))
         return reject_bytes(settings, code, reply);

@@ -29,7 +29,8 @@
  * exceed a limit of bytes by its own size. At sessions_max or session_bytes_max the least recently
  * used sessions are evicted, which ends them as if they had expired. A session that was used within
  * SESSION_IDLE_MS is never evicted, so that too many busy clients do not evict each other for ever.
- * The new command or session is then rejected (OVERLOADED).
+ * The new command or session is then rejected (OVERLOADED). A token that has filled its share
+ * (base/shares.h) of either limit evicts only sessions of owners that hold at least as much.
  *
  * The replicated part is a state tree {keys = {position -> block}, open = {id -> {active, floor,
  * owner, rank, replies}}, shares_even, shares_odd}, with an incremental hash and canonical bytes.
@@ -40,6 +41,7 @@
 
 #include "base/buffer.h"
 #include "base/error.h"
+#include "base/shares.h"
 #include "host/settings.h"
 #include "host/sessions/idempotency.h"
 #include "raft/types.h"
@@ -74,7 +76,7 @@ struct sessions {
     struct session *slots; /* the tag of a session's table is its slot + 1 */
     uint32_t slot_count, free, oldest, newest;
     size_t slot_capacity;
-    size_t count, bytes; /* of open sessions */
+    struct shares count, bytes; /* of open sessions, by owner */
 };
 
 void sessions_init(struct sessions *sessions);

@@ -16,7 +16,7 @@
 static uint64_t memory_of_contents(const struct host *host)
 {
     const struct sessions *sessions = &host->system->sessions;
-    uint64_t bytes = state_bytes(host->system->tree) + sessions->bytes;
+    uint64_t bytes = state_bytes(host->system->tree) + sessions->bytes.total;
     if (host->app_loaded && host->machine.bytes != NULL)
         bytes += host->machine.bytes(host->machine.context);
     return bytes + idempotency_bytes(&sessions->keys);

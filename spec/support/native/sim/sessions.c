@@ -448,21 +448,21 @@ void once_check_end(struct sim_node *node)
     bool sound = sessions_decode(&again, buffer_slice(&bytes), &error) == ERROR_OK;
     sessions_encode(&again, &more);
     if (!sound || !slice_equal(buffer_slice(&bytes), buffer_slice(&more)) ||
-        sessions_hash(held) != sessions_hash(&again) || held->count != again.count ||
-        held->bytes != again.bytes ||
+        sessions_hash(held) != sessions_hash(&again) || held->count.total != again.count.total ||
+        held->bytes.total != again.bytes.total ||
         idempotency_bytes(&held->keys) != idempotency_bytes(&again.keys)) {
         violate(node->sim, node, "sessions_sound",
                 "its sessions, read back from their bytes, differ: %s", error.text);
     }
     const struct sim_once *once = &node->sim->extra->once;
     if (node->sim->extra->ledger.followed == host_applied(node->host).index &&
-        (held->count != once->open_count || held->bytes != once->bytes ||
+        (held->count.total != once->open_count || held->bytes.total != once->bytes ||
          idempotency_bytes(&held->keys) != once->key_bytes)) {
         breach(node->sim, node, "once_by_rule",
-               "holds %zu sessions of %zu bytes and keys of %" PRIu64
+               "holds %" PRIu64 " sessions of %" PRIu64 " bytes and keys of %" PRIu64
                "; by the rules %zu, %zu and %zu",
-               held->count, held->bytes, idempotency_bytes(&held->keys), once->open_count,
-               once->bytes, once->key_bytes);
+               held->count.total, held->bytes.total, idempotency_bytes(&held->keys),
+               once->open_count, once->bytes, once->key_bytes);
     }
     sessions_deinit(&again);
     buffer_deinit(&bytes);

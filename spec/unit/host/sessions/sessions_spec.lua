@@ -973,7 +973,7 @@ describe("encoded sessions", function()
 end)
 
 describe("a user's share of the capacity for idempotency keys", function()
-  it("survives a snapshot, counts keys chosen by the app, and resets each period", function()
+  it("survives a snapshot, counts keys chosen by the app, and is freed as they age", function()
     local settings =
       { idempotency_bytes_max = 17 * 10 * (KEY + 1), idempotency_min_ms = 16 * SECOND }
     local function send(s, id, number)
@@ -1005,6 +1005,128 @@ describe("a user's share of the capacity for idempotency keys", function()
       assert.equal("ok", send(copy, "ann", 12))
     end
     assert.equal(s:hash(), restored:hash())
+  end)
+end)
+
+local GREEDY, OTHER = 1 << 63 | 1, 1 << 63 | 2 -- the owners of two tokens
+
+describe("a token's share of the capacity for idempotency keys", function()
+  local SETTINGS = { idempotency_bytes_max = 900 * (KEY + 1), idempotency_min_ms = 16 * SECOND }
+  local sent = 0
+
+  -- Sends new keys until one is rejected, or `max` are stored. Returns how many were stored.
+  local function store(s, owner, max, body)
+    for count = 0, max - 1 do
+      sent = sent + 1
+      local code = s:command {
+        session = 1,
+        sequence = sent,
+        keyed = true,
+        owner = owner,
+        body = body or "b",
+        reply = "r",
+      }
+      if code ~= "ok" then return count end
+    end
+    return max
+  end
+
+  it("is eight ninths, while a holder of the secret may use everything", function()
+    assert.equal(800, store(machine(SETTINGS), GREEDY, 1000))
+    assert.equal(900, store(machine(SETTINGS), 0, 1000))
+  end)
+
+  it("includes the keys that a handler chooses for its caller", function()
+    assert.equal(800, store(machine(SETTINGS), 2, 1000, base.pack { "say", {}, "write.shop" }))
+    assert.equal(451, store(machine(SETTINGS), 2, 1000, base.pack { "say", {}, "anonymous." }))
+  end)
+
+  it("carries a steady load just below it for many periods", function()
+    local s = machine(SETTINGS)
+    for second = 1, 80 do
+      s:advance((1000 + second) * SECOND)
+      assert.equal(49, store(s, GREEDY, 49))
+    end
+  end)
+
+  it("leaves capacity to another token in every period, also after a snapshot", function()
+    local s = machine(SETTINGS)
+    for second = 1, 80 do
+      s:advance((1000 + second) * SECOND)
+      local restored, before = assert(sessions.decode(s:encode(), SETTINGS)), sent
+      for _, copy in ipairs { s, restored } do
+        sent = before
+        store(copy, GREEDY, second >= 10 and 1000 or 0) -- It begins in the middle of a period.
+        assert.equal(4, store(copy, OTHER, 4))
+      end
+      assert.equal(s:hash(), restored:hash())
+    end
+  end)
+end)
+
+describe("a token's share of the sessions", function()
+  local function open_as(s, owner, index)
+    return (s:session { index = index, body = OPEN, owner = owner })
+  end
+  local function send(s, owner, session, sequence, reply)
+    return (
+      s:command {
+        session = session,
+        sequence = sequence,
+        owner = owner,
+        body = "b",
+        reply = reply or "r",
+      }
+    )
+  end
+
+  it("makes it evict its own idle sessions, and not the older one of another token", function()
+    local s = machine { sessions_max = 20 }
+    assert.equal("ok", open_as(s, OTHER, 1))
+    for index = 2, 100 do
+      s:advance((1000 + index) * SECOND)
+      s = assert(sessions.decode(s:encode(), { sessions_max = 20 }))
+      assert.equal("ok", open_as(s, GREEDY, index))
+    end
+    assert.equal("ok", send(s, OTHER, 1, 1))
+  end)
+
+  it("leaves sessions to another token while its own are all busy", function()
+    local s, index = machine { sessions_max = 90 }, 1
+    while open_as(s, GREEDY, index) == "ok" do
+      index = index + 1
+    end
+    assert.same({ 81, "ok" }, { index, open_as(s, OTHER, 100) })
+  end)
+
+  it("leaves memory for replies to another token, and still answers its retries", function()
+    local s, sequence = machine { session_bytes_max = 20000 }, 1
+    open_as(s, GREEDY, 1)
+    while send(s, GREEDY, 1, sequence, ("r"):rep(1000)) == "ok" do
+      sequence = sequence + 1
+      assert.is_true(sequence < 30)
+    end
+    assert.same(
+      { "ok", "ok", "ok" },
+      { open_as(s, OTHER, 2), send(s, OTHER, 2, 1), send(s, GREEDY, 1, 1) }
+    )
+  end)
+
+  it("is counted correctly for many tokens whose numbers collide", function()
+    local s = machine()
+    for index = 1, 100 do
+      assert.equal("ok", open_as(s, GREEDY + index * 64 - 2, index))
+    end
+    for step = 1, 100 do
+      local index = step * 37 % 101
+      local _, reply = s:session {
+        index = 200,
+        session = index,
+        body = CLOSE,
+        owner = GREEDY + index * 64 - 2,
+      }
+      assert.is_true(base.unpack(reply).closed)
+    end
   end)
 end)
 
