@@ -68,7 +68,7 @@ static enum error_code check_total(struct server *server, size_t own, struct err
 enum error_code client_memory_check_user(struct connection *connection, struct error *error)
 {
     const struct server *server = connection->server;
-    uint64_t user = connection_client_key(connection);
+    uint64_t user = connection_user(connection);
     size_t max = server->settings->client_memory_max / 4;
     net_stream_set_account(connection->stream, user);
     if (user == 0 || net_held_bytes(server->net) <= max ||

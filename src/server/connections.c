@@ -7,6 +7,9 @@
  * connection becomes one of RESERVED more, which serve only the short requests of operators. For
  * any other request it must take the place of a client with a lower role.
  *
+ * A connection also becomes a reserved one if its client has filled its share (base/shares.h). A
+ * token's connection counts until it is closed, and any other only while it is busy.
+ *
  * The role of a new connection is unknown until its first request. So it is always accepted: if all
  * reserved connections are taken, the least important one is evicted. No client can thus keep out
  * `health`, /healthz or `token --revoke`. The unix socket is not subject to the limit at all.
@@ -46,12 +49,14 @@ static bool is_full(const struct server *server)
     return server->metrics.clients - server->connections.reserved >= server_clients_max(server);
 }
 
-static struct connection *longest_idle(const struct server *server, bool without_token)
+enum among { AMONG_ALL, AMONG_TOKENLESS, AMONG_COUNTED };
+
+static struct connection *longest_idle(const struct server *server, enum among among)
 {
     struct connection *longest = NULL, *at;
     LIST_FOREACH (at, &server->connections.all, link) {
-        if (at->reserved || (without_token && at->principal.access.role > ROLE_USER) ||
-            at->type->is_busy(at))
+        if (at->reserved || (among == AMONG_TOKENLESS && at->principal.access.role > ROLE_USER) ||
+            (among == AMONG_COUNTED && at->client == 0) || at->type->is_busy(at))
             continue;
         if (longest == NULL ||
             net_stream_active_ms(at->stream) <= net_stream_active_ms(longest->stream))
@@ -60,20 +65,29 @@ static struct connection *longest_idle(const struct server *server, bool without
     return longest;
 }
 
+/* Closes a connection that has been idle for IDLE_MS. Returns false if there is none. *next_ms
+ * keeps the time at which there may be one, so that a burst of clients does not cost a search each.
+ */
+static bool evict_long_idle(struct server *server, enum among among, uint64_t *next_ms)
+{
+    uint64_t now_ms = net_loop_ms(server->net);
+    if (now_ms < *next_ms) return false;
+    struct connection *victim = longest_idle(server, among);
+    *next_ms = (victim != NULL ? net_stream_active_ms(victim->stream) : now_ms) + IDLE_MS;
+    if (victim == NULL || now_ms < *next_ms) return false;
+    victim->type->close(victim);
+    return true;
+}
+
 /* Closes an idle connection that is not reserved. Returns false if none may be closed. */
 static bool evict_idle(struct server *server)
 {
-    uint64_t now_ms = net_loop_ms(server->net);
-    struct connection *victim = auth_required(server) ? longest_idle(server, true) : NULL;
-    if (victim == NULL && now_ms >= server->connections.next_evict_ms) {
-        /* The time is kept, so that a burst of new clients does not cost one search each. */
-        victim = longest_idle(server, false);
-        server->connections.next_evict_ms =
-            (victim != NULL ? net_stream_active_ms(victim->stream) : now_ms) + IDLE_MS;
-        if (now_ms < server->connections.next_evict_ms) return false;
-    }
-    if (victim != NULL) victim->type->close(victim);
-    return victim != NULL;
+    struct connection *victim =
+        auth_required(server) ? longest_idle(server, AMONG_TOKENLESS) : NULL;
+    if (victim == NULL)
+        return evict_long_idle(server, AMONG_ALL, &server->connections.next_evict_ms);
+    victim->type->close(victim);
+    return true;
 }
 
 /* A higher role is more important, and within a role a connection that is busy. A reserved
@@ -121,6 +135,72 @@ static void promote(struct connection *connection, bool displaces)
     server->connections.reserved--;
 }
 
+static void reserve(struct connection *connection)
+{
+    struct server *server = connection->server;
+    if (server->connections.reserved == RESERVED) {
+        struct connection *victim = least_important(server, true);
+        victim->type->close(victim);
+    }
+    connection->reserved = true;
+    server->connections.reserved++;
+}
+
+/* ---- shares ---- */
+
+/* Makes the connection count against this client, or with 0 against none. */
+static void count_against(struct connection *connection, uint64_t client)
+{
+    struct server *server = connection->server;
+    if (connection->client != 0) {
+        shares_remove(&server->connections.shares, connection->client, 1);
+        server->connections.of_role[connection->client_role]--;
+    }
+    connection->client = client;
+    if (client == 0) return;
+    connection->client_role = connection->principal.access.role;
+    shares_add(&server->connections.shares, client, 1);
+    server->connections.of_role[connection->client_role]++;
+}
+
+/* The places of lower roles count as free, because the connection can take them. */
+static bool exceeds_share(const struct connection *connection, uint64_t client)
+{
+    const struct server *server = connection->server;
+    struct limit_use use = {.max = server_clients_max(server)};
+    for (enum role role = connection->principal.access.role; role < ROLE_INTERNAL; role++)
+        use.used += server->connections.of_role[role];
+    return share_is_full(client, shares_of(&server->connections.shares, client), use);
+}
+
+/* Decides whether the connection is an ordinary or a reserved one, now that its client is known. A
+ * token with a full share may replace an idle connection, so that abandoned connections do not lock
+ * it out. `displaces` is as for promote. */
+static void assign_place(struct connection *connection, bool displaces)
+{
+    struct server *server = connection->server;
+    const uint64_t client = connection_client(connection);
+    if (connection->principal.local || (!connection->reserved && client == connection->client))
+        return;
+    count_against(connection, 0);
+    bool fits = !exceeds_share(connection, client) ||
+                (client & CLIENT_TOKEN &&
+                 evict_long_idle(server, AMONG_COUNTED, &server->connections.next_replace_ms));
+    if (fits && connection->reserved) promote(connection, displaces);
+    if (!fits && !connection->reserved) reserve(connection);
+    if (!connection->reserved) count_against(connection, client);
+}
+
+void connection_identified(struct connection *connection)
+{
+    if (connection->principal.access.role > ROLE_USER) assign_place(connection, false);
+}
+
+void connection_idle(struct connection *connection)
+{
+    if (!(connection->client & CLIENT_TOKEN)) count_against(connection, 0);
+}
+
 /* ---- one connection ---- */
 
 void *connection_new(struct server *server, const struct connection_type *type,
@@ -136,19 +216,15 @@ void *connection_new(struct server *server, const struct connection_type *type,
                   "there are already %zu clients (clients_max, or fewer where the limit of open "
                   "files is low): new clients can make only operators' requests",
                   server->metrics.clients);
-    if (full && server->connections.reserved == RESERVED) {
-        struct connection *victim = least_important(server, true);
-        victim->type->close(victim);
-    }
-    server->connections.reserved += full;
     net_stream_track(stream, NET_CLIENT);
     struct connection *connection = memory_zero(1, type->size);
-    *connection =
-        (struct connection){type, server, stream, .principal.local = local, .reserved = full};
+    *connection = (struct connection){type, server, stream, .principal.local = local};
+    if (full) reserve(connection);
     connection->deferred = (struct deferred){.run = type->events.received, .context = connection};
     LIST_INSERT_HEAD(&server->connections.all, connection, link);
     server->metrics.clients++;
     auth_identify_stream(server, &connection->principal, stream);
+    connection_identified(connection);
     net_stream_bind(stream, &type->events, connection);
     if (type->uses_certificate && server->auth.certificate != NULL)
         net_stream_secure(stream, tls_serve(server->auth.certificate));
@@ -159,6 +235,7 @@ void connection_deinit(struct connection *connection)
 {
     struct server *server = connection->server;
     server->connections.reserved -= connection->reserved;
+    count_against(connection, 0);
     net_stream_close(connection->stream);
     connection->stream = NULL;
     pending_cancel_all(server, &connection->pending);
@@ -289,12 +366,14 @@ enum error_code connection_admit(struct connection *connection, const struct ope
         return error_set(error, ERROR_UNAUTHORIZED,
                          "Lua runs on a node only over the unix socket in its data folder");
     bool needs_place = audience != ACCESS_OPERATORS || operation->does == OPERATION_EVENTS;
-    if (connection->reserved) promote(connection, needs_place);
+    assign_place(connection, needs_place);
     if (!connection->reserved || !needs_place) return ERROR_OK;
     bool lacks_files = server_clients_max(server) < server->settings->clients_max;
     return error_set(
-        error, ERROR_OVERLOADED,
-        "this node has reached its limit of connections, and serves only operators' requests. %s",
+        error, ERROR_OVERLOADED, "%s. %s",
+        is_full(server)
+            ? "this node has reached its limit of connections, and serves only operators' requests"
+            : "this client has filled its share of the node's limit of connections",
         lacks_files
             ? "Close unused connections, or start the node with a higher limit of open files "
               "(`ulimit -Hn`), which is too low for clients_max"

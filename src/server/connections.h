@@ -33,11 +33,15 @@ struct connection {
     struct pending_list pending;
     size_t kept_bytes;    /* as last given to client_memory_keep */
     uint64_t address_key; /* a hash of the address of the last HTTP request; 0: there was none */
+    /* the client against whose share the connection counts, and its role; 0: there is none */
+    uint64_t client;
+    enum role client_role;
     struct deferred deferred;
     bool ended;    /* the client sends no more */
     bool asked;    /* a request of the client has been checked, so its role is known */
     bool archives; /* the client has made a request of an archiver */
-    /* the connection is beyond clients_max, so only operators' short requests are served */
+    /* the connection is beyond clients_max or its client's share, so only operators' short requests
+     * are served */
     bool reserved;
 };
 
@@ -45,6 +49,11 @@ struct connection {
  * evicted for it. Returns null, and closes the stream, if the server stops. */
 void *connection_new(struct server *server, const struct connection_type *type,
                      struct net_stream *stream, bool local);
+/* Counts the connection against the share of a token that it has just shown, even if no request
+ * follows. Another connection may be closed. */
+void connection_identified(struct connection *connection);
+/* Stops counting the connection of a user or an anonymous client, which has become idle. */
+void connection_idle(struct connection *connection);
 /* Closes the stream and cancels the connection's requests. */
 void connection_deinit(struct connection *connection);
 /* Closes the connection, but still sends what is queued. */
@@ -96,13 +105,18 @@ static inline bool connection_is_anonymous(const struct connection *connection)
     return connection->principal.access.role <= ROLE_ANYBODY;
 }
 
-/* Returns the key under which the limits for one client count this connection: a hash of its user,
- * or of its address if it is anonymous. Returns 0 for a token of the cluster. */
-static inline uint64_t connection_client_key(const struct connection *connection)
+/* Returns the number of the connection's token, user or anonymous address (base/shares.h). */
+static inline uint64_t connection_client(const struct connection *connection)
 {
-    const struct access *access = &connection->principal.access;
-    if (access->role == ROLE_USER) return access_owner(access);
-    return connection_is_anonymous(connection) ? connection->address_key : 0;
+    return connection_is_anonymous(connection) ? connection->address_key
+                                               : access_owner(&connection->principal.access);
+}
+
+/* Like connection_client, but returns 0 for a token. It is for the limits that tokens do not have.
+ */
+static inline uint64_t connection_user(const struct connection *connection)
+{
+    return connection->principal.access.role <= ROLE_USER ? connection_client(connection) : 0;
 }
 
 /* ---- rpc.c ---- */

@@ -103,12 +103,15 @@ struct server {
     } pending;
     struct pending_list orphans; /* the requests of pending_keep whose clients have left */
     struct {
-        LIST_HEAD(, connection) all; /* newest first; metrics.clients counts them */
-        size_t files_max;            /* how many of them the limit of open files allows */
-        size_t spare_max;            /* how many other sockets it allows */
-        size_t reserved;             /* how many of them are beyond clients_max */
-        /* before this time, no connection has been idle for long enough to be evicted */
-        uint64_t next_evict_ms;
+        LIST_HEAD(, connection) all;   /* newest first; metrics.clients counts them */
+        size_t files_max;              /* how many of them the limit of open files allows */
+        size_t spare_max;              /* how many other sockets it allows */
+        size_t reserved;               /* how many of them are beyond clients_max or a share */
+        struct shares shares;          /* those that count against a client */
+        size_t of_role[ROLE_INTERNAL]; /* the same connections, by their role */
+        /* before these times, no connection has been idle for long enough to be evicted: among all,
+         * and among those that count against a client */
+        uint64_t next_evict_ms, next_replace_ms;
         struct log_gate full;
     } connections;
     struct live_event {

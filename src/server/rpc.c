@@ -314,8 +314,11 @@ static enum error_code authenticate(struct rpc_client *client, uint64_t id, stru
     struct slice token;
     if (!read_one_string(params, &token))
         return error_set(error, ERROR_BAD_REQUEST, "params are [token]");
-    if (auth_identify_token(client->base.server, &client->base.principal, token, error) == ERROR_OK)
+    if (auth_identify_token(client->base.server, &client->base.principal, token, error) ==
+        ERROR_OK) {
+        connection_identified(&client->base);
         return send_nil(client, id);
+    }
     connection_deny(&client->base, slice_text("auth"));
     return error->code;
 }

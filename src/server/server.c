@@ -123,6 +123,7 @@ void server_free(struct server *server)
     for (size_t i = 0; i < server->pending.count; i++)
         memory_free(server->pending.slots[i]);
     memory_free(server->pending.slots);
+    shares_deinit(&server->connections.shares);
     memory_free(server);
 }
 

@@ -174,7 +174,7 @@ enum error_code users_add_streams(struct connection *connection, size_t count, s
 {
     struct server *server = connection->server;
     struct principal *principal = &connection->principal;
-    uint64_t owner = connection_client_key(connection), max = server->settings->user_streams_max;
+    uint64_t owner = connection_user(connection), max = server->settings->user_streams_max;
     if (owner == 0) return ERROR_OK;
     users_open(server);
     struct user_streams *streams = LIST_FIRST(&server->users->streams[owner % SLOTS]);

@@ -383,8 +383,10 @@ static bool authenticate(struct redis_call *call, struct slice token)
     struct error error;
     const struct access before = client->base.principal.access;
     if (auth_identify_token(client->redis->server, &client->base.principal, token, &error) ==
-        ERROR_OK)
+        ERROR_OK) {
+        connection_identified(&client->base);
         return true;
+    }
     client->base.principal.access = before;
     connection_deny(&client->base, slice_text("AUTH"));
     resp_error(&call->out, "WRONGPASS invalid username-password pair: %s", error.text);

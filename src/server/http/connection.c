@@ -24,7 +24,7 @@
 #define BODY_AHEAD    (256 * 1024) /* unsent bytes of an endless body */
 /* When an event loop iteration has served this many bytes of large bodies, further bodies wait. */
 #define ITERATION_BYTES (1024 * 1024)
-/* a connection beyond clients_max that sends nothing for this long is closed */
+/* a reserved connection that sends nothing for this long is closed */
 #define RESERVED_MS  1000
 #define SWEEP_MS_MIN 20
 #define SWEEP_MS_MAX 1000
@@ -134,6 +134,7 @@ static bool may_send_body(struct web_connection *connection, struct error *error
     const struct http_request *head = http_head(connection->parser);
     if (head == NULL || auth_may_be_user(connection->base.server, head)) return true;
     if (web_identify(connection, head, false, error) != ERROR_OK) return false;
+    connection_identified(&connection->base);
     if (!connection_is_anonymous(&connection->base) ||
         outline_is_public(connection->base.server->app.outline))
         return true;
@@ -309,6 +310,7 @@ static void answered(struct web_connection *connection)
     connection->busy = connection->live = false;
     connection->source = (struct web_source){0};
     users_end_streams(&connection->base.principal);
+    connection_idle(&connection->base);
     connection->quiet_since_ms = net_loop_ms(connection->base.server->net);
     if (!keeps_alive(connection)) {
         connection_finish(&connection->base);

@@ -446,7 +446,7 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
         authenticate(connection, &http);
         return;
     }
-    http.client = connection_client_key(&connection->base);
+    http.client = connection_user(&connection->base);
     /* A request that has failed already keeps its error, which costs no more than a 429. */
     bool is_probe = operation != NULL && operation->role == ROLE_ANYBODY;
     if (code == ERROR_OK && !is_probe && !rate_take(connection, &http, http.client)) return;
