@@ -315,7 +315,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     mp_put_text(&map, "version", MOONCLAVE_VERSION);
     mp_put_text(&map, "voted_for", status.vote.text);
     mp_put_u64(&map, "waiting", host->waiters.count);
-    mp_put_u64(&map, "waiting_bytes", host->waiters.bytes);
+    mp_put_u64(&map, "waiting_bytes", host->waiters.bytes.total);
     mp_put_boolean(&map, "wiped", host->wiped);
     return map;
 }

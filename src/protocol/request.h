@@ -42,7 +42,7 @@ struct request {
      * any leader may */
     uint64_t term;
     struct provenance provenance; /* logged only for SESSION, KEYED, and a command in a session */
-    /* The user or address whose share of live results or idempotency keys it uses, or 0 */
+    /* the client against whose shares the request counts (base/shares.h), or 0 */
     uint64_t client;
     bool immediate; /* LIVE: its minimum interval applies only after a slow run */
     /* A stale QUERY by which an operator inspects this node. It runs even if the node has no app,

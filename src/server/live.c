@@ -101,7 +101,7 @@ static void submit(void *context)
     else
         live_body_end(&server->scratch, slice_text(live->how.after), wait_ms);
     request.kind = REQUEST_LIVE;
-    request.client = connection_user(live->connection);
+    request.client = live->connection->client;
     request.body = buffer_slice(&server->scratch);
     live->waits = true;
     live->asked_ms = net_loop_ms(server->net);

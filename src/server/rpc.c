@@ -194,6 +194,7 @@ static enum error_code submit(struct rpc_client *client, uint64_t id,
         return error_set(error, ERROR_BAD_REQUEST, "params are [{\"session\": its number}]");
     }
     request.provenance.owner = access_owner(&client->base.principal.access);
+    request.client = client->base.client;
     bool live = request.kind == REQUEST_LIVE;
     if (live) request.kind = REQUEST_QUERY;
     if (connection_prepare_call(&client->base, &request, body, error) != ERROR_OK)

@@ -29,7 +29,7 @@ struct job {
     uint64_t exchange;                 /* its request id */
     uint64_t number;                   /* among the jobs of its worker, from 1 */
     uint64_t owner;                    /* of its client's sessions and idempotency keys */
-    uint64_t client;                   /* http_request.client */
+    uint64_t client;                   /* the client against whose shares it counts, or 0 */
     uint64_t write_id;  /* the request id of its last LINK_WRITE; 0: its response is not a stream */
     bool authenticates; /* it runs api.authenticate, after which the request is routed */
     bool must_finish;   /* its handler has sent a command, and has not returned a stream */
@@ -253,8 +253,8 @@ void dispatch_serve(void *context, struct web_connection *connection,
     struct job *job = memory_alloc(sizeof *job + head->size + http->body.size);
     *job =
         (struct job){.pool = pool, .connection = connection, .size = head->size + http->body.size};
-    job->client = http->client;
     job->owner = access_owner(http->access);
+    job->client = http->client != 0 ? http->client : job->owner;
     job->authenticates = authenticates;
     memcpy(job->request, head->data, head->size);
     if (http->body.size > 0) memcpy(job->request + head->size, http->body.data, http->body.size);

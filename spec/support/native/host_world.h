@@ -179,6 +179,7 @@ static inline void port_forward(void *context, const struct raft_id *to, uint64_
     set_text(L, "kind", kinds[request->kind]);
     set_boolean(L, "stale", request->consistency == CONSISTENCY_STALE);
     set_boolean(L, "lease", request->consistency == CONSISTENCY_LEASE);
+    set_u64(L, "client", request->client);
     set_u64(L, "owner", request->provenance.owner);
     set_u64(L, "request_hash", request->provenance.request_hash);
     set_u64(L, "inputs_hash", request->provenance.inputs_hash);

@@ -200,6 +200,8 @@ void waiters_deinit(struct waiters *waiters)
     for (int i = 0; i < WAITER_TABLES; i++)
         memory_free(waiters->tables[i].slots);
     memory_free(waiters->heap);
+    shares_deinit(&waiters->accepted);
+    shares_deinit(&waiters->bytes);
 }
 
 struct waiter *waiter_new(struct waiters *waiters, uint64_t deadline_us)
@@ -213,6 +215,14 @@ struct waiter *waiter_new(struct waiters *waiters, uint64_t deadline_us)
     return waiter;
 }
 
+void waiter_accept(struct waiters *waiters, struct waiter *waiter)
+{
+    waiter->accepted = true;
+    waiter->size = waiter->body.bytes.size;
+    shares_add(&waiters->accepted, waiter->client, 1);
+    shares_add(&waiters->bytes, waiter->client, waiter->size);
+}
+
 void waiter_free(struct waiters *waiters, struct waiter *waiter)
 {
 
@@ -221,8 +231,8 @@ void waiter_free(struct waiters *waiters, struct waiter *waiter)
     }
     waiter_drop_body(waiter);
     heap_remove(waiters, waiter);
-    assert(waiters->bytes >= waiter->size);
-    waiters->bytes -= waiter->size;
+    shares_remove(&waiters->accepted, waiter->client, waiter->accepted);
+    shares_remove(&waiters->bytes, waiter->client, waiter->size);
     list_remove(waiter);
     block_free(waiter, sizeof *waiter);
 }

@@ -7,7 +7,7 @@
 #ifndef MOONCLAVE_HOST_CORE_WAITERS_H
 #define MOONCLAVE_HOST_CORE_WAITERS_H
 
-#include "base/limits.h"
+#include "base/shares.h"
 #include "protocol/request.h"
 #include "raft/types.h"
 
@@ -82,6 +82,7 @@ struct waiter {
     bool in_select;
     bool client_left;  /* a SELECT whose client has probably left: see host_client_ended */
     bool checked;      /* a deploy that has passed ports.check_selects */
+    bool accepted;     /* it counts in waiters.accepted */
     bool transferring; /* a transfer of leadership that has begun */
     uint64_t client;   /* request.client */
     uint64_t live_hash, live_until_us;
@@ -110,8 +111,8 @@ struct waiters {
     size_t count, heap_capacity;
 
     uint64_t arrivals;
-    size_t bytes;
-    bool route_again; /* all suspended requests are routed in the next iteration */
+    struct shares accepted, bytes; /* the requests that were accepted, and their sizes */
+    bool route_again;              /* all suspended requests are routed in the next iteration */
 };
 
 void waiters_init(struct waiters *waiters);
@@ -119,6 +120,8 @@ void waiters_deinit(struct waiters *waiters); /* Frees the waiters without answe
 
 /* Returns a waiter in state ARRIVED with this deadline. All its other fields are zero. */
 struct waiter *waiter_new(struct waiters *waiters, uint64_t deadline_us);
+/* Counts the waiter and its body against the shares of its client, until it is freed. */
+void waiter_accept(struct waiters *waiters, struct waiter *waiter);
 void waiter_free(struct waiters *waiters, struct waiter *waiter);
 
 /* These move the waiter to the end of the state's list, or of `list` for READING and LIVE. */

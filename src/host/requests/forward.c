@@ -49,6 +49,7 @@ static void send_request(struct host *host, struct waiter *waiter)
         .timeout_ms = remaining_ms(host, waiter),
         .body = waiter->body.bytes,
         .provenance = waiter->provenance,
+        .client = waiter->client,
     };
     if (may_ask_again(host, waiter)) {
         unsigned doubled = waiter->kind == REQUEST_QUERY ? 0 : waiter->attempts;

@@ -22,8 +22,8 @@
  * tables is applied. If that happens while the SELECT runs, its value is recent enough only for the
  * requests that came before the SELECT began.
  *
- * The memory of a live result is charged to one of its clients. A user or an anonymous address may
- * grow only to a fraction of the memory that is still free, so greedy clients always leave some.
+ * The memory of a live result is charged to one of its clients, which may grow only to its share
+ * (base/shares.h).
  *
  * The replicated time moves only with entries. While a live result depends on it, this node asks
  * the leader for clock entries.
@@ -46,7 +46,6 @@
  * follows. */
 #define UNUSED_US       1000000
 #define SLOTS           16384
-#define SHARE_DIVISOR   16 /* a client's share is the free memory divided by this */
 #define SPLIT_READS_MAX 64 /* see drop_value */
 #define PACE_FACTOR     50 /* see take_turn */
 #define PACE_BURST_US   1000000
@@ -180,7 +179,7 @@ static bool charge_request(struct host *host, struct live_result *result, struct
     if (waiter->client == payer && bytes == before) return true;
     size_t total = charge(live, result, waiter->client, bytes);
     if (waiter->client == payer && bytes < before) return true;
-    if (waiter->client != 0 && live->bytes + total * SHARE_DIVISOR > max)
+    if (share_is_full(waiter->client, total, (struct limit_use){live->bytes, max}))
         answer_later(host, waiter, ERROR_OVERLOADED,
                      "this client's live queries fill its share of client_memory_max: follow fewer "
                      "or smaller queries");
@@ -257,7 +256,7 @@ static void settle(struct host *host, struct live_result *result)
     if (result->waiters.count == 0) stage = STAGE_UNUSED;
     if (stage == result->stage) return;
     if (stage == STAGE_DUE && result->stage != STAGE_PACED && result->personal &&
-        result->client != 0)
+        result->client != 0 && !(result->client & CLIENT_TOKEN))
         stage = take_turn(host, result);
     move(host, result, stage);
 }

@@ -43,24 +43,44 @@
 
 size_t host_client_bytes(const struct host *host)
 {
-    return host->waiters.bytes + host->waiters.count * sizeof(struct waiter) + live_bytes(host);
+    return host->waiters.bytes.total + host->waiters.count * sizeof(struct waiter) +
+           live_bytes(host);
 }
 
-/* Returns the limit that the request would exceed, or LIMITS_COUNT. Admin requests are accepted
- * even when commands have filled a limit, because that is when operators need them most. Live
- * queries wait for minutes, so they must leave an eighth of waiting_requests_max to other
- * requests. */
+/* Admin requests are accepted even when commands have filled a limit, because that is when
+ * operators need them most. Live queries wait for minutes, so they must leave an eighth of
+ * waiting_requests_max to other requests. */
+static uint64_t waiting_max(const struct host *host, enum request_kind kind)
+{
+    const uint64_t max = host->settings.waiting_requests_max;
+    if (kind == REQUEST_ADMIN) return max + ADMIN_WAITING_EXTRA;
+    return kind == REQUEST_LIVE ? max - max / 8 : max;
+}
+
+/* Returns the limit that the request would exceed, or LIMITS_COUNT. */
 static enum limit exceeded_limit(const struct host *host, const struct request *request)
 {
     const struct waiters *waiters = &host->waiters;
     bool admin = request->kind == REQUEST_ADMIN;
-    uint64_t count_max = host->settings.waiting_requests_max + (admin ? ADMIN_WAITING_EXTRA : 0);
     uint64_t bytes_max =
         host->settings.client_memory_max + (admin ? host->settings.entry_bytes_max : 0);
-    if (request->kind == REQUEST_LIVE) count_max -= count_max / 8;
     if (request->body.size > host->settings.entry_bytes_max) return LIMIT_COMMAND_SIZE;
-    if (waiters->bytes + request->body.size > bytes_max) return LIMIT_CLIENT_MEMORY;
-    return waiters->count >= count_max ? LIMIT_WAITING_REQUESTS : LIMITS_COUNT;
+    if (waiters->bytes.total + request->body.size > bytes_max) return LIMIT_CLIENT_MEMORY;
+    return waiters->accepted.total >= waiting_max(host, request->kind) ? LIMIT_WAITING_REQUESTS
+                                                                       : LIMITS_COUNT;
+}
+
+/* Returns an error message if the request's client has filled one of its shares, or else null. */
+static const char *exceeded_share(const struct host *host, const struct request *request)
+{
+    if (request->client == 0 || request->kind == REQUEST_ADMIN) return NULL;
+    if (shares_rejects(&host->waiters.accepted, request->client, waiting_max(host, request->kind)))
+        return "this client's requests and live queries fill its share of waiting_requests_max. "
+               "Send fewer at a time" OR_RAISE_ON_NODE(waiting_requests_max);
+    if (shares_rejects(&host->waiters.bytes, request->client, host->settings.client_memory_max))
+        return "this client's waiting requests fill its share of client_memory_max. "
+               "Send less data at a time" OR_RAISE_ON_NODE(client_memory_max);
+    return NULL;
 }
 
 /* Returns the time until which a command may be sent again, or 0 if it may not. A retry after its
@@ -98,8 +118,7 @@ static const char *malformed(const struct request *request)
 static void accept_request(struct host *host, struct waiter *waiter, const struct request *request)
 {
     waiter->body = payload_copy(request->body);
-    waiter->size = request->body.size;
-    host->waiters.bytes += waiter->size;
+    waiter_accept(&host->waiters, waiter);
     if (request->kind == REQUEST_LIVE) live_admit(host, waiter);
 }
 
@@ -135,13 +154,15 @@ void submit_admit(struct host *host, uint64_t request_id, const struct request *
                                  WAITER_STATES) == NULL);
         waiter_index_add(&host->waiters, WAITERS_BY_REQUEST_ID, request_id, waiter);
     }
-    const char *wrong = malformed(request);
+    const char *wrong = malformed(request), *share = exceeded_share(host, request);
     if (host->stop.stage != STOP_NONE)
         answer_later(host, waiter, ERROR_SHUTTING_DOWN, NULL);
     else if (host->wiped)
         answer_later(host, waiter, ERROR_UNAVAILABLE, NULL);
     else if (limit != LIMITS_COUNT)
         answer_at_limit(host, waiter, limit);
+    else if (share != NULL)
+        answer_later(host, waiter, ERROR_OVERLOADED, share);
     else if (wrong != NULL)
         answer_later(host, waiter, ERROR_BAD_REQUEST, wrong);
     else

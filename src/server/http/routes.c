@@ -138,7 +138,7 @@ static enum error_code submit(const struct call *call, struct slice as_user, str
     const struct http_request *http = call->http;
     struct request request = {.kind = call->operation->kind,
                               .provenance.owner = access_owner(http->access),
-                              .client = http->client,
+                              .client = call->connection->base.client,
                               .as_user = as_user};
     struct buffer arguments = {0}, body = {0};
     struct live_options live = {0};

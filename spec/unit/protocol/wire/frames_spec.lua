@@ -135,10 +135,11 @@ local golden = {
       owner = 3,
       request_hash = 4,
       inputs_hash = 5,
+      client = 6,
       body = "\x92\xa3put\x92\x01\x02",
     },
-    [[14000000 42 00 0000 68c9adb06cd097f0
-      994d00000809cd138803040592a3707574920102]],
+    [[15000000 42 00 0000 8c46e9cdd428e87a
+      9a4d00000809cd13880304050692a3707574920102]],
   },
   {
     "forward of a query",
@@ -153,10 +154,11 @@ local golden = {
       owner = 0,
       request_hash = 0,
       inputs_hash = 0,
+      client = 0,
       body = "\x92\xa3get\x90",
     },
-    [[18000000 42 00 0000 4d432364b7bc4078
-      99cfffffffffffffffff010200000000000092a367657490]],
+    [[19000000 42 00 0000 0083c5eb0c86eb9b
+      9acfffffffffffffffff01020000000000000092a367657490]],
   },
   {
     "forward_reply",
