@@ -130,6 +130,7 @@ struct host_divergence_dump {
 struct host_select {
     uint64_t tag;       /* from machine.find_select */
     uint64_t token;     /* never 0 */
+    uint64_t client;    /* request.client */
     struct slice bytes; /* see rows/select.h */
     size_t bytes_max;   /* of its result */
     uint64_t ms_max;    /* its time limit */

@@ -15,6 +15,8 @@ struct reads {
     struct round *open[2]; /* by raft_read_mode: the rounds that collect queries until reads_ask */
     uint64_t context;      /* the context of the newest round */
     uint64_t leader_time_ms; /* the time in the leader's last response to this follower */
+    bool has_backlog;        /* the last call of reads_run has left queries for lack of time */
+    struct shares served;    /* the clients that have had their turn: see run_turns */
 };
 
 /* The highest recent use of each limit by a single request. */
@@ -26,6 +28,7 @@ struct peaks {
 /* Queries that are too long for the foreground (long.c). */
 struct long_queries {
     uint64_t running;         /* the `arrival` of the request whose call runs; 0: none */
+    uint64_t client;          /* of the last request whose call has begun */
     struct raft_payload body; /* a reference to the body of the running plain query */
     struct error rejection;   /* why the check of a deploy, which runs like a query, has failed */
     raft_index floor;         /* the next query waits until this entry is applied */
@@ -147,7 +150,7 @@ bool select_has_user(const struct select_query *query);
 /* These two begin a SELECT. If its arguments are declared, the machine must just have replied with
  * them. selects_start returns a token, and later calls live_selected. */
 void selects_queue(struct host *host, struct waiter *waiter, const struct select_query *query);
-uint64_t selects_start(struct host *host, const struct select_query *query,
+uint64_t selects_start(struct host *host, const struct select_query *query, uint64_t client,
                        struct live_result *result);
 /* Returns the message that says why this SELECT has no result yet. It may point into *error. */
 const char *selects_why_late(const struct host *host, uint64_t token, struct error *error);

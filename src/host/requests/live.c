@@ -736,7 +736,7 @@ static void begin_select(struct host *host, struct live_result *result,
     host->requests->live->select_count += result->select == NULL;
     if (result->select == NULL) result->select = memory_alloc(sizeof *result->select);
     *result->select = (struct live_select){.index = shown_index(host)};
-    result->select->token = selects_start(host, select, result);
+    result->select->token = selects_start(host, select, result->client, result);
     for (struct waiter *waiter = result->waiters.first; waiter != NULL; waiter = waiter->next)
         waiter->in_select = host->timers_due_ms > waiter->live_min_ms;
     move(host, result, STAGE_SELECTING);

@@ -48,6 +48,18 @@ struct waiter *long_running(const struct host *host)
     return first != NULL && first->arrival == host->requests->long_queries.running ? first : NULL;
 }
 
+/* Moves a client's queries to the end of the queue, so that clients take turns. */
+static void end_turn(struct host *host, uint64_t client)
+{
+    const struct waiter_list *queue = &host->waiters.lists[WAITER_LONG];
+    struct waiter *waiter = queue->first;
+    for (size_t left = queue->count; left > 0; left--) {
+        struct waiter *next = waiter->next;
+        if (waiter->client == client) waiter_move(&host->waiters, waiter, WAITER_LONG);
+        waiter = next;
+    }
+}
+
 static enum error_code run_query(struct host *host)
 {
     return host->machine.query(host->machine.context, host->requests->long_queries.body.bytes,
@@ -104,6 +116,7 @@ static bool start_plain(struct host *host)
     static const struct machine_call call = {.query = true, .run = run_query, .ended = query_ended};
     static const struct machine_call check = {
         .query = true, .run = run_check, .ended = check_ended};
+    end_turn(host, host->requests->long_queries.client);
     struct waiter *waiter;
     do
         waiter = host->waiters.lists[WAITER_LONG].first;
@@ -111,6 +124,7 @@ static bool start_plain(struct host *host)
            !reads_admit(host, waiter, waiter->live_min_ms));
     if (waiter == NULL) return false;
     host->requests->long_queries.running = waiter->arrival;
+    host->requests->long_queries.client = waiter->client;
     host->requests->long_queries.body = waiter->body;
     blob_ref(waiter->body.blob);
     buffer_clear(&host->reply);

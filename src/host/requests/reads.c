@@ -86,6 +86,7 @@ void reads_deinit(struct host *host)
         next = round->next;
         memory_free(round);
     }
+    shares_deinit(&host->requests->reads.served);
 }
 
 /* ---- answers of the core, within effects ---- */
@@ -228,6 +229,36 @@ static bool run_list(struct host *host, struct waiter_list *list, uint64_t min_m
     return list->first != NULL;
 }
 
+/* Like run_list, but runs only the first query of each client that has not had its turn. Returns
+ * true if the time is over. */
+static bool run_turns(struct host *host, struct waiter_list *list, uint64_t min_ms,
+                      uint64_t until_us)
+{
+    struct shares *served = &host->requests->reads.served;
+    for (struct waiter *waiter = list->first, *next; waiter != NULL; waiter = next) {
+        next = waiter->next;
+        if (shares_of(served, waiter->client) > 0) continue;
+        shares_add(served, waiter->client, 1);
+        run_query(host, waiter, min_ms);
+        if (host->dead) return false;
+        if (until_us > 0 && host_now(host) >= until_us) return true;
+    }
+    return false;
+}
+
+/* Calls `run` for each list of queries that may run now, until it returns true. */
+static bool run_ready(struct host *host, uint64_t until_us,
+                      bool (*run)(struct host *, struct waiter_list *, uint64_t, uint64_t))
+{
+    bool more = run(host, &host->waiters.lists[WAITER_READING], 0, until_us);
+    for (struct round *round = host->requests->reads.first; round != NULL && !more && !host->dead;
+         round = round->next) {
+        if (round->answered && round->index <= host->applied)
+            more = run(host, &round->waiters, min_time(host, round), until_us);
+    }
+    return more;
+}
+
 /* Empties the rounds whose index this node will not reach, because it has halted, its disk is
  * blocked or its state has diverged. A halted node rejects the queries. Otherwise they are routed
  * again, so that the leader can answer them. A backup stays, because it must be of this node. */
@@ -264,17 +295,21 @@ static void rounds_sweep(struct reads *reads)
     }
 }
 
+/* Queries run in the order of their arrival. While they have a backlog, each client first gets one
+ * query, so that it does not wait for all queries of another client. */
 bool reads_run(struct host *host, uint64_t until_us)
 {
     if (!reads_wait(host) || !reads_may_run(host)) return false;
-    bool more = run_list(host, &host->waiters.lists[WAITER_READING], 0, until_us);
-    for (struct round *round = host->requests->reads.first; round != NULL && !more && !host->dead;
-         round = round->next) {
-        if (round->answered && round->index <= host->applied)
-            more = run_list(host, &round->waiters, min_time(host, round), until_us);
+    struct reads *reads = &host->requests->reads;
+    bool more = reads->has_backlog && host->waiters.accepted.client_count > 1 &&
+                run_ready(host, until_us, run_turns);
+    if (!more && !host->dead) {
+        shares_deinit(&reads->served);
+        more = run_ready(host, until_us, run_list);
     }
+    reads->has_backlog = more;
     bool behind = host->role != RAFT_LEADER && (disk_blocked(host) || state_diverged(host));
     if (host->halted || behind) leave_unreachable(host);
-    rounds_sweep(&host->requests->reads);
+    rounds_sweep(reads);
     return more;
 }

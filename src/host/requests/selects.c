@@ -93,7 +93,7 @@ static void count(struct host *host, const struct select *select,
         host->machine.count_select(host->machine.context, name, outcome);
 }
 
-uint64_t selects_start(struct host *host, const struct select_query *query,
+uint64_t selects_start(struct host *host, const struct select_query *query, uint64_t client,
                        struct live_result *result)
 {
     assert(!half_applied(host));
@@ -104,6 +104,7 @@ uint64_t selects_start(struct host *host, const struct select_query *query,
     select->job = (struct host_select){
         .tag = query->tag,
         .token = ++selects->token,
+        .client = client,
         .bytes = slice_of(memcpy(select + 1, host->scratch.data, size), size),
         .bytes_max = host->settings.value_bytes_max,
         .ms_max = result != NULL ? host->settings.request_timeout_ms : SELECT_MS_MAX,
@@ -135,7 +136,7 @@ void selects_queue(struct host *host, struct waiter *waiter, const struct select
 {
     waiter_move(&host->waiters, waiter, WAITER_SELECTING);
     waiter_wake_at(&host->waiters, waiter, waiter->deadline_us);
-    waiter->number = selects_start(host, query, NULL);
+    waiter->number = selects_start(host, query, waiter->client, NULL);
     waiter_index_add(&host->waiters, WAITERS_BY_NUMBER, waiter->number, waiter);
 }
 

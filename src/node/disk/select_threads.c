@@ -4,7 +4,7 @@
  *
  * Long SELECTs must not keep short ones waiting. So at most LONG_MAX_RUNNING SELECTs may run for
  * longer than SHORT_US at the same time. Any further SELECT that takes that long is interrupted,
- * and starts again from a queue of long SELECTs.
+ * and starts again from a queue of long SELECTs. In both queues, clients take turns of TURN_US.
  *
  * SQLite cannot reuse the WAL while a reader needs a part of it, so overlapping long SELECTs could
  * make the WAL grow without limit. A long SELECT that starts while the writer is already waiting
@@ -23,6 +23,7 @@
 #define LONG_MAX_RUNNING 2
 #define TICK_MS          25
 #define SHORT_US         100000
+#define TURN_US          10000
 #define PAUSE_US         500000
 
 struct job {
@@ -55,6 +56,7 @@ struct select_threads {
     size_t running, long_running, guests; /* each count is included in the previous one */
     bool crowded;                         /* the writer waits for the long SELECTs to end */
     uint64_t pause_until_us;              /* no long SELECT starts before this */
+    uint64_t turn_us;                     /* how long SELECTs have run since the last turn ended */
     bool excluded, stopping;
 };
 
@@ -99,6 +101,27 @@ static struct job *take(struct select_threads *all)
     return job;
 }
 
+static void move_to_end(struct jobs *jobs, uint64_t client)
+{
+    struct jobs moved = TAILQ_HEAD_INITIALIZER(moved);
+    for (struct job *job = TAILQ_FIRST(jobs), *next; job != NULL; job = next) {
+        next = TAILQ_NEXT(job, link);
+        if (job->select.client != client) continue;
+        TAILQ_REMOVE(jobs, job, link);
+        TAILQ_INSERT_TAIL(&moved, job, link);
+    }
+    TAILQ_CONCAT(jobs, &moved, link);
+}
+
+/* The SELECT that completes a turn puts its client behind all others. */
+static void count_turn(struct select_threads *all, const struct job *job)
+{
+    all->turn_us += job->outcome.took_us;
+    if (all->turn_us < TURN_US) return;
+    all->turn_us = 0;
+    move_to_end(job->is_long ? &all->long_ones : &all->fresh, job->select.client);
+}
+
 static void run(struct thread *thread, struct job *job)
 {
     struct select_threads *all = thread->all;
@@ -110,6 +133,7 @@ static void run(struct thread *thread, struct job *job)
     job->outcome.took_us = net_now_us() - job->began_us;
     uv_mutex_lock(&all->mutex);
     all->running--;
+    count_turn(all, job);
     if (job->is_long) end_long(all, job);
     if (job->cancelled) {
         job_free(job);
