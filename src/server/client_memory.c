@@ -64,13 +64,26 @@ static enum error_code check_total(struct server *server, size_t own, struct err
                   error);
 }
 
+/* Checks the total and a token's share of it, whose sum is only taken if it could matter. */
+static enum error_code check_share(struct connection *connection, size_t own, struct error *error)
+{
+    struct server *server = connection->server;
+    const uint64_t client = connection->client;
+    if (check_total(server, own, error) != ERROR_OK) return error->code;
+    const struct limit_use use = {client_memory_used(server),
+                                  server->settings->client_memory_max + own};
+    if (!(client & CLIENT_TOKEN) || !share_is_full(client, use.used, use)) return ERROR_OK;
+    const size_t held = net_account_bytes(server->net, client);
+    if (held <= own || !share_is_full(client, held - own, use)) return ERROR_OK;
+    return reject("the connections of this token fill its share of client_memory_max", error);
+}
+
 /* The total is compared first, because it is much cheaper to get than the sum of one user. */
 enum error_code client_memory_check_user(struct connection *connection, struct error *error)
 {
     const struct server *server = connection->server;
     uint64_t user = connection_user(connection);
     size_t max = server->settings->client_memory_max / 4;
-    net_stream_set_account(connection->stream, user);
     if (user == 0 || net_held_bytes(server->net) <= max ||
         net_account_bytes(server->net, user) <= max)
         return ERROR_OK;
@@ -83,7 +96,7 @@ enum error_code client_memory_check_request(struct connection *connection, size_
                                             struct error *error)
 {
     if (arrived <= SMALL_REQUEST_BYTES || connection->principal.local) return ERROR_OK;
-    return check_total(connection->server, arrived, error);
+    return check_share(connection, arrived, error);
 }
 
 static enum error_code check_connection(const struct connection *connection, struct error *error)
@@ -103,7 +116,7 @@ const struct reply *client_memory_check_result(struct connection *connection,
     if (reply->body.size < LARGE_RESULT_BYTES ||
         (check_connection(connection, &error) == ERROR_OK &&
          client_memory_check_user(connection, &error) == ERROR_OK &&
-         check_total(connection->server, 0, &error) == ERROR_OK))
+         check_share(connection, 0, &error) == ERROR_OK))
         return reply;
     return server_error(connection->server, error.code, error.text);
 }

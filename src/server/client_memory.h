@@ -6,7 +6,8 @@
  *   one connection   an eighth of client_memory_max. The connection is not read while its waiting
  *                    requests or unsent answers exceed this, and gets no large result of a query
  *                    unless its protocol holds queries back instead (waits_for_reader)
- *   one user         a quarter of it. The user's further requests are rejected
+ *   one client       a quarter of it for a user, whose further requests are then rejected. A token
+ *                    gets no large request or result beyond its share (base/shares.h)
  *   all clients      client_memory_max. Large requests and large results of queries are rejected
  *
  * A rejection is OVERLOADED, which is definite: a rejected request was not executed, and a query
@@ -72,8 +73,9 @@ void client_memory_keep(struct connection *connection, size_t bytes, bool awaits
 
 /* Checks the limit of the connection's user or anonymous address. Fails with OVERLOADED. */
 enum error_code client_memory_check_user(struct connection *connection, struct error *error);
-/* Checks that the rest of a request may be read, after `arrived` bytes of it. Fails with
- * OVERLOADED, and the caller must then send the error and close the connection. */
+/* Checks that a request may be read on, or a list of subscriptions may grow, after `arrived` bytes
+ * of it. Fails with OVERLOADED, and the caller must then send the error. It must close a connection
+ * with a partial request. */
 enum error_code client_memory_check_request(struct connection *connection, size_t arrived,
                                             struct error *error);
 /* Returns the reply to a query, or an OVERLOADED from server_error if the reply is large and one of

@@ -158,6 +158,7 @@ static void count_against(struct connection *connection, uint64_t client)
     }
     connection->client = client;
     if (client == 0) return;
+    net_stream_set_account(connection->stream, client);
     connection->client_role = connection->principal.access.role;
     shares_add(&server->connections.shares, client, 1);
     server->connections.of_role[connection->client_role]++;

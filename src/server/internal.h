@@ -49,7 +49,7 @@ struct events {
     unsigned denied;    /* DENIED events in that second */
 
     LIST_HEAD(, subscriber) subscribers;
-    size_t subscriber_count;
+    struct shares shares;     /* counts the subscribers */
     uint64_t api_after;       /* the last event that api.on_event has got */
     struct deferred deferred; /* serves the subscribers */
     uv_timer_t timer;         /* for the next heartbeat or end of a wait */

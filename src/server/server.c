@@ -124,6 +124,7 @@ void server_free(struct server *server)
         memory_free(server->pending.slots[i]);
     memory_free(server->pending.slots);
     shares_deinit(&server->connections.shares);
+    shares_deinit(&server->events.shares);
     memory_free(server);
 }
 

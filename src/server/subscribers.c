@@ -45,6 +45,7 @@ struct cursor {
 struct subscriber {
     LIST_ENTRY(subscriber) link;
     struct connection *connection;
+    uint64_t client; /* against whose share it counts */
     struct cursor cursor;
     bool restarted;      /* the node was restarted since its last event, and it was not told yet */
     uint64_t due_ms;     /* the end of its wait, or its next heartbeat */
@@ -57,7 +58,7 @@ static void subscriber_free(void *context)
 {
     struct subscriber *subscriber = context;
     LIST_REMOVE(subscriber, link);
-    subscriber->connection->server->events.subscriber_count--;
+    shares_remove(&subscriber->connection->server->events.shares, subscriber->client, 1);
     memory_free(subscriber);
 }
 
@@ -297,13 +298,20 @@ static struct subscriber *subscribe(struct connection *connection, struct cursor
     const struct principal *principal = &connection->principal;
     bool is_operator =
         principal->local || (auth_required(server) && principal->access.role >= ROLE_OPERATE);
-    if (events->subscriber_count >= SUBSCRIBERS_MAX && !is_operator) {
+    if (events->shares.total >= SUBSCRIBERS_MAX && !is_operator) {
         error_set(
             error, ERROR_OVERLOADED,
             "this node has %d subscribers to its events and accepts no more. Close unused event "
             "streams, ask "
             "another node, or follow the app's data with live queries, which do not count here",
             SUBSCRIBERS_MAX);
+        return NULL;
+    }
+    if (shares_rejects(&events->shares, connection->client, SUBSCRIBERS_MAX) && !is_operator) {
+        error_set(error, ERROR_OVERLOADED,
+                  "this token has filled its share of the node's %d subscribers to its events: "
+                  "close unused event streams",
+                  SUBSCRIBERS_MAX);
         return NULL;
     }
     if (cursor.after == UINT64_MAX) cursor.after = events->newest;
@@ -315,7 +323,8 @@ static struct subscriber *subscribe(struct connection *connection, struct cursor
         (struct subscriber){.connection = connection, .cursor = cursor, .restarted = restarted};
     subscriber->due_ms = net_loop_ms(server->net) + cursor.wait_ms;
     LIST_INSERT_HEAD(&events->subscribers, subscriber, link);
-    events->subscriber_count++;
+    subscriber->client = connection->client;
+    shares_add(&events->shares, subscriber->client, 1);
     events_wake(server);
     return subscriber;
 }

@@ -67,7 +67,8 @@ static void job_detach(struct job *job)
         net_defer(pool->net, &pool->maintain);
     job_unlist(job);
     job_set_must_finish(job, false);
-    pool->job_bytes -= job->size;
+    shares_remove(&pool->job_count, job->client, 1);
+    shares_remove(&pool->job_bytes, job->client, job->size);
     pending_remove(pool->server, job->exchange);
 }
 
@@ -225,6 +226,21 @@ static struct worker *least_busy(const struct workers *pool)
     return best;
 }
 
+/* Returns an error message if the client has filled one of its shares, or else null. Any of its
+ * handlers may still send a command, so all of them count against clients_max. */
+static const char *exceeded_share(const struct workers *pool, uint64_t client)
+{
+    const uint64_t held = shares_of(&pool->job_count, client);
+    const struct limit_use handlers = {held > pool->must_finish ? held : pool->must_finish,
+                                       pool->settings->clients_max};
+    if (share_is_full(client, held, handlers))
+        return "this client's running handlers fill its share of clients_max: try again";
+    if (shares_rejects(&pool->job_bytes, client, pool->settings->client_memory_max / 2))
+        return "this client's requests for api.lua fill its share of client_memory_max: send less "
+               "data at a time";
+    return NULL;
+}
+
 void dispatch_serve(void *context, struct web_connection *connection,
                     const struct http_request *http, size_t literals, bool authenticates)
 {
@@ -240,12 +256,20 @@ void dispatch_serve(void *context, struct web_connection *connection,
                    "too many handlers are running (clients_max): try again");
         return;
     }
-    if (pool->job_bytes > pool->settings->client_memory_max / 2 ||
+    if (pool->job_bytes.total > pool->settings->client_memory_max / 2 ||
         (worker != NULL && worker_is_full(worker))) {
         struct error error;
         error_set(&error, ERROR_OVERLOADED, "too many requests wait for api.lua. %s",
                   limit_way_out(LIMIT_CLIENT_MEMORY));
         web_reject(connection, http, error.code, error.text);
+        return;
+    }
+    /* A request has no client before it is authenticated, because many users may share an address.
+     */
+    const uint64_t client = authenticates ? 0 : web_client(connection);
+    const char *share = exceeded_share(pool, client);
+    if (share != NULL) {
+        web_reject(connection, http, ERROR_OVERLOADED, share);
         return;
     }
     buffer_clear(head);
@@ -254,12 +278,13 @@ void dispatch_serve(void *context, struct web_connection *connection,
     *job =
         (struct job){.pool = pool, .connection = connection, .size = head->size + http->body.size};
     job->owner = access_owner(http->access);
-    job->client = http->client != 0 ? http->client : job->owner;
+    job->client = client;
     job->authenticates = authenticates;
     memcpy(job->request, head->data, head->size);
     if (http->body.size > 0) memcpy(job->request + head->size, http->body.data, http->body.size);
     job->exchange = web_hold(connection, (struct pending){.owner = job, .cancel = job_cancelled});
-    pool->job_bytes += job->size;
+    shares_add(&pool->job_count, client, 1);
+    shares_add(&pool->job_bytes, client, job->size);
     job_list(job, worker != NULL ? &worker->jobs : &pool->waiting);
     if (worker == NULL) return;
     job->number = ++worker->jobs_sent;

@@ -64,9 +64,9 @@ struct workers {
      * be empty. */
     struct buffer newest, good;
     struct jobs waiting;
-    size_t job_bytes;   /* of all jobs */
-    size_t must_finish; /* the number of jobs whose handlers have sent a command */
-    bool draining;      /* the node is about to stop */
+    struct shares job_count, job_bytes; /* of all jobs */
+    size_t must_finish;                 /* the number of jobs whose handlers have sent a command */
+    bool draining;                      /* the node is about to stop */
     struct {
         struct worker *worker; /* the worker that runs or is cancelling the tasks, or null */
         uint64_t term;         /* 0: the tasks are cancelled */

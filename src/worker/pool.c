@@ -488,7 +488,7 @@ static void send_event(void *pool, struct slice event)
 
 static size_t held_bytes(void *context)
 {
-    return ((const struct workers *)context)->job_bytes;
+    return ((const struct workers *)context)->job_bytes.total;
 }
 
 struct workers *workers_new(const struct workers_options *options)
@@ -547,6 +547,8 @@ void workers_free(struct workers *pool)
     buffer_deinit(&pool->newest);
     buffer_deinit(&pool->good);
     buffer_deinit(&pool->scratch);
+    shares_deinit(&pool->job_count);
+    shares_deinit(&pool->job_bytes);
     /* The close callback of `tick` frees the pool. It runs after `pause` has been closed. */
     uv_close((uv_handle_t *)&pool->tick, net_free_data);
     uv_close((uv_handle_t *)&pool->pause, NULL);

@@ -134,6 +134,7 @@ void pubsub_subscribe(struct redis_call *call)
 {
     struct redis_client *client = call->client;
     bool pattern = slice_is_word(call->words[0], "PSUBSCRIBE");
+    struct error error;
     if (client->awaited != AWAIT_DONE) {
         redis_await(call);
         return;
@@ -142,6 +143,10 @@ void pubsub_subscribe(struct redis_call *call)
         const struct subscription wanted = of_client(client, pattern, call->words[i]);
         if (client->subscribed_bytes > redis_bytes_max(client)) {
             resp_error(&call->out, "ERR this connection has too many subscriptions: open another");
+        } else if (client_memory_check_request(&client->base,
+                                               client->subscribed_bytes + wanted.name.size,
+                                               &error) != ERROR_OK) {
+            resp_failure(&call->out, error.code, slice_text(error.text));
         } else if (pattern && wanted.name.size > PATTERN_BYTES_MAX) {
             resp_error(&call->out, "ERR a pattern has at most %d bytes", PATTERN_BYTES_MAX);
         } else {

@@ -445,6 +445,11 @@ void web_fail(struct web_connection *connection, enum error_code code, const cha
     web_reply(connection, server_error(connection->base.server, code, message));
 }
 
+uint64_t web_client(const struct web_connection *connection)
+{
+    return connection->base.client;
+}
+
 uint64_t web_hold(struct web_connection *connection, struct pending pending)
 {
     return pending_add(connection->base.server, &connection->base.pending, pending);

@@ -52,5 +52,7 @@ void web_dispatch(struct web_connection *connection, const struct http_request *
  * more than its token allows. Fails with UNAUTHORIZED, FORBIDDEN or UNAVAILABLE. */
 enum error_code web_may_administer(struct web_connection *connection, struct slice action,
                                    struct error *error);
+/* Returns the client against whose shares the current request counts (base/shares.h), or 0. */
+uint64_t web_client(const struct web_connection *connection);
 
 #endif
