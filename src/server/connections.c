@@ -301,6 +301,24 @@ void connection_deny(const struct connection *connection, struct slice asked)
     audit(connection, EVENT_DENIED, "", asked);
 }
 
+void connection_note_error(const struct connection *connection, struct slice body)
+{
+    struct server *server = connection->server;
+    const struct access *access = &connection->principal.access;
+    struct slice code, message, name = slice_text(access->name);
+    if (!mp_get_string(body, "code", &code) || !slice_is(code, error_name(ERROR_OVERLOADED)) ||
+        !mp_get_string(body, "message", &message) || connection_client(connection) == 0)
+        return;
+    struct rejection *last =
+        access->role > ROLE_USER ? &server->rejected_token : &server->rejected_user;
+    if (access->role == ROLE_USER) (void)mp_get_string(access->user, "id", &name);
+    name = utf8_for_message(name, sizeof last->name - 1);
+    message = utf8_for_message(message, sizeof last->message - 1);
+    last->at_ms = net_loop_ms(server->net);
+    snprintf(last->name, sizeof last->name, "%.*s", SLICE_PRINTF(name));
+    snprintf(last->message, sizeof last->message, "%.*s", SLICE_PRINTF(message));
+}
+
 void connections_recheck(struct server *server, bool secrets_changed)
 {
     for (struct connection *at = LIST_FIRST(&server->connections.all), *next; at != NULL;

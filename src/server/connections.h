@@ -68,6 +68,8 @@ void connection_broken(void *connection, const char *why); /* for net_stream_eve
 bool connection_is_backlogged(struct connection *connection);
 /* Records a DENIED event for a client that has no identity. `asked` names its request. */
 void connection_deny(const struct connection *connection, struct slice asked);
+/* Records the client for the health report, if this body of an error has the code OVERLOADED. */
+void connection_note_error(const struct connection *connection, struct slice body);
 
 /* Makes clients with an invalid token anonymous, and ends their long requests after a grace
  * period. */

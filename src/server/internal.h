@@ -55,6 +55,14 @@ struct events {
     uv_timer_t timer;         /* for the next heartbeat or end of a wait */
 };
 
+/* A request that was rejected with OVERLOADED, for the health report. */
+struct rejection {
+    uint64_t at_ms; /* on the clock of net_loop_ms; 0: there has been none */
+    char name[ACCESS_NAME_MAX +
+              1]; /* of the token, or the start of the user's id; empty: anonymous */
+    char message[ERROR_TEXT_MAX];
+};
+
 /* A further protocol, which a folder above server/ adds by setting server->extension. Its
  * connections have their own connection_type (connections.h), so they share the limits and the
  * access control of all others. Each function gets this struct, which may be the first member of a
@@ -95,6 +103,7 @@ struct server {
     struct rates *rates;                /* null: not needed yet */
     struct subnet *proxies;             /* options.proxies, parsed */
     struct server_metrics metrics;
+    struct rejection rejected_token, rejected_user; /* the latest of each */
 
     struct {
         struct pending_slot **slots;

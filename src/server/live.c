@@ -194,6 +194,7 @@ static void stream_failure(struct live_query *live, const struct reply *reply)
                   !server->stopping && net_loop_ms(server->net) > live->asked_ms;
     bool alone = live->how.position > 0 && !is_transient(reply->code) &&
                  (reply->code != ERROR_UNAUTHORIZED || live->anonymous);
+    connection_note_error(live->connection, reply->body);
     if (alone) write_id(live, "");
     live_write_json(net_stream_output(stream),
                     is_transient(reply->code) ? ": " : "event: failed\ndata: ", reply->body);
@@ -222,9 +223,10 @@ void web_reject(struct web_connection *connection, const struct http_request *ht
         web_fail(connection, code, message);
         return;
     }
+    const struct slice body = server_error(connection->base.server, code, message)->body;
+    connection_note_error(&connection->base, body);
     web_begin_events(connection);
-    live_write_json(net_stream_output(connection->base.stream), ": ",
-                    server_error(connection->base.server, code, message)->body);
+    live_write_json(net_stream_output(connection->base.stream), ": ", body);
     connection_finish(&connection->base);
 }
 

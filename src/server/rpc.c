@@ -85,6 +85,7 @@ static void write_rejection(struct buffer *out, uint32_t id, struct slice body)
 static void send_reply(void *context, uint64_t id, const struct reply *reply)
 {
     struct rpc_client *client = context;
+    if (reply->code == ERROR_OVERLOADED) connection_note_error(&client->base, reply->body);
     if (id != NO_ANSWER) {
         struct buffer *out = net_stream_output(client->base.stream);
         if (reply->code == ERROR_OK && reply->body.size < LARGE_RESULT_BYTES) {

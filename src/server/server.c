@@ -164,6 +164,22 @@ void server_write_measurements(const struct server *server, struct mp_map *map)
         histogram_write(&metrics->rpc[route], mp_put(&rpc, routes[route]));
 }
 
+static void write_rejection(const struct server *server, const struct rejection *rejection,
+                            struct mp_map *parent, const char *key)
+{
+    if (rejection->at_ms == 0) return;
+    struct mp_map map = mp_put_map(parent, key);
+    mp_put_u64(&map, "age_ms", net_loop_ms(server->net) - rejection->at_ms);
+    mp_put_text(&map, "message", rejection->message);
+    mp_put_text(&map, "name", rejection->name);
+}
+
+void server_write_rejections(const struct server *server, struct mp_map *map)
+{
+    write_rejection(server, &server->rejected_token, map, "rejected_token");
+    write_rejection(server, &server->rejected_user, map, "rejected_user");
+}
+
 void server_limits(const struct server *server, struct limits *limits)
 {
     limits->of[LIMIT_CLIENT_MEMORY] =

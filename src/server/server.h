@@ -229,6 +229,9 @@ const struct server_metrics *server_metrics(const struct server *server);
 void server_write_credentials(const struct server *server, struct mp_map *map);
 /* Adds the histograms and series that only /metrics shows to a map of the node's status. */
 void server_write_measurements(const struct server *server, struct mp_map *map);
+/* Adds `rejected_token` and `rejected_user`, each {age_ms, message, name}, for the last such client
+ * that got OVERLOADED. A key is left out if there was none. They contain the data of users. */
+void server_write_rejections(const struct server *server, struct mp_map *map);
 /* Fills in the current use of the limits that belong to the server. */
 void server_limits(const struct server *server, struct limits *limits);
 

@@ -192,6 +192,7 @@ bool health_write(void *context, enum role role, struct buffer *out)
     /* This is the only use of the disk. It lasts only until the operator corrects the mode. */
     node->exposed = node->exposed && store_is_exposed(node->options->data);
     struct mp_map map = write_tree_with_app(node, &tree);
+    server_write_rejections(node->server, &map);
     mp_put_boolean(&map, "shows_details", role >= ROLE_OPERATE);
     bool is_available = monitor_vm_report(node->monitor_vm, "health", buffer_slice(&tree), out);
     buffer_deinit(&tree);

@@ -62,6 +62,9 @@ static bool admits(struct redis_call *call, enum role usual, struct slice name)
                     : connection_admit(&client->base, NULL, ROLE_READ, call->words[0], &error);
     if (code == ERROR_OK && name.size > 0)
         code = connection_may_name(&client->base, name, usual, &error);
+    if (code == ERROR_OVERLOADED)
+        connection_note_error(&client->base,
+                              server_error(client->base.server, code, error.text)->body);
     if (code == ERROR_UNAVAILABLE)
         redis_await(call);
     else if (code == ERROR_UNAUTHORIZED)

@@ -323,8 +323,10 @@ static void answered(struct web_connection *connection)
 void web_send(struct web_connection *connection, const struct http_response *response)
 {
     struct slice failure;
+    const bool failed = response->status >= 400 && mp_map_get(response->body, "error", &failure);
+    if (failed) connection_note_error(&connection->base, failure);
     if (connection->endless) {
-        if (response->status >= 400 && mp_map_get(response->body, "error", &failure))
+        if (failed)
             live_write_json(net_stream_output(connection->base.stream),
                             "event: failed\ndata: ", failure);
         connection_finish(&connection->base);

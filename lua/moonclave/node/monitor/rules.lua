@@ -26,6 +26,7 @@ local SILENT_TIMEOUTS = 2 -- a peer counts as silent after this many election ti
 local CLOCK_OFF_MS = 2000 -- the same as HOST_CLOCK_OFF_MS, from which the node logs a warning
 local TIME_AHEAD_MS = 60000 -- a replicated time that is further ahead degrades the cluster
 local ARCHIVE_AGE_MS = 60000 -- an archive that is further behind degrades the cluster
+local REJECTION_MS = 60000 -- for how long a rejected client is reported
 local PENDING_ENTRIES = 10000
 local MIB = 1 << 20
 local LONG_WAL_BYTES = 64 * MIB -- the same as in src/rows/file/freeze.c
@@ -35,6 +36,14 @@ local HALTED = "has stopped applying: it crashed twice on one entry. Give it wha
 
 -- Returns the formatted text if the condition holds.
 local function when(condition, format, ...) return condition and format:format(...) end
+
+-- Describes the last rejection of a client, if it is recent. A user may have chosen its id, and a
+-- handler the message, so control characters are replaced.
+local function rejection(s, last, client)
+  if last.age_ms >= REJECTION_MS then return nil end
+  local why = s.shows_details and last.message or "overloaded (details need the role operate)"
+  return (("rejected %s %d s ago: %s"):format(client, last.age_ms // 1000, why):gsub("%c", "?"))
+end
 
 -- Describes the offset of a clock, such as "1.5 days ahead", if it is large enough to report.
 local function clock_offset(off_ms)
@@ -346,6 +355,16 @@ return {
   -- A node that is not ready may be replaying old entries, so its figures may be out of date.
   { "limit", "cluster limit", "degrades", function(s, limit)
     return s.ready and "the cluster " .. limit.warning
+  end },
+  -- These are notes, because any visitor can cause a rejection.
+  { "rejected_token", "node", "note", function(s)
+    local last = s.rejected_token
+    return last and rejection(s, last, "the token " .. last.name)
+  end },
+  { "rejected_user", "node", "note", function(s)
+    local id = s.rejected_user and s.rejected_user.name
+    return id and rejection(s, s.rejected_user,
+      id == "" and "an anonymous client" or s.shows_details and "the user " .. id or "a user")
   end },
   { "disk", "node", "degrades", function(s)
     return s.snapshot.lacks_space and not s.limits.disk.warning
