@@ -66,8 +66,7 @@ static struct connection *longest_idle(const struct server *server, enum among a
 }
 
 /* Closes a connection that has been idle for IDLE_MS. Returns false if there is none. *next_ms
- * keeps the time at which there may be one, so that a burst of clients does not cost a search each.
- */
+ * keeps the time at which there may be one, which saves a search for each client of a burst. */
 static bool evict_long_idle(struct server *server, enum among among, uint64_t *next_ms)
 {
     uint64_t now_ms = net_loop_ms(server->net);
@@ -164,14 +163,18 @@ static void count_against(struct connection *connection, uint64_t client)
     server->connections.of_role[connection->client_role]++;
 }
 
-/* The places of lower roles count as free, because the connection can take them. */
+/* The places of lower roles count as free until the client has a quarter of all places. So users
+ * cannot keep a token out, and a token cannot drive most users out. */
 static bool exceeds_share(const struct connection *connection, uint64_t client)
 {
     const struct server *server = connection->server;
-    struct limit_use use = {.max = server_clients_max(server)};
-    for (enum role role = connection->principal.access.role; role < ROLE_INTERNAL; role++)
-        use.used += server->connections.of_role[role];
-    return share_is_full(client, shares_of(&server->connections.shares, client), use);
+    const uint64_t held = shares_of(&server->connections.shares, client);
+    struct limit_use use = {server->connections.shares.total, server_clients_max(server)};
+    if (held <= use.max / 4) {
+        for (enum role role = ROLE_ANYBODY; role < connection->principal.access.role; role++)
+            use.used -= server->connections.of_role[role];
+    }
+    return share_is_full(client, held, use);
 }
 
 /* Decides whether the connection is an ordinary or a reserved one, now that its client is known. A

@@ -112,6 +112,14 @@ describe("a greedy user", function()
 end)
 
 describe("a greedy token", function()
+  scenario("does not drive out the streams of users", "--clients-max=45", function()
+    for i = 1, 20 do
+      open("user" .. i, "/v1/query/visits?live"):read_until "data:"
+    end
+    assert.equal(22, fill(bearer "greedy", "/v1/query/visits?live"))
+    assert_served("bob", "/v1/query/visits")
+  end)
+
   scenario(
     "leaves connections to other clients, and is named by health",
     "--clients-max=45",
