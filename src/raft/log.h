@@ -7,8 +7,8 @@
  *   was compacted. The snapshot's index is the base or, while entries are kept for slow followers,
  *   after it.
  * - The tail is a ring of the newest entries, one slot per index (index modulo capacity), each with
- *   a reference to its payload. Everything not yet durable or not yet applied is in it. So are
- *   entries that a follower lacks, up to log_cache_bytes_max, and a few more (raft.c). Older
+ *   a reference to its payload. Everything not yet durable or not yet committed is in it. So are
+ *   entries that are not applied or that a follower lacks, up to a limit (raft.c). Older
  *   entries are on the disk only.
  * - Every CONFIGURATION entry after the snapshot is kept decoded. The effective configuration is
  *   the last of them, or the snapshot's. It is always derived from the log, and never stored

@@ -346,6 +346,10 @@ static void finish(struct raft *raft)
     /* The tail is trimmed first, because messages will point into it. Applied entries are durable,
      * so they may be dropped from memory. */
     raft_log_trim(&raft->log, raft->applied_index, raft->settings.log_cache_bytes_max);
+    /* The backlog of a server that applies slowly has no limit, so it must not stay in memory. */
+    raft_log_trim(
+        &raft->log, raft->emitted.applied,
+        raft_max(raft->settings.log_cache_bytes_max, raft->settings.uncommitted_bytes_max));
     trim_unneeded(raft);
     raft_dropped_forget(raft);
     if (raft->role == RAFT_LEADER) raft_follow_membership(raft);

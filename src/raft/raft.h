@@ -335,8 +335,8 @@ enum error_code raft_step(struct raft *raft, const struct raft_event *event,
                           struct raft_effects *effects, struct error *error);
 
 /* Returns the entry at an index while it is in memory (the tail), or null if it must be read from
- * the disk. Every unapplied entry that was received since the start is in memory. Borrowed until
- * the next step. */
+ * the disk. An unapplied entry is in memory unless it was received before the start, or the
+ * backlog is long. Borrowed until the next step. */
 const struct raft_entry *raft_entry_at(const struct raft *raft, raft_index index);
 
 /* What a peer is in the effective configuration. */

@@ -782,6 +782,17 @@ describe("the in-memory tail of the log", function()
     assert.is_nil(c.a.core:entry(6))
   end)
 
+  it("leaves a long backlog of committed entries on the disk", function()
+    local c = leader { settings = { log_cache_bytes_max = 1000, uncommitted_bytes_max = 1000 } }
+    for i = 1, 50 do
+      c.a:propose("x" .. i)
+      c.a:persist()
+      c:ack("b", "a", i + 1)
+    end
+    assert.is_true(c.a:status().applied_index <= 1)
+    assert.is_true(c.a:status().tail_bytes <= 1000)
+  end)
+
   it("keeps the newest applied entries up to log_cache_bytes_max", function()
     local c = leader { settings = { log_cache_bytes_max = 1000 } }
     for i = 1, 50 do
