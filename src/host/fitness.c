@@ -30,9 +30,10 @@ enum raft_fitness fitness_assess(const struct host *host)
     if (host->skips->crash_index > host->applied) return RAFT_UNFIT_HALTED;
     if (is_leaving(host)) return RAFT_UNFIT_LEAVING;
     if (sql_is_full(host) || sql_is_locked(host)) return RAFT_UNFIT_TABLES_UNWRITABLE;
+    if (host->restoring || host->far_behind) return RAFT_UNFIT_BEHIND;
     if (host->space.below) return RAFT_UNFIT_LOW_SPACE;
     if (host->lacks_api) return RAFT_UNFIT_NO_API;
-    if (host->restoring) return RAFT_UNFIT_BEHIND;
+    if (host->now_us < host->apply->backlog.slow_until_us) return RAFT_UNFIT_SLOW_APPLY;
     return RAFT_FIT;
 }
 

@@ -39,7 +39,7 @@ static void leave(struct host *host)
 }
 
 /* A member is ready once it has applied everything that was committed when it first knew both the
- * leader and the app. */
+ * leader and the app, except while it is far behind. */
 static void update_ready(struct host *host)
 {
     bool able = host_runs(host) && !raft_id_none(&host->leader) && host->app_loaded &&
@@ -47,7 +47,7 @@ static void update_ready(struct host *host)
                 state_trusted(host) && !lacks_rows(host);
     if (able && !host->requests->ready_armed) host->requests->ready_floor = host->committed;
     host->requests->ready_armed = able;
-    host->ready = able && host->applied >= host->requests->ready_floor;
+    host->ready = able && host->applied >= host->requests->ready_floor && !host->far_behind;
     if (host->ready && !host->settings_compared) settings_compare(host);
 }
 
@@ -269,6 +269,7 @@ void host_receive(struct host *host, const struct identity *from,
         if (message->type == RAFT_APPEND) host->heard_us = host->now_us;
         if (message->type == RAFT_APPEND) clocks_on_append(host, message);
         if (message->type == RAFT_APPEND_RESULT) clocks_on_result(host, message);
+        backlog_on_message(host, message);
         if (message->type == RAFT_RECEIVING) forward_slow(host, from->id);
     }
     leave(host);
@@ -320,6 +321,8 @@ static void route_note(struct host *host, const struct identity *from, struct sl
         repair_serve(host, &id, note);
     else if (member != NULL && mp_map_get(note, "leaving", &value))
         leaving_on_note(host, member, note);
+    else if (mp_map_get(note, "apply_window", &value))
+        backlog_on_note(host, &id, note);
     else if (member != NULL)
         compare_on_note(host, member, note);
 }

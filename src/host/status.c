@@ -163,7 +163,10 @@ static void write_peers(const struct host *host, const struct raft_status *statu
     mp_write_array(out, (uint32_t)status->peer_count);
     for (size_t i = 0; i < status->peer_count; i++) {
         const struct raft_peer_status *peer = &status->peers[i];
+        const struct member *member = member_find(host, peer->id.text);
         struct mp_map map = mp_map_begin(out);
+        mp_put_u64(&map, "applied_index", member != NULL ? member->applying.applied : 0);
+        mp_put_u64(&map, "apply_window", member != NULL ? member->applying.window : 0);
         mp_put_boolean(&map, "caught_up", peer->caught_up);
         write_clock(host, peer->id.text, mp_put(&map, "clock_off_ms"));
         mp_put_boolean(&map, "departed", peer->membership == RAFT_MEMBERSHIP_DEPARTED);
@@ -182,7 +185,6 @@ static void write_peers(const struct host *host, const struct raft_status *statu
         if (peer->snapshot_index != 0)
             put_transfer(&map, "snapshot_transfer", peer->snapshot_offset, peer->snapshot_size);
         mp_put_boolean(&map, "stuck", peer->stuck);
-        const struct member *member = member_find(host, peer->id.text);
         if (peer->snapshot_index != 0 && member != NULL)
             put_transfer(&map, "tables_copy", member->copied_bytes, member->copy_bytes);
     }
@@ -240,13 +242,17 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     const struct member *leader = member_find(host, host->leader.text);
     if (host->raft != NULL) raft_status(host->raft, &status);
     const struct monitor *monitor = &host->monitor;
+    const uint64_t held_us = host->batch->held_us;
     const char *holder;
     const raft_index lost = host_lost(host, &holder);
     struct mp_map map = mp_map_begin(out);
     mp_put_text(&map, "address", host->address);
     write_app(host, mp_put(&map, "app"));
     mp_put_u64(&map, "applied_index", host->applied);
+    mp_put_u64(&map, "apply_lag_us", backlog_lag_us(host));
     mp_put_u64(&map, "apply_pending", host->committed - host->applied);
+    mp_put_boolean(&map, "backpressure",
+                   held_us != 0 && elapsed_us(host, held_us) < timeouts_us(host, 1));
     mp_put_hex(&map, "chain", host->system->chain);
     write_clock(host, host->identity.id, mp_put(&map, "clock_off_ms"));
     mp_put_hex(&map, "cluster", host->identity.cluster);
@@ -266,6 +272,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     write_divergence(host_divergence(host), mp_put(&map, "divergence"));
     mp_put_u64(&map, "dropped_index", status.dropped.index);
     mp_put_u64(&map, "durable_index", status.durable_index);
+    mp_put_boolean(&map, "far_behind", host->far_behind);
     mp_put_u64(&map, "first_index", status.first_index);
     mp_put_text(&map, "fitness", raft_fitness_name(host->fitness));
     mp_put_optional_text(&map, "foreign_address", host_foreign_address(host));

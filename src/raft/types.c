@@ -68,6 +68,7 @@ static const struct field message_fields[][19] =
                 MESSAGE_FIELD(append_result, round),
                 MESSAGE_FIELD(append_result, state_index),
                 MESSAGE_FIELD(append_result, state_chain),
+                MESSAGE_FIELD(append_result, apply_window),
                 MESSAGE_FIELD(append_result, promise_us),
                 MESSAGE_FIELD(append_result, clock_ms),
                 MESSAGE_FIELD(append_result, eager),

@@ -244,9 +244,10 @@ struct raft_persist {
 /* clang-format off */
 #define RAFT_FITNESS_TABLE(X) \
     X(SLOW_DISK,          10, "slow_disk") \
-    X(BEHIND,             20, "behind") \
+    X(SLOW_APPLY,         20, "slow_apply") \
     X(NO_API,             30, "no_api") \
     X(LOW_SPACE,          40, "low_space") \
+    X(BEHIND,             45, "behind") \
     X(TABLES_UNWRITABLE,  50, "tables_unwritable") \
     X(LEAVING,            60, "leaving") \
     X(DISK_STALLED,       70, "disk_stalled") \
@@ -322,7 +323,7 @@ struct raft_append {
     raft_index commit; /* never past the last entry that this message verifies */
     /* The newest heartbeat round. Its echo confirms leadership for reads (§6.4). */
     uint64_t round;
-    uint64_t state_index; /* newest index with a state chain, for divergence detection; 0: none */
+    uint64_t state_index; /* the leader's applied index, set and read by the core's owner */
     uint64_t state_chain;
     /* the time by the wall clocks of a majority, set and read by the core's owner; 0: unknown */
     uint64_t clock_ms;
@@ -347,6 +348,8 @@ struct raft_append_result {
     uint64_t round;            /* echo */
     uint64_t state_index;      /* the follower's applied index, set and read by the core's owner */
     uint64_t state_chain;      /* the follower's, as in raft_append */
+    /* how many entries after state_index it can apply soon; set and read by the core's owner */
+    uint64_t apply_window;
     /* For this long after that round, the follower supports no other candidate. 0: no promise. */
     uint64_t promise_us;
     uint64_t clock_ms; /* the follower's wall clock, set and read by the core's owner; 0: unknown */

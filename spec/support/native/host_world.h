@@ -458,6 +458,18 @@ static inline struct machine_pending machine_pending(void *context)
     return (struct machine_pending){.last_id = call_for_number(context, 0)};
 }
 
+/* The Lua function returns the encoded changes of rows, and must keep that string alive. */
+static inline struct slice machine_changes(void *context, uint64_t index)
+{
+    (void)index;
+    lua_State *L = begin(context, MACHINE, "changes");
+    call(context, 0, 1);
+    size_t size = 0;
+    const char *bytes = lua_tolstring(L, -1, &size);
+    lua_pop(L, 1);
+    return slice_of(bytes, size);
+}
+
 static inline void machine_encode(void *context, struct buffer *out)
 {
     (void)context;
@@ -696,6 +708,7 @@ static const struct machine world_machine = {
     .bytes = machine_bytes,
     .follow_rows = machine_follow_rows,
     .pending = machine_pending,
+    .changes = machine_changes,
     .snapshot_begin = machine_snapshot_begin,
     .snapshot_step = machine_snapshot_step,
     .snapshot_sum = machine_snapshot_sum,

@@ -84,13 +84,13 @@ describe("the health rules", function()
     return {
       id = "n1", leader = "n1", leads = true, role = "leader", ready = true, lua = "5.4.4",
       version = "1", wall_ms = 100000, consistency = "consistent", leaderless_us = 0, halted_at = 0,
-      deploying_at = 0, lost_index = 0, dropped_index = 0, disk_waits_us = 0, apply_pending = 0,
+      deploying_at = 0, lost_index = 0, dropped_index = 0, disk_waits_us = 0,
       state_bytes = 0, memory_bytes = 0, app = {}, limits = {}, tasks = {}, timers = {},
       policy = { problem = "" }, snapshot = { installing = 0 }, state_bytes_max = 0,
       workers = { serving = 1, wanted = 1 }, process = { log_lines_unreported = 0 },
       divergence = { key = "", repairs = 0 }, sessions = { bytes = 0, key_bytes = 0 },
       purge_index = 0, purged_index = 0, time_ms = 0, app_health = { time_ms = 0 },
-      archive = { expected = false, age_ms = 100000, gap = 0 },
+      archive = { expected = false, age_ms = 100000, gap = 0 }, expiring_tokens = {},
       tables_file = { bytes = 0, needed_bytes = 0, wal_bytes = 0 },
       settings = { election_timeout_ms = 1000 }, connected = { n2 = true },
       configuration = { { id = "n1", votes = true }, { id = "n2", votes = true } },
@@ -121,6 +121,28 @@ describe("the health rules", function()
     status.peers[1].departed = true
     assert.equal("", problems(status))
   end)
+
+  it(
+    "name the followers that hold commands back, and do not count one that is far behind",
+    function()
+      local status = healthy()
+      status.configuration[3], status.connected.n3 = { id = "n3", votes = true }, true
+      status.backpressure, status.applied_index, status.commit_index = true, 500, 500
+      for i, id in ipairs { "n2", "n3" } do
+        status.peers[i] =
+          { id = id, silent_us = 0, lag = 0, applied_index = 400, apply_window = 100 }
+      end
+      assert.matches(
+        "loss of 1: commands wait, .* than n2 and n3 can apply",
+        health.report(status).text
+      )
+      status.peers[1].fitness = "behind"
+      assert.matches(
+        "^degraded: 2 of 3 .* n2 is far behind: it has 100 entries",
+        health.report(status).text
+      )
+    end
+  )
 
   it("show the progress of the SQL tables that a peer fetches before a snapshot", function()
     local status = healthy()

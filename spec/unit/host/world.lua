@@ -147,6 +147,7 @@ local function machine_of(node)
     end,
     hash = function() return machine.hash_value end,
     bytes = function() return 1000 * #machine.commands end,
+    changes = function() return node.row_changes or "" end,
     last_id = function() return machine.last_id or 0 end,
     snapshot_begin = function() return files.machine_begin(machine) end,
     snapshot_step = function(work) return files.machine_step(machine, work) end,

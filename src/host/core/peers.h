@@ -36,6 +36,14 @@ struct comparison {
     bool exact; /* the states were equal before that entry */
 };
 
+/* A follower's last report about applying (replica/backlog.c). */
+struct apply_report {
+    raft_index applied;
+    uint64_t window;     /* how many entries after `applied` it can apply soon */
+    uint64_t credit_end; /* backlog.charged may grow to this even if that window is full */
+    uint64_t until_us;   /* when the report expires */
+};
+
 /* A node of the effective configuration, this node included. */
 struct member {
     struct raft_id id;
@@ -65,6 +73,7 @@ struct member {
     bool wiped;          /* a node without data, at its address, asks to join under its id */
     uint64_t healthy_us; /* when it became healthy, for the policy; 0: it is not healthy */
     struct clock_reading clock;
+    struct apply_report applying;
 
     /* members/loss.c takes these from its last hello. */
     raft_index committed; /* its commit index; 0: not known */

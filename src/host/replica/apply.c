@@ -472,7 +472,10 @@ static bool apply_or_defer(struct host *host, uint64_t until_us)
 
 bool apply_poll(struct host *host, uint64_t until_us)
 {
+    const uint64_t began_us = host->now_us;
     bool more = apply_or_defer(host, until_us);
+    backlog_poll(host, began_us);
+    more |= propose_is_held(host) && backlog_allows(host, 1) > 0;
     propose_give_up(host);
     purge_poll(host);
     host->apply->timers.wake_us = timers_poll(host);

@@ -159,7 +159,6 @@ void clocks_on_result(struct host *host, const struct raft_message *message)
     struct member *member = member_find(host, message->from.text);
     if (host->role != RAFT_LEADER || message->term != host->term || member == NULL) return;
     read_clock(host, member, message->append_result.clock_ms);
-    timers_note_follower(host, message->append_result.state_index);
 }
 
 void clocks_on_append(struct host *host, const struct raft_message *message)

@@ -17,17 +17,10 @@ struct timers {
     /* The leader uses these to decide when to refill the timers' budget. */
     uint64_t rest_until_us;
     raft_index refill; /* the last entry that it has proposed for that in its term; 0: none */
-    /* Two entries with timers that this node has applied: `mark` at mark_us, and old_mark at least
-     * an election timeout before that. */
-    raft_index mark, old_mark;
-    uint64_t mark_us;
-    uint64_t slow_until_us; /* until then, a follower counts as unable to keep up */
 };
 
 /* Refills the timers' budget if the NOOP entry asks for that. */
 void timers_refill(struct host *host, const struct raft_entry *entry);
-/* Notes how far a follower has applied the log. */
-void timers_note_follower(struct host *host, raft_index applied);
 /* Fires the first timer or expiry that is due at this entry. */
 void timers_fire(struct host *host, const struct raft_entry *entry);
 /* Continues after a timer has fired: the `then` of apply_call. */
@@ -52,6 +45,48 @@ struct answers {
 /* Records that this node has answered the entry's command, in case its state turns out wrong. */
 void undone_note(struct answers *answers, const struct raft_entry *entry, enum error_code code);
 
+/* ---- backlog.c ---- */
+/* The recent work of applying, and how long it took. */
+struct apply_sample {
+    uint64_t us, entries, timers;
+};
+
+struct backlog {
+    struct apply_sample sample;
+    /* the time and the host's counters at the last poll, and whether entries were left waiting */
+    uint64_t polled_us, applied_count, timer_count;
+    bool is_busy;
+    uint64_t waits_since_us;   /* for the next entry, or for the SQL writer; 0: it does not wait */
+    uint64_t longest_wait_us;  /* of the recent waits that have ended */
+    raft_index others_applied; /* the highest applied index that another node has reported */
+    uint64_t far_from_us;      /* when the lag makes this node far behind; 0: the lag is short */
+    raft_index reported_end;   /* the last entry in the window that this follower has reported */
+
+    /* Only a leader changes these. */
+    uint64_t charged; /* the number of proposed entries that could have been held back */
+    uint64_t period_began_us, busy_us; /* the time spent on applying in the current period */
+    unsigned slow_periods;
+    uint64_t slow_until_us; /* until then, this node applies too slowly to be fit to lead */
+};
+
+/* Called after each slice of applying, even an empty one, with the time at which it began. */
+void backlog_poll(struct host *host, uint64_t began_us);
+/* Estimates how long this node needs for the entries that it has and another node has applied. */
+uint64_t backlog_lag_us(const struct host *host);
+/* Returns this follower's apply window, which the caller must send to the leader. */
+uint64_t backlog_report(struct host *host);
+void backlog_on_message(struct host *host, const struct raft_message *message);
+void backlog_on_note(struct host *host, const struct raft_id *from, struct slice note);
+/* Returns how many of `wanted` entries this leader may propose now. The caller passes the number
+ * that it has proposed to backlog_charge. */
+size_t backlog_allows(const struct host *host, size_t wanted);
+void backlog_charge(struct host *host, size_t count);
+
+/* ---- held.c ---- */
+/* Moves the `count` commands that should be proposed next to the front of the waiting commands, of
+ * which there must be more. May reject some of the others. */
+void held_choose(struct host *host, size_t count);
+
 /* ---- apply.c ---- */
 struct apply {
     raft_index reported;     /* the last applied index that the core knows of */
@@ -63,6 +98,7 @@ struct apply {
     raft_index asked_first; /* where that read begins */
     uint64_t tokens;        /* the last token used */
     struct timers timers;
+    struct backlog backlog;
     bool was_long; /* the last slice took APPLY_LONG_US or more */
     bool deferred; /* the last iteration has deferred its entries to this one */
 
@@ -124,6 +160,10 @@ struct batch {
     uint64_t proposed_us; /* when the core accepted that entry */
     raft_index app_index; /* of the last DEPLOY or RESTORE that this node has proposed */
     bool awaits_commits;  /* the waiting commands do not fit into uncommitted_bytes_max yet */
+    bool is_held;         /* the waiting commands are held back until more entries are applied */
+    uint64_t held_us;     /* when commands were last held back; 0: never */
+    uint64_t last_client; /* of the last command that held_choose has chosen */
+    uint64_t sort_us;     /* when held_choose may sort the commands again */
 };
 
 /* Proposes a NOOP with the payload {key: number}. Returns its index, or 0 if this node cannot

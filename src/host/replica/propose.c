@@ -55,14 +55,14 @@ void propose_add(struct host *host, struct waiter *waiter)
         answer(host, waiter, ERROR_BAD_REQUEST, buffer_slice(&host->scratch));
 }
 
-/* Creates entries for the first waiting commands, as many as fit into uncommitted_bytes_max, and
- * returns their number. */
-static size_t gather(struct host *host)
+/* Creates entries for the first waiting commands, as many of `count_max` as fit into
+ * uncommitted_bytes_max, and returns their number. */
+static size_t gather(struct host *host, size_t count_max)
 {
     size_t limit = host->settings.uncommitted_bytes_max,
            before = raft_uncommitted_bytes(host->raft);
     size_t count = 0, used = before;
-    for (struct waiter *waiter = host->waiters.lists[WAITER_COMMAND].first; waiter != NULL;
+    for (struct waiter *waiter = host->waiters.lists[WAITER_COMMAND].first; count < count_max;
          waiter = waiter->next) {
         struct raft_entry *entry = batch_entry(host, count);
         describe(entry, waiter);
@@ -158,16 +158,31 @@ static void batch_rejected(struct host *host, size_t count, enum error_code code
     }
 }
 
+/* Returns how many of the first waiting commands the backlog of applying allows. */
+static size_t choose_commands(struct host *host)
+{
+    const size_t waiting = host->waiters.lists[WAITER_COMMAND].count;
+    const size_t count = host->role == RAFT_LEADER ? backlog_allows(host, waiting) : waiting;
+    host->batch->is_held = count == 0;
+    if (host->batch->is_held)
+        host->batch->held_us = host->now_us;
+    else if (count < waiting)
+        held_choose(host, count);
+    return count;
+}
+
 /* Proposes one batch, up to the limit of uncommitted bytes. Returns false if the commands must wait
- * for the SQL tables or for commits. If commits have freed no capacity for half an election
- * timeout, all commands are rejected. That happens before a leader without a majority steps down,
- * so that clients learn which limit was reached. */
+ * for the SQL tables, for applying or for commits. If commits have freed no capacity for half an
+ * election timeout, all commands are rejected. That happens before a leader without a majority
+ * steps down, so that clients learn which limit was reached. */
 static bool propose_commands(struct host *host)
 {
     host->batch->awaits_commits = false;
     if (host->role == RAFT_LEADER && !sql_let_propose(host)) return false;
     outages_poll(host);
-    size_t count = gather(host);
+    size_t count = choose_commands(host);
+    if (count == 0) return false;
+    count = gather(host, count);
     if (count == 0) {
         host->batch->awaits_commits =
             host->now_us < host->batch->proposed_us + timeouts_us(host, 1) / 2;
@@ -178,6 +193,7 @@ static bool propose_commands(struct host *host)
     enum error_code code = propose_batch(host, count);
     if (host->dead) return false;
     if (code == ERROR_OK) {
+        backlog_charge(host, count);
         batch_accepted(host, count);
     } else {
         batch_rejected(host, count, code);
@@ -190,8 +206,14 @@ bool propose_awaits_commits(const struct host *host)
     return host->batch->awaits_commits;
 }
 
+bool propose_is_held(const struct host *host)
+{
+    return host->batch->is_held;
+}
+
 void propose_poll(struct host *host)
 {
+    host->batch->is_held = false;
     if (!host_runs(host)) return;
     struct waiter_list *commands = &host->waiters.lists[WAITER_COMMAND];
     /* A halted node cannot learn the outcome of a command. Waiting commands would fill the limit,

@@ -15,9 +15,9 @@
  *
  * The time alone fills the bucket slowly enough for any machine. The leader lets timers use more
  * by proposing a NOOP with the payload {refill: 1}, which fills the bucket at once. It proposes one
- * at a time, and first rests for as long as the previous timers took, or SLOW_REST times as long if
- * a follower is falling behind. So the speed of the nodes decides only what is in the log, and an
- * entry waits for at most one bucket of timers and one more timer.
+ * at a time, and first rests for as long as the previous timers took. Refills and clock entries
+ * also wait while a majority is behind in applying (backlog.c). So the speed of the nodes decides
+ * only what is in the log, and an entry waits for at most one bucket of timers and one more timer.
  */
 #include "host/replica/internal.h"
 
@@ -33,8 +33,6 @@
 /* Changing one of these two changes the outcome of entries. */
 #define STEPS_PER_MS 1000
 #define BUDGET_MS    500
-
-#define SLOW_REST 9 /* enough for a follower that is ten times slower than the leader */
 
 /* ---- on every node ---- */
 
@@ -119,13 +117,8 @@ static void begin_rest(struct host *host)
 {
     struct timers *timers = &host->apply->timers;
     uint64_t rest_us = host->now_us - timers->began_us;
-    if (host->now_us < timers->slow_until_us) rest_us *= SLOW_REST;
     if (timers->rest_until_us < host->now_us + rest_us)
         timers->rest_until_us = host->now_us + rest_us;
-    if (host->now_us < timers->mark_us + timeouts_us(host, 1)) return;
-    timers->old_mark = timers->mark;
-    timers->mark = host->applied;
-    timers->mark_us = host->now_us;
 }
 
 /* The entry counts as being applied until this point. Otherwise each timer that succeeds would
@@ -155,12 +148,6 @@ uint64_t timers_first_ms(const struct host *host)
 }
 
 /* ---- on the leader ---- */
-
-void timers_note_follower(struct host *host, raft_index applied)
-{
-    struct timers *timers = &host->apply->timers;
-    if (applied < timers->old_mark) timers->slow_until_us = host->now_us + timeouts_us(host, 1);
-}
 
 /* Returns the timestamp at which to refill the budget, or MACHINE_NEVER if no timer waits for
  * that. */
@@ -203,6 +190,18 @@ static uint64_t entry_due_ms(const struct host *host, uint64_t now_ms)
     return restore_expires_ms(host) < due_ms ? restore_expires_ms(host) : due_ms;
 }
 
+/* Proposes a refill or a clock entry, and returns false if that must wait. Commands that are held
+ * back go first, because their entries advance the time too. */
+static bool propose_due(struct host *host, uint64_t due_ms, bool refills)
+{
+    if (propose_is_held(host) || backlog_allows(host, 1) == 0) return false;
+    const raft_index last = host->batch->last;
+    const raft_index index = refills ? propose_noop(host, "refill", 1) : propose_time(host, due_ms);
+    if (refills) host->apply->timers.refill = index;
+    if (host->batch->last != last) backlog_charge(host, 1);
+    return index != 0;
+}
+
 /* A leader that cannot propose now tries again after a heartbeat. */
 uint64_t timers_poll(struct host *host)
 {
@@ -213,11 +212,8 @@ uint64_t timers_poll(struct host *host)
     if (due_ms == MACHINE_NEVER) return 0;
     const struct clock *clock = host->clock;
     if (host->stop.stage != STOP_NONE || !state_trusted(host)) return 0;
-    if (refill_ms <= now_ms) {
-        host->apply->timers.refill = propose_noop(host, "refill", 1);
-        return host->apply->timers.refill != 0 ? 0 : retry_at(host);
-    }
-    if (due_ms <= now_ms) return propose_time(host, due_ms) != 0 ? 0 : retry_at(host);
+    if (due_ms <= now_ms)
+        return propose_due(host, due_ms, refill_ms <= now_ms) ? 0 : retry_at(host);
     if (due_ms - now_ms > SLEEP_MS) due_ms = now_ms - now_ms % SLEEP_MS + SLEEP_MS;
     uint64_t at_us = clock->since_us + (due_ms - clock->time_ms) * 1000 - clock->part_us;
     return at_us > host->now_us ? at_us : host->now_us + NEARLY_US;

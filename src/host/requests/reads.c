@@ -259,9 +259,10 @@ static bool run_ready(struct host *host, uint64_t until_us,
     return more;
 }
 
-/* Empties the rounds whose index this node will not reach, because it has halted, its disk is
- * blocked or its state has diverged. A halted node rejects the queries. Otherwise they are routed
- * again, so that the leader can answer them. A backup stays, because it must be of this node. */
+/* Empties the rounds whose index this node will not reach soon, because it has halted or is far
+ * behind, its disk is blocked or its state has diverged. A halted node rejects the queries.
+ * Otherwise they are routed again, so that the leader can answer them. A backup stays, because it
+ * must be of this node. */
 static void leave_unreachable(struct host *host)
 {
     for (struct round *round = host->requests->reads.first; round != NULL; round = round->next) {
@@ -299,7 +300,9 @@ static void rounds_sweep(struct reads *reads)
  * query, so that it does not wait for all queries of another client. */
 bool reads_run(struct host *host, uint64_t until_us)
 {
-    if (!reads_wait(host) || !reads_may_run(host)) return false;
+    if (!reads_wait(host)) return false;
+    if (host->far_behind && host->role != RAFT_LEADER) leave_unreachable(host);
+    if (!reads_may_run(host)) return false;
     struct reads *reads = &host->requests->reads;
     bool more = reads->has_backlog && host->waiters.accepted.client_count > 1 &&
                 run_ready(host, until_us, run_turns);

@@ -11,6 +11,7 @@
  *   found no leader or no app until its deadline      unavailable      no
  *   exceeded a limit of this node or of the core      overloaded,      no
  *                                                     too_large
+ *   was held back for too long (replica/held.c)       overloaded       no
  *   met a full disk, or a full state                  disk_full,       no
  *                                                     state_full
  *   was replaced by another leader's entry            unavailable      no
@@ -308,7 +309,7 @@ static void route(struct host *host, struct waiter *waiter)
         answer_later(host, waiter, ERROR_NOT_LEADER, NULL);
     } else if (waiter->kind == REQUEST_QUERY && follower_may_read(host, waiter) &&
                host->app_loaded && !raft_id_none(&host->leader) && host_runs(host) &&
-               !host->halted && !disk_blocked(host)) {
+               !host->halted && !disk_blocked(host) && !host->far_behind) {
         reads_add(host, waiter);
     } else {
         forward_or_suspend(host, waiter);
@@ -380,6 +381,8 @@ static void expire(struct host *host, struct waiter *waiter)
                      (state == WAITER_LONG && waiter->kind == REQUEST_ADMIN);
     if (state == WAITER_COMMAND && propose_awaits_commits(host))
         answer_at_limit(host, waiter, LIMIT_UNCOMMITTED);
+    else if (state == WAITER_COMMAND && propose_is_held(host))
+        answer_error(host, waiter, ERROR_OVERLOADED, HELD_TOO_LONG);
     else if (state == WAITER_SELECTING || waiter->client_left)
         selects_expire(host, waiter);
     else if (state == WAITER_SUSPENDED)

@@ -91,6 +91,7 @@ enum sim_stream {
     STREAM_CAPACITY,
     STREAM_SQL,
     STREAM_SELECTS,
+    STREAM_SLOW_APPLY,
     STREAMS
 };
 

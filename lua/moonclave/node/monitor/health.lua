@@ -80,9 +80,9 @@ end
 
 -- ---- evaluating a report ----
 
--- Silence and the wait for a snapshot rank below the other problems that disable a node, because
--- those may be their cause.
-local SYMPTOMS = { silent = 5, snapshot = 6 }
+-- Silence, a backlog and the wait for a snapshot rank below the other problems that disable a node,
+-- because those may be their cause.
+local SYMPTOMS = { silent = 5, behind = 5, snapshot = 6 }
 -- Only the app's problems have a severity. They rank below the cluster's, except for notes.
 local SEVERITIES = { warning = 2, critical = 3 }
 

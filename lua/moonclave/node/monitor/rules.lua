@@ -27,7 +27,6 @@ local CLOCK_OFF_MS = 2000 -- the same as HOST_CLOCK_OFF_MS, from which the node 
 local TIME_AHEAD_MS = 60000 -- a replicated time that is further ahead degrades the cluster
 local ARCHIVE_AGE_MS = 60000 -- an archive that is further behind degrades the cluster
 local REJECTION_MS = 60000 -- for how long a rejected client is reported
-local PENDING_ENTRIES = 10000
 local MIB = 1 << 20
 local LONG_WAL_BYTES = 64 * MIB -- the same as in src/rows/file/freeze.c
 
@@ -108,6 +107,18 @@ local function lacks_space_for_copy(s)
       .. "It cannot take a restore, and can replace an outdated or damaged file only while two "
       .. "other members are up: give it more disk space"
     ):format(s.disk_free_bytes // MIB, bytes // MIB)
+end
+
+-- Names the followers that have used half of their apply window, or else the leader.
+local function slow_nodes(s)
+  local names = {}
+  for _, peer in ipairs(s.peers) do
+    local is_slow = s.applied_index - peer.applied_index >= peer.apply_window / 2
+    if is_slow and not peer.learner and s.connected[peer.id] then
+      names[#names + 1] = peer.id
+    end
+  end
+  return #names > 1 and table.concat(names, " and ") or s.id
 end
 
 local function wrong_time(s)
@@ -340,8 +351,14 @@ return {
     return slow and ("applies slowly: %s took %d ms"):format(
       slow.command ~= "" and "the command " .. slow.command or "an entry", slow.longest_us // 1000)
   end },
-  { "apply_pending", "node", "note", function(s)
-    return when(s.apply_pending > PENDING_ENTRIES, "has %d entries to apply", s.apply_pending)
+  { "behind", "node", "disables", function(s)
+    return s.far_behind and s.halted_at == 0 and not s.snapshot.restoring
+      and ("is far behind: it needs about %.0f s to apply %d entries"):format(
+        s.apply_lag_us / 1e6, s.apply_pending)
+  end },
+  { "backpressure", "cluster", "note", function(s)
+    return s.backpressure and "commands wait, because they arrive faster than " .. slow_nodes(s)
+      .. " can apply them"
   end },
   { "installing", "node", "disables", function(s)
     return when(s.snapshot.installing > 0,
@@ -407,6 +424,10 @@ return {
   end },
   { "lag", "peer", "disables", function(_, peer)
     return when(not peer.caught_up and peer.lag > 0, "is %d entries behind", peer.lag)
+  end },
+  { "behind", "peer", "disables", function(s, peer)
+    return peer.fitness == "behind"
+      and ("is far behind: it has %d entries to apply"):format(s.commit_index - peer.applied_index)
   end },
   { "learner", "peer", "note", function(_, peer)
     return peer.learner and "is a learner: it does not vote"

@@ -9,7 +9,7 @@
 
 /* clang-format off */
 #define EXTENSION_COUNT_TABLE(X) \
-    X(with_long_calls) X(with_small_disks) /* 1 if the run's plan has them */ \
+    X(with_long_calls) X(with_slow_nodes) X(with_small_disks) /* 1 if the run's plan has them */ \
     /* Raft */ \
     X(elections) X(commits) X(request_votes) X(pre_votes) X(votes_granted) X(votes_rejected) \
     X(appends) X(heartbeats) X(append_ok) X(append_conflicts) X(signs_of_life) \

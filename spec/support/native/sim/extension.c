@@ -14,6 +14,7 @@ static void begin(struct sim *sim)
     }
     if (sim->options.manual) return;
     if (sim->extra->drawn.long_calls > 0) COUNT(sim, with_long_calls);
+    if (sim->extra->drawn.slow_nodes != 0) COUNT(sim, with_slow_nodes);
     if (sim->extra->drawn.small_disks) COUNT(sim, with_small_disks);
     sim_begin(sim);
     world_push(&sim->world, sim->plan.safety_us, EVENT_EXTENSION, 0)->number = EXTENSION_SETTLE;

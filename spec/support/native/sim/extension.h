@@ -403,6 +403,8 @@ struct extension_options {
     bool small_disks; /* the model's disks are small, and fill up; false: drawn */
     bool purges;      /* operators ask for purges instead of snapshots */
     bool long_calls;  /* some commands and queries take many election timeouts; false: drawn */
+    /* A bit for each node that needs slow_apply_us for every command and timer; 0: drawn. */
+    uint64_t slow_nodes, slow_apply_us;
     /* check only what clients and disks notice, to show that a mutant does harm */
     bool outcome_only;
     bool restores; /* operators also restore backups */
@@ -414,10 +416,10 @@ struct extension_options {
 
 /* What a seed draws, in addition to struct sim_plan. */
 struct extension_plan {
-    bool mixed;       /* each process draws some settings of its own */
-    bool small_disks; /* disks have a limited capacity (disk/capacity.c) */
-    unsigned
-        long_calls; /* permille of the calls of the machine; 0: nodes have no thread for them */
+    bool mixed;                         /* each process draws some settings of its own */
+    bool small_disks;                   /* disks have a limited capacity (disk/capacity.c) */
+    unsigned long_calls;                /* permille of the calls of the machine */
+    uint64_t slow_nodes, slow_apply_us; /* as in the options */
     uint64_t settings_us; /* the longest pause between changes of settings; 0: there are none */
     uint64_t deploys_us;  /* the longest pause between deploys; 0: there are none */
     enum sim_policy policy;

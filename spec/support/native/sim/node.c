@@ -128,7 +128,8 @@ static void wrap_ports(const struct sim *sim, struct host_ports *ports)
     ports->fatal = port_fatal;
     ports->applying = poison_applying;
     if (sim->extra->drawn.policy != SIM_POLICY_NONE) ports->policy = policy_note;
-    if (sim->extra->drawn.long_calls > 0) ports->background = long_calls_start;
+    if (sim->extra->drawn.long_calls > 0 || sim->extra->drawn.slow_nodes != 0)
+        ports->background = long_calls_start;
     ports->background_wait = long_calls_wait;
     if (sim->extra->drawn.small_disks) ports->measure_disk = disk_note_measure;
 }

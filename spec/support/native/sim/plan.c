@@ -9,6 +9,7 @@
 #define MIXED       300 /* nodes' own settings differ, and change with each restart */
 #define DEPLOYING   250 /* somebody deploys other versions of the app */
 #define LONG_CALLS  250 /* some commands and queries take long */
+#define SLOW_NODES  150 /* of the seeds without those: some nodes apply everything slowly */
 #define SMALL_DISKS 150 /* disks are small, and fill up */
 
 static bool is_calm(const struct sim *sim, enum sim_calm part)
@@ -53,6 +54,21 @@ static void draw_long_calls(struct sim *sim)
     if (!is_calm(sim, SIM_CALM_long_calls)) sim->extra->drawn.long_calls = permille;
 }
 
+/* One node applies slowly, all but one do, or all. */
+static void draw_slow_nodes(struct sim *sim)
+{
+    sim->extra->drawn.slow_nodes = sim->extra->options.slow_nodes;
+    sim->extra->drawn.slow_apply_us = sim->extra->options.slow_apply_us;
+    if (!chance(sim, STREAM_SLOW_APPLY, SLOW_NODES) || sim->options.workload ||
+        sim->extra->drawn.slow_nodes != 0 || sim->extra->drawn.long_calls > 0 ||
+        is_calm(sim, SIM_CALM_long_calls))
+        return;
+    uint64_t one = UINT64_C(1) << draw(sim, STREAM_SLOW_APPLY, sim->plan.founders);
+    sim->extra->drawn.slow_nodes = DRAW_ONE(sim, STREAM_SLOW_APPLY, one, ~one, UINT64_MAX);
+    sim->extra->drawn.slow_apply_us =
+        sim->plan.election_us / DRAW_ONE(sim, STREAM_SLOW_APPLY, 3, 10, 50);
+}
+
 /* An app's workload does not expect its commands to be rejected, so it gets small disks only on
  * request. A run that copies data folders takes no snapshots. */
 static void draw_capacity(struct sim *sim)
@@ -74,6 +90,7 @@ void extension_plan(struct sim *sim)
     policy_draw(sim, sim->plan.spares > 0);
     draw_deploys(sim);
     draw_long_calls(sim);
+    draw_slow_nodes(sim);
     draw_capacity(sim);
     divergence_draw(sim);
     if (!sim->options.workload) {

@@ -244,13 +244,13 @@ describe("the replicated time", function()
       w.n1:flush()
     end
     for i = 1, 3 do
-      w:pass(1000)
+      w:pass(4000) -- During a shorter wait for its log, the leader would hold commands back.
       w.n1:submit("late", { timeout_ms = 60000 })
       w.n1:iterate()
       w.n1:flush()
       local entries = w.n1.disk.entries
       local time_ms = formats.entry_decode(entries[#entries]).time_ms
-      assert(time_ms >= last_ms + 1000, i)
+      assert(time_ms >= last_ms + 4000, i)
       last_ms = time_ms
     end
   end)

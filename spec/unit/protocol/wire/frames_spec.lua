@@ -240,14 +240,15 @@ local golden = {
       round = 300,
       state_index = 64,
       state_chain = -2,
+      apply_window = 9,
       promise_us = 300,
       clock_ms = 6,
       eager = true,
       fitness = 80,
       longest_write_us = 7,
     },
-    [[24000000 04 00 0000 d439d54715130c54
-      dc0011a26e32a26e3105c20a00080306cd012c40cffffffffffffffffecd012c06c35007]],
+    [[25000000 04 00 0000 31f557e6c2d6e6b7
+      dc0012a26e32a26e3105c20a00080306cd012c40cffffffffffffffffe09cd012c06c35007]],
   },
   {
     "timeout_now",

@@ -116,7 +116,8 @@ static enum error_code checked_apply(void *context, const struct machine_entry *
     check_alone(machine, "a command is applied");
     if (!machine->loaded)
         violate(sim, machine->node, "init_first", "a command is applied before INIT");
-    if (long_calls_postpone(machine->node, entry, false)) return ERROR_TIMEOUT;
+    if (long_calls_is_slow(machine->node) || long_calls_postpone(machine->node, entry, false))
+        return ERROR_TIMEOUT;
     const struct sim_op *op =
         body.size < SIM_ENVELOPE ? NULL : clients_find(sim, get_u32(body.data));
     raft_index earlier = op ? op->applied : 0, previous = machine->applied;
@@ -174,7 +175,7 @@ static enum error_code checked_fire(void *context, const struct machine_entry *e
     struct sim_machine *machine = context;
     struct sim_node *node = machine->node;
     check_alone(machine, "a timer fires");
-    if (long_calls_postpone(node, NULL, false)) return ERROR_TIMEOUT;
+    if (long_calls_is_slow(node) || long_calls_postpone(node, NULL, false)) return ERROR_TIMEOUT;
     return machine_checker.fire(machine, entry, skip, timer, reply);
 }
 

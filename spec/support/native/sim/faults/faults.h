@@ -50,6 +50,8 @@ void faults_deafen(struct sim_node *node); /* the node hears nobody, but may be 
 /* Returns whether a call of the machine returns TIMEOUT without being made. `entry` is null for a
  * query. */
 bool long_calls_postpone(struct sim_node *node, const struct machine_entry *entry, bool deploys);
+/* Returns whether a command or timer returns TIMEOUT because its node applies slowly. */
+bool long_calls_is_slow(const struct sim_node *node);
 void long_calls_start(void *context, void (*run)(void *job), void *job); /* host_ports.background */
 void long_calls_on_event(struct sim *sim, struct sim_event *event);
 void long_calls_wait(void *context); /* host_ports.background_wait */

@@ -5,6 +5,8 @@
  * foreground here. It then takes up to several election timeouts of virtual time, and is really
  * made at their end. The same entry is slow on some nodes and not on others, so a first attempt
  * that left a trace would make their states differ.
+ *
+ * In other runs some nodes are slow: each of their commands and timers takes the same short time.
  */
 #include "native/sim/extension.h"
 
@@ -12,10 +14,18 @@
 
 #define POLLS_PER_TIMEOUT 8 /* how often a call looks whether it is interrupted */
 
-static uint64_t draw_duration_us(struct sim *sim)
+static bool is_slow_node(const struct sim_node *node)
 {
+    return node->sim->extra->drawn.slow_nodes >> node->number & 1;
+}
+
+static uint64_t draw_duration_us(const struct sim_node *node)
+{
+    struct sim *sim = node->sim;
     uint64_t election_us = sim->plan.election_us;
     if (sim->phase != PHASE_SAFETY) return 1; /* the later phases have deadlines */
+    if (is_slow_node(node) && node->machine.loaded) return sim->extra->drawn.slow_apply_us;
+    if (sim->extra->drawn.long_calls == 0) return 1;
     return 1 + draw(sim, STREAM_LONG_CALLS,
                     DRAW_ONE(sim, STREAM_LONG_CALLS, 1, 1, 1, 10, 30, 80) * election_us / 10);
 }
@@ -34,8 +44,14 @@ bool long_calls_postpone(struct sim_node *node, const struct machine_entry *entr
     bool slow = entry ? hash_pair(entry->index, sim->options.seed) % 1000 < permille
                       : chance(sim, STREAM_LONG_CALLS, permille);
     if (slow && limits->steps_max == 0)
-        node->paused_until_us = sim->world.now_us + draw_duration_us(sim);
+        node->paused_until_us = sim->world.now_us + draw_duration_us(node);
     return slow && limits->steps_max > 0;
+}
+
+bool long_calls_is_slow(const struct sim_node *node)
+{
+    return is_slow_node(node) && node->sim->phase == PHASE_SAFETY &&
+           node->extra->machine.run_limits.steps_max > 0;
 }
 
 static void schedule(struct sim_node *node)
@@ -52,7 +68,7 @@ void long_calls_start(void *context, void (*run)(void *job), void *job)
     node->extra->run = run;
     node->extra->job = job;
     node->extra->job_number++;
-    node->extra->job_ends_us = node->sim->world.now_us + draw_duration_us(node->sim);
+    node->extra->job_ends_us = node->sim->world.now_us + draw_duration_us(node);
     TRACE(node->sim, node, "begins a long call");
     schedule(node);
 }
