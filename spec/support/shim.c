@@ -95,9 +95,11 @@ static void stall(int file)
 static void stall_tables(int file, int writes)
 {
     int kept = errno;
-    for (long ms = 0; path_has(file, "/tables.db") && ms < read_orders().tables_ms[writes];
-         ms += 10)
-        nanosleep(&(struct timespec){.tv_nsec = 10000000}, NULL);
+    for (long ms = 0; path_has(file, "/tables.db"); ms += 10) {
+        long left_ms = read_orders().tables_ms[writes] - ms;
+        if (left_ms <= 0) break;
+        nanosleep(&(struct timespec){.tv_nsec = (left_ms < 10 ? left_ms : 10) * 1000000}, NULL);
+    }
     errno = kept;
 }
 
