@@ -6,8 +6,11 @@
 #include <assert.h>
 #include <inttypes.h>
 
-/* Heartbeats between two measurements while the threshold is far away. */
-#define SLOW_HEARTBEATS 10
+/* The disk is measured every heartbeat, but a long heartbeat must not delay a purge, or the
+ * discovery that space is short. */
+#define INTERVAL_MS_MAX 100
+/* Intervals between two measurements while the threshold is far away. */
+#define SLOW_INTERVALS 10
 /* the threshold is far away while this many times as much space is free */
 #define FAR_THRESHOLDS 4
 
@@ -126,8 +129,9 @@ void space_measured(struct host *host, uint64_t free_bytes)
     space->free_bytes = free_bytes == UINT64_MAX ? free_bytes : free_bytes + space->written_bytes;
     if (!host->restoring && !half_applied(host) && !machine_busy(host))
         space->next_bytes = estimate(space->sample, memory_of_contents(host));
-    uint64_t heartbeats = free_bytes / FAR_THRESHOLDS > threshold(host) ? SLOW_HEARTBEATS : 1;
-    space->measure_us = host->now_us + heartbeats * host->settings.heartbeat_ms * 1000;
+    uint64_t interval_ms = sooner(host->settings.heartbeat_ms, INTERVAL_MS_MAX);
+    uint64_t intervals = free_bytes / FAR_THRESHOLDS > threshold(host) ? SLOW_INTERVALS : 1;
+    space->measure_us = host->now_us + intervals * interval_ms * 1000;
     compare_with_threshold(host);
 }
 

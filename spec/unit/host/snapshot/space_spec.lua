@@ -31,6 +31,21 @@ local function is_below(node)
   return used > max
 end
 
+describe("a node with a long heartbeat", function()
+  it("still measures its disk every second", function()
+    local w <close> = world.cluster {
+      disk_bytes = LARGE_DISK,
+      settings = {
+        heartbeat_ms = 5000,
+        election_timeout_ms = 15000,
+        disk_reserve_bytes = RESERVE,
+      },
+    }
+    resize(w, w.n1, RESERVE - 1)
+    assert.is_true(is_below(w.n1))
+  end)
+end)
+
 describe("a leader below its free-space threshold", function()
   it("hands over to a voter that has space, in spite of its priority", function()
     local w <close> = on_large_disks()
