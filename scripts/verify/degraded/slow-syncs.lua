@@ -20,12 +20,15 @@ cluster.run(function()
   for _, name in ipairs(c.names) do
     shim.set(c, name, { sync_ms = sync_ms })
   end
-  cluster.with_clients(#c.names, function(number, going)
+  local function write(_, going)
     while going() do
-      local ok = sick.add(c, c.names[number])
-      sent, succeeded = sent + 1, succeeded + (ok and 1 or 0)
+      sent = sent + 1
+      if sick.add(c, c.names[sent % #c.names + 1]) then succeeded = succeeded + 1 end
     end
-  end, function() cluster.sleep(seconds * 1000) end)
+  end
+  for _, clients in ipairs { 1, 8 } do
+    cluster.with_clients(clients, write, function() cluster.sleep(seconds * 500) end)
+  end
   local leader = c:leader()
   local terms = sick.status(c, leader, "term") - term + 1
   print(("%d of %d writes succeeded, in %d term(s)"):format(succeeded, sent, terms))
