@@ -485,11 +485,22 @@ static uint64_t unfit_delay_us(const struct raft *raft)
     return raft->settings.election_timeout_us / (raft_fitness_serves(fitness) ? 2 : 1);
 }
 
+/* Returns how long the other voters may need to store their votes, judging by this server's disk.
+ * Without this delay, two candidates could give each other pre-votes for term after term, while the
+ * deciding vote is being written. */
+static uint64_t slow_votes_delay_us(const struct raft *raft)
+{
+    uint64_t write_us = raft->condition.longest_write_us;
+    if (raft->role == RAFT_PRE_CANDIDATE || !raft_id_none(&raft->leader)) return 0;
+    return raft_min(2 * write_us, raft_disk_allowance_us(raft, write_us));
+}
+
 /* A campaign is a vote for oneself: it too must wait while a promise to a leader may hold. */
 static uint64_t campaign_due(const struct raft *raft)
 {
     uint64_t delay_us = unfit_delay_us(raft);
     if (raft->role == RAFT_FOLLOWER && is_early(raft)) return raft->early.campaign_us + delay_us;
+    delay_us += slow_votes_delay_us(raft);
     return raft_max(raft->waiting_since_us + raft->election_timeout_us + delay_us,
                     raft->silent_until_us);
 }

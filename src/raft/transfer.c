@@ -23,7 +23,7 @@
 #include "raft/core.h"
 
 #define TRANSFER_FAILED_TIMEOUTS 16 /* election timeouts until leadership is offered again */
-#define GRACE_TIMEOUTS           2 /* election timeouts for which a leader with a mild problem stays */
+#define GRACE_TIMEOUTS           2  /* election timeouts before a mild problem counts */
 
 /* ---- choosing the target ---- */
 

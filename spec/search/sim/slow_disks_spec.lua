@@ -50,13 +50,13 @@ describe("a cluster whose disks are all slow", function()
     end)
   end)
 
-  -- An election takes a timeout and two writes. The limits allow for one split vote.
+  -- An election takes a timeout and up to three writes. The limits allow for one split vote.
   it(
     "replaces a dead leader within two elections, also after a restart of all nodes",
     function()
       each_cluster(function(cluster, names, write_s, timeout_s)
         local leader, before = cluster:leader(), term(cluster)
-        local limit_s = 2 * (3 * timeout_s + 2 * write_s)
+        local limit_s = 2 * (3 * timeout_s + 3 * write_s)
         slow_down(cluster, names, write_s)
         cluster:crash(leader)
         cluster:run(limit_s)

@@ -344,6 +344,7 @@ static void check_event(lua_State *L, int table, struct raft_event *event)
         event->type = rows[i].type;
         event->now_us = field_u64(L, table, "now_us");
         event->condition.fitness = (enum raft_fitness)field_u64(L, table, "fitness");
+        event->condition.longest_write_us = field_u64(L, table, "longest_write_us");
         rows[i].check(L, table, event);
         return;
     }

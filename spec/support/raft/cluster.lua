@@ -97,7 +97,7 @@ end
 function Server:event(event)
   assert(self.core, self.id .. " is down")
   event.now_us = math.floor(self.cluster.now_us * self.rate)
-  event.fitness = self.fitness
+  event.fitness, event.longest_write_us = self.fitness, self.longest_write_us
   local effects, code, text = self.core:step(event)
   self.effects, self.code, self.text = effects, code, text
   self.steps = self.steps + 1

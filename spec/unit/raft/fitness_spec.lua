@@ -100,6 +100,23 @@ describe("an election", function()
     assert.same({ "b", 2 }, leadership(c))
   end)
 
+  it("between two candidates with slow disks waits for the deciding vote", function()
+    local c = Cluster.new { ids = { "a", "b", "c" } }
+    for _, server in ipairs(c.servers) do
+      server.stuck, server.longest_write_us = true, 4 * T
+    end
+    c.a:timer_after(10 * T)
+    c.b:timer()
+    c:settle()
+    assert.same({ "candidate", "candidate" }, { c.a:role(), c.b:role() })
+    c.a.stuck, c.b.stuck = false, false
+    c:settle()
+    c:advance(4 * T)
+    c.c.stuck = false
+    c:settle()
+    assert.same({ "a", 1 }, leadership(c))
+  end)
+
   it("is not resumed by a repeated vote for a server that has led in that term", function()
     for _, restarts in ipairs { false, true } do
       local c = scenes.leader()
