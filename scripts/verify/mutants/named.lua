@@ -1201,7 +1201,7 @@ return {
   {
     "disputed_leader_stays",
     "a disputed leader that removes itself keeps leading, and withholds its snapshot",
-    "bool stays_disputed = `self == NULL`",
+    "HOST_DISPUTED && `member_find(host, host->identity.id) == NULL`",
     "!ON && ...",
     killed_by = "completes its own removal although a voter",
   },

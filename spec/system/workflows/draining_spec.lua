@@ -128,14 +128,13 @@ describe("running attempts", function()
       "health reports the call",
       function() return c:http(old, "GET", "/v1/health").body:find "flows.not_started" end
     )
-    local new = c:others(old)[1]
-    post(old, "/v1/admin/transfer", { id = new })
     cluster.eventually(
-      "another node tries",
-      function() return c:log(new):find "no database" end
+      "the leader hands over, and another node tries",
+      function() return c:log(c:leader(old)):find "no database" end
     )
+    assert.matches("for an action", c:http(old, "GET", "/v1/health").body)
     os.remove(folder .. "/broken")
-    assert.equal("old", result_of(new, "quick"))
+    assert.equal("old", result_of(old, "quick"))
   end)
 
   cluster.it("finish after SIGTERM, while a new leader takes new calls", function()

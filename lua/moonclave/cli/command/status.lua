@@ -80,7 +80,7 @@ local function add_warnings(lines, status)
   )
   warn(
     (status.halted_at or 0) > 0,
-    " has stopped applying entries: it crashed twice on entry %d (`%s help repair skip`)",
+    " has stopped applying entries: it crashed twice on entry %d (see `%s health`)",
     status.halted_at,
     arg[0]
   )

@@ -30,8 +30,8 @@ local REJECTION_MS = 60000 -- for how long a rejected client is reported
 local MIB = 1 << 20
 local LONG_WAL_BYTES = 64 * MIB -- the same as in src/rows/file/freeze.c
 
-local HALTED = "has stopped applying: it crashed twice on one entry. Give it what it lacks, such as "
-  .. "memory, and restart it"
+local HALTED = "has stopped applying: it crashed twice on one entry. Give it what it lacks, "
+  .. "such as memory, and restart it"
 
 -- Returns the formatted text if the condition holds.
 local function when(condition, format, ...) return condition and format:format(...) end
@@ -200,13 +200,20 @@ return {
     return when(s.policy.problem ~= "", "the membership policy fails: %s", s.policy.problem)
   end },
   { "worker", "node", "degrades", function(s)
-    if api_load_error(s) then return "cannot load api.lua: " .. s.workers.load_error end
+    if api_load_error(s) then
+      return ("cannot load api.lua: %s. Remove the cause, and restart the node or deploy again")
+        :format(s.workers.load_error)
+    end
     if s.workers.fault then return not workers_are_ready(s) and worker_fault(s) end
     return s.workers.api_failed and s.settings.api_workers > 0
       and "cannot load api.lua: see its log"
   end },
   { "worker", "node", "note", function(s)
     return workers_are_ready(s) and worker_fault(s)
+  end },
+  { "worker", "node", "note", function(s)
+    return s.fitness == "no_api" and workers_are_ready(s)
+      and "could not load api.lua for an action, so other nodes lead if they can: see its log"
   end },
   { "no_workers", "node", "note", function(s)
     return s.leads and s.workers.api_failed and s.settings.api_workers == 0

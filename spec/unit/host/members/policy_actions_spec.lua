@@ -1,6 +1,7 @@
 -- Tests each field of the membership policy's view, and each of its actions: which are safe, and
 -- why the others are rejected.
 local base = require "native.base"
+local crashes = require "unit.host.crash_support"
 local members = require "unit.host.members_support"
 local merged = require "support.merged"
 local support = require "unit.host.policy_support"
@@ -46,6 +47,19 @@ local function next_view(w, says)
 end
 
 describe("a policy's view", function()
+  it("shows a halted member as unfit, and the policy cannot make it the leader", function()
+    local w <close>, says = cluster()
+    w.n1.strong, w.n3.strong = true, true
+    w.n1:submit "exhaust it"
+    crashes.die_twice(w)
+    says.review = { { "leader", "n2" } }
+    w:advance(10000)
+    local own, halted = table.unpack(says.view.members)
+    assert.same({ "fit", "halted", false }, { own.fitness, halted.fitness, halted.healthy })
+    assert.matches("less fit than the leader", status(w.n1).rejection)
+    assert.equal(1, w.n1.term)
+  end)
+
   it("counts only voters for the quorum", function()
     local w <close>, says = cluster()
     join(w, "n4")
