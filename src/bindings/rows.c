@@ -19,7 +19,7 @@
  *       Returns the SELECT for a lookup (common/lookups.h), without a LIMIT. `filter` is nil, or a
  *       further condition in SQL.
  *   lookup_answer(rows) -> bytes           encodes that SELECT's rows, which are lists of values
- *   RECORDS                                the name of the SQL table of read records
+ *   RECORDS, PIECES                        the names of the SQL tables of read records
  */
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"
@@ -237,5 +237,6 @@ int luaopen_moonclave_rows(lua_State *L)
     define_type(L, BUFFER, buffer_methods);
     luaL_newlib(L, functions);
     set_text(L, "RECORDS", ROWS_RECORDS);
+    set_text(L, "PIECES", ROWS_PIECES);
     return 1;
 }

@@ -10,7 +10,9 @@
 
 #include "rows/schema.h"
 
-#define ROWS_RECORDS "_reads" /* the table of read records: (_index, record) */
+/* the tables of the read records, and of the pieces that they share (store/sql/records.c) */
+#define ROWS_RECORDS "_reads"
+#define ROWS_PIECES  "_read_pieces"
 
 enum rows_change {
     /* [kind, schema]: replaces the schema. Tables, columns and indexes that it does not name are

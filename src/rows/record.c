@@ -22,20 +22,26 @@ static uint64_t hash_history(struct read_record *record, const struct overlay *o
     if (record->bytes.size == record->kept_size) { /* This is the call's first read. */
         record->history = committed_hash;
         record->hashed = overlay->committed_size;
+        record->last_history = record->last_end = 0;
     }
     assert(record->hashed <= changes->size);
-    const struct slice added =
-        changes->size > 0 ? buffer_from(changes, record->hashed) : slice_text("");
-    const uint64_t seed = record->history + record->hashed - overlay->committed_size;
-    record->history = hash_seeded(added.data, added.size, seed);
+    if (record->hashed == changes->size) return record->history;
+    const struct slice added = buffer_from(changes, record->hashed);
+    record->history = hash_seeded(added.data, added.size, record->history);
     record->hashed = changes->size;
     return record->history;
 }
 
-static uint32_t hash_read(const struct row_read *read, uint64_t history)
+static uint32_t hash_read(struct read_record *record, const struct row_read *read, uint64_t history)
 {
-    const uint64_t high = hash_seeded(read->high->data, read->high->size, history + read->reverse);
-    return (uint32_t)hash_seeded(read->low->data, read->low->size, high);
+    const struct buffer *start = read->reverse ? read->high : read->low,
+                        *end = read->reverse ? read->low : read->high;
+    const uint64_t end_hash = hash_seeded(end->data, end->size, read->reverse);
+    const uint64_t seed = (history != record->last_history ? history : 0) +
+                          (end_hash != record->last_end ? end_hash : 0);
+    record->last_history = history;
+    record->last_end = end_hash;
+    return (uint32_t)hash_seeded(start->data, start->size, seed);
 }
 
 /* Returns true and sets *row, if a stored record has the read with this hash at this offset. */
@@ -50,7 +56,7 @@ enum overlay_result record_find(struct read_record *record, struct overlay *over
                                 const struct row_read *read, uint64_t committed_hash,
                                 struct slice *row)
 {
-    const uint32_t hash = hash_read(read, hash_history(record, overlay, committed_hash));
+    const uint32_t hash = hash_read(record, read, hash_history(record, overlay, committed_hash));
     const enum overlay_result result =
         record->is_replayed ? OVERLAY_FILE_AHEAD : overlay_find(overlay, read, row);
     if (result == OVERLAY_FILE_AHEAD) {
@@ -69,7 +75,9 @@ enum overlay_result record_find(struct read_record *record, struct overlay *over
 
 void record_note_truncation(struct read_record *record, size_t size)
 {
-    if (record->hashed > size) record->hashed = size;
+    if (record->hashed <= size) return;
+    record->history = hash_pair(record->history, record->hashed - size);
+    record->hashed = size;
 }
 
 void record_end_call(struct read_record *record, bool was_interrupted)
@@ -77,4 +85,15 @@ void record_end_call(struct read_record *record, bool was_interrupted)
     assert(record->kept_size <= record->bytes.size);
     if (was_interrupted) record->bytes.size = record->kept_size;
     record->kept_size = record->bytes.size;
+}
+
+struct slice record_first_piece(struct slice record, size_t average_bytes)
+{
+    for (size_t at = 0; at + HEAD_BYTES <= record.size;) {
+        const uint32_t hash = get_u32(record.data + at);
+        const size_t size = HEAD_BYTES + (size_t)get_u32(record.data + at + 4);
+        at += size;
+        if (at < record.size && hash % average_bytes < size) return slice_of(record.data, at);
+    }
+    return record;
 }

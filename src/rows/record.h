@@ -6,6 +6,10 @@
  * bytes of a hash, the size of the row in 4 bytes, and the row. The hash covers the bounds and all
  * earlier changes of rows, because a file that is ahead may belong to another history, which the
  * host can tell only when the state has reached it (file/events.c).
+ *
+ * The hash omits the changes and the end of the range if the previous read of the call has covered
+ * the same ones. Entries that read the same rows therefore have long runs of the same bytes in
+ * their records, which the store keeps only once (store/sql/records.c).
  */
 #ifndef MOONCLAVE_ROWS_RECORD_H
 #define MOONCLAVE_ROWS_RECORD_H
@@ -19,7 +23,8 @@ struct read_record {
     size_t kept_size; /* The bytes from this offset on belong to the running call. */
     size_t hashed;    /* `history` covers the overlay's changes up to this offset. */
     uint64_t history;
-    bool is_replayed; /* overlay.answer has the file's record of this entry. */
+    uint64_t last_history, last_end; /* the hashes that the previous read of the call has covered */
+    bool is_replayed;                /* overlay.answer has the file's record of this entry. */
 };
 
 /* Empties the record, unless it belongs to the entry at this index already. */
@@ -34,5 +39,10 @@ enum overlay_result record_find(struct read_record *record, struct overlay *over
 void record_note_truncation(struct read_record *record, size_t size);
 /* Ends a command or a deploy. An interrupted one will be repeated, so its reads are forgotten. */
 void record_end_call(struct read_record *record, bool was_interrupted);
+
+/* Returns the first reads of a record, or of the rest of one: `average_bytes` on average, and at
+ * least one read. Whether a piece ends with a read depends only on that read, so two records that
+ * have a run of reads in common soon split it into the same pieces. */
+struct slice record_first_piece(struct slice record, size_t average_bytes);
 
 #endif

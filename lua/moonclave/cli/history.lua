@@ -1,15 +1,17 @@
 -- A node's history: a base snapshot and the entries after it (src/node/disk/retention.h), fetched
 -- from the node or read from a backup. It is encoded as HEAD, the snapshot's data, and the entries
--- (src/raft/entry.h).
+-- (src/raft/entry.h). HEAD includes the read records of the entries (rows/records.lua).
 --
--- A history has `bytes`, `index` (of the base; 0: the empty state), `last`, and the node's
--- `state_hash` at `last`.
+-- A history has `bytes`, `index` (of the base; 0: the empty state), `last`, the node's
+-- `state_hash` at `last`, the set `records`, and `later` for rows/replayer.lua.
 local fail = require "moonclave.cli.cluster".fail
 local folders = require "moonclave.folders"
 local lookups = require "moonclave.cli.rows.lookups"
+local record_sets = require "moonclave.cli.rows.records"
 local replayers = require "moonclave.cli.rows.replayer"
 
-local HEAD = "<i8i8c16s4i8" -- index, last, state_hash, the base's meta, the size of its data
+-- index, last, state_hash, the base's meta, the size of its data, the read records
+local HEAD = "<i8i8c16s4i8s8"
 local ENTRY_HEAD, SKIP = 72, 7
 local PIECE_S = 60.0
 
@@ -30,7 +32,11 @@ function M.split(bytes)
 end
 
 function M.decode(bytes)
-  local valid, index, last, state_hash, meta, size, at = pcall(string.unpack, HEAD, bytes)
+  local valid, index, last, state_hash, meta, size, records, at =
+    pcall(string.unpack, HEAD, bytes)
+  if valid then
+    valid, records = pcall(record_sets.decode, records)
+  end
   if not valid or size < 0 or size > #bytes then
     fail("corrupt", "the head of the history is damaged")
   end
@@ -40,34 +46,49 @@ function M.decode(bytes)
     last = last,
     state_hash = state_hash,
     meta = meta,
+    records = records,
+    later = { record = function(wanted) return records:get(wanted) end },
     base_at = at,
     log_at = at + size,
   }, M)
 end
 
--- Fetches a node's history. `node` is a cluster whose calls all go to that node (backups.one_node).
+-- Returns the bytes of the history, with the records that were fetched.
+function M:encode()
+  local size, records = self.log_at - self.base_at, self.records:encode()
+  return HEAD:pack(self.index, self.last, self.state_hash, self.meta, size, records)
+    .. self.bytes:sub(self.base_at)
+end
+
+-- Fetches a node's history without the read records. `node` is a cluster whose calls all go to that
+-- node (backups.one_node).
 function M.fetch(node)
   local opened = node:rpc("backup/history", nil, PIECE_S)
   local pieces =
-    { HEAD:pack(opened.index, opened.last, opened.state_hash, opened.meta, opened.size) }
+    { HEAD:pack(opened.index, opened.last, opened.state_hash, opened.meta, opened.size, "") }
   repeat
     pieces[#pieces + 1] = node:rpc("backup/read", nil, PIECE_S)
   until pieces[#pieces] == ""
   return M.decode(table.concat(pieces))
 end
 
--- Fetches the read records of the entries from the same node, before it deletes them. Sets the
--- field `later`, for rows/replayer.lua. A failure matters only if a missing record is needed.
-function M:fetch_records(node)
-  local select, records = lookups.on_cluster(node, { consistency = "stale" }), {}
+-- Fetches the read records of the entries from the same node, before it deletes them. Unless
+-- `needs_all` is true, a failure is raised only when a missing record is needed.
+function M:fetch_records(node, needs_all)
   local done, err = pcall(function()
-    if node:rpc("status").tables == "lacking" then return end -- A SELECT would wait.
-    lookups.fetch_records(select, self.index, self.last, records)
+    local tables = node:rpc("status").tables
+    if tables == "none" or tables == "lacking" then return end -- A SELECT would fail or wait.
+    self.records:fetch(
+      lookups.on_cluster(node, { consistency = "stale" }),
+      self.index,
+      self.last
+    )
   end)
-  if not done and not err.code then error(err, 0) end
-  self.later = {}
+  if done then return self end
+  if needs_all or not err.code then error(err, 0) end
   function self.later.record(index)
-    if done or records[index] then return records[index] end
+    local record = self.records:get(index)
+    if record then return record end
     fail(err.code, "the rows that entry %d has read cannot be fetched: %s", index, err.message)
   end
   return self

@@ -252,9 +252,8 @@ static int prepare(sqlite3 *db, struct buffer *sql, sqlite3_stmt **statement)
     return result;
 }
 
-/* Returns the place of a statement, which is null until the caller has prepared it. */
-static struct sql_prepared *find_prepared(struct sql_connection *writer, struct slice name,
-                                          unsigned shape)
+struct sql_prepared *sql_find_prepared(struct sql_connection *writer, struct slice name,
+                                       unsigned shape)
 {
     for (size_t i = 0; i < writer->prepared_count; i++) {
         if (writer->prepared[i].shape == shape && slice_is(name, writer->prepared[i].name))
@@ -272,7 +271,7 @@ static struct sql_prepared *find_prepared(struct sql_connection *writer, struct 
 static void append_row(struct buffer *sql, struct slice table)
 {
     struct slice column;
-    buffer_append_text(sql, table.size > 0 ? "_index, _number" : "_index, record");
+    buffer_append_text(sql, "_index, _number");
     for (struct mp_reader columns = list(table, "columns"); mp_skip(&columns, &column);)
         buffer_append_format(sql, ", " NAME, SLICE_PRINTF(field(column, "name")));
 }
@@ -282,7 +281,7 @@ static void mark_columns(struct buffer *has_type, struct slice table, const char
 {
     struct slice column;
     buffer_clear(has_type);
-    buffer_append(has_type, table.size > 0 ? "\0\0" : "\0\1", 2);
+    buffer_append(has_type, "\0\0", 2);
     for (struct mp_reader columns = list(table, "columns"); mp_skip(&columns, &column);)
         buffer_append_byte(has_type, slice_is(field(column, "type"), type));
 }
@@ -290,7 +289,7 @@ static void mark_columns(struct buffer *has_type, struct slice table, const char
 static int put_row(struct sql_connection *writer, struct slice name, unsigned kind,
                    struct mp_reader *values, uint32_t count)
 {
-    struct sql_prepared *put = find_prepared(writer, name, kind);
+    struct sql_prepared *put = sql_find_prepared(writer, name, kind);
     if (put->statement == NULL) {
         struct buffer sql = {0};
         buffer_append_format(&sql, "INSERT OR %s INTO " NAME " (",
@@ -388,12 +387,18 @@ int sql_change(struct sql_connection *writer, struct slice changes, size_t *done
         const bool deletes = kind == ROWS_DELETE || kind == ROWS_EXPIRE;
         if (kind == ROWS_SCHEMA)
             result = change_schema(writer, change.values);
+        else if (kind == ROWS_RECORD)
+            result = sql_put_record(writer, values);
         else if (!deletes)
             result = put_row(writer, change.table, kind, &values, change.count);
         else
             result =
                 delete_rows(writer, change.table, kind == ROWS_EXPIRE, &values, change.count, left);
         if (left < INT64_MAX) left -= sqlite3_changes64(writer->db);
+        if (result == SQLITE_OK && deletes && slice_is(change.table, ROWS_RECORDS)) {
+            result = sql_delete_unused_pieces(writer, left);
+            if (left < INT64_MAX) left -= sqlite3_changes64(writer->db);
+        }
         if (left > 0 || !deletes) *done = (size_t)(reader.at - changes.data);
     }
     return result;
@@ -449,7 +454,7 @@ static int select_rows(struct sql_connection *connection, const struct row_looku
     const struct slice name = low.table;
     const uint8_t shape[] = {(uint8_t)(2 * low.count + low.is_above),
                              (uint8_t)(2 * high.count + high.is_above), lookup->reverse, 1};
-    struct sql_prepared *select = find_prepared(connection, name, get_u32(shape));
+    struct sql_prepared *select = sql_find_prepared(connection, name, get_u32(shape));
     int result = SQLITE_OK;
     if (select->statement == NULL) {
         const struct slice schema = buffer_slice(&connection->schema);
@@ -500,6 +505,8 @@ int sql_look_up(struct sql_connection *connection, const struct row_lookup *look
         answer->index = (uint64_t)sqlite3_column_int64(position, 0);
         if (answer->index > lookup->applied) {
             buffer_append_slice(&answer->bytes, bytes);
+            if (bytes.size == 0)
+                result = sql_join_pieces(connection, lookup->applied + 1, &answer->bytes);
         } else if (answer->index == lookup->base) {
             if (!slice_equal(bytes, buffer_slice(&connection->schema)))
                 sql_set_schema(connection, bytes);

@@ -26,6 +26,7 @@ struct sql_connection {
     struct sql_prepared *prepared;
     size_t prepared_count, prepared_capacity;
     sqlite3_stmt *position; /* for lookups; null: not prepared */
+    size_t piece_bytes;     /* for a writer: the average size of a piece of a read record */
 };
 
 /* ---- tables.c ---- */
@@ -47,5 +48,21 @@ int sql_look_up(struct sql_connection *connection, const struct row_lookup *look
 void sql_disconnect(struct sql_connection *connection); /* Closes it, and frees its memory. */
 /* Also finalizes the statements for the tables. */
 void sql_set_schema(struct sql_connection *writer, struct slice schema);
+/* Returns the place of a statement, which is null until the caller has prepared it. The place is
+ * valid until the next call. */
+struct sql_prepared *sql_find_prepared(struct sql_connection *writer, struct slice name,
+                                       unsigned shape);
+
+/* ---- records.c ---- */
+int sql_create_records(sqlite3 *db); /* Creates the tables of the records, if they are missing. */
+/* Makes a change of the kind ROWS_RECORD, which has these values. */
+int sql_put_record(struct sql_connection *writer, struct mp_reader values);
+/* Appends the pieces that the record of this entry lists, up to the first that is missing. */
+int sql_join_pieces(struct sql_connection *connection, uint64_t index, struct buffer *record);
+/* Deletes up to count_max pieces that no record lists. */
+int sql_delete_unused_pieces(struct sql_connection *writer, int64_t count_max);
+int sql_delete_records(sqlite3 *db); /* Deletes all records and pieces. */
+/* Adds the records of one file to another. Unreadable records and pieces are left out. */
+int sql_copy_records(sqlite3 *from, sqlite3 *to);
 
 #endif

@@ -129,6 +129,13 @@ static int connect(struct store_sql *tables, enum sql_file file, sqlite3 **db)
              "secure_delete = ON");
 }
 
+/* Returns the average size of a piece of a read record. On a simulated disk it is so small that
+ * most records are split. */
+static size_t piece_bytes(const struct store_sql *tables)
+{
+    return tables->options.vfs != NULL ? 32 : 2 * SQL_PAGE_BYTES;
+}
+
 int sql_read_position(sqlite3 *db, struct sql_position *position, struct sql_connection *writer)
 {
     sqlite3_stmt *row;
@@ -168,12 +175,13 @@ static int verify_wal(sqlite3 *db)
 
 static int create_position(sqlite3 *db)
 {
-    return execute(
+    int result = execute(
         db, "BEGIN; CREATE TABLE IF NOT EXISTS _moonclave (log_index INTEGER, state_hash INTEGER,"
             " commits INTEGER, schema BLOB);"
-            "CREATE TABLE IF NOT EXISTS " ROWS_RECORDS " (_index INTEGER PRIMARY KEY, record BLOB);"
             "INSERT INTO _moonclave SELECT 0, 0, 0, x'' WHERE NOT EXISTS (SELECT 1 FROM "
-            "_moonclave); COMMIT");
+            "_moonclave)");
+    if (result == SQLITE_OK) result = sql_create_records(db);
+    return result != SQLITE_OK ? result : execute(db, "COMMIT");
 }
 
 static int checkpoint(struct store_sql *tables, int mode, int wait_ms)
@@ -228,6 +236,7 @@ static enum error_code open_own(struct store_sql *tables, struct sql_report *rep
     assert(tables->writer.db == NULL);
     assert(tables->copy == 0);
     struct sql_connection *writer = &tables->writer;
+    writer->piece_bytes = piece_bytes(tables);
     int result = connect(tables, SQL_OWN, &writer->db);
     if (result == SQLITE_OK) sqlite3_wal_hook(writer->db, committed, tables);
     if (result == SQLITE_OK) result = create_position(writer->db);
@@ -696,35 +705,15 @@ static bool same_position(struct sql_position a, struct sql_position b)
     return a.index == b.index && a.hash == b.hash;
 }
 
-/* Until the next snapshot, a restart replays the entries before a restore. So the restored file
- * gets the read records of the node's own, in place of the backup's. Unreadable ones are left out.
- */
-static int move_records(sqlite3 *from, sqlite3 *to)
-{
-    sqlite3_stmt *row, *insert = NULL;
-    int result = execute(to, "DELETE FROM " ROWS_RECORDS);
-    if (result == SQLITE_OK)
-        result =
-            sqlite3_prepare_v2(to, "INSERT INTO " ROWS_RECORDS " VALUES (?, ?)", -1, &insert, NULL);
-    sqlite3_prepare_v2(from, "SELECT * FROM " ROWS_RECORDS, -1, &row, NULL);
-    while (result == SQLITE_OK && sqlite3_step(row) == SQLITE_ROW) {
-        for (int i = 0; i < 2; i++)
-            sqlite3_bind_value(insert, i + 1, sqlite3_column_value(row, i));
-        sqlite3_step(insert);
-        result = sqlite3_reset(insert);
-    }
-    sqlite3_finalize(row);
-    sqlite3_finalize(insert);
-    return result;
-}
-
-/* The file has the new position already if a crash has interrupted this job before. */
+/* Until the next snapshot, a restart replays the entries before a restore, so the restored file
+ * gets the read records of the node's own. It has the new position already if a crash has
+ * interrupted this job before. */
 static enum error_code restore(struct store_sql *tables, const struct sql_job *job,
                                struct error *error)
 {
     enum sql_file which = job->from.index == 0 ? SQL_INCOMING : SQL_OF_BACKUP;
     struct sql_position found = {0};
-    struct sql_connection writer = {0};
+    struct sql_connection writer = {.piece_bytes = piece_bytes(tables)};
     if (which == SQL_INCOMING && delete_database(tables, which, true, error) != ERROR_OK)
         return error->code;
     if (which == SQL_OF_BACKUP && !exists(tables, tables->names[which]))
@@ -736,7 +725,8 @@ static enum error_code restore(struct store_sql *tables, const struct sql_job *j
     bool fits = same_position(found, job->from) || same_position(found, job->position);
     if (result == SQLITE_OK && same_position(found, job->from)) {
         result = execute(writer.db, "BEGIN");
-        if (result == SQLITE_OK) result = move_records(tables->writer.db, writer.db);
+        if (result == SQLITE_OK) result = sql_delete_records(writer.db);
+        if (result == SQLITE_OK) result = sql_copy_records(tables->writer.db, writer.db);
         if (result == SQLITE_OK) result = sql_change(&writer, job->bytes, &(size_t){0}, INT64_MAX);
         if (result == SQLITE_OK) result = write_position(writer.db, job->position);
         if (result == SQLITE_OK) result = execute(writer.db, "COMMIT");

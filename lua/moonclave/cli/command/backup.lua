@@ -162,11 +162,12 @@ The exit code is 70 if the file is damaged.
       keep = function(bytes) file:write(bytes) end,
     })
     if options.history then
-      past = history.fetch(node)
-      local head = readers.history_head(past.bytes)
+      past = history.fetch(node):fetch_records(node, true)
+      local bytes = past:encode()
+      local head = readers.history_head(bytes)
       file:write(head)
-      file:write(past.bytes)
-      about.history, size = past:range(about.index), size + #head + #past.bytes
+      file:write(bytes)
+      about.history, size = past:range(about.index), size + #head + #bytes
     end
     file:keep()
     local text = ("%s: index %d, %s, %s"):format(

@@ -8,11 +8,6 @@ local row_formats = require "moonclave.rows"
 local sql = require "moonclave.cli.sql"
 local storages = require "moonclave.cli.archive.storage"
 
-local RECORDS_PAGE = 10000
-local RECORDS = "SELECT _index, record FROM "
-  .. row_formats.RECORDS
-  .. " WHERE _index > ? AND _index <= ? ORDER BY _index"
-
 local M = {}
 
 -- Returns a `select` on the tables.db in a temporary folder. No writer may have that file open.
@@ -34,18 +29,18 @@ end
 
 -- Returns the first rows of a statement, and whether more may follow. There are fewer than `limit`
 -- if the result would be too large.
-local function select_page(select, statement, arguments, limit)
+function M.select_page(select, statement, arguments, limit)
   local done, rows = pcall(select, statement .. " LIMIT " .. limit, arguments)
   if done then return rows, #rows == limit end
   if rows.code ~= "too_large" or limit == 1 then error(rows, 0) end
-  return select_page(select, statement, arguments, limit // 2)
+  return M.select_page(select, statement, arguments, limit // 2)
 end
 
 -- Returns the rows that a lookup asks for, and whether more may follow. `schema` describes the
 -- tables that `select` reads. `filter` is nil, or a further condition in SQL.
 function M.find(select, schema, lookup, filter)
   local statement, arguments = row_formats.lookup_select(schema, lookup, filter)
-  return select_page(select, statement, arguments, lookup.limit)
+  return M.select_page(select, statement, arguments, lookup.limit)
 end
 
 -- Converts the results of M.find to the response for the machine.
@@ -55,18 +50,6 @@ end
 
 -- Returns the response that makes the next entry take its rows from this read record.
 function M.with_record(lookup, record) return lookup.applied + 1, record end
-
--- Adds the read records of the entries after `index`, up to `last`, to a table by index.
-function M.fetch_records(select, index, last, records)
-  local limit = RECORDS_PAGE
-  repeat
-    local rows, has_more = select_page(select, RECORDS, { index, last }, limit)
-    for _, row in ipairs(rows) do
-      index, records[row[1]] = row[1], row[2]
-    end
-    limit = math.min(2 * #rows, RECORDS_PAGE)
-  until not has_more
-end
 
 -- Returns `read` as a function for a machine. An error cannot pass through the machine, so it is
 -- stored in owner.failure.

@@ -39,7 +39,6 @@ end
 -- from the time after the entries. It has at most one of these fields:
 --   record(index)   returns an entry's read record, or nil
 --   path            the tables.db of a stopped node
---   copy(write)     calls write(bytes) with each piece of a tables.db
 function M.new(later)
   local self = setmetatable({ later = later }, M)
   self.read = lookups.reader(self, function(lookup) return self:look_up(lookup) end)
@@ -62,8 +61,8 @@ local function move_base(self)
   self.schema = self.has_tables and schema_of(self)
 end
 
--- Starts again from a base: { index, meta, pieces, copy }. `copy` is nil, or is like that of M.new
--- for the tables of the base.
+-- Starts again from a base: { index, meta, pieces, copy }. `copy` is nil, or copy(write) calls
+-- write(bytes) with each piece of the base's tables.db.
 function M:restore(base)
   self:__close()
   self.replica, self.index, self.copy = replicas.new(), base.index, base.copy
@@ -87,7 +86,6 @@ local function write_file(path, copy)
   local file <close> = storages.create(path)
   copy(function(bytes) storages.written(path, file:write(bytes)) end)
   storages.written(path, file:flush())
-  return path
 end
 
 -- Returns the folder of the tables, after copying them from the base if that is still to do.
@@ -114,11 +112,8 @@ end
 local function record_of(self, index)
   local later = self.later
   if not later.record then
-    local path = later.path
-      or later.copy and write_file(folder_of(self) .. "/tables.db", later.copy)
-    local file <close>, records = path and databases.open(path), {}
+    local file <close>, records = later.path and databases.open(later.path), {}
     if file then file:records(records) end
-    self:__close()
     function later.record(wanted) return records[wanted] end
   end
   return later.record(index)

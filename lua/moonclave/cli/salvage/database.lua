@@ -8,6 +8,7 @@
 --   unfinished   true if it has a part of the write after that position
 --   tables       by name: { root, index_root, columns, types, defaults, key_count }
 local archive = require "moonclave.archive"
+local record_sets = require "moonclave.cli.rows.records"
 local row_formats = require "moonclave.rows"
 
 local PAGE_BYTES, USABLE_BYTES, FILE_HEAD_BYTES = 4096, 4096 - 32, 100
@@ -269,10 +270,16 @@ end
 
 -- Adds the intact read records (src/rows/record.h) to a table by log index.
 function M:records(records)
-  local layout = self.tables[row_formats.RECORDS]
-  if not layout then return end
-  walk(self, layout.root, function(record, index)
-    if record then records[index] = record[2] end
+  local entries, pieces = self.tables[row_formats.RECORDS], self.tables[row_formats.PIECES]
+  if not (entries and pieces) then return end
+  local stored = record_sets.new()
+  walk(self, pieces.root, function(row, id)
+    if row then stored.pieces[id] = row[3] end
+  end)
+  walk(self, entries.root, function(row, index)
+    if not row then return end
+    stored.whole[index], stored.lists[index] = row[2], row[3]
+    records[index] = stored:get(index) or records[index]
   end)
 end
 

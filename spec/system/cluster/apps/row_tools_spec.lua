@@ -18,6 +18,7 @@ function fsm.commands.add(state, a, ctx)
   local row = ctx.sql.get("sums", { owner = "a", id = a.id })
   ctx.sql.update("sums", { owner = "a", id = a.id }, { total = row.total + 1 })
   state.last = row
+  for _ = 1, a.id == 1 and 4 or 0 do fsm.queries.sum(state, {}, ctx) end -- a record in pieces
   if a.again then ctx.after(0, "add", { id = a.id }) end
   return "was " .. row.total
 end

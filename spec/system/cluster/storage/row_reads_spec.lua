@@ -342,7 +342,7 @@ describe("reads of rows", function()
         post(leader, "command/read_all")
         post(leader, "admin/snapshot")
       end
-      local statement = "SELECT count(*) <= 4 FROM _reads WHERE length(record) > 65536"
+      local statement = "SELECT count(*) <= 4 FROM _reads WHERE pieces NOT NULL"
       for _ = 1, 50 do -- Each write may delete records.
         empty_caches()
         local _, text = cluster.execute("sqlite3", { "-readonly", file(leader), statement })

@@ -264,7 +264,10 @@ describe("the SQL tables of a cluster", function()
       )
       expect_file("1|" .. count + 1, SUMMARY)
       run("restore", without, "--yes", "--addr", address)
-      expect_file("_moonclave\n_reads", "SELECT name FROM sqlite_master ORDER BY name")
+      expect_file(
+        "_moonclave\n_read_pieces\n_reads",
+        "SELECT DISTINCT tbl_name FROM sqlite_master ORDER BY 1"
+      )
       other:kill "n1"
       other:start "n1"
       cluster.eventually(

@@ -10,7 +10,9 @@ local fsm = { commands = {} }
 fsm.sql = { tables = { t = { columns = { id = "integer", value = "string" }, key = { "id" } } } }
 function fsm.commands.put(_, value, ctx) ctx.sql.put("t", { id = 1, value = value }) end
 function fsm.commands.remember(state, value) state.value = value end
+function fsm.commands.prepare(state, value) state.value, state.reads_first = value, true end
 function fsm.commands.read(state, _, ctx)
+  if state.reads_first then ctx.sql.range("t", "all")() end
   if state.value then ctx.sql.put("t", { id = 1, value = state.value }) end
   return ctx.sql.range("t", "all")().value
 end
@@ -37,7 +39,11 @@ describe("the read record of another history", function()
     return file, machine
   end
 
-  for command, writer in pairs { put = "an earlier entry", remember = "the command itself" } do
+  for command, writer in pairs {
+    put = "an earlier entry",
+    remember = "the command itself",
+    prepare = "the command, between two reads,",
+  } do
     it("is not replayed if " .. writer .. " has written other rows", function()
       local wrong <close> = history("wrong", command, "read")
       local right <close>, machine = history("right", command)

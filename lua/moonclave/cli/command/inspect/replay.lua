@@ -747,10 +747,7 @@ local function replay(options, cluster)
     source, about, base = open_history(options, cluster)
   end
   if not kept then select_last(source, base.index + 1, about.last_entry, options) end
-  local later = cluster and source.later
-    or kept and {}
-    or folder and { path = about.folder .. "/tables.db" }
-    or { copy = tables_of(options[1]) }
+  local later = folder and { path = about.folder .. "/tables.db" } or source.later or {}
   local real <close> = replayers.new(later)
   local other <close> = options.app and replayers.new(later)
   run.real, run.next = real, other

@@ -1,0 +1,89 @@
+-- What read records cost in the file of the SQL tables, and in its packed form for a backup.
+local channel = require "moonclave.channel"
+local fsm = require "native.machine"
+local record_sets = require "moonclave.cli.rows.records"
+local shell = require "support.shell"
+local sql_file = require "native.sql_file"
+
+local ROWS, TABLE_BYTES, EXPIRE = 1000, 500000, 3
+local APP = fsm.bundle {
+  ["fsm.lua"] = [[
+local fsm = { commands = {} }
+fsm.sql = { tables = { t = { columns = { id = "integer", text = "string" }, key = { "id" } } } }
+function fsm.commands.put(_, a, ctx)
+  for id = a.from, a.to do ctx.sql.put("t", { id = id, text = a.text:rep(100) }) end
+end
+function fsm.commands.delete(_, a, ctx)
+  for id = a.from, a.to do ctx.sql.delete("t", { id = id }) end
+end
+function fsm.commands.read(_, range, ctx)
+  for _ in ctx.sql.range("t", "all", range) do end
+end
+return fsm]],
+}
+
+describe("large read records", function()
+  local folder, file, machine, index, records
+
+  local function write(bytes, copy)
+    assert(file:run("write", { index = index, bytes = bytes, copy = copy }))
+  end
+  local function apply(...)
+    index = index + 1
+    assert.same({ "ok" }, { (machine:apply({ index = index }, ...)) })
+    records[index] = machine:reads(index)
+    write(machine:batch(index))
+  end
+  local function select(sql, arguments)
+    local request = channel.pack { sql = sql, arguments = arguments, columns = true }
+    return channel.unpack(assert(sql_file.select(folder, request)))[1].rows
+  end
+  local function frozen(kind)
+    write("", 1)
+    return assert(file:run(kind, { copy = 1, size = 1 << 30 }))
+  end
+  local function assert_kept(first)
+    local set = record_sets.new()
+    set:fetch(select, 0, index)
+    set = record_sets.decode(set:encode())
+    for at = 2, index do
+      assert.is_true((set:get(at) or "") == (at >= first and records[at] or ""), "entry " .. at)
+    end
+  end
+
+  before_each(function()
+    folder, machine, index, records = shell.folder().path, fsm.new(), 1, {}
+    file = sql_file.new(folder)
+    assert.equal("ok", machine:load(APP, {}, { index = 1 }))
+    assert(file:run "open")
+    write(machine:batch(1))
+    apply("put", { from = 1, to = ROWS, text = "first" })
+    apply("read", {})
+  end)
+  after_each(function()
+    getmetatable(file).__close(file)
+    shell.remove(folder)
+  end)
+
+  it("share their rows, although the ranges differ and other rows change", function()
+    local before = #frozen "read"
+    for i = 1, 10 do
+      apply("put", { from = 90 * i, to = 90 * i, text = "other" })
+      apply("read", { from = i, to = ROWS - i })
+    end
+    local growth = #frozen "read" - before
+    assert.is_true(growth < TABLE_BYTES, growth .. " bytes")
+    assert_kept(1)
+  end)
+
+  it("keep a shared row until the last record that has it is deleted", function()
+    apply("read", {})
+    apply("put", { from = 1, to = ROWS, text = "other" })
+    apply("read", {})
+    write(channel.pack { EXPIRE, "_reads", 3 })
+    assert_kept(4)
+    write(channel.pack { EXPIRE, "_reads", 4 })
+    assert_kept(5)
+    assert.is_nil((frozen("read"):find "firstfirst"))
+  end)
+end)
