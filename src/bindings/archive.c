@@ -17,6 +17,12 @@
  *       `problem` is a text, and `foreign` is true if they are a valid entry of another history.
  *   check_tables(folder) -> true
  *       Checks the tables.db in a folder, as a node does before it restores the file.
+ *   empty_page(number) -> bytes
+ *       Returns a free page of a tables.db, with its checksum. Pages count from 1.
+ *   pack_tables(folder) -> packed
+ *       Opens the tables.db in a folder, to read its packed form (store/sql/packed.h). No writer
+ *       may have it open. Assign the result to a to-be-closed variable.
+ *   packed:read(offset, size) -> bytes, size of the whole packed form
  *   select(folder, select) -> rows
  *       Runs a SELECT (rows/select.h) on the tables.db in a folder.
  *   from_json(text) -> bytes, rounded
@@ -53,10 +59,12 @@
 #include "raft/entry.h"
 #include "raft/snapshot_meta.h"
 #include "script/bundle.h"
+#include "store/sql/checksums.h"
 #include "store/sql/reader.h"
 #include "store/sql/tables.h"
 
 #define CONTENTS    "moonclave.archive.contents"
+#define PACKED      "moonclave.archive.packed"
 #define PIECE_BYTES (1u << 20)
 /* The limit of a SELECT's result, which is high enough for the largest row. */
 #define RESULT_BYTES (32u << 20)
@@ -262,6 +270,52 @@ static int check_database(lua_State *L)
     return push_outcome(L, report.error.code, &report.error);
 }
 
+static int empty_page(lua_State *L)
+{
+    uint8_t page[SQL_PAGE_BYTES];
+    sql_make_empty_page(page, (uint32_t)luaL_checkinteger(L, 1));
+    return push_slice(L, slice_of(page, sizeof page));
+}
+
+/* The file is frozen by a write without changes, as on a node. */
+static int pack_tables(lua_State *L)
+{
+    const struct store_sql_options options = {.folder = luaL_checkstring(L, 1)};
+    struct store_sql **tables = new_object(L, PACKED, sizeof *tables, 1);
+    struct sql_report report;
+    lua_pushvalue(L, 1); /* The store borrows this string. */
+    lua_setiuservalue(L, -2, 1);
+    *tables = store_sql_new(&options);
+    store_sql_run(*tables, &(struct sql_job){.kind = SQL_OPEN}, &report);
+    buffer_deinit(&report.bytes);
+    const struct sql_job freeze = {.kind = SQL_WRITE, .position = report.position, .copy = 1};
+    if (report.error.code == ERROR_OK) store_sql_run(*tables, &freeze, &report);
+    return report.error.code == ERROR_OK ? 1 : push_failure(L, &report.error);
+}
+
+static int read_packed(lua_State *L)
+{
+    struct store_sql **tables = luaL_checkudata(L, 1, PACKED);
+    const struct sql_job job = {.kind = SQL_READ_PACKED,
+                                .copy = 1,
+                                .offset = (uint64_t)luaL_checkinteger(L, 2),
+                                .size = (uint64_t)luaL_checkinteger(L, 3)};
+    struct sql_report report;
+    luaL_argcheck(L, *tables != NULL, 1, "it is closed");
+    store_sql_run(*tables, &job, &report);
+    push_buffer(L, &report.bytes);
+    push_u64(L, report.size);
+    return report.error.code == ERROR_OK ? 2 : push_failure(L, &report.error);
+}
+
+static int close_packed(lua_State *L)
+{
+    struct store_sql **tables = luaL_checkudata(L, 1, PACKED);
+    store_sql_free(*tables);
+    *tables = NULL;
+    return 0;
+}
+
 static int checksum(lua_State *L)
 {
     struct slice bytes = check_slice(L, 1);
@@ -328,13 +382,15 @@ int luaopen_moonclave_archive(lua_State *L)
         {"state", read_state},    {"roots", get_roots}, {"close", close_contents},
         {"__gc", close_contents}, {NULL, NULL},
     };
+    static const luaL_Reg packed_methods[] = {
+        {"read", read_packed}, {"__close", close_packed}, {"__gc", close_packed}, {NULL, NULL}};
     static const luaL_Reg functions[] = {
-        {"contents", new_contents},     {"meta", decode_meta},
-        {"check_format", check_format}, {"checksum", checksum},
-        {"select", select_rows},        {"check_tables", check_database},
-        {"from_json", from_json},       {"to_json", to_json},
-        {"check_log", check_log},       {NULL, NULL}};
+        {"contents", new_contents}, {"meta", decode_meta},        {"check_format", check_format},
+        {"checksum", checksum},     {"select", select_rows},      {"check_tables", check_database},
+        {"from_json", from_json},   {"to_json", to_json},         {"check_log", check_log},
+        {"empty_page", empty_page}, {"pack_tables", pack_tables}, {NULL, NULL}};
     define_type(L, CONTENTS, methods);
+    define_type(L, PACKED, packed_methods);
     luaL_newlib(L, functions);
     return 1;
 }

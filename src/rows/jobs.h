@@ -39,6 +39,9 @@ enum sql_kind {
 
     /* These serve the file as it was frozen by a WRITE. Later writes continue meanwhile. */
     SQL_READ, /* reads and verifies `size` bytes at `offset`, or fewer at the end */
+    /* Like READ, for the form that a backup contains (store/sql/packed.h). Reports the `size` of
+     * that form. */
+    SQL_READ_PACKED,
     SQL_THAW, /* ends the copy, if there is one, and tries to truncate a long WAL */
 
     SQL_SCAN, /* verifies the next megabyte of the node's file, and begins again at its end */

@@ -174,8 +174,7 @@ function M.fetch(cluster, options)
       fail("corrupt", "the node cannot read its data (%s): use another node", bytes.message)
     end
     if not received then error(bytes, 0) end
-    local valid, code, text = reader:feed(bytes)
-    if valid and options.rows and code ~= "" then options.rows(code) end
+    local valid, code, text = reader:feed(bytes, options.rows)
     if valid and bytes == "" then
       valid, code, text = reader:finish(not options.tables)
     end
@@ -228,11 +227,7 @@ end
 function M.read(cluster, path, take_rows, without_rows)
   local reader, about = readers.new(), nil
   M.each_piece(cluster, "checking", path, function(bytes)
-    if bytes then
-      local data, rows, text = reader:feed(bytes)
-      if data and take_rows and rows ~= "" then take_rows(rows) end
-      return data, rows, text
-    end
+    if bytes then return reader:feed(bytes, take_rows) end
     local code, text
     about, code, text = reader:finish(without_rows or reader:ends_before_rows())
     return about, code, text

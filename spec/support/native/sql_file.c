@@ -3,9 +3,9 @@
  *
  *   new(folder) -> writer       Closing the writer closes the file, as a clean stop does.
  *   writer:run(kind, job)       Does a job of rows/jobs.h. `kind` is "open", "write", "read",
- *                               "scan", "receive", "check", "discard" or "adopt". `job` may have
- *                               bytes, index, copy, offset and size. Returns the bytes of a read,
- *                               and otherwise the index that the file has reached.
+ *                               "read_packed", "scan", "receive", "check", "discard" or "adopt".
+ *                               `job` may have bytes, index, copy, offset and size. Returns the
+ *                               bytes of a read, and otherwise the index that the file has reached.
  *   select(folder, map) -> map  Runs a SELECT. Both are msgpack (rows/select.h).
  *   inspect(folder) -> rows     Checks the file as `doctor` does.
  *
@@ -34,10 +34,11 @@ static uint64_t number_field(lua_State *L, const char *name)
 
 static int run_job(lua_State *L)
 {
-    static const char *const names[] = {"open",  "write",   "read",  "scan", "receive",
-                                        "check", "discard", "adopt", NULL};
-    static const enum sql_kind kinds[] = {SQL_OPEN,    SQL_WRITE, SQL_READ,    SQL_SCAN,
-                                          SQL_RECEIVE, SQL_CHECK, SQL_DISCARD, SQL_ADOPT};
+    static const char *const names[] = {"open",  "write",   "read",  "scan",        "receive",
+                                        "check", "discard", "adopt", "read_packed", NULL};
+    static const enum sql_kind kinds[] = {SQL_OPEN,    SQL_WRITE,   SQL_READ,
+                                          SQL_SCAN,    SQL_RECEIVE, SQL_CHECK,
+                                          SQL_DISCARD, SQL_ADOPT,   SQL_READ_PACKED};
     struct store_sql **writer = luaL_checkudata(L, 1, WRITER);
     struct sql_job job = {.kind = kinds[luaL_checkoption(L, 2, NULL, names)]};
     struct sql_report report;
@@ -50,7 +51,7 @@ static int run_job(lua_State *L)
     lua_getfield(L, 3, "bytes");
     job.bytes.data = (const uint8_t *)luaL_optlstring(L, -1, "", &job.bytes.size);
     store_sql_run(*writer, &job, &report);
-    if (job.kind == SQL_READ)
+    if (job.kind == SQL_READ || job.kind == SQL_READ_PACKED)
         lua_pushlstring(L, (const char *)report.bytes.data, report.bytes.size);
     else
         lua_pushinteger(L, (lua_Integer)report.position.index);

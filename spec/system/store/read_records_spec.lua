@@ -1,9 +1,12 @@
 -- What read records cost in the file of the SQL tables, and in its packed form for a backup.
+local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
 local fsm = require "native.machine"
+local lookups = require "moonclave.cli.rows.lookups"
 local record_sets = require "moonclave.cli.rows.records"
 local shell = require "support.shell"
 local sql_file = require "native.sql_file"
+local unpackers = require "moonclave.cli.archive.tables"
 
 local ROWS, TABLE_BYTES, EXPIRE = 1000, 500000, 3
 local APP = fsm.bundle {
@@ -85,5 +88,42 @@ describe("large read records", function()
     write(channel.pack { EXPIRE, "_reads", 4 })
     assert_kept(5)
     assert.is_nil((frozen("read"):find "firstfirst"))
+  end)
+
+  it("are omitted from the packed file, like deleted rows and free pages", function()
+    for _, text in ipairs { "again", "first" } do
+      apply("put", { from = 1, to = ROWS, text = text })
+      apply("read", { reverse = true })
+    end
+    apply("read", { limit = 1 })
+    apply("put", { from = 1, to = ROWS, text = "other" })
+    local packed = frozen "read_packed"
+    assert.is_nil((packed:find "firstfirst" or packed:find "againagain"))
+    apply("delete", { from = 11, to = ROWS })
+    packed = frozen "read_packed"
+    assert.is_true(#packed < TABLE_BYTES / 8, #packed .. " bytes")
+    assert_kept(1)
+  end)
+
+  it("are the only loss of a file that is packed and unpacked in pieces of any size", function()
+    apply("delete", { from = 20, to = 980 })
+    local rows, size = select "SELECT * FROM t", #frozen "read_packed"
+    apply("delete", { from = 1, to = 10 }) -- The frozen file does not change.
+    for _, step in ipairs { 7, 5000, size } do
+      local other <close>, unpacker = shell.folder(), unpackers.new(size)
+      local out = assert(io.open(other.path .. "/tables.db", "wb"))
+      for offset = 0, size - 1, step do
+        local bytes =
+          assert(file:run("read_packed", { copy = 1, offset = offset, size = step }))
+        assert.is_true(unpacker:feed(bytes, function(piece) out:write(piece) end))
+      end
+      assert.equal(unpacker.file_bytes, out:seek "end")
+      out:close()
+      assert(archive.check_tables(other.path))
+      assert.equal(#rows, assert(sql_file.inspect(other.path)))
+      assert.same(rows, lookups.in_folder(other.path) "SELECT * FROM t")
+    end
+    assert.is_false(unpackers.new(size):feed(("<I4I4I4"):pack(1, 1, 0)))
+    assert.is_false(unpackers.new(size):feed(("<I4"):pack(size)))
   end)
 end)

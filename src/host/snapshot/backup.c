@@ -104,7 +104,7 @@ void backup_answer(struct host *host, struct waiter *waiter)
         arrive_again(host, waiter);
         return;
     }
-    uint64_t size, copy = sql_copy_at(host, host->snapshot_index, &size);
+    uint64_t copy = sql_copy_at(host, host->snapshot_index);
     bool has_rows = backup_needs_rows(host, waiter);
     if (has_rows && copy == 0) {
         if (host->applied == host->snapshot_index) sql_freeze(host);
@@ -119,7 +119,6 @@ void backup_answer(struct host *host, struct waiter *waiter)
     mp_write_string(mp_put(&map, "meta"), buffer_slice(&snapshots->newest));
     mp_put_u64(&map, "size", snapshots->size);
     if (has_rows) mp_put_u64(&map, "tables_copy", copy);
-    if (has_rows) mp_put_u64(&map, "tables_size", size);
     mp_put_u64(&map, "time_ms", snapshots->newest_ms);
     answer(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
 }

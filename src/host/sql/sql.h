@@ -63,9 +63,8 @@ bool sql_purge(struct host *host);
 bool sql_may_back_up(const struct host *host);
 /* Returns true if the last attempt to freeze the file has failed, and then schedules another. */
 bool sql_retry_freeze(struct host *host);
-/* Returns the number of the copy that is frozen at exactly this index, or 0 if there is none. Sets
- * *size to its size. */
-uint64_t sql_copy_at(const struct host *host, raft_index index, uint64_t *size);
+/* Returns the number of the copy that is frozen at exactly this index, or 0 if there is none. */
+uint64_t sql_copy_at(const struct host *host, raft_index index);
 /* Freezes the file at the index of sql_offer, unless it is busy or another copy is in use. */
 void sql_freeze(struct host *host);
 

@@ -189,9 +189,8 @@ bool sql_retry_freeze(struct host *host)
     return host->sql->to_freeze != 0;
 }
 
-uint64_t sql_copy_at(const struct host *host, raft_index index, uint64_t *size)
+uint64_t sql_copy_at(const struct host *host, raft_index index)
 {
-    *size = host->sql->file.frozen.size;
     return rows_file_copy_at(&host->sql->file, index);
 }
 

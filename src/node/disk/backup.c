@@ -3,7 +3,7 @@
  * it piece by piece, whenever the client asks for the next piece. The client receives the bytes in
  * the format of a backup (store/snapshot/backup.h). Commands and later snapshots do not wait for a
  * backup. If the app has SQL tables, the host has frozen their file at the same index, and its
- * bytes follow.
+ * packed form (store/sql/packed.h) follows.
  *
  * The history (retention.h) is read in the same way: the base's bytes, then the encoded entries up
  * to the last one applied. It takes no snapshot and pins nothing, so a slow client cannot make the
@@ -56,7 +56,8 @@ struct backup {
     uint64_t copy;
     struct backup_writer tables;
     struct buffer sql_head;
-    struct buffer bytes; /* not yet sent to the client; begins with the head */
+    struct buffer description; /* the host's response, from which the heads are made */
+    struct buffer bytes;       /* not yet sent to the client; begins with the head */
 };
 
 static void set_stage(struct backup *backup, enum stage stage)
@@ -128,6 +129,7 @@ void backup_end(struct backup *backup)
     set_stage(backup, DONE);
     buffer_deinit(&backup->bytes);
     buffer_deinit(&backup->sql_head);
+    buffer_deinit(&backup->description);
     memory_free(backup);
 }
 
@@ -156,30 +158,17 @@ static bool read_head(struct slice body, struct backup_head *head)
            read_number(body, "time_ms", &head->time_ms);
 }
 
-/* Called from within the host. The snapshot is the newest: only jobs submitted from now on can
- * delete it. */
-static void snapshot_taken(const struct pending *pending, const struct reply *reply)
+/* Makes the heads, and tells the client that the backup is open. */
+static void open_backup(struct backup *backup, uint64_t tables_bytes)
 {
-    struct backup *backup = pending->owner;
     struct backup_head head = {0};
     struct buffer body = {0};
-    if (reply->code != ERROR_OK) {
-        set_stage(backup, FAILED);
-        backup->answer(backup->context, reply);
-        return;
-    }
-    bool valid = read_head(reply->body, &head);
+    bool valid = read_head(buffer_slice(&backup->description), &head);
     assert(valid);
-    backup->index = head.meta.index;
-    backup->pinned = true;
-    snapshot_thread_pin(backup->node->snapshot_thread, backup->index);
     backup_write_begin(&backup->writer, &head, &backup->bytes);
     struct backup_head tables = head;
-    if (read_number(reply->body, "tables_copy", &backup->copy) &&
-        read_number(reply->body, "tables_size", &tables.meta.size)) {
-        host_sql_hold(backup->node->host, backup->copy, +1);
-        backup_write_begin(&backup->tables, &tables, &backup->sql_head);
-    }
+    tables.meta.size = tables_bytes;
+    if (backup->copy != 0) backup_write_begin(&backup->tables, &tables, &backup->sql_head);
     struct mp_map map = mp_map_begin(&body);
     mp_put_u64(&map, "bytes",
                backup_file_size(&head) + (backup->copy != 0 ? backup_file_size(&tables) : 0));
@@ -188,6 +177,38 @@ static void snapshot_taken(const struct pending *pending, const struct reply *re
     set_stage(backup, READY);
     backup->answer(backup->context, &(struct reply){ERROR_OK, buffer_slice(&body)});
     buffer_deinit(&body);
+}
+
+static void read_tables(struct backup *backup, uint64_t size)
+{
+    sql_thread_submit(backup->node, &(struct sql_job){.kind = SQL_READ_PACKED,
+                                                      .token = begin_read(backup),
+                                                      .copy = backup->copy,
+                                                      .offset = backup->tables.offset,
+                                                      .size = size});
+}
+
+/* Called from within the host. The snapshot is the newest: only jobs submitted from now on can
+ * delete it. */
+static void snapshot_taken(const struct pending *pending, const struct reply *reply)
+{
+    struct backup *backup = pending->owner;
+    if (reply->code != ERROR_OK) {
+        set_stage(backup, FAILED);
+        backup->answer(backup->context, reply);
+        return;
+    }
+    buffer_append_slice(&backup->description, reply->body);
+    bool valid = read_number(reply->body, "index", &backup->index);
+    assert(valid);
+    backup->pinned = true;
+    snapshot_thread_pin(backup->node->snapshot_thread, backup->index);
+    if (read_number(reply->body, "tables_copy", &backup->copy)) {
+        host_sql_hold(backup->node->host, backup->copy, +1);
+        read_tables(backup, 0); /* This reports their size. */
+    } else {
+        open_backup(backup, 0);
+    }
 }
 
 /* ---- the pieces after the head ---- */
@@ -221,11 +242,7 @@ void backup_next(struct backup *backup)
         snapshot_thread_read_log(node->snapshot_thread, begin_read(backup), backup->entry,
                                  backup->last, PIECE_BYTES);
     else if (backup->writer.offset == backup->writer.size)
-        sql_thread_submit(node, &(struct sql_job){.kind = SQL_READ,
-                                                  .token = begin_read(backup),
-                                                  .copy = backup->copy,
-                                                  .offset = backup->tables.offset,
-                                                  .size = PIECE_BYTES});
+        read_tables(backup, PIECE_BYTES);
     else
         snapshot_thread_submit(node->snapshot_thread,
                                &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_READ,
@@ -353,6 +370,10 @@ void backups_read_tables(struct node *node, uint64_t token, const struct sql_rep
     if (backup == NULL) return;
     if (report->error.code != ERROR_OK) {
         answer_bytes(backup, FAILED, report->error.code, report->error.text);
+        return;
+    }
+    if (backup->sql_head.size == 0) {
+        open_backup(backup, report->size);
         return;
     }
     if (backup->tables.offset == 0)

@@ -131,8 +131,8 @@ static void free_first(struct work_list *list)
     memory_free(work);
 }
 
-/* The host names a peer in each of its reads. The other reads are for backups, and the host learns
- * only of their failures, which may mean that the file is damaged. */
+/* The host learns only of the failures of reads for backups, which may mean that the file is
+ * damaged. */
 void sql_thread_collect(struct node *node)
 {
     struct sql_thread *thread = node->sql_thread;
@@ -143,7 +143,7 @@ void sql_thread_collect(struct node *node)
     STAILQ_CONCAT(&done, &thread->done);
     uv_mutex_unlock(&thread->mutex);
     for (const struct work *work; (work = STAILQ_FIRST(&done)) != NULL; free_first(&done)) {
-        const bool of_backup = work->job.kind == SQL_READ && work->job.peer[0] == 0;
+        const bool of_backup = work->job.kind == SQL_READ_PACKED;
         if (of_backup) backups_read_tables(node, work->job.token, &work->report);
         if (!of_backup || work->report.error.code != ERROR_OK)
             host_sql_done(node->host, &work->job, &work->report);

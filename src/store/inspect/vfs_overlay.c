@@ -4,6 +4,7 @@
 
 #include "base/buffer.h"
 #include "base/memory.h"
+#include "store/file.h"
 
 #include <assert.h>
 #include <string.h>
@@ -22,6 +23,7 @@ struct patch {
 struct layer {
     sqlite3_file base;
     sqlite3_file *below; /* null: no such file; the content is only in memory */
+    bool borrows;        /* `below` is elsewhere, and its owner closes it */
     bool locks;          /* the folder's lock, which is really taken */
     uint64_t size;
     struct patch *patches; /* oldest first */
@@ -38,7 +40,8 @@ static int layer_close(sqlite3_file *base)
     for (size_t i = 0; i < layer->patch_count; i++)
         blob_unref(layer->patches[i].bytes);
     memory_free(layer->patches);
-    int result = layer->below ? layer->below->pMethods->xClose(layer->below) : SQLITE_OK;
+    int result =
+        layer->below && !layer->borrows ? layer->below->pMethods->xClose(layer->below) : SQLITE_OK;
     *layer = (struct layer){0};
     return result;
 }
@@ -236,4 +239,36 @@ sqlite3_vfs *store_overlay(void)
     int result = sqlite3_vfs_register(&vfs, 0);
     assert(result == SQLITE_OK);
     return &vfs;
+}
+
+/* ---- the overlay of one open file ---- */
+
+static int file_overlay_open(sqlite3_vfs *vfs, const char *name, sqlite3_file *base, int flags,
+                             int *out_flags)
+{
+    (void)name;
+    sqlite3_file *file =
+        flags & SQLITE_OPEN_MAIN_DB ? ((struct store_file_overlay *)vfs)->file : NULL;
+    sqlite3_int64 size = 0;
+    const int result = file != NULL ? file->pMethods->xFileSize(file, &size) : SQLITE_OK;
+    *(struct layer *)base = (struct layer){
+        .base.pMethods = &methods, .below = file, .borrows = true, .size = (uint64_t)size};
+    if (out_flags) *out_flags = flags;
+    return result;
+}
+
+static int file_overlay_access(sqlite3_vfs *vfs, const char *name, int flags, int *result)
+{
+    (void)vfs, (void)name, (void)flags;
+    *result = 0;
+    return SQLITE_OK;
+}
+
+void store_file_overlay_init(struct store_file_overlay *overlay, sqlite3_file *file)
+{
+    *overlay = (struct store_file_overlay){*store_vfs(NULL), file};
+    overlay->base.szOsFile = sizeof(struct layer);
+    overlay->base.xOpen = file_overlay_open;
+    overlay->base.xDelete = overlay_delete;
+    overlay->base.xAccess = file_overlay_access;
 }

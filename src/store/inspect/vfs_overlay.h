@@ -20,4 +20,14 @@ sqlite3_vfs *store_overlay(void);
  * a damaged WAL: SQLite would apply a part of it to pages that may be newer. */
 void store_overlay_hide_wal(bool hide);
 
+/* An overlay whose database is a file that is open already, and in which no other file exists. It
+ * suits the file of a running node, where closing a second descriptor would release the locks. */
+struct store_file_overlay {
+    sqlite3_vfs base; /* is not registered */
+    sqlite3_file *file;
+};
+
+/* The file is borrowed while a connection uses the overlay. */
+void store_file_overlay_init(struct store_file_overlay *overlay, sqlite3_file *file);
+
 #endif

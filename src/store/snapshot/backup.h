@@ -20,8 +20,8 @@
  *
  * So every byte is covered, damage is located, and a truncated file is recognised.
  *
- * If the meta says has_sql_tables, the file of the SQL tables follows in the same form, with its
- * own size in the meta.
+ * If the meta says has_sql_tables, the packed file of the SQL tables (store/sql/packed.h) follows
+ * in the same form, with its own size in the meta.
  *
  * `moonclave backup --history` appends "mcH1", u64 XXH3 of the rest, and a history
  * (lua/moonclave/cli/history.lua).

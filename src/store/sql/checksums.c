@@ -85,6 +85,12 @@ static void compute_seal(const uint8_t *page, int size, uint32_t number, uint8_t
     memcpy(seal + 8, &filler, 8);
 }
 
+void sql_make_empty_page(uint8_t *page, uint32_t number)
+{
+    memset(page, 0, SQL_PAGE_BYTES);
+    compute_seal(page, SQL_PAGE_BYTES, number, page + SQL_PAGE_BYTES - 16);
+}
+
 static bool is_sound(const uint8_t *page, int size, uint32_t number)
 {
     uint8_t seal[16];

@@ -28,6 +28,9 @@ struct sql_vfs {
  * The struct must not move. Unregister it with sqlite3_vfs_unregister when its files are closed. */
 void sql_vfs_init(struct sql_vfs *vfs, sqlite3_vfs *below, int page_bytes);
 
+/* Fills SQL_PAGE_BYTES with a page of zeros that has a valid checksum. Pages count from 1. */
+void sql_make_empty_page(uint8_t *page, uint32_t number);
+
 /* Returns a description of the damage that this thread has found since the last call, or
  * `otherwise` if it has found none. SQLite's own message does not say which page is damaged. */
 const char *sql_take_damage(const char *otherwise);

@@ -16,6 +16,7 @@
 #include "base/memory.h"
 #include "store/file.h"
 #include "store/inspect/vfs_overlay.h"
+#include "store/sql/packed.h"
 #include "store/store.h"
 
 #include <assert.h>
@@ -58,11 +59,12 @@ struct store_sql {
     int wal_pages, tried_pages;
     int copied_pages; /* how far into the WAL the last checkpoint got */
     bool blocked;     /* another program's transaction keeps checkpoints from getting further */
-    uint64_t copy, copy_size; /* the frozen file; copy 0: none */
-    sqlite3 *pin;             /* the connection whose read transaction keeps the file frozen */
-    bool unfinished;          /* the file may have a part of a write, so readers are excluded */
-    size_t done;              /* the bytes of that write's changes that are committed */
-    atomic_bool failed;       /* the disk has failed, so closing must write nothing */
+    uint64_t copy, copy_size;  /* the frozen file; copy 0: none */
+    sqlite3 *pin;              /* the connection whose read transaction keeps the file frozen */
+    struct sql_packed *packed; /* of the frozen file; null: no backup has asked for it */
+    bool unfinished;           /* the file may have a part of a write, so readers are excluded */
+    size_t done;               /* the bytes of that write's changes that are committed */
+    atomic_bool failed;        /* the disk has failed, so closing must write nothing */
 };
 
 /* ---- connections ---- */
@@ -202,6 +204,8 @@ static int checkpoint(struct store_sql *tables, int mode, int wait_ms)
 
 static void thaw(struct store_sql *tables)
 {
+    sql_packed_close(tables->packed);
+    tables->packed = NULL;
     sqlite3_close(tables->pin);
     tables->pin = NULL;
     tables->copy = 0;
@@ -533,10 +537,24 @@ static enum error_code finish_write(struct store_sql *tables, struct sql_report 
     return code;
 }
 
+static enum error_code read_packed(struct store_sql *tables, const struct sql_job *job,
+                                   struct sql_report *report)
+{
+    const struct store_file file = own_file(tables);
+    int result = tables->packed != NULL ? SQLITE_OK : sql_packed_open(file.handle, &tables->packed);
+    if (result == SQLITE_OK) {
+        report->size = sql_packed_size(tables->packed);
+        result = sql_packed_read(tables->packed, job->offset, job->size, &report->bytes);
+    }
+    return failure(file.name, NULL, result, &report->error);
+}
+
 static enum error_code read_frozen(struct store_sql *tables, const struct sql_job *job,
                                    struct sql_report *report)
 {
-    if (tables->copy == 0 || job->copy != tables->copy || job->offset >= tables->copy_size)
+    const bool is_frozen = tables->copy != 0 && job->copy == tables->copy;
+    if (is_frozen && job->kind == SQL_READ_PACKED) return read_packed(tables, job, report);
+    if (!is_frozen || job->offset >= tables->copy_size)
         return error_set(
             &report->error, ERROR_UNAVAILABLE,
             "the node no longer keeps this copy of the SQL tables: read it faster or while less is "
@@ -725,7 +743,6 @@ static enum error_code restore(struct store_sql *tables, const struct sql_job *j
     bool fits = same_position(found, job->from) || same_position(found, job->position);
     if (result == SQLITE_OK && same_position(found, job->from)) {
         result = execute(writer.db, "BEGIN");
-        if (result == SQLITE_OK) result = sql_delete_records(writer.db);
         if (result == SQLITE_OK) result = sql_copy_records(tables->writer.db, writer.db);
         if (result == SQLITE_OK) result = sql_change(&writer, job->bytes, &(size_t){0}, INT64_MAX);
         if (result == SQLITE_OK) result = write_position(writer.db, job->position);
@@ -783,7 +800,8 @@ void store_sql_run(struct store_sql *tables, const struct sql_job *job, struct s
     case SQL_ADOPT:
     case SQL_RESTORE: code = reopen(tables, job, report); break;
     case SQL_WRITE: code = write_own(tables, job, report); break;
-    case SQL_READ: code = read_frozen(tables, job, report); break;
+    case SQL_READ:
+    case SQL_READ_PACKED: code = read_frozen(tables, job, report); break;
     case SQL_THAW:
         thaw(tables);
         code = after_commit(tables, job, report);

@@ -289,14 +289,15 @@ function M:skips_after(index)
   return list
 end
 
--- Reads a snapshot with this reader, and calls take(data, rows) for each piece. Returns its origin.
--- The errors of a damaged snapshot have the code "corrupt".
-function M:read_snapshot(terminal, file, reader, take)
+-- Reads a snapshot with this reader, and returns its origin. Calls take_data(bytes) for each piece
+-- of the state, and take_rows(bytes) for each piece of the SQL tables. Either may be nil. The
+-- errors of a damaged snapshot have the code "corrupt".
+function M:read_snapshot(terminal, file, reader, take_data, take_rows)
   local path, name = self.storage:fetch(file.name), self.storage:path(file.name)
   backups.each_piece(terminal, "reading", path, function(bytes)
-    local result, code, text = reader[bytes and "feed" or "finish"](reader, bytes)
+    local result, code, text = reader[bytes and "feed" or "finish"](reader, bytes, take_rows)
     if not result then fail(code, "%s is damaged: %s", name, text) end
-    if bytes then take(result, code) end
+    if bytes and take_data and result ~= "" then take_data(result) end
     return true
   end)
   local origin = reader:origin()

@@ -59,10 +59,13 @@ end
 local function load(terminal, kept, file, tables_path)
   local reader <close>, pieces = readers.new(true), {}
   local tables <close> = storages.create(tables_path)
-  local base = kept:read_snapshot(terminal, file, reader, function(data, rows)
-    pieces[#pieces + 1] = data ~= "" and data or nil
-    storages.written(tables_path, tables:write(rows))
-  end)
+  local base = kept:read_snapshot(
+    terminal,
+    file,
+    reader,
+    function(data) pieces[#pieces + 1] = data end,
+    function(rows) storages.written(tables_path, tables:write(rows)) end
+  )
   storages.written(tables_path, tables:flush())
   base.replica, base.time_ms = replicas.new(), file.time_ms
   base.replica:restore(base.meta, pieces)
@@ -203,7 +206,7 @@ function M.make_backup(terminal, kept, to, folder, verifies)
       later and (". The next snapshot is at %s"):format(text_of(later)) or ""
     )
   end
-  writer.write(path, base.replica, base.cluster, tables)
+  writer.write(path, base.replica, base.cluster, folder)
   if verifies and has_bytes(tables) then backups.check_tables(kept.storage.place, folder) end
   os.remove(tables)
   base.replica = nil
@@ -227,9 +230,13 @@ function Findings:note(format, ...) table.insert(self.notes, format:format(...))
 local function check_snapshot(terminal, kept, file)
   local reader <close> = readers.new()
   local copy <close> = temporary_rows.new "-"
-  local base = kept:read_snapshot(terminal, file, reader, function(_, rows)
-    if rows ~= "" then copy:feed(rows) end
-  end)
+  local base = kept:read_snapshot(
+    terminal,
+    file,
+    reader,
+    nil,
+    function(rows) copy:feed(rows) end
+  )
   if copy.folder then backups.check_tables(kept.storage:path(file.name), copy.folder) end
   base.time_ms, base.rewind_ms = file.time_ms, reader:system().rewind_ms
   return base

@@ -8,6 +8,7 @@
 -- `feed` and `finish` fail by returning nil, an error code and a text. The reader must then be
 -- closed.
 local archive = require "moonclave.archive"
+local unpackers = require "moonclave.cli.archive.tables"
 
 local HEAD, HEAD_MAGIC = "<c4I1xxxI4I4i8i8i8i8", "mcB1"
 local TRAILER, TRAILER_MAGIC = "<c4I4i8", "mcBE"
@@ -35,6 +36,7 @@ M.FORMAT = {
 --   heads           by section: { cluster, time_ms, app, checksum, meta (see archive.meta) }
 --   output          by section: the pieces of data that were parsed and not returned yet
 --   contents        the decoded snapshot (src/bindings/archive.c), unless `checksums_only`
+--   unpacker        restores the file of the SQL tables (tables.lua), once their head is parsed
 local Reader = {}
 Reader.__index = Reader
 
@@ -88,6 +90,7 @@ local function parse_section(self, section)
   local head = parse_head(self)
   local decodes = section == "snapshot" and not self.checksums_only
   if decodes then self.contents = archive.contents(head.meta.bytes) end
+  if section == "tables" then self.unpacker = unpackers.new(head.meta.size) end
   self.heads[section], self.part = head, "data"
 
   local size, sum = head.meta.size, head.checksum
@@ -148,16 +151,18 @@ function Reader:close()
 end
 Reader.__close = Reader.close
 
--- Takes the next bytes of the file. Returns the checked bytes of the snapshot, and those of the SQL
--- tables, that have become complete. Either may be empty.
-function Reader:feed(bytes)
+-- Takes the next bytes of the file. Returns the checked bytes of the snapshot that have become
+-- complete, which may be none. `take_rows` is nil, or is called with each piece of the file of the
+-- SQL tables. It must be given in all calls or in none.
+function Reader:feed(bytes, take_rows)
   local parsed, err = coroutine.resume(self.parser, bytes)
   if not parsed and type(err) ~= "table" then error(err, 0) end
   if not parsed then return nil, err.code, err.message end
   local output = self.output
   local data, rows = table.concat(output.snapshot), table.concat(output.tables)
   output.snapshot, output.tables = {}, {}
-  return data, rows
+  if rows == "" or self.unpacker:feed(rows, take_rows) then return data end
+  return nil, "corrupt", "its SQL tables do not match their list of pages"
 end
 
 -- Returns the bytes that go between a backup and its history.
@@ -213,7 +218,7 @@ function Reader:finish(without_rows)
   if self.checksums_only then return true end
   local about, code, text = self.contents:finish()
   if not about then return nil, code, text end
-  local head, tables = self.heads.snapshot, self.heads.tables
+  local head, tables = self.heads.snapshot, self.unpacker
   if about.app ~= hex(head.app) then
     return nil, "corrupt", "its app is not the one named in its head"
   end
@@ -227,7 +232,7 @@ function Reader:finish(without_rows)
     hex(head.checksum), hex(head.cluster), head.time_ms
   about.index, about.term, about.bytes = head.meta.index, head.meta.term, head.meta.size
   about.state_hash = hex(head.meta.state_hash)
-  about.tables = head.meta.has_tables and (tables and tables.meta.size or 0) or nil
+  about.tables = head.meta.has_tables and (tables and tables.file_bytes or 0) or nil
   return about
 end
 

@@ -1,6 +1,7 @@
 -- Writes the state of a replica (src/bindings/replica.c) as a backup. reader.lua reads it, and
 -- src/store/snapshot/backup.h describes the format.
 local archive = require "moonclave.archive"
+local fail = require "moonclave.cli.cluster".fail
 local format = require "moonclave.cli.archive.reader".FORMAT
 local storages = require "moonclave.cli.archive.storage"
 
@@ -33,28 +34,31 @@ local function write_section(write, snapshot, cluster, meta, read)
   write(format.trailer:pack(format.trailer_magic, 0, sum))
 end
 
---- Creates the file `path` as a backup of `cluster`, which is an integer. `tables` is the path of
--- the replica's tables.db. If that is nil or the file is empty, the backup ends before its rows.
+-- Returns the results of a function of moonclave.archive, or raises its failure.
+local function check(result, code, text)
+  if not result then fail(code, "%s", text) end
+  return result, code
+end
+
+local function is_empty(path)
+  local file <close> = storages.written(path, io.open(path, "rb"))
+  return file:read(0) == nil
+end
+
+--- Creates the file `path` as a backup of `cluster`, which is an integer. `folder` has the
+-- replica's tables.db. If it is nil or the file is empty, the backup ends before its rows.
 -- Raises io_error if a file cannot be read or written.
-function M.write(path, replica, cluster, tables)
+function M.write(path, replica, cluster, folder)
   local file <close>, snapshot = storages.create(path), replica:snapshot()
   local function write(...) storages.written(path, file:write(...)) end
   local meta = archive.meta(snapshot.meta)
   local function read_state(offset, size) return snapshot.bytes:sub(offset + 1, offset + size) end
   write_section(write, snapshot, cluster, meta, read_state)
-  if meta.has_tables and tables then
-    local rows <close> = storages.written(path, io.open(tables, "rb"))
-    local function read_rows(_, size)
-      local block, why = rows:read(size)
-      return storages.written(
-        path,
-        block and #block == size and block,
-        why or tables .. " is short"
-      )
-    end
-    meta = archive.meta(snapshot.meta, false, storages.written(path, rows:seek "end"))
-    rows:seek "set"
-    if meta.size > 0 then write_section(write, snapshot, cluster, meta, read_rows) end
+  if meta.has_tables and folder and not is_empty(folder .. "/tables.db") then
+    local packed <close> = check(archive.pack_tables(folder))
+    local function read_rows(offset, size) return check(packed:read(offset, size)) end
+    local _, size = read_rows(0, 0)
+    write_section(write, snapshot, cluster, archive.meta(snapshot.meta, false, size), read_rows)
   end
   storages.written(path, file:flush())
 end

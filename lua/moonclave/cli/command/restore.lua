@@ -116,14 +116,15 @@ local function send_tables(job, cluster, path)
   local piece =
     math.min(PIECE_BYTES * 2, cluster:rpc "config".settings.entry_bytes_max.value // 2)
   job.upload = math.floor(channel.random() * 2 ^ 53) + 1
-  backups.each_piece(cluster, "tables", path, function(bytes)
-    if not bytes then return true end
-    local data, rows, text = reader:feed(bytes)
-    for at = 1, data and #rows or 0, piece do
+  local function take_rows(rows)
+    for at = 1, #rows, piece do
       send_rows(job, members, offset + at - 1, rows:sub(at, at + piece - 1))
     end
-    offset = offset + (data and #rows or 0)
-    return data, rows, text
+    offset = offset + #rows
+  end
+  backups.each_piece(cluster, "tables", path, function(bytes)
+    if not bytes then return true end
+    return reader:feed(bytes, take_rows)
   end)
   send_rows(job, members, offset, "")
   local lead, failed = 0, nil

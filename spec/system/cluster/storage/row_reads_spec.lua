@@ -143,6 +143,7 @@ describe("reads of rows", function()
   cluster.it("are replayed without a copy after all nodes are killed", function()
     snapshot(c.names)
     assert.same({ 1, 2, 3 }, { add(10), add(10), add(10) })
+    post(leader, "command/read_all") -- Its record is stored in pieces.
     under_load(function()
       expect_agreement() -- Each file is now ahead of its snapshot.
       c:kill(table.unpack(c.names))
@@ -243,22 +244,31 @@ describe("reads of rows", function()
     assert.equal(7, post(leader, "query/get", '{"id":251}').rank)
   end)
 
-  cluster.it("leave no copy of a deleted row after a purge", function()
-    local function has_row(name)
-      return cluster.execute("grep", { "-rqa", "row 60;", c.nodes[name].data }) == 0
+  cluster.it(
+    "leave no copy of a deleted row in a backup, or in a folder after a purge",
+    function()
+      local function has_row(name)
+        return cluster.execute("grep", { "-rqa", "row 60;", c.nodes[name].data }) == 0
+      end
+      post(leader, "command/read_all")
+      add(60)
+      post(leader, "command/delete", '{"id":60}')
+      expect_agreement()
+      local statement =
+        "SELECT count(*) > 0 FROM _reads WHERE instr(record, CAST('row 60;' AS BLOB))"
+      assert.same(
+        { 0, "1\n" },
+        { cluster.execute("sqlite3", { "-readonly", file(leader), statement }) }
+      )
+      local backup = c:http(leader, "GET", "/v1/backup").body
+      assert.same(
+        { false, true },
+        { backup:find "row 60;" ~= nil, backup:find "row 61;" ~= nil }
+      )
+      run "purge"
+      assert.same({ false, false, false }, { has_row "n1", has_row "n2", has_row "n3" })
     end
-    add(60)
-    post(leader, "command/delete", '{"id":60}')
-    expect_agreement()
-    local statement =
-      "SELECT count(*) > 0 FROM _reads WHERE instr(record, CAST('row 60;' AS BLOB))"
-    assert.same(
-      { 0, "1\n" },
-      { cluster.execute("sqlite3", { "-readonly", file(leader), statement }) }
-    )
-    run "purge"
-    assert.same({ false, false, false }, { has_row "n1", has_row "n2", has_row "n3" })
-  end)
+  )
 
   for kind, id in pairs { command = 170, query = 190 } do
     cluster.it("make a node fetch a copy if a " .. kind .. " meets a damaged page", function()

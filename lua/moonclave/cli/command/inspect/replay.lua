@@ -214,17 +214,12 @@ local function read_archived(kept, file)
     { wait_text = function() end },
     file,
     reader,
-    function(data) pieces[#pieces + 1] = data ~= "" and data or nil end
+    function(data) pieces[#pieces + 1] = data end
   )
   base.name, base.pieces, base.skips = "the snapshot", pieces, kept:skips_after(base.index)
   function base.copy(write)
     local again <close> = readers.new(true)
-    kept:read_snapshot(
-      { wait_text = function() end },
-      file,
-      again,
-      function(_, rows) write(rows) end
-    )
+    kept:read_snapshot({ wait_text = function() end }, file, again, nil, write)
   end
   return base
 end

@@ -187,12 +187,7 @@ end
 
 local function write_backup(plan, replica, tables, path, scratch)
   local file <close>, draft = backups.create(path), scratch .. "/backup"
-  writer.write(
-    draft,
-    replica,
-    tonumber(plan.sources.cluster or "0", 16),
-    scratch .. "/tables.db"
-  )
+  writer.write(draft, replica, tonumber(plan.sources.cluster or "0", 16), scratch)
   for bytes in io.lines(draft, 1 << 20) do
     file:write(bytes)
   end
