@@ -93,6 +93,11 @@ enum error_code store_file_lock(struct store_file *file, const char *folder, str
  * real disk (vfs_system.c). */
 sqlite3_vfs *store_vfs(const char *name);
 
+/* Turns a limit on or off for the calling thread, on a real disk. While it is on, a write fails
+ * with SQLITE_FULL once the thread's temporary files take a third of the space that would be free
+ * without them. A temporary file must be closed by the thread that has written it. */
+void store_limit_temporary_files(bool is_limited);
+
 /* Translates SQLite's result code. */
 enum error_code store_error_of(int result);
 

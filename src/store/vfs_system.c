@@ -1,5 +1,5 @@
 /*
- * The VFS of a real node. It passes every call to SQLite's default VFS, and adds two things.
+ * The VFS of a real node. It passes every call to SQLite's default VFS, and adds three things.
  *
  * Every lack of space is reported as SQLITE_FULL, which the node survives. SQLite does that only
  * for a write that fails with ENOSPC. It reports an I/O error, which stops the node, if a quota is
@@ -10,8 +10,13 @@
  * transaction or a checkpoint. After an index was built, or a copy was sent, that sync has
  * gigabytes to write. The log's writes would wait behind it for seconds, and a leader would step
  * down.
+ *
+ * The temporary files of a SELECT may take only a part of the free space, because the log is on the
+ * same disk.
  */
 #include "store/file.h"
+
+#include "store/store.h"
 
 #include <assert.h>
 #include <errno.h>
@@ -22,7 +27,8 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#define STEP_BYTES (16 << 20)
+#define STEP_BYTES    (16 << 20)
+#define MEASURE_BYTES (1 << 20) /* of new temporary data, between two measurements of the disk */
 
 /* An open file. The underlying file follows the struct, in the memory that szOsFile asks for. */
 struct system_file {
@@ -30,7 +36,11 @@ struct system_file {
     const char *name; /* null for a temporary file */
     bool is_paced;    /* it is synced after every STEP_BYTES */
     sqlite3_int64 unsynced_bytes;
+    uint64_t counted_bytes; /* its part of temporary_bytes */
 };
+
+static _Thread_local bool limits_temporary;
+static _Thread_local uint64_t temporary_bytes; /* of the open files, written under that limit */
 
 static sqlite3_file *below(sqlite3_file *file)
 {
@@ -75,7 +85,32 @@ static int full_or(const struct system_file *file, int result)
     }
 }
 
+/* ---- temporary files ---- */
+
+void store_limit_temporary_files(bool is_limited)
+{
+    limits_temporary = is_limited;
+}
+
+/* Counts a write that ends at this offset. Returns false if it exceeds the limit. */
+static bool may_grow(struct system_file *file, uint64_t end)
+{
+    if (file->name != NULL || !limits_temporary || end <= file->counted_bytes) return true;
+    const uint64_t before = temporary_bytes;
+    temporary_bytes += end - file->counted_bytes;
+    file->counted_bytes = end;
+    if (before / MEASURE_BYTES == temporary_bytes / MEASURE_BYTES) return true;
+    return sqlite3_temp_directory == NULL ||
+           temporary_bytes <= store_free_bytes(sqlite3_temp_directory) / 2;
+}
+
 /* ---- the calls that are changed ---- */
+
+static int system_close(sqlite3_file *file)
+{
+    temporary_bytes -= ((struct system_file *)file)->counted_bytes;
+    return below(file)->pMethods->xClose(below(file));
+}
 
 static int system_sync(sqlite3_file *file, int flags)
 {
@@ -86,6 +121,7 @@ static int system_sync(sqlite3_file *file, int flags)
 static int system_write(sqlite3_file *file, const void *bytes, int size, sqlite3_int64 at)
 {
     struct system_file *own = (struct system_file *)file;
+    if (!may_grow(own, (uint64_t)(at + size))) return SQLITE_FULL;
     int result = below(file)->pMethods->xWrite(below(file), bytes, size, at);
     if (result != SQLITE_OK) return full_or(own, result);
     bool is_due = own->is_paced && (own->unsynced_bytes += size) >= STEP_BYTES;
@@ -102,7 +138,6 @@ static int system_map(sqlite3_file *file, int page, int size, int extends, void 
 
 /* clang-format off */
 #define PASSED_ON(X) \
-    X(xClose,                 (sqlite3_file *file),                                    (below(file))) \
     X(xRead,                  (sqlite3_file *file, void *to, int n, sqlite3_int64 at), (below(file), to, n, at)) \
     X(xTruncate,              (sqlite3_file *file, sqlite3_int64 size),                (below(file), size)) \
     X(xFileSize,              (sqlite3_file *file, sqlite3_int64 *size),               (below(file), size)) \
@@ -126,6 +161,7 @@ static void pass_barrier(sqlite3_file *file)
 }
 
 static const sqlite3_io_methods methods = {.iVersion = 2,
+                                           .xClose = system_close,
                                            .xWrite = system_write,
                                            .xSync = system_sync,
                                            .xShmMap = system_map,

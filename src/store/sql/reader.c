@@ -118,7 +118,9 @@ static int compile(struct sql_reader *reader, const char *text, size_t size,
 static int step(struct sql_reader *reader, sqlite3_stmt *statement)
 {
     spare_bytes = &reader->spare_bytes;
+    store_limit_temporary_files(true);
     int status = sqlite3_step(statement);
+    store_limit_temporary_files(false);
     spare_bytes = NULL;
     return status;
 }
@@ -333,6 +335,10 @@ static enum error_code fail(const struct sql_reader *reader, int status, struct 
     case SQLITE_NOMEM:
         return error_set(error, ERROR_TOO_LARGE,
                          "the SELECT needs too much memory: let it read fewer large values");
+    case SQLITE_FULL:
+        return error_set(error, ERROR_TOO_LARGE,
+                         "the SELECT needs more than a third of the node's free disk space: let it "
+                         "sort or group fewer rows, or add an index");
     case SQLITE_INTERRUPT:
         return error_set(error, ERROR_TIMEOUT,
                          "the SELECT ran until its time limit: let it read less, or add an index");

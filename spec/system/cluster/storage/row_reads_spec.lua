@@ -270,6 +270,18 @@ describe("reads of rows", function()
     end
   )
 
+  cluster.it("by a SELECT may take only a part of the free disk space for sorting", function()
+    local function sort(megabytes)
+      local sql = "SELECT a.text || b.text AS both FROM counters a, counters b WHERE a.id <= ?"
+      sql = ("SELECT max(length(both)) FROM (%s GROUP BY both)"):format(sql)
+      local body = json.encode { sql = sql, arguments = { 6 * megabytes } }
+      return c:http(follower, "POST", "/v1/sql?consistency=stale", body)
+    end
+    shim.set(c, follower, { free_mib = 30 })
+    assert.matches("too_large.*a third of the node's free disk space", sort(40).body)
+    assert.equal(200, sort(4).status)
+  end)
+
   for kind, id in pairs { command = 170, query = 190 } do
     cluster.it("make a node fetch a copy if a " .. kind .. " meets a damaged page", function()
       expect_agreement()
