@@ -10,7 +10,7 @@ fsm.use("jobs", require "moonclave.queue", { attempts = 1 })
 fsm.use("cron", require "moonclave.scheduler", { commands = { "free", "note" } })
 function flows.define.main(flow, options)
   flow:call("job", nil, options)
-  flow:command("note", { text = ("x"):rep(2000) })
+  flow:command("note", { text = ("x"):rep(5000) })
 end
 function flows.define.refund(flow)
   flow:add_compensation("job", nil, { attempts = 1 })
