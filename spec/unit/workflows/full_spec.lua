@@ -38,11 +38,11 @@ for _, path in ipairs {
   FILES["moonclave/" .. path] = shell.read("lua/moonclave/modules/" .. path)
 end
 
-local app, process, runs
+local app, process, runs, latency_ms
 local rejection -- function(bytes): returns the code with which the leader rejects a command
 
 local function command(name, arguments)
-  process:sleep(1)
+  process:sleep(latency_ms)
   local code = rejection and rejection(#json.encode(arguments))
   if code then return nil, { code = code, message = code } end
   return app:command(name, arguments)
@@ -108,7 +108,7 @@ local function fails() error(("no ink "):rep(1000)) end
 describe("background work", function()
   before_each(function()
     app = apps.new(SOURCE, nil, { state_bytes_max = 500000, command_steps_max = 1000000 })
-    runs, rejection = 0, nil
+    runs, rejection, latency_ms = 0, nil, 1
   end)
 
   for fault, begin in pairs {
@@ -205,6 +205,19 @@ describe("background work", function()
     run(2)
     assert.same({ 100, 100 }, { runs, app:query "jobs.counts".done })
   end)
+
+  it(
+    "keeps all its leases if commands are slow, and one cannot renew them all #extra",
+    function()
+      app, latency_ms = apps.new(SOURCE), 2100
+      start_worker("jobs", error, 1e9)
+      for i = 1, 1000 do
+        app:must("jobs.push", { group = tostring(i) })
+      end
+      run(25)
+      assert.same({ 1000, 0 }, { runs, app:query "jobs.counts".ready })
+    end
+  )
 
   it("on a schedule can free a full state, and otherwise waits without piling up", function()
     start_worker("flows", error)

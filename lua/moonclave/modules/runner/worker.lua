@@ -144,7 +144,7 @@ local function renewal_of(running)
 end
 
 -- Returns the reports for the next command: outcomes, and then renewals. The second result is false
--- if a renewal is left out. That lease may have expired, so the command must not take calls.
+-- if a lease that may have expired is left out, whose call the command must not take again.
 function Worker:compose(now_ms)
   local reports, bytes, open, is_ending = {}, 0, {}, {}
   for _, report in ipairs(self.outcomes) do
@@ -157,14 +157,17 @@ function Worker:compose(now_ms)
     end
   end
   self.outcomes = open
-  local limit = #reports + BATCH_MAX
+  local due = {}
   for _, running in pairs(self.running) do
-    if now_ms >= running.renew_ms and not is_ending[running] then
-      if #reports == limit then return reports, false end
-      reports[#reports + 1] = renewal_of(running)
-    end
+    if now_ms >= running.renew_ms and not is_ending[running] then due[#due + 1] = running end
   end
-  return reports, true
+  if #due > BATCH_MAX then
+    table.sort(due, function(a, b) return a.renew_ms < b.renew_ms end)
+  end
+  for i = 1, math.min(#due, BATCH_MAX) do
+    reports[#reports + 1] = renewal_of(due[i])
+  end
+  return reports, #due <= BATCH_MAX or now_ms < due[BATCH_MAX + 1].stop_ms
 end
 
 -- Returns the free slots of each action after these reports.
