@@ -140,7 +140,8 @@ local function machine_of(node)
       return other or ("done %d %s"):format(#machine.commands, body)
     end,
     query = function(body)
-      if body:match "^long" and postponed() then return "", "timeout" end
+      -- The body of a live query is a packed list.
+      if body:match "^\x91?\xA4?long" and postponed() then return "", "timeout" end
       if node.on_query then node.on_query(body) end
       if body:match "^exhaust" then return "", "internal" end
       return ("answer %d %s"):format(#machine.commands, body)

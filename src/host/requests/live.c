@@ -646,6 +646,17 @@ void live_join(struct host *host, struct waiter *waiter, uint64_t min_ms)
     settle(host, result);
 }
 
+/* Returns the time until which a request stays after its wait has ended, or 0. A run is interrupted
+ * when its last request leaves, so a query that is slower than its client's long polls would never
+ * finish. */
+static uint64_t stays_until_us(const struct host *host, const struct live_result *result,
+                               const struct waiter *waiter)
+{
+    bool runs = result->stage == STAGE_LONG || result->stage == STAGE_SELECTING;
+    if (!runs || result->waiters.count > 1 || waiter->live_until_us == waiter->arrived_us) return 0;
+    return waiter->arrived_us + host->settings.request_timeout_ms * 1000;
+}
+
 void live_leave(struct host *host, struct waiter *waiter, bool answers)
 {
     struct live_result *result =
@@ -657,7 +668,11 @@ void live_leave(struct host *host, struct waiter *waiter, bool answers)
         result->needed = true;
         set_deadline(host, waiter, waiter->deadline_us);
     } else if (result->value != NULL && waiter->live_hash == result->hash) {
-        send_result(host, result, waiter);
+        uint64_t until_us = stays_until_us(host, result, waiter);
+        if (host->now_us < until_us)
+            set_deadline(host, waiter, until_us);
+        else
+            send_result(host, result, waiter);
     } else if (result->stage == STAGE_SELECTING) {
         answer_error(host, waiter, ERROR_UNAVAILABLE,
                      selects_why_late(host, result->select->token, &(struct error){0}));

@@ -16,9 +16,9 @@ local function start()
   return w, runs
 end
 
-local function ask(w, name, tag)
+local function ask(w, name, tag, wait_ms)
   return w.n1:submit(
-    base.pack { name } .. base.pack(tag or "") .. base.pack(600000),
+    base.pack { name } .. base.pack(tag or "") .. base.pack(wait_ms or 600000),
     { kind = "live" }
   )
 end
@@ -184,5 +184,36 @@ describe("a slow live query on an idle node", function()
     ask(w, "300000")
     w:settle()
     assert.equal(count + 1, #runs["300000"])
+  end)
+end)
+
+describe("a live query that runs for longer than its client waits", function()
+  -- Returns a world in which a long query has just begun to run again, and the waiting request.
+  local function rerun()
+    local w = world.lone()
+    local first = ask(w, "long")
+    w:advance(10)
+    w.n1.host:background_done()
+    w:advance(100)
+    local poll = ask(w, "long", tag_of(w.n1.replies[first]), 1000)
+    w:advance(100)
+    w.n1:submit "x"
+    w:advance(100)
+    assert.equal("background", w.n1.machine.runs_in)
+    return w, poll
+  end
+
+  it("is not interrupted, and delivers its result", function()
+    local w <close>, poll = rerun()
+    w:advance(3000)
+    w.n1.host:background_done()
+    w:settle()
+    assert.matches("changed\xC3", w.n1.replies[poll].body)
+  end)
+
+  it("delays the response by no more than request_timeout_ms", function()
+    local w <close>, poll = rerun()
+    w:advance(5000)
+    assert.matches("changed\xC2", w.n1.replies[poll].body)
   end)
 end)
