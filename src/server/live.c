@@ -84,7 +84,8 @@ static void submit(void *context)
     }
     /* The first result of a stream, and the first after a failure, are sent without waiting for a
      * change. */
-    uint64_t stream_ms = live->begun && live->failures == 0 ? COMMENT_MS : 0;
+    uint64_t idle_ms = live->how.heartbeat_ms != 0 ? live->how.heartbeat_ms : COMMENT_MS;
+    uint64_t stream_ms = live->begun && live->failures == 0 ? idle_ms : 0;
     uint64_t wait_ms = live->how.streams ? stream_ms : live->how.wait_ms;
     /* The wait ends when the user's credentials expire. */
     uint64_t until_ms = live->connection->principal.access.user_until_ms;
@@ -299,7 +300,17 @@ static enum error_code read_one(struct slice item, struct buffer *body, struct l
         mp_write_raw(body, value);
     else
         mp_write_array(body, 0);
-    if (options_check_names(item, "query, arguments, after", error) != ERROR_OK) return error->code;
+    if (options_check_names(item, "query, arguments, after, heartbeat", error) != ERROR_OK)
+        return error->code;
+    uint64_t seconds = 0;
+    if (mp_map_get(item, "heartbeat", &value) &&
+        (how->position > 1 || !mp_get_u64(item, "heartbeat", &seconds) || seconds < 1 ||
+         seconds > COMMENT_MS / 1000))
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "heartbeat is a whole number of seconds from 1 to %d, and only the first "
+                         "query may have it",
+                         COMMENT_MS / 1000);
+    how->heartbeat_ms = (uint32_t)seconds * 1000;
     return options_set_live(how, after, 0, error);
 }
 
@@ -315,8 +326,9 @@ enum error_code live_begin_many(struct web_connection *connection, const struct 
         return error_set(error, ERROR_BAD_REQUEST,
                          "the body is a JSON array of 1 to %d live queries", MANY_MAX);
     enum error_code code = ERROR_OK;
-    for (struct mp_reader all = reader; code == ERROR_OK && mp_skip(&all, &item);) {
-        code = read_one(item, &body, &(struct live_options){0}, error);
+    struct mp_reader all = reader;
+    for (uint32_t position = 1; code == ERROR_OK && mp_skip(&all, &item); position++) {
+        code = read_one(item, &body, &(struct live_options){.position = position}, error);
         count += (uint32_t)(body.size / QUERY_BYTES);
     }
     if (code == ERROR_OK) code = users_add_streams(base, count, error);

@@ -28,6 +28,7 @@ struct live_options {
     bool relayed;      /* a handler has chosen the query, so api.access does not apply */
     uint32_t position; /* among the queries of its stream, from 1; 0: it is the only one */
     uint32_t wait_ms;
+    uint32_t heartbeat_ms;    /* between the comments of an idle stream; 0: the default */
     char after[LIVE_TAG_MAX]; /* the tag of the result that the client has */
 };
 /* Sets the tag of the result that the client has, which may be empty, and the wait. */

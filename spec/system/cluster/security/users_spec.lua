@@ -433,10 +433,22 @@ describe("an app with users", function()
       "[1]",
       '[{"query":"me","user":{}}]',
       '[{"query":"me","after":"x"}]',
+      '[{"query":"me","heartbeat":0}]',
+      '[{"query":"me"},{"query":"me","heartbeat":1}]',
       "[",
     } do
       rejected(400, "bad_request", "gus", "POST", "/v1/live", body)
     end
+  end)
+
+  cluster.it("sends comments on an idle stream as often as its client asks #extra", function()
+    local stream <close> = open("gus", "/v1/live", '[{"query":"me","heartbeat":1}]')
+    -- At the default interval, three comments would take 45 seconds.
+    cluster.eventually(
+      "three comments",
+      function() return stream.text:find(("\n:\n.*"):rep(3)) end,
+      40000
+    )
   end)
 
   cluster.it("limits the streams of each user", function()
