@@ -329,10 +329,11 @@ struct web_page auth_page(const struct server *server, const struct http_request
     for (size_t i = 0; i < server->options.origin_count; i++)
         page.by_node |= !strcmp(text, server->options.origins[i]);
     struct slice cors = outline_cors(server->app.outline);
-    page.by_app =
-        mp_map_get(cors, "origins", &origins) &&
-        (mp_is_true(origins, text) || mp_is_true(origins, "*")) &&
-        operation_access(operation_of_path(http->path, &(struct slice){0})) == ACCESS_CLIENTS;
+    const struct operation *asked = operation_of_path(http->path, &(struct slice){0});
+    /* The client library in a page also asks for /readyz, which needs no role. */
+    page.by_app = mp_map_get(cors, "origins", &origins) &&
+                  (mp_is_true(origins, text) || mp_is_true(origins, "*")) &&
+                  (operation_access(asked) == ACCESS_CLIENTS || asked->role == ROLE_ANYBODY);
     page.with_cookies = page.by_app && mp_is_true(cors, "credentials");
     return page;
 }

@@ -243,7 +243,7 @@ describe("a web app", function()
       assert.is_nil(preflight(path, EVIL).headers["access-control-allow-origin"])
     end
     assert.equal("the route", preflight("/own", APP).headers["x-from"])
-    for _, line in ipairs { "GET /cookies", "GET /app.js", "GET /missing" } do
+    for _, line in ipairs { "GET /cookies", "GET /app.js", "GET /missing", "GET /readyz" } do
       local headers = ask(c, line, { origin = APP }).headers
       assert.same(
         { APP, "x-total, retry-after" },
