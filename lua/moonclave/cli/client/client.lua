@@ -485,6 +485,7 @@ function client:contact_any(addresses, deadline)
       safe = true,
       effect = false,
       target = address,
+      may_move = i < #addresses,
     }
     local members, err = retry.ask(self, call, channel.clock() + math.max(share, 0.01))
     if not err then

@@ -17,8 +17,11 @@ local channel = require "moonclave.channel"
 local connection = {}
 connection.__index = connection
 
+-- A node answers this request at once, even while it runs a long command or query.
+local PROBE, NO_PARAMS = "members", "\x90"
+
 -- Starts connecting to all resolved addresses at once, since some addresses of a name may be dead.
--- The first channel that opens is used. Returns false if none could be started.
+-- Returns false if none could be started.
 local function open_all(self, resolved, token)
   for _, target in ipairs(resolved) do
     local candidate, why = channel.open(target, token)
@@ -37,13 +40,22 @@ local function open_all(self, resolved, token)
   return self.channel ~= nil
 end
 
--- Returns the first open channel, after closing the others; or false and the number of those that
+-- Returns true if the node behind an open candidate has responded. The kernel accepts connections
+-- for a frozen process too.
+local function responds(self, candidate)
+  if self.probed[candidate] then return candidate:next() ~= nil end
+  self.probed[candidate], self.last_id = true, candidate:send(PROBE, NO_PARAMS)
+  candidate:flush()
+  return false
+end
+
+-- Returns the first usable channel, after closing the others; or false and the number of those that
 -- are still connecting.
 local function first_open(self)
   local left = {}
   for _, candidate in ipairs(self.candidates) do
     local state, why, unauthorized = candidate:state()
-    if state == "open" then
+    if state == "open" and (#self.candidates == 1 or responds(self, candidate)) then
       for _, other in ipairs(self.candidates) do
         if other ~= candidate then other:close() end
       end
@@ -67,6 +79,7 @@ function connection.new(address, resolved, set, token)
     token = token,
     state = "connecting",
     candidates = {},
+    probed = {},
     set = set,
     pending = {},
     count = 0,
@@ -120,6 +133,16 @@ function connection:flush()
   if self.channel:state() == "closed" then self:dispatch() end
 end
 
+-- Returns the seconds for which the node has sent no response, not even to a probe. The first call
+-- after each response sends that probe.
+function connection:silent_s()
+  local now = channel.clock()
+  if self.probed_at then return now - self.probed_at end
+  self.probed_at = now
+  self:submit { method = PROBE, params = NO_PARAMS }
+  return 0
+end
+
 -- Cancels a request that is still queued. Returns true if the request was not sent, and so never
 -- will be.
 function connection:cancel(request)
@@ -164,6 +187,7 @@ end
 local function deliver_answers(self)
   local id, err, result = self.channel:next()
   while id do
+    self.probed_at = nil
     local request = self.pending[id]
     if request then
       if not KEEPS_NULLS[request.method:match "^%l*"] then without_nulls(result) end

@@ -113,6 +113,7 @@ local function poll(self, address, deadline)
     safe = true,
     effect = false,
     target = address,
+    may_move = not (options.node or options.address),
     params = "\x91" .. channel.pack(channel.object(ask)),
   }, channel.clock() + wait + client.timeout)
   if type(answer) == "table" and type(answer.events) == "table" then

@@ -9,7 +9,10 @@ local errors = require "moonclave.cli.client.errors"
 
 local M = {}
 
--- A silent node gets this share of the whole time, within these limits, before another node is
+-- A waiting call probes its node at the first of these intervals, and leaves a node that is silent
+-- for the second. That time then doubles, because a large response can delay a probe's response.
+local PROBE_S, SILENCE_S = 0.5, 0.9
+-- The first node gets this share of the whole time, within these limits, before another node is
 -- asked. Each further attempt gets twice as long, for requests that are slow on every node.
 local ATTEMPT_SHARE, ATTEMPT_S_MIN, ATTEMPT_S_MAX = 4, 1.0, 3.0
 -- the pause between rounds over all nodes; it doubles, with jitter
@@ -35,13 +38,28 @@ local function params_of(call, seconds)
   return "\x92" .. call.arguments .. channel.pack(options)
 end
 
+-- Waits until the request has ended, and returns true. Returns false at the deadline, or when the
+-- node has been silent for `silence_s` (optional).
+local function wait(client, request, deadline, silence_s)
+  while silence_s and channel.clock() + PROBE_S < deadline do
+    if request.done or client.waiter:wait(request, channel.clock() + PROBE_S) then
+      return true
+    end
+    request.is_silent = request.connection:silent_s() >= silence_s
+    if request.is_silent then return false end
+  end
+  return request.done or client.waiter:wait(request, deadline)
+end
+
 -- Waits for the response. Returns "answered"; or "unsent", "lost" or "late", and the reason. A
 -- request that is still unsent at the time `first` is cancelled. A command without a session or key
 -- cannot be cancelled once it is sent, so this waits for its response until the time `last`.
-local function await(client, connection, request, first, last)
-  local done = request.done or client.waiter:wait(request, first)
+local function await(client, connection, request, first, last, silence_s)
+  local done = wait(client, request, first, silence_s)
   if not done and connection:cancel(request) then return "unsent", "it does not respond" end
-  if not done and last > first then done = client.waiter:wait(request, last) end
+  if not done and last > first and not request.is_silent then
+    done = wait(client, request, last, silence_s)
+  end
   if done then return request.outcome, request.why end
   return "late", "it does not respond in time"
 end
@@ -70,7 +88,18 @@ local function attempt(client, call, address, deadline)
     abandoned
   )
   connection:submit(request)
-  local outcome, reason = await(client, connection, request, first, last + (call.wait or 0))
+  local may_move = call.safe
+    and (call.may_move or not call.target)
+    and client.address_book.nodes[2]
+  local outcome, reason = await(
+    client,
+    connection,
+    request,
+    first,
+    last + (call.wait or 0),
+    may_move and call.silence_s
+  )
+  if request.is_silent then call.silence_s = call.silence_s * 2 end
   return outcome, reason, request
 end
 
@@ -120,6 +149,9 @@ local function handle_error(client, call, address, err)
   if meaning == "unknown" then
     if not call.safe then return true, err end
     call.maybe_done = call.maybe_done or (address .. ": " .. tostring(err))
+  end
+  if err.code == "timeout" then -- Each attempt of a slow query starts from the beginning.
+    call.attempt_s = call.effect == false and math.huge or call.attempt_s * 2
   end
   call.last = err
   return false
@@ -185,11 +217,12 @@ end
 --   safe                 true if executing the call twice is harmless
 --   effect               false if the call changes nothing
 --   target               the address of the only node to ask, or nil
+--   may_move             with `target`: true if the caller asks another node after silence
 --   long_poll            true if one attempt may take all of the time
 --   wait                 the seconds for which the node may delay its response, or nil
 function M.ask(client, call, deadline)
   local tried, round, latest = {}, 0, deadline
-  call.began, call.reasons = channel.clock(), {}
+  call.began, call.reasons, call.silence_s = channel.clock(), {}, SILENCE_S
   call.attempt_s =
     math.min(math.max((deadline - call.began) / ATTEMPT_SHARE, ATTEMPT_S_MIN), ATTEMPT_S_MAX)
   while channel.clock() < latest and not client.closed do

@@ -1,6 +1,7 @@
 -- Tests the client against fake nodes that break connections at every byte, stay silent, send
 -- garbage and reject requests. The client must never return a wrong result, execute a command
 -- twice, or exceed its timeout.
+local base = require "native.base"
 local cluster = require "support.cluster"
 local fake = require "support.fake_nodes"
 local moonclave = require "moonclave"
@@ -131,7 +132,38 @@ describe("a command without a session", function()
   end)
 end)
 
+describe("a slow query", function()
+  it("gets all the remaining time after a node has reported a timeout", function()
+    with(1, { timeout = 600 }, function(client, nodes)
+      local limits = {}
+      nodes[1].fault = function(request)
+        if request.method ~= "query/get" then return nil end
+        limits[#limits + 1] = base.unpack(request.params)[2].timeout
+        return #limits == 1 and { err = "timeout" } or nil
+      end
+      assert.equal(0, client:query "get")
+      assert.is_true(limits[1] <= 3 and limits[#limits] > 300)
+    end)
+  end)
+end)
+
 describe("a silent node", function()
+  it("is left during a long poll, however long the timeout is", function()
+    with(2, { timeout = 3600 }, function(client, nodes)
+      nodes[1].fault = function() return { lose = true } end
+      nodes[2].happened = 1
+      assert.equal("n2", client:rpc("events", { { after = 0, wait_ms = 0 } }).events[1].node)
+    end)
+  end)
+
+  it("is not used if its host name has another address", function()
+    with(2, {}, function(client, nodes)
+      nodes[1].deaf = true
+      client.waiter.resolve = nodes.addresses
+      assert.equal(0, client:query("get", nil, { address = "nodes.test:1", timeout = 20 }))
+    end)
+  end)
+
   it("delays a request, which another node then answers", function()
     with(2, { timeout = 4 }, function(client, nodes)
       assert.are.equal(1, client:command "add")
