@@ -4,7 +4,9 @@ local retry = require "moonclave_client.retry"
 
 local M = {}
 
-local POLL_S = 5 -- the length of one long poll; a silent node is noticed after this time
+-- The length of one long poll. It is short if there is another node to move to, because a silent
+-- node is noticed only afterwards.
+local POLL_S, SHORT_POLL_S = 5, 1
 local PAGE_ROWS = 500
 
 ---Returns the next response to a long poll of a query, or nil and an error. Outages are retried
@@ -12,11 +14,14 @@ local PAGE_ROWS = 500
 function M.poll(client, call, tag, deadline)
   local now, poll = client.host.now, setmetatable({}, { __index = call })
   while true do
-    poll.wait_s = tag and math.min(math.max(deadline - now(), 0), POLL_S) or 0
+    local longest_s = #client.nodes > 1 and SHORT_POLL_S or POLL_S
+    poll.wait_s = tag and math.min(math.max(deadline - now(), 0), longest_s) or 0
     local wait_ms = math.ceil(poll.wait_s * 1000)
     poll.parameters = ("%s&wait=%dms&after=%s"):format(call.parameters, wait_ms, tag or "")
     local response, err = retry.ask(client, poll, client.timeout)
-    if response or err.status or now() >= deadline then return response, err end
+    if response or err.status or client.closed or now() >= deadline then
+      return response, err
+    end
     client.log(("moonclave: still trying to follow %s: %s"):format(call.name, tostring(err)))
   end
 end
@@ -64,7 +69,7 @@ function M.feed(client, name, arguments, cursor, timeout)
   end
 
   local function fetch(deadline)
-    local page, err = M.poll(client, retry.call(client, "query", name, at), tag, deadline)
+    local page, err = M.poll(client, retry.call("query", name, at), tag, deadline)
     err = err or page.error and retry.error(page.error)
     if err and (err.code ~= "too_large" or at.limit == 1) then error(err) end
     if err then

@@ -12,7 +12,7 @@ reader.__index = reader
 local function fail(why) error({ why }) end
 
 function reader:receive()
-  local bytes, why = self.connection:receive(self.deadline)
+  local bytes, why = self.connection:receive(self.deadline, self.watch)
   return bytes or fail(why)
 end
 
@@ -76,33 +76,39 @@ function reader:response()
     minor == "1" and headers.connection ~= "close" and self.rest == ""
 end
 
----Sends a POST request to a node, and reads the response.
----@param connect fun(node: table, deadline: number): table?, string? returns an idle or new
----  connection
+---Sends a request to a node, and reads the response.
+---@param connect fun(node: table, deadline: number, watch?: function): table?, string? returns an
+---  idle or new connection
 ---@param node table as README.md describes
----@param request { path: string, headers: string, body: string } each header line ends with CR LF
+---@param request { method: string, path: string, headers: string, body: string, watch?: function }
+---  each header line ends with CR LF; `watch` can end any wait, as in clock.wait
 ---@param deadline number on the clock of the host's `now`
 ---@return integer? status nil if no response arrived
 ---@return string body if the status is nil: the reason
 ---@return boolean? sent if the status is nil: whether the node may have received the request
-function M.post(connect, node, request, deadline)
-  local connection, why = connect(node, deadline)
+function M.request(connect, node, request, deadline)
+  local connection, why = connect(node, deadline, request.watch)
   if not connection then return nil, why, false end
   local sent, problem = connection:send(
-    ("POST %s%s HTTP/1.1\r\nhost: %s\r\ncontent-length: %d\r\n%s\r\n"):format(
+    ("%s %s%s HTTP/1.1\r\nhost: %s\r\ncontent-length: %d\r\n%s\r\n"):format(
+      request.method,
       node.prefix,
       request.path,
       node.authority,
       #request.body,
       request.headers
     ) .. request.body,
-    deadline
+    deadline,
+    request.watch
   )
   -- A node may reject a large request before it has read all of it, so there may be a response even
   -- if sending has failed.
   local fine, status, body, reusable = pcall(
     reader.response,
-    setmetatable({ connection = connection, deadline = deadline, rest = "" }, reader)
+    setmetatable(
+      { connection = connection, deadline = deadline, watch = request.watch, rest = "" },
+      reader
+    )
   )
   if sent and fine and reusable then
     connection:keep()

@@ -5,7 +5,10 @@ local acquire_lock = require "moonclave_client.lock"
 local follow = require "moonclave_client.follow"
 local json = require "moonclave_client.json"
 local new_worker = require "moonclave_client.worker"
+local nodes = require "moonclave_client.nodes"
+local pool = require "moonclave_client.pool"
 local retry = require "moonclave_client.retry"
+local token = require "moonclave_client.token"
 local host = require(
   "moonclave_client."
     .. (
@@ -73,7 +76,10 @@ local OPTIONS = {
   timeout = SECONDS,
   ttl = SECONDS,
   wait = SECONDS_OR_ZERO,
-  token = { "a token, without spaces or line ends", is_text },
+  token = {
+    "a token without spaces or line ends, or a function that returns one",
+    function(value) return is_text(value) or is_function(value) end,
+  },
 }
 
 -- Returns an error message if the options are invalid, or nil. `known` names the allowed options.
@@ -99,7 +105,7 @@ local function new_call(self, kind, name, arguments, options, known)
   end
   local wrong = wrong_option(options, known)
   if wrong then error(wrong, 3) end
-  local fine, call = pcall(retry.call, self, kind, name, arguments)
+  local fine, call = pcall(retry.call, kind, name, arguments)
   if not fine then error(call, 3) end
   call.parameters = options.consistency and "&consistency=" .. options.consistency or ""
   return call
@@ -107,8 +113,8 @@ end
 
 local function print_to_stderr(message) io.stderr:write(message, "\n") end
 
--- Returns the node at a URL, or nil if the URL is malformed.
-local function node_at(address, ca_file)
+-- Returns the parts of a URL, or nil if the URL is malformed.
+local function site_at(address, ca_file)
   local scheme, authority, prefix = (is_text(address) and address or ""):match(
     "^(https?)://([^/?#@]+)([^?#]-)/?$"
   )
@@ -128,7 +134,6 @@ local function node_at(address, ca_file)
         port = port,
         tls = scheme == "https",
         ca_file = ca_file,
-        idle = {},
       }
     or nil
 end
@@ -165,10 +170,11 @@ end
 
 ---Creates a client. The client connects at its first call, so it can be created anywhere, even in
 ---nginx's init_by_lua. Any number of coroutines or requests can share it.
----@param options { addresses: string[], token?: string, timeout?: number, ca_file?: string,
----  log?: fun(message: string) }
+---@param options { addresses: string[], token?: string|(fun(rejected: boolean): string?),
+---  timeout?: number, ca_file?: string, log?: fun(message: string) }
 ---  addresses: the URLs of the nodes' HTTP ports, in the order in which they are tried
----  token: by default the variable MOONCLAVE_TOKEN
+---  token: by default the variable MOONCLAVE_TOKEN. A function is called before the first
+---    request, and with true after a node has rejected its last result
 ---  timeout: seconds for a whole call; by default 5
 ---  ca_file: the certificates to trust for https; by default those of the system
 ---  log: receives the problems that the client handles by itself; by default they go to stderr
@@ -177,30 +183,32 @@ function M.connect(options)
   local wrong = wrong_option(options, "addresses, token, timeout, ca_file, log")
     or not options.addresses and "the option addresses is missing"
   if wrong then error(wrong, 2) end
-  local token = options.token or os.getenv "MOONCLAVE_TOKEN" or ""
-  if token ~= "" and not is_text(token) then
-    error("MOONCLAVE_TOKEN must be " .. OPTIONS.token[1], 2)
+  local given = options.token or os.getenv "MOONCLAVE_TOKEN"
+  local sign_in, credentials = is_function(given) and given, token.credentials(given)
+  if not sign_in and not credentials then
+    error("MOONCLAVE_TOKEN must be a token, without spaces or line ends", 2)
   end
-  local nodes = {}
+  local list = {}
   for i, address in ipairs(options.addresses) do
-    nodes[i] = node_at(address, options.ca_file)
+    local site = site_at(address, options.ca_file)
       or error(
         ("address %d must be the URL of a node's HTTP port, like http://127.0.0.1:9091"):format(
           i
         ),
         2
       )
-    wrong = nodes[i].tls and host.tls_problem(nodes[i])
+    wrong = site.tls and host.tls_problem(site)
     if wrong then error(wrong, 2) end
+    nodes.add(list, site)
   end
-  local authorization = token ~= "" and "authorization: Bearer " .. token .. "\r\n" or ""
   return setmetatable({
     host = host,
-    nodes = nodes,
-    current = 1,
+    nodes = list,
+    current = list[1],
     log = options.log or print_to_stderr,
     timeout = options.timeout or TIMEOUT_S,
-    headers = "content-type: application/json\r\n" .. authorization,
+    sign_in = sign_in,
+    credentials = credentials,
   }, client)
 end
 
@@ -314,13 +322,12 @@ function client:worker(actions, options)
   return new_worker(self, actions, options)
 end
 
----Closes the idle connections. The client stays usable. In nginx and Tarantool, idle connections
----belong to the host's pool, and stay open.
+---Ends all calls, waits and workers with the error "closed". Locks are lost. In nginx and
+---Tarantool, idle connections belong to the host's pool, and stay open.
 function client:close()
+  self.closed = retry.error { code = "closed", message = "the client is closed" }
   for _, node in ipairs(self.nodes) do
-    while #node.idle > 0 do
-      table.remove(node.idle):close()
-    end
+    pool.close(node)
   end
 end
 

@@ -21,6 +21,7 @@ local function lose(self, why)
 end
 
 local function is_valid(self)
+  if self.client.closed then lose(self, self.client.closed.message) end
   if left_s(self) <= 0 then lose(self, "its lease was not renewed in time") end
   return not self.ended
 end
@@ -75,7 +76,7 @@ lock.__close = lock.release
 -- Returns nothing when the lock is free or the deadline has passed, and otherwise an error.
 local function wait_until_free(self, deadline)
   local client, holder, err = self.client, {}
-  local call = retry.call(client, "query", self.module .. ".holder", { name = self.name })
+  local call = retry.call("query", self.module .. ".holder", { name = self.name })
   repeat
     holder, err = follow.poll(client, call, holder.tag, deadline)
     if err or holder.error then return err or retry.error(holder.error) end
@@ -89,6 +90,7 @@ local function acquire(self, deadline)
     if lease and age() >= self.ttl / 2 then -- After a slow failover, this renews the lease.
       lease, err, age = request(self)
     end
+    if client.closed then return nil, client.closed end
     if lease and age() < self.ttl / 2 then
       self.token, self.age = lease.token, age
       return true

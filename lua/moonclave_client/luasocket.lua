@@ -1,6 +1,7 @@
 -- The host for an ordinary Lua program: LuaSocket, and LuaSec for https. Calls block, but the
 -- sockets are non-blocking, because a blocking read would wait for the full number of bytes
 -- requested.
+local clock = require "moonclave_client.clock"
 local http = require "moonclave_client.http"
 local pool = require "moonclave_client.pool"
 local socket = require "socket"
@@ -35,31 +36,37 @@ connection.__index = connection
 
 -- Waits until an operation that would have blocked can be retried. `why` is the operation's error,
 -- and `usual` ("wantread" or "wantwrite") is the meaning of "timeout" for that operation. Fails if
--- the error is final, or the deadline has passed.
-function connection:wait(why, usual, deadline)
+-- the error is final, the deadline has passed, or `watch` ends the wait.
+function connection:wait(why, usual, deadline, watch)
   if why == "timeout" then why = usual end
   if why ~= "wantread" and why ~= "wantwrite" then return nil, why end
   local sockets = { [why] = { self.socket } }
-  local _, _, problem =
-    socket.select(sockets.wantread, sockets.wantwrite, math.max(deadline - M.now(), 0))
-  return not problem, problem
+  why = clock.wait(
+    M,
+    deadline,
+    watch,
+    function(seconds)
+      return not select(3, socket.select(sockets.wantread, sockets.wantwrite, seconds))
+    end
+  )
+  return not why, why
 end
 
-function connection:send(bytes, deadline)
+function connection:send(bytes, deadline, watch)
   local sent = 0
   while true do
     local all, why, last = self.socket:send(bytes, sent + 1)
     if all then return true end
-    sent, all, why = last, self:wait(why, "wantwrite", deadline)
+    sent, all, why = last, self:wait(why, "wantwrite", deadline, watch)
     if not all then return nil, why end
   end
 end
 
-function connection:receive(deadline)
+function connection:receive(deadline, watch)
   while M.now() < deadline do
     local bytes, why, part = self.socket:receive(PIECE_BYTES)
     if bytes or part ~= "" then return bytes or part end
-    bytes, why = self:wait(why, "wantread", deadline)
+    bytes, why = self:wait(why, "wantread", deadline, watch)
     if not bytes then return nil, why end
   end
   return nil, "timeout"
@@ -106,7 +113,7 @@ local function is_for(certificate, name)
   return false
 end
 
-function connection:start_tls(deadline)
+function connection:start_tls(deadline, watch)
   local secure, why = require "ssl".wrap(self.socket, self.node.context)
   if not secure then return nil, why end
   self.socket = secure
@@ -115,7 +122,7 @@ function connection:start_tls(deadline)
   while true do
     local done, problem = secure:dohandshake()
     if done then break end
-    done, problem = self:wait(problem, "wantread", deadline)
+    done, problem = self:wait(problem, "wantread", deadline, watch)
     if not done then return nil, problem end
   end
   if is_for(secure:getpeercertificate(), self.node.name:lower()) then return true end
@@ -124,39 +131,45 @@ end
 
 -- ---- connecting ----
 
-function connection:open(address, deadline)
-  local fine, why = self.socket:connect(address, self.node.port)
+function connection:open(deadline, watch)
+  local fine, why = self.socket:connect(self.node.address, self.node.port)
   if why == "timeout" then
-    fine, why = self:wait(why, "wantwrite", deadline)
+    fine, why = self:wait(why, "wantwrite", deadline, watch)
     -- A second connect reports the result of the first.
     if fine then
-      fine, why = self.socket:connect(address, self.node.port)
+      fine, why = self.socket:connect(self.node.address, self.node.port)
     end
   end
   if not fine and why ~= "already connected" then return nil, why end
   self.socket:setoption("tcp-nodelay", true)
-  if self.node.tls then return self:start_tls(deadline) end
+  if self.node.tls then return self:start_tls(deadline, watch) end
   return true
 end
 
--- The system's resolver has no deadline. Each address of the name gets its share of the time.
-local function connect(node, deadline)
-  local idle = pool.take(node)
-  if idle then return idle end
+-- The system's resolver has no deadline.
+function M.resolve(node)
   local addresses, why = socket.dns.getaddrinfo(node.name)
   for i, address in ipairs(addresses or {}) do
-    local tcp, fine
-    tcp, why = socket.tcp()
-    if not tcp then break end
-    tcp:settimeout(0)
-    local self = setmetatable({ socket = tcp, node = node, process = process_id() }, connection)
-    fine, why = self:open(address.addr, M.now() + (deadline - M.now()) / (#addresses - i + 1))
-    if fine then return self end
-    self:close()
+    addresses[i] = address.addr
   end
+  return addresses, why
+end
+
+local function connect(node, deadline, watch)
+  local idle = pool.take(node)
+  if idle then return idle end
+  local tcp, problem = socket.tcp()
+  if not tcp then return nil, problem end
+  tcp:settimeout(0)
+  local self = setmetatable({ socket = tcp, node = node, process = process_id() }, connection)
+  local fine, why = self:open(deadline, watch)
+  if fine then return self end
+  self:close()
   return nil, why
 end
 
-function M.post(node, request, deadline) return http.post(connect, node, request, deadline) end
+function M.request(node, request, deadline)
+  return http.request(connect, node, request, deadline)
+end
 
 return M

@@ -4,6 +4,7 @@
 --
 -- libuv has no TLS. LuaSec needs LuaSocket, which has crashed Debian's Neovim 0.7.2. So https runs
 -- curl for each request, as Neovim's own vim.net does.
+local clock = require "moonclave_client.clock"
 local http = require "moonclave_client.http"
 local pool = require "moonclave_client.pool"
 local uv = vim.uv or vim.loop
@@ -16,18 +17,17 @@ function M.spawn(body) coroutine.wrap(body)() end
 
 function M.random_bytes(count) return assert(uv.random(count)) end
 
--- Calls `begin` with a callback and waits for the callback. Returns the callback's first two
--- arguments, or "timeout" after `seconds`.
-local function await(seconds, begin)
+-- Calls `begin` with a callback, and waits for the callback for at most `seconds`.
+local function suspend(seconds, begin)
   local thread, is_main = coroutine.running()
   if is_main then thread = nil end
   if not thread and vim.in_fast_event() then
     error("a callback of libuv cannot wait: call from a coroutine", 0)
   end
-  local timer, results = uv.new_timer(), nil
-  local function finish(...)
-    if results then return end
-    results = { ... }
+  local timer, is_over = uv.new_timer(), false
+  local function finish()
+    if is_over then return end
+    is_over = true
     timer:close()
     vim.schedule(function() -- this also wakes vim.wait
       if not thread then return end
@@ -36,24 +36,44 @@ local function await(seconds, begin)
     end)
   end
   uv.update_time()
-  timer:start(math.max(math.ceil(seconds * 1000), 0), 0, function() finish "timeout" end)
+  timer:start(math.max(math.ceil(seconds * 1000), 0), 0, finish)
   begin(finish)
   if thread then coroutine.yield() end
-  while not results do
-    local _, why = vim.wait(60000, function() return results ~= nil end)
+  while not is_over do
+    local _, why = vim.wait(60000, function() return is_over end)
     if why == -2 then -- Ctrl-C
       finish()
       error("interrupted", 0)
     end
   end
+end
+
+-- Calls `begin` with a callback and waits for the callback. Returns the callback's first two
+-- arguments, or the reason from clock.wait.
+local function await(deadline, watch, begin)
+  local results, wake
+  local function finish(...)
+    results = results or { ... }
+    wake()
+  end
+  local why = clock.wait(M, deadline, watch, function(seconds)
+    if results then return true end
+    suspend(seconds, function(resume)
+      local is_first = not wake
+      wake = resume
+      if is_first then begin(finish) end
+    end)
+    return results
+  end)
+  if why then return why end
   return results[1], results[2]
 end
 
 -- Like await, for a libuv function whose last argument is the callback. Such a function may also
 -- fail immediately.
-local function call(deadline, start, ...)
+local function call(deadline, watch, start, ...)
   local arguments, count = { ... }, select("#", ...) + 1
-  return await(deadline - M.now(), function(finish)
+  return await(deadline, watch, function(finish)
     arguments[count] = finish
     local started, why = start(unpack(arguments, 1, count))
     if not started then finish(why) end
@@ -61,7 +81,7 @@ local function call(deadline, start, ...)
 end
 
 function M.sleep(seconds)
-  await(seconds, function() end)
+  suspend(seconds, function() end)
 end
 
 -- ---- http ----
@@ -71,18 +91,19 @@ end
 local connection = { keep = pool.keep }
 connection.__index = connection
 
-function connection:send(bytes, deadline)
-  local why = call(deadline, uv.write, self.tcp, bytes)
+function connection:send(bytes, deadline, watch)
+  local why = call(deadline, watch, uv.write, self.tcp, bytes)
   return not why, why
 end
 
-function connection:receive(deadline)
+function connection:receive(deadline, watch)
   if M.now() >= deadline then return nil, "timeout" end
-  if self:is_quiet() then await(deadline - M.now(), function(finish) self.wake = finish end) end
+  local why = self:is_quiet()
+    and await(deadline, watch, function(finish) self.wake = finish end)
   local pieces = self.pieces
   self.pieces = {}
   if #pieces > 0 then return table.concat(pieces) end
-  return nil, self.ended or "timeout"
+  return nil, self.ended or why
 end
 
 function connection:is_quiet() return #self.pieces == 0 and not self.ended end
@@ -104,18 +125,23 @@ function connection:start_reading()
   return self
 end
 
-local function connect(node, deadline)
+local function connect(node, deadline, watch)
   local idle = pool.take(node)
   if idle then return idle end
-  local why, addresses = call(deadline, uv.getaddrinfo, node.name, nil, { socktype = "stream" })
-  for i, address in ipairs(addresses or {}) do
-    local self = setmetatable({ tcp = uv.new_tcp(), node = node, pieces = {} }, connection)
-    local share_s = (deadline - M.now()) / (#addresses - i + 1)
-    why = call(M.now() + share_s, uv.tcp_connect, self.tcp, address.addr, node.port)
-    if not why then return self:start_reading() end
-    self:close()
-  end
+  local self = setmetatable({ tcp = uv.new_tcp(), node = node, pieces = {} }, connection)
+  local why = call(deadline, watch, uv.tcp_connect, self.tcp, node.address, node.port)
+  if not why then return self:start_reading() end
+  self:close()
   return nil, why
+end
+
+function M.resolve(node, deadline, watch)
+  local why, addresses =
+    call(deadline, watch, uv.getaddrinfo, node.name, nil, { socktype = "stream" })
+  for i, address in ipairs(addresses or {}) do
+    addresses[i] = address.addr
+  end
+  return addresses, why
 end
 
 -- ---- https ----
@@ -128,11 +154,11 @@ function M.tls_problem(node)
 end
 
 -- Runs curl with this input, and returns its output and its errors; or nil and the reason.
-local function run_curl(arguments, input, deadline)
+local function run_curl(arguments, input, deadline, watch)
   local pipes, texts, running =
     { uv.new_pipe(), uv.new_pipe(), uv.new_pipe() }, { {}, {}, {} }, 3
   local process, problem
-  local why = await(deadline - M.now(), function(finish)
+  local why = await(deadline, watch, function(finish)
     local function one_ended() -- called for the process and for each of its two outputs
       running = running - 1
       if running == 0 then finish() end
@@ -163,7 +189,7 @@ local function run_curl(arguments, input, deadline)
 end
 
 -- Neither the token nor the body is on the command line, where other users could read them.
-local function post_with_curl(node, request, deadline)
+local function request_with_curl(node, request, deadline)
   local descriptor, path = assert(uv.fs_mkstemp(uv.os_tmpdir() .. "/moonclave-XXXXXX"))
   local written, why = uv.fs_write(descriptor, request.body)
   uv.fs_close(descriptor)
@@ -176,6 +202,10 @@ local function post_with_curl(node, request, deadline)
       "--globoff",
       "--noproxy",
       "*",
+      "--connect-to",
+      (node.address:find ":" and "::[%s]:" or "::%s:"):format(node.address),
+      "--request",
+      request.method,
       "--header",
       "@-",
       "--data-binary",
@@ -185,7 +215,7 @@ local function post_with_curl(node, request, deadline)
       node.url .. request.path,
       node.ca_file and "--cacert",
       node.ca_file,
-    }, request.headers, deadline)
+    }, request.headers, deadline, request.watch)
   end
   uv.fs_unlink(path)
   if not fine then error(output, 0) end
@@ -194,9 +224,9 @@ local function post_with_curl(node, request, deadline)
   return nil, errors:match "[^\n]*", sent_bytes ~= "0"
 end
 
-function M.post(node, request, deadline)
-  if node.tls then return post_with_curl(node, request, deadline) end
-  return http.post(connect, node, request, deadline)
+function M.request(node, request, deadline)
+  if node.tls then return request_with_curl(node, request, deadline) end
+  return http.request(connect, node, request, deadline)
 end
 
 return M

@@ -1,6 +1,8 @@
 -- The host for nginx's Lua module. It uses cosockets, which suspend only their own request, and
 -- keeps idle connections in the pool of the nginx worker.
+local clock = require "moonclave_client.clock"
 local http = require "moonclave_client.http"
+local semaphore = require "ngx.semaphore"
 
 local M = {}
 
@@ -8,8 +10,7 @@ local IDLE_MS, IDLE_MAX = 30000, 64 -- limits of the idle connections to each no
 local PIECE_BYTES = 65536
 
 -- Old releases of lua-resty-core have only the wall clock.
-local has_core, time = pcall(require, "resty.core.time")
-local read_clock = has_core and time.monotonic_time or ngx.now
+local read_clock = require "resty.core.time".monotonic_time or ngx.now
 
 function M.now()
   ngx.update_time()
@@ -66,6 +67,28 @@ local function connect(node, deadline)
   return nil, why
 end
 
-function M.post(node, request, deadline) return http.post(connect, node, request, deadline) end
+-- The request has its own thread, so that the caller can watch it. A cosocket cannot wait in steps,
+-- because nginx logs each timeout as an error.
+function M.request(node, request, deadline)
+  local done = semaphore.new()
+  local sender = ngx.thread.spawn(function()
+    local fine, status, body, sent = pcall(http.request, connect, node, request, deadline)
+    done:post()
+    return fine, status, body, sent
+  end)
+  local why = clock.wait(
+    M,
+    math.huge,
+    request.watch,
+    function(seconds) return done:wait(seconds) end
+  )
+  if why then
+    ngx.thread.kill(sender) -- This also closes the socket on which the thread waits.
+    return nil, why, true
+  end
+  local _, fine, status, body, sent = ngx.thread.wait(sender)
+  if not fine then error(status, 0) end
+  return status, body, sent
+end
 
 return M

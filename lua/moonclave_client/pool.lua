@@ -22,4 +22,11 @@ function M.take(node)
   end
 end
 
+---Closes the idle connections to a node.
+function M.close(node)
+  while #node.idle > 0 do
+    table.remove(node.idle):close()
+  end
+end
+
 return M

@@ -1,15 +1,17 @@
 -- Sends one call until it has an outcome: decides which node to ask, how long to wait, and whether
 -- to ask again. Every call is safe to repeat, because a command always has an idempotency key or a
--- session. The
--- guide's page on HTTP lists the errors.
+-- session. The guide's page on HTTP lists the errors.
 local clock = require "moonclave_client.clock"
 local json = require "moonclave_client.json"
+local nodes = require "moonclave_client.nodes"
+local token = require "moonclave_client.token"
 
 local M = {}
 
--- A silent node gets a quarter of the whole time, within these limits, before another node is
--- asked. After a timeout the next attempt gets twice as long, for requests that are slow on every
--- node.
+-- When a response is this late, the client checks whether the node is ready. The time doubles
+-- whenever a call leaves a node, so that checks that fail under load cannot starve the call.
+local PATIENCE_S = 0.3
+-- The first attempt gets a quarter of the whole time, within these limits.
 local ATTEMPT_S_MIN, ATTEMPT_S_MAX = 1, 3
 local PAUSE_S, PAUSE_S_MAX = 0.02, 0.5 -- between rounds over all nodes; it doubles, with jitter
 -- A node gets this share of an attempt's time, so that its timeout error still reaches the client.
@@ -63,11 +65,10 @@ local function escaped(byte) return ("%%%02X"):format(byte:byte()) end
 
 ---Returns a call for M.ask, of the kind "command" or "query". Raises an error if the arguments are
 ---not plain data.
-function M.call(client, kind, name, arguments)
+function M.call(kind, name, arguments)
   return {
     name = name,
     path = "/v1/" .. kind .. "/" .. name:gsub("[^A-Za-z0-9_.~-]", escaped),
-    headers = client.headers,
     body = type(arguments) == "nil" and "" or json.encode(arguments, "arguments"),
     wait_s = 0,
     parameters = "",
@@ -76,19 +77,31 @@ end
 
 -- Sends the call to one node. Returns "result" and the result, or a meaning (see MEANINGS) and the
 -- error. Without a valid response, returns "again" or "unknown" and a message.
-local function attempt(client, call, node, seconds)
-  local host = client.host
+local function attempt(client, call, progress, seconds)
+  local now, node = client.host.now, progress.node
+  local began = now()
+  local deadline = began + seconds + call.wait_s
+  local function watch()
+    if client.closed then return client.closed.message end
+    if now() < began + call.wait_s + progress.patience_s then return nil end
+    if nodes.substitute(node, began) then return "the node is silent or not ready" end
+    nodes.check(client, node, deadline)
+  end
   -- The timeout has no decimal point, which would depend on the locale.
   local path = ("%s?timeout=%de-3%s"):format(
     call.path,
     math.ceil(seconds * NODE_SHARE * 1000),
     call.parameters
   )
-  local status, body, sent = host.post(
-    node,
-    { path = path, headers = call.headers .. (call.once or ""), body = call.body },
-    host.now() + seconds + call.wait_s
-  )
+  local status, body, sent = nodes.request(client, node, {
+    method = "POST",
+    path = path,
+    headers = "content-type: application/json\r\n"
+      .. progress.credentials.header
+      .. (call.once or ""),
+    body = call.body,
+    watch = watch,
+  }, deadline)
   if not status then return sent and "unknown" or "again", body end
   local value, integer = json.decode(body)
   if integer then
@@ -111,7 +124,53 @@ local function attempt(client, call, node, seconds)
   return meaning_of(err), M.error(err)
 end
 
-local function give_up(call, reasons, maybe_done)
+-- Chooses the next node after an attempt that began at the time `began` has failed.
+local function move_on(client, progress, began)
+  local node = progress.node
+  local substitute = nodes.substitute(node, began)
+  if substitute then progress.patience_s = progress.patience_s * 2 end
+  progress.node, progress.failures =
+    substitute or nodes.after(client, node), progress.failures + 1
+  if client.current == node then client.current = progress.node end
+  if progress.failures % #client.nodes > 0 then return end
+  local pause_s = progress.pause_s * (0.5 + math.random() / 2)
+  client.host.sleep(math.min(pause_s, math.max(progress.left_s(), 0)))
+  progress.pause_s = math.min(progress.pause_s * 2, PAUSE_S_MAX)
+end
+
+-- This function and the next are the steps of M.ask, which keeps their state in `progress`. A step
+-- returns nothing if the call continues, and otherwise the same as `attempt`.
+local function get_token(client, _, progress)
+  local credentials, why = token.get(client, progress.rejected)
+  progress.credentials = credentials
+  if why then
+    return "rejected", M.error { code = "unauthorized", status = 401, message = why }
+  end
+end
+
+local function ask_node(client, call, progress, seconds)
+  local began, reasons = client.host.now(), progress.reasons
+  local meaning, value = attempt(client, call, progress, seconds)
+  if meaning == "result" then return meaning, value end
+  local label, status = nodes.label(progress.node), type(value) == "table" and value.status
+  -- The last attempt may be cut short, so its timeout must not replace an earlier, better reason.
+  reasons[label] = meaning == "again" and value == "timeout" and reasons[label] or value
+  if status == 401 and client.sign_in and not progress.rejected then
+    progress.rejected, progress.credentials = progress.credentials, nil
+    return
+  end
+  if meaning == "outcome" or meaning == "rejected" then return meaning, value end
+  progress.maybe_done = progress.maybe_done or meaning == "unknown"
+  if status == 504 and not call.once then
+    progress.attempt_s = math.huge -- Each attempt of a slow query starts from the beginning.
+  elseif client.host.now() - began >= seconds * NODE_SHARE then
+    progress.attempt_s = progress.attempt_s * 2
+  end
+  move_on(client, progress, began)
+end
+
+local function give_up(client, call, reasons, maybe_done)
+  if client.closed and not (maybe_done and call.once) then return nil, client.closed end
   local list = {}
   for address, why in pairs(reasons) do
     list[#list + 1] = address .. ": " .. tostring(why)
@@ -129,44 +188,35 @@ local function give_up(call, reasons, maybe_done)
     }
 end
 
----Returns the result of a call, or nil and an error. The client's coroutines share only
----`client.current`: the number of the node to ask first.
+---Returns the result of a call, or nil and an error. The client's coroutines share the nodes, the
+---token, and `client.current`: the node to ask first.
 ---@param call table from M.call. A command also has `once`, the header lines that make its retries
 ---  safe, and its `key`. `wait_s` is the time for which the node may delay its response
 ---@param timeout_s number for all attempts together, in addition to `wait_s`
 function M.ask(client, call, timeout_s)
-  local host, nodes = client.host, client.nodes
   if call.once then timeout_s = math.min(timeout_s, COMMAND_S_MAX) end
-  local elapsed, last_s = clock.stopwatch(host), math.min(0.05, timeout_s / 10)
-  local attempt_s, pause_s =
-    math.min(math.max(timeout_s / 4, ATTEMPT_S_MIN), ATTEMPT_S_MAX), PAUSE_S
-  local number, reasons, maybe_done, left_s = client.current, {}, false, timeout_s
-  local first = number
-  timeout_s = timeout_s + call.wait_s
-  repeat
-    local began, seconds = host.now(), math.min(attempt_s, left_s)
-    local meaning, value = attempt(client, call, nodes[number], seconds)
+  local elapsed = clock.stopwatch(client.host)
+  local progress = {
+    node = client.current,
+    credentials = client.credentials,
+    attempt_s = math.min(math.max(timeout_s / 4, ATTEMPT_S_MIN), ATTEMPT_S_MAX),
+    patience_s = PATIENCE_S,
+    pause_s = PAUSE_S,
+    failures = 0,
+    reasons = {},
+    left_s = function() return timeout_s + call.wait_s - elapsed() end,
+  }
+  -- The outcome of a shorter attempt than `last_s` could only be unknown.
+  local left_s, last_s = timeout_s, math.min(0.05, timeout_s / 10)
+  while left_s >= last_s and not client.closed do
+    local step = progress.credentials and ask_node or get_token
+    local meaning, value = step(client, call, progress, math.min(progress.attempt_s, left_s))
     if meaning == "result" then return value end
-    if meaning == "outcome" or meaning == "rejected" and not (maybe_done and call.once) then
-      return nil, value
-    end
-    -- The last attempt may be cut short, so its timeout must not replace an earlier, better reason.
-    local address = nodes[number].url
-    reasons[address] = meaning == "again" and value == "timeout" and reasons[address] or value
-    maybe_done = maybe_done or meaning == "unknown"
-    if meaning == "rejected" then break end
-    if host.now() - began >= seconds * NODE_SHARE then attempt_s = attempt_s * 2 end
-    if client.current == number then client.current = number % #nodes + 1 end
-    number = number % #nodes + 1
-    if number == first then
-      host.sleep(
-        math.min(pause_s * (0.5 + math.random() / 2), math.max(timeout_s - elapsed(), 0))
-      )
-      pause_s = math.min(pause_s * 2, PAUSE_S_MAX)
-    end
-    left_s = timeout_s - elapsed()
-  until left_s < last_s -- the outcome of a shorter attempt could only be unknown
-  return give_up(call, reasons, maybe_done)
+    if meaning == "rejected" and progress.maybe_done and call.once then break end
+    if meaning then return nil, value end
+    left_s = progress.left_s()
+  end
+  return give_up(client, call, progress.reasons, progress.maybe_done)
 end
 
 return M

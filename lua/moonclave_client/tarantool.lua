@@ -1,33 +1,61 @@
 -- The host for Tarantool, where the name "socket" belongs to a module of its own, so LuaSocket
 -- cannot be loaded. Its HTTP client suspends only the calling fiber, and keeps the idle
 -- connections.
-local clock = require "clock"
+local clock = require "moonclave_client.clock"
 local fiber = require "fiber"
 local http = require "http.client"
+local socket = require "socket"
 
-local M = { now = clock.monotonic, sleep = fiber.sleep, spawn = fiber.create }
+local M = { now = require "clock".monotonic, sleep = fiber.sleep, spawn = fiber.create }
 
 -- Tarantool's statuses for a bad certificate, and for no connection
 local NOT_SENT = { [495] = true, [595] = true }
 
 function M.tls_problem() end
 
-function M.post(node, request, deadline)
-  local headers = {}
+-- The HTTP client checks a certificate against the host in the URL, so https must use the name.
+function M.resolve(node, deadline)
+  if node.tls then return { node.name } end
+  local seconds = math.max(deadline - M.now(), 0.001)
+  local addresses = socket.getaddrinfo(node.name, node.port, seconds, { type = "SOCK_STREAM" })
+  if not addresses or #addresses == 0 then return nil, "its name cannot be resolved" end
+  for i, address in ipairs(addresses) do
+    addresses[i] = address.host
+  end
+  return addresses
+end
+
+local function send(node, request, deadline)
+  local headers = { host = node.authority }
   for name, value in request.headers:gmatch "([^:]+): ([^\r]*)\r\n" do
     headers[name] = value
   end
-  local fine, response = pcall(http.post, node.url .. request.path, request.body, {
+  local format = node.address:find ":" and "http://[%s]:%d%s" or "http://%s:%d%s"
+  local url = node.tls and node.url or format:format(node.address, node.port, node.prefix)
+  return http.request(request.method, url .. request.path, request.body, {
     headers = headers,
     proxy = "",
     timeout = math.max(deadline - M.now(), 0.001),
     ca_file = node.ca_file,
     follow_location = false,
   })
-  if not fine then
-    fiber.testcancel()
-    return nil, tostring(response), true
-  end
+end
+
+-- The request has its own fiber, so that the caller can watch it.
+function M.request(node, request, deadline)
+  local done, fine, response = fiber.channel(1), nil, nil
+  local sender = fiber.create(function()
+    fine, response = pcall(send, node, request, deadline)
+    done:put(true)
+  end)
+  local why = clock.wait(
+    M,
+    deadline,
+    request.watch,
+    function(seconds) return done:get(seconds) end
+  )
+  if sender:status() ~= "dead" then sender:cancel() end
+  if why or not fine then return nil, why or tostring(response), true end
   if response.body then return response.status, response.body end
   return nil, tostring(response.reason), not NOT_SENT[response.status]
 end

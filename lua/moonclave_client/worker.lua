@@ -27,7 +27,10 @@ local function log(self, format, ...) self.client.log("moonclave: " .. format:fo
 -- Returns the seconds since the end of the grace period, which are negative until then.
 local function overtime_s(self) return self.stopped and self.stopped() - self.grace or -1 end
 
-local function has_ended(self) return self.error or overtime_s(self) > REPORT_S end
+-- Returns the error that ends the worker, or nil.
+local function fatal_error(self) return self.error or self.client.closed end
+
+local function has_ended(self) return fatal_error(self) or overtime_s(self) > REPORT_S end
 
 -- ---- attempts ----
 
@@ -44,7 +47,11 @@ local function verdict_of(self, attempt)
   if attempt.elapsed() * 1000 >= call.timeout_ms then
     attempt.verdict =
       { failure = "the attempt took longer than its timeout_ms of " .. call.timeout_ms }
-  elseif self.error or overtime_s(self) >= 0 or call.limited and trusted_s(attempt) <= 0 then
+  elseif
+    fatal_error(self)
+    or overtime_s(self) >= 0
+    or call.limited and trusted_s(attempt) <= 0
+  then
     attempt.verdict = { release = true }
   end
   return attempt.verdict
@@ -117,13 +124,13 @@ end
 local function send_in_session(self, slot, arguments, seconds)
   local client = self.client
   if not slot.session then
-    local open = retry.call(client, "command", "opening a session")
+    local open = retry.call("command", "opening a session")
     open.path = "/v1/sessions"
     local opened, err = retry.ask(client, open, seconds)
     if err then return nil, err end
     slot.session = opened.session
   end
-  local call = retry.call(client, "command", self.module .. ".work", arguments)
+  local call = retry.call("command", self.module .. ".work", arguments)
   call.once = ("moonclave-session: %.0f\r\nmoonclave-sequence: %.0f\r\n"):format(
     slot.session,
     slot.sequence
@@ -137,10 +144,10 @@ local function exchange(self, slot, answer)
   local arguments = {
     answers = { answer },
     actions = self.names,
-    take = (self.stopped or self.error) and 0 or 1,
+    take = (self.stopped or fatal_error(self)) and 0 or 1,
     lease_ms = self.lease_ms,
   }
-  -- A silent node must be left before the lease ends.
+  -- A node that is stuck must be left before the lease ends.
   local seconds = (answer and slot.lease_ms or self.lease_ms or math.huge) / 1000
   -- An action may block until after the worker's end, so its answer is sent at least once.
   repeat
@@ -154,6 +161,7 @@ local function exchange(self, slot, answer)
       end
       return reply.calls[1]
     end
+    if self.client.closed then break end
     local sent = arguments.answers[1]
     if FATAL[err.code] or err.code == "bad_request" and not sent then error(err) end
     log(self, "%s.work failed: %s", self.module, tostring(err))
@@ -175,10 +183,10 @@ end
 
 local function wait_for_calls(self)
   local client, ready = self.client, {}
-  local call = retry.call(client, "query", self.module .. ".ready", { actions = self.names })
-  while not (ready.result or self.stopped or self.error) do
+  local call = retry.call("query", self.module .. ".ready", { actions = self.names })
+  while not (ready.result or self.stopped or fatal_error(self)) do
     local response, err = follow.poll(client, call, ready.tag, client.host.now() + IDLE_S)
-    if err and err.status then error(err) end
+    if err and (err.status or client.closed) then error(err) end
     if err then log(self, "still trying to follow %s: %s", call.name, tostring(err)) end
     ready = response or ready
     if ready.error then error(retry.error(ready.error)) end
@@ -187,7 +195,7 @@ end
 
 local function serve(self, slot)
   local host, answer = self.client.host, nil
-  while answer or not (self.stopped or self.error) do
+  while answer or not (self.stopped or fatal_error(self)) do
     local age = clock.stopwatch(host)
     local call = exchange(self, slot, answer)
     if call then
@@ -225,14 +233,17 @@ end
 ---"forbidden".
 function worker:run()
   local host = self.client.host
-  if not host.spawn then return serve(self, { sequence = 1 }) end
-  for _ = 1, self.concurrency do
-    start_slot(self)
+  if host.spawn then
+    for _ = 1, self.concurrency do
+      start_slot(self)
+    end
+  else
+    serve(self, { sequence = 1 })
   end
   while self.open_slots > 0 and not has_ended(self) do
     host.sleep(clock.TICK_S)
   end
-  if self.error then error(self.error, 0) end
+  if fatal_error(self) then error(fatal_error(self), 0) end
 end
 
 ---Takes no more calls, and returns at once. `run` returns when the running actions are reported.

@@ -1,6 +1,5 @@
 -- The behavior that all client libraries share. Each scenario runs for all clients at the same
 -- time, on one cluster.
-local clients = require "support.clients"
 local cluster = require "support.cluster"
 local hosts = require "system.clients.plain.hosts_support"
 local json = require "moonclave.json"
@@ -9,7 +8,7 @@ local support = require "system.clients.conformance_support"
 local uv = require "luv"
 
 local PACKAGES = { "javascript", "python", "lua" }
--- Only locks and workers behave differently in the Lua hosts that have threads.
+-- Only waits, locks and workers behave differently in the Lua hosts that have threads.
 local WITH_THREADS = { table.unpack(PACKAGES) }
 for _, host in ipairs { "nginx", "neovim", "tarantool" } do
   if hosts.has(host) then table.insert(WITH_THREADS, host) end
@@ -24,10 +23,8 @@ describe("every client library #extra", function()
   local serial = 0
 
   setup(function()
-    folder, sigpipe = cluster.folder(), uv.new_signal()
+    folder, sigpipe = support.install(), uv.new_signal()
     sigpipe:start("sigpipe", function() end) -- a proxy may write to a driver that has ended
-    clients.install(folder)
-    shell.must("cp spec/system/clients/driver.* spec/system/clients/types.mts '%s'", folder)
     local flags = {
       "--heartbeat-ms=50",
       "--election-timeout-ms=500",
@@ -72,6 +69,7 @@ describe("every client library #extra", function()
 
   -- Runs body(t) for each client. `t.name` is unique, t.start(verb, name, args, options, URL...)
   -- starts a driver, and t.together(step) runs a step once, when all clients have come to it.
+  -- `t.order` has more fields for the orders of the drivers.
   local function scenario(title, body)
     local names = title:find "#threads" and WITH_THREADS or PACKAGES
     cluster.it(title, function()
@@ -90,6 +88,9 @@ describe("every client library #extra", function()
         function t.start(verb, name, args, options, ...)
           local order = { verb = verb, name = name, args = args, options = options }
           order.addresses = ... and { ... } or addresses()
+          for field, value in pairs(t.order or {}) do
+            order[field] = value
+          end
           table.insert(drivers, support.driver(client, folder, order))
           return drivers[#drivers]
         end
@@ -211,7 +212,7 @@ describe("every client library #extra", function()
     local client = require "moonclave_client".connect { addresses = { "http://a", "http://b" } }
     local now = 0
     client.host = { now = function() return now end }
-    function client.host.post(node, request, deadline)
+    function client.host.request(node, request, deadline)
       if request.path:find "after=$" then
         return 200, '{"changed":true,"result":1,"tag":"1"}'
       end
@@ -250,6 +251,123 @@ describe("every client library #extra", function()
     local driver = t.start("command", "add", { name = t.name }, { idempotency_key = "k" })
     assert.equal(1, cluster.wait(driver.process))
     assert.matches("idempotency_key", driver:output())
+  end)
+
+  -- ---- silent and slow nodes ----
+
+  local function silent_proxy(readiness)
+    local proxy = support.proxy(c, function() end)
+    proxy.readiness = readiness
+    return proxy
+  end
+
+  -- A client that had waited for the end of its attempt would try the second address next. So does
+  -- any client on a stalled machine, which is why the run is repeated.
+  for how, readiness in pairs {
+    ["is silent #threads"] = false,
+    ["is cut off or far behind"] = 503,
+  } do
+    scenario("moves to a ready node from one that " .. how, function(t)
+      local function is_shown(verb, name)
+        local first <close> = silent_proxy(readiness)
+        local second <close> = silent_proxy(503)
+        local driver <close> =
+          t.start(verb, name, { name = t.name }, nil, first.url, second.url, addresses()[1])
+        driver:await "result"
+        return #second.requests == 0
+      end
+      for verb, name in pairs { command = "add", live = "count" } do
+        assert.is_true(is_shown(verb, name) or is_shown(verb, name) or is_shown(verb, name))
+      end
+    end)
+  end
+
+  for how, readiness in pairs { ["its node is ready"] = 200, ["no node is ready"] = 503 } do
+    scenario("sends a slow request only once while " .. how, function(t)
+      local function is_shown(verb, name)
+        local held
+        local other <close> = support.proxy(c)
+        local slow <close> = support.proxy(c, function(_, forward)
+          cluster.eventually(
+            "three checks",
+            function() return held.checks >= 3 or other.requests[1] end
+          )
+          return forward()
+        end)
+        held, slow.readiness, other.readiness = slow, readiness, readiness
+        t.start(verb, name, { name = t.name }, nil, slow.url, other.url):await "result"
+        return #other.requests == 0
+      end
+      for verb, name in pairs { command = "add", query = "count" } do
+        assert.is_true(is_shown(verb, name) or is_shown(verb, name) or is_shown(verb, name))
+      end
+    end)
+  end
+
+  scenario(
+    "gives a query all the remaining time after a node has reported a timeout",
+    function(t)
+      local late = { error_response(504, "timeout") }
+      local proxy <close> = support.proxy(
+        c,
+        function(_, forward) return table.remove(late) or forward() end
+      )
+      t.start("query", "count", { name = t.name }, { timeout = 600 }, proxy.url):await "result"
+      assert.is_true(tonumber(proxy.requests[2].path:match "timeout=([^&]+)") > 300)
+    end
+  )
+
+  -- ---- tokens ----
+
+  scenario("gets a new token after a 401, once for each request #threads", function(t)
+    local proxy <close> = support.proxy(
+      c,
+      function(request, forward)
+        return request.token == "new" and forward() or error_response(401, "unauthorized")
+      end
+    )
+    local function run(...)
+      t.order = { tokens = { ... }, twice = true }
+      local driver = t.start("command", "add", { name = t.name }, nil, proxy.url)
+      driver:open_gate()
+      cluster.wait(driver.process)
+      assert.same({ "first", "again" }, driver:events "sign_in")
+      return driver
+    end
+    assert.same({ 1, 2 }, run("old", "new"):events "result")
+    assert.equal("unauthorized", run("old", "forged", "new"):await "error".code)
+    assert.equal("unauthorized", run("old"):await "error".code)
+  end)
+
+  -- ---- closing and cancelling ----
+
+  scenario("ends every wait and renewal when it is closed #threads", function(t)
+    t.order = { closes = true }
+    local args, holder = { name = t.name }, t.start("lock", t.name, nil, { ttl = 600 })
+    holder:await "token"
+    local function close_during(path, verb, name)
+      local proxy <close> = support.proxy(
+        c,
+        function(request, forward) return not request.path:find(path) and forward() or nil end
+      )
+      local driver = t.start(verb, name, args, nil, proxy.url)
+      await_requests(proxy, path, 1)
+      driver:open_gate()
+      assert.equal(0, cluster.wait(driver.process), driver:output())
+      return driver:await "error"
+    end
+    assert.is_true(close_during("add", "command", "add").outcome_unknown)
+    assert.equal("closed", close_during("locks.holder", "lock", t.name).code)
+    assert.equal("closed", close_during("events", "feed", "events").code)
+    assert.equal("closed", close_during("flows.work", "worker", t.name).code)
+    holder:open_gate()
+    assert.equal("lock_lost", holder:await "lost")
+  end)
+
+  cluster.it("ends a wait that asyncio cancels, and keeps no lock for it, in Python", function()
+    local path, script = "PYTHONPATH=" .. folder .. "/python", "spec/system/clients/cancel.py"
+    local words = { path, "/usr/bin/python3", script, unique(), table.unpack(addresses()) }
+    assert.same({ 0, "" }, { cluster.execute("env", words) })
   end)
 
   -- ---- feeds ----
@@ -451,7 +569,7 @@ describe("every client library #extra", function()
     end
   )
 
-  scenario("leaves a silent node before a lease of the app's length ends", function(t)
+  scenario("leaves a stuck node before a lease of the app's length ends", function(t)
     local proxy <close> = support.proxy(c)
     local id = call(t, { wait = true }, { lease_ms = 2000 })
     local worker = t.start("worker", t.name, nil, nil, proxy.url)
@@ -484,7 +602,7 @@ describe("every client library #extra", function()
     local calls =
       { { action = "job", key = "k", attempt = 1, lease_ms = 1e6, timeout_ms = 1e6 } }
     client.host = { now = function() return now end }
-    function client.host.post(_, request)
+    function client.host.request(_, request)
       last = request.body
       return 200, json.encode { session = 1, rejected = {}, calls = now == 0 and calls or {} }
     end

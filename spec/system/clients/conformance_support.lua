@@ -1,10 +1,15 @@
--- Drivers and proxies for conformance_spec.lua. README.md describes the drivers.
+-- Drivers and proxies for the conformance suite. README.md describes the drivers.
+local clients = require "support.clients"
 local cluster = require "support.cluster"
 local hosts = require "system.clients.plain.hosts_support"
 local json = require "moonclave.json"
+local shell = require "support.shell"
+local shim = require "support.shim"
 local uv = require "luv"
 
 local M = {}
+
+M.NAME = "nodes.test" -- In a driver, this name has the addresses 127.0.0.1 to 127.0.0.3.
 
 local PROGRAMS = {
   javascript = { "node", "driver.mjs" },
@@ -12,24 +17,41 @@ local PROGRAMS = {
   lua = { "lua5.4", "driver.lua" },
 }
 
+---Returns a new folder with the packages and the drivers.
+function M.install()
+  local folder = cluster.folder()
+  clients.install(folder)
+  shell.must("cp spec/system/clients/driver.* spec/system/clients/types.mts '%s'", folder)
+  return folder
+end
+
 local driver = {}
 driver.__index = driver
 
----Starts a driver. `installed` is the folder with the packages and the drivers. Close the result.
+---Starts a driver. `installed` is the result of M.install. Close the result.
 function M.driver(client, installed, order)
   local folder = assert(uv.fs_mkdtemp(installed .. "/run-XXXXXX"))
   order.gate = folder .. "/gate"
   local self, text = { client = client, gate = order.gate }, json.encode(order)
+  local environment = order.addresses[1]:find(M.NAME, 1, true)
+      and {
+        "LD_PRELOAD=" .. assert(shim.library()),
+        "MOONCLAVE_SHIM_HOSTS=" .. M.NAME .. "=127.0.0.1,127.0.0.2,127.0.0.3",
+      }
+    or {}
+  environment[#environment + 1] = order.ca_file and "NODE_EXTRA_CA_CERTS=" .. order.ca_file
   if PROGRAMS[client] then
     local program, file = table.unpack(PROGRAMS[client])
+    local words =
+      { "PYTHONPATH=python", "LUA_PATH=lua/?.lua;lua/?/init.lua;;", program, file, text }
     self.process = cluster.process(
       "env",
-      { "PYTHONPATH=python", "LUA_PATH=lua/?.lua;lua/?/init.lua;;", program, file, text },
+      table.move(words, 1, #words, #environment + 1, environment),
       { cwd = installed, log = folder .. "/output" }
     )
   else
     local script = ("loadfile(%q)(%q)"):format(installed .. "/driver.lua", text)
-    self.process = hosts.launch(client, folder, script)
+    self.process = hosts.launch(client, folder, script, nil, environment)
   end
   return setmetatable(self, driver)
 end
@@ -68,16 +90,24 @@ function driver:join()
   assert(cluster.wait(self.process) == 0 and not self:events "error"[1], self:output())
 end
 
----Starts a proxy for the leader. `requests` lists its requests, each with `path`, `headers` and
----`body`. on_request(request, forward) returns the response, false to close the connection, or nil
----to stay silent; forward() returns the node's response. Close the result.
+---Starts a proxy for the leader. `requests` lists its requests, each with `path`, `headers`,
+---`token` and `body`. on_request(request, forward) returns the response, false to close the
+---connection, or nil to stay silent; forward() returns the node's response. `checks` counts the
+---requests for /readyz, which get the status `readiness`, or no response if that is false. Close
+---the result.
 function M.proxy(c, on_request)
   local listener, sockets, leader = uv.new_tcp(), {}, c:leader()
-  local self = { requests = {}, connections = sockets }
+  local self = { requests = {}, connections = sockets, checks = 0, readiness = 200 }
   local function close(socket) return socket:is_closing() or socket:close() end
 
   local function serve(socket, head, body)
+    if head:find "^GET /readyz" then
+      self.checks = self.checks + 1
+      local format = "HTTP/1.1 %d X\r\ncontent-length: 2\r\n\r\n{}"
+      return self.readiness and socket:write(format:format(self.readiness))
+    end
     local request = { path = head:match "^POST (%S+)", headers = {}, body = body }
+    request.token = head:match "Bearer (%S+)"
     for _, name in ipairs { "idempotency-key", "moonclave-session", "moonclave-sequence" } do
       request.headers[name] = head:match(name:gsub("%-", "%%-") .. ": (%S+)")
     end
@@ -113,6 +143,45 @@ function M.proxy(c, on_request)
       listener:close()
       for _, socket in ipairs(sockets) do
         close(socket)
+      end
+    end,
+  })
+end
+
+---Returns a URL with the host M.NAME, which the nodes accept from their next start on.
+function M.common_url(c, scheme)
+  local url = ("%s://%s:%d"):format(scheme, M.NAME, cluster.free_port(c.claims))
+  table.insert(c.flags, "--http-origins=" .. url)
+  return url
+end
+
+---Relays the addresses of a URL from M.common_url to these local ports. Close the result.
+function M.one_name(url, ports)
+  local port, handles = tonumber(url:match "%d+$"), {}
+  local function new_tcp()
+    handles[#handles + 1] = uv.new_tcp()
+    return handles[#handles]
+  end
+  local function pipe(from, to)
+    from:read_start(function(_, bytes) return bytes and to:write(bytes) or to:shutdown() end)
+  end
+  for i, target in ipairs(ports) do
+    local listener = new_tcp()
+    assert(listener:bind("127.0.0." .. i, port))
+    assert(listener:listen(128, function()
+      local outer, inner = new_tcp(), new_tcp()
+      listener:accept(outer)
+      inner:connect("127.0.0.1", target, function(problem)
+        if problem then return outer:shutdown() end
+        pipe(outer, inner)
+        pipe(inner, outer)
+      end)
+    end))
+  end
+  return setmetatable({}, {
+    __close = function()
+      for _, handle in ipairs(handles) do
+        handle:close()
       end
     end,
   })

@@ -4,12 +4,23 @@ local moonclave = require "moonclave_client"
 
 local order = json.decode((...))
 local name, args, options = order.name, order.args, order.options or {}
-local client = moonclave.connect { addresses = order.addresses, timeout = 60 }
 
 local function say(kind, value)
   io.stdout:write(json.encode({ kind, value }, kind) .. "\n")
   io.stdout:flush()
 end
+
+local function token(rejected)
+  say("sign_in", rejected and "again" or "first")
+  return table.remove(order.tokens, 1) or error "no more tokens"
+end
+
+local client = moonclave.connect {
+  addresses = order.addresses,
+  timeout = 60,
+  token = order.tokens and token,
+  ca_file = order.ca_file,
+}
 
 local function is_open()
   local file = io.open(order.gate)
@@ -18,7 +29,15 @@ end
 
 local function must(result, err) return err and error(err) or result end
 
+local function await_gate()
+  while not is_open() do
+    client.host.sleep(0.02)
+  end
+end
+
 local verbs = {}
+
+function verbs.query() say("result", must(client:query(name, args, options))) end
 
 function verbs.command() say("result", must(client:command(name, args, options))) end
 
@@ -51,7 +70,7 @@ function verbs.lock()
   local lock = must(client:lock(name, options))
   say("token", lock.token)
   while lock:sleep(0.02) do
-    if is_open() then return say("released", lock:release()) end
+    if is_open() and not order.closes then return say("released", lock:release()) end
   end
 end
 
@@ -79,5 +98,19 @@ function verbs.worker()
   worker:run()
 end
 
-local fine, err = pcall(verbs[order.verb])
+if order.closes and client.host.spawn then
+  client.host.spawn(function()
+    await_gate()
+    client:close()
+  end)
+elseif order.closes then -- This stands for a signal handler.
+  debug.sethook(function() return is_open() and client:close() end, "", 100)
+end
+
+local fine, err = pcall(function()
+  verbs[order.verb]()
+  if not order.twice then return end
+  await_gate()
+  verbs[order.verb]()
+end)
 if not fine then say("error", type(err) == "table" and err or error(err, 0)) end

@@ -3,11 +3,21 @@ import { existsSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { connect, Rejection } from "moonclave";
 
-const { verb, name, args, options, addresses, gate } = JSON.parse(process.argv[2]);
-const client = connect({ addresses, timeout: 60 });
+const { verb, name, args, options, addresses, gate, tokens, closes, twice } = JSON.parse(process.argv[2]);
 const say = (kind, value = true) => console.log(JSON.stringify([kind, value]));
+const client = connect({ addresses, timeout: 60, token: tokens && token });
 
-await {
+function token({ rejected }) {
+  say("sign_in", rejected ? "again" : "first");
+  return tokens.shift() ?? Promise.reject(Object.assign(new Error("no more tokens"), { code: "unauthorized" }));
+}
+
+async function gateOpens() {
+  while (!existsSync(gate)) await sleep(20);
+}
+
+const verbs = {
+  query: async () => say("result", await client.query(name, args, options)),
   command: async () => say("result", await client.command(name, args, options)),
   suspend() {
     const now = Date.now;
@@ -26,7 +36,7 @@ await {
   async lock() {
     const lock = await client.lock(name, { ...options, onLost: error => say("lost", error.code) });
     say("token", lock.token);
-    while (await lock.sleep(0.02) && !existsSync(gate));
+    while (await lock.sleep(0.02) && (closes || !existsSync(gate)));
     if (lock.held()) say("released", await lock.release());
   },
   async worker() {
@@ -51,7 +61,10 @@ await {
     }
     await worker.run();
   },
-}[verb]().catch(error => {
+};
+
+if (closes) gateOpens().then(client.close);
+verbs[verb]().then(() => twice && gateOpens().then(verbs[verb])).catch(error => {
   const { code, status, key, cursor, detail, outcomeUnknown } = error;
   if (!code) throw error;
   say("error", { code, status, key, cursor, detail, outcome_unknown: outcomeUnknown });

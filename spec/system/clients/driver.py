@@ -2,13 +2,13 @@
 import json
 import os
 import sys
+import threading
 import time
 
 import moonclave
 
 order = json.loads(sys.argv[1])
 verb, name, args, options = order["verb"], order["name"], order.get("args"), order.get("options", {})
-client = moonclave.connect(order["addresses"], timeout=60)
 
 
 def say(kind, value=True):
@@ -17,6 +17,16 @@ def say(kind, value=True):
 
 def is_open():
     return os.path.exists(order["gate"])
+
+
+def await_gate():
+    while not is_open():
+        time.sleep(0.02)
+
+
+def token(rejected):
+    say("sign_in", "again" if rejected else "first")
+    return order["tokens"].pop(0)
 
 
 def action(given, call):
@@ -50,11 +60,22 @@ def action(given, call):
     return "x" * given["size"] if "size" in given else call.attempt
 
 
+client = moonclave.connect(
+    order["addresses"], timeout=60, token=token if "tokens" in order else None,
+    ca_file=order.get("ca_file"),
+)
+if "closes" in order:
+    threading.Thread(target=lambda: await_gate() or client.close()).start()
+
 try:
     if verb == "suspend":
         time.time = lambda now=time.time: now() + is_open() * 86400
-    if verb in ("command", "suspend"):
-        say("result", client.command(name, args, **options))
+    if verb in ("command", "query", "suspend"):
+        method = client.query if verb == "query" else client.command
+        say("result", method(name, args, **options))
+        if "twice" in order:
+            await_gate()
+            say("result", method(name, args, **options))
     elif verb == "repeat":
         while not is_open():
             say("result", client.command(name, args))
@@ -67,7 +88,7 @@ try:
     elif verb == "lock":
         lock = client.lock(name, on_lost=lambda error: say("lost", error.code), **options)
         say("token", lock.token)
-        while lock.sleep(0.02) and not is_open():
+        while lock.sleep(0.02) and ("closes" in order or not is_open()):
             pass
         if lock.held():
             say("released", lock.release())

@@ -127,7 +127,7 @@ export interface Client {
   lock(name: string, options?: LockOptions): Promise<Lock>;
   /** Creates a worker that runs these functions, by the names of their actions. */
   worker(actions: Record<string, (input: any, call: Call) => unknown>, options?: WorkerOptions): Worker;
-  /** Ends all live queries. Pending requests, feeds and workers fail, and locks are lost. */
+  /** Ends all live queries. Pending requests, feeds and workers fail with "closed", and locks are lost. */
   close(): void;
 }
 

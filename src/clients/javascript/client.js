@@ -2,11 +2,17 @@
 // client.d.ts documents its functions, and /docs/clients describes its behavior.
 /* @ts-self-types="./client.d.ts" */
 
-// A silent node gets a quarter of a request's time, within these limits, before another node is tried.
+// When a response is this late, the client checks whether the node is ready. The time doubles whenever a request leaves
+// a node, so that checks that fail under load cannot starve the request.
+const PATIENCE_MS = 300;
+const CHECK_MS = 500; // the time limit of a readiness check, and the least time between two of them
+const ADDRESS_MS = 30_000; // a host name is resolved again after this time, and after each failure
+// The first attempt gets a quarter of a request's time, within these limits.
 const ATTEMPT_MS_MIN = 1000, ATTEMPT_MS_MAX = 10_000;
 const NODE_SHARE = 0.9; // the node's share of an attempt's time, so that its own error still arrives
 const SILENCE_MS = 35_000; // a stream without results has a comment every 15 s
 const POLL_MS = 5000; // the length of one long poll
+const HEARTBEAT_MS = 1000; // replaces both of these intervals if there is another node to move to
 const COMMAND_MS_MAX = 150_000; // half of the time for which the cluster keeps every idempotency key
 // A lease is renewed after the first of these shares of its length, and counts as lost after the second.
 const RENEW_SHARE = 0.2, TRUST_SHARE = 0.8;
@@ -39,16 +45,17 @@ const neverConnected = cause => cause?.errors?.every(neverConnected) ??
   ["connect", "getaddrinfo"].includes(cause?.syscall);
 const mayBeExecuted = ({ status, code, cause = undefined }) =>
   code === "network" && !status ? !neverConnected(cause?.cause) : MAYBE_EXECUTED.includes(`${status} ${code}`);
-const isTransient = error => error instanceof MoonclaveError &&
+const isTransient = error => error instanceof MoonclaveError && error.code !== "closed" &&
   (!error.status || mayBeExecuted(error) || NOT_EXECUTED.includes(`${error.status} ${error.code}`));
 // Other errors come before the node looks at the key or are not stored under it, so an earlier attempt may still count.
 const isOutcome = ({ status, code }) =>
   status <= 500 && status !== 408 && status !== 429 && code !== "bad_response" &&
   !["401 unauthorized", "403 forbidden", "413 too_large", "500 script_error"].includes(`${status} ${code}`);
 // The client's own error after its retries has no status.
-const isOutage = error => error instanceof MoonclaveError ? !error.status : error.name === "TimeoutError";
+const isOutage = error => isTransient(error) ? !error.status : error.name === "TimeoutError";
 const networkError = cause =>
   new MoonclaveError({ code: "network", message: `no response: ${cause.cause?.message || cause.message}`, cause });
+const NOT_READY = new Error("the node is silent or not ready");
 const pathOf = (kind, name) => `/v1/${kind}/${encodeURIComponent(name)}`;
 const randomText = () => crypto.getRandomValues(new Uint32Array(4)).join("-");
 
@@ -168,6 +175,95 @@ async function* eventsOf(body, onBytes) {
   }
 }
 
+// ---- nodes ----
+
+const builtin = name => globalThis.process?.getBuiltinModule?.(name); // a module of Node.js, or undefined elsewhere
+
+// Works like fetch, which cannot be told to which of a host's addresses it should connect.
+const fetchAt = (address, url, { method, headers, body, signal }) => new Promise((resolve, reject) => {
+  const { protocol, host } = new URL(url);
+  // The certificate is checked against the name in the header `host`.
+  const options = { hostname: address, method, headers: { ...Object.fromEntries(headers ?? []), host } };
+  signal.throwIfAborted();
+  const request = builtin(protocol.slice(0, -1)).request(url, options, response => {
+    const body = builtin("stream/web").ReadableStream.from(response);
+    resolve({ status: response.statusCode, body, text: () => new Response(body).text() });
+  });
+  request.on("close", onAbort(signal, () => request.destroy(signal.reason)));
+  request.on("error", cause => reject(new Error("the request has failed", { cause }))).end(body);
+});
+
+// One address of a URL's host. `nodes` is the list of all the client's nodes, which only grows.
+class ClusterNode {
+  #url; #nodes; #lookup; #check;
+  #address; // undefined unless the host is known to have several
+
+  constructor(url, nodes) {
+    [this.#url, this.#nodes] = [url, nodes];
+  }
+
+  // Returns the other nodes, in the order in which they are tried after this one.
+  others() {
+    const position = this.#nodes.indexOf(this);
+    return [...this.#nodes.slice(position + 1), ...this.#nodes.slice(0, position)];
+  }
+
+  // Takes an address that no other node of the URL has, and adds nodes for the rest.
+  async #resolve() {
+    const name = new URL(this.#url).hostname.replace(/^\[|\]$/g, "");
+    const found = await builtin("dns/promises")?.lookup(name, { all: true }).catch(() => undefined);
+    if (!found) return;
+    const addresses = [...new Set(found.map(({ address }) => address))];
+    const taken = this.others().filter(node => node.#url === this.#url).map(node => node.#address);
+    const free = addresses.filter(address => addresses.length > 1 && !taken.includes(address));
+    if (!free.includes(this.#address)) this.#address = free[0];
+    for (let i = taken.length + 1; i < addresses.length; i++) this.#nodes.push(new ClusterNode(this.#url, this.#nodes));
+  }
+
+  // Waits until the host name is resolved, or the signal is aborted. Later lookups run in the background.
+  resolved(signal) {
+    if (!this.#lookup || this.#lookup.age() > ADDRESS_MS) {
+      const done = this.#resolve();
+      this.#lookup = { first: this.#lookup?.first ?? done, age: stopwatch() };
+    }
+    return new Promise(resume => this.#lookup.first.then(resume).finally(onAbort(signal, resume)));
+  }
+
+  async fetch(path, options) {
+    await this.resolved(options.signal);
+    try {
+      // After a redirect, fetch would send a GET without the arguments.
+      if (!this.#address) return await fetch(this.#url + path, { ...options, redirect: "manual" });
+      return await fetchAt(this.#address, this.#url + path, options);
+    } catch (error) {
+      this.#lookup.age = () => Infinity;
+      throw error;
+    }
+  }
+
+  #isReady(closed) {
+    const { signal, close } = timeLimit(CHECK_MS, [closed]);
+    return this.fetch("/readyz", { credentials: "omit", cache: "no-store", signal })
+      .then(response => response.text().then(() => response.status < 500)).catch(() => false).finally(close);
+  }
+
+  async #findSubstitute(closed) {
+    if (this.#nodes.length === 1 || await this.#isReady(closed)) return;
+    for (const node of this.others()) if (await node.#isReady(closed)) return node;
+  }
+
+  // Returns a promise of another node that is ready, if this one is not. All late requests share one check.
+  substitute(closed) {
+    if (!this.#check || this.#check.isOver && this.#check.age() >= CHECK_MS) {
+      const result = this.#findSubstitute(closed).finally(() => this.#check.isOver = true);
+      this.#check = { result, age: stopwatch(), isOver: false };
+    }
+    return this.#check.result;
+  }
+}
+
+// ---- the client ----
+
 /** @type {typeof import("./client.js").connect} */
 export function connect(settings = {}) {
   checked(settings, "addresses", "token", "cookies", "timeout", "onStatus", "log");
@@ -175,10 +271,11 @@ export function connect(settings = {}) {
   const token = settings.token ?? globalThis.process?.env?.MOONCLAVE_TOKEN;
   if (!addresses && !globalThis.origin) throw new TypeError("outside a browser, connect needs addresses");
   const urls = [addresses ?? (import.meta.url.startsWith("http") ? new URL("..", import.meta.url).href : origin)].flat()
-    .map(address => (address.includes("://") ? address : "http://" + address).replace(/\/$/, ""));
+    .map(address => new URL(address.includes("://") ? address : "http://" + address).href.replace(/\/$/, ""));
   if (urls.length === 0) throw new TypeError("connect needs at least one address");
-  const closing = new AbortController();
-  let turn = 0; // urls[turn % urls.length] is asked next
+  const closing = new AbortController(), nodes = [];
+  for (const url of urls) nodes.push(new ClusterNode(url, nodes));
+  let current = nodes[0]; // the node to ask next
   let signedIn; // a promise of the current token
 
   // Returns a promise of a token. All requests that were rejected with the token `stale` share one new sign-in.
@@ -190,31 +287,42 @@ export function connect(settings = {}) {
   }
 
   // Sends one request, and returns what read(response) makes of a 200. After a transient error, another node is next.
-  async function send({ path, body, once = {}, bearer, signal, ms = ATTEMPT_MS_MAX }, read) {
-    const asked = turn, headers = { "content-type": "application/json", ...once };
-    if (bearer) headers["authorization"] = "Bearer " + bearer;
-    // After a redirect, fetch would send a GET without the arguments.
-    const request = new Request(urls[asked % urls.length] + path,
-      { method: "POST", body, headers, redirect: "manual", credentials: cookies ? "include" : "same-origin" });
+  // The request ends after `ms`. After `patienceMs`, it ends if the node is not ready while another is. `read` can
+  // restart both times with allow(ms).
+  async function send({ path, body, once = {}, bearer, signal, patienceMs, ms = ATTEMPT_MS_MAX }, read) {
+    const node = current, headers = new Headers({ "content-type": "application/json", ...once });
+    if (bearer) headers.set("authorization", "Bearer " + bearer);
     const attempt = new AbortController(), abort = () => attempt.abort(signal.reason);
-    let timer;
-    const allow = ms => {
-      clearTimeout(timer);
+    let timer, watcher, substitute;
+    async function watch() {
+      const own = watcher, found = await node.substitute(closing.signal);
+      if (watcher !== own || attempt.signal.aborted) return;
+      substitute = found;
+      if (found) attempt.abort(NOT_READY);
+      else watcher = setTimeout(watch, nodes.length > 1 ? CHECK_MS / 5 : HEARTBEAT_MS);
+    }
+    function allow(ms) {
+      [timer, watcher].forEach(clearTimeout);
       timer = setTimeout(() => attempt.abort(new Error("the node is silent")), ms);
-    };
+      watcher = setTimeout(watch, patienceMs);
+    }
     signal.throwIfAborted();
     signal.addEventListener("abort", abort);
     allow(ms);
     try {
-      const response = await fetch(request, { signal: attempt.signal });
+      const credentials = cookies ? "include" : "same-origin";
+      const response = await node.fetch(path, { method: "POST", body, headers, credentials, signal: attempt.signal });
       if (response.status !== 200) throw await errorOf(response);
       return await read(response, allow);
     } catch (cause) {
-      const error = cause instanceof MoonclaveError ? cause : networkError(cause);
-      if (isTransient(error) && turn === asked && (!signal.aborted || signal.reason?.name === "TimeoutError")) turn++;
+      const isAnswer = cause instanceof MoonclaveError && cause !== signal.reason;
+      const error = isAnswer ? cause : networkError(attempt.signal.reason ?? cause);
+      if (isTransient(error) && current === node && (!signal.aborted || signal.reason?.name === "TimeoutError")) {
+        current = substitute ?? node.others()[0] ?? node;
+      }
       throw error;
     } finally {
-      clearTimeout(timer);
+      [timer, watcher].forEach(clearTimeout);
       signal.removeEventListener("abort", abort);
       attempt.abort();
     }
@@ -235,7 +343,7 @@ export function connect(settings = {}) {
 
   async function retry({ path, parameters = "", body, once, waitMs = 0, attemptMs }, limit) {
     const { signal, aborted, isOver, leftMs } = limit;
-    let used = signIn(), renewed = false, unknown = false;
+    let used = signIn(), renewed = false, unknown = false, patienceMs = PATIENCE_MS;
     for (let failures = 0; ; failures++) {
       const elapsed = stopwatch();
       try {
@@ -243,7 +351,8 @@ export function connect(settings = {}) {
         if (isOver()) throw signal.reason;
         const seconds = Math.max(Math.ceil(Math.min(attemptMs, leftMs()) * NODE_SHARE), 1) / 1000;
         const request = { path: `${path}?timeout=${seconds}${parameters}`, body, once, bearer, signal };
-        return await send({ ...request, ms: attemptMs + waitMs }, response => response.text().then(parse));
+        return await send({ ...request, ms: attemptMs + waitMs, patienceMs: patienceMs + waitMs },
+          response => response.text().then(parse));
       } catch (error) {
         if (error.status === 401 && typeof token === "function" && !renewed) {
           [used, renewed] = [signIn(used), true];
@@ -251,7 +360,10 @@ export function connect(settings = {}) {
         }
         if (isTransient(error)) {
           unknown ||= mayBeExecuted(error);
-          if (elapsed() >= attemptMs * NODE_SHARE) attemptMs *= 2; // for requests that are slow on every node
+          if (error.cause === NOT_READY) patienceMs *= 2;
+          // Each attempt of a slow query starts from the beginning.
+          if (error.status === 504 && !once) attemptMs = leftMs();
+          else if (elapsed() >= attemptMs * NODE_SHARE) attemptMs *= 2;
           await pause(failures, signal, error, 400);
           if (!isOver() && leftMs() > 50) continue; // the outcome of a shorter attempt could only be unknown
         } else if (!(unknown && once) || isOutcome(error)) {
@@ -274,9 +386,9 @@ export function connect(settings = {}) {
 
   // Returns the node's next response to a long poll, however long the cluster is unavailable.
   async function poll(name, args, tag, signal) {
-    const parameters = `&wait=${POLL_MS}ms&after=${tag ?? ""}`;
+    const waitMs = nodes.length > 1 ? HEARTBEAT_MS : POLL_MS, parameters = `&wait=${waitMs}ms&after=${tag ?? ""}`;
     for (;;) {
-      const request = { path: pathOf("query", name), parameters, waitMs: tag ? POLL_MS : 0 };
+      const request = { path: pathOf("query", name), parameters, waitMs: tag ? waitMs : 0 };
       const response = await ask(request, args, { signal }).catch(error => {
         signal?.throwIfAborted();
         if (!isOutage(error)) throw error;
@@ -308,18 +420,23 @@ export function connect(settings = {}) {
     queries.delete(query);
     notify(query, query.onError, error);
     if (queries.size === 0) following.abort();
+    else if (nodes.length > 1) restart(); // the query may have carried the heartbeat
   }
 
   // Returns when the node wants to check the user again, and throws at any other end. Calls onAlive() when the node
   // shows that it serves the queries.
-  function stream(bearer, signal, onAlive) {
-    const list = [...queries], body = stringify(list.map(query => query.request));
-    return send({ path: "/v1/live", body, bearer, signal }, async (response, allow) => {
+  async function stream(bearer, signal, onAlive) {
+    if (nodes.length === 1) await current.resolved(signal); // this may reveal more nodes
+    const list = [...queries], heartbeat = nodes.length > 1 ? HEARTBEAT_MS / 1000 : undefined;
+    const body = stringify(list.map(({ request }, position) => position > 0 ? request : { ...request, heartbeat }));
+    const patienceMs = HEARTBEAT_MS + PATIENCE_MS;
+    return send({ path: "/v1/live", body, bearer, signal, patienceMs }, async (response, allow) => {
       let why = { code: "network", message: "the node has ended the stream" };
       allow(SILENCE_MS);
       for await (const { id, event, data, retry, "": comment } of eventsOf(response.body, () => allow(SILENCE_MS))) {
         signal.throwIfAborted();
         if (retry === "100") return;
+        if (comment && nodes.length > 1) throw new MoonclaveError(parse(comment));
         if (comment) setConnected(false, new MoonclaveError(why = parse(comment)));
         else if (data !== undefined && id === undefined) throw new MoonclaveError({ ...parse(data), status: 401 });
         else if (comment === "" || id !== undefined) onAlive();
@@ -401,7 +518,7 @@ export function connect(settings = {}) {
       };
     },
     close() {
-      closing.abort(new Error("the client is closed"));
+      closing.abort(new MoonclaveError({ code: "closed", message: "the client is closed" }));
       following?.abort();
     },
   };
@@ -466,6 +583,7 @@ async function lock(core, name, options) {
       const isOver = signal?.aborted || leftMs() <= 0;
       if (isOver && error.code === "timeout") release(core.command, module, args); // it may have been granted
       signal?.throwIfAborted();
+      core.closed.throwIfAborted();
       if (isOver || error.code !== "held" && !isOutage(error)) throw error;
       if (error.code !== "held") {
         core.log(`moonclave: still trying to acquire ${name}: ${error.message}`);
@@ -704,9 +822,9 @@ class Worker {
   }
 
   // Repeats one command until it has an outcome. In a session, that is safe for any length of time.
-  // The first time limit is the shortest lease, so that a silent node is left before that lease ends.
+  // The first time limit is the shortest lease, so that a node that is stuck is left before that lease ends.
   async #send(args) {
-    const { ask, log, timeout } = this.#core, { module, lease = timeout } = this.#options;
+    const { ask, log, timeout, closed } = this.#core, { module, lease = timeout } = this.#options;
     const leases = [...this.#attempts, ...this.#answers].map(({ call }) => call.lease_ms / 1000);
     const sequence = ++this.#sequence;
     for (let seconds = Math.min(lease, ...leases); ; seconds *= 2) {
@@ -716,6 +834,7 @@ class Worker {
         const once = { "moonclave-session": this.#session, "moonclave-sequence": sequence };
         return await ask({ path: pathOf("command", module + ".work"), once }, args, options);
       } catch (error) {
+        closed.throwIfAborted();
         if (!isOutage(error) || options.signal.aborted) throw error;
         log(`moonclave: still trying to send ${module}.work: ${error.message}`);
       }

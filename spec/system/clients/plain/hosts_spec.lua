@@ -31,6 +31,7 @@ end
 local function url(port, scheme) return (scheme or "http") .. "://127.0.0.1:" .. port end
 
 -- A server whose `answer(request, socket)` is called for each request. `requests` lists them.
+-- It passes no readiness check, so a client tries such servers in order, however slow they are.
 local function server(answer)
   local listener, sockets = uv.new_tcp(), {}
   local self = setmetatable({ requests = {}, connections = sockets }, {
@@ -48,6 +49,7 @@ local function server(answer)
     listener:accept(socket)
     socket:read_start(function(_, bytes)
       request = request .. (bytes or "")
+      if request:find "^GET /readyz" then return socket:close() end
       local length, body = request:match "[Cc]ontent%-[Ll]ength: (%d+).-\r\n\r\n(.*)"
       if not body or #body < tonumber(length) then return end
       self.requests[#self.requests + 1], request = request, ""
@@ -153,7 +155,7 @@ script.lua:16: arguments.f is a function, which cannot be sent
 script.lua:17: the option key must be 1 to 255 characters of ASCII, without spaces or quotes
 script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.0.0.1:9091
 ]],
-          hosts.run(host, connected(addresses) .. [[
+          hosts.run(host, connected { addresses[1] } .. [[
         for _, fields in ipairs { { code = "held", message = "taken", by = 7 }, { code = "later", status = 429 } } do
           local result, err = client:query("reject", fields)
           say(result, err.code, err.status, err.by, err)
@@ -184,15 +186,16 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
     function()
       local keys = {}
       in_each_host(function(host)
-        -- These pass a request on, and send something else than the answer.
+        -- These pass a request on, and send `instead`, if given, in place of the answer.
         local function lossy(instead)
           return server(function(request, socket)
             cluster.spawn(function()
               local path, key, body =
                 request:match "^POST (%S+).*idempotency%-key: (%x+).-\r\n\r\n(.*)"
-              c:http("n1", "POST", path, body, { headers = { ["idempotency-key"] = key } })
+              local answer =
+                c:http("n1", "POST", path, body, { headers = { ["idempotency-key"] = key } })
               keys[key] = (keys[key] or 0) + 1
-              socket:try_write(instead)
+              socket:try_write(instead or response(answer.status, answer.body))
               socket:close()
             end)
           end)
@@ -200,8 +203,9 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
         local cut <close> = lossy(response(200, "77"):sub(1, -2))
         local late <close> = lossy(response(504, '{"error":{"code":"timeout"}}'))
         local proxy <close> = lossy(response(502, "<html>"))
+        local sound <close> = lossy()
         local all =
-          { url(cluster.free_port(c.claims)), cut.url, late.url, proxy.url, addresses[2] }
+          { url(cluster.free_port(c.claims)), cut.url, late.url, proxy.url, sound.url }
         for count = 1, 2 do
           local script = ('say(client:command("add", "lost %s"))'):format(host)
           assert.equal(count .. "\n", hosts.run(host, connected(all) .. script))
@@ -209,7 +213,7 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
       end)
       local count = 0
       for key, attempts in pairs(keys) do
-        assert.same({ 32, 3 }, { #key, attempts })
+        assert.same({ 32, 4 }, { #key, attempts })
         count = count + 1
       end
       assert.equal(2 * #HOSTS, count)

@@ -21,9 +21,9 @@ local PROGRAMS = {
 function M.has(host) return shell.has(PROGRAMS[host]) end
 
 -- The hosts have their own default paths, and none of the specs' modules for Lua 5.4.
-local function start(host, folder, ...)
+local function start(host, folder, environment, ...)
   local libraries = (host == "nginx" or host == "tarantool") and LIBRARIES or ""
-  return cluster.process("env", {
+  local words = {
     "-u",
     "LUA_CPATH",
     "-u",
@@ -35,9 +35,10 @@ local function start(host, folder, ...)
       UNPACKED
     ),
     "LD_LIBRARY_PATH=" .. libraries,
-    PROGRAMS[host],
-    ...,
-  }, { cwd = folder, log = folder .. "/output" })
+    table.unpack(environment or {}),
+  }
+  table.move({ PROGRAMS[host], ... }, 1, select("#", ...) + 1, #words + 1, words)
+  return cluster.process("env", words, { cwd = folder, log = folder .. "/output" })
 end
 
 -- Starts nginx as one process in a folder, with these lines in its http block.
@@ -55,7 +56,7 @@ function M.nginx(folder, http)
       %s
     }]]):format(UNPACKED, UNPACKED, http)
   )
-  return start("nginx", folder, "-p", folder, "-c", "nginx.conf", "-e", "errors")
+  return start("nginx", folder, nil, "-p", folder, "-c", "nginx.conf", "-e", "errors")
 end
 
 -- The script gets `say`, which prints its arguments as a line, and `spawn`, which runs a function
@@ -74,8 +75,9 @@ if not fine then say(problem) end
 os.exit(fine and 0 or 1)
 ]]
 
--- Starts a script in a folder, and returns its process. `http` has more lines for nginx.
-function M.launch(host, folder, script, http)
+-- Starts a script in a folder, and returns its process. `http` has more lines for nginx, and
+-- `environment` a list of assignments for the other hosts.
+function M.launch(host, folder, script, http, environment)
   cluster.write_file(folder .. "/script.lua", "local say, spawn = ... " .. script)
   cluster.write_file(folder .. "/main.lua", MAIN)
   if host == "nginx" then
@@ -87,6 +89,7 @@ function M.launch(host, folder, script, http)
     return start(
       host,
       folder,
+      environment,
       "--headless",
       "--clean",
       "-n",
@@ -94,7 +97,7 @@ function M.launch(host, folder, script, http)
       'lua coroutine.wrap(loadfile "main.lua")()'
     )
   else
-    return start(host, folder, "main.lua")
+    return start(host, folder, environment, "main.lua")
   end
 end
 

@@ -5,30 +5,35 @@ import logging
 import math
 import os
 import uuid
-from typing import Any, Callable, Iterator, Literal, Mapping, Sequence
+from typing import Any, Callable, Literal, Mapping, Sequence
 
-from ._follow import Live, feed
+from ._errors import MoonclaveError
+from ._follow import Feed, Updates
 from ._lock import Lock
-from ._transport import MoonclaveError, Node, Transport, path_of
+from ._nodes import Node
+from ._transport import Credentials, Transport, path_of
 from ._worker import Call, Worker
 
 
 def connect(
-    addresses: str | Sequence[str], *, token: str | None = None, timeout: float = 30,
-    ca_file: str | None = None, log: Callable[[str], Any] = logging.getLogger("moonclave").warning,
+    addresses: str | Sequence[str], *, token: str | Callable[[bool], str | None] | None = None,
+    timeout: float = 30, ca_file: str | None = None,
+    log: Callable[[str], Any] = logging.getLogger("moonclave").warning,
 ) -> Client:
     """Creates a client for the nodes at these URLs. It connects at its first request.
 
-    The default token is the variable MOONCLAVE_TOKEN. `timeout` covers a request with all its
-    retries. `ca_file` replaces the certificates that the system trusts. `log` receives the
-    problems that live queries, feeds, locks and workers handle by themselves.
+    The default token is the variable MOONCLAVE_TOKEN. If `token` is a function, it is called with
+    False before the first request, and with True after a node has rejected its last result.
+    `timeout` covers a request with all its retries. `ca_file` replaces the certificates that the
+    system trusts. `log` receives the problems that the client handles by itself.
     """
     urls = [addresses] if isinstance(addresses, str) else addresses
-    nodes = [Node(url, ca_file) for url in urls]
+    nodes: list[Node] = []
+    nodes.extend(Node(url, ca_file, nodes) for url in urls)
     if not nodes:
         raise ValueError("connect needs at least one address")
     token = os.getenv("MOONCLAVE_TOKEN") if token is None else token
-    return Client(Transport(nodes, token, timeout, log))
+    return Client(Transport(nodes, Credentials(token), timeout, log))
 
 
 class Client:
@@ -51,22 +56,22 @@ class Client:
         parameters = "&consistency=" + consistency
         return self._transport.ask(path_of("query", name), args, timeout, parameters=parameters)
 
-    def live(self, name: str, args: Any = None, *, timeout: float = math.inf) -> Iterator[Any]:
+    def live(self, name: str, args: Any = None, *, timeout: float = math.inf) -> Updates[Any]:
         """Yields a query's result, and then each new one, until none has come for `timeout`.
 
         If the query rejects, the iterator raises that error, and can be used again afterwards.
         """
-        return Live(self._transport, name, args, timeout)
+        return Updates(self._transport, name, args, timeout)
 
     def feed(
         self, name: str, args: Mapping[str, Any] | None = None, *, cursor: str | None = None,
         timeout: float = math.inf,
-    ) -> Iterator[tuple[dict[str, Any], str]]:
+    ) -> Updates[tuple[dict[str, Any], str]]:
         """Yields (row, cursor) for each row after `cursor`, until none has come for `timeout`.
 
         Raises "cursor_invalid" after a restore.
         """
-        return feed(self._transport, name, dict(args or {}), cursor or "0-0-0", timeout)
+        return Feed(self._transport, name, dict(args or {}), timeout, cursor or "0-0-0")
 
     def lock(
         self, name: str, *, ttl: float = 10, wait: float = math.inf, owner: str = "client",
@@ -92,7 +97,7 @@ class Client:
         return Worker(self._transport, actions, module, concurrency, lease, grace)
 
     def close(self) -> None:
-        """Closes the idle connections. The client stays usable."""
+        """Ends all requests, waits and workers with the error "closed". Locks are lost."""
         self._transport.close()
 
     def __enter__(self) -> Client:

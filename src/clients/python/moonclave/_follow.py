@@ -3,10 +3,16 @@ from __future__ import annotations
 
 import math
 import re
-from typing import Any, Iterator
+import threading
+from collections import deque
+from typing import Any, AsyncIterator, Callable, Iterator, TypeVar
 
+from ._cancel import to_thread
 from ._clock import stopwatch
-from ._transport import MoonclaveError, Transport, error_of
+from ._errors import MoonclaveError, error_of
+from ._transport import Transport
+
+Item = TypeVar("Item")
 
 PAGE_ROWS = 500
 
@@ -18,46 +24,64 @@ def checked(response: dict[str, Any]) -> dict[str, Any]:
     return response
 
 
-class Live(Iterator[Any]):
-    """Unlike a generator, this iterator can continue after it has raised a query's rejection."""
+class Updates(Iterator[Item], AsyncIterator[Item]):
+    """An iterator for `for` and `async for`. It can continue after an error or a cancellation."""
 
     def __init__(self, transport: Transport, name: str, args: Any, timeout: float):
         self._transport, self._name, self._args = transport, name, args
         self._timeout, self._tag = timeout, ""
+        self._received: deque[dict[str, Any]] = deque()  # each has a "result" or an "error"
+        self._mutex = threading.Lock()  # The thread of a cancelled wait may still be running.
 
-    def __next__(self) -> Any:
+    def __next__(self) -> Item:
+        if not self._wait():
+            raise StopIteration
+        return checked(self._received.popleft())["result"]
+
+    async def __anext__(self) -> Item:
+        if not self._received and not await to_thread(self._wait):
+            raise StopAsyncIteration
+        return checked(self._received.popleft())["result"]
+
+    def _wait(self) -> bool:
         waited = stopwatch()
-        while True:
-            response = self._transport.poll(
-                self._name, self._args, self._tag, lambda: self._timeout - waited()
-            )
-            self._tag = response["tag"]
-            if response["changed"]:
-                return checked(response)["result"]
-            if waited() >= self._timeout:
-                raise StopIteration
+        with self._mutex:
+            while not self._received:
+                self._poll(lambda: self._timeout - waited())
+                if self._tag and waited() >= self._timeout:
+                    break
+        return bool(self._received)
+
+    def _poll(self, left: Callable[[], float]) -> None:
+        response = self._transport.poll(self._name, self._args, self._tag, left)
+        self._tag = response["tag"]
+        if response["changed"]:
+            self._received.append(response)
 
 
-def feed(
-    transport: Transport, name: str, args: dict[str, Any], cursor: str, timeout: float
-) -> Iterator[tuple[dict[str, Any], str]]:
+class Feed(Updates[tuple[dict[str, Any], str]]):
     """A cursor has the cluster's epoch, which changes with each restore, and a row's position."""
-    if not re.fullmatch(r"\d+-\d+-\d+", cursor):
-        raise ValueError(f"{cursor!r} is not the cursor of a feed")
-    epoch, index, number = map(int, cursor.split("-"))
-    tag, limit, waited = "", PAGE_ROWS, stopwatch()
-    while not tag or waited() < timeout:
-        request = {**args, "index": index, "number": number}
-        if limit < PAGE_ROWS:
-            request["limit"] = limit
+
+    def __init__(self, transport: Transport, name: str, args: Any, timeout: float, cursor: str):
+        super().__init__(transport, name, args, timeout)
+        if not re.fullmatch(r"\d+-\d+-\d+", cursor):
+            raise ValueError(f"{cursor!r} is not the cursor of a feed")
+        self._cursor, self._limit = cursor, PAGE_ROWS
+
+    def _poll(self, left: Callable[[], float]) -> None:
+        previous, index, number = map(int, self._cursor.split("-"))
+        request = {**self._args, "index": index, "number": number}
+        if self._limit < PAGE_ROWS:
+            request["limit"] = self._limit
+        tag, self._tag = self._tag, ""
         try:
-            page = checked(transport.poll(name, request, tag, lambda: timeout - waited()))
+            page = checked(self._transport.poll(self._name, request, tag, left))
         except MoonclaveError as error:
-            if error.code != "too_large" or limit == 1:
+            if error.code != "too_large" or self._limit == 1:
                 raise
-            tag, limit = "", math.ceil(limit / 4)
-            continue
-        previous, epoch, tag = epoch, page.get("epoch", 0), page["tag"]
+            self._limit = math.ceil(self._limit / 4)
+            return
+        epoch, rows = page.get("epoch", 0), page.get("result", [])
         if index > 0 and (epoch != previous or page["index"] < index):
             raise error_of(
                 "cursor_invalid",
@@ -65,12 +89,14 @@ def feed(
                 "read the feed from its start",
                 cursor=f"{epoch}-{min(index, epoch)}-{number}",
             )
-        rows = page.get("result", [])
         for row in rows if isinstance(rows, list) else [None]:
             has_position = isinstance(row, dict) and "_index" in row and "_number" in row
             if not has_position or (row["_index"], row["_number"]) <= (index, number):
-                raise error_of("bad_feed", f"{name} is not a feed: declare it with fsm.feed")
+                raise error_of("bad_feed", f"{self._name} is not a feed: declare it with fsm.feed")
             index, number = row.pop("_index"), row.pop("_number")
-            yield row, f"{epoch}-{index}-{number}"
+            self._cursor = f"{epoch}-{index}-{number}"
+            self._received.append({"result": (row, self._cursor)})
         if rows:
-            tag, limit, waited = "", min(limit * 2, PAGE_ROWS), stopwatch()
+            self._limit = min(self._limit * 2, PAGE_ROWS)
+        else:
+            self._tag = page["tag"]

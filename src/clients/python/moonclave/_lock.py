@@ -5,15 +5,17 @@ import os
 import threading
 from typing import Any, Callable
 
-from ._clock import RENEW_SHARE, TRUST_SHARE, Stopwatch, stopwatch
+from ._cancel import Scope, current_scope, raise_if_cancelled, shielded
+from ._clock import RENEW_SHARE, TRUST_SHARE, WATCH_S, Stopwatch, stopwatch
+from ._errors import MoonclaveError, error_of, is_outage
 from ._follow import checked
-from ._transport import MoonclaveError, Transport, error_of
+from ._transport import Transport
 
 
 def release(transport: Transport, module: str, args: dict[str, Any]) -> bool:
     lease = {"name": args["name"], "owner": args["owner"]}
     try:
-        return transport.command(module + ".release", lease, min(args["ttl_ms"] / 1000, 5))
+        return shielded(transport.command, module + ".release", lease, min(args["ttl_ms"] / 1000, 5))
     except MoonclaveError:
         return False
 
@@ -32,9 +34,10 @@ def acquire(
                     return token, age
             raise error_of("timeout", "acquiring the lock took more than half of its ttl")
         except MoonclaveError as error:
-            if waited() >= wait or error.status and error.code != "held":
-                if error.code == "timeout":  # The lock may have been granted.
+            if waited() >= wait or transport.why_ended() or error.status and error.code != "held":
+                if error.code in ("timeout", "cancelled"):  # The lock may have been granted.
                     release(transport, module, args)
+                transport.raise_if_ended()
                 raise
             if not error.status:
                 transport.log(f"moonclave: still trying to acquire {name}: {error}")
@@ -62,14 +65,18 @@ class Lock:
         self._ttl, self._mutex = args["ttl_ms"] / 1000, threading.Lock()
         self._ended, self._pid = threading.Event(), os.getpid()
         self._loss: str | None = None
-        threading.Thread(target=self._renew, daemon=True).start()
+        self._scope = current_scope.get(Scope())
+        self._scope.releases.add(self.release)
+        threading.Thread(target=shielded, args=(self._renew,), daemon=True).start()
         if on_lost:  # This has its own thread, because a name lookup can delay a renewal for long.
-            threading.Thread(target=self._report, args=(on_lost,), daemon=True).start()
+            threading.Thread(target=shielded, args=(self._report, on_lost), daemon=True).start()
 
     def held(self) -> bool:
         """Reads the clock, so it is correct after a suspension too. Once false, it stays false."""
         if os.getpid() != self._pid:  # A forked child would not learn of a release or a loss.
             return False
+        if self._transport.is_closed:
+            self._end("the client is closed")
         if self._left() <= 0:
             self._end("its lease was not renewed in time")
         return not self._ended.is_set()
@@ -78,7 +85,8 @@ class Lock:
         """Waits for so many seconds, or until the lock is lost. Returns held()."""
         slept = stopwatch()
         while self.held() and slept() < seconds:
-            self._ended.wait(min(seconds - slept(), self._left()))
+            raise_if_cancelled()
+            self._ended.wait(min(seconds - slept(), self._left(), WATCH_S))
         return self.held()
 
     def release(self) -> bool:
@@ -102,6 +110,7 @@ class Lock:
             if not self._ended.is_set():
                 self._loss = loss
                 self._ended.set()
+                self._scope.releases.discard(self.release)
 
     def _report(self, on_lost: Callable[[MoonclaveError], Any]) -> None:
         self.sleep(float("inf"))

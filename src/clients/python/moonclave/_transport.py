@@ -1,28 +1,32 @@
-"""Sends a request until it has an outcome: connections, failover and retries."""
+"""Sends a request until it has an outcome: tokens, failover and retries."""
 from __future__ import annotations
 
-import http.client
 import json
 import math
 import os
 import random
 import re
-import selectors
-import ssl
+import threading
 import time
 import uuid
-from collections import deque
-from typing import Any, Callable, Sequence
-from urllib.parse import quote, urlsplit
+from typing import Any, Callable
+from urllib.parse import quote
 
-from ._clock import stopwatch
+from ._cancel import raise_if_cancelled
+from ._clock import WATCH_S, stopwatch
+from ._errors import MoonclaveError, error_of, is_outage
+from ._nodes import Node, Watch
 
-# A silent node gets a quarter of a request's time, within these limits, before another is tried.
+# When a response is this late, the client checks whether the node is ready. The time doubles
+# whenever a request leaves a node, so that checks that fail under load cannot starve the request.
+PATIENCE_S = 0.3
+# The first attempt gets a quarter of a request's time, within these limits.
 ATTEMPT_S_MIN, ATTEMPT_S_MAX = 1, 10
 NODE_SHARE = 0.9  # the node's share of an attempt's time, so that its own error still arrives
 COMMAND_S_MAX = 150  # half of the time for which the cluster keeps every idempotency key
-POLL_S = 5  # the length of one long poll
-IDLE_S, IDLE_MAX = 30, 64  # limits of the idle connections to each node
+# The length of one long poll. It is short if there is another node to move to, because a silent
+# node is noticed only afterwards.
+POLL_S, SHORT_POLL_S = 5, 1
 
 # The errors that are retried. After the first kind, the request was not executed.
 NOT_EXECUTED = {
@@ -33,31 +37,6 @@ NOT_EXECUTED = {
 MAYBE_EXECUTED = {(504, "timeout"), (507, "commit_unknown"), (500, "internal"), (None, "timeout")}
 # These come before the node looks at the idempotency key.
 EARLY = {(401, "unauthorized"), (403, "forbidden"), (413, "too_large"), (500, "script_error")}
-
-
-class MoonclaveError(Exception):
-    """An error from the app, the cluster or the client. `fields` has all of the app's fields.
-
-    If `outcome_unknown` is true, the command may have been applied. To find out, send it again
-    with `key`, within five minutes of the first time. The client's own errors have no `status`.
-    """
-
-    def __init__(self, fields: dict[str, Any]):
-        super().__init__(fields)
-        self.fields = fields
-        self.code: str = fields["code"]
-        self.message: str = fields.get("message", self.code)
-        self.status: int | None = fields.get("status")
-        self.outcome_unknown: bool = fields.get("outcome_unknown", False)
-        self.key: str | None = fields.get("key")
-        self.cursor: str | None = fields.get("cursor")
-
-    def __str__(self) -> str:
-        return f"{self.code}: {self.message}"
-
-
-def error_of(code: str, message: str, **fields: Any) -> MoonclaveError:
-    return MoonclaveError({"code": code, "message": message, **fields})
 
 
 def is_outcome(error: MoonclaveError) -> bool:
@@ -98,79 +77,70 @@ def decode(status: int, body: bytes) -> Any:
     raise error_of("timeout", message)
 
 
-class Node:
-    """One address and its idle connections. The operations of a deque are thread-safe."""
+class Credentials:
+    """The headers with the current token. All requests that it has failed share one new token."""
 
-    def __init__(self, url: str, ca_file: str | None):
-        parts = urlsplit(url)
-        if parts.scheme not in ("http", "https") or not parts.hostname:
-            raise ValueError(f"{url!r} must be a node's URL, like http://127.0.0.1:9091")
-        self.url, self.authority, self.prefix = url, parts.netloc, parts.path.rstrip("/")
-        self.tls = ssl.create_default_context(cafile=ca_file) if parts.scheme == "https" else None
-        self.idle: deque[Any] = deque()
+    def __init__(self, token: str | Callable[[bool], str | None] | None):
+        self.function = token if callable(token) else None
+        self.headers = None if callable(token) else self.headers_with(token)
+        self.mutexes: dict[int, threading.Lock] = {}  # by process, because a fork copies them
 
-    def take_idle(self) -> http.client.HTTPConnection | None:
-        """Returns a connection that the node has not closed, and that no parent process shares."""
-        while True:
-            try:
-                connection, pid, age = self.idle.pop()
-            except IndexError:
+    @staticmethod
+    def headers_with(token: str | None) -> dict[str, str]:
+        if token and not re.fullmatch("[ -~]+", token):
+            raise ValueError("a token must be ASCII text without line ends")
+        bearer = {"authorization": "Bearer " + token} if token else {}
+        return {"content-type": "application/json", **bearer}
+
+    def get(self, rejected: dict[str, str] | None) -> dict[str, str] | None:
+        """Returns other headers than `rejected`, or None while another thread is getting them."""
+        if self.function and self.headers is rejected:
+            mutex = self.mutexes.setdefault(os.getpid(), threading.Lock())
+            if not mutex.acquire(timeout=WATCH_S):
                 return None
-            with selectors.DefaultSelector() as selector:
-                selector.register(connection.sock, selectors.EVENT_READ)
-                if pid == os.getpid() and age() < IDLE_S and not selector.select(0):
-                    return connection
-            connection.close()
-
-    def connect(self, seconds: float) -> http.client.HTTPConnection:
-        connection = (
-            http.client.HTTPSConnection(self.authority, timeout=seconds, context=self.tls)
-            if self.tls
-            else http.client.HTTPConnection(self.authority, timeout=seconds)
-        )
-        try:
-            connection.connect()
-        except OSError as problem:
-            connection.close()
-            raise error_of("unavailable", str(problem)) from problem
-        return connection
-
-    def post(self, path: str, body: bytes, headers: dict[str, str], seconds: float) -> Any:
-        elapsed, is_complete = stopwatch(), False
-        connection = self.take_idle() or self.connect(seconds)
-        try:
-            left = seconds - elapsed()
-            if left <= 0:
-                raise error_of("unavailable", "connecting took too long")
-            connection.sock.settimeout(left)
             try:
-                connection.request("POST", self.prefix + path, body, headers)
-            except ConnectionError:
-                pass  # A node may reject a large request before it has read all of it.
-            with connection.getresponse() as response:
-                text = response.read()
-            is_complete = True
-        except (OSError, http.client.HTTPException) as problem:
-            raise error_of("timeout", f"no response: {problem}") from problem
-        finally:
-            # Otherwise the next request could receive the late response to this one.
-            if is_complete and connection.sock and len(self.idle) < IDLE_MAX:
-                self.idle.append((connection, os.getpid(), stopwatch()))
-            else:
-                connection.close()
-        return decode(response.status, text)
+                if self.headers is rejected:
+                    self.headers = self.headers_with(self.function(rejected is not None))
+            except Exception as problem:
+                message = f"the token function failed: {problem}"
+                raise error_of("unauthorized", message, status=401) from problem
+            finally:
+                mutex.release()
+        return self.headers
 
 
 class Transport:
-    """Threads share only the idle connections, and the number of the node to try first."""
+    """Threads share the nodes, the token, and `current`: the node to try first."""
 
     def __init__(
-        self, nodes: Sequence[Node], token: str | None, timeout: float, log: Callable[[str], Any]
+        self, nodes: list[Node], credentials: Credentials, timeout: float, log: Callable[[str], Any]
     ):
-        self.nodes, self.timeout, self.log, self.current = nodes, timeout, log, 0
-        self.headers = {"content-type": "application/json"}
-        if token:
-            self.headers["authorization"] = "Bearer " + token
+        self.nodes, self.credentials, self.timeout, self.log = nodes, credentials, timeout, log
+        self.current, self.is_closed = nodes[0], False
+
+    def raise_if_ended(self) -> None:
+        if self.is_closed:
+            raise error_of("closed", "the client is closed")
+        raise_if_cancelled()
+
+    def why_ended(self, _: float = 0) -> str | None:
+        try:
+            self.raise_if_ended()
+        except MoonclaveError as error:
+            return error.message
+        return None
+
+    def watch(self, node: Node, began: float, patience: float) -> Watch:
+        """Returns the function that ends an attempt early."""
+
+        def look(left: float) -> str | None:
+            if time.monotonic() >= began + patience:
+                if node.substitute_since(began):
+                    return "the node is silent or not ready"
+                node.check(left, self.why_ended)
+            return self.why_ended()
+
+        return look
 
     def ask(
         self, path: str, args: Any, timeout: float | None = None, *,
@@ -183,39 +153,58 @@ class Transport:
         timeout = self.timeout if timeout is None else timeout
         if not 0 < timeout <= 86400:
             raise ValueError("timeout is in seconds, more than 0 and at most a day")
-        left = timeout = min(timeout, COMMAND_S_MAX) if once else timeout
-        body, headers = encode({} if args is None else args), {**self.headers, **(once or {})}
+        timeout = min(timeout, COMMAND_S_MAX) if once else timeout
+        body = encode({} if args is None else args)
         attempt_s, pause_s = min(max(timeout / 4, ATTEMPT_S_MIN), ATTEMPT_S_MAX), 0.02
         elapsed, unknown, reasons = stopwatch(), False, {}
-        first = number = self.current
-        timeout += wait
-        while left >= min(0.05, timeout / 10):  # a shorter attempt's outcome could only be unknown
-            node, seconds, took = self.nodes[number], min(attempt_s, left), stopwatch()
+        node, patience, failures = self.current, PATIENCE_S, 0
+        headers = rejected = None
+        last_s = min(0.05, timeout / 10)  # The outcome of a shorter attempt could only be unknown.
+        while (left := min(timeout + wait - elapsed(), timeout)) >= last_s and not self.why_ended():
+            seconds, began = min(attempt_s, left), time.monotonic()
             target = f"{path}?timeout={max(seconds * NODE_SHARE, 0.001):.3f}{parameters}"
             try:
-                return node.post(target, body, headers, seconds + wait)
+                if not headers:  # This may take long, so the remaining time is computed again.
+                    headers = self.credentials.get(rejected)
+                    continue
+                watch, sent = self.watch(node, began, wait + patience), {**headers, **(once or {})}
+                return decode(*node.request(target, body, sent, seconds + wait, watch))
             except MoonclaveError as error:
-                kind, reasons[node.url] = (error.status, error.code), error.message
+                kind, reasons[node] = (error.status, error.code), error.message
+                if error.status == 401 and self.credentials.function and headers and not rejected:
+                    headers, rejected = None, headers
+                    continue
                 if kind in MAYBE_EXECUTED:
                     unknown = True
                 elif kind not in NOT_EXECUTED:
                     if unknown and once and not is_outcome(error):
                         break
                     raise
-            if took() >= seconds * NODE_SHARE:
-                attempt_s *= 2  # for requests that are slow on every node
-            number = self.current = (number + 1) % len(self.nodes)
-            if number == first:
-                time.sleep(max(min(pause_s * random.uniform(0.5, 1), timeout - elapsed()), 0))
+            if self.why_ended():
+                break
+            if kind == (504, "timeout") and not once:
+                attempt_s = timeout  # Each attempt of a slow query starts from the beginning.
+            elif time.monotonic() - began >= seconds * NODE_SHARE:
+                attempt_s *= 2
+            if substitute := node.substitute_since(began):
+                patience *= 2
+            node = self.current = substitute or (*node.others(), node)[0]
+            failures += 1
+            if failures % len(self.nodes) == 0:
+                left = timeout + wait - elapsed()
+                time.sleep(max(min(pause_s * random.uniform(0.5, 1), left), 0))
                 pause_s = min(pause_s * 2, 0.5)
-            left = timeout - elapsed()
-        why = "; ".join(f"{url}: {reason}" for url, reason in reasons.items())
-        if not unknown:
-            raise error_of("unavailable", f"no node has accepted the request in time ({why})")
-        if not once:
+        why = "; ".join(f"{node}: {reason}" for node, reason in reasons.items())
+        if unknown and once:
+            raise error_of(
+                "timeout", f"the command may or may not have been applied ({why})",
+                outcome_unknown=True, key=once.get("idempotency-key"),
+            )
+        self.raise_if_ended()
+        if unknown:
             raise error_of("timeout", f"no node has responded in time ({why})")
-        message = f"the command may or may not have been applied ({why})"
-        raise error_of("timeout", message, outcome_unknown=True, key=once.get("idempotency-key"))
+        why = why or "the time ended before the first attempt"
+        raise error_of("unavailable", f"no node has accepted the request in time ({why})")
 
     def command(
         self, name: str, args: Any, timeout: float | None = None, key: str | None = None
@@ -226,16 +215,17 @@ class Transport:
     def poll(self, name: str, args: Any, tag: str, left: Callable[[], float]) -> dict[str, Any]:
         """Returns the next response to a long poll. Retries while left() seconds remain."""
         while True:
-            wait = min(max(left(), 0), POLL_S) if tag else 0
+            longest = SHORT_POLL_S if len(self.nodes) > 1 else POLL_S
+            wait = min(max(left(), 0), longest) if tag else 0
             parameters = f"&wait={math.ceil(wait * 1000)}ms&after={tag}"
             try:
                 return self.ask(path_of("query", name), args, parameters=parameters, wait=wait)
             except MoonclaveError as error:
-                if error.status or left() <= 0:
+                if not is_outage(error) or left() <= 0:
                     raise
                 self.log(f"moonclave: still trying to follow {name}: {error}")
 
     def close(self) -> None:
+        self.is_closed = True
         for node in self.nodes:
-            while connection := node.take_idle():
-                connection.close()
+            node.close()

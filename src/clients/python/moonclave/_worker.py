@@ -15,8 +15,9 @@ from dataclasses import dataclass
 from typing import Any, Callable, Mapping
 
 from ._clock import RENEW_SHARE, TRUST_SHARE, Stopwatch, stopwatch
+from ._errors import MoonclaveError
 from ._follow import checked
-from ._transport import MoonclaveError, Transport, encode, path_of
+from ._transport import Transport, encode, path_of
 
 TICK_S = 0.05  # how often the worker looks at its leases and timeouts
 ABANDON_S = 5  # how long the worker waits for an action that it has cancelled
@@ -120,6 +121,7 @@ class Worker:
             threading.Thread(target=self._end_after, args=(body,), daemon=True).start()
         try:
             while not self._ended.wait(TICK_S):
+                self._transport.raise_if_ended()
                 with self._changed:
                     self._supervise()
         finally:
@@ -273,7 +275,7 @@ class Worker:
     def _send(self, args: dict[str, Any]) -> Any:
         """Repeats one command until it has an outcome. In a session, that is always safe."""
         ask, longest = self._transport.ask, self._transport.timeout
-        with self._changed:  # A silent node must be left before the shortest lease ends.
+        with self._changed:  # A node that is stuck must be left before the shortest lease ends.
             calls = [*self._running, *(one.call for one in self._posted)]
         leases = [call._fields["lease_ms"] / 1000 for call in calls]
         timeout = min(longest, self._lease or math.inf, *leases)
@@ -285,6 +287,7 @@ class Worker:
                 once["moonclave-session"] = self._session
                 return ask(path_of("command", self._module + ".work"), args, timeout, once=once)
             except MoonclaveError as error:
+                self._transport.raise_if_ended()
                 if error.status or self._ended.is_set():
                     raise
                 self._log(f"still trying to send {self._module}.work: {error}")
