@@ -11,12 +11,16 @@ local M = { now = require "clock".monotonic, sleep = fiber.sleep, spawn = fiber.
 -- Tarantool's statuses for a bad certificate, and for no connection
 local NOT_SENT = { [495] = true, [595] = true }
 
+-- Tarantool counts a timeout from the start of the event loop's iteration, which is long ago if the
+-- program has computed since then.
+local function timeout_until(deadline) return math.max(deadline - fiber.clock(), 0.001) end
+
 function M.tls_problem() end
 
 -- The HTTP client checks a certificate against the host in the URL, so https must use the name.
 function M.resolve(node, deadline)
   if node.tls then return { node.name } end
-  local seconds = math.max(deadline - M.now(), 0.001)
+  local seconds = timeout_until(deadline)
   local addresses = socket.getaddrinfo(node.name, node.port, seconds, { type = "SOCK_STREAM" })
   if not addresses or #addresses == 0 then return nil, "its name cannot be resolved" end
   for i, address in ipairs(addresses) do
@@ -35,7 +39,7 @@ local function send(node, request, deadline)
   return http.request(request.method, url .. request.path, request.body, {
     headers = headers,
     proxy = "",
-    timeout = math.max(deadline - M.now(), 0.001),
+    timeout = timeout_until(deadline),
     ca_file = node.ca_file,
     follow_location = false,
   })

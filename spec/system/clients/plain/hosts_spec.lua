@@ -290,6 +290,22 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
     end
   )
 
+  cluster.it("gives an attempt its full time after a long computation, in Tarantool", function()
+    if not hosts.has "tarantool" then return end
+    local silent <close> = server(function() end)
+    assert.equal(
+      "true\n",
+      hosts.run("tarantool", connected { silent.url } .. [[
+      local node, now = client.nodes[1], client.host.now
+      node.address = node.name
+      os.execute "sleep 0.5"
+      local began = now()
+      client.host.request(node, { method = "POST", path = "/", headers = "", body = "" }, began + 0.5)
+      say(now() - began > 0.4)
+    ]])
+    )
+  end)
+
   cluster.it("works in Neovim outside of coroutines, too", function()
     if not hosts.has "neovim" then return end
     assert.equal(
