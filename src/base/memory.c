@@ -110,6 +110,20 @@ void memory_unmap(void *memory, size_t size)
     munmap(memory, whole_pages(size));
 }
 
+/* ---- the limit of the process ---- */
+
+static uint64_t limit_bytes;
+
+void memory_set_limit(uint64_t bytes)
+{
+    limit_bytes = bytes;
+}
+
+uint64_t memory_fraction(unsigned divisor, uint64_t max)
+{
+    return limit_bytes > 0 && limit_bytes / divisor < max ? limit_bytes / divisor : max;
+}
+
 /* ---- recycled blocks ---- */
 
 /* AddressSanitizer must see every block with its own size, and every free. */

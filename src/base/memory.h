@@ -8,6 +8,7 @@
 
 #include <stdbool.h>
 #include <stddef.h>
+#include <stdint.h>
 
 void *memory_alloc(size_t size);              /* uninitialised */
 void *memory_zero(size_t count, size_t size); /* zeroed; overflow-checked */
@@ -42,6 +43,12 @@ void memory_release(void *memory, size_t size);
 /* Frees this thread's cached blocks, and returns malloc's free pages to the system. The time grows
  * with the number of free areas, and other threads cannot allocate meanwhile. */
 void memory_trim(void);
+
+/* Records how much memory this process may use; 0: not known. Call it before threads start. */
+void memory_set_limit(uint64_t bytes);
+/* Returns the size for a cache or a local limit: that memory divided by `divisor`, but at most
+ * `max`. It differs between nodes, so no outcome of a command may depend on it. */
+uint64_t memory_fraction(unsigned divisor, uint64_t max);
 
 /* Reports that `size` bytes could not be allocated, and aborts. For libraries that allocate by
  * themselves. */

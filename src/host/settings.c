@@ -239,31 +239,84 @@ const char *settings_source_name(enum setting_source source)
     return names[source];
 }
 
+/* ---- memory ---- */
+
+#define MIB (UINT64_C(1) << 20)
+/* what a command keeps for each step if it fills a table. budget.h has the worst case */
+#define COMMAND_BYTES_PER_STEP 20
+
+/* A default is at most the memory divided by `divisor`, in multiples of `step`, and at least `min`.
+ * command_steps_max has no row, because the limits of the modules rely on its default. */
+static const struct fraction {
+    unsigned index;
+    uint64_t divisor, step, min;
+} fractions[] = {
+    {SETTING_INDEX_api_memory_max, 4, MIB, 192 * MIB}, /* Hashing passwords takes half of this. */
+    {SETTING_INDEX_client_memory_max, 8, MIB, 16 * MIB},
+    {SETTING_INDEX_clients_max, 128 << 10, 100, 1000},
+    {SETTING_INDEX_idempotency_bytes_max, 16, MIB, MIB},
+    {SETTING_INDEX_log_cache_bytes_max, 32, MIB, MIB},
+    {SETTING_INDEX_peer_queue_bytes_max, 16, MIB, 16 * MIB},
+    {SETTING_INDEX_query_memory_max, 8, MIB, 16 * MIB},
+    {SETTING_INDEX_session_bytes_max, 16, MIB, MIB},
+    {SETTING_INDEX_uncommitted_bytes_max, 16, MIB, 16 * MIB},
+    {SETTING_INDEX_value_bytes_max, 64, MIB, 4 * MIB},
+};
+#define FRACTIONS (sizeof fractions / sizeof *fractions)
+
+/* Lowers a setting to its fraction of the memory, unless it was given explicitly, or would then
+ * conflict with another. Returns that fraction. */
+static uint64_t fit(const struct fraction *fraction, struct settings *settings,
+                    const struct setting_sources *sources, uint64_t memory_bytes)
+{
+    uint64_t value = memory_bytes / fraction->divisor / fraction->step * fraction->step;
+    if (value < fraction->min) value = fraction->min;
+    struct settings fitted = *settings;
+    ((uint64_t *)&fitted)[fraction->index] = value;
+    const bool lowers = sources->of[fraction->index] == SETTING_DEFAULT &&
+                        value < settings_get(settings, &rows[fraction->index]);
+    if (lowers && settings_check_change(settings, &fitted, false, NULL) == ERROR_OK)
+        *settings = fitted;
+    return value;
+}
+
 void settings_fit_memory(struct settings *settings, const struct setting_sources *sources,
                          uint64_t memory_bytes)
 {
-    /* A default is at most the memory divided by `divisor`, in multiples of `step`, and at least
-     * `min`. */
-    static const struct {
-        unsigned index;
-        uint64_t divisor, step, min;
-    } shares[] = {
-        {SETTING_INDEX_client_memory_max, 8, 1 << 20, 16 << 20},
-        {SETTING_INDEX_clients_max, 128 << 10, 100, 1000},
-        {SETTING_INDEX_log_cache_bytes_max, 32, 1 << 20, 1 << 20},
-        {SETTING_INDEX_peer_queue_bytes_max, 16, 1 << 20, 16 << 20},
-        {SETTING_INDEX_uncommitted_bytes_max, 16, 1 << 20, 16 << 20},
-    };
-    for (size_t i = 0; memory_bytes > 0 && i < sizeof shares / sizeof *shares; i++) {
-        struct setting_row *row = &rows[shares[i].index];
-        uint64_t share = memory_bytes / shares[i].divisor / shares[i].step * shares[i].step;
-        if (share < shares[i].min) share = shares[i].min;
-        if (share >= row->initial) continue;
-        row->initial = share;
-        struct settings fitted = *settings;
-        ((uint64_t *)&fitted)[shares[i].index] = share;
-        bool lowers =
-            sources->of[shares[i].index] == SETTING_DEFAULT && share < settings_get(settings, row);
-        if (lowers && settings_check(&fitted, NULL) == ERROR_OK) *settings = fitted;
+    for (size_t i = 0; memory_bytes > 0 && i < FRACTIONS; i++) {
+        struct setting_row *row = &rows[fractions[i].index];
+        if (row->scope != SETTING_NODE) continue;
+        const uint64_t value = fit(&fractions[i], settings, sources, memory_bytes);
+        if (value < row->initial) row->initial = value;
     }
+}
+
+/* The state gets two fifths of what is left after a reserve. A backup that is being restored may
+ * take another two fifths. The reserve is for the kept replies. Where their limit is lowered, the
+ * rest of it covers the needs that do not shrink with the memory, such as those of a command. */
+void settings_fit_cluster(struct settings *settings, const struct setting_sources *sources,
+                          uint64_t memory_bytes)
+{
+    if (memory_bytes == 0) return;
+    uint64_t reserve = settings->session_bytes_max;
+    for (size_t i = 0; i < FRACTIONS; i++) {
+        if (rows[fractions[i].index].scope == SETTING_REPLICATED)
+            fit(&fractions[i], settings, sources, memory_bytes);
+    }
+    if (sources->of[SETTING_INDEX_state_bytes_max] != SETTING_DEFAULT) return;
+    reserve += settings->idempotency_bytes_max;
+    const uint64_t limit =
+        (memory_bytes / 2 > reserve ? memory_bytes - reserve : memory_bytes / 2) / 5 * 2;
+    settings->state_bytes_max = limit > MIB ? limit / MIB * MIB : limit;
+}
+
+uint64_t settings_memory_needed(const struct settings *settings)
+{
+    const uint64_t command = settings->command_steps_max * COMMAND_BYTES_PER_STEP;
+    const uint64_t call =
+        command > settings->query_memory_max ? command : settings->query_memory_max;
+    return settings->state_bytes_max + settings->session_bytes_max +
+           settings->idempotency_bytes_max + settings->client_memory_max +
+           settings->log_cache_bytes_max + settings->api_workers * settings->api_memory_max / 2 +
+           call;
 }

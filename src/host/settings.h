@@ -73,7 +73,7 @@
     X(http_idle_ms,            60000, 100, 3600000, "ms", NODE, true, EXPERIMENTAL, "an HTTP connection that sends no request for this long is closed") \
     X(api_workers,             1, 0, 32, "processes", NODE, false, STABLE, "number of processes that run api.lua; 0: its routes are not served") \
     X(api_stall_ms,            5000, 100, 600000, "ms", NODE, true, STABLE, "a worker that does not respond for this long is restarted") \
-    X(api_memory_max,          2147483648, 33554432, 1099511627776, "bytes", NODE, true, STABLE, "memory limit of one worker; Lua may use half of it. A change replaces the workers") \
+    X(api_memory_max,          2147483648, 33554432, 1099511627776, "bytes", NODE, true, STABLE, "memory limit of one worker; Lua may use half of it. A change replaces the workers. By default at most a quarter of the node's memory, or 192 MiB") \
     X(api_files_max,           4096, 32, 1048576, "files", NODE, true, EXPERIMENTAL, "maximum number of open files and sockets of one worker. A change replaces the workers") \
     X(command_steps_max,       10000000, 1000, 100000000000, "VM instructions", REPLICATED, true, STABLE, "maximum number of Lua instructions of one command. It also bounds the command's memory, at 80 bytes for each") \
     X(migrate_steps_max,       200000000, 1000, 100000000000, "VM instructions", REPLICATED, true, STABLE, "maximum number of Lua instructions of the app's migrate function") \
@@ -128,12 +128,18 @@ uint64_t settings_get(const struct settings *settings, const struct setting_row 
  * the value is out of range. */
 enum error_code settings_set(struct settings *settings, const char *name, uint64_t value,
                              struct error *error);
-/* Lowers the defaults of the settings that use memory to what a node with `memory_bytes` can
+/* Lowers the defaults of the NODE settings that use memory to what a node with `memory_bytes` can
  * afford, for this whole process. Also lowers them in `settings`, unless `sources` says that they
  * were given explicitly. Does nothing if `memory_bytes` is 0. */
 struct setting_sources;
 void settings_fit_memory(struct settings *settings, const struct setting_sources *sources,
                          uint64_t memory_bytes);
+/* Lowers the REPLICATED settings in the same way, but only in `settings`, and chooses
+ * state_bytes_max. This is for a new cluster, whose smallest node has `memory_bytes`. */
+void settings_fit_cluster(struct settings *settings, const struct setting_sources *sources,
+                          uint64_t memory_bytes);
+/* Returns the bytes that a node needs to reach the main limits on memory all at once. */
+uint64_t settings_memory_needed(const struct settings *settings);
 
 /* Parses and sets a value from the command line, the config file or a request. The text is
  * `default`, an integer in the setting's own unit, or an integer with a suffix: B, KiB, MiB, GiB or

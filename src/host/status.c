@@ -295,6 +295,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "lost_index", lost);
     mp_put_text(&map, "lua", host->platform.lua);
     mp_put_u64(&map, "memory_bytes", host->memory_bytes);
+    mp_put_u64(&map, "memory_needed_bytes", settings_memory_needed(&host->settings));
     write_peers(host, &status, mp_put(&map, "peers"));
     policy_write_status(host, mp_put(&map, "policy"));
     mp_put_u64(&map, "purge_index", host->system->purge_index);

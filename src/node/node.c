@@ -467,7 +467,9 @@ enum exit_status node_run(const struct node_options *options)
     struct buffer bundle = {0};
     struct error error;
     if (options->log_level != NULL) (void)log_level_from_name(options->log_level, &log_threshold);
-    settings_fit_memory(&own.settings, &own.sources, memory_limit_bytes(""));
+    const uint64_t memory_bytes = memory_limit_bytes("");
+    memory_set_limit(memory_bytes);
+    settings_fit_memory(&own.settings, &own.sources, memory_bytes);
     log_node = options->id;
     log_as_json = options->log_json;
     signal(SIGXFSZ, SIG_IGN); /* a write beyond the limit on file sizes fails instead */

@@ -12,7 +12,7 @@
 #define SLOTS              32768
 #define WAYS               8
 #define REMEMBER_MS        5000
-#define REMEMBER_BYTES_MAX (32 << 20)
+#define REMEMBER_BYTES_MAX memory_fraction(64, 32u << 20)
 
 struct answer {
     uint64_t hash, until_ms;

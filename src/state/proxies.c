@@ -45,6 +45,11 @@ void pack_queue_remove(struct state_table *table)
 
 /* ---- from bytes to a table ---- */
 
+size_t state_proxy_bytes(void)
+{
+    return sizeof(struct state_table);
+}
+
 struct state_table *proxy_new(struct packed *packed)
 {
     struct packed_reader reader = packed_read(packed);

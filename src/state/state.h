@@ -166,6 +166,8 @@ int64_t state_gap_growth(const struct state *state);
  * `spared` of them. This invalidates cursors, borrowed strings, and the pointers and tags of tables
  * that have no reference. It does nothing during a transaction. */
 void state_pack(struct state *state, size_t spared);
+/* Returns the extra memory that a record takes from the time it is read until it is packed. */
+size_t state_proxy_bytes(void);
 /* Returns some of the free memory of all trees in this process to the system. The result is true if
  * more can be released by another call. */
 bool state_release_memory(void);

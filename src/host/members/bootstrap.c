@@ -38,7 +38,6 @@
 
 #define CANDIDATES_MAX 64
 #define FOUND_TIMEOUTS 3 /* election timeouts that founders wait for the nodes of --join */
-#define MIB            (UINT64_C(1) << 20)
 
 /* ---- the list of --peers or --join ---- */
 
@@ -627,27 +626,16 @@ enum error_code bootstrap_hello(struct host *host, const struct hello *hello, st
 
 /* ---- the app ---- */
 
-/* Chooses the defaults of idempotency_bytes_max and state_bytes_max for a new cluster. Every node
- * holds all data in memory, so the node with the least memory decides. The idempotency keys get at
- * most a sixteenth of its memory. The state gets two fifths of what is left after the replies kept
- * for sessions and keys. A backup that is being restored may take another two fifths, and the last
- * fifth is for everything else. */
-static void choose_limits(const struct host *host, struct settings *settings)
+/* Returns the memory of the node that has the least, or 0 if none is known. Every node holds all
+ * data in memory, so that node decides the limits of a new cluster. */
+static uint64_t smallest_memory(const struct host *host)
 {
     uint64_t smallest = host->memory_bytes;
     for (size_t i = 0; i < host->member_count; i++) {
         uint64_t bytes = host->members[i].info.memory_bytes;
         if (bytes != 0 && (smallest == 0 || bytes < smallest)) smallest = bytes;
     }
-    if (smallest == 0) return;
-    uint64_t share = smallest / 16 > MIB ? smallest / 16 / MIB * MIB : MIB;
-    bool keys_given = host->sources.of[SETTING_INDEX_idempotency_bytes_max] != SETTING_DEFAULT;
-    if (!keys_given && share < settings->idempotency_bytes_max)
-        settings->idempotency_bytes_max = share;
-    if (host->sources.of[SETTING_INDEX_state_bytes_max] != SETTING_DEFAULT) return;
-    uint64_t kept = settings->session_bytes_max + settings->idempotency_bytes_max;
-    uint64_t limit = (smallest / 2 > kept ? smallest - kept : smallest / 2) / 5 * 2;
-    settings->state_bytes_max = limit > MIB ? limit / MIB * MIB : limit;
+    return smallest;
 }
 
 /* A new leader tries this once per term. A leader that was started without an app cannot propose
@@ -665,7 +653,7 @@ void bootstrap_app(struct host *host)
         .config = buffer_slice(&host->config),
         .settings = host->settings,
     };
-    choose_limits(host, &init.settings);
+    settings_fit_cluster(&init.settings, &host->sources, smallest_memory(host));
     init_payload_encode(&init, scratch_clear(host));
     if (propose_one(host, RAFT_INIT, buffer_slice(&host->scratch)) == ERROR_OK)
         host->bootstrap->init_term = host->term;

@@ -20,6 +20,7 @@
  */
 #include "host/snapshot/internal.h"
 
+#include "base/memory.h"
 #include "host/sql/sql.h"
 
 #include <assert.h>
@@ -28,7 +29,7 @@
 /* A repair begins again after so many election timeouts without progress. */
 #define PATIENCE_TIMEOUTS 10
 /* Finding the key in larger snapshots would take too long for one event loop iteration. */
-#define COMPARED_BYTES (32u << 20)
+#define COMPARED_BYTES memory_fraction(32, 32u << 20)
 
 /* ---- the source ---- */
 

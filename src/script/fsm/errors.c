@@ -117,6 +117,12 @@ static const char *hint_for(const struct fsm *fsm, const char *message)
                : "";
 }
 
+/* Returns true if raising query_memory_max would not help the query (fsm_limit_query_memory). */
+static bool is_limited_by_node(const struct fsm *fsm)
+{
+    return fsm->budget.memory_max < fsm->settings.query_memory_max;
+}
+
 /* This calls no Lua function, because the VM may be at its limits. */
 const char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX])
 {
@@ -135,8 +141,12 @@ const char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX])
         snprintf(text, FSM_MESSAGE_MAX, "%s%s", message, hint_for(fsm, message));
         break;
     case BUDGET_MEMORY:
-        snprintf(text, FSM_MESSAGE_MAX, "more than %" PRIu64 " bytes of memory (query_memory_max)",
-                 budget->memory_max);
+        if (is_limited_by_node(fsm))
+            snprintf(text, FSM_MESSAGE_MAX, "more than a quarter of this node's memory");
+        else
+            snprintf(text, FSM_MESSAGE_MAX,
+                     "more than %" PRIu64 " bytes of memory (query_memory_max)",
+                     budget->memory_max);
         break;
     case BUDGET_BLOCK:
         snprintf(text, FSM_MESSAGE_MAX, "a string of more than %" PRIu64 " bytes (value_bytes_max)",
@@ -167,7 +177,10 @@ static const char *remedy(const struct fsm *fsm)
         if (fsm->migrating)
             return "Leave a part of the work to later commands" OR_RAISE(migrate_steps_max);
         return limit_way_out(fsm_has_query_limits(fsm) ? LIMIT_QUERY_STEPS : LIMIT_COMMAND_STEPS);
-    case BUDGET_MEMORY: return limit_way_out(LIMIT_QUERY_MEMORY);
+    case BUDGET_MEMORY:
+        if (is_limited_by_node(fsm))
+            return "Hold fewer values at once, or give the node more memory";
+        return limit_way_out(LIMIT_QUERY_MEMORY);
     case BUDGET_BLOCK: return limit_way_out(LIMIT_VALUE_SIZE);
     default: return NULL;
     }

@@ -625,6 +625,16 @@ static bool machine_rejects(void *context, struct slice body, struct buffer *rep
     return rejects;
 }
 
+/* query_memory_max belongs to the cluster, and may be too high for this node. It also leaves out
+ * the handles, which take several times as much as their Lua values. So the values and the handles
+ * together must also fit into a quarter of this node's memory. A limit of 0 would mean none. */
+void fsm_limit_query_memory(struct fsm *fsm)
+{
+    const uint64_t handles = fsm->handle_count * (sizeof(struct fsm_handle) + state_proxy_bytes());
+    const uint64_t both = memory_fraction(4, handles + fsm->settings.query_memory_max);
+    fsm->budget.memory_max = both > handles ? both - handles : 1;
+}
+
 /* Random numbers in a query have the seed of the last applied entry: the same query gives the same
  * answer.
  *
@@ -637,7 +647,7 @@ static enum error_code machine_query(void *context, struct slice body, struct bu
     fsm->seen = 0;
     struct budget *budget = &fsm->budget;
     budget->steps_max = fsm->settings.query_steps_max;
-    budget->memory_max = fsm->settings.query_memory_max;
+    fsm_limit_query_memory(fsm);
     budget->setting_prefix = "query";
     enum error_code code = call_body(fsm, body, NULL, reply);
     budget->steps_max = fsm->settings.command_steps_max;

@@ -90,6 +90,7 @@ static struct fsm_handle *add_handle(struct fsm *fsm, struct state_table *table)
         fsm->handles = memory_grow(fsm->handles, fsm->handle_count, &fsm->handle_capacity,
                                    sizeof *fsm->handles);
         number = ++fsm->handle_count;
+        if (fsm_has_query_limits(fsm)) fsm_limit_query_memory(fsm);
     }
     fsm->handles[number - 1] = (struct fsm_handle){.table = state_table_take(table)};
     state_table_set_tag(table, number);

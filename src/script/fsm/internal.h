@@ -156,6 +156,9 @@ static inline bool fsm_has_query_limits(const struct fsm *fsm)
     return fsm->budget.memory_max > 0;
 }
 
+/* Sets the limit for the Lua values of the running query. */
+void fsm_limit_query_memory(struct fsm *fsm);
+
 /* The arguments and the result of the function in a protected call, which gets this as a light
  * userdata. */
 struct fsm_call {

@@ -31,6 +31,7 @@
 #define COLUMNS_MAX         256  /* of a result */
 #define MEMORY_VALUES       4    /* a SELECT may hold this many values of the largest size */
 #define MEMORY_BYTES        (32 << 20) /* more memory for pages and sorting */
+#define MEMORY_DIVISOR      16         /* the sum is at most the node's memory divided by this */
 #define SIMULATED_STEPS_MAX 20000000   /* of SQLite's virtual machine: about a second */
 #define ONLY_SELECT \
     "only SELECT is allowed: commands write rows with ctx.sql.put and ctx.sql.delete"
@@ -380,7 +381,8 @@ static enum error_code prepare(struct sql_reader *reader, struct slice sql, size
 {
     const char *text = (const char *)sql.data, *rest = NULL;
     sqlite3_stmt *second = NULL;
-    reader->spare_bytes = MEMORY_BYTES + MEMORY_VALUES * (int64_t)bytes_max;
+    reader->spare_bytes = (int64_t)memory_fraction(
+        MEMORY_DIVISOR, MEMORY_BYTES + MEMORY_VALUES * (uint64_t)bytes_max);
     reader->denied = NULL;
     if (sql.size == 0 || memchr(text, 0, sql.size) != NULL || !utf8_valid(sql))
         return error_set(error, ERROR_COMMAND_FAILED, "the statement is empty, or is not text");

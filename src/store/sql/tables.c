@@ -41,6 +41,8 @@
 #define ROW_PAGES       8   /* that changing one row may write, with its indexes */
 #define LARGE_ROW_PAGES 256 /* the same for a row of 1 MiB */
 #define STEP_PAGES_MIN  LARGE_ROW_PAGES
+/* The writer's cache of pages. Sorting for a new index takes as much again. */
+#define CACHE_BYTES memory_fraction(32, 32u << 20)
 
 static const char *const file_names[SQL_FILES] = {SQL_FILE, "tables.damaged", "tables.incoming",
                                                   "tables.restore", "tables.queue"};
@@ -124,11 +126,13 @@ static int connect(struct store_sql *tables, enum sql_file file, sqlite3 **db)
     if (result == SQLITE_OK)
         result = execute(*db, simulated ? "PRAGMA page_size = 512; PRAGMA temp_store = MEMORY"
                                         : "PRAGMA page_size = 4096");
+    char cache[48];
+    snprintf(cache, sizeof cache, "PRAGMA cache_size = -%" PRIu64, CACHE_BYTES / 1024);
+    if (result == SQLITE_OK) result = execute(*db, cache);
     if (result != SQLITE_OK) return result;
-    return execute(
-        *db, "PRAGMA synchronous = FULL; PRAGMA journal_mode = WAL; PRAGMA cache_size = -32768;"
-             "PRAGMA journal_size_limit = 67108864; PRAGMA cell_size_check = ON; PRAGMA "
-             "secure_delete = ON");
+    return execute(*db, "PRAGMA synchronous = FULL; PRAGMA journal_mode = WAL;"
+                        "PRAGMA journal_size_limit = 67108864; PRAGMA cell_size_check = ON; PRAGMA "
+                        "secure_delete = ON");
 }
 
 /* Returns the average size of a piece of a read record. On a simulated disk it is so small that

@@ -400,6 +400,13 @@ return {
       "has %.0f MiB of memory, and the state and kept replies take %.0f%s",
       s.memory_bytes / MIB, kept / MIB, s.state_bytes_max > 0 and "" or ": set state_bytes_max")
   end },
+  { "memory_limits", "node", "note", function(s)
+    return s.memory_bytes > 0 and when(s.memory_needed_bytes > s.memory_bytes,
+      "has %.0f MiB of memory, but its limits add up to %.0f, so it could be killed under load: "
+        .. "give it more, or lower limits such as command_steps_max and state_bytes_max (see "
+        .. '"Memory" in `moonclave help operating`)',
+      s.memory_bytes / MIB, s.memory_needed_bytes / MIB)
+  end },
 
   -- ---- the other nodes, as the leader sees them ----
   { "forgot", "peer", "disables", function(_, peer)

@@ -2,6 +2,7 @@
 -- the others are still served.
 local base = require "native.base"
 local cluster = require "support.cluster"
+local container = require "support.container"
 local resp = require "support.resp"
 local shell = require "support.shell"
 local sockets = require "support.sockets"
@@ -504,27 +505,24 @@ describe("the default memory limits", function()
   cluster.it(
     "follow the node's control group, unless they are set explicitly #extra",
     function()
-      if not os.execute "unshare -rm mount -t tmpfs none /sys/fs/cgroup 2>/dev/null" then
+      if not container.is_available() then
         return require "busted".pending "this machine has no mount namespaces for users"
       end
-      local limited = "mount -t tmpfs none /sys/fs/cgroup && cd /sys/fs/cgroup && mkdir memory && "
-        .. 'echo 536870912 | tee memory.max >memory/memory.limit_in_bytes && exec "$0" "$@"'
       local c <close> = cluster.started {
         nodes = 1,
         flags = { "--log-cache-bytes-max=50MiB" },
-        wrap = function(_, _, program, arguments)
-          return "unshare", { "-rm", "sh", "-c", limited, program, table.unpack(arguments) }
-        end,
+        wrap = container.wrap(512),
       }
       local function value(name)
         return tonumber(
           c:http("n1", "GET", "/v1/config").body:match('"' .. name .. '":.-"value":(%d+)')
         )
       end
-      assert.same({ 64 * MIB, 32 * MIB, 50 * MIB }, {
+      assert.same({ 64 * MIB, 32 * MIB, 50 * MIB, 192 * MIB }, {
         value "client_memory_max",
         value "uncommitted_bytes_max",
         value "log_cache_bytes_max",
+        value "api_memory_max",
       })
       for _, change in ipairs { { "100MiB", 100 * MIB }, { "default", 64 * MIB } } do
         assert.equal(

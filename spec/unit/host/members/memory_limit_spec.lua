@@ -1,5 +1,4 @@
--- Tests how a new cluster chooses state_bytes_max and idempotency_bytes_max, and how
--- state_bytes_max can be changed.
+-- Tests how a new cluster chooses its limits on memory, and how state_bytes_max can be changed.
 local world = require "unit.host.world"
 
 local MIB, GIB = 1 << 20, 1 << 30
@@ -81,6 +80,29 @@ describe("idempotency_bytes_max of a new cluster", function()
       assert.equal(case[2], w.n3.host:config().settings.idempotency_bytes_max.value)
     end
   end)
+end)
+
+describe("the other limits on the memory of a new cluster", function()
+  local function limits(memory, given)
+    local w <close> = cluster({ 64 * GIB, memory, 64 * GIB }, given)
+    local settings = w.n3.host:config().settings
+    return {
+      settings.query_memory_max.value // MIB,
+      settings.session_bytes_max.value // MIB,
+      settings.value_bytes_max.value // MIB,
+    }
+  end
+
+  it("follow the smallest node", function()
+    assert.same({ 32, 16, 4 }, limits(256 * MIB))
+    assert.same({ 128, 64, 16 }, limits(GIB))
+    assert.same({ 256, 256, 16 }, limits(4 * GIB))
+  end)
+
+  it(
+    "are not lowered if they were given, or would conflict with a given one",
+    function() assert.same({ 256, 16, 64 }, limits(256 * MIB, { value_bytes_max = 64 * MIB })) end
+  )
 end)
 
 describe("state_bytes_max", function()
