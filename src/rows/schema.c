@@ -1,7 +1,6 @@
 /* Parses a schema, and handles the values of its columns. schema.h describes the formats. */
 #include "rows/schema.h"
 
-#include <ctype.h>
 #include <assert.h>
 #include <math.h>
 
@@ -151,10 +150,12 @@ bool sql_next_word(struct slice sql, size_t *at, char word[ROWS_NAME_MAX])
 {
     size_t size = 0;
     for (; *at < sql.size; ++*at) {
-        const uint8_t byte = sql.data[*at];
-        const bool is_in_word = isalnum(byte) || byte == '_';
+        const uint8_t given = sql.data[*at];
+        const int byte = given >= 'A' && given <= 'Z' ? given - 'A' + 'a' : given;
+        const bool is_in_word =
+            (byte >= 'a' && byte <= 'z') || (byte >= '0' && byte <= '9') || byte == '_';
         if (!is_in_word && size > 0) break;
-        if (is_in_word && size < ROWS_NAME_MAX - 1) word[size++] = (char)tolower(byte);
+        if (is_in_word && size < ROWS_NAME_MAX - 1) word[size++] = (char)byte;
     }
     word[size] = 0;
     return size > 0;
