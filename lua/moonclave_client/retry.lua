@@ -167,6 +167,9 @@ local function ask_node(client, call, progress, seconds)
     progress.attempt_s = progress.attempt_s * 2
   end
   move_on(client, progress, began)
+  -- Only a worker has a session instead of a key. It sends smaller commands while disks are full.
+  local is_worker = call.once and not call.key
+  if is_worker and status == 507 and not progress.maybe_done then return "rejected", value end
 end
 
 local function give_up(client, call, reasons, maybe_done)

@@ -16,6 +16,7 @@ local VALUE_BYTES_MAX = 256 * 1024
 local FATAL =
   { unauthorized = true, forbidden = true, no_such_command = true, bad_response = true }
 local UNACCEPTABLE = { bad_request = true, too_large = true, command_failed = true }
+local FULL = { state_full = true, disk_full = true }
 local TEMPORARY = { [408] = true, [409] = true, [425] = true, [429] = true }
 
 ---@class moonclave_client.worker
@@ -57,6 +58,16 @@ local function verdict_of(self, attempt)
   return attempt.verdict
 end
 
+-- A renewal is safe to repeat. It has no idempotency key, for which there might be no space.
+local function renew(self, call, seconds, waiting_for)
+  local client = self.client
+  local answer =
+    { key = call.key, attempt = call.attempt, renew = true, waiting_for = waiting_for }
+  local request =
+    retry.call("command", self.module .. ".work", { answers = { answer }, take = 0 })
+  return retry.ask(client, request, math.min(seconds, client.timeout))
+end
+
 local function renew_if_due(self, attempt)
   local client, call = self.client, attempt.call
   if verdict_of(self, attempt) or attempt.age() * 1000 < call.lease_ms * clock.RENEW_SHARE then
@@ -64,11 +75,7 @@ local function renew_if_due(self, attempt)
   end
   local age = clock.stopwatch(client.host)
   local seconds = call.limited and math.max(trusted_s(attempt), 0.01) or call.lease_ms / 1000
-  local reply, err = client:command(
-    self.module .. ".work",
-    { answers = { { key = call.key, attempt = call.attempt, renew = true } }, take = 0 },
-    { timeout = math.min(seconds, client.timeout) }
-  )
+  local reply, err = renew(self, call, seconds)
   if err then return log(self, "a lease was not renewed: %s", tostring(err)) end
   attempt.age = age
   if reply.rejected[1] then
@@ -96,6 +103,16 @@ local function failure_of(err)
   }
 end
 
+-- An action that has returned or rejected its call must not run again.
+local function unsendable(answer, reason)
+  return {
+    key = answer.key,
+    attempt = answer.attempt,
+    failure = "the result cannot be sent: " .. reason,
+    final = answer.final or not (answer.failure or answer.release),
+  }
+end
+
 -- Runs an attempt, and returns its answer.
 local function perform(self, attempt)
   local call = attempt.call
@@ -116,7 +133,7 @@ local function perform(self, attempt)
   local is_data, text = try(json.encode, { answers = { answer } }, "work")
   if is_data and #text <= VALUE_BYTES_MAX then return answer end
   local why = is_data and ("it has %d bytes, and %d are allowed"):format(#text, VALUE_BYTES_MAX)
-  return { failure = "the result cannot be sent: " .. (why or text) }
+  return unsendable(answer, why or text)
 end
 
 -- ---- slots ----
@@ -139,7 +156,8 @@ local function send_in_session(self, slot, arguments, seconds)
 end
 
 -- Reports an answer, if there is one, and returns the next call, if there is one. An answer that
--- the cluster cannot accept becomes a failure, or else is dropped.
+-- the cluster cannot accept becomes a failure, or else is dropped. A full cluster accepts small
+-- commands that take no call. An outcome that still does not fit keeps its lease.
 local function exchange(self, slot, answer)
   local arguments = {
     answers = { answer },
@@ -167,15 +185,17 @@ local function exchange(self, slot, answer)
     log(self, "%s.work failed: %s", self.module, tostring(err))
     if err.code == "session_expired" or err.code == "sequence_too_old" then
       slot.session = nil
+    elseif sent and FULL[err.code] and arguments.actions then
+      arguments.actions, arguments.take, arguments.careful = nil, 0, true
+    elseif sent and FULL[err.code] and not sent.release then
+      renew(self, sent, slot.lease_ms / 1000, "space")
+      self.client.host.sleep(math.min(1, slot.lease_ms / 1000 * clock.RENEW_SHARE))
     elseif not sent or not UNACCEPTABLE[err.code] then
       self.client.host.sleep(err.status and 1 or 0)
     elseif not arguments.careful then
       arguments.careful = true
     else
-      local failure = "the result cannot be sent: " .. err.message
-      arguments.answers[1] = sent == answer
-          and { key = sent.key, attempt = sent.attempt, failure = failure }
-        or nil
+      arguments.answers[1] = sent == answer and unsendable(sent, err.message) or nil
     end
   until has_ended(self)
   if answer then log(self, "the outcome of the call %s was not reported", answer.key) end

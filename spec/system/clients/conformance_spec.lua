@@ -473,12 +473,12 @@ describe("every client library #extra", function()
       call(t, { fail = 2 }, { retry_ms = 1 }), call(t, { reject = "no" })
     local failures = {
       [call(t, { fail = 1 }, once)] = "broken",
-      [call(t, { cycle = true }, once)] = "cannot be sent",
-      [call(t, { depth = 23 }, once)] = "cannot be sent",
+      [call(t, { cycle = true })] = "cannot be sent",
+      [call(t, { depth = 23 })] = "cannot be sent",
       [call(t, { unprintable = true }, once)] = "cannot be converted to text",
       [call(t, { garbled = true }, once)] = "garbled",
-      [call(t, { size = 300000 }, once)] = "262144 are allowed",
-      [call(t, { size = 66000 }, once)] = "cannot be sent", -- the node rejects the whole request
+      [call(t, { size = 300000 })] = "262144 are allowed",
+      [call(t, { size = 66000 })] = "cannot be sent", -- the node rejects the whole request
       [call(t, { wait = true }, { attempts = 1, timeout_ms = 50 })] = "timeout_ms of 50",
     }
     if t.client ~= "lua" then -- Lua has no larger integers, and sends NaN exactly.
@@ -492,6 +492,23 @@ describe("every client library #extra", function()
     for id, reason in pairs(failures) do
       assert.matches(reason, outcome(id).message)
     end
+  end)
+
+  scenario("keeps an outcome and its lease until the cluster has space for it", function(t)
+    local is_full = true
+    local proxy <close> = support.proxy(c, function(request, forward)
+      local work = request.body:find '"attempt"' and json.decode(request.body)
+      if not (is_full and work) then return forward() end
+      if #request.body > 1024 then return error_response(507, "disk_full") end
+      local is_modest = work.take == 0 and (work.careful or work.answers[1].renew)
+      return is_modest and forward() or error_response(507, "state_full")
+    end)
+    local small, large = call(t, { size = 1 }), call(t, { size = 5000 })
+    local worker = t.start("worker", t.name, nil, nil, proxy.url)
+    assert.equal("x", outcome(small))
+    await_requests(proxy, '"waiting_for"', 1)
+    is_full = false
+    assert.same({ 5000, 2 }, { #outcome(large), #worker:events "began" })
   end)
 
   scenario(

@@ -360,6 +360,8 @@ export function connect(settings = {}) {
         }
         if (isTransient(error)) {
           unknown ||= mayBeExecuted(error);
+          // A worker sends smaller commands while disks are full.
+          if (error.code === "disk_full" && !unknown && once?.["moonclave-session"]) throw error;
           if (error.cause === NOT_READY) patienceMs *= 2;
           // Each attempt of a slow query starts from the beginning.
           if (error.status === 504 && !once) attemptMs = leftMs();
@@ -654,8 +656,11 @@ const ABANDON_MS = 5000; // how long a worker waits for an action that it has ca
 const VALUE_BYTES_MAX = 256 << 10, BATCH_BYTES = 512 << 10;
 const FATAL = ["unauthorized", "forbidden", "no_such_command", "bad_response"];
 const UNACCEPTABLE = ["bad_request", "too_large", "command_failed"]; // one answer of a batch may cause these
+const FULL = ["state_full", "disk_full"];
 
-const unsendable = error => ({ failure: `the result cannot be sent: ${error.message}` });
+// An action that has returned or rejected its call must not run again.
+const unsendable = ({ failure, release, final = !failure && !release }, error) =>
+  ({ failure: `the result cannot be sent: ${error.message}`, final });
 
 function failureOf(error) {
   try {
@@ -765,7 +770,7 @@ class Worker {
       if (!this.#attempts.delete(attempt)) return;
       this.#answers.push({ call, answer: parse(text), bytes });
     } catch (error) {
-      return this.#finish(attempt, unsendable(error));
+      return this.#finish(attempt, unsendable(answer, error));
     }
     if (answer.failure) this.#core.log(`moonclave: ${call.action} for ${call.id} failed: ${answer.failure}`);
     this.#wake();
@@ -780,8 +785,12 @@ class Worker {
         .filter(({ call, age, cancelled }) => !cancelled && age() >= call.lease_ms * RENEW_SHARE);
       const busy = this.#attempts.size + this.#answers.length - batch.length;
       const take = this.#stopped ? 0 : this.#options.concurrency - busy;
-      if (batch.length > 0 || due.length > 0 || take > 0 && this.#hasNews) await this.#exchange(batch, due, take);
-      else await new Promise(resume => this.#wake = () => resume(undefined));
+      if (batch.length > 0 || due.length > 0 || take > 0 && this.#hasNews) {
+        this.#hasNews = false;
+        await this.#exchange(batch, due, take).catch(error => this.#recover(error, batch, due));
+      } else {
+        await new Promise(resume => this.#wake = () => resume(undefined));
+      }
     }
   }
 
@@ -789,36 +798,46 @@ class Worker {
     const { lease } = this.#options, age = stopwatch();
     const answers = [...batch, ...due]
       .map(({ call, answer = { renew: true } }) => ({ ...answer, key: call.key, attempt: call.attempt }));
-    let reply;
-    this.#hasNews = false;
-    try {
-      reply = await this.#send({ answers, take, actions: Object.keys(this.#actions), careful: this.#suspects > 0,
-        lease_ms: lease && Math.ceil(lease * 1000) });
-    } catch (error) {
-      return this.#recover(error, batch);
-    }
-    this.#answers.splice(0, batch.length);
+    const reply = await this.#send({ answers, take, actions: take > 0 ? Object.keys(this.#actions) : [],
+      careful: this.#suspects > 0 || take === 0, lease_ms: lease && Math.ceil(lease * 1000) });
+    if (batch.length > 0) this.#answers.splice(this.#answers.indexOf(batch[0]), batch.length);
     this.#suspects -= batch.length;
     this.#hasNews ||= reply.more;
     for (const attempt of due) attempt.age = age;
     for (const { key, attempt, message } of reply.rejected) {
       const renewed = due.find(({ call }) => call.key === key && call.attempt === attempt);
-      if (renewed) this.#cancel(renewed);
-      else this.#core.log(`moonclave: the outcome of the call ${key} was rejected: ${message}`);
+      if (this.#attempts.has(renewed)) this.#cancel(renewed);
+      else if (!renewed) this.#core.log(`moonclave: the outcome of the call ${key} was rejected: ${message}`);
     }
     for (const call of reply.calls) this.#perform(call, age);
   }
 
+  // A full cluster accepts small commands that take no calls. An outcome that still does not fit keeps its lease, so
+  // that its action does not run again.
+  async #sendApart(due) {
+    const isAccepted = (batch, renewals) => this.#exchange(batch, renewals, 0)
+      .then(() => true, error => error.status ? false : Promise.reject(error));
+    for (const attempt of due) await isAccepted([], [attempt]);
+    for (const posted of [...this.#answers]) {
+      const { call, answer, renewal } = posted;
+      if (renewal?.age?.() < call.lease_ms * RENEW_SHARE || await isAccepted([posted], []) || answer.release) continue;
+      posted.renewal = { call, answer: { renew: true, waiting_for: "space" } };
+      await isAccepted([], [posted.renewal]);
+    }
+  }
+
   // An answer that the cluster cannot accept must not block the others. It becomes a failure, or else is dropped.
-  async #recover(error, batch) {
+  async #recover(error, batch, due) {
     if (!error.status || FATAL.includes(error.code) || error.code === "bad_request" && batch.length === 0) throw error;
     this.#hasNews = true;
     if (["session_expired", "sequence_too_old"].includes(error.code)) return this.#session = undefined;
     this.#core.log(`moonclave: ${this.#options.module}.work failed: ${error.message}`);
-    if (batch.length === 0 || !UNACCEPTABLE.includes(error.code)) await sleep(1000, this.#ending.signal);
+    if (FULL.includes(error.code)) await this.#sendApart(due);
+    const pauseMs = 1000 * Math.min(1, (this.#options.lease ?? Infinity) * RENEW_SHARE);
+    if (batch.length === 0 || !UNACCEPTABLE.includes(error.code)) await sleep(pauseMs, this.#ending.signal);
     else if (this.#suspects <= 0) this.#suspects = batch.length;
     else if (batch[0].isReplaced) this.#answers.shift();
-    else Object.assign(batch[0], { isReplaced: true, answer: unsendable(error) });
+    else Object.assign(batch[0], { isReplaced: true, answer: unsendable(batch[0].answer, error) });
   }
 
   // Repeats one command until it has an outcome. In a session, that is safe for any length of time.

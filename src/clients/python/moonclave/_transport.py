@@ -170,7 +170,7 @@ class Transport:
                 watch, sent = self.watch(node, began, wait + patience), {**headers, **(once or {})}
                 return decode(*node.request(target, body, sent, seconds + wait, watch))
             except MoonclaveError as error:
-                kind, reasons[node] = (error.status, error.code), error.message
+                last, kind, reasons[node] = error, (error.status, error.code), error.message
                 if error.status == 401 and self.credentials.function and headers and not rejected:
                     headers, rejected = None, headers
                     continue
@@ -189,6 +189,8 @@ class Transport:
             if substitute := node.substitute_since(began):
                 patience *= 2
             node = self.current = substitute or (*node.others(), node)[0]
+            if kind == (507, "disk_full") and not unknown and "moonclave-session" in (once or {}):
+                raise last  # A worker then sends smaller commands.
             failures += 1
             if failures % len(self.nodes) == 0:
                 left = timeout + wait - elapsed()

@@ -24,6 +24,7 @@ ABANDON_S = 5  # how long the worker waits for an action that it has cancelled
 VALUE_BYTES_MAX, BATCH_BYTES = 256 << 10, 512 << 10
 FATAL = {"unauthorized", "forbidden", "no_such_command", "bad_response"}
 UNACCEPTABLE = {"bad_request", "too_large", "command_failed"}  # one answer may cause these
+FULL = {"state_full", "disk_full"}
 RELEASE = {"release": True}
 
 
@@ -50,6 +51,7 @@ class Call:
         self._fields, self._age, self._elapsed = fields, age, stopwatch()
         self._cancelled: Stopwatch | None = None
         self._verdict: dict[str, Any] = RELEASE  # the answer if a cancelled action has no outcome
+        self._renewal: dict[str, Any] = {"renew": True}
 
     def cancelled(self) -> bool:
         """Returns true if the action should stop, by raising an exception."""
@@ -86,6 +88,12 @@ def failure_of(error: BaseException) -> dict[str, Any]:
         text, ms = "the action's error cannot be converted to text", 0
     ms = math.ceil(min(ms, 3600000)) if isinstance(ms, (int, float)) and ms > 0 else 0
     return {"failure": f"{type(error).__name__}: {text}"[:1000], "retry_after_ms": ms}
+
+
+def unsendable(answer: dict[str, Any], reason: object) -> dict[str, Any]:
+    """An action that has returned or rejected its call must not run again."""
+    final = "result" in answer or "error" in answer or answer.get("final", False)
+    return {"failure": f"the result cannot be sent: {reason}", "final": final}
 
 
 class Worker:
@@ -192,7 +200,7 @@ class Worker:
             if len(text) > VALUE_BYTES_MAX:
                 raise ValueError(f"it has {len(text)} bytes, and {VALUE_BYTES_MAX} are allowed")
         except Exception as error:
-            return self._finish(call, {"failure": f"the result cannot be sent: {error}"})
+            return self._finish(call, unsendable(answer, error))
         with self._changed:
             if call not in self._running:
                 return
@@ -222,15 +230,15 @@ class Worker:
             try:
                 self._exchange(batch, due, take)
             except MoonclaveError as error:
-                self._recover(error, batch)
+                self._recover(error, batch, due)
 
     def _exchange(self, batch: list[Posted], due: list[Call], take: int) -> None:
-        pairs = [(one.call, one.answer) for one in batch] + [(one, {"renew": True}) for one in due]
+        pairs = [(one.call, one.answer) for one in batch] + [(one, one._renewal) for one in due]
         args: dict[str, Any] = {
             "answers": [{**one, "key": call.key, "attempt": call.attempt} for call, one in pairs],
-            "actions": list(self._actions),
+            "actions": list(self._actions) if take else [],
             "take": take,
-            "careful": self._suspects > 0,
+            "careful": self._suspects > 0 or not take,
         }
         if self._lease:
             args["lease_ms"] = math.ceil(self._lease * 1000)
@@ -238,7 +246,8 @@ class Worker:
         reply = self._send(args)
         rejected = {(one["key"], one["attempt"]): one for one in reply["rejected"]}
         with self._changed:
-            del self._posted[: len(batch)]
+            sent = {one.call for one in batch}
+            self._posted = [one for one in self._posted if one.call not in sent]
             self._suspects -= len(batch)
             self._has_news |= reply["more"]
             for call in due:
@@ -252,7 +261,27 @@ class Worker:
         for one in rejected.values():
             self._log(f"the outcome of the call {one['key']} was rejected: {one['message']}")
 
-    def _recover(self, error: MoonclaveError, batch: list[Posted]) -> None:
+    def _is_accepted(self, batch: list[Posted], due: list[Call]) -> bool:
+        try:
+            self._exchange(batch, due, 0)
+        except MoonclaveError as error:
+            if not error.status:
+                raise
+            return False
+        return True
+
+    def _send_apart(self, due: list[Call]) -> None:
+        """A full cluster accepts small commands that take no calls. An outcome that still does not
+        fit keeps its lease, so that its action does not run again."""
+        for call in due:
+            self._is_accepted([], [call])
+        for one in list(self._posted):
+            is_due = "waiting_for" not in one.call._renewal or one.call._lease_used() >= RENEW_SHARE
+            if is_due and not self._is_accepted([one], []) and one.answer != RELEASE:
+                one.call._renewal["waiting_for"] = "space"
+                self._is_accepted([], [one.call])
+
+    def _recover(self, error: MoonclaveError, batch: list[Posted], due: list[Call]) -> None:
         """An answer that the cluster cannot accept becomes a failure, or else is dropped."""
         if not error.status or error.code in FATAL or error.code == "bad_request" and not batch:
             raise error
@@ -261,15 +290,17 @@ class Worker:
             self._session = ""
             return
         self._log(f"{self._module}.work failed: {error}")
+        if error.code in FULL:
+            self._send_apart(due)
         if not batch or error.code not in UNACCEPTABLE:
-            self._ended.wait(1)
+            self._ended.wait(min(1, (self._lease or math.inf) * RENEW_SHARE))
         elif self._suspects <= 0:
             self._suspects = len(batch)
         elif batch[0].is_replaced:
             with self._changed:
                 del self._posted[0]
         else:
-            batch[0].answer = {"failure": f"the result cannot be sent: {error.message}"}
+            batch[0].answer = unsendable(batch[0].answer, error.message)
             batch[0].is_replaced = True
 
     def _send(self, args: dict[str, Any]) -> Any:
