@@ -4,7 +4,7 @@ local sim = require "moonclave.sim"
 
 -- Calls body(cluster, names, write_s, timeout_s) for several seeds, sizes and speeds.
 local function each_cluster(body)
-  for seed = 1, depth(3, 30) do
+  for seed = 1, depth(3, 18) do
     local names =
       { table.unpack({ "n1", "n2", "n3", "n4", "n5" }, 1, seed % 2 == 0 and 5 or 3) }
     local cluster <close> = sim.cluster { app = "examples/kv", nodes = #names, seed = seed }

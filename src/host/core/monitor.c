@@ -122,9 +122,10 @@ struct raft_condition monitor_condition(const struct host *host)
     const struct monitor *monitor = &host->monitor;
     uint64_t pending_us = disk_waits_us(host), longest_us = recent_us(host, monitor->longest);
     bool is_fresh = host->now_us - monitor->writes[0].ended_us < timeouts_us(host, 1);
-    uint64_t shortest_us = UINT64_MAX;
-    for (size_t i = 0; i < WRITES_KEPT; i++) {
-        const struct timed_write write = monitor->writes[i];
+    uint64_t shortest_us = monitor->writes[0].took_us;
+    size_t count = 0;
+    for (; count < WRITES_KEPT && monitor->writes[count].ended_us != 0; count++) {
+        const struct timed_write write = monitor->writes[count];
         if (recent_us(host, write) > longest_us) longest_us = write.took_us;
         if (write.took_us < shortest_us) shortest_us = write.took_us;
     }
@@ -134,7 +135,7 @@ struct raft_condition monitor_condition(const struct host *host)
         .fitness = host->fitness,
         .pending_write_us = pending_us,
         .longest_write_us = pending_us > longest_us ? pending_us : longest_us,
-        .shortest_write_us = is_fresh ? shortest_us : 0,
+        .shortest_write_us = is_fresh && count == WRITES_KEPT ? shortest_us : 0,
     };
 }
 

@@ -610,6 +610,21 @@ describe("a leader whose disk is stalled", function()
     end
   end)
 
+  it("waits longer for a follower whose writes have all been slow since its start", function()
+    local w <close> = world.cluster { nodes = 2 }
+    w.n2:restart()
+    w:connect_all()
+    w:advance(300)
+    w.n2.held = true
+    stand(w)
+    w:advance(2 * ELECTION_MS)
+    w.n2.held = nil
+    w:advance(12 * ELECTION_MS)
+    assert.equal("n1", w.n2.leader)
+    w:advance(4 * ELECTION_MS)
+    assert.equal(1, w.n1:counters().transfers)
+  end)
+
   it("retries the transfer every election timeout while no follower takes over", function()
     local w <close> = world.cluster()
     local deliver = w.deliver
