@@ -146,7 +146,7 @@ describe("an app", function()
 
   it("denies access if api.access names a command that does not exist", function()
     with_app("access = { Wipe = 'admin' },", function(c, ask)
-      assert.equal(500, (ask("write", "POST", "/v1/command/wipe", "{}")))
+      assert.equal(503, (ask("write", "POST", "/v1/command/wipe", "{}")))
       assert.matches("api.access names `Wipe`.*did you mean `wipe`", c:log "n1")
     end)
   end)
