@@ -396,6 +396,8 @@ int raft_compare_fitness(const struct raft *raft, const struct raft_peer *peer);
 /* Returns the time to add to a deadline that depends on a disk whose writes take `write_us`. It is
  * 0 unless that disk is slow. */
 uint64_t raft_disk_allowance_us(const struct raft *raft, uint64_t write_us);
+/* Returns that time for the faster of this leader's disk and the peer's. */
+uint64_t raft_shared_allowance_us(const struct raft *raft, const struct raft_peer *peer);
 
 /* ---- slow_link.c ---- */
 raft_event_handler raft_arriving;

@@ -70,6 +70,12 @@ int raft_compare_fitness(const struct raft *raft, const struct raft_peer *peer)
 uint64_t raft_disk_allowance_us(const struct raft *raft, uint64_t write_us)
 {
     uint64_t max_us = ALLOWANCE_TIMEOUTS_MAX * raft->settings.election_timeout_us;
-    if (write_us < raft->settings.slow_write_us) return 0;
+    if (write_us < raft->settings.election_timeout_us / ALLOWANCE_WRITES) return 0;
     return ALLOWANCE_WRITES * raft_min(write_us, max_us / ALLOWANCE_WRITES);
+}
+
+uint64_t raft_shared_allowance_us(const struct raft *raft, const struct raft_peer *peer)
+{
+    uint64_t write_us = raft_min(peer->longest_write_us, raft->condition.longest_write_us);
+    return raft_disk_allowance_us(raft, write_us);
 }

@@ -103,13 +103,6 @@ void raft_catch_up_moved(struct raft *raft, struct raft_peer *peer)
     catch_up->target = 0;
 }
 
-/* A server is not late because of a disk that is no slower than the leader's. */
-static uint64_t shared_allowance_us(const struct raft *raft, const struct raft_peer *peer)
-{
-    return raft_disk_allowance_us(
-        raft, raft_min(peer->longest_write_us, raft->condition.longest_write_us));
-}
-
 /* A server whose last round took less than an election timeout may become a voter: it would delay a
  * commit no longer than an election does. So may a server that has the whole log, because no
  * further round begins until something is proposed. */
@@ -117,7 +110,7 @@ bool raft_caught_up(const struct raft *raft, const struct raft_peer *peer)
 {
     const struct raft_catch_up *catch_up = &peer->catch_up;
     uint64_t timeout_us = raft->settings.election_timeout_us;
-    uint64_t limit_us = timeout_us + shared_allowance_us(raft, peer);
+    uint64_t limit_us = timeout_us + raft_shared_allowance_us(raft, peer);
     bool lacks_nothing = peer->match == raft->log.last_index;
     if (peer->forgot) return false;
     if (catch_up->rounds == 0 || (catch_up->round_us >= limit_us && !lacks_nothing)) return false;
@@ -129,7 +122,7 @@ bool raft_stuck(const struct raft *raft, const struct raft_peer *peer)
 {
     const struct raft_catch_up *catch_up = &peer->catch_up;
     uint64_t limit_us =
-        STUCK_TIMEOUTS * raft->settings.election_timeout_us + shared_allowance_us(raft, peer);
+        STUCK_TIMEOUTS * raft->settings.election_timeout_us + raft_shared_allowance_us(raft, peer);
     return catch_up->target != 0 && raft->now_us - catch_up->moved_us >= limit_us;
 }
 

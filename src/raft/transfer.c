@@ -234,11 +234,15 @@ void raft_transfer_at_once(struct raft *raft, raft_index match)
 /* ---- fitness and preference ---- */
 
 /* A mild problem often reaches all servers, but not at the same moment, as after a deploy. A slow
- * disk has already been observed for several writes. */
-static uint64_t grace_us(const struct raft *raft, enum raft_fitness reason)
+ * disk has already been observed for several writes. If both disks are slow, a transfer costs more,
+ * and a server may seem to be behind only because it waits for its disk. */
+static uint64_t grace_us(const struct raft *raft, const struct raft_peer *peer,
+                         enum raft_fitness reason)
 {
     bool is_mild = reason > RAFT_UNFIT_SLOW_DISK && reason < RAFT_UNFIT_LEAVING;
-    return is_mild ? GRACE_TIMEOUTS * raft->settings.election_timeout_us : 0;
+    if (!is_mild) return 0;
+    return GRACE_TIMEOUTS * raft->settings.election_timeout_us +
+           raft_shared_allowance_us(raft, peer);
 }
 
 /* Begins a transfer to a fitter voter if that is due, and returns true if it has done so. */
@@ -251,7 +255,7 @@ static bool hand_over(struct raft *raft)
     }
     if (raft->fitter_since_us == 0) raft->fitter_since_us = raft->now_us;
     enum raft_fitness reason = raft_leader_fitness(raft, best);
-    if (raft->now_us - raft->fitter_since_us < grace_us(raft, reason)) return false;
+    if (raft->now_us - raft->fitter_since_us < grace_us(raft, best, reason)) return false;
     begin_transfer(raft, best);
     allow_fallback_target(raft, RAFT_SUCCESSORS_FITTER);
     struct raft_effect *effect = raft_emit(raft, RAFT_EFFECT_HAND_OVER);

@@ -48,6 +48,18 @@ describe("an unfit leader", function()
     c:advance(3 * HEARTBEAT)
     assert.same({ "b", 2 }, leadership(c))
   end)
+
+  it("with a mild problem stays for four more writes if all disks are slow", function()
+    local c = scenes.led()
+    for _, server in ipairs(c.servers) do
+      server.longest_write_us = T
+    end
+    c.a.fitness = NO_API
+    c:advance(6 * T)
+    assert.same({ "a", 1 }, leadership(c))
+    c:advance(3 * HEARTBEAT)
+    assert.same({ "b", 2 }, leadership(c))
+  end)
 end)
 
 describe("an unfit follower", function()

@@ -147,7 +147,8 @@ static void kick(struct sim_node *node)
     while (together < disk->count && disk->ops[together].kind == DISK_PERSIST)
         together++;
     disk->batch = together > 1 ? 1 + (size_t)draw(sim, STREAM_DISK, together) : 1;
-    uint64_t delay = disk_takes_us(node, STREAM_DISK) + disk->latency_us;
+    uint64_t delay = disk_takes_us(node, STREAM_DISK);
+    if (disk->ops[0].kind != DISK_READ) delay += disk->latency_us;
     if (sim->phase == PHASE_SAFETY && (sim->plan.sluggish >> node->number & 1))
         delay += sim->plan.sluggish_us;
     if (sim->world.now_us < disk->stalled_until_us)

@@ -106,7 +106,7 @@ struct sim_disk {
     struct sim_log intended;
     /* faults */
     uint64_t full_until_us, slow_until_us, stalled_until_us;
-    uint64_t latency_us; /* added to every operation on the log, also after a restart */
+    uint64_t latency_us; /* added to every write to the log, also after a restart */
     bool fail_next;
     struct extension_disk *extra; /* the extension's data */
 };
