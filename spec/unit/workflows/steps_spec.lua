@@ -493,7 +493,9 @@ describe("branches", function()
         else
           app:signal("w", "s" .. i, n)
         end
-        expected[i], steps = n, steps + app.machine:steps()
+        local taken = app.machine:steps()
+        expected[i], steps = n, steps + taken
+        if taken > replay_steps / 2 then app.time = app.time + 500 end -- a replay on a busy node
       end
       app:pass(100)
       assert.same(expected, app:get "w".result)

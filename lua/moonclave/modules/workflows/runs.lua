@@ -12,7 +12,7 @@
 --
 -- With hundreds of waiting branches, one pass for each event is expensive, and most passes only
 -- find that the workflow still waits. After such a pass the workflow collects a *batch*: up to
--- `batch_size` events, until the time `batch_until`. One dry pass then shows whether the events
+-- `batch_size` events that come before `batch_until`. One dry pass then shows whether the events
 -- cause anything. If they do not, their order is irrelevant, and they are delivered together.
 local calls = require "moonclave.workflows.calls"
 local children = require "moonclave.workflows.children"
@@ -40,6 +40,9 @@ local MERGED_TIMERS_MAX = 100
 -- A workflow with at least BATCH_STEPS_MIN steps collects at most this many events, for this long.
 -- The size must be well below the limit of unread signals.
 local BATCH_STEPS_MIN, BATCH_SIZE_MAX, BATCH_MS = 100, 50, 100
+-- An event joins a batch only if it comes this soon after the last pass. That time includes the
+-- duration of the pass itself, which is long on a busy node.
+local BATCH_OPEN_MS = 2000
 -- The line at which a budget runs out may differ between releases of Lua, so it must not be stored
 -- in the state.
 M.TOO_LONG = "a wake-up took more than instructions_max. If the history is large, call "
@@ -189,7 +192,8 @@ local function open_batch(world, run, steps)
   for _, step in ipairs(steps) do
     if history.is_pending(step) then pending = pending + 1 end
   end
-  run.batch_size, run.batch_until = math.min(pending, BATCH_SIZE_MAX), world.ctx.time + BATCH_MS
+  run.batch_size, run.batch_until =
+    math.min(pending, BATCH_SIZE_MAX), world.ctx.time + BATCH_OPEN_MS
 end
 
 -- Delivers the queued events except for the newest, which is left to the wake-up. Raises an error,
@@ -555,9 +559,9 @@ end
 
 ---Like M.wake, for a new event that may wait for the rest of its batch.
 function M.wake_for_batch(world, run)
-  local delay_ms = run.batch_size and math.min(run.batch_until - world.ctx.time, BATCH_MS) or 0
-  if delay_ms > 0 and count(world.state.events, { prefix = key(run.id) }) < run.batch_size then
-    return M.wake_later(world, run, delay_ms)
+  local is_open = run.batch_size and world.ctx.time < run.batch_until
+  if is_open and count(world.state.events, { prefix = key(run.id) }) < run.batch_size then
+    return M.wake_later(world, run, BATCH_MS)
   end
   return M.wake(world, run)
 end
