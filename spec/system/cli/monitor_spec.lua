@@ -90,7 +90,7 @@ describe("moonclave monitor", function()
       for alert in rules:gmatch "alert: Moonclave(%a+)" do
         tests[#tests + 1] = scene(alert)
       end
-      assert.equal(21, #tests)
+      assert.equal(23, #tests)
       promtool("test", { rule_files = { "rules.yml" }, tests = tests })
     end
   )
