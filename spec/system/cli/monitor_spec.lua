@@ -126,7 +126,9 @@ describe("moonclave monitor", function()
             assert(board:find(name .. "[_bucket]*{"), name)
           end
           for name in (board .. rules):gmatch "moonclave_[%w_]+" do
-            if not served:find("\n" .. name .. "[ {]") then return false, name end
+            -- These nodes have no certificate and no tokens, so those metrics have no samples.
+            local line = name:find "_remaining_seconds$" and "\n# TYPE " or "\n"
+            if not served:find(line .. name .. "[ {]") then return false, name end
           end
           return true
         end)
