@@ -112,11 +112,20 @@ void memory_unmap(void *memory, size_t size)
 
 /* ---- the limit of the process ---- */
 
+#define AMPLE_BYTES (UINT64_C(2) << 30)
+
 static uint64_t limit_bytes;
 
+/* Once it has seen large blocks, glibc keeps up to 64 MiB of freed memory for each thread. That
+ * saves page faults, but a process with little memory cannot afford it. */
 void memory_set_limit(uint64_t bytes)
 {
     limit_bytes = bytes;
+#ifdef __GLIBC__
+    if (bytes == 0 || bytes >= AMPLE_BYTES) return;
+    mallopt(M_MMAP_THRESHOLD, (int)(bytes / 512));
+    mallopt(M_TRIM_THRESHOLD, (int)(bytes / 256));
+#endif
 }
 
 uint64_t memory_fraction(unsigned divisor, uint64_t max)
