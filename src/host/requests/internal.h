@@ -136,9 +136,8 @@ size_t live_bytes_max(const struct host *host);
 /* Starts the next long live query in the background. Returns false if none is waiting. */
 bool live_start_long(struct host *host);
 bool live_long_waits(const struct host *host);
-/* Returns true if a live query is running in the background, and requests still wait for its
- * result. */
-bool live_long_wanted(const struct host *host);
+/* Returns the first request that waits for the live query in the background, or null. */
+struct waiter *live_long_running(const struct host *host);
 bool live_poll(struct host *host, uint64_t until_us);
 uint64_t live_wakes_us(const struct host *host);
 

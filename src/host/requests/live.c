@@ -869,10 +869,10 @@ bool live_start_long(struct host *host)
     return true;
 }
 
-bool live_long_wanted(const struct host *host)
+struct waiter *live_long_running(const struct host *host)
 {
     const struct live *live = host->requests->live;
-    return live != NULL && live->running != NULL && live->running->waiters.count > 0;
+    return live != NULL && live->running != NULL ? live->running->waiters.first : NULL;
 }
 
 bool live_poll(struct host *host, uint64_t until_us)

@@ -3,7 +3,8 @@
  *
  * Queries that are too long for the foreground are queued here and run one at a time, alternating
  * between plain and live queries. A query is interrupted when its request has timed out or was
- * cancelled.
+ * cancelled. So is the query of a token or user that has run for TURN_US while the command of
+ * another client waits, which might be the renewal of a lock.
  *
  * If other work has waited for a long query, the next long query waits until the entries that were
  * committed by then are applied, and for a quarter of the previous query's duration. After a long
@@ -15,6 +16,11 @@
 #include "host/snapshot/snapshot.h"
 
 #include <assert.h>
+
+#define TURN_US 2000000
+#define TURN_ENDED \
+    "the query was stopped after 2 s, because the commands of other clients were waiting for it: " \
+    "read less at a time, or send it to a follower with consistency=stale"
 
 /* ---- plain queries ---- */
 
@@ -160,14 +166,43 @@ static void start_query(struct host *host)
     queries->live_next = !live;
 }
 
+/* Returns a request that waits for the plain or live query in the background, or null. */
+static struct waiter *running_request(const struct host *host)
+{
+    struct waiter *plain = long_running(host);
+    return plain != NULL ? plain : live_long_running(host);
+}
+
+static bool other_command_waits(const struct host *host, uint64_t client)
+{
+    for (enum waiter_state state = WAITER_COMMAND; state <= WAITER_PROPOSED; state++) {
+        for (struct waiter *at = host->waiters.lists[state].first; at != NULL; at = at->next) {
+            if (at->client != client) return true;
+        }
+    }
+    return false;
+}
+
+static void reject_after_turn(struct host *host)
+{
+    struct waiter *waiter = running_request(host);
+    if (waiter == NULL || waiter->client == 0 || waiter->kind == REQUEST_ADMIN ||
+        host->now_us < host->background.began_us + TURN_US ||
+        !other_command_waits(host, waiter->client))
+        return;
+    for (; waiter != NULL; waiter = running_request(host))
+        answer_error(host, waiter, ERROR_TOO_LARGE, TURN_ENDED);
+}
+
 static bool is_wanted(const struct host *host)
 {
     if (deploying(host)) return !skip_due(host, host->applied + 1);
-    return applying_long(host) || long_running(host) != NULL || live_long_wanted(host);
+    return applying_long(host) || running_request(host) != NULL;
 }
 
 bool long_poll(struct host *host, bool more)
 {
+    reject_after_turn(host);
     if (machine_busy(host) && !is_wanted(host)) background_interrupt(host);
     if (query_waits(host) && reads_may_run(host) && host->stop.stage < STOP_DRAINING)
         start_query(host);
@@ -181,6 +216,7 @@ bool long_poll(struct host *host, bool more)
 uint64_t long_wakes_us(const struct host *host)
 {
     uint64_t query_us = host->requests->long_queries.yield_until_us;
-    return sooner(host->background.yield_until_us,
+    uint64_t turn_us = running_request(host) != NULL ? host->background.began_us + TURN_US : 0;
+    return sooner(sooner(host->background.yield_until_us, turn_us > host->now_us ? turn_us : 0),
                   query_us > host->now_us && query_waits(host) ? query_us : 0);
 }

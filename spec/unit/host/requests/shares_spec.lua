@@ -1,4 +1,5 @@
 -- Tests that one client's requests leave room and time for those of the others.
+local base = require "native.base"
 local world = require "unit.host.world"
 
 local GREEDY, OTHER, USER = 1 << 63 | 1, 1 << 63 | 2, 1 << 62 | 3
@@ -68,3 +69,36 @@ describe("a client's query", function()
     assert.matches("^ok", w.n1:answer(other))
   end)
 end)
+
+for kind, send in pairs {
+  query = function(node) return node:query("long", { client = GREEDY }) end,
+  ["live query"] = function(node)
+    local body = base.pack { "long" } .. base.pack "" .. base.pack(60000)
+    return node:submit(body, { kind = "live", client = GREEDY })
+  end,
+} do
+  describe("a token's long " .. kind, function()
+    it("is stopped after two seconds if another client's command waits", function()
+      local w <close> = world.lone()
+      local query = send(w.n1)
+      w:advance(100)
+      local command = w.n1:submit("x", { client = OTHER })
+      w:advance(1800)
+      assert.is_nil(w.n1.replies[query])
+      w:advance(200)
+      assert.matches("^too_large", w.n1:answer(query))
+      w.n1.host:background_done()
+      w:settle()
+      assert.matches("^ok", w.n1:answer(command))
+    end)
+
+    it("goes on if only the same token's commands wait", function()
+      local w <close> = world.lone()
+      local query = send(w.n1)
+      w:advance(100)
+      w.n1:submit("x", { client = GREEDY })
+      w:advance(4000)
+      assert.is_nil(w.n1.replies[query])
+    end)
+  end)
+end
