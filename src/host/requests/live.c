@@ -657,6 +657,16 @@ static uint64_t stays_until_us(const struct host *host, const struct live_result
     return waiter->arrived_us + host->settings.request_timeout_ms * 1000;
 }
 
+/* Returns true if a request leaves a run that has taken long, and so interrupts it. The next run
+ * would probably end in the same way, so the client must not be told that nothing has changed. */
+static bool gives_up_run(const struct host *host, const struct live_result *result,
+                         const struct waiter *waiter)
+{
+    uint64_t until_us = stays_until_us(host, result, waiter);
+    return until_us != 0 && host->now_us >= until_us &&
+           host->now_us - result->since_us >= host->settings.request_timeout_ms * 1000 / 2;
+}
+
 void live_leave(struct host *host, struct waiter *waiter, bool answers)
 {
     struct live_result *result =
@@ -667,7 +677,8 @@ void live_leave(struct host *host, struct waiter *waiter, bool answers)
     } else if (host->now_us < waiter->deadline_us) { /* Half of the request's timeout has passed. */
         result->needed = true;
         set_deadline(host, waiter, waiter->deadline_us);
-    } else if (result->value != NULL && waiter->live_hash == result->hash) {
+    } else if (result->value != NULL && waiter->live_hash == result->hash &&
+               !gives_up_run(host, result, waiter)) {
         uint64_t until_us = stays_until_us(host, result, waiter);
         if (host->now_us < until_us)
             set_deadline(host, waiter, until_us);
@@ -678,7 +689,8 @@ void live_leave(struct host *host, struct waiter *waiter, bool answers)
                      selects_why_late(host, result->select->token, &(struct error){0}));
     } else {
         answer_error(host, waiter, ERROR_UNAVAILABLE,
-                     "this node was too busy to run the query in time: try again");
+                     "this node was too busy to run the query in time, or the query is too slow: "
+                     "try again, or read less");
     }
     settle(host, result);
 }
