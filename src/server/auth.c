@@ -191,13 +191,17 @@ enum error_code auth_still_valid(const struct server *server, const struct acces
                      "this token is no longer valid: `moonclave token` makes a new one");
 }
 
+/* The client has not proved yet that it has the key. Anybody can send an identity without its
+ * fingerprint, so that does not count as the use of a token. */
 static bool find_key(void *context, struct slice key_name, struct credential *credential)
 {
     struct server *server = context;
     struct access access;
-    struct error error;
-    return secrets_find_key(&server->auth.secrets, key_name, credential) &&
-           check(server, credential, true, &access, &error) == ERROR_OK;
+    if (!secrets_find_key(&server->auth.secrets, key_name, credential) ||
+        !access_parse(slice_text(credential->identity), &access))
+        return false;
+    if (memchr(key_name.data, '/', key_name.size) != NULL) expiry_note_use(server, &access);
+    return !has_expired(server, &access) && !is_revoked(server, &access);
 }
 
 struct tls *auth_accept(struct server *server)

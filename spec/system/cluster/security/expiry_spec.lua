@@ -153,6 +153,21 @@ describe("a node with a secret and a certificate", function()
     end
   )
 
+  cluster.it("names a token from a failed TLS handshake only if the client has it", function()
+    local function is_listed(name) return get("/v1/status", monitor):find(name) ~= nil end
+    shell.must(
+      "! openssl s_client -connect %s -psk %s -psk_identity read.invented.1 </dev/null 2>&1",
+      c:address "n1",
+      ("ab"):rep(32)
+    )
+    local variable = "MOONCLAVE_TOKEN=" .. token("genuine", -1)
+    cluster.execute(
+      "/usr/bin/env",
+      { variable, cluster.program, "status", "--addr", c:address "n1" }
+    )
+    assert.same({ false, true }, { is_listed "invented", is_listed "genuine" })
+  end)
+
   cluster.it("names the most urgent of more tokens than it can list #extra", function()
     for i = 1, 40 do
       get("/v1/status", token("agent" .. i, 10))
