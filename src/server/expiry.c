@@ -6,22 +6,26 @@
 
 #include <time.h>
 
-#define DAY_S            86400
-#define NOTICE_S         (14 * DAY_S) /* the same as in the health rules and the alert rules */
-#define LISTED_S         (DAY_S + 3600)
-#define LISTED_RENEWED_S 600
+#define DAY_S        86400
+#define NOTICE_S     (14 * DAY_S) /* the same as in the health rules and the alert rules */
+#define LISTED_S     (DAY_S + 3600)
+#define STILL_USED_S 600
 
 static uint64_t wall_s(const struct server *server)
 {
     return host_wall_ms(server->host) / 1000;
 }
 
-static void warn(const struct server *server, const char *kind, const char *name, uint64_t until_s)
+static void warn_daily(const struct server *server, uint64_t *logged_s, const char *kind,
+                       const char *name, uint64_t until_s)
 {
+    const uint64_t now_s = wall_s(server);
     char date[32];
+    if (now_s < *logged_s + DAY_S) return;
+    *logged_s = now_s;
     strftime(date, sizeof date, "%FT%TZ", gmtime_r(&(time_t){(time_t)until_s}, &(struct tm){0}));
     log_write(LOG_LEVEL_WARN, "node", "the %s %s %s at %s: replace it with a new one", kind, name,
-              until_s < wall_s(server) ? "expired" : "expires", date);
+              until_s < now_s ? "expired" : "expires", date);
 }
 
 /* ---- tokens ---- */
@@ -38,30 +42,36 @@ static struct expiring_token *find_place(struct expiry *expiry, uint64_t until_s
     return latest->until_s > until_s ? latest : NULL;
 }
 
+static struct expiring_token *find_name(struct expiry *expiry, const char *name)
+{
+    for (size_t i = 0; i < expiry->token_count; i++) {
+        if (strcmp(expiry->tokens[i].name, name) == 0) return &expiry->tokens[i];
+    }
+    return NULL;
+}
+
 void expiry_note_use(struct server *server, const struct access *access)
 {
     if (access->until_s == 0) return;
-    struct expiry *expiry = &server->expiry;
-    struct expiring_token *token = NULL;
+    struct expiring_token *token = find_name(&server->expiry, access->name);
     const uint64_t now_s = wall_s(server);
-    for (size_t i = 0; i < expiry->token_count; i++) {
-        struct expiring_token *at = &expiry->tokens[i];
-        if (strcmp(at->name, access->name) != 0) continue;
-        if (at->until_s == access->until_s) token = at;
-        if (at->until_s >= access->until_s || at->renewed) continue;
-        at->renewed = true;
-        at->listed_until_s = 0;
+    if (token != NULL && access->until_s > token->until_s) {
+        if (access->until_s > token->latest_s) token->latest_s = access->until_s;
+        if (now_s <= token->kept_until_s) return;
+        token->listed_until_s = 0;
     }
     if (access->until_s > now_s + NOTICE_S) return;
     if (token == NULL) {
-        token = find_place(expiry, access->until_s, now_s);
+        token = find_place(&server->expiry, access->until_s, now_s);
         if (token == NULL) return;
-        *token = (struct expiring_token){.until_s = access->until_s};
+        *token = (struct expiring_token){.latest_s = access->until_s};
         memcpy(token->name, access->name, sizeof token->name);
-        warn(server, "token", token->name, token->until_s);
     }
+    token->until_s = access->until_s;
     token->used_s = now_s;
-    token->listed_until_s = now_s + (token->renewed ? LISTED_RENEWED_S : LISTED_S);
+    token->kept_until_s = token->until_s < token->latest_s ? now_s + STILL_USED_S : 0;
+    token->listed_until_s = now_s + LISTED_S;
+    warn_daily(server, &token->logged_s, "token", token->name, token->until_s);
     /* A token that was made for one job may expire. It matters again only if a client tries it. */
     if (now_s <= token->until_s && token->listed_until_s > token->until_s)
         token->listed_until_s = token->until_s;
@@ -96,10 +106,10 @@ static void write_tokens(const struct server *server, struct buffer *out)
 void expiry_check_certificate(struct server *server)
 {
     if (server->auth.certificate == NULL) return;
-    uint64_t until_s = tls_certificate_until_s(server->auth.certificate), now_s = wall_s(server);
-    if (until_s > now_s + NOTICE_S || now_s < server->expiry.certificate_logged_s + DAY_S) return;
-    server->expiry.certificate_logged_s = now_s;
-    warn(server, "TLS certificate", server->options.tls_cert, until_s);
+    uint64_t until_s = tls_certificate_until_s(server->auth.certificate);
+    if (until_s > wall_s(server) + NOTICE_S) return;
+    warn_daily(server, &server->expiry.certificate_logged_s, "TLS certificate",
+               server->options.tls_cert, until_s);
 }
 
 void server_write_credentials(const struct server *server, struct mp_map *map)

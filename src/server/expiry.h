@@ -5,8 +5,9 @@
  *
  * The cluster stores no tokens, so a node learns of a token only when a client uses it. A token
  * that expires within two weeks stays listed for a little over a day after its last use, which
- * covers nightly jobs. It leaves the list as soon as a later token of the same name is used. If
- * some client uses the old token even after that, it is listed again for ten minutes at a time.
+ * covers nightly jobs. The list has one token for each name, which leaves it as soon as a later
+ * token of that name is used. If some client uses the old token even after that, it is listed
+ * again, and later tokens do not remove it until it has been unused for ten minutes.
  */
 #ifndef MOONCLAVE_SERVER_EXPIRY_H
 #define MOONCLAVE_SERVER_EXPIRY_H
@@ -21,7 +22,9 @@ struct expiring_token {
     char name[ACCESS_NAME_MAX + 1];
     uint64_t until_s, used_s;
     uint64_t listed_until_s; /* after this time, another token may take the place */
-    bool renewed;            /* a later token of the same name has been used */
+    uint64_t kept_until_s;   /* until this time, a later token of the name does not remove it */
+    uint64_t latest_s;       /* the latest expiry among the used tokens of the name */
+    uint64_t logged_s;       /* when the log last warned about the name */
 };
 
 struct expiry {

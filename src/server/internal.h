@@ -58,8 +58,8 @@ struct events {
 /* A request that was rejected with OVERLOADED, for the health report. */
 struct rejection {
     uint64_t at_ms; /* on the clock of net_loop_ms; 0: there has been none */
-    char name[ACCESS_NAME_MAX +
-              1]; /* of the token, or the start of the user's id; empty: anonymous */
+    /* of the token, or the start of the user's id; empty: anonymous */
+    char name[ACCESS_NAME_MAX + 1];
     char message[ERROR_TEXT_MAX];
 };
 

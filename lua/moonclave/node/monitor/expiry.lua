@@ -31,21 +31,17 @@ function M.certificate_problem(status)
   )
 end
 
----Returns a list of { token = name, remaining_ms, unused_ms } with the earliest expiry of each
----name, the most urgent first.
+---Returns a list of { token = name, remaining_ms, unused_ms }, the most urgent first.
 function M.tokens(status)
-  local all, list, is_listed = { table.unpack(status.expiring_tokens) }, {}, {}
-  table.sort(all, function(a, b) return a.expires_ms < b.expires_ms end)
-  for _, token in ipairs(all) do
-    if not is_listed[token.name] then
-      is_listed[token.name] = true
-      list[#list + 1] = {
-        token = token.name,
-        remaining_ms = token.expires_ms - status.wall_ms,
-        unused_ms = status.wall_ms - token.used_ms,
-      }
-    end
+  local list = {}
+  for i, token in ipairs(status.expiring_tokens) do
+    list[i] = {
+      token = token.name,
+      remaining_ms = token.expires_ms - status.wall_ms,
+      unused_ms = status.wall_ms - token.used_ms,
+    }
   end
+  table.sort(list, function(a, b) return a.remaining_ms < b.remaining_ms end)
   return list
 end
 

@@ -168,6 +168,16 @@ describe("a node with a secret and a certificate", function()
     assert.same({ false, true }, { is_listed "invented", is_listed "genuine" })
   end)
 
+  cluster.it("logs one warning for many tokens with the same name", function()
+    for _, days in ipairs { 5.5, 3.5, 7.5, 4.5, 3.5, 6.5 } do
+      get("/v1/status", token("fleet", days))
+    end
+    assert.equal(3, metric_days 'token_remaining_seconds{token="fleet"}')
+    get("/v1/status", token("last", 9))
+    cluster.eventually("the log", function() return c:log "n1":find "token last expires" end)
+    assert.equal(1, select(2, c:log "n1":gsub("token fleet expires", "")))
+  end)
+
   cluster.it("names the most urgent of more tokens than it can list #extra", function()
     for i = 1, 40 do
       get("/v1/status", token("agent" .. i, 10))
