@@ -105,6 +105,26 @@ describe("large read records", function()
     assert_kept(1)
   end)
 
+  it("are omitted also if their list of free pages takes several pages #extra", function()
+    for round = 1, 3 do
+      apply("put", { from = 1, to = ROWS, text = ("gone" .. round):rep(8) })
+      apply("read", {})
+    end
+    apply("put", { from = 1, to = ROWS, text = "other" })
+    local packed, other <close> = frozen "read_packed", shell.folder()
+    assert.is_nil((packed:find "gone%dgone"))
+    local out = assert(io.open(other.path .. "/tables.db", "wb"))
+    assert.is_true(unpackers.new(#packed):feed(packed, function(piece) out:write(piece) end))
+    assert.is_true(out:seek "end" - #packed > 3000 * 4096)
+    out:close()
+    assert(archive.check_tables(other.path))
+    assert.equal(
+      "ok\n",
+      (shell.must("sqlite3 '%s/tables.db' 'PRAGMA integrity_check'", other.path))
+    )
+    assert.same(select "SELECT * FROM t", lookups.in_folder(other.path) "SELECT * FROM t")
+  end)
+
   it("are the only loss of a file that is packed and unpacked in pieces of any size", function()
     apply("delete", { from = 20, to = 980 })
     local rows, size = select "SELECT * FROM t", #frozen "read_packed"
@@ -125,5 +145,14 @@ describe("large read records", function()
     end
     assert.is_false(unpackers.new(size):feed(("<I4I4I4"):pack(1, 1, 0)))
     assert.is_false(unpackers.new(size):feed(("<I4"):pack(size)))
+  end)
+end)
+
+describe("a packed file", function()
+  it("is rejected if it omits more pages than its own pages could list as free", function()
+    local function is_accepted(omitted)
+      return unpackers.new(12 + 2 * 4096):feed(("<I4I4I4"):pack(1, 2, omitted))
+    end
+    assert.same({ true, false }, { is_accepted(1000), is_accepted(0xffffffff) })
   end)
 end)

@@ -4,6 +4,7 @@ local archive = require "moonclave.archive"
 
 local COUNT, RUN = "<I4", "<I4I4"
 local PAGE_BYTES = 4096
+local LISTED_MAX = PAGE_BYTES // 4 -- the free pages that one page could list
 local PIECE_PAGES = 64 -- the usual size of a piece of the file
 
 -- An unpacker has:
@@ -23,6 +24,7 @@ function M.new(packed_bytes)
 end
 
 -- Returns the bytes after the list of runs, or nil if that list does not match the packed size.
+-- Stored pages list the omitted ones, so a file of a few pages cannot claim to fill a disk.
 local function read_head(self, bytes)
   local head, stored, pages = self.head .. bytes, 0, 0
   local count = #head >= COUNT:packsize() and COUNT:unpack(head) or 0
@@ -33,6 +35,7 @@ local function read_head(self, bytes)
     local present, omitted = RUN:unpack(head, at)
     stored, pages = stored + present, pages + present + omitted
   end
+  if pages - stored > stored * LISTED_MAX then return nil end
   self.file_bytes = pages * PAGE_BYTES
   return size + stored * PAGE_BYTES == self.packed_bytes and head:sub(size + 1) or nil
 end
