@@ -17,7 +17,6 @@
 
 #include <fcntl.h>
 #include <grp.h>
-#include <pthread.h>
 #include <stdlib.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
@@ -26,9 +25,8 @@
 
 #define READ_BYTES (256 * 1024)
 /* Messages for the node are collected for at most this long. */
-#define GATHER_US   1000
-#define BUCKETS     4093 /* of the hash table of sleepers */
-#define THREADS_MAX 256  /* whose stacks fit into api_memory_max */
+#define GATHER_US 1000
+#define BUCKETS   4093 /* of the hash table of sleepers */
 #define SET_ON_PAGE(field, value) \
     atomic_store_explicit(&self.page->field, value, memory_order_relaxed)
 
@@ -341,19 +339,6 @@ static void lower_limit(int resource, uint64_t max)
     setrlimit((unsigned)resource, &limit);
 }
 
-/* The whole stack of a thread counts against RLIMIT_DATA, and libcurl starts a thread for each name
- * that it is resolving. So a lower limit makes the stacks smaller, and not the threads fewer. */
-static void fit_thread_stacks(uint64_t memory_max)
-{
-    pthread_attr_t defaults;
-    size_t bytes;
-    if (pthread_getattr_default_np(&defaults) != 0) return;
-    if (pthread_attr_getstacksize(&defaults, &bytes) == 0 && bytes > memory_max / THREADS_MAX &&
-        pthread_attr_setstacksize(&defaults, (size_t)(memory_max / THREADS_MAX)) == 0)
-        pthread_setattr_default_np(&defaults);
-    pthread_attr_destroy(&defaults);
-}
-
 static enum error_code confine(const struct link_setup *setup, struct error *error)
 {
     /* The OOM killer should choose a worker rather than the node. */
@@ -361,7 +346,6 @@ static enum error_code confine(const struct link_setup *setup, struct error *err
     if (score >= 0) dprintf(score, "1000"), close(score);
     /* AddressSanitizer maps terabytes, so the limit is not set under it. */
     if (__lsan_do_leak_check == NULL) lower_limit(RLIMIT_DATA, setup->memory_max);
-    fit_thread_stacks(setup->memory_max);
     lower_limit(RLIMIT_NOFILE, setup->files_max);
     if (setup->user != 0 &&
         (setgroups(0, NULL) || setgid((gid_t)setup->group) || setuid((uid_t)setup->user)))
