@@ -7,7 +7,7 @@ from typing import Any, Callable
 
 from ._cancel import Scope, current_scope, raise_if_cancelled, shielded
 from ._clock import RENEW_SHARE, TRUST_SHARE, WATCH_S, Stopwatch, stopwatch
-from ._errors import MoonclaveError, error_of, is_outage
+from ._errors import MoonclaveError, error_of
 from ._follow import checked
 from ._transport import Transport
 
