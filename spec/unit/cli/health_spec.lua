@@ -29,6 +29,8 @@ local function halted(id)
   return { code = "apply_stopped", id = id, text = "has halted", disables = true }
 end
 
+local function no_api(id) return { code = "no_api", id = id, text = "is broken" } end
+
 local NO_LEADER = { leader = "", leads = false, leaderless_ms = 0 }
 
 describe("a health report", function()
@@ -58,6 +60,14 @@ describe("a health report", function()
       { report "vvv", halted "n1" },
     ["degraded: 2 of 3 voters, no further failure can be survived: n2 has halted"] =
       { report "vvv", halted "n2" },
+    ["degraded: 3 of 3 voters, survives the loss of 1: n2 is broken (and 1 more)"] =
+      { report "vvv", SLOW, no_api "n2" },
+    ["degraded: 3 of 3 voters, no failure can be survived: n2 is broken (and 1 more)"] =
+      { report "vvv", no_api "n2", no_api "n3" },
+    ["unavailable: no healthy voter runs api.lua: n1 is broken (and 2 more)"] =
+      { report "vvv", no_api "n1", no_api "n2", no_api "n3" },
+    ["unavailable: no healthy voter runs api.lua: n2 is silent (and 2 more)"] =
+      { report "vvv", no_api "n1", SILENT, no_api "n3" },
     ["unavailable: no leader for 1.5 s"] =
       { report("", { leader = "", leads = false, leaderless_ms = 1500 }) },
     ["unavailable: no leader: n3 lags"] = { report("", NO_LEADER), LAG },

@@ -82,12 +82,13 @@ end
 
 -- Silence, a backlog and the wait for a snapshot rank below the other problems that disable a node,
 -- because those may be their cause.
-local SYMPTOMS = { silent = 5, behind = 5, snapshot = 6 }
+local SYMPTOMS = { silent = 6, behind = 6, snapshot = 7 }
 -- Only the app's problems have a severity. They rank below the cluster's, except for notes.
 local SEVERITIES = { warning = 2, critical = 3 }
 
 local function importance(problem)
-  if problem.disables then return SYMPTOMS[problem.code] or 7 end
+  if problem.disables then return SYMPTOMS[problem.code] or 8 end
+  if problem.code == "no_api" then return 5 end
   return problem.note and 1 or SEVERITIES[problem.severity] or 4
 end
 
@@ -113,6 +114,19 @@ local function count_voters(report)
   return voters, good
 end
 
+-- Returns the number of good voters that run api.lua. The others still count towards a majority,
+-- but they send clients away.
+local function count_serving(report)
+  local lacks_api, serving = {}, 0
+  for _, problem in ipairs(report.problems) do
+    if problem.code == "no_api" then lacks_api[problem.id] = true end
+  end
+  for _, server in ipairs(report.servers) do
+    if server.votes and server.good and not lacks_api[server.id] then serving = serving + 1 end
+  end
+  return serving
+end
+
 -- Returns the reason why the cluster cannot serve commands, or nil if it can.
 local function why_unavailable(report)
   if report.leader == "" then
@@ -127,6 +141,7 @@ local function why_unavailable(report)
   if leader_has.apply_stopped or report.voters_good == 0 then
     return "the leader cannot serve commands"
   end
+  if report.leads and count_serving(report) == 0 then return "no healthy voter runs api.lua" end
 end
 
 local function describe_voters(report)
@@ -160,7 +175,8 @@ function M.evaluate(report, null)
   local voters, good = count_voters(report)
   report.voters, report.voters_good, report.survives = voters, null, null
   if report.leads then
-    report.voters_good, report.survives = good, math.max(good - (voters // 2 + 1), 0)
+    local spare = math.min(good - (voters // 2 + 1), count_serving(report) - 1)
+    report.voters_good, report.survives = good, math.max(spare, 0)
   end
   local reason, unavailable = most_important(report.problems), why_unavailable(report)
   local has_margin = not report.leads or (good == voters and report.survives > 0)

@@ -60,14 +60,13 @@ local function workers_are_ready(s)
   return s.workers.serving >= s.workers.wanted and not s.workers.api_failed
 end
 
-local function api_load_error(s) return not workers_are_ready(s) and s.workers.load_error end
+local function lacks_api(s)
+  return s.workers.api_failed and s.settings.api_workers > 0
+    or s.workers.serving == 0 and s.workers.load_error
+end
 
 local function worker_fault(s)
-  return when(
-    s.workers.fault and not api_load_error(s),
-    "had a worker that %s",
-    s.workers.fault
-  )
+  return when(s.workers.fault, "had a worker that %s", s.workers.fault)
 end
 
 local WAL_READERS = {
@@ -199,14 +198,12 @@ return {
   { "policy", "cluster", "degrades", function(s)
     return when(s.policy.problem ~= "", "the membership policy fails: %s", s.policy.problem)
   end },
+  { "no_api", "node", "degrades", function(s)
+    return when(lacks_api(s), "cannot load api.lua: %s. Remove the cause and restart the node, or "
+      .. "deploy another version", s.workers.load_error or worker_fault(s) or "see its log")
+  end },
   { "worker", "node", "degrades", function(s)
-    if api_load_error(s) then
-      return ("cannot load api.lua: %s. Remove the cause, and restart the node or deploy again")
-        :format(s.workers.load_error)
-    end
-    if s.workers.fault then return not workers_are_ready(s) and worker_fault(s) end
-    return s.workers.api_failed and s.settings.api_workers > 0
-      and "cannot load api.lua: see its log"
+    return not workers_are_ready(s) and not lacks_api(s) and worker_fault(s)
   end },
   { "worker", "node", "note", function(s)
     return workers_are_ready(s) and worker_fault(s)
