@@ -589,6 +589,7 @@ void workers_write_status(const struct workers *pool, struct mp_map *status)
     mp_put_optional_text(&map, "fault", fault_is_recent ? pool->fault : NULL);
     mp_put_u64(&map, "faults", pool->faults);
     mp_put_optional_text(&map, "load_error", pool->load_error[0] != 0 ? pool->load_error : NULL);
+    mp_put_boolean(&map, "loading", pool->app->api_loading);
     mp_put_u64(&map, "requests", report.requests);
     mp_put_u64(&map, "serving", report.serving);
     mp_put_u64(&map, "wanted", workers_wanted(pool));

@@ -288,13 +288,14 @@ function cluster:revoke(name)
   )
 end
 
--- Waits until every member that answers has applied the entry at `index`. Stops waiting for a
--- member that has applied nothing for APPLY_S, unless it is upgrading the app. Returns the ids of
--- the members that have not confirmed the entry.
+-- Waits until every member that answers has applied the entry at `index`, and has tried to load
+-- api.lua. Stops waiting for a member that has applied nothing for APPLY_S, unless it is upgrading
+-- the app. Returns the ids of the members that have not confirmed the entry, and the statuses of
+-- the others.
 function cluster:await_applied(index)
-  local waited, unconfirmed, applied =
-    self.client:rpc("members", nil, self:where(LEADER_S)), {}, {}
-  if not waited then return { "the other nodes" } end
+  local waited = self.client:rpc("members", nil, self:where(LEADER_S))
+  if not waited then return { "the other nodes" }, {} end
+  local unconfirmed, statuses, applied = {}, {}, {}
   local deadline, patience = channel.clock() + self:left(), channel.clock() + APPLY_S
   while waited[1] do
     local addresses, rest = {}, {}
@@ -310,18 +311,19 @@ function cluster:await_applied(index)
       end
       local may_come = (status or response.err.code == "timeout")
         and channel.clock() < math.min(deadline, patience)
-      if not (status and status.id == member.id and status.applied_index >= index) then
-        if may_come then
-          rest[#rest + 1] = member
-        else
-          unconfirmed[#unconfirmed + 1] = member.id
-        end
+      local has_applied = status and status.id == member.id and status.applied_index >= index
+      if has_applied and not status.workers.loading then
+        statuses[#statuses + 1] = status
+      elseif may_come then
+        rest[#rest + 1] = member
+      else
+        unconfirmed[#unconfirmed + 1] = member.id
       end
     end
     waited = rest
     if waited[1] then sleep(POLL_S / 10) end
   end
-  return unconfirmed
+  return unconfirmed, statuses
 end
 
 function cluster:transfer(id) return self:admin("transfer", id and { id = id } or nil) end

@@ -471,12 +471,16 @@ fsm.commands.later = %s]]
     assert.equal(before, hash())
   end)
 
-  it("sends a broken api.lua with --force, and is available in the REPL", function()
-    local code, printed =
-      deploy(app(8, nil, { ["api.lua"] = "error 'no api'" }), "--force", "-y")
-    assert.equal(0, code, printed)
+  it("reports a forced api.lua that does not load, and is available in the REPL", function()
+    local broken = app(8, nil, { ["api.lua"] = "error 'no api'" })
+    for _, outcome in ipairs { "deployed at index", "runs this app already" } do
+      local code, printed = deploy(broken, "--force", "-y")
+      assert.equal(1, code, printed)
+      assert.matches(outcome .. ".*\nn%d cannot load api.lua: api.lua:1: no api\n", printed)
+    end
+    assert.equal(3, (run("health", "--addr", address)))
     local path = app(9, "function fsm.commands.fresh() return 'yes' end")
-    code, printed = run(
+    local code, printed = run(
       "repl",
       address,
       "-y",

@@ -66,11 +66,13 @@ local function while_waiting(c, body, name)
   return answer
 end
 
+local BROKEN = "error 'broken'"
+
 local function deploy(c, more, ...)
   faults.write(c.app, RUN .. more)
   local code, text =
     cluster.moonclave("deploy", c.app, "--yes", "--force", "--addr", c:address "n1", ...)
-  assert.equal(0, code, text)
+  assert.equal(more == BROKEN and 1 or 0, code, text)
 end
 
 -- Gives the cluster a secret. Returns its file, and the token with the role write that HTTP
@@ -429,7 +431,7 @@ describe("workers", function()
         end).body
       )
       await_end(old)
-      deploy(c, "error 'broken'")
+      deploy(c, BROKEN)
       await_text(c, "/v1/health", "cannot load api.lua")
       assert.equal(503, c:http("n1", "GET", "/readyz").status)
       for _ = 1, 2 do

@@ -256,6 +256,23 @@ local function describe_result(found, response, unconfirmed)
     ) .. (rest or "")
 end
 
+-- Adds the nodes that cannot load api.lua to the result. Returns the report, its text, and the
+-- exit code.
+local function add_load_errors(statuses, report, text)
+  for _, status in ipairs(statuses) do
+    if status.workers.api_failed and status.settings.api_workers > 0 then
+      local why = status.workers.load_error
+      why = type(why) == "string" and why or "see its log"
+      report.load_errors = report.load_errors or {}
+      report.load_errors[status.id] = why
+      text = ("%s\n%s cannot load api.lua: %s"):format(text, status.id, why)
+    end
+  end
+  if not report.load_errors then return report, text end
+  local cure = "Deploy the previous version, or remove the cause and restart the node."
+  return report, text .. "\nSuch a node rejects its clients. " .. cure, 1
+end
+
 return {
   summary = "deploy a new version of the app",
   usage = "APP [--dry-run] [-y] [flags]",
@@ -264,6 +281,7 @@ Replaces the app of a running cluster. All nodes switch to the new files at the 
 the new `version` is higher, fsm.migrate(state, from_version) converts the state at that point. If
 the migration fails, it fails on every node and nothing changes. Commands and queries wait during
 the switch, and none is lost. This command returns when every reachable node runs the new version.
+If a node cannot load the new api.lua, the version stays deployed, but the exit code is 1.
 
 Every deploy begins with a dry run, which fetches a copy of the state and tests the new version on
 it, within the cluster's limits. The dry run shows what would change, how long the switch would
@@ -343,12 +361,14 @@ is never applied twice.
       local since =
         "the cluster runs this app already (app %s, since index %d): there is nothing to do"
       local left_out = found.report.left_out and "\nleft out  " .. found.report.left_out or ""
-      return found.report, since:format(found.report.hash, found.status.app.index) .. left_out
+      local text = since:format(found.report.hash, found.status.app.index) .. left_out
+      return add_load_errors({ found.status }, found.report, text)
     end
     review(options, found)
     if options.dry_run then return found.report, "dry run: nothing was sent" end
     if not options.yes then cluster:confirm "it changes the app of the whole cluster" end
     local response = send(options, cluster, found)
-    return describe_result(found, response, cluster:await_applied(response.index))
+    local unconfirmed, statuses = cluster:await_applied(response.index)
+    return add_load_errors(statuses, describe_result(found, response, unconfirmed))
   end,
 }
