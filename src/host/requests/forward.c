@@ -7,10 +7,9 @@
  * leadership, the node has one more election timeout to answer.
  *
  * A command in a session or with an idempotency key is executed only once even if it is proposed
- * again, and a query has no effect, so these are sent again to the current leader with a new
- * request id. From then on such a command is marked `uncertain`, because the rejection of one
- * attempt says nothing about the others. A request is never sent again only because a slow link
- * delays the response.
+ * again, and a query has no effect, so these are sent again to the current leader. From then on
+ * such a command is marked `uncertain`, because the rejection of one attempt says nothing about the
+ * others. A request is never sent again only because a slow link delays the response.
  */
 #include "host/requests/internal.h"
 
@@ -117,7 +116,7 @@ void forward_answered(struct host *host, const struct identity *from, uint64_t r
 {
     struct waiter *waiter =
         waiter_index_find(&host->waiters, WAITERS_BY_NUMBER, request_id, WAITER_FORWARDED);
-    /* A late response, or a response to an earlier attempt, matches no waiter. */
+    /* A late response, or a response to an abandoned attempt, matches no waiter. */
     if (waiter == NULL || strcmp(waiter->peer.text, from->id) != 0) return;
     if (reply->code == ERROR_NOT_LEADER || reply->code == ERROR_SHUTTING_DOWN) {
         waiter_move(&host->waiters, waiter, WAITER_ARRIVED);
@@ -202,10 +201,11 @@ void forward_overdue(struct host *host, struct waiter *waiter)
     const struct member *member = member_find(host, waiter->peer.text);
     if (member != NULL && member->slow_until_us > host->now_us) {
         waiter_wake_at(&host->waiters, waiter, member->slow_until_us);
-    } else if (waiter->kind == REQUEST_QUERY && host_runs(host) &&
+    } else if (may_ask_again(host, waiter) && host_runs(host) &&
                raft_id_equal(&waiter->peer, &host->leader)) {
-        /* The request id stays the same, because the query may still be running, or its response
-         * may be on the way. */
+        /* The request id stays the same, because the earlier attempt may still be waiting or
+         * running, or its response may be on the way. */
+        if (waiter->kind != REQUEST_QUERY) waiter->uncertain = true;
         send_request(host, waiter);
     } else if (may_ask_again(host, waiter)) {
         if (waiter->kind != REQUEST_QUERY) waiter->uncertain = true;

@@ -293,6 +293,20 @@ describe("a command that was forwarded to a lost leader", function()
       assert.are.equal(2, w.n2:counters().forwards - before)
     end)
 
+    it("gets the reply to its first attempt if the leader was only slow, " .. name, function()
+      local w <close> = cluster()
+      local request_id = w.n2:submit("x", options_of(w))
+      w.n2:iterate()
+      local first = w:take_forwards("n2")[1]
+      local sent = lose_forwards(w)
+      w:advance(3500)
+      assert.are.same({ 1000, 3000 }, sent)
+      w.deliver = nil
+      w:deliver(first)
+      w:settle()
+      assert.are.equal("ok done 1 x", w.n2:answer(request_id))
+    end)
+
     it("is retried with doubling delays while the leader is silent, " .. name, function()
       local w <close> = cluster()
       local options = options_of(w)
