@@ -1064,6 +1064,55 @@ describe("a token's share of the capacity for idempotency keys", function()
   end)
 end)
 
+describe("the shares", function()
+  it("give the same outcomes on a node that often restarts from a snapshot", function()
+    local OWNERS = { GREEDY, GREEDY, GREEDY, GREEDY, GREEDY, OTHER, 1 << 62 | 1, 0 }
+    for seed = 1, depth(1, 10) do
+      math.randomseed(seed)
+      local settings = {
+        idempotency_bytes_max = 4000,
+        idempotency_min_ms = 2 * SECOND,
+        sessions_max = 10,
+        session_bytes_max = 4096,
+      }
+      local steady, restarted = machine(settings), machine(settings)
+      local now_ms, opened, rejected = 1000 * SECOND, {}, 0
+      local function both(method, argument)
+        local outcome = { steady[method](steady, argument) }
+        assert.same(outcome, { restarted[method](restarted, argument) }, "seed " .. seed)
+        if tostring(outcome[2]):find "its share" then rejected = rejected + 1 end
+        return outcome[1]
+      end
+      for index = 1, 1500 do
+        if math.random(150) == 1 then
+          settings.idempotency_min_ms = math.random(4) * SECOND
+          both("configure", settings)
+        end
+        now_ms = now_ms + (math.random(200) == 1 and -SECOND or math.random(80))
+        both("advance", now_ms)
+        local owner, is_keyed = OWNERS[math.random(#OWNERS)], math.random(3) > 1
+        if is_keyed or opened[owner] and math.random(3) > 1 then
+          both("command", {
+            session = is_keyed and 1 or opened[owner],
+            sequence = index,
+            keyed = is_keyed,
+            owner = owner,
+            body = "b",
+            reply = ("r"):rep(math.random(100)),
+          })
+        elseif both("session", { index = index, body = OPEN, owner = owner }) == "ok" then
+          opened[owner] = index
+        end
+        if index % 7 == 0 then
+          restarted = assert(sessions.decode(restarted:encode(), settings))
+        end
+      end
+      assert.equal(steady:hash(), restarted:hash())
+      assert.is_true(rejected > 0)
+    end
+  end)
+end)
+
 describe("a token's share of the sessions", function()
   local function open_as(s, owner, index)
     return (s:session { index = index, body = OPEN, owner = owner })
