@@ -1,5 +1,4 @@
--- One token keeps hundreds of expensive commands in flight. Its connections begin one after another
--- during the first seconds, because a node learns the cost of commands only by applying them.
+-- One token keeps hundreds of expensive commands in flight.
 local cluster = require "support.cluster"
 
 local CONNECTIONS = 500
@@ -16,7 +15,6 @@ require "degraded.greedy".run {
     local leader, bodies, sent, succeeded = c:leader(), {}, 0, 0
     for i = 1, CONNECTIONS do
       bodies[i] = function()
-        cluster.sleep(5 * i)
         while going() do
           local answer = c:http(leader, "POST", "/v1/command/compute", "{}")
           sent = sent + 1

@@ -591,6 +591,14 @@ function Node:request(body, options)
   return self:answer(request_id)
 end
 
+-- Runs `count` commands at once, which raises this leader's burst limit (backlog.c).
+function Node:warm_up(count)
+  for _ = 1, count do
+    self:submit "warm"
+  end
+  self.world:settle()
+end
+
 -- Submits an admin request and lets the world settle. Returns the same as Node:reply_to.
 function Node:run_admin(action, arguments, options)
   local request_id = self:admin(action, arguments, options)

@@ -14,8 +14,9 @@
  * - A follower earns a credit of one entry for every two that it applies. So a majority whose
  *   backlog far exceeds its windows catches up without stopping the cluster.
  *
- * The cost of an entry is known only after it was applied. When entries suddenly become expensive,
- * the backlog therefore exceeds the window by the entries that were proposed meanwhile.
+ * The cost of an entry is known only after it was applied, so the windows are too large when
+ * entries suddenly become expensive. The leader's backlog therefore also has a burst limit, which
+ * works like TCP's slow start: it doubles with each round trip that uses it, and shrinks otherwise.
  */
 #include "host/replica/internal.h"
 
@@ -27,11 +28,13 @@
 /* Without a backlog, the sample is this short, so that a few slow entries outweigh it. */
 #define SAMPLE_ENTRIES 64
 #define SLOWER_FACTOR  8
+#define BURST_MIN      32
 /* The following times are in election timeouts. */
 #define SAMPLE_TIMEOUTS 4  /* the length of the sample while there is a backlog */
 #define STUCK_TIMEOUTS  3  /* see is_stuck */
 #define FAR_TIMEOUTS    2  /* see update_far_behind */
 #define BUSY_TIMEOUTS   3  /* see compare_speeds */
+#define BURST_TIMEOUTS  4  /* see adapt_burst_limit */
 #define SLOW_TIMEOUTS   30 /* how long a node counts as slow */
 
 static uint64_t minimum(uint64_t a, uint64_t b)
@@ -230,14 +233,19 @@ static bool has_reported(const struct host *host, const struct member *member)
     return member->votes && host->now_us < member->applying.until_us;
 }
 
+static uint64_t entries_after(const struct host *host, raft_index applied)
+{
+    return excess(host->batch->term == host->term ? host->batch->last : host->committed, applied);
+}
+
 /* Returns the number of entries that still fit into a node's window. Timers fire once before a
  * batch, however many commands it has. Their cost must therefore delay the next batch, but not
  * shrink it. */
 static uint64_t unused_window(const struct host *host, raft_index applied, uint64_t window)
 {
     const struct apply_sample *sample = &host->apply->backlog.sample;
-    const raft_index last = host->batch->term == host->term ? host->batch->last : host->committed;
-    return excess(window, excess(last, applied)) * (1 + sample->timers / (sample->entries + 1));
+    return excess(window, entries_after(host, applied)) *
+           (1 + sample->timers / (sample->entries + 1));
 }
 
 static uint64_t capacity_of(const struct host *host, const struct member *member)
@@ -258,7 +266,7 @@ static bool fills_majority(const struct host *host, uint64_t count)
     return filled > voters / 2;
 }
 
-size_t backlog_allows(const struct host *host, size_t wanted)
+static size_t windows_allow(const struct host *host, size_t wanted)
 {
     uint64_t count = minimum(wanted, unused_window(host, host->applied, own_window(host)));
     for (size_t i = 0; i < host->member_count; i++) {
@@ -266,6 +274,40 @@ size_t backlog_allows(const struct host *host, size_t wanted)
         if (capacity < count && fills_majority(host, capacity)) count = capacity;
     }
     return (size_t)count;
+}
+
+bool backlog_is_full(const struct host *host)
+{
+    return windows_allow(host, 1) == 0;
+}
+
+static void adapt_burst_limit(struct host *host, uint64_t just_applied)
+{
+    struct backlog *backlog = &host->apply->backlog;
+    const uint64_t used = entries_after(host, host->applied) + just_applied;
+    if (host->role == RAFT_LEADER && 2 * used >= BURST_MIN + backlog->burst_extra)
+        backlog->burst_extra += just_applied;
+    else if (host->now_us >= backlog->burst_us + timeouts_us(host, BURST_TIMEOUTS))
+        backlog->burst_extra /= 2;
+    else
+        return;
+    backlog->burst_us = host->now_us;
+}
+
+/* There is no burst limit while commits are slow, because commands could time out during the extra
+ * round trips. */
+static uint64_t unused_burst(const struct host *host)
+{
+    const uint64_t used = entries_after(host, host->applied);
+    const bool commits_slowly = used > 0 && host->applied == host->committed &&
+                                host->now_us >= host->batch->proposed_us + window_us(host) / 2;
+    if (commits_slowly || is_stuck(host)) return UNLIMITED;
+    return excess(BURST_MIN + host->apply->backlog.burst_extra, used);
+}
+
+size_t backlog_allows(const struct host *host, size_t wanted)
+{
+    return windows_allow(host, (size_t)minimum(wanted, unused_burst(host)));
 }
 
 void backlog_charge(struct host *host, size_t count)
@@ -308,7 +350,9 @@ static void compare_speeds(struct host *host)
 void backlog_poll(struct host *host, uint64_t began_us)
 {
     if (!host_runs(host)) return;
-    note_wait(host, host->counters.applied > host->apply->backlog.applied_count);
+    const uint64_t just_applied = host->counters.applied - host->apply->backlog.applied_count;
+    note_wait(host, just_applied > 0);
+    adapt_burst_limit(host, just_applied);
     measure(host, began_us);
     update_far_behind(host);
     if (host->role == RAFT_LEADER)

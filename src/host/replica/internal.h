@@ -61,6 +61,8 @@ struct backlog {
     raft_index others_applied; /* the highest applied index that another node has reported */
     uint64_t far_from_us;      /* when the lag makes this node far behind; 0: the lag is short */
     raft_index reported_end;   /* the last entry in the window that this follower has reported */
+    uint64_t burst_extra;      /* the entries by which the burst limit has grown */
+    uint64_t burst_us;         /* when that limit was last used or reduced */
 
     /* Only a leader changes these. */
     uint64_t charged; /* the number of proposed entries that could have been held back */
@@ -81,6 +83,8 @@ void backlog_on_note(struct host *host, const struct raft_id *from, struct slice
  * that it has proposed to backlog_charge. */
 size_t backlog_allows(const struct host *host, size_t wanted);
 void backlog_charge(struct host *host, size_t count);
+/* Returns true if the apply windows allow no entry, whatever the burst limit allows. */
+bool backlog_is_full(const struct host *host);
 
 /* ---- held.c ---- */
 /* Moves the `count` commands that should be proposed next to the front of the waiting commands, of
@@ -161,7 +165,7 @@ struct batch {
     raft_index app_index; /* of the last DEPLOY or RESTORE that this node has proposed */
     bool awaits_commits;  /* the waiting commands do not fit into uncommitted_bytes_max yet */
     bool is_held;         /* the waiting commands are held back until more entries are applied */
-    uint64_t held_us;     /* when commands were last held back; 0: never */
+    uint64_t held_us;     /* when a full window last held commands back; 0: never */
     uint64_t last_client; /* of the last command that held_choose has chosen */
     uint64_t sort_us;     /* when held_choose may sort the commands again */
 };

@@ -164,10 +164,8 @@ static size_t choose_commands(struct host *host)
     const size_t waiting = host->waiters.lists[WAITER_COMMAND].count;
     const size_t count = host->role == RAFT_LEADER ? backlog_allows(host, waiting) : waiting;
     host->batch->is_held = count == 0;
-    if (host->batch->is_held)
-        host->batch->held_us = host->now_us;
-    else if (count < waiting)
-        held_choose(host, count);
+    if (count == 0 && backlog_is_full(host)) host->batch->held_us = host->now_us;
+    if (count > 0 && count < waiting) held_choose(host, count);
     return count;
 }
 

@@ -183,6 +183,7 @@ describe("the commit latency", function()
 
   it("is correct even if more batches are in flight than can be tracked", function()
     local w <close> = world.lone()
+    w.n1:warm_up(70)
     local before = commits(w.n1)
     for i = 1, 70 do
       w.n1:submit("c" .. i)

@@ -4,6 +4,7 @@ local world = require "unit.host.world"
 describe("many waiting requests", function()
   it("time out at their own deadlines, in any order of arrival and cancellation", function()
     local w <close> = world.elected()
+    w.n1:warm_up(400)
     w:isolate "n1"
     local due, asked = {}, {}
     for i = 1, 200 do

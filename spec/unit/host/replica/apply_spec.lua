@@ -597,12 +597,12 @@ describe("a time slice", function()
   it("without a limit applies all committed entries", function()
     local w <close> = lone()
     w.n1.on_apply = function() w.now = w.now + 1000000 end
-    for i = 1, 50 do
+    for i = 1, 30 do
       w.n1:submit("c" .. i)
     end
     w.n1.host:iterate()
     w.n1:flush()
-    assert.same({ false, 50 }, { w.n1.host:iterate(), #w.n1.machine.commands })
+    assert.same({ false, 30 }, { w.n1.host:iterate(), #w.n1.machine.commands })
   end)
 
   it("for queries also ends exactly on time", function()

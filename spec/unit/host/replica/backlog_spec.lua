@@ -21,6 +21,32 @@ describe("commands that are held back", function()
     assert.equal("first a1 b1 c1 a2 b2 a3 a4", table.concat(order, " "))
   end)
 
+  it("include most of a sudden burst, so that another client does not wait for it", function()
+    local w <close> = world.lone()
+    w:elect "n1"
+    w.n1:warm_up(500)
+    assert.same({ 500, false }, { #w.n1.machine.commands, w.n1.host:status().backpressure })
+    w:advance(30000)
+    for _ = 1, 500 do
+      w.n1:submit("expensive", { client = 1, timeout_ms = 60000 })
+    end
+    function w.n1.on_apply() w:pass(15) end
+    w.n1:iterate()
+    local position = w.n1:request("other", { client = 2, timeout_ms = 60000 }):match "%d+" - 500
+    assert(position < 100, position)
+  end)
+
+  it("do not include a burst that waits only for a slow commit", function()
+    local w <close> = world.cluster()
+    local before = w.n1:counters().proposals
+    w:isolate "n1"
+    for _ = 1, 500 do
+      w.n1:submit "x"
+    end
+    w:advance(400)
+    assert.equal(500, w.n1:counters().proposals - before)
+  end)
+
   it("are released when one of two slow followers catches up, without a heartbeat", function()
     local w <close> = world.cluster()
     w.n1:request "long"

@@ -17,12 +17,13 @@ end
 describe("the commands of one event loop iteration", function()
   it("become one proposal, one write and one append for each follower", function()
     local w <close> = world.elected()
+    w.n1:warm_up(64)
     w:advance(50)
     local before, request_ids = w.n1:counters(), {}
     for i = 1, 64 do
       request_ids[i] = w.n1:submit("c" .. i)
     end
-    assert.are.same({}, w.n1.replies)
+    assert.are.equal(64, #w.n1.replies) -- only those of the warm-up
     w.n1.host:iterate()
     local after = w.n1:counters()
     assert.are.equal(64, after.proposals - before.proposals)
@@ -31,7 +32,7 @@ describe("the commands of one event loop iteration", function()
     assert.are.equal(1, #w.n1.writes)
     w:settle()
     for i = 1, 64 do
-      assert.are.equal(("ok done %d c%d"):format(i, i), w.n1:answer(request_ids[i]))
+      assert.are.equal(("ok done %d c%d"):format(64 + i, i), w.n1:answer(request_ids[i]))
     end
   end)
 

@@ -146,6 +146,7 @@ describe("a busy leader", function()
 
   it("proposes 64 commands of one event loop iteration in one step", function()
     local w <close> = cluster_with()
+    w.n1:warm_up(64)
     local before = w.n1:counters()
     for i = 1, 64 do
       w.n1:submit("x" .. i)
@@ -157,7 +158,7 @@ describe("a busy leader", function()
       { after.proposals - before.proposals, after.propose_steps - before.propose_steps }
     )
     w:settle()
-    assert.equal(64, #w.n1.machine.commands)
+    assert.equal(128, #w.n1.machine.commands)
   end)
 end)
 
