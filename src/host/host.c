@@ -39,7 +39,7 @@ static void leave(struct host *host)
 }
 
 /* A member is ready once it has applied everything that was committed when it first knew both the
- * leader and the app, except while it is far behind. */
+ * leader and the app, except while it is far behind or its log lags. */
 static void update_ready(struct host *host)
 {
     bool able = host_runs(host) && !raft_id_none(&host->leader) && host->app_loaded &&
@@ -47,7 +47,8 @@ static void update_ready(struct host *host)
                 state_trusted(host) && !lacks_rows(host);
     if (able && !host->requests->ready_armed) host->requests->ready_floor = host->committed;
     host->requests->ready_armed = able;
-    host->ready = able && host->applied >= host->requests->ready_floor && !host->far_behind;
+    host->ready = able && host->applied >= host->requests->ready_floor && !host->far_behind &&
+                  !host->log_lags;
     if (host->ready && !host->settings_compared) settings_compare(host);
 }
 

@@ -1,5 +1,5 @@
--- Freezes the node that the client libraries use, and prints how long each of their methods stalls.
--- The cases take turns, each on a new cluster, until the time is over.
+-- Freezes the node that the client libraries use, or its disk, and prints how long each of their
+-- methods stalls. The cases take turns, each on a new cluster, until the time is over.
 local cluster = require "support.cluster"
 local sick_nodes = require "system.clients.sick_nodes_support"
 local support = require "system.clients.conformance_support"
@@ -10,6 +10,8 @@ local CASES = {
   { title = "follower", fault = "frozen", limit_s = 2.5 },
   { title = "follower, one name", fault = "frozen", one_name = true, limit_s = 2.5 },
   { title = "leader", fault = "frozen", leads = true, limit_s = 4 }, -- includes an election
+  { title = "stalled disk", disk = { sync_ms = 600000 }, limit_s = 4 },
+  { title = "full disk", disk = { full = true }, limit_s = 4 },
 }
 
 -- Prints the figures of one case, and returns true if they keep the promise.

@@ -2,6 +2,7 @@
 local cluster = require "support.cluster"
 local json = require "moonclave.json"
 local secret = require "moonclave.secret"
+local shim = require "support.shim"
 local support = require "system.clients.conformance_support"
 local uv = require "luv"
 
@@ -126,12 +127,13 @@ end
 
 ---Runs one case on a new cluster with default settings, and raises an error if a client fails.
 ---@param installed string the result of conformance_support.install
----@param case { fault: "frozen"|"halted"|"broken", leads?: boolean, one_name?: boolean }
+---@param case table has a `fault` ("frozen", "halted" or "broken") or a `disk` (the argument of
+---shim.set), and may have the flags `leads` and `one_name`
 ---@param ttl number the seconds of each client's lock, which the fault outlasts
 ---@return table stalls for each client and method, the seconds until it was served again
 ---@return boolean kept whether all clients have kept their locks
 function M.run(installed, case, ttl)
-  local c <close> = cluster.new { app = false }
+  local c <close> = cluster.new { app = false, wrap = case.disk and shim.wrap }
   local token = prepare(c)
   local url = support.common_url(c, "http")
   c:start()
@@ -167,6 +169,7 @@ function M.run(installed, case, ttl)
     end
   end
   if case.fault == "frozen" then c:signal(sick, "sigstop") end
+  if case.disk then shim.set(c, sick, case.disk) end
   cluster.all(bodies)
   return stalls, kept
 end

@@ -193,6 +193,7 @@ struct host {
     struct error app_error; /* why the app is not loaded; its code is OK before INIT */
     bool restoring;         /* a snapshot is being restored: nothing is applied and no query runs */
     bool halted;            /* the next entry has crashed this node, so it is not applied */
+    bool log_lags;          /* this follower stores entries long after a majority (backlog.c) */
     bool far_behind;        /* applying what other nodes have applied will take long (backlog.c) */
     bool timers_firing;     /* timers have fired before the next entry, which is not applied yet */
     /* when the first expiry is due, or the first timer that has budget; MACHINE_NEVER: none */

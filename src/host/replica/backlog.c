@@ -160,6 +160,23 @@ static void update_far_behind(struct host *host)
              is_far ? "is far behind" : "has caught up with");
 }
 
+/* A follower with a slow, stalled or full disk has no backlog, because it applies only what it has
+ * stored. Its log lags if it stores an entry an election timeout after another node has applied it,
+ * and until it stores one in time. A majority has that entry, so only a minority can lack it. */
+static void update_log_lags(struct host *host)
+{
+    struct backlog *backlog = &host->apply->backlog;
+    const bool is_late = host->now_us - backlog->awaited_since_us >= timeouts_us(host, 1);
+    if (host->role != RAFT_LEADER && host->committed < backlog->awaited) {
+        if (is_late) host->log_lags = true;
+        return;
+    }
+    if (!is_late || host->role == RAFT_LEADER || host->committed >= backlog->others_applied)
+        host->log_lags = false;
+    backlog->awaited = backlog->others_applied;
+    backlog->awaited_since_us = host->now_us;
+}
+
 /* ---- reports ---- */
 
 /* A follower whose SQL writer is behind could propose nothing as the leader. */
@@ -355,6 +372,7 @@ void backlog_poll(struct host *host, uint64_t began_us)
     adapt_burst_limit(host, just_applied);
     measure(host, began_us);
     update_far_behind(host);
+    update_log_lags(host);
     if (host->role == RAFT_LEADER)
         compare_speeds(host);
     else

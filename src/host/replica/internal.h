@@ -59,8 +59,10 @@ struct backlog {
     uint64_t waits_since_us;   /* for the next entry, or for the SQL writer; 0: it does not wait */
     uint64_t longest_wait_us;  /* of the recent waits that have ended */
     raft_index others_applied; /* the highest applied index that another node has reported */
-    uint64_t far_from_us;      /* when the lag makes this node far behind; 0: the lag is short */
-    raft_index reported_end;   /* the last entry in the window that this follower has reported */
+    raft_index awaited;        /* an earlier value of others_applied, which the log must reach */
+    uint64_t awaited_since_us;
+    uint64_t far_from_us;    /* when the lag makes this node far behind; 0: the lag is short */
+    raft_index reported_end; /* the last entry in the window that this follower has reported */
     uint64_t burst_extra;      /* the entries by which the burst limit has grown */
     uint64_t burst_us;         /* when that limit was last used or reduced */
 

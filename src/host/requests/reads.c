@@ -260,9 +260,9 @@ static bool run_ready(struct host *host, uint64_t until_us,
 }
 
 /* Empties the rounds whose index this node will not reach soon, because it has halted or is far
- * behind, its disk is blocked or its state has diverged. A halted node rejects the queries.
- * Otherwise they are routed again, so that the leader can answer them. A backup stays, because it
- * must be of this node. */
+ * behind, its log lags, its disk is blocked or its state has diverged. A halted node rejects the
+ * queries. Otherwise they are routed again, so that the leader can answer them. A backup stays,
+ * because it must be of this node. */
 static void leave_unreachable(struct host *host)
 {
     for (struct round *round = host->requests->reads.first; round != NULL; round = round->next) {
@@ -312,7 +312,7 @@ bool reads_run(struct host *host, uint64_t until_us)
     }
     reads->has_backlog = more;
     bool behind = host->role != RAFT_LEADER && (disk_blocked(host) || state_diverged(host));
-    if (host->halted || behind) leave_unreachable(host);
+    if (host->halted || host->log_lags || behind) leave_unreachable(host);
     rounds_sweep(reads);
     return more;
 }

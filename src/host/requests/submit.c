@@ -309,7 +309,7 @@ static void route(struct host *host, struct waiter *waiter)
         answer_later(host, waiter, ERROR_NOT_LEADER, NULL);
     } else if (waiter->kind == REQUEST_QUERY && follower_may_read(host, waiter) &&
                host->app_loaded && !raft_id_none(&host->leader) && host_runs(host) &&
-               !host->halted && !disk_blocked(host) && !host->far_behind) {
+               !host->halted && !disk_blocked(host) && !host->far_behind && !host->log_lags) {
         reads_add(host, waiter);
     } else {
         forward_or_suspend(host, waiter);

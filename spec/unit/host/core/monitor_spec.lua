@@ -723,3 +723,48 @@ describe("disks of different speeds", function()
     end
   end)
 end)
+
+describe("a follower's readiness", function()
+  -- Sends a command every 100 ms.
+  local function load(w, ms)
+    for _ = 1, ms // 100 do
+      w.n1:submit("x", { timeout_ms = 60000 })
+      w:advance(100)
+    end
+  end
+  local function is_ready(node) return node.host:status().ready end
+
+  it("ends while its disk is stalled and the others go on", function()
+    local w <close> = world.cluster()
+    w.n2.held = true
+    load(w, ELECTION_MS - 100)
+    assert.is_true(is_ready(w.n2))
+    load(w, 400)
+    assert.is_false(is_ready(w.n2))
+    w.n2.held = nil
+    w:advance(200)
+    assert.is_true(is_ready(w.n2))
+  end)
+
+  it("does not return with each slow write, and the leader answers its queries", function()
+    local w <close> = world.cluster()
+    w.n2.held = true
+    load(w, 2 * ELECTION_MS)
+    for _ = 1, 3 do
+      local writing = #w.n2.writes
+      load(w, 2 * ELECTION_MS)
+      w.n2:flush(writing)
+      local query = w.n2:query "q"
+      load(w, 200)
+      assert.is_false(is_ready(w.n2))
+      assert.matches("^ok", w.n2:answer(query))
+    end
+  end)
+
+  it("lasts if the disks of all nodes are stalled", function()
+    local w <close> = world.cluster()
+    w.n1.held, w.n2.held, w.n3.held = true, true, true
+    load(w, 3 * ELECTION_MS)
+    assert.is_true(is_ready(w.n2))
+  end)
+end)
