@@ -139,7 +139,7 @@ end
 
 -- Returns the sections that have all the words, best first, as { section, blocks }. A heading that
 -- equals the words ranks highest, then the title of a how-to guide that contains the words, then
--- any other such heading.
+-- any other such heading, preferably one that ends with the words.
 function M.search(words)
   local patterns, found = patterns_of(words), {}
   for _, topic in ipairs(patterns[1] and M.topics() or {}) do
@@ -156,7 +156,7 @@ function M.search(words)
         end
         local rank = heading.text:lower() == words:lower() and 3
           or is_task and 2
-          or titled and 1
+          or titled and (heading.text:lower():sub(-#words) == words:lower() and 1.5 or 1)
           or 0
         for _, block in ipairs(titled and {} or blocks) do
           narrow(block, patterns)
