@@ -58,7 +58,7 @@ struct workers {
 
     struct worker *all;   /* oldest first */
     struct worker *trial; /* the worker that is loading the newest bundle, or null */
-    bool untried;         /* it is not known yet whether the newest bundle loads */
+    bool needs_trial;     /* no worker has loaded the newest bundle yet */
     bool stopped;         /* the host has stopped answering requests */
     /* The newest app and the last app that loaded successfully, encoded as in LINK_LOAD. Either may
      * be empty. */

@@ -23,6 +23,7 @@
 #define TICKS_STALLED   18 /* so that the client has its response within api_stall_ms */
 #define PAUSE_MS        50 /* delays the restart after the second fault in a row */
 #define PAUSE_DOUBLINGS 6
+#define RELOAD_MS       3000 /* the pause after api.lua has raised an error, whose cause may pass */
 #define FAULT_TEXT_MAX  100
 #define FINISH_MS       1000 /* for handlers that still wait when the node has stopped */
 
@@ -176,7 +177,7 @@ static void adopt(struct workers *pool, struct outline *outline)
     pool->good = pool->newest;
     pool->newest = (struct buffer){0};
     pool->trial = NULL;
-    pool->untried = false;
+    pool->needs_trial = false;
     server_api_loaded(pool->server, outline);
     log_write(LOG_LEVEL_INFO, "app", "the app is loaded");
 }
@@ -203,12 +204,14 @@ static bool receive_loaded(struct worker *worker, bool loads, struct slice body)
         maintain_later(pool);
         return true;
     }
-    log_write(LOG_LEVEL_ERROR, "app", "%.*s: its routes are not served%s", shown(body), body.data,
-              trial && pool->app->api_tried ? "; those of the last app are, until a restart" : "");
-    body = utf8_for_message(body, sizeof pool->load_error - 1);
-    snprintf(pool->load_error, sizeof pool->load_error, "%.*s", SLICE_PRINTF(body));
+    const struct slice error = utf8_for_message(body, sizeof pool->load_error - 1);
+    if (!slice_is(error, pool->load_error))
+        log_write(
+            LOG_LEVEL_ERROR, "app", "%.*s: its routes are not served%s", shown(body), body.data,
+            trial && pool->good.size > 0 ? "; those of the last app are, until a restart" : "");
+    snprintf(pool->load_error, sizeof pool->load_error, "%.*s", SLICE_PRINTF(error));
     if (trial) {
-        pool->untried = false;
+        uv_timer_start(&pool->pause, pause_over, RELOAD_MS, 0);
         server_api_failed(pool->server);
         retire(worker);
     } else {
@@ -439,7 +442,7 @@ static void maintain(void *context)
         return;
     }
     if (!paused) {
-        if (pool->untried && pool->trial == NULL) pool->trial = start(pool, &pool->newest);
+        if (pool->needs_trial && pool->trial == NULL) pool->trial = start(pool, &pool->newest);
         if (count < workers_wanted(pool) && start(pool, &pool->good) != NULL) maintain_later(pool);
     }
     if (!uv_is_active((uv_handle_t *)&pool->tick)) uv_timer_start(&pool->tick, tick, 0, 0);
@@ -452,6 +455,7 @@ void workers_load(struct workers *pool, struct slice names)
     const struct slice bundle = buffer_slice(&pool->app->bundle);
     if (pool->trial != NULL) terminate(pool->trial);
     buffer_clear(&pool->newest);
+    pool->needs_trial = false;
     pool->load_error[0] = 0;
     maintain_later(pool);
     if (!api_is_needed(bundle, names)) {
@@ -465,7 +469,7 @@ void workers_load(struct workers *pool, struct slice names)
         mp_write_string(&pool->newest, bundle);
         mp_write_string(&pool->newest, names);
         mp_write_string(&pool->newest, buffer_slice(&pool->app->config));
-        pool->untried = true;
+        pool->needs_trial = true;
         pool->faults_in_a_row = 0;
         uv_timer_stop(&pool->pause);
     }

@@ -269,7 +269,7 @@ local function add_load_errors(statuses, report, text)
     end
   end
   if not report.load_errors then return report, text end
-  local cure = "Deploy the previous version, or remove the cause and restart the node."
+  local cure = "Deploy the previous version, or remove the cause: the node keeps trying."
   return report, text .. "\nSuch a node rejects its clients. " .. cure, 1
 end
 

@@ -199,7 +199,7 @@ return {
     return when(s.policy.problem ~= "", "the membership policy fails: %s", s.policy.problem)
   end },
   { "no_api", "node", "degrades", function(s)
-    return when(lacks_api(s), "cannot load api.lua: %s. Remove the cause and restart the node, or "
+    return when(lacks_api(s), "cannot load api.lua: %s. It keeps trying: remove the cause, or "
       .. "deploy another version", s.workers.load_error or worker_fault(s) or "see its log")
   end },
   { "worker", "node", "degrades", function(s)

@@ -47,5 +47,10 @@ describe("a node that is not fit to lead", function()
     c:kill(broken)
     c:launch(broken)
     cluster.eventually("it rejects requests after a restart", rejects)
+    sick.mend_api(c, broken)
+    cluster.eventually(
+      "it recovers without another restart",
+      function() return c:ready(broken) end
+    )
   end)
 end)
