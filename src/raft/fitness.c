@@ -21,9 +21,14 @@
 #define ALLOWANCE_WRITES       4
 #define ALLOWANCE_TIMEOUTS_MAX 8
 
+static enum raft_fitness worse(enum raft_fitness a, enum raft_fitness b)
+{
+    return a > b ? a : b;
+}
+
 enum raft_fitness raft_own_fitness(const struct raft *raft)
 {
-    return raft_max(raft->condition.fitness, raft->gate.rejected ? RAFT_UNFIT_DISK_FULL : RAFT_FIT);
+    return worse(raft->condition.fitness, raft->gate.rejected ? RAFT_UNFIT_DISK_FULL : RAFT_FIT);
 }
 
 static bool is_much_slower(const struct raft *raft, uint64_t slow_us, uint64_t quick_us)
@@ -52,12 +57,12 @@ static enum raft_fitness peer_disk(const struct raft *raft, const struct raft_pe
 
 enum raft_fitness raft_leader_fitness(const struct raft *raft, const struct raft_peer *peer)
 {
-    return raft_max(raft_own_fitness(raft), leader_disk(raft, peer));
+    return worse(raft_own_fitness(raft), leader_disk(raft, peer));
 }
 
 enum raft_fitness raft_peer_fitness(const struct raft *raft, const struct raft_peer *peer)
 {
-    return raft_max(peer->fitness, peer_disk(raft, peer));
+    return worse(peer->fitness, peer_disk(raft, peer));
 }
 
 /* The disks decide between two servers that have the same problem. */
