@@ -28,12 +28,12 @@
 /* Without a backlog, the sample is this short, so that a few slow entries outweigh it. */
 #define SAMPLE_ENTRIES 64
 #define SLOWER_FACTOR  8
+#define BUSY_PERIODS   3 /* see compare_speeds */
 #define BURST_MIN      32
 /* The following times are in election timeouts. */
 #define SAMPLE_TIMEOUTS 4  /* the length of the sample while there is a backlog */
 #define STUCK_TIMEOUTS  3  /* see is_stuck */
 #define FAR_TIMEOUTS    2  /* see update_far_behind */
-#define BUSY_TIMEOUTS   3  /* see compare_speeds */
 #define BURST_TIMEOUTS  4  /* see adapt_burst_limit */
 #define SLOW_TIMEOUTS   30 /* how long a node counts as slow */
 
@@ -143,13 +143,20 @@ uint64_t backlog_lag_us(const struct host *host)
     return entries * backlog->sample.us / (backlog->sample.entries + 1) + waited_us(host);
 }
 
+/* A leader does not become far behind by running a long command or query. The next leader would get
+ * the same requests, and so hand over in turn. */
+static bool leader_computes(const struct host *host)
+{
+    return host->role == RAFT_LEADER && machine_busy(host) && row_reads_wait(host) == NULL;
+}
+
 /* A node becomes far behind when its lag has exceeded FAR_TIMEOUTS for an election timeout, and
  * remains so until the lag is less than half of that. */
 static void update_far_behind(struct host *host)
 {
     struct backlog *backlog = &host->apply->backlog;
     const uint64_t limit_us = timeouts_us(host, FAR_TIMEOUTS) / (host->far_behind ? 2 : 1);
-    if (backlog_lag_us(host) < limit_us)
+    if (backlog_lag_us(host) < limit_us || (!host->far_behind && leader_computes(host)))
         backlog->far_from_us = 0;
     else if (backlog->far_from_us == 0)
         backlog->far_from_us = host->now_us + timeouts_us(host, 1);
@@ -348,9 +355,10 @@ static bool majority_is_faster(const struct host *host)
 }
 
 /* A slow leader never falls far behind, because it delays all clients instead. It counts as slow
- * if, in BUSY_TIMEOUTS election timeouts in a row, applying has taken half of its time and a
- * majority was much faster. The verdict outlasts its leadership, so that it does not lead again at
- * once. */
+ * if, in BUSY_PERIODS periods in a row, applying has taken half of its time and a
+ * majority was much faster. A period lasts at least an election timeout, and ends with an applied
+ * entry, so that one long command counts only once. The verdict outlasts its leadership, so that it
+ * does not lead again at once. */
 static void compare_speeds(struct host *host)
 {
     struct backlog *backlog = &host->apply->backlog;
@@ -360,7 +368,7 @@ static void compare_speeds(struct host *host)
     backlog->slow_periods = is_slow ? backlog->slow_periods + 1 : 0;
     backlog->period_began_us = host->now_us;
     backlog->busy_us = 0;
-    if (backlog->slow_periods >= BUSY_TIMEOUTS)
+    if (backlog->slow_periods >= BUSY_PERIODS)
         backlog->slow_until_us = host->now_us + timeouts_us(host, SLOW_TIMEOUTS);
 }
 
@@ -373,8 +381,8 @@ void backlog_poll(struct host *host, uint64_t began_us)
     measure(host, began_us);
     update_far_behind(host);
     update_log_lags(host);
-    if (host->role == RAFT_LEADER)
-        compare_speeds(host);
-    else
+    if (host->role != RAFT_LEADER)
         reopen_window(host);
+    else if (just_applied > 0)
+        compare_speeds(host);
 }

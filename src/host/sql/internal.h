@@ -80,8 +80,6 @@ void copies_poll(struct host *host);
 bool row_reads_poll(struct host *host);
 /* Returns true if a read has waited for the disk so long that other nodes should serve instead. */
 bool row_reads_stalled(const struct host *host);
-/* Returns what a read is waiting for: "snapshot", "disk", "copy" or "writer"; or null. */
-const char *row_reads_wait(const struct host *host);
 
 /* ---- poll.c ---- */
 bool sql_poll(struct host *host); /* Starts the copies and writes that are due. */

@@ -49,6 +49,8 @@ uint64_t sql_unused_bytes(const struct host *host);
 /* These two return false while the file is wrong, or too far behind the state. */
 bool sql_let_apply(const struct host *host);
 bool sql_let_propose(const struct host *host);
+/* Returns what a read is waiting for: "snapshot", "disk", "copy" or "writer"; or null. */
+const char *row_reads_wait(const struct host *host);
 bool sql_is_locked(const struct host *host); /* Another program has locked the file. */
 /* Returns true if the file durably has the entries up to `index`, or if this node needs no file.
  * Otherwise it schedules a sync. */
