@@ -40,7 +40,10 @@ static void on_send(struct host *host, const struct raft_effect *effect)
         message.append_result.clock_ms = host->ports.wall_ms(host->ports.context);
         message.append_result.state_index = host->applied;
         message.append_result.apply_window = backlog_report(host);
-        message.append_result.eager = host->requests->live != NULL;
+        /* The leader sends nothing beyond a full window, so no append would carry the commit. */
+        bool is_full =
+            message.append_result.match >= host->applied + message.append_result.apply_window;
+        message.append_result.eager = is_full || host->requests->live != NULL;
     } else if (message.type == RAFT_READ_INDEX_RESULT) {
         message.read_index_result.time_ms = clock_sure_ms(host);
     }
