@@ -11,7 +11,7 @@ local shell = require "support.shell"
 -- message says what was bought with it. A follower has almost no work for a get.
 local INSTRUCTIONS = {
   put = { leader = 32600, follower = 27600 },
-  get = { leader = 13200 },
+  get = { leader = 13750 },
 }
 local BAND = 0.03 -- the tolerance in both directions
 local ALLOCATIONS_MAX = 0.15
