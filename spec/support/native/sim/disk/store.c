@@ -186,6 +186,7 @@ static size_t run_batch(struct sim_node *node, struct disk_report *report)
     if (disk->extra->real) return real_batch(node, report);
     bool writes = report->kind != DISK_READ, full = node->sim->world.now_us < disk->full_until_us;
     if (writes && !full && capacity_rejects(node, batch_bytes(disk))) {
+        if (report->kind < DISK_MAINTAIN) COVER(node->sim, rejections);
         report->code = ERROR_DISK_FULL;
         return 0;
     }
