@@ -3,9 +3,10 @@
  *
  *   new(folder) -> writer       Closing the writer closes the file, as a clean stop does.
  *   writer:run(kind, job)       Does a job of rows/jobs.h. `kind` is "open", "write", "read",
- *                               "read_packed", "scan", "receive", "check", "discard" or "adopt".
- *                               `job` may have bytes, index, copy, offset and size. Returns the
- *                               bytes of a read, and otherwise the index that the file has reached.
+ *                               "read_packed", "scan", "receive", "check", "discard", "adopt",
+ *                               "receive_backup" or "restore". `job` may have bytes, index, from,
+ *                               copy, offset and size. Returns the bytes of a read, and otherwise
+ *                               the index that the file has reached.
  *   select(folder, map) -> map  Runs a SELECT. Both are msgpack (rows/select.h).
  *   inspect(folder) -> rows     Checks the file as `doctor` does.
  *
@@ -34,16 +35,19 @@ static uint64_t number_field(lua_State *L, const char *name)
 
 static int run_job(lua_State *L)
 {
-    static const char *const names[] = {"open",  "write",   "read",  "scan",        "receive",
-                                        "check", "discard", "adopt", "read_packed", NULL};
-    static const enum sql_kind kinds[] = {SQL_OPEN,    SQL_WRITE,   SQL_READ,
-                                          SQL_SCAN,    SQL_RECEIVE, SQL_CHECK,
-                                          SQL_DISCARD, SQL_ADOPT,   SQL_READ_PACKED};
+    static const char *const names[] = {"open",        "write",          "read",    "scan",
+                                        "receive",     "check",          "discard", "adopt",
+                                        "read_packed", "receive_backup", "restore", NULL};
+    static const enum sql_kind kinds[] = {SQL_OPEN,        SQL_WRITE,   SQL_READ,    SQL_SCAN,
+                                          SQL_RECEIVE,     SQL_CHECK,   SQL_DISCARD, SQL_ADOPT,
+                                          SQL_READ_PACKED, SQL_RECEIVE, SQL_RESTORE};
     struct store_sql **writer = luaL_checkudata(L, 1, WRITER);
     struct sql_job job = {.kind = kinds[luaL_checkoption(L, 2, NULL, names)]};
     struct sql_report report;
     if (lua_isnone(L, 3)) lua_newtable(L);
     if (job.kind == SQL_RECEIVE || job.kind == SQL_CHECK) job.file = SQL_INCOMING;
+    if (strcmp(lua_tostring(L, 2), "receive_backup") == 0) job.file = SQL_OF_BACKUP;
+    job.from.index = number_field(L, "from");
     job.position.index = number_field(L, "index");
     job.copy = number_field(L, "copy");
     job.offset = number_field(L, "offset");

@@ -183,6 +183,19 @@ describe("the file of the SQL tables", function()
     assert_damage("tables.incoming: ", check(sound:sub(1, -PAGE - 1)))
   end)
 
+  it("is not restored from an upload that a crash has interrupted", function()
+    local function restore_after_restart(bytes)
+      do
+        local writer <close> = opened(other)
+        assert(writer:run("receive_backup", { bytes = bytes }))
+      end
+      local writer <close> = opened(other)
+      return writer:run("restore", { from = 2, index = 9, bytes = SCHEMA })
+    end
+    assert_damage("tables.restore: page %d+ is missing", restore_after_restart(sound:sub(1, -100)))
+    assert.equal(9, restore_after_restart(sound))
+  end)
+
   it("is scanned to its end again and again, which finds damage that nothing reads", function()
     local writer <close> = opened()
     assert(writer:run("write", { index = 3, bytes = puts(1000, 20000, "c"), copy = 1 }))

@@ -66,6 +66,7 @@ struct store_sql {
     struct sql_packed *packed; /* of the frozen file; null: no backup has asked for it */
     bool unfinished;           /* the file may have a part of a write, so readers are excluded */
     size_t done;               /* the bytes of that write's changes that are committed */
+    bool is_backup_checked;    /* this process has found SQL_OF_BACKUP complete and sound */
     atomic_bool failed;        /* the disk has failed, so closing must write nothing */
 };
 
@@ -672,6 +673,7 @@ static enum error_code receive(struct store_sql *tables, const struct sql_job *j
                                struct error *error)
 {
     assert(job->file != SQL_OWN); /* only SQLite writes to the open database */
+    if (job->file == SQL_OF_BACKUP) tables->is_backup_checked = false;
     enum error_code code =
         job->offset == 0 ? delete_database(tables, job->file, true, error) : ERROR_OK;
     if (code != ERROR_OK) return code;
@@ -719,6 +721,7 @@ static enum error_code check_received(struct store_sql *tables, enum sql_file wh
     if (result == SQLITE_OK) result = sql_read_position(db, &report->position, NULL);
     code = failure(tables->names[which], db, result, &report->error);
     sqlite3_close(db);
+    if (which == SQL_OF_BACKUP) tables->is_backup_checked = code == ERROR_OK;
     return code;
 }
 
@@ -729,7 +732,7 @@ static bool same_position(struct sql_position a, struct sql_position b)
 
 /* Until the next snapshot, a restart replays the entries before a restore, so the restored file
  * gets the read records of the node's own. It has the new position already if a crash has
- * interrupted this job before. */
+ * interrupted this job before. A crash may also have left the file of an incomplete upload. */
 static enum error_code restore(struct store_sql *tables, const struct sql_job *job,
                                struct error *error)
 {
@@ -741,7 +744,10 @@ static enum error_code restore(struct store_sql *tables, const struct sql_job *j
     if (which == SQL_OF_BACKUP && !exists(tables, tables->names[which]))
         return error_set(error, ERROR_CORRUPT,
                          "this node was not sent the SQL tables of the backup");
+    const bool has_wal = exists(tables, sqlite3_filename_wal(tables->names[which]));
     int result = connect(tables, which, &writer.db);
+    if (result == SQLITE_OK && which == SQL_OF_BACKUP && !tables->is_backup_checked)
+        result = check_file(writer.db, !has_wal, "PRAGMA quick_check(1)");
     if (result == SQLITE_OK && which == SQL_INCOMING) result = create_position(writer.db);
     if (result == SQLITE_OK) result = sql_read_position(writer.db, &found, &writer);
     bool fits = same_position(found, job->from) || same_position(found, job->position);
