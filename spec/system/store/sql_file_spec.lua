@@ -192,7 +192,10 @@ describe("the file of the SQL tables", function()
       local writer <close> = opened(other)
       return writer:run("restore", { from = 2, index = 9, bytes = SCHEMA })
     end
-    assert_damage("tables.restore: page %d+ is missing", restore_after_restart(sound:sub(1, -100)))
+    assert_damage(
+      "tables.restore: page %d+ is missing",
+      restore_after_restart(sound:sub(1, -100))
+    )
     assert.equal(9, restore_after_restart(sound))
   end)
 
