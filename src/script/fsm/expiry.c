@@ -1,8 +1,8 @@
 /*
  * Keys that expire: expire(t, key, time) and expires(t, key).
  *
- * The system root (timers.c) has each expiry under the path of its key: all keys from the root on,
- * as msgpack. So the expiries within a table are those whose paths begin with the table's path.
+ * The system root (system_root.c) has each expiry under the path of its key: all keys from the root
+ * on, as msgpack. So the expiries within a table are those whose paths begin with the table's path.
  * When a table moves or is copied, they are copied to fsm->carried, and then set under the new
  * path.
  *
@@ -69,7 +69,7 @@ static bool is_detached(struct slice path)
  * yet. */
 static struct state_table *expiries_of(const struct fsm *fsm, struct slice path)
 {
-    return is_detached(path) ? fsm->detached : timers_part(fsm, PART_EXPIRIES);
+    return is_detached(path) ? fsm->detached : system_root_table(fsm, PART_EXPIRIES);
 }
 
 static void enqueue(struct fsm *fsm, struct slice path, struct state_value time,
@@ -81,7 +81,7 @@ static void enqueue(struct fsm *fsm, struct slice path, struct state_value time,
     buffer_clear(&fsm->scratch);
     buffer_append(&fsm->scratch, head, sizeof head);
     buffer_append_slice(&fsm->scratch, path);
-    state_put(fsm->state, timers_part(fsm, PART_QUEUE),
+    state_put(fsm->state, system_root_table(fsm, PART_QUEUE),
               state_key_string(buffer_slice(&fsm->scratch)), value);
 }
 
@@ -91,7 +91,7 @@ static void set(struct fsm *fsm, struct slice path, struct state_value time)
     const struct state_table *expiries = expiries_of(fsm, path);
     struct state_value old = expiries ? state_get(expiries, state_key_string(path)) : state_nil();
     if (time.type == STATE_NIL && old.type == STATE_NIL) return;
-    timers_prepare(fsm);
+    system_root_prepare(fsm);
     if (is_detached(path) && !fsm->detached) fsm->detached = state_build(true);
     enqueue(fsm, path, old, state_nil());
     enqueue(fsm, path, time, state_boolean(true));
@@ -162,7 +162,7 @@ static size_t take_below(struct fsm *fsm)
 static bool expiry_exists(const struct fsm *fsm)
 {
     return state_system_root(fsm->state) &&
-           (fsm->detached || state_count(timers_part(fsm, PART_EXPIRIES)) > 0);
+           (fsm->detached || state_count(system_root_table(fsm, PART_EXPIRIES)) > 0);
 }
 
 /* Moves the expiries below fsm->path, which is the path of `table`, to the path that the table has
@@ -314,7 +314,7 @@ int fsm_expire(lua_State *L)
         fsm_delete(L, table, key);
     } else if (there) {
         if (time.type != STATE_NIL)
-            time.integer = (int64_t)timers_stored_ms(fsm, (uint64_t)time.integer);
+            time.integer = (int64_t)system_root_stored_ms(fsm, (uint64_t)time.integer);
         state_readers_touch(fsm->state, table, key);
         set(fsm, find_path(fsm, table, &key), time);
         budget_charge_bytes(L, fsm->path.size);
@@ -335,7 +335,7 @@ int fsm_expires(lua_State *L)
     const struct state_table *expiries = expiries_of(fsm, path);
     struct state_value time = expiries ? state_get(expiries, state_key_string(path)) : state_nil();
     if (time.type != STATE_NIL)
-        time.integer = (int64_t)timers_shown_ms(fsm, (uint64_t)time.integer);
+        time.integer = (int64_t)system_root_replicated_ms(fsm, (uint64_t)time.integer);
     tree_push_plain(L, time);
     return 1;
 }

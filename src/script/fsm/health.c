@@ -99,7 +99,7 @@ static void write_functions(struct fsm *fsm, struct mp_map functions)
 static bool is_pending(const struct fsm *fsm, uint64_t timer_id)
 {
     const struct state_key key = state_key_integer(-(int64_t)timer_id);
-    return state_get(timers_part(fsm, PART_TIMERS), key).type != STATE_NIL;
+    return state_get(system_root_table(fsm, PART_TIMERS), key).type != STATE_NIL;
 }
 
 void fsm_note_timer(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
@@ -139,7 +139,7 @@ void fsm_health(struct fsm *fsm, uint64_t time_ms, struct buffer *out)
     struct mp_map map = mp_map_begin(out);
     const uint64_t applied_ms = fsm->entry.time_ms;
     if (!fsm->loaded || fsm->successor) return;
-    if (timers_part(fsm, PART_BUILDS)) fsm_write_builds(fsm, mp_put(&map, "builds"));
+    if (system_root_table(fsm, PART_BUILDS)) fsm_write_builds(fsm, mp_put(&map, "builds"));
     write_failed_timers(fsm, mp_put_map(&map, "failed_timers"));
     fsm->entry.time_ms = time_ms;
     fsm->checks_health = true;

@@ -147,13 +147,11 @@ static uint64_t pass_id(lua_State *L, struct mp_reader field)
     struct fsm *fsm = fsm_of(L);
     int64_t id = 0;
     check_form(L, mp_read_integer(&field, &id) && (uint64_t)id < IMPORT_FENCE_LIMIT);
-    const struct state_table *root = state_system_root(fsm->state);
-    const struct state_key key = state_key_integer(PART_LAST_ID);
-    uint64_t last = root ? (uint64_t)state_get(root, key).integer : 0;
+    uint64_t last = (uint64_t)system_root_integer(fsm, PART_LAST_ID);
     if (last < fsm->entry.fence_offset) last = fsm->entry.fence_offset;
     if ((uint64_t)id <= last) return last;
-    timers_prepare(fsm);
-    state_put(fsm->state, state_system_root(fsm->state), key, state_integer(id));
+    system_root_prepare(fsm);
+    system_root_put(fsm, PART_LAST_ID, state_integer(id));
     return (uint64_t)id;
 }
 

@@ -475,8 +475,8 @@ void fsm_charge_rejected(lua_State *L, int at);
 /* Works like fsm_encode_plain, but a failure is charged, because the script can catch it. */
 void fsm_encode_charged(lua_State *L, int at, struct buffer *out);
 
-/* ---- timers.c ---- */
-enum timers_part {
+/* ---- system_root.c, which describes the parts ---- */
+enum system_root_part {
     PART_QUEUE = 1,
     PART_TIMERS,
     PART_EXPIRIES,
@@ -486,12 +486,19 @@ enum timers_part {
     PART_MARKS,
     PART_BUILDS
 };
+void system_root_prepare(struct fsm *fsm); /* Makes the system root, if there is none. */
+/* Works like system_root_prepare, and also adds the missing parts up to PART_MARKS. */
+void system_root_prepare_sql(struct fsm *fsm);
+/* These two return a part, or null and 0 if that part or the whole system root is missing. */
+struct state_table *system_root_table(const struct fsm *fsm, enum system_root_part part);
+int64_t system_root_integer(const struct fsm *fsm, enum system_root_part part);
+/* Replaces a part in the open transaction, as state_put does. The system root must exist. */
+void system_root_put(struct fsm *fsm, enum system_root_part part, struct state_value value);
 /* These two convert between the replicated time and the times in the system root. */
-uint64_t timers_stored_ms(const struct fsm *fsm, uint64_t time_ms);
-uint64_t timers_shown_ms(const struct fsm *fsm, uint64_t stored_ms);
-void timers_prepare(struct fsm *fsm); /* Makes the system root, if there is none. */
-/* Returns a part of the system root, or null if there is no system root. */
-struct state_table *timers_part(const struct fsm *fsm, enum timers_part part);
+uint64_t system_root_stored_ms(const struct fsm *fsm, uint64_t time_ms);
+uint64_t system_root_replicated_ms(const struct fsm *fsm, uint64_t stored_ms);
+
+/* ---- timers.c ---- */
 /* Returns an argument in ms, rounded up and at least 0. */
 uint64_t timers_check_ms(lua_State *L, int at);
 /* A protected call for a deploy, in a state that has a system root. Raises an error if the app

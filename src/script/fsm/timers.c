@@ -1,22 +1,11 @@
 /*
  * Timers (ctx.at, ctx.after, ctx.every and ctx.cancel) and unique ids (ctx.new_id). Timers share
- * one queue with the expiries (expiry.c), in the system root of the state. That root is a list.
- * Snapshots contain it, so its format must not change:
+ * one queue with the expiries (expiry.c), in the system root of the state (system_root.c).
  *
- *   1  queue      time, 'T', id -> due, period, [command, argument];  'K', time, path -> true
- *   2  timers     -id -> time
- *   3  expiries   path -> time
- *   4  the last id, of a timer or from ctx.new_id
- *   5  the shift, if the time was ever set back: all times here are this much later than the
- *      replicated time
- *   6  the hash of all changes of SQL tables, if the app has ever had any (sql/tables.c)
- *   7  marks      table -> time -> index, with 6
- *   8  builds     the indexes and references that are not ready, if there are any (sql/builds.c)
- *
- * Numbers in strings have 8 bytes, big-endian, and the first byte of a time is 0. So the queue has
- * all timers, by time and then by id, and after them all expiries, by time. Keys can therefore
- * expire on time while timers are late (host/replica/timers.c). Everything that has expired is
- * removed before a timer runs.
+ * In the keys of that queue, the first byte of a time is 0. So the queue has all timers, by time
+ * and then by id, and after them all expiries, by time. Keys can therefore expire on time while
+ * timers are late (host/replica/timers.c). Everything that has expired is removed before a timer
+ * runs.
  */
 #include "script/fsm/internal.h"
 
@@ -34,41 +23,7 @@
 #define PAUSE_MIN_MS 1000
 #define PAUSE_MAX_MS 60000
 
-/* ---- the system root ---- */
-
-struct state_table *timers_part(const struct fsm *fsm, enum timers_part part)
-{
-    const struct state_table *root = state_system_root(fsm->state);
-    return root ? state_get_table(root, state_key_integer(part)) : NULL;
-}
-
-void timers_prepare(struct fsm *fsm)
-{
-    if (state_system_root(fsm->state)) return;
-    struct state_table *root = state_build(false);
-    for (int part = PART_QUEUE; part < PART_LAST_ID; part++)
-        state_put(NULL, root, state_key_integer(part), state_of_table(state_build(true)));
-    state_put(NULL, root, state_key_integer(PART_LAST_ID), state_integer(0));
-    state_put_system_root(fsm->state, root);
-}
-
-static uint64_t shift_ms(const struct fsm *fsm)
-{
-    const struct state_table *root = state_system_root(fsm->state);
-    struct state_value shift = root ? state_get(root, state_key_integer(PART_SHIFT)) : state_nil();
-    return shift.type == STATE_INTEGER ? (uint64_t)shift.integer : 0;
-}
-
-uint64_t timers_stored_ms(const struct fsm *fsm, uint64_t time_ms)
-{
-    return time_ms + shift_ms(fsm);
-}
-
-uint64_t timers_shown_ms(const struct fsm *fsm, uint64_t stored_ms)
-{
-    uint64_t shift = shift_ms(fsm);
-    return stored_ms > shift ? stored_ms - shift : 0;
-}
+/* ---- the queue ---- */
 
 static uint64_t get_sorted(const uint8_t *at)
 {
@@ -88,8 +43,8 @@ static struct state_key queue_key(uint8_t bytes[TIMER_KEY], uint64_t id, uint64_
 static void store(struct fsm *fsm, uint64_t id, uint64_t time_ms, struct state_value value)
 {
     uint8_t key[TIMER_KEY];
-    state_put(fsm->state, timers_part(fsm, PART_QUEUE), queue_key(key, id, time_ms), value);
-    state_put(fsm->state, timers_part(fsm, PART_TIMERS), state_key_integer(-(int64_t)id),
+    state_put(fsm->state, system_root_table(fsm, PART_QUEUE), queue_key(key, id, time_ms), value);
+    state_put(fsm->state, system_root_table(fsm, PART_TIMERS), state_key_integer(-(int64_t)id),
               value.type == STATE_NIL ? value : state_integer((int64_t)time_ms));
 }
 
@@ -101,28 +56,28 @@ struct queued {
 
 static struct queued first_timer(const struct fsm *fsm)
 {
-    if (state_count(timers_part(fsm, PART_TIMERS)) == 0)
+    if (state_count(system_root_table(fsm, PART_TIMERS)) == 0)
         return (struct queued){.due_ms = MACHINE_NEVER};
-    const struct slice key = state_key_at(timers_part(fsm, PART_QUEUE), 0).string;
-    return (struct queued){timers_shown_ms(fsm, get_sorted(key.data)), key};
+    const struct slice key = state_key_at(system_root_table(fsm, PART_QUEUE), 0).string;
+    return (struct queued){system_root_replicated_ms(fsm, get_sorted(key.data)), key};
 }
 
 static struct queued first_expiry(const struct fsm *fsm)
 {
-    const struct state_table *queue = timers_part(fsm, PART_QUEUE);
-    const uint64_t timers = state_count(timers_part(fsm, PART_TIMERS));
+    const struct state_table *queue = system_root_table(fsm, PART_QUEUE);
+    const uint64_t timers = state_count(system_root_table(fsm, PART_TIMERS));
     if (state_count(queue) == timers) return (struct queued){.due_ms = MACHINE_NEVER};
     const struct slice key = state_key_at(queue, timers).string;
-    return (struct queued){timers_shown_ms(fsm, get_sorted(key.data + 1)), key};
+    return (struct queued){system_root_replicated_ms(fsm, get_sorted(key.data + 1)), key};
 }
 
 void timers_cancel_prefixed(lua_State *L, struct slice prefix)
 {
     struct fsm *fsm = fsm_of(L);
-    const struct state_table *timers = timers_part(fsm, PART_TIMERS);
+    const struct state_table *timers = system_root_table(fsm, PART_TIMERS);
     for (uint64_t left = timers ? state_count(timers) : 0; left > 0; left--) {
         budget_charge(L, 1);
-        const struct state_table *queue = timers_part(fsm, PART_QUEUE);
+        const struct state_table *queue = system_root_table(fsm, PART_QUEUE);
         const struct state_key key = state_key_at(queue, left - 1);
         struct mp_reader body = mp_reader_of(slice_from(state_get(queue, key).string, TIMER_HEAD));
         struct slice name;
@@ -146,11 +101,10 @@ uint64_t timers_check_ms(lua_State *L, int at)
  * clients may still hold later ids. The fence offset is above those (host/replica/offsets.h). */
 static int64_t take_id(struct fsm *fsm)
 {
-    timers_prepare(fsm);
-    struct state_table *root = state_system_root(fsm->state);
-    int64_t id = state_get(root, state_key_integer(PART_LAST_ID)).integer + 1;
+    system_root_prepare(fsm);
+    int64_t id = system_root_integer(fsm, PART_LAST_ID) + 1;
     if (id <= (int64_t)fsm->entry.fence_offset) id = (int64_t)fsm->entry.fence_offset + 1;
-    state_put(fsm->state, root, state_key_integer(PART_LAST_ID), state_integer(id));
+    system_root_put(fsm, PART_LAST_ID, state_integer(id));
     return id;
 }
 
@@ -182,7 +136,7 @@ static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
     lua_settop(L, 3);
     if (!fsm_has_command(fsm, value_text(L, 2)))
         return luaL_error(L, "the app has no command '%s' for this timer", lua_tostring(L, 2));
-    put_sorted(head, timers_stored_ms(fsm, due_ms));
+    put_sorted(head, system_root_stored_ms(fsm, due_ms));
     put_sorted(head + 8, period_ms);
     buffer_clear(timer);
     buffer_append(timer, head, sizeof head);
@@ -194,7 +148,7 @@ static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
              earliest_ms = fsm->entry.time_ms + (fsm->timer != 0);
     int64_t id = take_id(fsm);
     if (due_ms < earliest_ms) due_ms = earliest_ms;
-    store(fsm, (uint64_t)id, timers_stored_ms(fsm, due_ms), state_string(buffer_slice(timer)));
+    store(fsm, (uint64_t)id, system_root_stored_ms(fsm, due_ms), state_string(buffer_slice(timer)));
     fsm_charge_written(L, before);
     lua_pushinteger(L, id);
     return 1;
@@ -220,7 +174,7 @@ static int context_every(lua_State *L)
 static int context_cancel(lua_State *L)
 {
     struct fsm *fsm = check_changing(L);
-    const struct state_table *timers = timers_part(fsm, PART_TIMERS);
+    const struct state_table *timers = system_root_table(fsm, PART_TIMERS);
     lua_Integer id = luaL_optinteger(L, 1, 0);
     struct state_value time =
         timers && id > 0 ? state_get(timers, state_key_integer(-id)) : state_nil();
@@ -266,7 +220,7 @@ static const char *push_objection(lua_State *L, struct slice timer)
 int timers_check_pending(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
-    const struct state_table *timers = timers_part(fsm, PART_TIMERS);
+    const struct state_table *timers = system_root_table(fsm, PART_TIMERS);
     lua_Integer failing = 0;
     for (uint64_t left = state_count(timers); left > 0; left--, lua_settop(L, 1)) {
         const struct state_key key = state_key_at(timers, left - 1);
@@ -274,7 +228,7 @@ int timers_check_pending(lua_State *L)
                        time_ms = (uint64_t)state_get(timers, key).integer;
         uint8_t bytes[TIMER_KEY];
         const char *objection = push_objection(
-            L, state_get(timers_part(fsm, PART_QUEUE), queue_key(bytes, id, time_ms)).string);
+            L, state_get(system_root_table(fsm, PART_QUEUE), queue_key(bytes, id, time_ms)).string);
         if (!objection) continue;
         if (fsm->entry.may_drop) store(fsm, id, time_ms, state_nil());
         if (failing++ > 0) continue;
@@ -305,7 +259,7 @@ static void take_timer(struct fsm *fsm, struct slice key, struct slice value, ui
     buffer_append_slice(&fsm->fired, value);
     *timer = (struct machine_timer){
         .id = get_sorted(key.data + 9),
-        .due_ms = timers_shown_ms(fsm, get_sorted(value.data)),
+        .due_ms = system_root_replicated_ms(fsm, get_sorted(value.data)),
         .body = slice_of(fsm->fired.data + TIMER_HEAD, value.size - TIMER_HEAD)};
     struct mp_reader reader = mp_reader_of(timer->body);
     mp_read_array(&reader, &count);
@@ -313,7 +267,7 @@ static void take_timer(struct fsm *fsm, struct slice key, struct slice value, ui
     store(fsm, timer->id, get_sorted(key.data), state_nil());
     if (period_ms == 0 || now_ms == MACHINE_NEVER || !fsm_has_command(fsm, timer->command)) return;
     uint64_t next_ms = now_ms + period_ms - (now_ms - timer->due_ms) % period_ms;
-    next_ms = timers_stored_ms(fsm, next_ms);
+    next_ms = system_root_stored_ms(fsm, next_ms);
     put_sorted(fsm->fired.data, next_ms);
     store(fsm, timer->id, next_ms, state_string(buffer_slice(&fsm->fired)));
 }
@@ -331,15 +285,15 @@ static void retry_later(struct fsm *fsm, const struct machine_timer *timer, uint
     uint64_t pause_ms = now_ms - timer->due_ms;
     if (pause_ms < PAUSE_MIN_MS) pause_ms = PAUSE_MIN_MS;
     if (pause_ms > PAUSE_MAX_MS) pause_ms = PAUSE_MAX_MS;
-    const uint64_t retry_ms = timers_stored_ms(fsm, now_ms + pause_ms);
+    const uint64_t retry_ms = system_root_stored_ms(fsm, now_ms + pause_ms);
     const struct state_value next =
-        state_get(timers_part(fsm, PART_TIMERS), state_key_integer(-(int64_t)timer->id));
+        state_get(system_root_table(fsm, PART_TIMERS), state_key_integer(-(int64_t)timer->id));
     if (fired_is_periodic(fsm) && (next.type == STATE_NIL || (uint64_t)next.integer <= retry_ms))
         return;
     state_begin(fsm->state);
     if (fired_is_periodic(fsm)) {
         store(fsm, timer->id, (uint64_t)next.integer, state_nil());
-        put_sorted(fsm->fired.data, timers_stored_ms(fsm, timer->due_ms));
+        put_sorted(fsm->fired.data, system_root_stored_ms(fsm, timer->due_ms));
     }
     store(fsm, timer->id, retry_ms, state_string(buffer_slice(&fsm->fired)));
     state_commit(fsm->state);
@@ -400,7 +354,7 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
     }
     if (first.due_ms == MACHINE_NEVER) return ERROR_OK;
     const struct slice value =
-        state_get(timers_part(fsm, PART_QUEUE), state_key_string(first.key)).string;
+        state_get(system_root_table(fsm, PART_QUEUE), state_key_string(first.key)).string;
     state_begin(fsm->state);
     take_timer(fsm, first.key, value, skip ? MACHINE_NEVER : entry->time_ms, timer);
     state_commit(fsm->state);
@@ -415,7 +369,7 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
 enum error_code fsm_try_timer(struct fsm *fsm, const struct machine_entry *entry, struct slice key,
                               struct buffer *reply)
 {
-    const struct state_table *queue = timers_part(fsm, PART_QUEUE);
+    const struct state_table *queue = system_root_table(fsm, PART_QUEUE);
     const struct state_value value = queue ? state_get(queue, state_key_string(key)) : state_nil();
     struct machine_timer timer;
     if (value.type != STATE_STRING) return ERROR_NOT_FOUND;
@@ -442,11 +396,10 @@ static uint64_t machine_advance(void *context, uint64_t time_ms, uint64_t downti
 static void machine_rewind(void *context, uint64_t back_ms)
 {
     struct fsm *fsm = context;
-    struct state_table *root = state_system_root(fsm->state);
-    if (!root) return;
+    if (!state_system_root(fsm->state)) return;
+    const uint64_t shift_ms = (uint64_t)system_root_integer(fsm, PART_SHIFT) + back_ms;
     state_begin(fsm->state);
-    state_put(fsm->state, root, state_key_integer(PART_SHIFT),
-              state_integer((int64_t)(shift_ms(fsm) + back_ms)));
+    system_root_put(fsm, PART_SHIFT, state_integer((int64_t)shift_ms));
     state_commit(fsm->state);
 }
 
@@ -459,12 +412,11 @@ static bool machine_saw(void *context, enum machine_seen field)
 static struct machine_pending machine_pending(void *context)
 {
     const struct fsm *fsm = context;
-    const struct state_table *root = state_system_root(fsm->state);
-    if (!root) return (struct machine_pending){0};
-    return (struct machine_pending){
-        state_count(timers_part(fsm, PART_TIMERS)), state_count(timers_part(fsm, PART_EXPIRIES)),
-        (uint64_t)state_get(root, state_key_integer(PART_LAST_ID)).integer, first_timer(fsm).due_ms,
-        builds_count(fsm)};
+    if (!state_system_root(fsm->state)) return (struct machine_pending){0};
+    return (struct machine_pending){state_count(system_root_table(fsm, PART_TIMERS)),
+                                    state_count(system_root_table(fsm, PART_EXPIRIES)),
+                                    (uint64_t)system_root_integer(fsm, PART_LAST_ID),
+                                    first_timer(fsm).due_ms, builds_count(fsm)};
 }
 
 void fsm_machine_timers(struct machine *machine)

@@ -11,8 +11,8 @@
  * a pass that has stopped at an offending row can continue from that row. A reference has nothing
  * to build, so it begins at VALIDATING, and deleting a parent needs the index of its children.
  *
- * The system root (timers.c) maps the name of each rule that is not ready to the fields of its
- * struct build, as consecutive msgpack values.
+ * The system root (system_root.c) maps the name of each rule that is not ready to the fields of
+ * its struct build, as consecutive msgpack values.
  */
 #include "script/fsm/sql/rows.h"
 
@@ -104,7 +104,7 @@ static struct build decode(struct slice bytes)
 /* The slices of the result are valid until a build is saved. */
 static struct build build_of(const struct fsm *fsm, struct rule rule)
 {
-    const struct state_table *builds = timers_part(fsm, PART_BUILDS);
+    const struct state_table *builds = system_root_table(fsm, PART_BUILDS);
     char name[NAME_LENGTH];
     const struct state_value value =
         builds ? state_get(builds, state_key_text(name_of(rule, name))) : state_nil();
@@ -129,26 +129,20 @@ static void put(struct state *state, struct state_table *builds, struct rule rul
     buffer_deinit(&bytes);
 }
 
-static void set_builds(struct fsm *fsm, struct state_value builds)
-{
-    state_put(fsm->state, state_system_root(fsm->state), state_key_integer(PART_BUILDS), builds);
-}
-
 /* Updates a rule that was not ready, and wakes the live queries that have failed on any rule. */
 static void save(struct fsm *fsm, struct rule rule, const struct build *build)
 {
     if (build->stage != build_of(fsm, rule).stage)
         state_readers_touch(fsm->state, state_system_root(fsm->state),
                             state_key_integer(PART_BUILDS));
-    struct state_table *builds = timers_part(fsm, PART_BUILDS);
+    struct state_table *builds = system_root_table(fsm, PART_BUILDS);
     put(fsm->state, builds, rule, build);
-    if (state_count(builds) == 0) set_builds(fsm, state_nil());
+    if (state_count(builds) == 0) system_root_put(fsm, PART_BUILDS, state_nil());
 }
 
 static uint64_t rows_hash(const struct fsm *fsm)
 {
-    const struct state_key key = state_key_integer(PART_ROWS_HASH);
-    return (uint64_t)state_get(state_system_root(fsm->state), key).integer;
+    return (uint64_t)system_root_integer(fsm, PART_ROWS_HASH);
 }
 
 static uint64_t entry_number(const struct fsm *fsm)
@@ -303,11 +297,11 @@ bool builds_follow_schema(struct fsm *fsm)
         if (build.stage != RULE_READY) put(NULL, builds, rule, &build);
     }
     if (state_count(builds) > 0) {
-        set_builds(fsm, state_of_table(builds));
+        system_root_put(fsm, PART_BUILDS, state_of_table(builds));
         return true;
     }
     state_discard(builds);
-    if (timers_part(fsm, PART_BUILDS)) set_builds(fsm, state_nil());
+    if (system_root_table(fsm, PART_BUILDS)) system_root_put(fsm, PART_BUILDS, state_nil());
     return false;
 }
 
@@ -413,7 +407,7 @@ enum error_code builds_step(void *context, const struct machine_entry *entry)
 
 struct machine_builds builds_count(const struct fsm *fsm)
 {
-    const struct state_table *builds = timers_part(fsm, PART_BUILDS);
+    const struct state_table *builds = system_root_table(fsm, PART_BUILDS);
     struct machine_builds sum = {0};
     for (uint64_t i = 0; builds && i < state_count(builds); i++) {
         const struct build build = decode(state_get(builds, state_key_at(builds, i)).string);
@@ -428,7 +422,7 @@ struct machine_builds builds_count(const struct fsm *fsm)
 
 void fsm_write_builds(const struct fsm *fsm, struct buffer *out)
 {
-    const struct state_table *builds = timers_part(fsm, PART_BUILDS);
+    const struct state_table *builds = system_root_table(fsm, PART_BUILDS);
     struct mp_map all = mp_map_begin(out);
     for (uint64_t i = 0; builds && i < state_count(builds); i++) {
         const struct state_key name = state_key_at(builds, i);
@@ -446,8 +440,8 @@ void fsm_write_builds(const struct fsm *fsm, struct buffer *out)
 
 void fsm_skip_builds(struct fsm *fsm)
 {
-    if (timers_part(fsm, PART_BUILDS) == NULL) return;
+    if (system_root_table(fsm, PART_BUILDS) == NULL) return;
     state_begin(fsm->state);
-    set_builds(fsm, state_nil());
+    system_root_put(fsm, PART_BUILDS, state_nil());
     state_commit(fsm->state);
 }

@@ -51,8 +51,7 @@ static enum overlay_result read_for_entry(lua_State *L, const struct row_read *r
     record_begin(record, fsm->entry.index);
     if (record->bytes.size > RECORD_BYTES_MAX)
         sandbox_raise(L, "a command may read at most 256 MiB of rows");
-    const struct state_table *root = state_system_root(fsm->state);
-    const int64_t hash = root ? state_get(root, state_key_integer(PART_ROWS_HASH)).integer : 0;
+    const int64_t hash = system_root_integer(fsm, PART_ROWS_HASH);
     return record_find(record, &fsm->rows.overlay, read, (uint64_t)hash, row);
 }
 

@@ -2,8 +2,8 @@
  * The app's SQL tables: their declaration in fsm.sql, the changes of an entry, and retention.
  *
  * The changes of a transaction are appended to those of its entry, and cut off again if it fails.
- * If it commits, they go into a hash in the system root (timers.c). So nodes that have written
- * other rows have different states.
+ * If it commits, they go into a hash in the system root (system_root.c). So nodes that have
+ * written other rows have different states.
  *
  * Retention needs no column and no index of its own. For each table with keep_ms the system root
  * has marks, time -> index: the rows up to that `_index` were written by that time. A mark is due
@@ -106,25 +106,14 @@ static struct slice machine_reads(void *context, uint64_t index)
     return record->index == index ? buffer_slice(&record->bytes) : (struct slice){0};
 }
 
-/* Returns the system root, and makes its parts for rows if they are missing. */
-static struct state_table *prepare_root(struct fsm *fsm)
-{
-    timers_prepare(fsm);
-    struct state_table *root = state_system_root(fsm->state);
-    for (int64_t part = state_length(root) + 1; part <= PART_MARKS; part++) {
-        state_put(fsm->state, root, state_key_integer(part),
-                  part == PART_MARKS ? state_of_table(state_build(true)) : state_integer(0));
-    }
-    return root;
-}
-
 static void set_mark(struct fsm *fsm, const struct sql_table *table)
 {
     uint64_t gap_ms =
         table->keep_ms / MARKS_MAX > MARK_MS_MIN ? table->keep_ms / MARKS_MAX : MARK_MS_MIN;
-    uint64_t time_ms = (timers_stored_ms(fsm, fsm->entry.time_ms) + gap_ms - 1) / gap_ms * gap_ms;
-    struct state_table *marks =
-        state_make_table(fsm->state, timers_part(fsm, PART_MARKS), state_key_string(table->name));
+    uint64_t time_ms =
+        (system_root_stored_ms(fsm, fsm->entry.time_ms) + gap_ms - 1) / gap_ms * gap_ms;
+    struct state_table *marks = state_make_table(fsm->state, system_root_table(fsm, PART_MARKS),
+                                                 state_key_string(table->name));
     state_put(fsm->state, marks, state_key_integer((int64_t)time_ms),
               state_integer((int64_t)(fsm->entry.index + fsm->entry.fence_offset)));
 }
@@ -142,13 +131,12 @@ void rows_end(struct fsm *fsm, bool commits)
 {
     struct fsm_rows *rows = &fsm->rows;
     if (commits) {
-        struct state_table *root = prepare_root(fsm);
-        uint64_t hash = (uint64_t)state_get(root, state_key_integer(PART_ROWS_HASH)).integer;
+        system_root_prepare_sql(fsm);
+        uint64_t hash = (uint64_t)system_root_integer(fsm, PART_ROWS_HASH);
         const struct slice added =
             buffer_from(&rows->overlay.changes, rows->overlay.committed_size);
         hash = hash_seeded(added.data, added.size, hash);
-        state_put(fsm->state, root, state_key_integer(PART_ROWS_HASH),
-                  state_integer((int64_t)hash));
+        system_root_put(fsm, PART_ROWS_HASH, state_integer((int64_t)hash));
         if (rows->has_live_readers)
             overlay_visit_keys(&rows->overlay, &fsm->tables, notify_readers, fsm->state);
         overlay_commit(&rows->overlay);
@@ -195,7 +183,7 @@ enum error_code rows_admit_schema(struct fsm *fsm, struct fsm *next, struct erro
 /* Passes the marks of a table to its counterpart, or deletes them if it has none with keep_ms. */
 static void move_marks(struct fsm *fsm, const struct sql_table *was, const struct sql_table *table)
 {
-    struct state_table *all = timers_part(fsm, PART_MARKS);
+    struct state_table *all = system_root_table(fsm, PART_MARKS);
     const struct state_table *marks = state_get_table(all, state_key_string(was->name));
     if (marks && table && table->keep_ms > 0) {
         if (slice_equal(table->name, was->name)) return;
@@ -232,7 +220,7 @@ void rows_declare(struct fsm *fsm)
 static struct state_table *marks_of(const struct fsm *fsm, const struct sql_table *table)
 {
     /* null: the state is still being restored */
-    const struct state_table *all = timers_part(fsm, PART_MARKS);
+    const struct state_table *all = system_root_table(fsm, PART_MARKS);
     return all ? state_get_table(all, state_key_string(table->name)) : NULL;
 }
 
@@ -244,8 +232,8 @@ static uint64_t first_due(const struct fsm *fsm, const struct sql_table **first)
         const struct sql_table *table = table_at(fsm, i);
         const struct state_table *marks = table->keep_ms > 0 ? marks_of(fsm, table) : NULL;
         if (!marks || state_count(marks) == 0) continue;
-        uint64_t due_ms =
-            timers_shown_ms(fsm, (uint64_t)state_key_at(marks, 0).integer + table->keep_ms);
+        uint64_t due_ms = system_root_replicated_ms(fsm, (uint64_t)state_key_at(marks, 0).integer +
+                                                             table->keep_ms);
         if (due_ms >= first_ms) continue;
         first_ms = due_ms;
         *first = table;

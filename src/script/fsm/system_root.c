@@ -1,0 +1,67 @@
+/*
+ * The system root holds the replicated data that the machine keeps beside the app's state. It is a
+ * list, and each element is one part. Snapshots contain it, so its format must not change:
+ *
+ *   1  queue      time, 'T', id -> due, period, [command, argument] (timers.c);
+ *                 'K', time, path -> true (expiry.c)
+ *   2  timers     -id -> time
+ *   3  expiries   path -> time
+ *   4  the last id, of a timer or from ctx.new_id
+ *   5  the shift, if the time was ever set back: all times here are this much later than the
+ *      replicated time
+ *   6  the hash of all changes of SQL tables, if the app has ever had any (sql/tables.c)
+ *   7  marks      table -> time -> index, with 6
+ *   8  builds     the indexes and references that are not ready, if there are any (sql/builds.c)
+ *
+ * Numbers in strings have 8 bytes, big-endian. A state has no system root until a part is needed.
+ */
+#include "script/fsm/internal.h"
+
+void system_root_prepare(struct fsm *fsm)
+{
+    if (state_system_root(fsm->state)) return;
+    struct state_table *root = state_build(false);
+    for (int part = PART_QUEUE; part < PART_LAST_ID; part++)
+        state_put(NULL, root, state_key_integer(part), state_of_table(state_build(true)));
+    state_put(NULL, root, state_key_integer(PART_LAST_ID), state_integer(0));
+    state_put_system_root(fsm->state, root);
+}
+
+void system_root_prepare_sql(struct fsm *fsm)
+{
+    system_root_prepare(fsm);
+    struct state_table *root = state_system_root(fsm->state);
+    for (int64_t part = state_length(root) + 1; part <= PART_MARKS; part++) {
+        state_put(fsm->state, root, state_key_integer(part),
+                  part == PART_MARKS ? state_of_table(state_build(true)) : state_integer(0));
+    }
+}
+
+struct state_table *system_root_table(const struct fsm *fsm, enum system_root_part part)
+{
+    const struct state_table *root = state_system_root(fsm->state);
+    return root ? state_get_table(root, state_key_integer(part)) : NULL;
+}
+
+int64_t system_root_integer(const struct fsm *fsm, enum system_root_part part)
+{
+    const struct state_table *root = state_system_root(fsm->state);
+    const struct state_value value = root ? state_get(root, state_key_integer(part)) : state_nil();
+    return value.type == STATE_INTEGER ? value.integer : 0;
+}
+
+void system_root_put(struct fsm *fsm, enum system_root_part part, struct state_value value)
+{
+    state_put(fsm->state, state_system_root(fsm->state), state_key_integer(part), value);
+}
+
+uint64_t system_root_stored_ms(const struct fsm *fsm, uint64_t time_ms)
+{
+    return time_ms + (uint64_t)system_root_integer(fsm, PART_SHIFT);
+}
+
+uint64_t system_root_replicated_ms(const struct fsm *fsm, uint64_t stored_ms)
+{
+    const uint64_t shift_ms = (uint64_t)system_root_integer(fsm, PART_SHIFT);
+    return stored_ms > shift_ms ? stored_ms - shift_ms : 0;
+}
