@@ -242,7 +242,7 @@ int fsm_overdraw(lua_State *L)
     luaL_argcheck(L, percent >= 0 && percent <= 100, 1, "a percentage from 0 to 100 expected");
     if (fsm->mode == FSM_QUERY) return sandbox_raise(L, "a query cannot overdraw");
     /* An init or a deploy may call commands that overdraw, but must keep to the limit itself. */
-    if (fsm->loaded && !fsm->migrating) fsm->overdraft_percent = (uint64_t)percent;
+    if (fsm->loaded && !fsm->is_deploying) fsm->overdraft_percent = (uint64_t)percent;
     return 0;
 }
 

@@ -194,8 +194,8 @@ void fsm_free(struct fsm *fsm)
     if (!fsm) return;
     fsm_free(fsm->successor);
     fsm_free(fsm->checker);
-    state_restore_free(fsm->stage);
-    state_free(fsm->replaced);
+    state_restore_free(fsm->staged);
+    state_free(fsm->replaced_state);
     close_fsm(fsm);
     buffer_deinit(&fsm->scratch);
     buffer_deinit(&fsm->traceback);

@@ -82,18 +82,18 @@ struct fsm {
     struct state *state;
     struct state_snapshot *snapshot; /* The snapshot that is being written, or null. */
     struct state_restore *restore;   /* The snapshot that is being restored, or null. */
-    struct state_restore *stage;     /* The restore in the background, or null. */
-    uint64_t stage_bytes_max;        /* The state_bytes_max of that restore. */
+    struct state_restore *staged;    /* The restore in the background, or null. */
+    uint64_t staged_bytes_max;       /* The state_bytes_max of that restore. */
     /* The VM that takes over when the call in the background has ended, or null. */
     struct fsm *successor;
     struct fsm_postponed postponed;
     struct fsm_rows rows;
-    int on_deploy;    /* the registry's reference to it; 0 unless moonclave.app has built the app */
-    bool migrating;   /* A step of a deploy is running. */
-    bool has_modules; /* The app has modules. Its `migrate` then runs in each upgrade. */
-    bool checks_health;     /* A health function is running. */
-    bool is_pure;           /* moonclave.pure is on. */
-    struct state *replaced; /* An old state that is being freed piece by piece, or null. */
+    int on_deploy; /* the registry's reference to it; 0 unless moonclave.app has built the app */
+    bool is_deploying;  /* A step of a deploy is running. */
+    bool has_modules;   /* The app has modules. Its `migrate` then runs in each upgrade. */
+    bool checks_health; /* A health function is running. */
+    bool is_pure;       /* moonclave.pure is on. */
+    struct state *replaced_state; /* An old state that is being freed piece by piece, or null. */
     enum fsm_mode mode;
     bool loaded;
     struct machine_entry entry; /* The entry that is being applied, or was applied last. */
@@ -115,7 +115,7 @@ struct fsm {
     /* The SQL tables of the previous version while a deploy migrates from it, and otherwise null.
      */
     const struct buffer *old_tables;
-    bool is_migrating;         /* that deploy has not reached on_deploy yet */
+    bool is_migrating;         /* The running step of that deploy is the app's migrate. */
     struct buffer extension;   /* The data that fsm_extension.load has extracted from the app. */
     struct buffer dispatching; /* The result of fsm_dispatching. */
     struct buffer published;   /* The channels and messages of the running command, as msgpack. */

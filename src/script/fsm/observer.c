@@ -108,7 +108,7 @@ void fsm_observe_begin(struct fsm *fsm, const struct fsm_call *call)
 {
     struct fsm_observer *observer = fsm_observer;
     const char *kind = fsm->mode == FSM_QUERY ? "query"
-                       : fsm->migrating       ? "migrate"
+                       : fsm->is_deploying    ? "migrate"
                        : fsm->timer           ? "timer"
                                               : "command";
     if (observer->failed) return;

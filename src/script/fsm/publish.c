@@ -11,7 +11,7 @@ int fsm_publish(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
     struct slice channel = sandbox_check_text(L, 1), message = sandbox_check_text(L, 2);
-    if (fsm->mode != FSM_COMMAND || fsm->migrating)
+    if (fsm->mode != FSM_COMMAND || fsm->is_deploying)
         return sandbox_raise(L, "only a command can publish");
     budget_charge_bytes(L, channel.size + message.size);
     mp_write_string(&fsm->published, channel);

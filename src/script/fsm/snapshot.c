@@ -91,12 +91,12 @@ static enum error_code stage_begin(void *context, const struct settings *setting
 {
     struct fsm *fsm = context;
     struct fsm *trial = fsm_new(settings, NULL, NULL);
-    assert(fsm->stage == NULL);
+    assert(fsm->staged == NULL);
     enum error_code code = fsm_load(trial, entry, bundle, NULL, error);
     if (trial->budget.exhausted) fsm->budget.exhausted = true;
     fsm_free(trial);
-    if (code == ERROR_OK) fsm->stage = state_restore_begin();
-    fsm->stage_bytes_max = settings->state_bytes_max;
+    if (code == ERROR_OK) fsm->staged = state_restore_begin();
+    fsm->staged_bytes_max = settings->state_bytes_max;
     return code;
 }
 
@@ -117,15 +117,15 @@ static enum error_code stage_feed(void *context, struct slice bytes, size_t *use
                                   struct error *error)
 {
     struct fsm *fsm = context;
-    enum error_code code = state_restore_feed(fsm->stage, bytes, used, error);
-    return code == ERROR_OK ? check_size(fsm->stage, fsm->stage_bytes_max, error) : code;
+    enum error_code code = state_restore_feed(fsm->staged, bytes, used, error);
+    return code == ERROR_OK ? check_size(fsm->staged, fsm->staged_bytes_max, error) : code;
 }
 
 static void stage_end(void *context)
 {
     struct fsm *fsm = context;
-    state_restore_free(fsm->stage);
-    fsm->stage = NULL;
+    state_restore_free(fsm->staged);
+    fsm->staged = NULL;
 }
 
 static enum error_code stage_take(void *context, const struct settings *settings,
@@ -136,16 +136,16 @@ static enum error_code stage_take(void *context, const struct settings *settings
     struct fsm *fsm = context;
     struct state *next = state_new();
     /* the limit may have changed */
-    enum error_code code = check_size(fsm->stage, settings->state_bytes_max, error);
-    if (code == ERROR_OK) code = state_restore_finish(fsm->stage, hash, next, error);
+    enum error_code code = check_size(fsm->staged, settings->state_bytes_max, error);
+    if (code == ERROR_OK) code = state_restore_finish(fsm->staged, hash, next, error);
     if (code != ERROR_OK) {
         state_free(next);
         return code;
     }
     stage_end(fsm);
-    state_free(fsm->replaced);
-    fsm->replaced = fsm->state;
-    state_observe(fsm->replaced, NULL);
+    state_free(fsm->replaced_state);
+    fsm->replaced_state = fsm->state;
+    state_observe(fsm->replaced_state, NULL);
     fsm->state = state_new();
     /* The timers of the replaced state may have read rows in this entry, and may be replayed. */
     const struct read_record record = fsm->rows.record;
@@ -186,15 +186,15 @@ static bool sweep_key(struct state *state)
 static bool stage_sweep(void *context)
 {
     struct fsm *fsm = context;
-    if (fsm->replaced == NULL) return false;
+    if (fsm->replaced_state == NULL) return false;
     unsigned left = SWEEP_KEYS;
-    state_begin(fsm->replaced);
-    while (left > 0 && sweep_key(fsm->replaced))
+    state_begin(fsm->replaced_state);
+    while (left > 0 && sweep_key(fsm->replaced_state))
         left--;
-    state_commit(fsm->replaced);
+    state_commit(fsm->replaced_state);
     if (left == 0) return true;
-    state_free(fsm->replaced);
-    fsm->replaced = NULL;
+    state_free(fsm->replaced_state);
+    fsm->replaced_state = NULL;
     return false;
 }
 

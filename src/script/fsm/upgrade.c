@@ -40,9 +40,9 @@ static void take_vm(struct fsm *fsm, const struct fsm *from)
     fsm->rows = before.rows;
     fsm->snapshot = before.snapshot;
     fsm->restore = before.restore;
-    fsm->stage = before.stage;
-    fsm->stage_bytes_max = before.stage_bytes_max;
-    fsm->replaced = before.replaced;
+    fsm->staged = before.staged;
+    fsm->staged_bytes_max = before.staged_bytes_max;
+    fsm->replaced_state = before.replaced_state;
     fsm->successor = NULL;
     fsm->subscriber = before.subscriber;
     *(struct fsm **)lua_getextraspace(fsm->L) = fsm;
@@ -195,14 +195,14 @@ static enum error_code run_step(struct conversion step, lua_CFunction function, 
     struct fsm *vm = step.call.fsm;
     uint64_t bytes = state_bytes(vm->state);
     char text[FSM_MESSAGE_MAX];
-    vm->migrating = true;
+    vm->is_deploying = true;
     vm->budget.steps_max = vm->settings.migrate_steps_max;
     vm->budget.setting_prefix = "migrate";
     enum error_code code = fsm_run(vm, function, &step.call, FSM_COMMAND);
     const char *reason = code != ERROR_OK         ? fsm_add_advice(fsm_failure_text(vm, text))
                          : fsm_is_full(vm, bytes) ? fsm_add_advice(fsm_full_text(vm, text))
                                                   : NULL;
-    vm->migrating = false;
+    vm->is_deploying = false;
     vm->budget.steps_max = vm->settings.command_steps_max;
     vm->budget.setting_prefix = "command";
     fsm_collect(vm); /* Otherwise the next command would have to, in the foreground. */

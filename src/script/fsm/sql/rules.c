@@ -104,7 +104,7 @@ void rows_describe_key(struct buffer *text, const struct sql_table *table, struc
 static struct buffer *begin_message(struct fsm *fsm, const struct sql_table *table)
 {
     struct buffer *text = &fsm->scratch;
-    const bool is_for_operator = !fsm->loaded || fsm->migrating || fsm->rows.is_importing;
+    const bool is_for_operator = !fsm->loaded || fsm->is_deploying || fsm->rows.is_importing;
     buffer_clear(text);
     buffer_append_text(text, is_for_operator ? "the row " : "a row");
     if (is_for_operator) rows_describe_key(text, table, buffer_slice(&fsm->rows.key));
