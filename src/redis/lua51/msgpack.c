@@ -13,7 +13,7 @@
 static void write_head(lua_State *L, unsigned tag, uint64_t number, unsigned size)
 {
     uint8_t bytes[9];
-    put_sorted(bytes + 1, number);
+    put_big_endian(bytes + 1, number);
     bytes[8 - size] = (uint8_t)tag;
     lua51_write(L, bytes + 8 - size, size + 1);
 }

@@ -77,7 +77,7 @@ static void enqueue(struct fsm *fsm, struct slice path, struct state_value time,
 {
     uint8_t head[9] = {'K'};
     if (time.type == STATE_NIL || is_detached(path)) return;
-    put_sorted(head + 1, (uint64_t)time.integer);
+    put_big_endian(head + 1, (uint64_t)time.integer);
     buffer_clear(&fsm->scratch);
     buffer_append(&fsm->scratch, head, sizeof head);
     buffer_append_slice(&fsm->scratch, path);

@@ -673,6 +673,12 @@ static enum error_code machine_query(void *context, struct slice body, struct bu
     return code;
 }
 
+static bool machine_saw(void *context, enum machine_seen field)
+{
+    const struct fsm *fsm = context;
+    return fsm->seen & field;
+}
+
 static uint64_t machine_hash(void *context)
 {
     return state_hash(((const struct fsm *)context)->state);
@@ -721,6 +727,7 @@ void fsm_machine(struct fsm *fsm, struct machine *machine)
         .apply = machine_apply,
         .rejects = machine_rejects,
         .query = machine_query,
+        .saw = machine_saw,
         .hash = machine_hash,
         .encode = machine_encode,
         .bytes = machine_bytes,

@@ -168,6 +168,16 @@ static inline bool fsm_has_query_limits(const struct fsm *fsm)
     return fsm->budget.memory_max > 0;
 }
 
+/* These two write and read 8 bytes, which memcmp orders as their numbers. */
+static inline void put_big_endian(uint8_t *at, uint64_t number)
+{
+    put_u64(at, __builtin_bswap64(number));
+}
+static inline uint64_t get_big_endian(const uint8_t *at)
+{
+    return __builtin_bswap64(get_u64(at));
+}
+
 /* Sets the limit for the Lua values of the running query. */
 void fsm_limit_query_memory(struct fsm *fsm);
 
@@ -509,10 +519,6 @@ int timers_check_pending(lua_State *L);
 void timers_cancel_prefixed(lua_State *L, struct slice prefix);
 /* Pushes a field of ctx and returns 1, or returns 0. */
 int timers_context_field(lua_State *L, const char *name);
-static inline void put_sorted(uint8_t *at, uint64_t number) /* big-endian */
-{
-    put_u64(at, __builtin_bswap64(number));
-}
 
 /* ---- expiry.c ---- */
 int fsm_expire(lua_State *L);

@@ -25,17 +25,12 @@
 
 /* ---- the queue ---- */
 
-static uint64_t get_sorted(const uint8_t *at)
-{
-    return __builtin_bswap64(get_u64(at));
-}
-
 /* Returns a timer's key in the queue, which borrows `bytes`. */
 static struct state_key queue_key(uint8_t bytes[TIMER_KEY], uint64_t id, uint64_t time_ms)
 {
-    put_sorted(bytes, time_ms);
+    put_big_endian(bytes, time_ms);
     bytes[8] = 'T';
-    put_sorted(bytes + 9, id);
+    put_big_endian(bytes + 9, id);
     return state_key_string(slice_of(bytes, TIMER_KEY));
 }
 
@@ -59,7 +54,7 @@ static struct queued first_timer(const struct fsm *fsm)
     if (state_count(system_root_table(fsm, PART_TIMERS)) == 0)
         return (struct queued){.due_ms = MACHINE_NEVER};
     const struct slice key = state_key_at(system_root_table(fsm, PART_QUEUE), 0).string;
-    return (struct queued){system_root_replicated_ms(fsm, get_sorted(key.data)), key};
+    return (struct queued){system_root_replicated_ms(fsm, get_big_endian(key.data)), key};
 }
 
 static struct queued first_expiry(const struct fsm *fsm)
@@ -68,7 +63,7 @@ static struct queued first_expiry(const struct fsm *fsm)
     const uint64_t timers = state_count(system_root_table(fsm, PART_TIMERS));
     if (state_count(queue) == timers) return (struct queued){.due_ms = MACHINE_NEVER};
     const struct slice key = state_key_at(queue, timers).string;
-    return (struct queued){system_root_replicated_ms(fsm, get_sorted(key.data + 1)), key};
+    return (struct queued){system_root_replicated_ms(fsm, get_big_endian(key.data + 1)), key};
 }
 
 void timers_cancel_prefixed(lua_State *L, struct slice prefix)
@@ -83,7 +78,8 @@ void timers_cancel_prefixed(lua_State *L, struct slice prefix)
         struct slice name;
         if (mp_read_array(&body, &(uint32_t){0}) && mp_read_string(&body, &name) &&
             name.size >= prefix.size && slice_equal(slice_of(name.data, prefix.size), prefix))
-            store(fsm, get_sorted(key.string.data + 9), get_sorted(key.string.data), state_nil());
+            store(fsm, get_big_endian(key.string.data + 9), get_big_endian(key.string.data),
+                  state_nil());
     }
 }
 
@@ -136,8 +132,8 @@ static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
     lua_settop(L, 3);
     if (!fsm_has_command(fsm, value_text(L, 2)))
         return luaL_error(L, "the app has no command '%s' for this timer", lua_tostring(L, 2));
-    put_sorted(head, system_root_stored_ms(fsm, due_ms));
-    put_sorted(head + 8, period_ms);
+    put_big_endian(head, system_root_stored_ms(fsm, due_ms));
+    put_big_endian(head + 8, period_ms);
     buffer_clear(timer);
     buffer_append(timer, head, sizeof head);
     mp_write_array(timer, 2);
@@ -253,28 +249,28 @@ int timers_check_pending(lua_State *L)
 static void take_timer(struct fsm *fsm, struct slice key, struct slice value, uint64_t now_ms,
                        struct machine_timer *timer)
 {
-    uint64_t period_ms = get_sorted(value.data + 8);
+    uint64_t period_ms = get_big_endian(value.data + 8);
     uint32_t count;
     buffer_clear(&fsm->fired);
     buffer_append_slice(&fsm->fired, value);
     *timer = (struct machine_timer){
-        .id = get_sorted(key.data + 9),
-        .due_ms = system_root_replicated_ms(fsm, get_sorted(value.data)),
+        .id = get_big_endian(key.data + 9),
+        .due_ms = system_root_replicated_ms(fsm, get_big_endian(value.data)),
         .body = slice_of(fsm->fired.data + TIMER_HEAD, value.size - TIMER_HEAD)};
     struct mp_reader reader = mp_reader_of(timer->body);
     mp_read_array(&reader, &count);
     mp_read_string(&reader, &timer->command);
-    store(fsm, timer->id, get_sorted(key.data), state_nil());
+    store(fsm, timer->id, get_big_endian(key.data), state_nil());
     if (period_ms == 0 || now_ms == MACHINE_NEVER || !fsm_has_command(fsm, timer->command)) return;
     uint64_t next_ms = now_ms + period_ms - (now_ms - timer->due_ms) % period_ms;
     next_ms = system_root_stored_ms(fsm, next_ms);
-    put_sorted(fsm->fired.data, next_ms);
+    put_big_endian(fsm->fired.data, next_ms);
     store(fsm, timer->id, next_ms, state_string(buffer_slice(&fsm->fired)));
 }
 
 static bool fired_is_periodic(const struct fsm *fsm)
 {
-    return get_sorted(fsm->fired.data + 8) != 0;
+    return get_big_endian(fsm->fired.data + 8) != 0;
 }
 
 /* Schedules the timer in fsm->fired again after its command has found the state full or an index
@@ -293,7 +289,7 @@ static void retry_later(struct fsm *fsm, const struct machine_timer *timer, uint
     state_begin(fsm->state);
     if (fired_is_periodic(fsm)) {
         store(fsm, timer->id, (uint64_t)next.integer, state_nil());
-        put_sorted(fsm->fired.data, system_root_stored_ms(fsm, timer->due_ms));
+        put_big_endian(fsm->fired.data, system_root_stored_ms(fsm, timer->due_ms));
     }
     store(fsm, timer->id, retry_ms, state_string(buffer_slice(&fsm->fired)));
     state_commit(fsm->state);
@@ -403,12 +399,6 @@ static void machine_rewind(void *context, uint64_t back_ms)
     state_commit(fsm->state);
 }
 
-static bool machine_saw(void *context, enum machine_seen field)
-{
-    const struct fsm *fsm = context;
-    return fsm->seen & field;
-}
-
 static struct machine_pending machine_pending(void *context)
 {
     const struct fsm *fsm = context;
@@ -424,6 +414,5 @@ void fsm_machine_timers(struct machine *machine)
     machine->advance = machine_advance;
     machine->fire = machine_fire;
     machine->rewind = machine_rewind;
-    machine->saw = machine_saw;
     machine->pending = machine_pending;
 }
