@@ -43,15 +43,22 @@ struct fsm_rows {
     uint64_t committed_puts, puts;
     struct overlay overlay;
     struct read_record record;
-    struct buffer low, high, row;             /* the bounds and the result of the current read */
-    struct buffer value;                      /* a column of a key, while it is checked */
-    bool has_live_readers;                    /* A live query has read a row. */
-    char missed_index[2 * ROWS_NAME_MAX + 1]; /* "TABLE.INDEX", after BUDGET_INDEX */
-    /* The remaining fields are for sql/rules.c. */
-    struct buffer checked, replaced; /* the change that is being checked, and an update's old row */
-    struct buffer key, cursor;       /* the key of the current row, and the bound of the next */
-    struct buffer parent;            /* the key of a parent that the current scan has found */
+    bool has_live_readers; /* A live query has read a row. */
     bool is_importing;
+    char missed_index[2 * ROWS_NAME_MAX + 1]; /* "TABLE.INDEX", after BUDGET_INDEX */
+
+    /* The remaining fields stand in for local buffers, which a Lua error would leak, and which each
+     * row would have to allocate. These four are private to sql/reads.c. */
+    struct buffer low, high, row; /* the bounds and the result of the current read */
+    struct buffer value;          /* a column of a key, while it is checked */
+    /* Any function of sql/rules.c and sql/builds.c may overwrite these keys. A read does not. */
+    struct buffer temporary[3];
+    struct buffer change, old_row; /* the copies of rows_check_put and rows_check_delete */
+    struct fsm_child_scan {        /* the variables of search_column in sql/rules.c */
+        struct buffer low, high;   /* the bounds of the rows that it has not visited yet */
+        struct buffer key;         /* the primary key of the current row */
+        struct buffer parent;      /* the key of the last parent that was found to exist */
+    } child_scan;
 };
 
 /* A command or a query of the app. */

@@ -173,21 +173,25 @@ void rows_require_index(lua_State *L, const struct sql_table *table, const struc
 
 /* ---- checking rows ---- */
 
-static void set_bounds(struct fsm *fsm, const struct sql_table *table, struct slice low,
-                       struct slice high)
+/* Works like rows_scan, for bounds as in struct build. An empty bound is an open end. */
+static struct slice scan_between(lua_State *L, const struct sql_table *table, struct slice low,
+                                 struct slice high, struct row_page *page, bool reverse)
 {
-    key_begin(&fsm->rows.low, table);
-    key_begin(&fsm->rows.high, table);
-    buffer_append_slice(&fsm->rows.low, low);
-    buffer_append_slice(&fsm->rows.high, high);
-    if (high.size == 0) buffer_append_byte(&fsm->rows.high, KEY_ABOVE);
+    struct buffer *from = &fsm_of(L)->rows.temporary[0], *below = &fsm_of(L)->rows.temporary[1];
+    key_begin(from, table);
+    key_begin(below, table);
+    buffer_append_slice(from, low);
+    buffer_append_slice(below, high);
+    if (high.size == 0) buffer_append_byte(below, KEY_ABOVE);
+    const struct key_range range = {buffer_slice(from), buffer_slice(below)};
+    return rows_scan(L, table, NULL, range, page, reverse);
 }
 
 /* Returns the bound at or above a row, as in struct build. The stack keeps it at `at`. */
 static struct slice keep_bound(lua_State *L, int at, const struct sql_table *table,
                                struct slice row, bool is_above)
 {
-    struct buffer *key = &fsm_of(L)->rows.low;
+    struct buffer *key = &fsm_of(L)->rows.temporary[0];
     key_of_row(key, table, row);
     if (is_above) buffer_append_byte(key, KEY_ABOVE);
     value_push_text(L, buffer_from(key, table->name.size + 1));
@@ -199,7 +203,7 @@ static struct slice keep_bound(lua_State *L, int at, const struct sql_table *tab
 static void append_key(lua_State *L, int at, const char *before, const struct sql_table *table,
                        struct slice row)
 {
-    struct buffer *text = &fsm_of(L)->scratch, *key = &fsm_of(L)->rows.key;
+    struct buffer *text = &fsm_of(L)->scratch, *key = &fsm_of(L)->rows.temporary[0];
     key_of_row(key, table, row);
     buffer_clear(text);
     buffer_append_format(text, "%s%s", lua_tostring(L, at), before);
@@ -231,16 +235,14 @@ static void check_batch(lua_State *L, struct rule rule, struct build *build)
     lua_settop(L, OFFENDERS - 1);
     lua_pushliteral(L, "");
     if (build->high.size == 0) { /* Otherwise the pass might never catch up with new rows. */
-        set_bounds(fsm, rule.table, build->low, build->high);
-        const struct slice last =
-            rows_scan(L, rule.table, NULL, &(struct row_page){.size = 2}, true);
+        const struct slice last = scan_between(L, rule.table, build->low, build->high,
+                                               &(struct row_page){.size = 2}, true);
         if (last.size > 0) build->high = keep_bound(L, HIGH, rule.table, last, true);
     }
     build->stage = RULE_VALIDATING;
     struct slice next = build->low;
     for (size_t count = 0, bytes = 0; count < BATCH_ROWS && bytes < BATCH_BYTES; count++) {
-        set_bounds(fsm, rule.table, next, build->high);
-        value_push_text(L, rows_scan(L, rule.table, NULL, &page, false));
+        value_push_text(L, scan_between(L, rule.table, next, build->high, &page, false));
         lua_replace(L, ROW);
         const struct slice row = value_text(L, ROW);
         if (row.size == 0 && build->stage == RULE_VALIDATING) build->stage = RULE_READY;
@@ -311,8 +313,7 @@ static bool is_small(lua_State *L, const struct sql_table *table)
     struct slice low = {0};
     for (size_t count = 0, bytes = 0; count <= SMALL_ROWS_MAX && bytes <= SMALL_BYTES_MAX;
          count++) {
-        set_bounds(fsm_of(L), table, low, (struct slice){0});
-        const struct slice row = rows_scan(L, table, NULL, &page, false);
+        const struct slice row = scan_between(L, table, low, (struct slice){0}, &page, false);
         if (row.size == 0) return true;
         bytes += row.size;
         low = keep_bound(L, 1, table, row, true);

@@ -96,7 +96,8 @@ static struct slice read_row(lua_State *L, struct iterator *scan)
     return buffer_slice(&fsm->rows.row);
 }
 
-struct slice rows_read_key(lua_State *L, const struct sql_table *table)
+/* Returns the row with the primary key in rows.low, which is not moved. */
+static struct slice read_one_key(lua_State *L, const struct sql_table *table)
 {
     struct fsm_rows *rows = &fsm_of(L)->rows;
     key_set(&rows->high, buffer_slice(&rows->low));
@@ -104,15 +105,24 @@ struct slice rows_read_key(lua_State *L, const struct sql_table *table)
     return read_row(L, &(struct iterator){table, .page.size = 1});
 }
 
-struct slice rows_read_first(lua_State *L, const struct sql_table *table,
-                             const struct sql_index *index)
+struct slice rows_read_key(lua_State *L, const struct sql_table *table, struct slice key)
 {
-    return read_row(L, &(struct iterator){table, index, .page.size = 2});
+    key_set(&fsm_of(L)->rows.low, key);
+    return read_one_key(L, table);
+}
+
+struct slice rows_read_first(lua_State *L, const struct sql_table *table,
+                             const struct sql_index *index, struct key_range range)
+{
+    return rows_scan(L, table, index, range, &(struct row_page){.size = 2}, false);
 }
 
 struct slice rows_scan(lua_State *L, const struct sql_table *table, const struct sql_index *index,
-                       struct row_page *page, bool reverse)
+                       struct key_range range, struct row_page *page, bool reverse)
 {
+    struct fsm_rows *rows = &fsm_of(L)->rows;
+    key_set(&rows->low, range.low);
+    key_set(&rows->high, range.high);
     struct iterator scan = {table, index, .page = *page, .reverse = reverse};
     const struct slice row = read_row(L, &scan);
     *page = scan.page;
@@ -349,7 +359,7 @@ static struct slice read_by_index(lua_State *L, const struct iterator *scan,
             luaL_error(L, "%s can have several rows with null", lua_tostring(L, 1));
     }
     buffer_append_byte(&fsm_of(L)->rows.high, KEY_ABOVE);
-    return rows_read_first(L, scan->table, index);
+    return read_row(L, &(struct iterator){scan->table, index, .page.size = 2});
 }
 
 static int get(lua_State *L)
@@ -369,7 +379,7 @@ static int insert(lua_State *L)
     struct sql_table *table = rows_begin_call(L, true, 1, &reader);
     rows_read_columns(L, table, &reader, values, false);
     write_key(L, &rows->low, table, values, table->key_count);
-    if (rows_read_key(L, table).size == 0) {
+    if (read_one_key(L, table).size == 0) {
         rows_write(L, table, ROWS_PUT, values, (struct slice){0});
         return 0;
     }

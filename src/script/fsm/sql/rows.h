@@ -59,7 +59,7 @@ void rows_write_value(lua_State *L, struct buffer *out, size_t start,
 void rows_write(lua_State *L, struct sql_table *table, enum rows_change kind,
                 const struct mp_item *values, struct slice old);
 
-/* ---- rules.c: these need no argument 1, and their reads overwrite fsm->rows.row ---- */
+/* ---- rules.c: these need no argument 1, and their reads overwrite the last read's row ---- */
 /* Sets has_rules and is_parent in the tables of a schema. */
 void rows_note_rules(struct buffer *tables);
 /* Appends a primary key as text, such as { id = 7 }. Long strings are cut short. */
@@ -79,16 +79,20 @@ bool rows_has_parent(lua_State *L, const struct sql_table *table, const struct s
                      struct slice row);
 
 /* ---- reads.c ---- */
-/* Returns the first row from fsm->rows.low on and below .high, or no bytes. The bounds are keys of
- * the index, or primary keys if that is null, and `low` may be moved. The read is charged and
- * recorded. The row is valid until the next read. It needs no argument 1. */
+/* A range of keys, from `low` on and below `high`. */
+struct key_range {
+    struct slice low, high;
+};
+/* Returns the first row in a range, or no bytes. The range has keys of the index, or primary keys
+ * if that is null, and is borrowed for the call. The read is charged and recorded. The row is valid
+ * until the next read. It needs no argument 1. */
 struct slice rows_read_first(lua_State *L, const struct sql_table *table,
-                             const struct sql_index *index);
+                             const struct sql_index *index, struct key_range range);
 /* Works like rows_read_first, but the reads of one scan share a page. */
 struct slice rows_scan(lua_State *L, const struct sql_table *table, const struct sql_index *index,
-                       struct row_page *page, bool reverse);
-/* Works like rows_read_first for the whole primary key in fsm->rows.low, which is not moved. */
-struct slice rows_read_key(lua_State *L, const struct sql_table *table);
+                       struct key_range range, struct row_page *page, bool reverse);
+/* Works like rows_read_first for one whole primary key. */
+struct slice rows_read_key(lua_State *L, const struct sql_table *table, struct slice key);
 
 /* ---- old_names.c ---- */
 /* Raises the error for a table that the schema does not have. */

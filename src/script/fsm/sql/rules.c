@@ -27,6 +27,13 @@ struct parents {
     struct mp_item from, to;
 };
 
+/* A row that refers to a parent in `column`. `row` is valid until the next read. */
+struct child {
+    const struct sql_table *table;
+    const struct sql_column *column;
+    struct slice row, key;
+};
+
 /* The search for the children of deleted rows. */
 struct search {
     enum {
@@ -34,7 +41,7 @@ struct search {
         FIND_REMAINING, /* then the children that prevent the delete */
         FIND_ORPHANS,   /* after the delete of an import: the rows that have lost their parent */
     } purpose;
-    struct slice low, high; /* the bounds of the keys that the change itself deletes */
+    struct key_range deleted; /* the keys that the change itself deletes */
     /* The stack index of a Lua table with the keys of the cascade, as a list and as a set. */
     int cascade;
     lua_Integer count;
@@ -99,15 +106,16 @@ void rows_describe_key(struct buffer *text, const struct sql_table *table, struc
     buffer_append_text(text, " }");
 }
 
-/* Begins a message about the row with the primary key rows.key. The clients of a command may not be
- * allowed to see keys, so only an operator is told which row it is. */
-static struct buffer *begin_message(struct fsm *fsm, const struct sql_table *table)
+/* Begins a message about the row with this primary key. The clients of a command may not be allowed
+ * to see keys, so only an operator is told which row it is. */
+static struct buffer *begin_message(struct fsm *fsm, const struct sql_table *table,
+                                    struct slice key)
 {
     struct buffer *text = &fsm->scratch;
     const bool is_for_operator = !fsm->loaded || fsm->is_deploying || fsm->rows.is_importing;
     buffer_clear(text);
     buffer_append_text(text, is_for_operator ? "the row " : "a row");
-    if (is_for_operator) rows_describe_key(text, table, buffer_slice(&fsm->rows.key));
+    if (is_for_operator) rows_describe_key(text, table, key);
     buffer_append_format(text, " of %.*s", SLICE_PRINTF(table->name));
     return text;
 }
@@ -132,6 +140,14 @@ static void reject(lua_State *L, const char *code, const struct sql_table *table
 
 /* ---- puts ---- */
 
+/* Makes the row's primary key in the buffer, and returns it. */
+static struct slice write_primary_key(struct buffer *key, const struct sql_table *table,
+                                      struct slice row)
+{
+    key_of_row(key, table, row);
+    return buffer_slice(key);
+}
+
 /* Makes a bound of the row's indexed columns. Returns false if the row cannot be a duplicate. */
 static bool write_unique_prefix(struct buffer *key, const struct sql_table *table,
                                 const struct sql_index *index, struct slice row)
@@ -150,18 +166,20 @@ static bool write_unique_prefix(struct buffer *key, const struct sql_table *tabl
 struct slice rows_find_duplicate(lua_State *L, const struct sql_table *table,
                                  const struct sql_index *index, struct slice row)
 {
-    struct fsm_rows *rows = &fsm_of(L)->rows;
-    if (!write_unique_prefix(&rows->low, table, index, row)) return (struct slice){0};
-    index_key_of_row(&rows->key, table, index, row);
-    budget_charge_bytes(L, rows->key.size);
-    key_set(&rows->high, buffer_slice(&rows->low));
-    buffer_append_byte(&rows->high, KEY_ABOVE);
-    const struct slice first = rows_read_first(L, table, index);
+    struct buffer *temporary = fsm_of(L)->rows.temporary;
+    struct buffer *high = &temporary[0], *own = &temporary[1], *found = &temporary[2];
+    if (!write_unique_prefix(high, table, index, row)) return (struct slice){0};
+    buffer_append_byte(high, KEY_ABOVE);
+    struct key_range range = {slice_of(high->data, high->size - 1), buffer_slice(high)};
+    index_key_of_row(own, table, index, row);
+    budget_charge_bytes(L, own->size);
+    const struct slice first = rows_read_first(L, table, index, range);
     if (first.size == 0) return first;
-    index_key_of_row(&rows->low, table, index, first);
-    if (!slice_equal(buffer_slice(&rows->low), buffer_slice(&rows->key))) return first;
-    buffer_append_byte(&rows->low, KEY_ABOVE);
-    return rows_read_first(L, table, index);
+    index_key_of_row(found, table, index, first);
+    if (!slice_equal(buffer_slice(found), buffer_slice(own))) return first;
+    buffer_append_byte(own, KEY_ABOVE);
+    range.low = buffer_slice(own);
+    return rows_read_first(L, table, index, range);
 }
 
 /* Makes the key of the row's parent. Returns the parent's table, or null if the column is NULL. */
@@ -177,33 +195,47 @@ static const struct sql_table *write_parent_key(const struct fsm *fsm, struct bu
     return values[column - table->columns].type == MP_NIL ? NULL : parent;
 }
 
-/* This leaves the row's own key in rows.key. */
 bool rows_has_parent(lua_State *L, const struct sql_table *table, const struct sql_column *column,
                      struct slice row)
 {
-    struct fsm_rows *rows = &fsm_of(L)->rows;
-    const struct sql_table *parent = write_parent_key(fsm_of(L), &rows->low, table, column, row);
-    key_of_row(&rows->key, table, row);
-    return parent == NULL || slice_equal(buffer_slice(&rows->low), buffer_slice(&rows->key)) ||
-           rows_read_key(L, parent).size > 0;
+    struct fsm *fsm = fsm_of(L);
+    struct buffer *key = &fsm->rows.temporary[0], *own = &fsm->rows.temporary[1];
+    const struct sql_table *parent = write_parent_key(fsm, key, table, column, row);
+    return parent == NULL || slice_equal(buffer_slice(key), write_primary_key(own, table, row)) ||
+           rows_read_key(L, parent, buffer_slice(key)).size > 0;
 }
 
-/* In these two functions, `old` is the row that an update replaces, or empty. */
+/* In the next four functions, `old` is the row that an update replaces, or empty. */
+static bool keeps_unique_values(struct fsm *fsm, const struct sql_table *table,
+                                const struct sql_index *index, struct slice row, struct slice old)
+{
+    struct buffer *before = &fsm->rows.temporary[0], *after = &fsm->rows.temporary[1];
+    return old.size > 0 && write_unique_prefix(before, table, index, old) &&
+           write_unique_prefix(after, table, index, row) &&
+           slice_equal(buffer_slice(before), buffer_slice(after));
+}
+
+static bool keeps_parent(struct fsm *fsm, const struct sql_table *table,
+                         const struct sql_column *column, struct slice row, struct slice old)
+{
+    struct buffer *before = &fsm->rows.temporary[0], *after = &fsm->rows.temporary[1];
+    return old.size > 0 && write_parent_key(fsm, before, table, column, old) &&
+           write_parent_key(fsm, after, table, column, row) &&
+           slice_equal(buffer_slice(before), buffer_slice(after));
+}
+
 static void check_unique(lua_State *L, const struct sql_table *table, struct slice row,
                          struct slice old)
 {
-    struct fsm_rows *rows = &fsm_of(L)->rows;
+    struct fsm *fsm = fsm_of(L);
     for (uint32_t i = 0; i < table->named_count; i++) {
         const struct sql_index *index = &table->named[i];
         if (!is_unique(L, table, index)) continue;
         budget_charge(L, table->column_count);
-        const bool is_unchanged = old.size > 0 &&
-                                  write_unique_prefix(&rows->low, table, index, old) &&
-                                  write_unique_prefix(&rows->high, table, index, row) &&
-                                  slice_equal(buffer_slice(&rows->low), buffer_slice(&rows->high));
-        if (is_unchanged || rows_find_duplicate(L, table, index, row).size == 0) continue;
-        key_of_row(&rows->key, table, row);
-        buffer_append_format(begin_message(fsm_of(L), table),
+        if (keeps_unique_values(fsm, table, index, row, old)) continue;
+        if (rows_find_duplicate(L, table, index, row).size == 0) continue;
+        const struct slice key = write_primary_key(&fsm->rows.temporary[0], table, row);
+        buffer_append_format(begin_message(fsm, table, key),
                              " would be a duplicate in the unique index %.*s",
                              SLICE_PRINTF(index->name));
         reject(L, "duplicate", table, "index", index->name);
@@ -214,49 +246,54 @@ static void check_parents(lua_State *L, const struct sql_table *table, struct sl
                           struct slice old)
 {
     struct fsm *fsm = fsm_of(L);
-    struct fsm_rows *rows = &fsm->rows;
     for (uint32_t i = 0; i < table->column_count; i++) {
         const struct sql_column *column = &table->columns[i];
         if (column->references.size == 0) continue;
         budget_charge(L, table->column_count);
-        const bool is_unchanged = old.size > 0 &&
-                                  write_parent_key(fsm, &rows->low, table, column, old) &&
-                                  write_parent_key(fsm, &rows->high, table, column, row) &&
-                                  slice_equal(buffer_slice(&rows->low), buffer_slice(&rows->high));
-        if (is_unchanged || rows_has_parent(L, table, column, row)) continue;
-        buffer_append_format(begin_message(fsm, table),
+        if (keeps_parent(fsm, table, column, row, old)) continue;
+        if (rows_has_parent(L, table, column, row)) continue;
+        const struct slice key = write_primary_key(&fsm->rows.temporary[0], table, row);
+        buffer_append_format(begin_message(fsm, table, key),
                              " refers to a missing row of %.*s in its column %.*s",
                              SLICE_PRINTF(column->references), SLICE_PRINTF(column->name));
         reject(L, "missing_parent", table, "column", column->name);
     }
 }
 
-/* Moves the last change, which begins at this offset, to rows.checked. No read has seen it yet. */
-static struct row_change take_change(struct fsm_rows *rows, size_t start)
+/* Replaces the contents of the buffer, and returns them. */
+static struct slice copy_to(struct buffer *copy, struct slice bytes)
 {
-    struct row_change change;
-    buffer_clear(&rows->checked);
-    buffer_append_slice(&rows->checked, buffer_from(&rows->overlay.changes, start));
-    rows->overlay.changes.size = start;
-    struct mp_reader reader = mp_reader_of(buffer_slice(&rows->checked));
-    change_read(&reader, &change);
-    return change;
+    buffer_clear(copy);
+    buffer_append_slice(copy, bytes);
+    return buffer_slice(copy);
+}
+
+/* Moves the last change, which begins at this offset, to `copy`, and returns its bytes. No read has
+ * seen it yet. *change borrows from the copy. */
+static struct slice take_change(struct overlay *overlay, size_t start, struct buffer *copy,
+                                struct row_change *change)
+{
+    const struct slice bytes = copy_to(copy, buffer_from(&overlay->changes, start));
+    overlay->changes.size = start;
+    struct mp_reader reader = mp_reader_of(bytes);
+    change_read(&reader, change);
+    return bytes;
 }
 
 bool rows_check_put(lua_State *L, const struct sql_table *table, size_t start, struct slice old)
 {
     struct fsm_rows *rows = &fsm_of(L)->rows;
-    const struct row_change change = take_change(rows, start);
-    budget_charge_bytes(L, rows->checked.size);
-    buffer_clear(&rows->replaced);
-    buffer_append_slice(&rows->replaced, old);
+    struct row_change change;
+    const struct slice taken = take_change(&rows->overlay, start, &rows->change, &change);
+    budget_charge_bytes(L, taken.size);
+    old = copy_to(&rows->old_row, old); /* The next read overwrites the original. */
     if (change.kind == ROWS_ADD) {
-        key_of_row(&rows->low, table, change.values);
-        if (rows_read_key(L, table).size > 0) return false;
+        const struct slice key = write_primary_key(&rows->temporary[0], table, change.values);
+        if (rows_read_key(L, table, key).size > 0) return false;
     }
-    check_unique(L, table, change.values, buffer_slice(&rows->replaced));
-    if (!rows->is_importing) check_parents(L, table, change.values, buffer_slice(&rows->replaced));
-    buffer_append_slice(&rows->overlay.changes, buffer_slice(&rows->checked));
+    check_unique(L, table, change.values, old);
+    if (!rows->is_importing) check_parents(L, table, change.values, old);
+    buffer_append_slice(&rows->overlay.changes, taken);
     return true;
 }
 
@@ -289,7 +326,7 @@ static struct slice write_bound(struct buffer *key, const struct sql_table *tabl
 /* Adds a key to the cascade. Returns false instead if its row is already among the deleted ones. */
 static bool add_to_cascade(lua_State *L, struct search *search, struct slice key)
 {
-    if (key_is_between(key, search->low, search->high)) return false;
+    if (key_is_between(key, search->deleted.low, search->deleted.high)) return false;
     value_push_text(L, key);
     const bool is_new = lua_rawget(L, search->cascade) == LUA_TNIL;
     lua_pop(L, 1);
@@ -311,58 +348,61 @@ static void read_cascade(lua_State *L, const struct search *search, lua_Integer 
     lua_pop(L, 1);
 }
 
-/* Siblings are adjacent in a scan, so they share one read of their parent. */
-static bool is_orphan(lua_State *L, const struct sql_table *table, const struct sql_column *column,
-                      struct slice row)
+/* Siblings are adjacent in a scan, so they share one read of their parent: `known_parent` keeps the
+ * key of the last parent that exists. */
+static bool is_orphan(lua_State *L, const struct child *child, struct buffer *known_parent)
 {
-    struct fsm_rows *rows = &fsm_of(L)->rows;
-    const struct sql_table *parent = write_parent_key(fsm_of(L), &rows->low, table, column, row);
+    struct fsm *fsm = fsm_of(L);
+    struct buffer *key = &fsm->rows.temporary[0];
+    const struct sql_table *parent =
+        write_parent_key(fsm, key, child->table, child->column, child->row);
     assert(parent != NULL);
-    if (slice_equal(buffer_slice(&rows->low), buffer_slice(&rows->parent))) return false;
-    if (rows_read_key(L, parent).size == 0) return true;
-    key_set(&rows->parent, buffer_slice(&rows->low));
+    if (slice_equal(buffer_slice(key), buffer_slice(known_parent))) return false;
+    if (rows_read_key(L, parent, buffer_slice(key)).size == 0) return true;
+    key_set(known_parent, buffer_slice(key));
     return false;
 }
 
-static void visit_child(lua_State *L, struct search *search, const struct sql_table *table,
-                        const struct sql_column *column, struct slice row)
+static void visit_child(lua_State *L, struct search *search, const struct child *child,
+                        struct buffer *known_parent)
 {
-    struct buffer *key = &fsm_of(L)->rows.key;
-    budget_charge(L, FSM_ITEM_STEPS * (1 + table->column_count));
-    key_of_row(key, table, row);
+    const struct sql_column *column = child->column;
+    budget_charge(L, FSM_ITEM_STEPS * (1 + child->table->column_count));
     if (search->purpose == FIND_ORPHANS) {
-        if (!is_orphan(L, table, column, row)) return;
+        if (!is_orphan(L, child, known_parent)) return;
     } else {
-        if (is_orphan(L, table, column, row)) return;
-        if (!add_to_cascade(L, search, buffer_slice(key)) || column->cascades) return;
+        if (is_orphan(L, child, known_parent)) return;
+        if (!add_to_cascade(L, search, child->key) || column->cascades) return;
     }
-    buffer_append_format(begin_message(fsm_of(L), table),
+    buffer_append_format(begin_message(fsm_of(L), child->table, child->key),
                          " would refer to a deleted row of %.*s in its column %.*s",
                          SLICE_PRINTF(column->references), SLICE_PRINTF(column->name));
-    reject(L, "has_children", table, "column", column->name);
+    reject(L, "has_children", child->table, "column", column->name);
 }
 
 static void search_column(lua_State *L, struct search *search, const struct parents *parents,
                           const struct sql_table *table, uint32_t column)
 {
-    struct fsm_rows *rows = &fsm_of(L)->rows;
+    struct fsm_child_scan *scan = &fsm_of(L)->rows.child_scan;
     const struct sql_index *index = index_of_children(L, table, column);
     struct row_page page = {.size = 2}; /* It grows with each lookup. */
-    buffer_clear(&rows->parent);
-    write_bound(&rows->cursor, table, index, parents->from, false);
+    buffer_clear(&scan->parent);
+    write_bound(&scan->low, table, index, parents->from, false);
+    write_bound(&scan->high, table, index, parents->to, true);
     for (;;) {
-        key_set(&rows->low, buffer_slice(&rows->cursor));
-        write_bound(&rows->high, table, index, parents->to, true);
-        budget_charge_bytes(L, rows->low.size + rows->high.size);
-        if (slice_compare(buffer_slice(&rows->low), buffer_slice(&rows->high)) >= 0) return;
-        const struct slice row = rows_scan(L, table, index, &page, false);
+        const struct key_range range = {buffer_slice(&scan->low), buffer_slice(&scan->high)};
+        budget_charge_bytes(L, range.low.size + range.high.size);
+        if (slice_compare(range.low, range.high) >= 0) return;
+        const struct slice row = rows_scan(L, table, index, range, &page, false);
         if (row.size == 0) return;
+        const struct child child = {table, &table->columns[column], row,
+                                    write_primary_key(&scan->key, table, row)};
         if (index != NULL)
-            index_key_of_row(&rows->cursor, table, index, row);
+            index_key_of_row(&scan->low, table, index, row);
         else
-            key_of_row(&rows->cursor, table, row);
-        buffer_append_byte(&rows->cursor, KEY_ABOVE);
-        visit_child(L, search, table, &table->columns[column], row);
+            key_set(&scan->low, child.key);
+        buffer_append_byte(&scan->low, KEY_ABOVE);
+        visit_child(L, search, &child, &scan->parent);
     }
 }
 
@@ -413,17 +453,19 @@ void rows_check_delete(lua_State *L, const struct sql_table *table, size_t start
 {
     struct fsm_rows *rows = &fsm_of(L)->rows;
     if (rows->is_importing) return;
-    const struct parents parents = parents_of_change(table, take_change(rows, start));
-    value_push_text(L, write_bound(&rows->low, table, NULL, parents.from, false));
-    value_push_text(L, write_bound(&rows->high, table, NULL, parents.to, true));
+    struct row_change change;
+    const struct slice taken = take_change(&rows->overlay, start, &rows->change, &change);
+    const struct parents parents = parents_of_change(table, change);
+    value_push_text(L, write_bound(&rows->temporary[0], table, NULL, parents.from, false));
+    value_push_text(L, write_bound(&rows->temporary[0], table, NULL, parents.to, true));
     lua_newtable(L);
-    struct search search = {FIND_CASCADE, value_text(L, -3), value_text(L, -2), lua_gettop(L), 0};
+    struct search search = {FIND_CASCADE, {value_text(L, -3), value_text(L, -2)}, lua_gettop(L), 0};
     search_all(L, &search, &parents);
     search.purpose = FIND_REMAINING;
     search_all(L, &search, &parents);
 
     /* Nothing raises an error from here on. */
-    buffer_append_slice(&rows->overlay.changes, buffer_slice(&rows->checked));
+    buffer_append_slice(&rows->overlay.changes, taken);
     for (lua_Integer i = 1; i <= search.count; i++) {
         struct key_parts key;
         read_cascade(L, &search, i, &key);

@@ -74,11 +74,14 @@ void rows_deinit(struct fsm_rows *rows)
     buffer_deinit(&rows->high);
     buffer_deinit(&rows->row);
     buffer_deinit(&rows->value);
-    buffer_deinit(&rows->checked);
-    buffer_deinit(&rows->replaced);
-    buffer_deinit(&rows->key);
-    buffer_deinit(&rows->cursor);
-    buffer_deinit(&rows->parent);
+    for (size_t i = 0; i < sizeof rows->temporary / sizeof *rows->temporary; i++)
+        buffer_deinit(&rows->temporary[i]);
+    buffer_deinit(&rows->change);
+    buffer_deinit(&rows->old_row);
+    buffer_deinit(&rows->child_scan.low);
+    buffer_deinit(&rows->child_scan.high);
+    buffer_deinit(&rows->child_scan.key);
+    buffer_deinit(&rows->child_scan.parent);
     *rows = (struct fsm_rows){0};
 }
 
