@@ -132,7 +132,13 @@ static void put(struct state *state, struct state_table *builds, struct rule rul
 /* Updates a rule that was not ready, and wakes the live queries that have failed on any rule. */
 static void save(struct fsm *fsm, struct rule rule, const struct build *build)
 {
-    if (build->stage != build_of(fsm, rule).stage)
+    const uint64_t stage_before = build_of(fsm, rule).stage;
+    assert(fsm->mode != FSM_QUERY); /* Only log entries change a stage. */
+    assert(stage_before != RULE_READY);
+    assert(build->stage != RULE_BUILDING); /* A rule can only begin with that stage. */
+    assert(build->stage != RULE_DEPLOYING || fsm->is_deploying);
+    assert(build->stage != RULE_FAILED || !fsm->is_deploying); /* That rejects the deploy. */
+    if (build->stage != stage_before)
         state_readers_touch(fsm->state, state_system_root(fsm->state),
                             state_key_integer(PART_BUILDS));
     struct state_table *builds = system_root_table(fsm, PART_BUILDS);
@@ -163,6 +169,7 @@ void rows_require_index(lua_State *L, const struct sql_table *table, const struc
 {
     struct fsm *fsm = fsm_of(L);
     const enum rule_stage stage = rows_index_stage(fsm, table, index);
+    assert(index->unique || !as_unique);
     if (stage == RULE_READY || stage == RULE_DEPLOYING) return;
     if (stage != RULE_BUILDING && !as_unique) return;
     if (state_reading)
@@ -232,6 +239,8 @@ static void check_batch(lua_State *L, struct rule rule, struct build *build)
     enum { LOW = 1, HIGH, NEXT, ROW, OFFENDERS };
     struct fsm *fsm = fsm_of(L);
     struct row_page page = {.size = PAGE_ROWS};
+    assert(build->stage != RULE_BUILDING);
+    assert(build->stage != RULE_READY);
     lua_settop(L, OFFENDERS - 1);
     lua_pushliteral(L, "");
     if (build->high.size == 0) { /* Otherwise the pass might never catch up with new rows. */
@@ -257,6 +266,7 @@ static void check_batch(lua_State *L, struct rule rule, struct build *build)
         if (!passes) build->stage = RULE_FAILED;
     }
     build->offenders = value_text(L, OFFENDERS);
+    assert((build->stage == RULE_FAILED) == (build->offenders.size > 0));
 }
 
 /* ---- deploys ---- */
@@ -292,6 +302,7 @@ static struct build inherit(const struct fsm *fsm, struct rule rule)
 
 bool builds_follow_schema(struct fsm *fsm)
 {
+    assert(fsm->old_tables != NULL);
     struct state_table *builds = state_build(true);
     struct rule rule;
     for (struct rule_cursor at = {0}; next_rule(fsm, &at, &rule);) {
@@ -325,6 +336,7 @@ int builds_begin_deploy(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
     struct rule rule;
+    assert(fsm->is_deploying);
     for (struct rule_cursor at = {0}; next_rule(fsm, &at, &rule);) {
         const struct build build = build_of(fsm, rule);
         if (build.stage != RULE_READY && build.touched == entry_number(fsm) &&
@@ -340,6 +352,7 @@ int builds_end_deploy(lua_State *L)
     struct fsm *fsm = fsm_of(L);
     struct rule rule;
     char name[NAME_LENGTH];
+    assert(fsm->is_deploying);
     for (struct rule_cursor at = {0}; next_rule(fsm, &at, &rule);) {
         struct build build = build_of(fsm, rule);
         if (build.stage != RULE_DEPLOYING) continue;
@@ -350,6 +363,7 @@ int builds_end_deploy(lua_State *L)
                               name_of(rule, name),
                               rule.index ? "duplicate rows" : "rows without a parent",
                               value_push_text(L, build.offenders));
+        assert(build.stage == RULE_READY);
         save(fsm, rule, &build);
     }
     return 0;
@@ -393,12 +407,14 @@ enum error_code builds_step(void *context, const struct machine_entry *entry)
 {
     struct fsm *fsm = context;
     const struct machine_entry last = fsm->entry; /* Queries must see what snapshots keep. */
+    assert(!rows_are_pending(fsm));
     fsm->entry = *entry;
     fsm->budget.steps_max = INT32_MAX;
     fsm->budget.block_max = INT32_MAX;
     budget_begin_work(&fsm->budget);
     state_begin(fsm->state);
     const enum error_code code = fsm_run(fsm, step, &(struct fsm_call){.fsm = fsm}, FSM_IDLE);
+    assert(!rows_are_pending(fsm)); /* A step only reads rows. */
     fsm_end_transaction(fsm, code == ERROR_OK);
     record_end_call(&fsm->rows.record, code == ERROR_TIMEOUT);
     fsm_set_limits(fsm, &fsm->settings);

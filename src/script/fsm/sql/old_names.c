@@ -8,6 +8,8 @@
 
 #include "script/values.h"
 
+#include <assert.h>
+
 /* `new_name` is null if the table or column was dropped. */
 static int raise_old_name(lua_State *L, const char *what, const char *name,
                           const struct slice *new_name)
@@ -36,6 +38,8 @@ void rows_raise_unknown_table(lua_State *L)
 /* Returns a table as it was before the running deploy, or null. */
 static const struct sql_table *old_table(const struct fsm *fsm, const struct sql_table *table)
 {
+    assert(fsm->old_tables == NULL || fsm->is_deploying);
+    assert(fsm->old_tables != NULL || !fsm->is_migrating);
     return fsm->old_tables ? rows_match_table(&fsm->tables, table, fsm->old_tables) : NULL;
 }
 

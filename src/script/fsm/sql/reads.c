@@ -107,6 +107,7 @@ static struct slice read_one_key(lua_State *L, const struct sql_table *table)
 
 struct slice rows_read_key(lua_State *L, const struct sql_table *table, struct slice key)
 {
+    assert(key.size > table->name.size);
     key_set(&fsm_of(L)->rows.low, key);
     return read_one_key(L, table);
 }
@@ -121,6 +122,8 @@ struct slice rows_scan(lua_State *L, const struct sql_table *table, const struct
                        struct key_range range, struct row_page *page, bool reverse)
 {
     struct fsm_rows *rows = &fsm_of(L)->rows;
+    assert(range.low.size > table->name.size); /* A bound begins with the table's name. */
+    assert(range.high.size > table->name.size);
     key_set(&rows->low, range.low);
     key_set(&rows->high, range.high);
     struct iterator scan = {table, index, .page = *page, .reverse = reverse};
@@ -232,6 +235,7 @@ static uint32_t read_prefix(lua_State *L, const struct sql_table *table, struct 
     struct fsm_rows *rows = &fsm_of(L)->rows;
     rows_read_columns(L, table, reader, values, false);
     const uint32_t count = rows_check_key(L, table, values, is_range);
+    assert(is_range == (count < table->key_count));
     write_key(L, &rows->low, table, values, count);
     key_set(&rows->high, buffer_slice(&rows->low));
     depend_on_prefix(fsm_of(L), table);
@@ -274,6 +278,7 @@ static void write_bound(lua_State *L, const struct iterator *scan, const struct 
 {
     struct buffer *bound = &fsm_of(L)->rows.low;
     const uint32_t indexed = indexed_count(scan);
+    assert(count <= indexed + scan->table->key_count);
     scan->index ? key_begin_index(bound, scan->table, scan->index) : key_begin(bound, scan->table);
     for (uint32_t i = 0; i < count; i++) {
         const uint32_t column =
@@ -474,6 +479,7 @@ static struct slice read_options(lua_State *L, struct mp_reader *reader, struct 
                                  uint32_t count)
 {
     struct fsm_rows *rows = &fsm_of(L)->rows;
+    assert(count < indexed_count(scan) + scan->table->key_count);
     struct slice after = {0};
     for (uint32_t left = rows_open_fields(L, reader); left > 0; left--) {
         struct mp_item value;

@@ -189,6 +189,8 @@ static const struct sql_table *write_parent_key(const struct fsm *fsm, struct bu
 {
     struct mp_item values[ROWS_COLUMNS_MAX];
     const struct sql_table *parent = rows_find_table(&fsm->tables, column->references);
+    assert(parent != NULL);
+    assert(parent->key_count == 1);
     row_values(table, row, values);
     key_begin(key, parent);
     key_append(key, values[column - table->columns]);
@@ -273,10 +275,13 @@ static struct slice copy_to(struct buffer *copy, struct slice bytes)
 static struct slice take_change(struct overlay *overlay, size_t start, struct buffer *copy,
                                 struct row_change *change)
 {
+    assert(start >= overlay->committed_size);
     const struct slice bytes = copy_to(copy, buffer_from(&overlay->changes, start));
     overlay->changes.size = start;
     struct mp_reader reader = mp_reader_of(bytes);
-    change_read(&reader, change);
+    const bool is_whole = change_read(&reader, change);
+    assert(is_whole);
+    assert(mp_at_end(&reader));
     return bytes;
 }
 
@@ -285,6 +290,8 @@ bool rows_check_put(lua_State *L, const struct sql_table *table, size_t start, s
     struct fsm_rows *rows = &fsm_of(L)->rows;
     struct row_change change;
     const struct slice taken = take_change(&rows->overlay, start, &rows->change, &change);
+    assert(change.kind == ROWS_PUT || change.kind == ROWS_ADD);
+    assert(change.kind == ROWS_PUT || old.size == 0);
     budget_charge_bytes(L, taken.size);
     old = copy_to(&rows->old_row, old); /* The next read overwrites the original. */
     if (change.kind == ROWS_ADD) {
@@ -293,6 +300,7 @@ bool rows_check_put(lua_State *L, const struct sql_table *table, size_t start, s
     }
     check_unique(L, table, change.values, old);
     if (!rows->is_importing) check_parents(L, table, change.values, old);
+    assert(rows->overlay.changes.size == start); /* The checks only read. */
     buffer_append_slice(&rows->overlay.changes, taken);
     return true;
 }
@@ -303,6 +311,8 @@ static struct parents parents_of_change(const struct sql_table *table, struct ro
 {
     struct parents parents = {.table = table};
     struct mp_reader reader = mp_reader_of(change.values);
+    assert(change.kind == ROWS_DELETE);
+    assert(table->is_parent);
     assert(table->key_count == 1);
     mp_read(&reader, &parents.from);
     mp_read(&reader, &parents.to);
@@ -326,6 +336,7 @@ static struct slice write_bound(struct buffer *key, const struct sql_table *tabl
 /* Adds a key to the cascade. Returns false instead if its row is already among the deleted ones. */
 static bool add_to_cascade(lua_State *L, struct search *search, struct slice key)
 {
+    assert(!fsm_of(L)->rows.is_importing); /* An import never cascades. */
     if (key_is_between(key, search->deleted.low, search->deleted.high)) return false;
     value_push_text(L, key);
     const bool is_new = lua_rawget(L, search->cascade) == LUA_TNIL;
@@ -343,6 +354,7 @@ static bool add_to_cascade(lua_State *L, struct search *search, struct slice key
 static void read_cascade(lua_State *L, const struct search *search, lua_Integer position,
                          struct key_parts *key)
 {
+    assert(position <= search->count);
     lua_rawgeti(L, search->cascade, position);
     key_decode(value_text(L, -1), key);
     lua_pop(L, 1);
@@ -461,8 +473,11 @@ void rows_check_delete(lua_State *L, const struct sql_table *table, size_t start
     lua_newtable(L);
     struct search search = {FIND_CASCADE, {value_text(L, -3), value_text(L, -2)}, lua_gettop(L), 0};
     search_all(L, &search, &parents);
+    const lua_Integer collected = search.count;
     search.purpose = FIND_REMAINING;
     search_all(L, &search, &parents);
+    assert(search.count == collected);
+    assert(rows->overlay.changes.size == start); /* The search only reads. */
 
     /* Nothing raises an error from here on. */
     buffer_append_slice(&rows->overlay.changes, taken);
@@ -479,6 +494,7 @@ void rows_check_delete(lua_State *L, const struct sql_table *table, size_t start
 void rows_check_imported(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
+    assert(fsm->rows.is_importing);
     if (!rows_are_pending(fsm)) return;
     const struct overlay *overlay = &fsm->rows.overlay;
     struct mp_reader changes =

@@ -8,6 +8,8 @@
 #include "protocol/request.h"
 #include "script/values.h"
 
+#include <assert.h>
+
 #define NOT_IN_BATCH "this port cannot run a SELECT: use HTTP or msgpack-RPC"
 
 /* Stands in for a query of the app, and returns its checked arguments. Only a batch passes a fourth
@@ -21,6 +23,8 @@ static int return_arguments(lua_State *L)
 
 void fsm_end_check(lua_State *L, int at, const struct fsm_call *call)
 {
+    assert(fsm_of(L)->mode == FSM_QUERY);
+    assert(call->function->rule != NULL); /* fsm_mark_checks requires declared arguments. */
     if (call->has_database) luaL_error(L, NOT_IN_BATCH);
     if (!lua_toboolean(L, at)) {
         const char *name = value_push_text(L, call->name);
@@ -110,6 +114,7 @@ void fsm_mark_checks(lua_State *L)
     struct mp_reader reader = mp_get_pairs(fsm_sql(fsm_of(L)), "queries");
     while (mp_read_string(&reader, &name) && mp_skip(&reader, NULL)) {
         struct fsm_function *query = fsm_find(&fsm_of(L)->queries, name);
+        assert(query != NULL); /* fsm_add_selects has added it. */
         lua_rawgeti(L, LUA_REGISTRYINDEX, query->reference);
         query->is_check = lua_tocfunction(L, -1) != return_arguments;
         lua_pop(L, 1);

@@ -56,6 +56,7 @@ void fsm_take_sql(lua_State *L, int module)
 
 struct buffer *rows_begin_change(struct fsm *fsm, uint64_t index)
 {
+    assert(fsm->mode != FSM_QUERY);
     if (fsm->rows.overlay.entry_index != index) fsm->rows.committed_puts = 0;
     return overlay_begin_change(&fsm->rows.overlay, index);
 }
@@ -134,6 +135,8 @@ void rows_end(struct fsm *fsm, bool commits)
 {
     struct fsm_rows *rows = &fsm->rows;
     if (commits) {
+        assert(fsm->mode == FSM_IDLE); /* No script can commit its own transaction. */
+        assert(rows_are_pending(fsm));
         system_root_prepare_sql(fsm);
         uint64_t hash = (uint64_t)system_root_integer(fsm, PART_ROWS_HASH);
         const struct slice added =
@@ -152,6 +155,7 @@ void rows_end(struct fsm *fsm, bool commits)
         if (commits && table->needs_mark && table->keep_ms > 0) set_mark(fsm, table);
         table->needs_mark = false;
     }
+    assert(!rows_are_pending(fsm));
     rows->puts = 0;
 }
 
@@ -213,6 +217,7 @@ void rows_change_schema(struct fsm *fsm, const struct fsm *before)
 /* This change is not hashed, because the state must remain the backup's. */
 void rows_declare(struct fsm *fsm)
 {
+    assert(!rows_are_pending(fsm)); /* Other changes would escape the hash. */
     if (table_count(fsm) == 0) return;
     change_write_schema(rows_begin_change(fsm, fsm->entry.index), schema_map(fsm));
     overlay_commit(&fsm->rows.overlay);
@@ -255,6 +260,7 @@ void rows_expire(struct fsm *fsm, uint64_t index, struct machine_timer *timer)
     const struct sql_table *table = NULL;
     uint64_t due_ms = first_due(fsm, &table);
     assert(table);
+    assert(!rows_are_pending(fsm));
     *timer = (struct machine_timer){.due_ms = due_ms, .command = table->name};
     struct state_table *marks = marks_of(fsm, table);
     struct state_key mark = state_key_at(marks, 0);

@@ -6,6 +6,7 @@
 #include "script/fsm/sql/rows.h"
 #include "script/values.h"
 
+#include <assert.h>
 #include <math.h>
 
 /* This is far below SQLite's own limit, even for a row with an index. */
@@ -97,6 +98,7 @@ static const char *push_description(lua_State *L, struct mp_item value)
 void rows_write_value(lua_State *L, struct buffer *out, size_t start,
                       const struct sql_column *column, struct mp_item value)
 {
+    assert(start <= out->size);
     if (value.type == MP_NIL && column->optional) {
         mp_write_nil(out);
     } else if (value.type == MP_NIL && column->initial.size > 0) {
@@ -118,6 +120,7 @@ void rows_write(lua_State *L, struct sql_table *table, enum rows_change kind,
     struct fsm *fsm = fsm_of(L);
     struct buffer *out = rows_begin_change(fsm, fsm->entry.index);
     const size_t start = out->size;
+    assert(kind == ROWS_PUT || kind == ROWS_ADD);
     change_begin_row(out, kind, table->name, table->column_count);
     mp_write_u64(out, fsm->entry.index + fsm->entry.fence_offset);
     mp_write_u64(out, fsm->rows.committed_puts + fsm->rows.puts + 1);
