@@ -145,8 +145,6 @@ void live_begin(struct connection *connection, uint64_t id, const struct request
  * BAD_REQUEST, or with OVERLOADED if the user has too many streams. */
 enum error_code live_begin_many(struct web_connection *connection, const struct request *options,
                                 struct slice list, struct error *error);
-/* Appends `before`, the value as JSON, and the empty line that ends a server-sent event. */
-void live_write_json(struct buffer *out, const char *before, struct slice value);
 /* Returns true if the request asks for a live query as a stream. */
 bool live_is_stream(const struct http_request *http);
 

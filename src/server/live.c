@@ -130,13 +130,6 @@ static bool is_transient(enum error_code code)
     return code == ERROR_OVERLOADED || error_http_status(code) >= 500;
 }
 
-void live_write_json(struct buffer *out, const char *before, struct slice value)
-{
-    buffer_append_text(out, before);
-    if (json_from_value(value, out, NULL) != ERROR_OK) buffer_append_text(out, "null");
-    buffer_append_text(out, "\n\n");
-}
-
 static void make_event(struct live_event *event, struct slice reply)
 {
     struct slice value;
@@ -156,7 +149,7 @@ static void make_event(struct live_event *event, struct slice reply)
     else if (value.size >= LARGE_RESULT_BYTES)
         event->value = value;
     else
-        live_write_json(&event->text, "", value);
+        web_append_event(&event->text, "", value);
 }
 
 static void write_id(const struct live_query *live, const char *tag)
@@ -197,8 +190,8 @@ static void stream_failure(struct live_query *live, const struct reply *reply)
                  (reply->code != ERROR_UNAUTHORIZED || live->anonymous);
     connection_note_error(live->connection, reply->body);
     if (alone) write_id(live, "");
-    live_write_json(net_stream_output(stream),
-                    is_transient(reply->code) ? ": " : "event: failed\ndata: ", reply->body);
+    web_append_event(net_stream_output(stream),
+                     is_transient(reply->code) ? ": " : "event: failed\ndata: ", reply->body);
     net_stream_want_drained(stream);
     live->waits = alone;
     live->ends_stream = !alone && (!waited || ++live->failures == FAILURES_MAX);
@@ -227,7 +220,7 @@ void web_reject(struct web_connection *connection, const struct http_request *ht
     const struct slice body = server_error(connection->base.server, code, message)->body;
     connection_note_error(&connection->base, body);
     web_begin_events(connection);
-    live_write_json(net_stream_output(connection->base.stream), ": ", body);
+    web_append_event(net_stream_output(connection->base.stream), ": ", body);
     connection_finish(&connection->base);
 }
 

@@ -161,7 +161,7 @@ static void serve_stream(struct server *server, struct subscriber *subscriber, u
                     &server->scratch);
         buffer_append_format(out, "id: %" PRIu64 ".%" PRIu64 "\nevent: %s\n",
                              server->events.boot_id, cursor->after, event_name(kept->type));
-        live_write_json(out, "data: ", buffer_slice(&server->scratch));
+        web_append_event(out, "data: ", buffer_slice(&server->scratch));
         subscriber->due_ms = now_ms + HEARTBEAT_MS;
     }
     if (out != NULL && kept != NULL) events_wake(server);

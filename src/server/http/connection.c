@@ -320,6 +320,13 @@ static void answered(struct web_connection *connection)
     }
 }
 
+void web_append_event(struct buffer *out, const char *before, struct slice value)
+{
+    buffer_append_text(out, before);
+    if (json_from_value(value, out, NULL) != ERROR_OK) buffer_append_text(out, "null");
+    buffer_append_text(out, "\n\n");
+}
+
 void web_send(struct web_connection *connection, const struct http_response *response)
 {
     struct slice failure;
@@ -327,8 +334,8 @@ void web_send(struct web_connection *connection, const struct http_response *res
     if (failed) connection_note_error(&connection->base, failure);
     if (connection->endless) {
         if (failed)
-            live_write_json(net_stream_output(connection->base.stream),
-                            "event: failed\ndata: ", failure);
+            web_append_event(net_stream_output(connection->base.stream),
+                             "event: failed\ndata: ", failure);
         connection_finish(&connection->base);
         return;
     }

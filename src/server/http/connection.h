@@ -57,6 +57,8 @@ const struct reply *web_hide_failure(const struct web_connection *connection, st
 void web_begin_body(struct web_connection *connection, const char *headers, uint64_t size);
 /* Begins an endless body of server-sent events. */
 void web_begin_events(struct web_connection *connection);
+/* Appends `before`, the value as JSON, and the empty line that ends a server-sent event. */
+void web_append_event(struct buffer *out, const char *before, struct slice value);
 /* Appends to the body. `wanted` follows, unless these bytes are the last. */
 void web_write(struct web_connection *connection, struct slice bytes, bool last);
 /* Returns the buffer for appending to an endless body. Returns null if the client is behind, and
@@ -91,7 +93,6 @@ struct slice address_find(struct connection *connection, const struct http_reque
  */
 void cors_prepare(struct web_connection *connection, const struct http_request *http);
 bool cors_is_preflight(const struct http_request *http);
-void cors_answer_preflight(struct web_connection *connection);
 
 /* ---- static.c ---- */
 

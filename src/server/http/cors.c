@@ -37,24 +37,3 @@ bool cors_is_preflight(const struct http_request *http)
            http_single_header(http, "access-control-request-method", &method, NULL) == ERROR_OK &&
            method.size > 0;
 }
-
-void cors_answer_preflight(struct web_connection *connection)
-{
-    struct buffer names = {0};
-    struct slice own;
-    buffer_append_text(
-        &names,
-        "authorization, content-type, idempotency-key, moonclave-session, moonclave-sequence, "
-        "last-event-id");
-    if (mp_get_string(outline_cors(connection->base.server->app.outline), "headers", &own))
-        buffer_append_format(&names, ", %.*s", SLICE_PRINTF(own));
-    const struct http_header headers[] = {
-        {slice_text("access-control-allow-methods"),
-         slice_text("GET, HEAD, POST, PUT, PATCH, DELETE")},
-        {slice_text("access-control-allow-headers"), buffer_slice(&names)},
-        {slice_text("access-control-max-age"), slice_text("600")},
-    };
-    web_send(connection,
-             &(struct http_response){.status = 204, .headers = headers, .header_count = 3});
-    buffer_deinit(&names);
-}

@@ -299,6 +299,28 @@ static void reject_verb(struct web_connection *connection, const struct operatio
                    server_error(connection->base.server, ERROR_BAD_REQUEST, message));
 }
 
+/* Answers a preflight of a page that may use this node. */
+static void answer_preflight(struct web_connection *connection)
+{
+    struct buffer names = {0};
+    struct slice own;
+    buffer_append_text(
+        &names,
+        "authorization, content-type, idempotency-key, moonclave-session, moonclave-sequence, "
+        "last-event-id");
+    if (mp_get_string(outline_cors(connection->base.server->app.outline), "headers", &own))
+        buffer_append_format(&names, ", %.*s", SLICE_PRINTF(own));
+    const struct http_header headers[] = {
+        {slice_text("access-control-allow-methods"),
+         slice_text("GET, HEAD, POST, PUT, PATCH, DELETE")},
+        {slice_text("access-control-allow-headers"), buffer_slice(&names)},
+        {slice_text("access-control-max-age"), slice_text("600")},
+    };
+    web_send(connection,
+             &(struct http_response){.status = 204, .headers = headers, .header_count = 3});
+    buffer_deinit(&names);
+}
+
 /* `operation` and `rest` are what operation_of_path has returned. */
 static void route(struct web_connection *connection, const struct http_request *http,
                   const struct operation *operation, struct slice rest)
@@ -432,7 +454,7 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
     }
     if (connection->cors != NULL && cors_is_preflight(&http) &&
         rule_of_route(server, &http, operation).role != ROLE_ANYBODY) {
-        cors_answer_preflight(connection);
+        answer_preflight(connection);
         return;
     }
     enum error_code code = may_be_user ? check_app_known(server, &error) : ERROR_OK;
