@@ -96,7 +96,7 @@ static unsigned importance(const struct connection *connection)
 {
     unsigned busy = connection->type->is_busy(connection);
     if (!auth_required(connection->server)) return busy;
-    if (connection->reserved && !connection->asked && connection_is_anonymous(connection))
+    if (connection->reserved && !connection->was_checked && connection_is_anonymous(connection))
         return 3 * ROLE_OPERATE - 1;
     return 3 * connection->principal.access.role + busy;
 }
@@ -366,7 +366,7 @@ enum error_code connection_admit(struct connection *connection, const struct ope
     const struct access *access = &connection->principal.access;
     enum operation_access audience = operation_access(operation);
     assert(needed != ROLE_UNSET);
-    connection->asked = true;
+    connection->was_checked = true;
     auth_recheck(server, &connection->principal);
     if (check_role(connection, needed, asked, error) != ERROR_OK) return error->code;
     bool has_secret = access->role >= ROLE_ADMIN && access->until_s == 0;

@@ -37,9 +37,9 @@ struct connection {
     uint64_t client;
     enum role client_role;
     struct deferred deferred;
-    bool ended;    /* the client sends no more */
-    bool asked;    /* a request of the client has been checked, so its role is known */
-    bool archives; /* the client has made a request of an archiver */
+    bool ended;       /* the client sends no more */
+    bool was_checked; /* connection_admit has seen a request, so the client's role is known */
+    bool archives;    /* the client has made a request of an archiver */
     /* the connection is beyond clients_max or its client's share, so only operators' short requests
      * are served */
     bool reserved;

@@ -123,13 +123,13 @@ struct server {
         uint64_t next_evict_ms, next_replace_ms;
         struct log_gate full;
     } connections;
+    /* the last reply to a live query's stream, and the server-sent event that was made of it */
     struct live_event {
         /* `text` follows the line with the id; empty: the result has not changed */
         struct buffer reply, text;
         /* within `reply`: a large value, which follows `text`; empty: `text` ends the event */
         struct slice value;
         char tag[LIVE_TAG_MAX];
-        /* the last reply to a live query's stream, and the server-sent event that was made of it */
     } live_event;
 
     uv_timer_t auth_timer;  /* checks the secret file and the certificate for changes */

@@ -12,7 +12,7 @@ struct pending_slot {
     struct pending_list *list;     /* null: the slot is free */
     LIST_ENTRY(pending_slot) link; /* in that list, or among the free slots */
     uint64_t request_id;           /* the upper half is odd, so the id is never 0 */
-    uint64_t asked;                /* see pending_delegate; 0: none */
+    uint64_t delegated_id;         /* see pending_delegate; 0: none */
     bool kept;                     /* see pending_keep */
 };
 
@@ -56,11 +56,11 @@ uint64_t pending_submit(struct server *server, struct pending_list *list, struct
     return request_id;
 }
 
-void pending_delegate(struct server *server, uint64_t request_id, uint64_t asked)
+void pending_delegate(struct server *server, uint64_t request_id, uint64_t delegated_id)
 {
     struct pending_slot *slot = server->pending.slots[(uint32_t)request_id];
-    slot->asked = asked;
-    if (slot->list->ended) host_client_ended(server->host, asked);
+    slot->delegated_id = delegated_id;
+    if (slot->list->ended) host_client_ended(server->host, delegated_id);
 }
 
 void pending_keep(struct server *server, uint64_t request_id)
@@ -109,7 +109,7 @@ void pending_cancel_all(struct server *server, struct pending_list *list)
             continue;
         }
         uint64_t request_id = slot->request_id;
-        host_client_ended(server->host, slot->asked);
+        host_client_ended(server->host, slot->delegated_id);
         const struct pending pending = pending_remove(server, request_id);
         if (pending.cancel != NULL) pending.cancel(pending.owner);
         host_cancel(server->host, request_id);
@@ -121,7 +121,8 @@ void pending_client_ended(struct server *server, struct pending_list *list)
     list->ended = true;
     for (const struct pending_slot *slot = LIST_FIRST(&list->slots); slot != NULL;
          slot = LIST_NEXT(slot, link))
-        host_client_ended(server->host, slot->asked != 0 ? slot->asked : slot->request_id);
+        host_client_ended(server->host,
+                          slot->delegated_id != 0 ? slot->delegated_id : slot->request_id);
 }
 
 const struct reply *server_error(struct server *server, enum error_code code, const char *message)

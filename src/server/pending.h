@@ -35,10 +35,10 @@ void pending_pass(struct server *server, uint64_t request_id, const struct reque
 /* Adds a request and passes it. Returns its id. */
 uint64_t pending_submit(struct server *server, struct pending_list *list, struct pending pending,
                         const struct request *request);
-/* Records that a handler has submitted the request `asked` on behalf of the waiting request
+/* Records that a handler has submitted the request `delegated_id` on behalf of the waiting request
  * `request_id`. If the client of the waiting request stops sending or disconnects, the host is told
- * so for `asked`. */
-void pending_delegate(struct server *server, uint64_t request_id, uint64_t asked);
+ * so for `delegated_id`. */
+void pending_delegate(struct server *server, uint64_t request_id, uint64_t delegated_id);
 /* Lets a waiting request outlast its list. pending_cancel_all then calls its `cancel`, but the
  * request keeps waiting under its id. Only server_close removes it, and calls `cancel` again. */
 void pending_keep(struct server *server, uint64_t request_id);

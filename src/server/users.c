@@ -14,7 +14,7 @@
 #define REMEMBER_MS        5000
 #define REMEMBER_BYTES_MAX memory_fraction(64, 32u << 20)
 
-struct answer {
+struct remembered_answer {
     uint64_t hash, until_ms;
     struct blob *credentials; /* null: there is no response */
     struct blob *user;        /* null: the client is anonymous */
@@ -32,7 +32,7 @@ struct users {
      * slice_is_listed */
     char headers[256];
     size_t bytes; /* of all answers */
-    struct answer answers[SLOTS];
+    struct remembered_answer answers[SLOTS];
     LIST_HEAD(, user_streams) streams[SLOTS]; /* by owner */
 };
 
@@ -49,7 +49,7 @@ void users_close(struct server *server)
 
 /* ---- answers ---- */
 
-static void forget(struct users *users, struct answer *answer)
+static void forget(struct users *users, struct remembered_answer *answer)
 {
     if (answer->credentials == NULL) return;
     users->bytes -= answer->credentials->size + (answer->user != NULL ? answer->user->size : 0);
@@ -85,10 +85,10 @@ static struct slice credentials_of(struct server *server, const struct http_requ
 }
 
 /* Returns the slot that has this hash, or else the one to replace. */
-static struct answer *slot_of(struct users *users, uint64_t hash)
+static struct remembered_answer *slot_of(struct users *users, uint64_t hash)
 {
-    struct answer *first = &users->answers[hash % (SLOTS / WAYS) * WAYS], *best = first;
-    for (struct answer *at = first; at < first + WAYS && best->hash != hash; at++) {
+    struct remembered_answer *first = &users->answers[hash % (SLOTS / WAYS) * WAYS], *best = first;
+    for (struct remembered_answer *at = first; at < first + WAYS && best->hash != hash; at++) {
         if (at->hash == hash || at->until_ms < best->until_ms) best = at;
     }
     return best;
@@ -101,7 +101,7 @@ bool users_recall(struct server *server, struct principal *principal,
 {
     struct slice credentials = credentials_of(server, http);
     uint64_t hash = hash_bytes(credentials.data, credentials.size);
-    const struct answer *answer = slot_of(server->users, hash);
+    const struct remembered_answer *answer = slot_of(server->users, hash);
     if (answer->hash != hash || answer->credentials == NULL ||
         answer->until_ms <= net_loop_ms(server->net) ||
         !slice_equal(credentials, blob_slice(answer->credentials)))
@@ -114,7 +114,7 @@ uint64_t users_last_owner(struct server *server, const struct http_request *http
 {
     struct slice credentials = credentials_of(server, http);
     uint64_t hash = hash_bytes(credentials.data, credentials.size);
-    struct answer *answer = slot_of(server->users, hash);
+    struct remembered_answer *answer = slot_of(server->users, hash);
     if (answer->hash != hash) return 0;
     if (rejected) answer->owner = 0;
     return answer->owner;
@@ -130,12 +130,12 @@ static void remember(struct server *server, const struct http_request *http, str
         (user == NULL && credentials.size > strlen(users->headers) + 1))
         return;
     uint64_t hash = hash_bytes(credentials.data, credentials.size);
-    struct answer *answer = slot_of(users, hash);
+    struct remembered_answer *answer = slot_of(users, hash);
     forget(users, answer);
     uint64_t until_ms = net_loop_ms(server->net) + REMEMBER_MS;
-    *answer =
-        (struct answer){hash, until_ms, blob_new(credentials.data, credentials.size),
-                        blob_ref(user), user != NULL ? access_user_owner(blob_slice(user)) : 0};
+    *answer = (struct remembered_answer){
+        hash, until_ms, blob_new(credentials.data, credentials.size), blob_ref(user),
+        user != NULL ? access_user_owner(blob_slice(user)) : 0};
     users->bytes += credentials.size + (user != NULL ? user->size : 0);
 }
 
