@@ -6,8 +6,11 @@
 #include "protocol/http/json.h"
 #include "server/connections.h"
 
+#include <assert.h>
+
 static void forget(struct client_memory *memory, struct shared_answer *answer)
 {
+    assert(memory->answer_bytes >= answer->value.size);
     memory->answer_bytes -= answer->value.size;
     net_shared_unref(answer->encoded);
     buffer_deinit(&answer->value);

@@ -2,6 +2,8 @@
 #include "protocol/http/json.h"
 #include "server/connections.h"
 
+#include <assert.h>
+
 #define TICK_MS     100
 #define STALL_MS    1000 /* a client that makes no progress for this long has stalled */
 #define REMEMBER_MS 1000 /* for how long a large answer is remembered */
@@ -29,6 +31,7 @@ size_t client_memory_pause_bytes(const struct server *server)
 
 void client_memory_keep(struct connection *connection, size_t bytes, bool awaits_input)
 {
+    assert(connection->stream != NULL);
     net_stream_charge(connection->stream, (int64_t)(bytes - connection->kept_bytes));
     net_stream_await_input(connection->stream, awaits_input);
     connection->kept_bytes = bytes;
@@ -194,5 +197,6 @@ void client_memory_open(struct server *server)
 void client_memory_close(struct server *server)
 {
     answers_forget(server, UINT64_MAX);
+    assert(server->client_memory.answer_bytes == 0);
     uv_close((uv_handle_t *)&server->client_memory.timer, NULL);
 }

@@ -122,6 +122,8 @@ static struct connection *least_important(const struct server *server, bool rese
 static void promote(struct connection *connection, bool displaces)
 {
     struct server *server = connection->server;
+    assert(connection->reserved);
+    assert(server->connections.reserved > 0);
     if (is_full(server)) {
         struct connection *victim =
             displaces && auth_required(server) ? least_important(server, false) : NULL;
@@ -137,10 +139,15 @@ static void promote(struct connection *connection, bool displaces)
 static void reserve(struct connection *connection)
 {
     struct server *server = connection->server;
+    assert(!connection->reserved);
+    assert(!connection->principal.local); /* The unix socket serves every request. */
+    assert(connection->client == 0);
     if (server->connections.reserved == RESERVED) {
         struct connection *victim = least_important(server, true);
+        assert(victim != NULL);
         victim->type->close(victim);
     }
+    assert(server->connections.reserved < RESERVED);
     connection->reserved = true;
     server->connections.reserved++;
 }
@@ -152,11 +159,14 @@ static void count_against(struct connection *connection, uint64_t client)
 {
     struct server *server = connection->server;
     if (connection->client != 0) {
+        assert(server->connections.of_role[connection->client_role] > 0);
         shares_remove(&server->connections.shares, connection->client, 1);
         server->connections.of_role[connection->client_role]--;
     }
     connection->client = client;
     if (client == 0) return;
+    assert(!connection->reserved); /* A reserved connection counts against no share. */
+    assert(connection->principal.access.role < ROLE_INTERNAL);
     net_stream_set_account(connection->stream, client);
     connection->client_role = connection->principal.access.role;
     shares_add(&server->connections.shares, client, 1);
@@ -210,6 +220,7 @@ void connection_idle(struct connection *connection)
 void *connection_new(struct server *server, const struct connection_type *type,
                      struct net_stream *stream, bool local)
 {
+    assert(type->size >= sizeof(struct connection));
     if (server->stopping) {
         net_stream_close(stream);
         return NULL;
@@ -238,6 +249,8 @@ void *connection_new(struct server *server, const struct connection_type *type,
 void connection_deinit(struct connection *connection)
 {
     struct server *server = connection->server;
+    assert(server->metrics.clients > 0);
+    assert(server->connections.reserved >= connection->reserved);
     server->connections.reserved -= connection->reserved;
     count_against(connection, 0);
     net_stream_close(connection->stream);
@@ -253,6 +266,7 @@ void connection_deinit(struct connection *connection)
 
 void connection_finish(struct connection *connection)
 {
+    assert(connection->stream != NULL);
     net_stream_finish(connection->stream);
     connection->stream = NULL;
     connection->type->close(connection);
@@ -448,6 +462,7 @@ enum error_code connection_may_name(const struct connection *connection, struct 
     enum role role = connection->principal.access.role;
     const struct outline_rule declared = outline_access(outline, name);
     enum role rule = declared.role;
+    assert(usual == ROLE_READ || usual == ROLE_WRITE);
     if (rule == ROLE_READ) rule = usual; /* a wildcard does not let the role read send commands */
     /* A command that runs other commands cannot be opened, because that would open them too. */
     if (rule != ROLE_UNSET && rule < usual && fsm_dispatches(connection->server->fsm, name))
@@ -530,6 +545,7 @@ enum error_code connection_prepare_call(const struct connection *connection,
 {
     struct access caller = connection->principal.access;
     struct slice name;
+    assert(connection->was_checked);
     request->body = buffer_slice(body);
     if (!read_name(request, &name)) return ERROR_OK;
     if (connection_may_call(connection, request, error) != ERROR_OK) return error->code;

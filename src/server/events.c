@@ -5,6 +5,8 @@
 #include "protocol/http/json.h"
 #include "server/internal.h"
 
+#include <assert.h>
+
 /* The most DENIED events per second, so that rejections cannot push all other events out of the
  * ring. */
 #define DENIED_MAX     10
@@ -15,6 +17,7 @@
 void events_note(struct server *server, enum event_type type, struct slice data)
 {
     struct events *events = &server->events;
+    assert(type < EVENT_TYPES);
     struct kept_event *kept = &events->ring[++events->newest % events->ring_size];
     kept->time_ms = net_wall_ms();
     kept->type = type;

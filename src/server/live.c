@@ -22,6 +22,8 @@
 #include "server/options.h"
 #include "server/users.h"
 
+#include <assert.h>
+
 #define COMMENT_MS  15000 /* proxies close a stream that is quiet, some after 30 seconds */
 #define MANY_MAX    1000  /* queries in one stream */
 #define WITHHELD_MS 50    /* between checks whether api.lua is loaded */
@@ -65,6 +67,7 @@ static void live_free(void *context)
 static void add_pending(struct live_query *live)
 {
     const struct pending pending = {answered, live, .cancel = live->how.streams ? NULL : live_free};
+    assert(live->request_id == 0);
     live->request_id = pending_add(live->connection->server, &live->connection->pending, pending);
 }
 
@@ -82,6 +85,8 @@ static void submit(void *context)
         connection_finish(live->connection);
         return;
     }
+    assert(!live->waits); /* A query has at most one request in the host. */
+    assert(live->failures < FAILURES_MAX);
     /* The first result of a stream, and the first after a failure, are sent without waiting for a
      * change. */
     uint64_t idle_ms = live->how.heartbeat_ms != 0 ? live->how.heartbeat_ms : COMMENT_MS;
@@ -166,6 +171,7 @@ static void stream_result(struct live_query *live, struct slice reply)
 {
     struct server *server = live->connection->server;
     struct live_event *event = &server->live_event;
+    assert(web_of(live)->endless);
     if (!slice_equal(reply, buffer_slice(&event->reply))) make_event(event, reply);
     memcpy(live->how.after, event->tag, sizeof event->tag);
     live->failures = 0;
@@ -188,6 +194,8 @@ static void stream_failure(struct live_query *live, const struct reply *reply)
                   !server->stopping && net_loop_ms(server->net) > live->asked_ms;
     bool alone = live->how.position > 0 && !is_transient(reply->code) &&
                  (reply->code != ERROR_UNAUTHORIZED || live->anonymous);
+    assert(web_of(live)->endless);
+    assert(reply->code != ERROR_OK);
     connection_note_error(live->connection, reply->body);
     if (alone) write_id(live, "");
     web_append_event(net_stream_output(stream),
@@ -230,6 +238,8 @@ void web_reject(struct web_connection *connection, const struct http_request *ht
 static struct live_query *live_new(struct connection *connection, uint64_t id,
                                    const struct request *query, const struct live_options *how)
 {
+    assert(query->kind == REQUEST_QUERY);
+    assert(!how->streams || web_is_http(connection));
     struct live_query *live = memory_alloc(sizeof *live + query->body.size);
     *live = (struct live_query){connection, id, *query, *how,
                                 .deferred = {.run = submit, .context = live}};
@@ -356,7 +366,8 @@ static void pass_on(struct live_query *live, const struct reply *reply)
     }
     struct connection *connection = live->connection;
     uint64_t id = live->id;
-    live_free(live); /* first, because the response may free the connection */
+    assert(live->next == NULL); /* A stream of many queries begins before any answer. */
+    live_free(live);            /* first, because the response may free the connection */
     connection->type->reply(connection, id, reply);
 }
 
@@ -405,6 +416,7 @@ static void answered(const struct pending *pending, const struct reply *reply)
 {
     struct live_query *live = pending->owner;
     struct error error;
+    assert(live->waits);
     live->waits = false;
     live->request_id = 0;
     enum error_code code = check_rights(live, &error);

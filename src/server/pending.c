@@ -26,10 +26,21 @@ static void add_slot(struct server *server)
     LIST_INSERT_HEAD(&server->pending.free, slot, link);
 }
 
+/* Returns the slot of a request that must be waiting. */
+static struct pending_slot *waiting_slot(const struct server *server, uint64_t request_id)
+{
+    assert((uint32_t)request_id < server->pending.count);
+    struct pending_slot *slot = server->pending.slots[(uint32_t)request_id];
+    assert(slot->list != NULL);
+    assert(slot->request_id == request_id);
+    return slot;
+}
+
 uint64_t pending_add(struct server *server, struct pending_list *list, struct pending pending)
 {
     if (LIST_EMPTY(&server->pending.free)) add_slot(server);
     struct pending_slot *slot = LIST_FIRST(&server->pending.free);
+    assert(slot->list == NULL);
     LIST_REMOVE(slot, link);
     *slot =
         (struct pending_slot){pending, list, .request_id = slot->request_id + (UINT64_C(2) << 32)};
@@ -42,7 +53,9 @@ uint64_t pending_add(struct server *server, struct pending_list *list, struct pe
 
 void pending_pass(struct server *server, uint64_t request_id, const struct request *request)
 {
-    const bool ended = server->pending.slots[(uint32_t)request_id]->list->ended;
+    const struct pending_slot *slot = waiting_slot(server, request_id);
+    assert(slot->pending.reply != NULL);
+    const bool ended = slot->list->ended;
     host_submit(server->host, request_id, request);
     if (ended) host_client_ended(server->host, request_id);
 }
@@ -58,14 +71,17 @@ uint64_t pending_submit(struct server *server, struct pending_list *list, struct
 
 void pending_delegate(struct server *server, uint64_t request_id, uint64_t delegated_id)
 {
-    struct pending_slot *slot = server->pending.slots[(uint32_t)request_id];
+    struct pending_slot *slot = waiting_slot(server, request_id);
     slot->delegated_id = delegated_id;
     if (slot->list->ended) host_client_ended(server->host, delegated_id);
 }
 
 void pending_keep(struct server *server, uint64_t request_id)
 {
-    server->pending.slots[(uint32_t)request_id]->kept = true;
+    struct pending_slot *slot = waiting_slot(server, request_id);
+    assert(slot->pending.cancel != NULL);
+    assert(slot->pending.bytes == 0); /* No bytes move with the request to the orphans. */
+    slot->kept = true;
 }
 
 const struct pending *pending_find(const struct server *server, uint64_t request_id)
@@ -80,6 +96,7 @@ struct pending pending_remove(struct server *server, uint64_t request_id)
     if (pending_find(server, request_id) == NULL) return (struct pending){0};
     struct pending_slot *slot = server->pending.slots[(uint32_t)request_id];
     assert(slot->list->count > 0);
+    assert(slot->list->bytes >= slot->pending.bytes);
     slot->list->count--;
     slot->list->bytes -= slot->pending.bytes;
     slot->list = NULL;
@@ -114,6 +131,8 @@ void pending_cancel_all(struct server *server, struct pending_list *list)
         if (pending.cancel != NULL) pending.cancel(pending.owner);
         host_cancel(server->host, request_id);
     }
+    assert(list->count == 0);
+    assert(list->bytes == 0);
 }
 
 void pending_client_ended(struct server *server, struct pending_list *list)

@@ -43,6 +43,7 @@
 #include "server/operations.h"
 #include "server/options.h"
 
+#include <assert.h>
 #include <inttypes.h>
 #include <stdlib.h>
 
@@ -88,6 +89,7 @@ static void send_reply(void *context, uint64_t id, const struct reply *reply)
     struct rpc_client *client = context;
     if (reply->code == ERROR_OVERLOADED) connection_note_error(&client->base, reply->body);
     if (id != NO_ANSWER) {
+        assert(id <= UINT32_MAX);
         struct buffer *out = net_stream_output(client->base.stream);
         if (reply->code == ERROR_OK && reply->body.size < LARGE_RESULT_BYTES) {
             rpc_write_result(out, (uint32_t)id, reply->body);
@@ -182,6 +184,7 @@ static enum error_code submit(struct rpc_client *client, uint64_t id,
         buffer_append_text(body, IMPORT_HEAD);
         mp_write_raw(body, arguments);
     } else if (operation != NULL && operation->does == OPERATION_EVAL) {
+        assert(client->base.principal.local); /* Only the unix socket may run Lua. */
         /* It must run on this node, also without a leader. */
         request.consistency = CONSISTENCY_STALE;
         request.inspects = true;
@@ -383,6 +386,7 @@ static enum error_code serve(struct rpc_client *client, uint64_t id,
 {
     struct slice name = message->method, params = message->params;
     const struct operation *operation = operation_of_method(message->method, &name);
+    assert(client->base.pending.count < IN_FLIGHT_MAX);
     if (is_wrong_cluster(client, operation)) return reject_wrong_cluster(client, id);
     /* This port serves only tokens. connection_may_call applies api.access to commands and queries.
      */

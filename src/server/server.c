@@ -5,6 +5,8 @@
 #include "server/http/connection.h"
 #include "server/users.h"
 
+#include <assert.h>
+
 #define SPARE_FILES     128 /* descriptors for the store, the other nodes, operators and the loop */
 #define AUTH_TICK_MS    1000
 #define ACTIONS_DOWN_MS 60000
@@ -49,6 +51,7 @@ static void auth_tick(uv_timer_t *timer)
 
 enum error_code server_start(struct server *server, struct host *host, struct error *error)
 {
+    assert(server->host == NULL);
     server->host = host;
     if (server->options.secret_file != NULL || server->options.tls_cert != NULL) {
         uv_timer_start(&server->auth_timer, auth_tick, AUTH_TICK_MS, AUTH_TICK_MS);
@@ -88,9 +91,16 @@ void server_stop(struct server *server)
 
 void server_close(struct server *server)
 {
+    assert(!server->closed);
     server->stopping = true;
     for (struct connection *at; (at = LIST_FIRST(&server->connections.all)) != NULL;)
         at->type->close(at);
+    /* Each connection has given back everything that was counted for it. */
+    assert(server->metrics.clients == 0);
+    assert(server->connections.reserved == 0);
+    assert(server->connections.shares.total == 0);
+    assert(LIST_EMPTY(&server->events.subscribers));
+    assert(server->events.shares.total == 0);
     pending_cancel_all(server, &server->orphans);
     if (server->extension != NULL) server->extension->close(server->extension);
     server->extension = NULL;
@@ -104,6 +114,7 @@ void server_close(struct server *server)
 
 void server_free(struct server *server)
 {
+    assert(server->closed);
     tls_certificate_free(server->auth.certificate);
     for (size_t i = 0; i < server->events.ring_size; i++)
         buffer_deinit(&server->events.ring[i].data);
@@ -130,6 +141,7 @@ void server_free(struct server *server)
 
 void server_accept(struct server *server, enum server_protocol protocol, struct net_stream *stream)
 {
+    assert(server->host != NULL);
     if (protocol == SERVER_HTTP)
         web_accept(server, stream, web_dispatch);
     else if (protocol == SERVER_EXTENSION)

@@ -15,6 +15,7 @@
 #include "server/http/connection.h"
 #include "server/options.h"
 
+#include <assert.h>
 #include <inttypes.h>
 
 #define SUBSCRIBERS_MAX 1024  /* beyond this, only operators can subscribe */
@@ -69,6 +70,7 @@ static const struct kept_event *take_next(const struct events *events, struct cu
 {
     uint64_t oldest =
         events->newest > events->ring_size ? events->newest - events->ring_size + 1 : 1;
+    assert(cursor->after <= events->newest);
     if (cursor->after + 1 < oldest) {
         cursor->lost += oldest - 1 - cursor->after;
         cursor->after = oldest - 1;
@@ -84,6 +86,8 @@ static const struct kept_event *take_next(const struct events *events, struct cu
 static void write_event(const struct server *server, uint64_t number, enum role role,
                         struct buffer *out)
 {
+    assert(number <= server->events.newest);
+    assert(server->events.newest - number < server->events.ring_size);
     const struct kept_event *kept = &server->events.ring[number % server->events.ring_size];
     const char *hidden = role >= ROLE_OPERATE ? NULL : private_keys[kept->type];
     struct mp_map map = mp_map_begin(out);
@@ -122,6 +126,7 @@ static void serve_poll(struct server *server, struct subscriber *subscriber, uin
     struct cursor *cursor = &subscriber->cursor;
     struct buffer list = {0}, body = {0};
     uint32_t count = 0;
+    assert(pending_find(server, subscriber->request_id) != NULL);
     for (; count < cursor->max && take_next(&server->events, cursor) != NULL; count++)
         write_event(server, cursor->after, subscriber->connection->principal.access.role, &list);
     bool waits = now_ms < subscriber->due_ms && !subscriber->connection->ended;
@@ -147,6 +152,7 @@ static void serve_stream(struct server *server, struct subscriber *subscriber, u
     const struct kept_event *kept = NULL;
     struct buffer *out;
     int slice = STREAM_SLICE;
+    assert(web_is_http(subscriber->connection));
     while ((out = web_body(connection)) != NULL && slice-- > 0 &&
            (kept = take_next(&server->events, cursor)) != NULL) {
         if (cursor->lost > 0 || subscriber->restarted) {
@@ -296,6 +302,7 @@ static struct subscriber *subscribe(struct connection *connection, struct cursor
     struct server *server = connection->server;
     struct events *events = &server->events;
     const struct principal *principal = &connection->principal;
+    assert(connection->was_checked);
     bool is_operator =
         principal->local || (auth_required(server) && principal->access.role >= ROLE_OPERATE);
     if (events->shares.total >= SUBSCRIBERS_MAX && !is_operator) {

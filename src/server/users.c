@@ -7,6 +7,7 @@
 #include "base/msgpack/mp.h"
 #include "server/connections.h"
 
+#include <assert.h>
 #include <inttypes.h>
 
 #define SLOTS              32768
@@ -44,6 +45,7 @@ void users_open(struct server *server)
 void users_close(struct server *server)
 {
     users_forget(server, UINT64_MAX);
+    assert(server->users == NULL || server->users->bytes == 0);
     memory_free(server->users);
 }
 
@@ -201,6 +203,7 @@ enum error_code users_add_streams(struct connection *connection, size_t count, s
 void users_end_streams(struct principal *principal)
 {
     struct user_streams *streams = principal->streams;
+    assert(principal->stream_count <= (streams != NULL ? streams->count : 0));
     if (streams != NULL && (streams->count -= principal->stream_count) == 0) {
         LIST_REMOVE(streams, link);
         memory_free(streams);

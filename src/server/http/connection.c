@@ -91,7 +91,7 @@ static void sweep(uv_timer_t *timer)
     for (struct connection *at = LIST_FIRST(&server->connections.all), *next; at != NULL;
          at = next) {
         next = LIST_NEXT(at, link);
-        if (at->type != &web_type) continue;
+        if (!web_is_http(at)) continue;
         any = true;
         if (is_overdue((struct web_connection *)at, net_loop_ms(server->net))) {
             web_close(at);
@@ -160,6 +160,7 @@ static size_t user_bytes_max(void *context, const struct http_request *head, siz
 static bool take_request(struct web_connection *connection)
 {
     struct net_stream *stream = connection->base.stream;
+    assert(connection->pumping); /* An answer must not free the connection here. */
     if (stream == NULL || connection->busy) return false;
     if (net_stream_queued(stream) > ANSWERS_AHEAD) {
         net_stream_want_drained(stream);
@@ -189,6 +190,10 @@ static bool take_request(struct web_connection *connection)
         return false;
     }
     if (request != NULL) {
+        /* Nothing is left of the previous request. */
+        assert(!connection->endless);
+        assert(connection->source.context == NULL);
+        assert(connection->base.principal.streams == NULL);
         connection->busy = true;
         connection->began_us = net_now_us();
         if (request->body.size > SMALL_REQUEST_BYTES) memory->iteration_bytes += request->body.size;
@@ -263,6 +268,11 @@ static const struct connection_type web_type = {
     .reply = reply_to_message,
 };
 
+bool web_is_http(const struct connection *connection)
+{
+    return connection->type == &web_type;
+}
+
 void web_accept(struct server *server, struct net_stream *stream, web_handler *handler)
 {
     struct web_connection *connection = connection_new(server, &web_type, stream, false);
@@ -307,6 +317,9 @@ static void count_response(const struct web_connection *connection, int status)
 /* Ends the current request, so that the next one may follow. */
 static void answered(struct web_connection *connection)
 {
+    assert(!connection->endless);
+    /* Otherwise closing the connection would call the host from within a response. */
+    assert(connection->base.pending.count == 0);
     connection->busy = connection->live = false;
     connection->source = (struct web_source){0};
     users_end_streams(&connection->base.principal);
@@ -343,7 +356,8 @@ void web_send(struct web_connection *connection, const struct http_response *res
         web_fail(connection, ERROR_INTERNAL, JSON_FLOATS_TEXT);
         return;
     }
-    assert(connection->busy && connection->base.stream != NULL);
+    assert(connection->busy); /* A request gets exactly one answer. */
+    assert(connection->base.stream != NULL);
     bool keep_alive = keeps_alive(connection);
     struct http_response sent = *response;
     sent.cors = connection->cors;
@@ -445,6 +459,7 @@ static void submit_answered(const struct pending *pending, const struct reply *r
 
 void web_submit(struct web_connection *connection, const struct request *request)
 {
+    assert(connection->busy);
     const struct pending pending = {submit_answered, .owner = connection};
     pending_submit(connection->base.server, &connection->base.pending, pending, request);
 }
@@ -461,6 +476,8 @@ uint64_t web_client(const struct web_connection *connection)
 
 uint64_t web_hold(struct web_connection *connection, struct pending pending)
 {
+    assert(connection->busy);
+    assert(connection->base.stream != NULL);
     return pending_add(connection->base.server, &connection->base.pending, pending);
 }
 
@@ -548,6 +565,7 @@ void web_write(struct web_connection *connection, struct slice bytes, bool last)
 struct buffer *web_body(struct web_connection *connection)
 {
     struct net_stream *stream = connection->base.stream;
+    assert(connection->endless);
     if (net_stream_queued(stream) <= BODY_AHEAD) return net_stream_output(stream);
     net_stream_want_drained(stream);
     return NULL;

@@ -38,6 +38,8 @@ struct web_connection {
 
 /* Serves an HTTP connection, and takes ownership of the stream. */
 void web_accept(struct server *server, struct net_stream *stream, web_handler *handler);
+/* Returns true if the connection is the base of a struct web_connection. */
+bool web_is_http(const struct connection *connection);
 void web_close(void *connection); /* closes at once: the rest of the response is not sent */
 /* Sets the client's identity from the request, and records a rejection. See auth_identify_http. */
 enum error_code web_identify(struct web_connection *connection, const struct http_request *http,

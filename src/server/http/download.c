@@ -4,6 +4,7 @@
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 
+#include <assert.h>
 #include <inttypes.h>
 
 struct download {
@@ -75,6 +76,7 @@ enum error_code download_begin(struct web_connection *connection, const struct r
 {
     const struct server_ports *ports = &connection->base.server->ports;
     struct download *download = memory_alloc(sizeof *download);
+    assert(connection->source.context == NULL);
     *download = (struct download){ports, .connection = connection};
     download->backup = ports->backup_begin(ports->context, options, answered, download, error);
     if (download->backup == NULL) {

@@ -12,6 +12,8 @@
 #include "server/options.h"
 #include "server/users.h"
 
+#include <assert.h>
+
 #define ROUTES_UNKNOWN \
     "api.lua does not load on this node, so its routes are not known: use another node, and see " \
     "this node's log"
@@ -330,6 +332,7 @@ static void route(struct web_connection *connection, const struct http_request *
     struct error error;
     struct slice user;
     bool path_known = false;
+    assert(connection->base.was_checked);
     bool needs_roles =
         server->app.api_loading && asked != NULL &&
         (asked->does == OPERATION_OPENAPI ||
@@ -438,6 +441,7 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
     struct slice rest;
     struct error error;
     const struct operation *operation = operation_of_path(http.path, &rest);
+    assert(connection->busy);
     http.address = address_find(&connection->base, &http);
     http.access = &connection->base.principal.access;
     connection->route = operation_route(operation);
