@@ -314,7 +314,8 @@ void host_forward_reply(struct host *host, const struct identity *from, uint64_t
     leave(host);
 }
 
-/* The keys of a note show which topic it is for. */
+/* The keys of a note show which topic it is for. A note of an unknown kind comes from a newer
+ * release, and is ignored. Before you add a kind, read the warning at note_send. */
 static void route_note(struct host *host, const struct identity *from, struct slice note)
 {
     struct member *member = member_find(host, from->id);
@@ -338,7 +339,7 @@ static void route_note(struct host *host, const struct identity *from, struct sl
         backlog_on_note(host, &id, note);
     else if (mp_map_get(note, "trial", &value))
         trial_on_note(host, &id, note);
-    else if (member != NULL)
+    else if (member != NULL && mp_map_get(note, "diverged", &value))
         compare_on_note(host, member, note);
 }
 

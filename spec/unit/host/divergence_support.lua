@@ -65,7 +65,9 @@ local function pack(note)
   )
 end
 
+-- Delivers a note. Unless it belongs to a repair, it gets the key that marks a note about hashes.
 function M.hear(node, from, note)
+  if not (note.meta or note.min_index) then note = merged({ diverged = 0 }, note) end
   node.host:receive_state_note(
     type(from) == "table" and from or node.world[from]:identity(),
     pack(note)

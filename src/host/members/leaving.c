@@ -67,6 +67,7 @@ void leaving_on_note(struct host *host, struct member *member, struct slice note
         host->roster->leaving.may_stop = host_leaving(host);
         return;
     }
+    if (!slice_is(step, "soon") && !slice_is(step, "asks") && !slice_is(step, "goes")) return;
     member->leaving_until_us = host->now_us + timeouts_us(host, NOTE_TIMEOUTS);
     bool allows = slice_is(step, "asks") && host_is_leader(host) && can_spare(host, member);
     member->spared = allows || slice_is(step, "goes");

@@ -150,7 +150,7 @@ void comparison_on_note(struct host *host, const struct raft_id *from, struct sl
     mp_get_string(note, "rows", &kind);
     if (slice_is(kind, "answer"))
         on_answer(host, from, note);
-    else if (raft_id_equal(from, &host->leader))
+    else if (slice_is(kind, "question") && raft_id_equal(from, &host->leader))
         on_question(host, note);
 }
 

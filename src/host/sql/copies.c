@@ -5,7 +5,8 @@
  * The node sends notes that ask for a window of pieces at a time: {copy, min_index, offset, round,
  * tables}. The source freezes its file, and answers {bytes, copy, end, index, offset, purged?,
  * round, size, tables}, or only {round, tables} if it has abandoned that copy. `round` identifies
- * the attempt. A lost note is repeated, so a copy resumes after a broken connection.
+ * the attempt. A lost note is repeated, so a copy resumes after a broken connection. `tables` is
+ * the kind of the note: "ask", "piece", "gone" or "hold".
  *
  * `purged` is the last purge that the source has completed. If it is older than the node's own, the
  * copy may have deleted data in its read records and search indexes, so the node purges again.
@@ -333,16 +334,17 @@ void copies_on_note(struct host *host, const struct identity *from, struct slice
 {
     const struct raft_id id = raft_id_of(from->id);
     struct member *member = member_find(host, from->id);
-    struct slice value;
+    struct slice kind = {0};
     if (from->cluster != host->identity.cluster) return;
-    if (mp_is_true(note, "hold")) {
+    mp_get_string(note, "tables", &kind);
+    if (slice_is(kind, "hold")) {
         if (sql_is_used(host)) hold_offers(host, host->now_us + timeouts_us(host, COPY_TIMEOUTS));
         if (member == NULL) return;
         member->copied_bytes = note_number(note, "offset");
         member->copy_bytes = note_number(note, "size");
-    } else if (!mp_map_get(note, "min_index", &value)) {
+    } else if (slice_is(kind, "piece") || slice_is(kind, "gone")) {
         take_piece(host, &id, note);
-    } else if (member != NULL && member_is_accepted(host, from)) {
+    } else if (slice_is(kind, "ask") && member != NULL && member_is_accepted(host, from)) {
         serve(host, member, note);
     }
 }

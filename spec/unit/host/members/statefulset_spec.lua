@@ -361,6 +361,24 @@ describe("a node with a stop delay", function()
     assert.equal("", running(w))
   end)
 
+  it("is not announced by a note with an unknown step", function()
+    local view
+    local w <close> = replicas(3, 0, {
+      decide = function(_, seen)
+        view = seen
+        return vm:decide(seen)
+      end,
+    })
+    local function is_leaving_after(step)
+      w[pod(0)].host:receive_state_note(w[pod(1)]:identity(), base.pack { leaving = step })
+      view = nil
+      w:advance(SETTINGS.policy_interval_ms)
+      return view:find("\xa7leaving\xc3", 1, true) ~= nil
+    end
+    assert.is_false(is_leaving_after "future")
+    assert.is_true(is_leaving_after "soon")
+  end)
+
   it("waits if another voter is leaving and the majority needs one of them", function()
     local w <close> = replicas(3, 1)
     leave(w, 1, 2)

@@ -1,5 +1,6 @@
 -- How a node compares its state with the others', and what it does with requests while it has
 -- doubts.
+local base = require "native.base"
 local members = require "unit.host.members_support"
 local support = require "unit.host.divergence_support"
 
@@ -312,6 +313,16 @@ describe("a member's report that it has diverged", function()
       { node.host:peer_info "n2", node.host:peer_info "n9" }
     )
     w:advance(500)
+    assert.is_false(node.host:peer_info "n3".diverged)
+  end)
+
+  it("is neither withdrawn nor renewed by a note of an unknown kind", function()
+    local w <close>, node = cluster "n2"
+    say(node, "n3", { diverged = 1 })
+    w:advance(300)
+    node.host:receive_state_note(w.n3:identity(), base.pack { future = "news", round = 1 })
+    assert.is_true(node.host:peer_info "n3".diverged)
+    w:advance(200)
     assert.is_false(node.host:peer_info "n3".diverged)
   end)
 end)

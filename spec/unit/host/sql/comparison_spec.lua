@@ -1,5 +1,6 @@
 -- Members compare their rows in the background (src/host/sql/comparison.h). The rows of a file are
 -- a text here, and each letter is a range.
+local base = require "native.base"
 local files = require "unit.host.world_files"
 local world = require "unit.host.world"
 
@@ -55,6 +56,23 @@ describe("the comparison of rows", function()
     w.n1:run_admin("remove", { id = "n3", force = true })
     w:advance(1000)
     assert.same({}, status(w.n1).differing)
+  end)
+
+  it("does not take a note of an unknown kind for a question", function()
+    local w <close> = cluster("a", "a", "a")
+    w:advance(3000)
+    local answered = {}
+    function w:deliver(packet)
+      local note = packet.kind == "state_note" and base.unpack(packet.note) or {}
+      if note.rows == "answer" then answered[note.round] = true end
+      return getmetatable(self).deliver(self, packet)
+    end
+    for round, kind in ipairs { "future", "question" } do
+      w.n2.host:receive_state_note(w.n1:identity(), base.pack { rows = kind, round = round })
+      w:advance(10)
+    end
+    assert.is_nil(answered[1])
+    assert.is_true(answered[2])
   end)
 
   it("is continued by a new leader", function()

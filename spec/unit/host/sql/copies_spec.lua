@@ -83,6 +83,34 @@ describe("a node that has lost its SQL tables", function()
     assert.is_false(w.n2.host:iterate())
   end)
 
+  it("does not abandon its copy because of a note of an unknown kind", function()
+    local w <close> = restarted(function(w)
+      function w:deliver(packet)
+        if packet.kind == "state_note" and base.unpack(packet.note).tables == "piece" then
+          local unknown =
+            packet.note:gsub("\xa5piece", "\xa5later"):gsub("\xa5bytes", "\xa5bonus")
+          self[packet.to].host:receive_state_note(packet.identity, unknown)
+        end
+        return getmetatable(self).deliver(self, packet)
+      end
+    end)
+    w:advance(2000)
+    assert.equal(w.n1.disk.tables, w.n2.disk.tables)
+  end)
+
+  it("gets no copy in response to a note of an unknown kind", function()
+    local w <close> = restarted(function(w)
+      function w:deliver(packet)
+        if packet.kind == "state_note" then
+          packet.note = packet.note:gsub("\xa3ask", "\xa3new")
+        end
+        return getmetatable(self).deliver(self, packet)
+      end
+    end)
+    w:advance(2000)
+    assert.equal(files.tables_file(0, ""), w.n2.disk.tables)
+  end)
+
   it("accepts a copy from a leader that it knows only in an earlier incarnation", function()
     local w <close> = restarted(function(w)
       function w:deliver(packet)
