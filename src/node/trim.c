@@ -6,6 +6,7 @@
  */
 #include "node/internal.h"
 
+#include "base/duty_cycle.h"
 #include "base/memory.h"
 #include "script/sandbox/budget.h"
 #include "state/state.h"
@@ -15,8 +16,11 @@
 #define PAUSE_MIN_MS  2000
 #define PAUSE_MAX_MS  20000
 #define FLOW_BYTES    (8 << 20) /* more input than this between two checks postpones trimming */
-/* the pause after trimming malloc, as a multiple of the processor time that it took */
-#define PAUSE_FACTOR 100
+#define NS_PER_MS     UINT64_C(1000000)
+
+/* The pause after trimming malloc depends on the processor time that it took, in nanoseconds. */
+static const struct duty_cycle TRIM_CYCLE = {
+    .work = 1, .rest = 100, .extra = PAUSE_MIN_MS * NS_PER_MS, .max = PAUSE_MAX_MS * NS_PER_MS};
 
 /* A node that receives much data needs its free pages again at once, and a page fault costs more
  * than copying the page. It still trims after PAUSE_MAX_MS. */
@@ -44,10 +48,10 @@ static void trim(uv_timer_t *timer)
         peers_trim(node);
         memory_trim();
         node->trimmed_ms = net_loop_ms(node->net);
-        pause_ms = PAUSE_MIN_MS +
-                   (budget_clock_ns(CLOCK_THREAD_CPUTIME_ID) - began_ns) * PAUSE_FACTOR / 1000000;
+        uint64_t took_ns = budget_clock_ns(CLOCK_THREAD_CPUTIME_ID) - began_ns;
+        pause_ms = duty_cycle_rest(TRIM_CYCLE, took_ns) / NS_PER_MS;
     }
-    uv_timer_start(timer, trim, pause_ms < PAUSE_MAX_MS ? pause_ms : PAUSE_MAX_MS, 0);
+    uv_timer_start(timer, trim, pause_ms, 0);
 }
 
 void trim_open(struct node *node)

@@ -3,6 +3,7 @@
  * bytes, hashes, numbers. Functions that can fail answer nil, the error's code and its text.
  */
 #include "host/event.h"
+#include "base/duty_cycle.h"
 #include "base/hash.h"
 #include "base/histogram.h"
 #include "raft/identity.h"
@@ -16,6 +17,24 @@
 #include <string.h>
 
 #define BUFFER_METATABLE "native.base.buffer"
+
+static uint64_t cycle_field(lua_State *L, const char *name)
+{
+    lua_getfield(L, 1, name);
+    return (uint64_t)luaL_optinteger(L, -1, 0);
+}
+
+/* duty_cycle_rest({ work =, rest =, extra =, max = }, worked) -> the duration of the rest */
+static int duty_cycle_rest_of(lua_State *L)
+{
+    const uint64_t worked = (uint64_t)luaL_checkinteger(L, 2);
+    const struct duty_cycle cycle = {.work = (uint32_t)cycle_field(L, "work"),
+                                     .rest = (uint32_t)cycle_field(L, "rest"),
+                                     .extra = cycle_field(L, "extra"),
+                                     .max = cycle_field(L, "max")};
+    lua_pushinteger(L, (lua_Integer)duty_cycle_rest(cycle, worked));
+    return 1;
+}
 
 /* histogram(durations) -> { counts =, bounds =, sum =, max =, count =, median =, p999 = }, in
  * microseconds. No bound is -1. */
@@ -587,6 +606,7 @@ static const luaL_Reg functions[] = {
     {"blob", blob_story},
     {"log", log_captured},
     {"log_line", log_line},
+    {"duty_cycle_rest", duty_cycle_rest_of},
     {"histogram", histogram_of},
     {"histogram_recent", histogram_recent_of},
     {"event_types", event_types},

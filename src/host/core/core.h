@@ -13,6 +13,7 @@
 #ifndef MOONCLAVE_HOST_CORE_CORE_H
 #define MOONCLAVE_HOST_CORE_CORE_H
 
+#include "base/duty_cycle.h"
 #include "base/msgpack/mp.h"
 #include "base/random.h"
 #include "host/core/space.h"
@@ -89,7 +90,8 @@ struct machine_call {
 };
 
 /* After a long call, other work gets the call's duration divided by this. */
-#define YIELD_DIVISOR 4
+#define YIELD_DIVISOR   4
+#define LONG_CALL_CYCLE ((struct duty_cycle){.work = YIELD_DIVISOR, .rest = 1})
 
 struct background {
     const struct machine_call *call; /* the running call; null: none */

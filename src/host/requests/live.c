@@ -34,6 +34,7 @@
  */
 #include "host/requests/internal.h"
 
+#include "base/duty_cycle.h"
 #include "base/hash.h"
 #include "base/memory.h"
 #include "host/core/peers.h"
@@ -46,7 +47,6 @@
 
 #define INTERVAL_US 20000 /* the minimum interval between two runs of a live result */
 #define SLOW_US     1000  /* a run that takes at least this long is slow */
-#define LOAD_FACTOR 3     /* see begin_interval */
 #define TICK_US     80000 /* how long the replicated time may stand still after an interval */
 /* A live result outlives its last request by this time, because the next request usually
  * follows. */
@@ -54,8 +54,12 @@
 #define SLOTS           16384
 #define SPLIT_READS_MAX 64 /* see drop_value */
 #define RESTARTS_MAX    10 /* see live_restart */
-#define PACE_FACTOR     50 /* see take_turn */
 #define PACE_BURST_US   1000000
+
+/* All live queries together are limited by LOAD_CYCLE (see begin_interval), and the personal ones
+ * of each user by PACE_CYCLE (see take_turn). Both are in microseconds. */
+static const struct duty_cycle LOAD_CYCLE = {.work = 1, .rest = 3};
+static const struct duty_cycle PACE_CYCLE = {.work = 1, .rest = 50, .extra = 1, .max = INTERVAL_US};
 
 enum live_stage {
     STAGE_DUE_FIRST,     /* dirty, and runs next, because a request waits for its first result */
@@ -244,13 +248,13 @@ static void move(struct host *host, struct live_result *result, enum live_stage 
 }
 
 /* Spreads out the repeated runs of one user's personal live results, so that they neither fill the
- * queues nor lengthen the minimum interval for everybody. This is a token bucket: a run costs
- * PACE_FACTOR times its last duration, but at most INTERVAL_US. Returns the result's next stage. */
+ * queues nor lengthen the minimum interval for everybody. This is a token bucket: a run costs the
+ * rest that PACE_CYCLE requires for its last duration. Returns the result's next stage. */
 static enum live_stage take_turn(struct host *host, struct live_result *result)
 {
     struct live_share *share = *find_share(host->requests->live, result->client);
     if (share->turn_us < host->now_us) share->turn_us = host->now_us;
-    share->turn_us += sooner(1 + PACE_FACTOR * result->took_us, INTERVAL_US);
+    share->turn_us += duty_cycle_rest(PACE_CYCLE, result->took_us);
     if (share->turn_us <= host->now_us + PACE_BURST_US) return STAGE_DUE;
     result->interval_ends_us = share->turn_us - PACE_BURST_US;
     return STAGE_PACED;
@@ -299,9 +303,9 @@ static uint64_t slow_runs_us(const struct live *live, uint64_t client, uint64_t 
 }
 
 /* Begins the minimum interval after a run, unless the run continues in the background or as a
- * SELECT. The interval is at least LOAD_FACTOR times the duration of all recent runs of the same
- * kind, fast or slow. So live queries leave most of the node's time to commands, however many there
- * are. A duration is capped, because the process may have been suspended meanwhile.
+ * SELECT. The interval is at least the rest that LOAD_CYCLE requires for all recent runs of the
+ * same kind, fast or slow. So live queries leave most of the node's time to commands, however many
+ * there are. A duration is capped, because the process may have been suspended meanwhile.
  *
  * After a first run, the interval may be shorter than INTERVAL_US, because a client often follows a
  * query to await the effect of its last command. */
@@ -314,8 +318,8 @@ static void begin_interval(struct host *host, struct live_result *result, uint64
     result->took_us = took_us < took_us_max ? took_us : took_us_max;
     bool slow = took_us >= SLOW_US;
     if (!slow) live->fast_us += took_us;
-    uint64_t interval_us =
-        LOAD_FACTOR * (slow ? slow_runs_us(live, result->client, result->took_us) : live->fast_us);
+    uint64_t runs_us = slow ? slow_runs_us(live, result->client, result->took_us) : live->fast_us;
+    uint64_t interval_us = duty_cycle_rest(LOAD_CYCLE, runs_us);
     if (result->has_run && interval_us < INTERVAL_US) interval_us = INTERVAL_US;
     result->interval_ends_us = result->immediate && !slow ? 0 : host->now_us + interval_us;
     result->has_run = true;

@@ -173,8 +173,8 @@ void long_query_ended(struct host *host)
     bool others = host->applied < host->committed || reads_wait(host) || snapshot_has_work(host);
     queries->running = 0;
     queries->floor = host->committed;
-    queries->yield_until_us =
-        others ? host->now_us + (host->now_us - host->background.began_us) / YIELD_DIVISOR : 0;
+    const uint64_t took_us = host->now_us - host->background.began_us;
+    queries->yield_until_us = others ? host->now_us + duty_cycle_rest(LONG_CALL_CYCLE, took_us) : 0;
     if (background_lacked_rows(host)) queries->yield_until_us = retry_at(host);
 }
 

@@ -8,6 +8,7 @@
  */
 #include "node/disk/snapshot_thread.h"
 
+#include "base/duty_cycle.h"
 #include "base/memory.h"
 #include "node/disk/retention.h"
 #include "raft/entry.h"
@@ -20,9 +21,8 @@
 #include <uv.h>
 
 /* After each write of a snapshot that this node takes, the thread pauses, so that the log gets the
- * disk. The pause is PAUSE_FACTOR times as long as the write took. */
-#define PAUSE_FACTOR 4
-#define PAUSE_NS_MAX 200000000u
+ * disk. The times are in nanoseconds. */
+static const struct duty_cycle WRITE_CYCLE = {.work = 1, .rest = 4, .max = 200000000};
 
 struct work {
     STAILQ_ENTRY(work) link;
@@ -117,8 +117,8 @@ static enum error_code write_own(struct snapshot_thread *thread, struct work *wo
     uint64_t began_ns = uv_hrtime();
     enum error_code code =
         store_snapshot_write(thread->snapshots, work->job.bytes.bytes, &work->error);
-    uint64_t now_ns = uv_hrtime(), pause_ns = (now_ns - began_ns) * PAUSE_FACTOR;
-    thread->paused_until_ns = now_ns + (pause_ns < PAUSE_NS_MAX ? pause_ns : PAUSE_NS_MAX);
+    uint64_t now_ns = uv_hrtime();
+    thread->paused_until_ns = now_ns + duty_cycle_rest(WRITE_CYCLE, now_ns - began_ns);
     return record_take_result(thread, work, code);
 }
 
