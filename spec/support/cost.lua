@@ -88,4 +88,18 @@ function M.count(c, leader, method)
   return roles
 end
 
+-- Starts a cluster of `program`, and returns M.count of each of the methods, by method.
+--
+-- Counts on one cluster differ by about 0.1%, but clusters of the same program differ by up to 1%,
+-- mainly because Lua seeds its string hashes with the time and with addresses. A precise figure is
+-- therefore the mean of several calls, and not of a longer count.
+function M.of_program(program, methods)
+  local c <close> = callgrind.cluster(program)
+  local leader, costs = callgrind.start(c), {}
+  for _, method in ipairs(methods) do
+    costs[method] = M.count(c, leader, method)
+  end
+  return costs
+end
+
 return M

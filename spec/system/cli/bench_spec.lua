@@ -159,6 +159,14 @@ describe("the benchmarks #extra", function()
 
   -- Valgrind cannot run a program that was built with AddressSanitizer.
   local with_valgrind = (os.getenv "SANITIZE" or "") == "" and it or pending
+  with_valgrind("compare the instructions of two builds", function()
+    cluster.in_folder(function(folder)
+      local text =
+        expect.exit(0, run("instructions", folder, "--only=puts --against=" .. cluster.program))
+      assert.matches("\n| put, leader +| [%d,]+ +| [%d,]+ +| [+-][%d.]+%% ", text)
+    end)
+  end)
+
   with_valgrind("measure the instructions and the latency of a workflow", function()
     cluster.in_folder(function(folder)
       local text = expect.exit(0, run("workflows", folder, "--only=cost"))

@@ -1,0 +1,55 @@
+-- `make bench WHAT=instructions ARGS=--against=PROGRAM`: compares the instructions that two builds
+-- of Moonclave need for a request (README.md).
+local cost = require "support.cost"
+local kit = require "scripts.bench.support.kit"
+
+local options = kit.options {
+  { "against", "", "the program to compare with" },
+  { "rounds", 8, "how many clusters of each program are measured" },
+}
+if options.against == "" then
+  kit.say "name the other program: --against=PATH"
+  os.exit(2)
+end
+local rows = { { "", "other", "this", "change", "standard error" } }
+
+-- Returns the mean of a role's instructions, and the standard error of that mean as a fraction.
+local function mean(results, role)
+  local sum, squares = 0, 0
+  for _, result in ipairs(results) do
+    sum = sum + result[role].instructions
+  end
+  local average = sum / #results
+  for _, result in ipairs(results) do
+    squares = squares + (result[role].instructions / average - 1) ^ 2
+  end
+  return average, math.sqrt(squares / (#results - 1) / #results)
+end
+
+local function section(method, roles)
+  local function measure(build) return cost.of_program(build.program, { method })[method] end
+  local function run()
+    local results = kit.alternate({
+      { name = "other", program = options.against },
+      { name = "this", program = options.program },
+    }, measure)
+    for _, role in ipairs(roles) do
+      local other, other_error = mean(results.other, role)
+      local this, this_error = mean(results.this, role)
+      local standard_error = math.sqrt(other_error ^ 2 + this_error ^ 2)
+      rows[#rows + 1] = {
+        method .. ", " .. role,
+        other,
+        this,
+        ("%+.2f%%"):format(100 * (this / other - 1)),
+        options.rounds > 1 and ("%.2f%%"):format(100 * standard_error) or "unknown",
+      }
+    end
+  end
+  return { method .. "s", run }
+end
+
+kit.main({ section("put", { "leader", "follower" }), section("get", { "leader" }) }, function()
+  print(("Instructions for one request. Means of %d clusters."):format(options.rounds))
+  kit.markdown(rows)
+end)
