@@ -1,5 +1,6 @@
 -- Builds other programs than the one under test: this tree with patches, and earlier releases.
--- New objects are compiled without optimization, which is several times faster.
+-- Unless a program is to be measured, new objects are compiled without optimization, which is
+-- several times faster.
 local patches = require "support.upgrades.patches"
 local shell = require "support.shell"
 local uv = require "luv"
@@ -7,8 +8,10 @@ local uv = require "luv"
 local M = {}
 
 -- SANITIZE and CC come from the environment, as they did for the build under test.
-local MAKE =
-  'env -u LD_PRELOAD -u MAKEFLAGS make -s -j"$(nproc)" BUILD=build CFLAGS= OPTIMIZE=-O0'
+local MAKE = 'env -u LD_PRELOAD -u MAKEFLAGS make -s -j"$(nproc)" BUILD=build'
+local UNOPTIMIZED = "CFLAGS= OPTIMIZE=-O0"
+-- The flags of the build under test, except for the default -g, which does not change the code.
+local OPTIMIZED = 'CFLAGS="${CFLAGS-}"'
 
 -- Copies the sources, and then each object that depends on none of the files in $changed. The
 -- objects are therefore newer than the sources, and make compiles only the missing ones.
@@ -68,7 +71,8 @@ end
 
 -- Builds further targets, which are separated by spaces.
 function Tree:make(targets)
-  shell.must("%s -C %s %s %s", MAKE, shell.quote(self.path), self.variables, targets)
+  local flags = self.optimized and OPTIMIZED or UNOPTIMIZED
+  shell.must("%s %s -C %s %s %s", MAKE, flags, shell.quote(self.path), self.variables, targets)
 end
 
 -- Runs busted in the tree. Modules that it has not built come from the build under test. Returns
@@ -90,13 +94,17 @@ Tree.__close = Tree.remove
 function M.has_commit(commit) return shell.run("git cat-file -e '%s^{commit}'", commit) == 0 end
 
 -- Returns the path of a commit's program. It is built without sanitizers, and kept for later runs.
-function M.of_commit(commit)
-  local folder = shell.build .. "/commits/" .. commit
+-- With `{ optimized = true }` it is compiled like the build under test, so that their costs can be
+-- compared.
+function M.of_commit(commit, options)
+  local optimized = options and options.optimized
+  local folder = shell.build .. "/commits/" .. commit .. (optimized and "-optimized" or "")
   local program = folder .. "/moonclave"
   if uv.fs_stat(program) then return program end
   shell.make_folders(folder)
   local path = assert(uv.fs_mkdtemp(folder .. "/XXXXXX"))
-  local tree <close> = setmetatable({ path = path, variables = "SANITIZE=" }, Tree)
+  local tree <close> =
+    setmetatable({ path = path, variables = "SANITIZE=", optimized = optimized }, Tree)
   shell.must("git archive %s | tar -xm -C %s", commit, shell.quote(path))
   tree:make "build/moonclave"
   assert(os.rename(path .. "/build/moonclave", program))
