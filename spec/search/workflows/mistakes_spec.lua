@@ -43,8 +43,16 @@ local MISTAKES = {
     "worker",
     "capacity[action] = M.held_max - held",
     "local all = self.held.first + self.held.second + self.held.limited "
-      .. "capacity[action] = math.max(M.held_max - 4 * all, 0)",
-    "starves",
+      .. "capacity[action] = math.max(M.held_max - all, 0)",
+    "starves: its worker offers only",
+    in_every_seed = true,
+  },
+  {
+    "never asks for one of its actions",
+    "worker",
+    "self.names, self:capacity(reports)",
+    "{ table.unpack(self.names, 2) }, self:capacity(reports)",
+    "starves, although its worker has no other call",
   },
   {
     "has no timeout",
@@ -105,10 +113,15 @@ local function with_mistake(app, file, right, wrong)
 end
 
 -- The cluster has no faults here, because most checks demand a runner that is connected.
+local function violation_of(app, seed)
+  local result = run(app, seed, 1, "calm=all faults=none")
+  return not result.ok and result.violation.detail or nil
+end
+
 local function first_violation(app)
   for seed = 1, 100 do
-    local result = run(app, seed, 1, "calm=all faults=none")
-    if not result.ok then return result.violation.detail end
+    local detail = violation_of(app, seed)
+    if detail then return detail end
   end
   return "no seed has found the mistake"
 end
@@ -129,6 +142,9 @@ describe("with workers that are slow, hang and die,", function()
       local detail = first_violation(copy.path)
       if not (row.or_else and detail:find(row.or_else)) then
         assert.matches(expected, detail)
+      end
+      for seed = 1, row.in_every_seed and depth(3, 20) or 0 do
+        assert.matches(expected, violation_of(copy.path, seed) or "this seed has found nothing")
       end
     end)
   end

@@ -1,7 +1,8 @@
 -- Checks that healthy work finishes, whatever other attempts and workers do. A seeded run may end
 -- in the middle of an outage, so this checks each stage on the way of a call instead of its end:
 --
---   1. A call that is ready is taken, even if the attempts of other actions hang.
+--   1. A call that is ready is taken, even if the attempts of other actions hang. In particular,
+--      a runner offers all slots of an action that the calls of this action do not occupy.
 --   2. A healthy attempt runs to its end, even if it is slow or its worker drains. An attempt that
 --      hangs is stopped at its timeout.
 --   3. No other attempt of the call begins meanwhile (but see Checks:check_overlap).
@@ -10,7 +11,8 @@
 --   6. A healthy attempt that was cut off does not count as a failure.
 --
 -- Stages 1, 2 and 4 need the cluster, so they are demanded only of a runner that is *connected*:
--- all its commands in the period concerned have succeeded within its `prompt_ms`.
+-- all its commands in the period concerned have succeeded within its `prompt_ms`. The slots are
+-- checked in every command, because a shortage rarely lasts long enough to stall a call.
 --
 -- The checks see only commands, replies and calls of actions, and not the runner's variables. A
 -- `runner` is a table of runners.lua. Times are virtual milliseconds, except for `lease_ends`,
@@ -124,6 +126,46 @@ function Checks:worked(request, operation)
   end
   for _, call in ipairs(operation.result.calls) do
     self:taken(call, request, operation)
+  end
+end
+
+-- Returns the set of the tokens of the attempts that a `work` command ends.
+local function ended_by(arguments)
+  local tokens = {}
+  for _, answer in ipairs(arguments.answers) do
+    if not answer.renew then tokens[answer.token] = true end
+  end
+  return tokens
+end
+
+---Checks the capacity that a runner offers in the `arguments` of a `work` command.
+function Checks:offered(runner, arguments)
+  if not arguments.capacity then return end
+  local ended, counts = ended_by(arguments), {}
+  for token, action in pairs(runner.occupied) do
+    if not ended[token] then counts[action] = (counts[action] or 0) + 1 end
+  end
+  for _, action in ipairs(runner.actions) do
+    local offered, free = arguments.capacity[action], runner.slots - (counts[action] or 0)
+    if offered and offered < free then
+      self:fail(
+        "the action %s starves: its worker offers only %d of its %d free slots",
+        action,
+        offered,
+        free
+      )
+    end
+  end
+end
+
+---Records that a runner has received the `result` of a `work` command. Unlike Checks:worked, this
+---leaves out the commands that have taken effect without the runner's knowledge.
+function Checks.received(_, runner, arguments, result)
+  for token in pairs(ended_by(arguments)) do
+    runner.occupied[token] = nil
+  end
+  for _, call in ipairs(result.calls) do
+    runner.occupied[call.token] = call.action
   end
 end
 

@@ -36,7 +36,8 @@ local function ask(runner, queue, arguments, select)
   return request
 end
 
-local function command(runner, arguments)
+local function command(runner, checks, arguments)
+  checks:offered(runner, arguments)
   local given = copy_of(arguments)
   given.lease_ms = runner.lease_ms
   local request = ask(runner, runner.queues.work, given)
@@ -45,6 +46,7 @@ local function command(runner, arguments)
     runner.disconnected_ms = now_ms
   end
   if not operation.result then return nil, operation.error or { code = "timeout" } end
+  checks:received(runner, arguments, operation.result)
   return copy_of(operation.result)
 end
 
@@ -110,6 +112,8 @@ function M.start(shared, now_ms)
     disconnected_ms = -1, -- the last time that a command has failed, or was slow
     polls = 0, -- the number of answers to its live query
     held = {}, -- the set of the attempts that it has taken, and not answered
+    slots = HELD_MAX, -- for each action
+    occupied = {}, -- by token: the action of each call that occupies a slot, as far as it knows
     busy_ms = {}, -- by action: the last time that it held an attempt
     waiting = {}, -- by action: the last result of the query `ready`
   }
@@ -118,7 +122,7 @@ function M.start(shared, now_ms)
     runner.cut_off_ms = runner.ends_ms
   end
   local cluster = {
-    command = function(_, arguments) return command(runner, arguments) end,
+    command = function(_, arguments) return command(runner, shared.checks, arguments) end,
     live = function(_, arguments) return live(runner, arguments) end,
     log = function() end,
   }
