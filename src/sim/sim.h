@@ -183,6 +183,8 @@ struct sim_options {
     /* processes and clocks */ \
     X(starts) X(crashes) X(crashes_midway) X(crashes_all) X(stops) X(pauses) X(fsm_exhausted) \
     X(clock_jumps) X(clock_rates) X(clocks_set) /* to another day or year */ \
+    X(holds) X(holds_of_new_leaders) /* of the replicated time */ \
+    X(holds_confirmed) X(holds_corrected) /* how they have ended */ \
     /* the network */ \
     X(messages) X(message_entries) X(forwards) X(forward_replies) X(state_notes) X(clock_requests) \
     X(dropped) X(duplicated) X(chunks_lost) X(late) /* delayed beyond an election timeout */ \

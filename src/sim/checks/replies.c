@@ -48,16 +48,17 @@ enum sim_outcome judge_failure(struct sim_node *node, const struct sim_op *op,
     return OUTCOME_DEFINITE;
 }
 
-static void judge_time(struct sim_node *node, const struct sim_op *op, uint64_t number, bool behind)
+static void judge_time(struct sim_node *node, const struct sim_op *op, uint64_t number,
+                       uint64_t stamp_ms, bool behind)
 {
     struct sim_clients *clients = &node->sim->clients;
-    if (behind || clients->shown_ms < op->floor_ms) {
+    if (behind || stamp_ms < op->floor_ms) {
         violate(node->sim, node, behind ? "time_fresh" : "stale_read",
                 "query %" PRIu64 " shows the state at %" PRIu64 " ms; it was asked after %" PRIu64
                 " ms",
-                number, clients->shown_ms, behind ? op->min_ms : op->floor_ms);
+                number, stamp_ms, behind ? op->min_ms : op->floor_ms);
     }
-    if (clients->shown_ms > clients->floor_ms) clients->floor_ms = clients->shown_ms;
+    if (stamp_ms > clients->floor_ms) clients->floor_ms = stamp_ms;
 }
 
 static void judge_query(struct sim_node *node, const struct sim_op *op, uint64_t number,
@@ -69,7 +70,7 @@ static void judge_query(struct sim_node *node, const struct sim_op *op, uint64_t
     for (unsigned i = 0; i < SIM_QUERY_RUNS; i++) {
         const struct sim_query_run *run = &op->runs[i];
         if (i >= op->run_count || run->reply_hash != hash) continue;
-        if (!newest || run->version > newest->version || run->time_ms > newest->time_ms)
+        if (!newest || run->version > newest->version || run->stamp_ms > newest->stamp_ms)
             newest = run;
         behind = behind && run->behind;
     }
@@ -80,7 +81,8 @@ static void judge_query(struct sim_node *node, const struct sim_op *op, uint64_t
     }
     sim->clients.shown_at = newest->version;
     sim->clients.shown_ms = newest->time_ms;
-    if (op->consistency != CONSISTENCY_STALE) judge_time(node, op, number, behind);
+    if (op->consistency != CONSISTENCY_STALE)
+        judge_time(node, op, number, newest->stamp_ms, behind);
     *shown = op->consistency == CONSISTENCY_STALE ? 0 : newest->version;
     if (op->consistency != CONSISTENCY_STALE && newest->version < op->floor) {
         violate(sim, node, "stale_read",

@@ -50,6 +50,7 @@ struct sim_clocks {
     raft_term term;                     /* the term of the last entry that a leader has stamped */
     unsigned leader, boot_id;           /* the process that leads that term */
     uint64_t last_ms, last_us; /* its last time stamp, and its monotonic clock at that moment */
+    uint64_t confirmations;    /* how often an operator has confirmed the clocks (time_hold.c) */
 };
 
 void clocks_begin(struct sim *sim);
@@ -59,6 +60,18 @@ void clocks_set(struct sim_node *node, int64_t ahead_ms);
 void clocks_note_persist(struct sim_node *node, const struct raft_persist *persist);
 /* Returns the earliest time that the leader of clocks.term can have now; 0: it has ended. */
 uint64_t clocks_min_ms(struct sim *sim);
+
+/* ---- time_hold.c ---- */
+
+#define SIM_CONFIRMATION_ID (SIM_ADMIN_IDS - 1) /* the request id of an operator's confirmation */
+
+/* Calls the operator if the node has begun to hold the time. Called after each call of its host. */
+void holds_see_host(struct sim_node *node);
+/* Returns how far the node's replicated time is behind the time stamps of its log. That is 0 until
+ * the restore of an old backup begins a hold. */
+uint64_t holds_rewind_ms(const struct sim_node *node);
+/* Takes the reply to the request SIM_CONFIRMATION_ID. */
+void holds_reply(struct sim_node *node, const struct reply *reply);
 
 /* ---- admin.c ---- */
 

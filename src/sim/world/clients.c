@@ -442,11 +442,11 @@ void clients_queried(struct sim_node *node, uint64_t number, uint64_t reply_hash
         return;
     }
     const struct sim_machine *machine = &node->machine;
-    bool old =
-        machine->fsm && node->term == op->min_term && machine->clock_ms + SLACK_MS < op->min_ms;
-    bool behind = old && (machine->due_ms < op->min_ms - SLACK_MS || saw_time);
+    const uint64_t rewind_ms = holds_rewind_ms(node), stamp_ms = machine->clock_ms + rewind_ms;
+    bool old = machine->fsm && node->term == op->min_term && stamp_ms + SLACK_MS < op->min_ms;
+    bool behind = old && (machine->due_ms < op->min_ms - SLACK_MS - rewind_ms || saw_time);
     op->runs[op->run_count++ % SIM_QUERY_RUNS] =
-        (struct sim_query_run){machine->applied, reply_hash, machine->clock_ms, behind};
+        (struct sim_query_run){machine->applied, reply_hash, machine->clock_ms, stamp_ms, behind};
 }
 
 /* The result replaces the SELECT in the query's run. The file may have later commands than the

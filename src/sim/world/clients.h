@@ -15,6 +15,7 @@ struct sim_query_run {
     raft_index version;  /* the index of the last command in the state that it saw */
     uint64_t reply_hash; /* 0: none */
     uint64_t time_ms;    /* the time of that state */
+    uint64_t stamp_ms;   /* the same time as a time stamp of the log, which never goes back */
     bool behind;         /* the state was too old for this query */
 };
 /* A query runs again when its leader is lost or silent. So many of its newest runs are kept. */
@@ -40,7 +41,7 @@ struct sim_op {
     size_t body_size;
     uint64_t body_hash; /* without the envelope */
     raft_index floor;   /* the newest index that any client had been shown before this request */
-    uint64_t floor_ms;  /* the newest time that any client had been shown before this request */
+    uint64_t floor_ms;  /* the newest stamp_ms that any client was shown before this request */
     uint64_t min_ms;    /* the leader of min_term had reached this time before this request */
     raft_term min_term;
     raft_index applied; /* the index where a command took effect; 0: it has not */

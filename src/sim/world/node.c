@@ -83,6 +83,7 @@ void node_end_process(struct sim_node *node)
     node->dying = node->stopping = node->stopped = node->iteration_scheduled = node->expects_fatal =
         false;
     node->crash_after = 0;
+    node->hold = (struct sim_hold){0};
     node->paused_until_us = 0;
     node->timer_generation++;
     node->timer_at_us = 0;
@@ -220,6 +221,8 @@ static void port_reply(void *context, uint64_t request_id, const struct reply *r
     if (!node) return;
     if (request_id >= SIM_ADMIN_IDS)
         admin_finish(node->sim, reply);
+    else if (request_id == SIM_CONFIRMATION_ID)
+        holds_reply(node, reply);
     else if (request_id >= SIM_FRONT_IDS && request_id < SIM_LIVE)
         node->sim->options.front->reply(node->front, request_id, reply);
     else
@@ -379,7 +382,6 @@ void node_on_start(struct sim *sim, struct sim_event *event)
         .first_configuration = disk_configuration(&node->disk),
         .platform = {.lua = "5.4.4"},
         .consistency = node->disk.consistency,
-        .trusts_clocks = true,
         .apply_slice_us = (size_t)sim->plan.apply_slice_us,
     };
     memcpy(options.identity.id, node->id.text, sizeof options.identity.id);
@@ -409,6 +411,7 @@ static void end_of_call(struct sim_node *node)
         struct raft_status status = node_status(node);
         node->role = status.role;
         node->term = status.term;
+        holds_see_host(node);
     }
     record_state(node);
 }

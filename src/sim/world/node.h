@@ -7,6 +7,14 @@
 
 /* ---- node.c ---- */
 
+/* What the operator knows of a process's hold of the replicated time (faults/time_hold.c). */
+struct sim_hold {
+    bool is_held;
+    bool is_confirming;  /* a confirmation has no reply yet */
+    raft_term term;      /* the last term in which the process has led and known the clocks */
+    uint64_t generation; /* the number of the only EVENT_HOLD that is valid */
+};
+
 struct sim_node {
     struct sim *sim;
     unsigned number;
@@ -28,6 +36,7 @@ struct sim_node {
     /* the rate that the clock returns to after a fault, and how often its rate has changed */
     uint64_t usual_rate_ppm, rate_change;
     int64_t wall_offset_ms;
+    struct sim_hold hold;
     uint64_t timer_generation, timer_at_us; /* on its own clock; 0: no timer is set */
     bool iteration_scheduled;
     struct sim_machine machine;
