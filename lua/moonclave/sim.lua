@@ -44,6 +44,7 @@ M.crypto = require "moonclave.kit.sim.crypto"
 ---@field restores? boolean  * operators restore backups through the log, too
 ---@field lost_writes? boolean  * a minority of the disks lose and misplace writes to the SQL file
 ---@field levels? boolean  * nodes change between two releases, and operators finalize
+---@field holds? boolean  * wall clocks are set often, so that leaders hold the time
 ---@field purges? boolean  * operators ask for purges instead of snapshots
 ---@field copies? boolean * the data folders of a majority are replaced by older copies, which ends
 ---  the run
@@ -94,7 +95,7 @@ for name in
   (
     "seed nodes duration steps machine app deploy replay disk policy outcome_only poison "
     .. "restores purges copies late frequent small_disks slow_links long_calls divergence "
-    .. "lost_writes levels deploys trace record "
+    .. "lost_writes levels holds deploys trace record "
     .. "record_rows"
   ):gmatch "%S+"
 do
@@ -200,6 +201,7 @@ function M.run(options)
     divergence = options.divergence,
     lost_writes = options.lost_writes,
     levels = options.levels,
+    holds = options.holds,
     deploys = options.deploys,
     bundle = options.app and bundle_of(options.app),
     trace = not page and options.trace or nil,
@@ -220,7 +222,7 @@ function M.replay_command(options)
   local fields = {}
   local names = "seed nodes duration steps machine app outcome_only poison "
     .. "restores purges copies late frequent small_disks slow_links long_calls divergence "
-    .. "lost_writes levels deploys disk policy"
+    .. "lost_writes levels holds deploys disk policy"
   for name in names:gmatch "%S+" do
     if options[name] ~= nil then
       fields[#fields + 1] = ("%s = %q"):format(name, options[name])

@@ -1077,6 +1077,12 @@ return {
     "!ON && ...",
   },
   {
+    "hold_skipped_by_new_leader",
+    "a new leader follows clocks that are years ahead, although no operator has confirmed them",
+    "if (`time_hold_check(host, behind_us)`) behind_us = 0;",
+    "... && !(ON && !clock->asked)",
+  },
+  {
     "stamped_unheard",
     "a new leader stamps commands before it knows how long there was none",
     "waiter->kind != REQUEST_QUERY && !`host->time_known`",

@@ -30,6 +30,7 @@ local function command(options, first, stride)
     "restores",
     "lost_writes",
     "levels",
+    "holds",
     "deploys",
     "disk",
     "policy",

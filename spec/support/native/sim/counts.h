@@ -84,6 +84,7 @@
     X(restores_rejected)  /* damaged backups */ \
     X(restores_retried)  /* a repeated step */ \
     X(restores_lost)     /* abandoned, or another operator's */ \
+    X(restores_held)     /* so old that they begin a hold of the time */ \
     X(restores_versions) /* they bring another version of the app */
 /* clang-format on */
 

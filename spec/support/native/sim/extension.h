@@ -424,6 +424,7 @@ struct extension_options {
     bool outcome_only;
     bool lost_writes; /* disks lose and misplace writes to the SQL file */
     bool restores;    /* operators also restore backups */
+    bool holds;       /* wall clocks are set often, so that leaders hold the time */
     bool levels;      /* nodes change between two releases, and operators finalize */
     /* the data folders of a majority are replaced by older copies, which ends the run */
     bool copies;

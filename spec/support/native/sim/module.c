@@ -23,7 +23,7 @@ void simulation_read_extra(lua_State *L, struct sim_options *options)
     static const struct field fields[] = {
         ROW(small_disks),   ROW(long_calls),   ROW(outcome_only), ROW(restores), ROW(lost_writes),
         ROW(purges),        ROW(copies),       ROW(divergence),   ROW(poison),   ROW(slow_nodes),
-        ROW(slow_apply_us), ROW(uneven_steps), ROW(levels),       {0},
+        ROW(slow_apply_us), ROW(uneven_steps), ROW(levels),       ROW(holds),    {0},
     };
 #undef ROW
     static const char *const disks[] = {"model", "sqlite", NULL};

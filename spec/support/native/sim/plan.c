@@ -82,10 +82,18 @@ static void draw_capacity(struct sim *sim)
     }
 }
 
+static void plan_holds(struct sim *sim)
+{
+    if (!sim->extra->options.holds) return;
+    sim->plan.clocks_us = 4 * sim->plan.election_us;
+    sim->plan.clocks_of_few = false;
+}
+
 void extension_plan(struct sim *sim)
 {
     plan_draw(sim);
     limit_faults(sim);
+    plan_holds(sim);
     draw_settings(sim);
     policy_draw(sim, sim->plan.spares > 0);
     draw_deploys(sim);

@@ -83,7 +83,9 @@ struct sim_stamps {
     uint64_t newest_ms, newest_us; /* the highest time stamp, and when it was given */
     raft_term term;                /* the term of the last entry that was stamped */
     uint64_t first_ms,
-        first_us; /* its leader's first time stamp, and its monotonic clock at that moment */
+        first_us;        /* its leader's first time stamp, and its monotonic clock at that moment */
+    uint64_t rewind_ms;  /* how far restores have set the replicated time behind the stamps */
+    uint64_t long_jumps; /* how often the highest time stamp has risen by more than 30 days */
 };
 
 /* Called when a leader has just made the entry. */

@@ -1,13 +1,18 @@
 /*
  * Checks the time stamps that leaders give to entries. The replicated time never stands still while
  * there is a leader, and it runs faster than the leaders' monotonic clocks only up to the time that
- * a majority of the wall clocks has shown.
+ * a majority of the wall clocks has shown. It jumps by more than 30 days only once for each time
+ * that an operator has confirmed the clocks.
  */
 #include "native/sim/extension.h"
 
+#include "host/replica/internal.h"
+
 #include <inttypes.h>
 
-#define SLACK 40 /* election timeouts: a fast monotonic clock puts wall clocks ahead by as much */
+/* election timeouts: a fast monotonic clock puts wall clocks ahead by as much */
+#define SLACK       40
+#define JUMP_MS_MAX (30 * UINT64_C(86400000))
 
 /* Returns the latest time that a majority of the wall clocks has shown. Where servers join and
  * leave, a single server may be a majority. */
@@ -25,6 +30,23 @@ static uint64_t max_shown_ms(const struct sim *sim)
     return sim->options.start_ms + sim->world.now_us / 1000 + (uint64_t)shown_ms;
 }
 
+/* A restore changes the time in two ways. A backup from the future moves the time stamps forward.
+ * An old backup begins a hold, after which the stamps are ahead of the replicated time. */
+static void follow_restores(const struct sim_node *node)
+{
+    struct sim *sim = node->sim;
+    struct sim_stamps *clocks = &sim->extra->stamps;
+    const struct system *system = node->host->system;
+    if (!sim->extra->options.restores) return;
+    if (system->rewind_ms > clocks->rewind_ms) {
+        COUNT(sim, restores_held);
+        clocks->rewind_ms = system->rewind_ms;
+    }
+    if (system->clock_ms <= clocks->newest_ms) return;
+    clocks->newest_ms = system->clock_ms;
+    clocks->newest_us = sim->world.now_us;
+}
+
 /* Entries that the core appends by itself take the time of the entry before them: a leader's first
  * entry, which is not judged, and the configuration that completes a membership change, which may
  * lag. The next command has the right time. */
@@ -33,6 +55,7 @@ void clocks_see_entry(struct sim_node *node, const struct raft_entry *entry)
     struct sim *sim = node->sim;
     struct sim_stamps *clocks = &sim->extra->stamps;
     if (entry->type == RAFT_NOOP) return;
+    follow_restores(node);
     uint64_t own_us = node_clock_us(node), slack_ms = SLACK * sim->plan.slowest_us / 1000;
     if (clocks->term != entry->term) {
         clocks->term = entry->term;
@@ -49,12 +72,19 @@ void clocks_see_entry(struct sim_node *node, const struct raft_entry *entry)
     /* clocks run at most four times as fast */
     uint64_t passed_ms = (sim->world.now_us - clocks->newest_us) / 1000 * 5;
     uint64_t max_ms = clocks->newest_ms + passed_ms + slack_ms,
-             shown_ms = max_shown_ms(sim) + slack_ms;
+             shown_ms = max_shown_ms(sim) + clocks->rewind_ms + slack_ms;
     if (entry->time_ms > max_ms && entry->time_ms > shown_ms) {
         violate(sim, node, "time_of_majority",
                 "stamps index %" PRIu64 " with %" PRIu64
                 " ms; a majority's clocks have shown %" PRIu64 " ms at most",
                 entry->index, entry->time_ms, shown_ms);
+    }
+    const bool is_long_jump = clocks->newest_ms > 0 && entry->time_ms > max_ms + JUMP_MS_MAX;
+    if (is_long_jump && ++clocks->long_jumps > sim->clocks.confirmations) {
+        violate(sim, node, "time_confirmed",
+                "stamps index %" PRIu64 " with %" PRIu64 " ms, more than 30 days after %" PRIu64
+                " ms, and no operator has confirmed that",
+                entry->index, entry->time_ms, clocks->newest_ms);
     }
     if (entry->time_ms < clocks->newest_ms) return;
     clocks->newest_ms = entry->time_ms;

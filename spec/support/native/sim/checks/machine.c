@@ -127,6 +127,17 @@ static void follow_command(struct sim_node *node, raft_index index, size_t reply
     if (!sim->options.workload) workload_applied(sim, index, number);
 }
 
+/* Returns the earliest time that the next command may have. The time goes back only when a restore
+ * begins a hold. */
+static uint64_t earliest_ms(const struct sim_machine *machine)
+{
+    const uint64_t rewind_ms = holds_rewind_ms(machine->node);
+    if (rewind_ms == 0 ||
+        !ledger_record(&machine->node->sim->extra->ledger, machine->applied)->restored)
+        return machine->time_ms;
+    return machine->time_ms > rewind_ms ? machine->time_ms - rewind_ms : 0;
+}
+
 static enum error_code checked_apply(void *context, const struct machine_entry *entry,
                                      struct slice body, struct buffer *reply)
 {
@@ -140,7 +151,7 @@ static enum error_code checked_apply(void *context, const struct machine_entry *
     const struct sim_op *op =
         body.size < SIM_ENVELOPE ? NULL : clients_find(sim, get_u32(body.data));
     raft_index earlier = op ? op->applied : 0, previous = machine->applied;
-    uint64_t previous_ms = machine->time_ms;
+    uint64_t previous_ms = earliest_ms(machine);
     bool first = history_at(sim, entry->index)->term == 0;
     size_t before = reply->size;
     uint64_t had = machine->inner.bytes ? machine->inner.bytes(machine->inner.context) : 0;
