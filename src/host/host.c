@@ -490,7 +490,6 @@ struct host *host_new(const struct host_options *options, const struct settings 
     host->hooks.abandon_snapshot = snapshot_abandon;
     host->requests->apply_slice_us = options->apply_slice_us;
     host->memory_bytes = options->memory_bytes;
-    host->trusts_clocks = options->trusts_clocks;
     host->purged = options->purged;
     settings_begin(host, options->sources);
     random_init(&host->random, options->seed);

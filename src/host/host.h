@@ -297,8 +297,6 @@ struct host_options {
     bool has_upload;   /* an earlier process has left the SQL tables of a backup on the disk */
     /* keys and values of the state appear only in the log, not in events or host_divergence */
     bool redact_state;
-    /* for simulated clusters: no jump of the time needs confirmation (replica/time_hold.c) */
-    bool trusts_clocks;
     size_t apply_slice_us; /* time limit for applying in one iteration; 0: none */
     /* Where each setting came from; copied. Null means that every setting that is not the default
      * came from a flag. */

@@ -201,7 +201,6 @@ struct host {
     bool timers_firing;     /* timers have fired before the next entry, which is not applied yet */
     /* when the first expiry is due, or the first timer that has budget; MACHINE_NEVER: none */
     uint64_t timers_due_ms;
-    bool trusts_clocks;    /* from host_options */
     bool time_known;       /* this leader knows the replicated time, and may stamp commands */
     raft_index staged_id;  /* the entry that began the unfinished restore of a backup; 0: none */
     raft_index level_cut;  /* the log must be removed up to here (replica/level.c); 0: no need */

@@ -276,7 +276,7 @@ enum error_code import_admit(struct host *host, const struct raft_entry *entry);
 
 /* ---- time_hold.c ---- */
 /* Returns whether a jump between these replicated times needs an operator's confirmation. */
-bool time_hold_applies(const struct host *host, uint64_t from_ms, uint64_t to_ms);
+bool time_hold_applies(uint64_t from_ms, uint64_t to_ms);
 /* Sets the replicated time back to `data_ms`, the time of restored or recovered data, if that data
  * is old and has overdue timers or expiries. Call it before they fire. */
 void time_hold_begin(struct host *host, uint64_t data_ms);

@@ -54,7 +54,7 @@ void outages_on_append(struct host *host)
      * node that has the same problem. */
     if (disk_blocked(host) || host->halted || backlog_awaits_file(host)) return;
     uint64_t wall_ms = clock_wall_ms(host, host->now_us) + host->system->rewind_ms;
-    if (time_hold_applies(host, clock_ms(host), wall_ms)) wall_ms = 0;
+    if (time_hold_applies(clock_ms(host), wall_ms)) wall_ms = 0;
     note_available(host, clock_ms(host) > wall_ms ? clock_ms(host) : wall_ms, true);
 }
 

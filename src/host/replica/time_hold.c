@@ -20,9 +20,9 @@
 /* A time before the year 2000 is that of an empty log, or of clocks that were never set. */
 #define EARLIEST_MS UINT64_C(946684800000)
 
-bool time_hold_applies(const struct host *host, uint64_t from_ms, uint64_t to_ms)
+bool time_hold_applies(uint64_t from_ms, uint64_t to_ms)
 {
-    return !host->trusts_clocks && from_ms >= EARLIEST_MS && to_ms > from_ms + JUMP_MS_MAX;
+    return from_ms >= EARLIEST_MS && to_ms > from_ms + JUMP_MS_MAX;
 }
 
 /* ---- on every node ---- */
@@ -30,7 +30,7 @@ bool time_hold_applies(const struct host *host, uint64_t from_ms, uint64_t to_ms
 void time_hold_begin(struct host *host, uint64_t data_ms)
 {
     struct system *system = host->system;
-    if (!time_hold_applies(host, data_ms, system_now_ms(system))) return;
+    if (!time_hold_applies(data_ms, system_now_ms(system))) return;
     timers_update(host);
     const bool is_overdue =
         host->timers_due_ms <= system->clock_ms || timers_first_ms(host) <= system->clock_ms;
@@ -46,7 +46,7 @@ bool time_hold_check(struct host *host, int64_t behind_us)
 {
     const uint64_t now_ms = system_time_ms(host->system, clock_ms(host));
     const uint64_t behind_ms = behind_us > 0 ? (uint64_t)behind_us / 1000 : 0;
-    const bool is_held = time_hold_applies(host, now_ms, now_ms + behind_ms);
+    const bool is_held = time_hold_applies(now_ms, now_ms + behind_ms);
     if (is_held && time_held_ms(host) == 0)
         host_log(host, LOG_LEVEL_WARN,
                  "the replicated time is held %" PRIu64 " days behind the clocks: correct them, or "
@@ -71,6 +71,5 @@ uint64_t time_hold_end(struct host *host)
 
 uint64_t time_hold_entry_due_ms(const struct host *host)
 {
-    return host->app_loaded && !host->trusts_clocks ? host->system->clock_ms + DAY_MS
-                                                    : MACHINE_NEVER;
+    return host->app_loaded ? host->system->clock_ms + DAY_MS : MACHINE_NEVER;
 }
