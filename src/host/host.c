@@ -60,7 +60,7 @@ static void arm_timer(struct host *host)
     if (host_runs(host))
         at_us = sooner(at_us, sooner(host->raft_deadline_us, monitor_wakes_us(host)));
     if (host_runs(host)) at_us = sooner(at_us, host->clock->outages.wake_us);
-    if (host_runs(host)) at_us = sooner(at_us, compare_wakes_us(host->divergence));
+    if (host_runs(host)) at_us = sooner(at_us, compare_states_wakes_us(host->divergence));
     at_us = sooner(at_us, sooner(host->snapshots->check_us, host->apply->timers.wake_us));
     at_us = sooner(at_us, host->apply->builds.wake_us);
     at_us = sooner(at_us, sooner(live_wakes_us(host), long_wakes_us(host)));
@@ -334,13 +334,13 @@ static void route_note(struct host *host, const struct identity *from, struct sl
     else if (member != NULL && mp_map_get(note, "leaving", &value))
         leaving_on_note(host, member, note);
     else if (member != NULL && mp_map_get(note, "rows", &value))
-        comparison_on_note(host, &id, note);
+        compare_rows_on_note(host, &id, note);
     else if (mp_map_get(note, "apply_window", &value))
         backlog_on_note(host, &id, note);
     else if (mp_map_get(note, "trial", &value))
         trial_on_note(host, &id, note);
     else if (member != NULL && mp_map_get(note, "diverged", &value))
-        compare_on_note(host, member, note);
+        compare_states_on_note(host, member, note);
 }
 
 void host_receive_state_note(struct host *host, const struct identity *from, struct slice note)
@@ -538,7 +538,7 @@ void host_free(struct host *host)
     rows_file_deinit(&host->sql->file);
     unwritten_deinit(&host->sql->unwritten);
     buffer_deinit(&host->requests->trial.app);
-    comparison_deinit(host);
+    compare_rows_deinit(host);
     buffer_deinit(&host->bundle);
     buffer_deinit(&host->config);
     buffer_deinit(&host->first_configuration);
@@ -581,7 +581,7 @@ static void observe(struct host *host)
 /* The states are compared first, because a node whose state is wrong must answer no query. */
 static bool run_queries(struct host *host, uint64_t until_us)
 {
-    bool more = compare_poll(host);
+    bool more = compare_states_poll(host);
     more |= reads_run(host, until_us);
     return live_poll(host, until_us) || more;
 }

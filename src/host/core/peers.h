@@ -22,8 +22,8 @@ struct peer_info {
     struct platform platform;
 };
 
-/* A member's reports about its state (snapshot/compare.c). */
-struct comparison {
+/* A member's reports about its state (snapshot/compare_states.c). */
+struct state_comparison {
     uint64_t heard_us; /* when its last note arrived; 0: none has */
     bool diverged;
     uint64_t round, hash; /* its question, which is its hash at `index`; round 0: none */
@@ -63,7 +63,7 @@ struct member {
     bool spared; /* it has been allowed to stop, so the majority cannot count on it */
     struct peer_info info;
     bool release_warned, clock_off; /* a warning about its Lua release or its clock was logged */
-    struct comparison comparison;
+    struct state_comparison comparison;
 
     /* Only a leader uses these. */
     /* when it last answered, or else when the leader began to wait for a response */

@@ -351,7 +351,7 @@ static void run_purge(struct task *task)
 
 static void run_choose(struct task *task)
 {
-    compare_choose(task->host, task->waiter, task->id);
+    compare_states_choose(task->host, task->waiter, task->id);
 }
 
 static void run_compare_rows(struct task *task)

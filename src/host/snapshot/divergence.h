@@ -1,8 +1,8 @@
 /*
  * Finds out whether this node's state is wrong, keeps a wrong state from leaving the node, and
- * replaces it. Once per heartbeat the members compare the hashes of their states (compare.c), and
- * each node checks the contents of its state against its hash (audit.c). The result is the node's
- * consistency:
+ * replaces it. Once per heartbeat the members compare the hashes of their states
+ * (compare_states.c), and each node checks the contents of its state against its hash (audit.c).
+ * The result is the node's consistency:
  *
  *   consistent  A majority of the voters has this node's hash, or no voter is known to have
  *               another one. Only a consistent node is ready, and answers from its state.
@@ -39,11 +39,11 @@ void divergence_start_over(struct divergence *divergence);
 
 /* ---- comparing with the other members ---- */
 /* Compares, audits or repairs in one event loop iteration. Returns true if more work is left. */
-bool compare_poll(struct host *host);
+bool compare_states_poll(struct host *host);
 /* Takes a member's note: its question, its response to this node's question, and a choice. */
-void compare_on_note(struct host *host, struct member *member, struct slice note);
+void compare_states_on_note(struct host *host, struct member *member, struct slice note);
 /* Runs the action `choose` on the leader, and answers the request. */
-void compare_choose(struct host *host, struct waiter *waiter, const char *id);
+void compare_states_choose(struct host *host, struct waiter *waiter, const char *id);
 
 /* ---- taking snapshots ---- */
 /* Returns the hash of the contents of the machine's open snapshot, which must be completely

@@ -142,7 +142,7 @@ struct divergence {
     uint64_t found_us; /* when the state was last found wrong */
     unsigned relapses; /* how often in a row that has happened soon after the time before */
 
-    /* compare.c */
+    /* compare_states.c */
     uint64_t heartbeat_us;    /* when to send the next notes */
     uint64_t round, round_us; /* the open question, and when it was asked; 0: none */
     raft_index asked;         /* the index that the question is about */
@@ -160,11 +160,11 @@ struct divergence {
 
     struct repair repair;
     struct serving serving;
-    bool objects; /* this node objects to being outvoted: see compare.c */
+    bool objects; /* this node objects to being outvoted: see compare_states.c */
 };
 
-/* Returns when compare_poll must run next, or 0 if it needs no timer. */
-static inline uint64_t compare_wakes_us(const struct divergence *divergence)
+/* Returns when compare_states_poll must run next, or 0 if it needs no timer. */
+static inline uint64_t compare_states_wakes_us(const struct divergence *divergence)
 {
     return divergence->wake_us;
 }

@@ -4,7 +4,7 @@
 #ifndef MOONCLAVE_HOST_SQL_INTERNAL_H
 #define MOONCLAVE_HOST_SQL_INTERNAL_H
 
-#include "host/sql/comparison.h"
+#include "host/sql/compare_rows.h"
 #include "host/sql/sql.h"
 #include "rows/file.h"
 #include "rows/unwritten.h"

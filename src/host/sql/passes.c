@@ -1,5 +1,5 @@
 /*
- * The leader's part in the comparison of rows (comparison.h). It has one open question at a time.
+ * The leader's part in the comparison of rows (compare_rows.h). It has one open question at a time.
  *
  * A pass goes through all tables, with one range in each election timeout. While members differ,
  * every second question repeats such a range, so a repair is noticed soon. Between these questions,
@@ -26,14 +26,14 @@ static void ask(struct host *host, enum range_purpose purpose, struct slice curs
     mp_put_text(&map, "rows", "question");
     host->sql->passes.open = purpose;
     host->sql->passes.deadline_us = host->now_us + timeouts_us(host, ANSWER_TIMEOUTS);
-    comparison_broadcast(host, &note);
+    compare_rows_broadcast(host, &note);
 }
 
 static bool awaits_answer(const struct host *host)
 {
     for (size_t i = 0; i < host->member_count; i++) {
         const struct member *member = &host->members[i];
-        if (!member->silent && comparison_answer(host, member->id.text).size == 0)
+        if (!member->silent && compare_rows_answer(host, member->id.text).size == 0)
             return host->now_us < host->sql->passes.deadline_us;
     }
     return false;
@@ -46,7 +46,8 @@ static void advance(struct host *host)
 {
     struct row_passes *passes = &host->sql->passes;
     struct slice range, next;
-    if (!comparison_range(host, host->identity.id, &range) || !mp_get_string(range, "next", &next))
+    if (!compare_rows_range(host, host->identity.id, &range) ||
+        !mp_get_string(range, "next", &next))
         return;
     buffer_clear(&passes->cursor);
     buffer_append_slice(&passes->cursor, next);
@@ -61,7 +62,8 @@ static void pick_recheck(struct host *host)
     struct row_passes *passes = &host->sql->passes;
     struct slice cursor;
     for (size_t i = 0, seen = 0; i < host->member_count; i++) {
-        if (!mp_get_string(comparison_answer(host, host->members[i].id.text), "recheck", &cursor) ||
+        if (!mp_get_string(compare_rows_answer(host, host->members[i].id.text), "recheck",
+                           &cursor) ||
             random_next(&host->random) % ++seen != 0)
             continue;
         passes->has_recheck = true;
@@ -81,7 +83,7 @@ static void keep_reply(struct host *host)
     for (size_t i = 0; i < host->member_count; i++) {
         const char *id = host->members[i].id.text;
         struct slice range;
-        if (comparison_range(host, id, &range)) mp_write_raw(mp_put(&map, id), range);
+        if (compare_rows_range(host, id, &range)) mp_write_raw(mp_put(&map, id), range);
     }
 }
 
@@ -136,7 +138,8 @@ void passes_poll(struct host *host)
         return;
     }
     if (passes->open != RANGE_NONE && !awaits_answer(host)) close_question(host);
-    if (passes->open != RANGE_NONE || host->now_us < passes->next_us || !comparison_is_wanted(host))
+    if (passes->open != RANGE_NONE || host->now_us < passes->next_us ||
+        !compare_rows_is_wanted(host))
         return;
     if (passes->has_recheck)
         ask(host, RANGE_RECHECK, buffer_slice(&passes->recheck), RANGE_ROWS_MAX);

@@ -54,7 +54,7 @@ bool sql_poll(struct host *host)
     const bool more = row_reads_poll(host);
     if (host->dead) return false;
     passes_poll(host);
-    comparison_poll(host);
+    compare_rows_poll(host);
     sql_step(host, (struct rows_event){.type = ROWS_EVENT_TICK});
     note_lack(host);
     return more || (waited && sql_let_apply(host)) || (rejected && sql_let_propose(host));
@@ -83,7 +83,7 @@ void sql_reported(struct host *host, const struct sql_job *job, const struct sql
     if (sql_changes_file(job->kind)) host->sql->reads.retry_us = 0;
     copies_reported(host, job, report);
     upload_reported(host, job, report);
-    comparison_reported(host, job, report);
+    compare_rows_reported(host, job, report);
 }
 
 bool sql_is_locked(const struct host *host)
@@ -131,7 +131,7 @@ void sql_write_status(const struct host *host, struct mp_map *status)
                 : rows_file_is_delayed(file, host->now_us) ? "delayed"
                 : host->has_sql                            ? "ok"
                                                            : "none");
-    comparison_write_status(host, mp_put_map(status, "tables_comparison"));
+    compare_rows_write_status(host, mp_put_map(status, "tables_comparison"));
     if (fetch->stage != FETCH_NONE && fetch->size > 0) {
         struct mp_map copy = mp_put_map(status, "tables_copy");
         mp_put_u64(&copy, "bytes", fetch->size);

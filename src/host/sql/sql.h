@@ -1,7 +1,8 @@
 /*
  * The app's SQL tables on this node. rows/file.h has the rules for their file, and tables.c and
  * poll.c drive it. copies.c fetches and serves copies of the file, upload.c receives the file of a
- * backup, and reads.c serves the reads of commands. comparison.h compares the rows between members.
+ * backup, and reads.c serves the reads of commands. compare_rows.h compares the rows between
+ * members.
  */
 #ifndef MOONCLAVE_HOST_SQL_SQL_H
 #define MOONCLAVE_HOST_SQL_SQL_H

@@ -123,7 +123,7 @@ void sql_applied(struct host *host)
         event.record = machine->reads(machine->context, host->applied);
     if (event.changes.size > 0) note_changed_tables(host, event.changes);
     sql_step(host, event);
-    comparison_applied(host);
+    compare_rows_applied(host);
     sql_follow(host);
 }
 

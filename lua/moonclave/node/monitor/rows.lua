@@ -1,5 +1,5 @@
--- Describes the comparison of SQL rows between the members (src/host/sql/comparison.h), for health
--- and the metrics.
+-- Describes the comparison of SQL rows between the members (src/host/sql/compare_rows.h), for
+-- health and the metrics.
 local M = {}
 
 local MINUTE_US = 60000000

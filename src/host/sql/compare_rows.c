@@ -1,4 +1,4 @@
-/* A member's part in the comparison of rows. See comparison.h. */
+/* A member's part in the comparison of rows. See compare_rows.h. */
 #include "host/sql/internal.h"
 
 #include "base/memory.h"
@@ -30,7 +30,7 @@ static void remove_witness(struct row_comparison *comparison, size_t at)
     comparison->witnesses[at] = comparison->witnesses[--comparison->witness_count];
 }
 
-struct slice comparison_answer(const struct host *host, const char *id)
+struct slice compare_rows_answer(const struct host *host, const char *id)
 {
     const struct row_comparison *comparison = &host->sql->comparison;
     const struct row_witness *witness = find_witness(comparison, id);
@@ -38,9 +38,9 @@ struct slice comparison_answer(const struct host *host, const char *id)
     return note_number(note, "round") == comparison->round ? note : (struct slice){0};
 }
 
-bool comparison_range(const struct host *host, const char *id, struct slice *range)
+bool compare_rows_range(const struct host *host, const char *id, struct slice *range)
 {
-    const struct slice note = comparison_answer(host, id);
+    const struct slice note = compare_rows_answer(host, id);
     return note_number(note, "state") == host->sql->comparison.position.hash &&
            mp_map_get(note, "range", range);
 }
@@ -59,8 +59,8 @@ static void compare_with(struct host *host, struct row_witness *witness)
     const struct slice cursor = buffer_slice(&comparison->cursor);
     const char *id = witness->id.text;
     struct slice ours, theirs;
-    if (is_self(host, id) || !comparison_range(host, host->identity.id, &ours) ||
-        !comparison_range(host, id, &theirs))
+    if (is_self(host, id) || !compare_rows_range(host, host->identity.id, &ours) ||
+        !compare_rows_range(host, id, &theirs))
         return;
     if (comparison->compared_round != comparison->round)
         comparison->compared_rows += note_number(ours, "count");
@@ -123,7 +123,7 @@ static void send_answer(struct host *host, struct slice range)
     mp_put_text(&map, "rows", "answer");
     mp_put_u64(&map, "state", comparison->position.hash);
     comparison->stage = RANGE_ANSWERED;
-    comparison_broadcast(host, &note);
+    compare_rows_broadcast(host, &note);
 }
 
 static void on_question(struct host *host, struct slice note)
@@ -141,10 +141,10 @@ static void on_question(struct host *host, struct slice note)
     comparison->limit = note_number(note, "limit");
     comparison->position = (struct sql_position){.index = note_number(note, "index")};
     comparison->stage = RANGE_APPLYING;
-    comparison_applied(host);
+    compare_rows_applied(host);
 }
 
-void comparison_on_note(struct host *host, const struct raft_id *from, struct slice note)
+void compare_rows_on_note(struct host *host, const struct raft_id *from, struct slice note)
 {
     struct slice kind = {0};
     mp_get_string(note, "rows", &kind);
@@ -154,7 +154,7 @@ void comparison_on_note(struct host *host, const struct raft_id *from, struct sl
         on_question(host, note);
 }
 
-void comparison_broadcast(struct host *host, struct buffer *note)
+void compare_rows_broadcast(struct host *host, struct buffer *note)
 {
     const struct raft_id self = raft_id_of(host->identity.id);
     for (size_t i = 0; i < host->member_count; i++) {
@@ -162,11 +162,11 @@ void comparison_broadcast(struct host *host, struct buffer *note)
         if (!raft_id_equal(to, &self))
             host->ports.send_state_note(host->ports.context, to, buffer_slice(note));
     }
-    comparison_on_note(host, &self, buffer_slice(note));
+    compare_rows_on_note(host, &self, buffer_slice(note));
     buffer_deinit(note);
 }
 
-void comparison_applied(struct host *host)
+void compare_rows_applied(struct host *host)
 {
     struct row_comparison *comparison = &host->sql->comparison;
     if (comparison->stage != RANGE_APPLYING || host->applied != comparison->position.index ||
@@ -197,10 +197,10 @@ static void hash_when_written(struct host *host)
     }
 }
 
-void comparison_poll(struct host *host)
+void compare_rows_poll(struct host *host)
 {
     struct row_comparison *comparison = &host->sql->comparison;
-    if (comparison->compared_us == 0 || !comparison_is_wanted(host))
+    if (comparison->compared_us == 0 || !compare_rows_is_wanted(host))
         comparison->compared_us = host->now_us;
     for (size_t i = comparison->witness_count; i-- > 0;) {
         if (member_find(host, comparison->witnesses[i].id.text) == NULL)
@@ -210,8 +210,8 @@ void comparison_poll(struct host *host)
         hash_when_written(host);
 }
 
-void comparison_reported(struct host *host, const struct sql_job *job,
-                         const struct sql_report *report)
+void compare_rows_reported(struct host *host, const struct sql_job *job,
+                           const struct sql_report *report)
 {
     if (job->kind != SQL_HASH_RANGE) return;
     host->sql->comparison.has_job = false;
@@ -222,12 +222,12 @@ void comparison_reported(struct host *host, const struct sql_job *job,
 
 /* ---- status ---- */
 
-bool comparison_is_wanted(const struct host *host)
+bool compare_rows_is_wanted(const struct host *host)
 {
     return comparing(host) && host->has_sql && host->member_count > 1;
 }
 
-void comparison_write_status(const struct host *host, struct mp_map map)
+void compare_rows_write_status(const struct host *host, struct mp_map map)
 {
     const struct row_comparison *comparison = &host->sql->comparison;
     const uint64_t since_us = comparison->compared_us;
@@ -241,7 +241,7 @@ void comparison_write_status(const struct host *host, struct mp_map map)
     mp_put_u64(&map, "rows", comparison->compared_rows);
 }
 
-void comparison_deinit(struct host *host)
+void compare_rows_deinit(struct host *host)
 {
     struct sql *sql = host->sql;
     while (sql->comparison.witness_count > 0)

@@ -56,7 +56,7 @@ bool host_member_diverged(const struct host *host, const char *id)
 static void send_note(struct host *host, const struct member *member)
 {
     const struct divergence *divergence = host->divergence;
-    const struct comparison *comparison = &member->comparison;
+    const struct state_comparison *comparison = &member->comparison;
     uint64_t hash = 0;
     bool asks = comparison->round != 0 && is_heard(host, member);
     bool knows = asks && !state_diverged(host) && hash_at(host, comparison->index, &hash);
@@ -153,7 +153,7 @@ static bool runs_same_release(const struct host *host, const struct member *memb
 }
 
 /* Returns whether this node objects to the majority that has given this answer. */
-static bool must_object(const struct host *host, const struct comparison *majority)
+static bool must_object(const struct host *host, const struct state_comparison *majority)
 {
     const raft_index answered = host->hashes->unconfirmed;
     if (answered == 0 || (majority->exact && answered < majority->differs)) return false;
@@ -202,7 +202,7 @@ static void evaluate(struct host *host)
     if (agreed) forget_differences(host);
     for (size_t i = 0; i < host->member_count; i++) {
         struct member *member = &host->members[i];
-        struct comparison *comparison = &member->comparison;
+        struct state_comparison *comparison = &member->comparison;
         if (comparison->diverged ||
             !raft_configuration_is_voter(host->status.configuration, &member->id))
             continue;
@@ -245,7 +245,7 @@ static void follow_choice(struct host *host, struct slice id)
     }
 }
 
-void compare_choose(struct host *host, struct waiter *waiter, const char *id)
+void compare_states_choose(struct host *host, struct waiter *waiter, const char *id)
 {
     struct divergence *divergence = host->divergence;
     const struct member *member = member_find(host, id);
@@ -274,7 +274,8 @@ void compare_choose(struct host *host, struct waiter *waiter, const char *id)
 /* ---- receiving notes ---- */
 
 /* Goes back from the index of the question to the entry at which the two states diverged. */
-static void trace_back(const struct host *host, struct comparison *comparison, struct slice note)
+static void trace_back(const struct host *host, struct state_comparison *comparison,
+                       struct slice note)
 {
     struct mp_reader reader;
     uint64_t ours, theirs;
@@ -288,11 +289,11 @@ static void trace_back(const struct host *host, struct comparison *comparison, s
     }
 }
 
-void compare_on_note(struct host *host, struct member *member, struct slice note)
+void compare_states_on_note(struct host *host, struct member *member, struct slice note)
 {
     if (!comparing(host)) return;
     struct divergence *divergence = host->divergence;
-    struct comparison *comparison = &member->comparison;
+    struct state_comparison *comparison = &member->comparison;
     struct slice chosen;
     uint64_t hash, before = comparison->round;
     comparison->heard_us = host->now_us;
@@ -354,7 +355,7 @@ static void on_heartbeat(struct host *host)
     if (host_runs(host)) record_hash(host);
 }
 
-bool compare_poll(struct host *host)
+bool compare_states_poll(struct host *host)
 {
     struct divergence *divergence = host->divergence;
     bool due =

@@ -1,6 +1,6 @@
 /*
  * Members compare their rows, one range (rows/range.h) at a time. The leader chooses the ranges
- * (passes.c). Every member hashes them, and remembers who differs from it (comparison.c).
+ * (passes.c). Every member hashes them, and remembers who differs from it (compare_rows.c).
  *
  * The leader's question names the last index of its log, which no member has applied past. Each
  * member hashes the range when its file has the rows of exactly that index. So different hashes
@@ -16,8 +16,8 @@
  *     recheck  the cursor of a range in which the member has differed from another one
  *     state    the hash of its state at that index
  */
-#ifndef MOONCLAVE_HOST_SQL_COMPARISON_H
-#define MOONCLAVE_HOST_SQL_COMPARISON_H
+#ifndef MOONCLAVE_HOST_SQL_COMPARE_ROWS_H
+#define MOONCLAVE_HOST_SQL_COMPARE_ROWS_H
 
 #include "host/core/peers.h"
 #include "rows/jobs.h"
@@ -60,24 +60,24 @@ struct row_passes {
     bool has_waiters;
 };
 
-/* ---- comparison.c ---- */
+/* ---- compare_rows.c ---- */
 /* Takes a question or an answer from a member, or from this node itself. */
-void comparison_on_note(struct host *host, const struct raft_id *from, struct slice note);
+void compare_rows_on_note(struct host *host, const struct raft_id *from, struct slice note);
 /* Sends a note to all members, including this node, and frees it. */
-void comparison_broadcast(struct host *host, struct buffer *note);
+void compare_rows_broadcast(struct host *host, struct buffer *note);
 /* Returns the member's answer to the newest question, or no bytes. Valid until the next note. */
-struct slice comparison_answer(const struct host *host, const char *id);
+struct slice compare_rows_answer(const struct host *host, const char *id);
 /* Gets the range in that answer. Returns false if there is none, or if the member's state differs
- * from this node's, which snapshot/compare.c deals with. */
-bool comparison_range(const struct host *host, const char *id, struct slice *range);
-void comparison_applied(struct host *host); /* Call it after the file has taken an entry. */
-void comparison_poll(struct host *host);    /* Call it before the next write can start. */
-void comparison_reported(struct host *host, const struct sql_job *job,
-                         const struct sql_report *report);
+ * from this node's, which snapshot/compare_states.c deals with. */
+bool compare_rows_range(const struct host *host, const char *id, struct slice *range);
+void compare_rows_applied(struct host *host); /* Call it after the file has taken an entry. */
+void compare_rows_poll(struct host *host);    /* Call it before the next write can start. */
+void compare_rows_reported(struct host *host, const struct sql_job *job,
+                           const struct sql_report *report);
 /* Returns whether rows should be compared in the background. */
-bool comparison_is_wanted(const struct host *host);
-void comparison_write_status(const struct host *host, struct mp_map map);
-void comparison_deinit(struct host *host);
+bool compare_rows_is_wanted(const struct host *host);
+void compare_rows_write_status(const struct host *host, struct mp_map map);
+void compare_rows_deinit(struct host *host);
 
 /* ---- passes.c ---- */
 /* Closes the open question, and asks the next one when it is due. */
