@@ -76,7 +76,7 @@ endif
 endif
 
 # ---- sources and products ----
-CORE_DIRS    := base raft state rows protocol store secure script host sim redis/resp redis/machine redis/lua51
+CORE_DIRS    := base raft state rows replica protocol store secure script host sim redis/resp redis/machine redis/lua51
 PROGRAM_DIRS := net node server worker bindings cli redis/port
 CORE_SRC     := $(sort $(shell find $(CORE_DIRS:%=$(SOURCE)/%) -name '*.c'))
 PROGRAM_SRC  := $(CORE_SRC) $(sort $(shell find $(PROGRAM_DIRS:%=$(SOURCE)/%) -name '*.c')) $(SOURCE)/main.c

@@ -14,10 +14,19 @@ local RAFT_TYPES = {
   "raft/snapshot_meta.h",
   "raft/identity.h",
 }
--- The interface of the host that the state machine implements.
-local HOST_MACHINE = { "host/machine.h", "host/settings.h" }
-local BELOW =
-  { "base", "raft", "state", "rows", "protocol", "store", "secure", "net", "script", "host" }
+local BELOW = {
+  "base",
+  "raft",
+  "state",
+  "rows",
+  "replica",
+  "protocol",
+  "store",
+  "secure",
+  "net",
+  "script",
+  "host",
+}
 
 -- The public headers of server/. None of them shows struct server or a connection.
 local SERVER_AND_BELOW = {
@@ -57,9 +66,20 @@ local MAY_INCLUDE = {
     "protocol/http/json.h",
     "protocol/request.h",
     "protocol/import.h",
-    table.unpack(HOST_MACHINE),
+    "replica/machine.h",
+  },
+  replica = {
+    "state",
+    "base",
+    "rows/lookup.h",
+    "rows/select.h",
+    "protocol/request.h",
+    "protocol/import.h",
+    "raft/provenance.h",
+    table.unpack(RAFT_TYPES),
   },
   host = {
+    "replica",
     "rows",
     "raft",
     "state",
@@ -68,7 +88,17 @@ local MAY_INCLUDE = {
     "protocol/import.h",
     "secure/access.h",
   },
-  sim = { "host", "store", "script", "rows", "raft", "state", "base", "protocol/request.h" },
+  sim = {
+    "host",
+    "replica",
+    "store",
+    "script",
+    "rows",
+    "raft",
+    "state",
+    "base",
+    "protocol/request.h",
+  },
   server = BELOW,
   redis = { "server", table.unpack(BELOW) },
   worker = { "server/operations.h", table.unpack(SERVER_AND_BELOW) },
@@ -92,8 +122,6 @@ local MAY_INCLUDE = {
   },
 }
 
--- The topics of host that know no others. `core` is what all topics share.
-local HOST_LEAVES = { core = true, sessions = true }
 -- The most files of host that may all use each other, directly or not.
 local HOST_CYCLE_FILES_MAX = 12
 
@@ -131,7 +159,8 @@ do
   PLAIN[name .. ".h"] = true
 end
 -- These folders do no I/O themselves, and include no other header of the system.
-local PURE = { raft = true, state = true, rows = true, protocol = true, host = true }
+local PURE =
+  { raft = true, state = true, rows = true, replica = true, protocol = true, host = true }
 -- The other folders may also include these headers.
 local SYSTEM = {}
 for name in
@@ -192,9 +221,6 @@ local function objection(file, bracket, header)
     local part, other = file:match "^host/(%a+)/", header:match "^host/(%a+)/"
     local private = header:find "^host/.*internal%.h$" and other ~= part
     if part and private then return part .. " may not include the state of another topic" end
-    if HOST_LEAVES[part] and other and other ~= part then
-      return part .. " may not include " .. other
-    end
     local from, to = file:match "^host/(.*)", header:match "^host/(.*)"
     if from and to and host_order.points_upwards(from, to) then
       return "comes later in the order of the host's topics"
@@ -515,11 +541,7 @@ describe("the checker itself", function()
       { "bindings/x.c", '#include "native/mutants.h"', "bindings may not include native" },
       { "native/x.c", '#include "node/node.h"', "native may not include node" },
       { "main.c", '#include "node/node.h"', "main.c may not include node" },
-      {
-        "host/core/core.c",
-        '#include "host/replica/replica.h"',
-        "core may not include replica",
-      },
+      { "host/core/core.c", '#include "host/entries/entries.h"', "later in the order" },
       {
         "host/sql/tables.c",
         '#include "host/members/internal.h"',
@@ -527,11 +549,11 @@ describe("the checker itself", function()
       },
       { "host/sql/tables.c", '#include "host/internal.h"', "the state of another topic" },
       {
-        "host/sessions/idempotency.c",
+        "replica/sessions/idempotency.c",
         '#include "host/core/core.h"',
-        "sessions may not include core",
+        "replica may not include host",
       },
-      { "host/replica/apply.c", '#include "host/snapshot/snapshot.h"', "later in the order" },
+      { "host/entries/apply.c", '#include "host/snapshot/snapshot.h"', "later in the order" },
       { "host/host.h", '#include "host/core/core.h"', "later in the order" },
       { "base/msgpack/write.c", '#include "mp.h"', "does not name its folder" },
       {
@@ -615,19 +637,19 @@ describe("the checker itself", function()
   it("finds the upward references and the largest cycle among the host's files", function()
     local references = {
       { from = "host.c", to = "members/a.c", symbol = "a" },
-      { from = "members/a.c", to = "replica/b.c", symbol = "b" },
-      { from = "replica/b.c", to = "replica/c.c", symbol = "c" },
-      { from = "replica/c.c", to = "members/a.c", symbol = "a" },
-      { from = "replica/c.c", to = "settings.c", symbol = "s" },
+      { from = "members/a.c", to = "entries/b.c", symbol = "b" },
+      { from = "entries/b.c", to = "entries/c.c", symbol = "c" },
+      { from = "entries/c.c", to = "members/a.c", symbol = "a" },
+      { from = "entries/c.c", to = "event.c", symbol = "s" },
       { from = "requests/d.c", to = "host.c", symbol = "h" },
       { from = "host.c", to = "requests/d.c", symbol = "d" },
     }
     assert.same(
-      { "replica/c.c uses a of members/a.c", "requests/d.c uses h of host.c" },
+      { "entries/c.c uses a of members/a.c", "requests/d.c uses h of host.c" },
       host_order.upward(references)
     )
     assert.same(
-      { "members/a.c", "replica/b.c", "replica/c.c" },
+      { "entries/b.c", "entries/c.c", "members/a.c" },
       host_order.largest_cycle(references)
     )
     assert.error_matches(

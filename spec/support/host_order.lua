@@ -1,11 +1,11 @@
 -- The order of the topics of src/host, and the references that the linker sees between its files.
--- A file is named by its path below src/host, such as "replica/apply.c".
+-- A file is named by its path below src/host, such as "entries/apply.c".
 local host_order = {}
 
-host_order.TOPICS = { "core", "sessions", "sql", "replica", "snapshot", "members", "requests" }
+host_order.TOPICS = { "core", "sql", "entries", "snapshot", "members", "requests" }
 
 -- These files at the top of the folder come before all topics. The others there come after them.
-local CONTRACT = { "^host%.h$", "^machine%.h$", "^event%.", "^settings" }
+local CONTRACT = { "^host%.h$", "^event%." }
 
 local function lines_of(command)
   local pipe, list = assert(io.popen(command)), {}

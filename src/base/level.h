@@ -1,9 +1,9 @@
 /*
  * Compatibility levels. A cluster's level is replicated, and decides the behaviour and the formats
- * of all its nodes, whatever their releases are (host/replica/level.c).
+ * of all its nodes, whatever their releases are (host/entries/level.c).
  *
  * A program runs at most two consecutive levels. Code that differs between them compares
- * `settings.level` (host/settings.h) with the constant of the level that made the change.
+ * `settings.level` (base/settings/settings.h) with the constant of the level that made the change.
  */
 #ifndef MOONCLAVE_BASE_LEVEL_H
 #define MOONCLAVE_BASE_LEVEL_H

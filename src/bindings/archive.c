@@ -54,7 +54,7 @@
  *       Calls take(bytes) for each piece of the app's state, for a machine to restore.
  *   contents:roots() -> state, system, timers
  *       Returns pointers for machine:scan (fsm.c), which are valid until contents:close(). They
- *       point to the app's state, the host's tree (host/replica/system.h), and the table with the
+ *       point to the app's state, the host's tree (replica/system.h), and the table with the
  *       timers (script/fsm/system_root.c). The last is missing if there is no such table.
  */
 #include "base/format.h"

@@ -488,7 +488,7 @@ static void set_label(struct raft_configuration *own, const char *name, uint64_t
  * The entry is a configuration with this node alone, in a term higher than any that the node has
  * seen. It is the last entry of the log, so committing it commits everything before it. Its flag,
  * time and seed advance fences and session ids past those of the lost entries
- * (host/replica/offsets.h).
+ * (replica/offsets.h).
  *
  * The rows are the term, the first configuration, and the hash of that configuration, which is the
  * cluster's name (host/members/bootstrap.c). The new first configuration holds this node, the

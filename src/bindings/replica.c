@@ -25,7 +25,7 @@
  *       the rows as of the index `base`. The replica keeps later changes in memory.
  *   replica:get(keys) -> value;  replica:hash() -> 16 hexadecimal digits
  *   replica:system() -> { bundle, chain, config }
- *       Returns the app, and the hash of all results so far (host/replica/system.h).
+ *       Returns the app, and the hash of all results so far (replica/system.h).
  *
  *   replica:advance(entries, last, before_ms, timed_after, folder, read) -> { index, time_ms,
  *   stopped, restored }

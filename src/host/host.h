@@ -22,10 +22,10 @@
 #include "base/limits.h"
 #include "base/log.h"
 #include "base/msgpack/mp.h"
-#include "host/machine.h"
+#include "replica/machine.h"
 #include "protocol/request.h"
 #include "rows/select.h"
-#include "host/settings.h"
+#include "base/settings/settings.h"
 #include "rows/jobs.h"
 #include "raft/raft.h"
 
@@ -470,7 +470,7 @@ bool host_member_lost(const struct host *host, const char *id);
  * borrowed. */
 const struct platform *host_platform(const struct host *host, const char *id);
 /* Returns the index of the entry that this node does not apply because it has crashed the node
- * before (replica/skip.c), or 0 if the node has not halted. */
+ * before (entries/skip.c), or 0 if the node has not halted. */
 raft_index host_halted(const struct host *host);
 /* These append the status as a msgpack map, and the members as an array of maps. The guide lists
  * the keys. The caller of host_status may add its own keys to the map that is returned. */

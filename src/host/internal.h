@@ -6,7 +6,7 @@
 #define MOONCLAVE_HOST_INTERNAL_H
 
 #include "host/members/internal.h"
-#include "host/replica/internal.h"
+#include "host/entries/internal.h"
 #include "host/requests/internal.h"
 #include "host/snapshot/internal.h"
 #include "host/sql/internal.h"

@@ -4,7 +4,7 @@
 
 #include "base/buffer.h"
 #include "base/error.h"
-#include "host/settings.h"
+#include "base/settings/settings.h"
 
 #include <stdbool.h>
 #include <stddef.h>

@@ -6,10 +6,10 @@
  * no name of a command can make an import. Only the RPC method state/import does, which needs the
  * role admin.
  *
- * The first of the writes may be a header, which the host checks (host/replica/import.c):
+ * The first of the writes may be a header, which the host checks (host/entries/import.c):
  *
  *   {fence, last_id, since}  begins an import that was planned at the log index `since`. Unless
- *                            `fence` is 0, the fence offset (host/replica/offsets.h) rises above
+ *                            `fence` is 0, the fence offset (replica/offsets.h) rises above
  *                            it. New ids are above `last_id`. The reply is {index, last_id}: the
  *                            log index of the command, and the number above which ids continue.
  *   {since}                  continues the import that began at the log index `since`.

@@ -2,7 +2,7 @@
  * The origin of a command that belongs to a session or has an idempotency key: its sender, and the
  * HTTP request from which a handler made it. The provenance travels with the request to the leader,
  * and is stored in the log entry. Nothing that a client sends can set the owner.
- * host/sessions/sessions.h has the rules that use it.
+ * replica/sessions/sessions.h has the rules that use it.
  */
 #ifndef MOONCLAVE_RAFT_PROVENANCE_H
 #define MOONCLAVE_RAFT_PROVENANCE_H

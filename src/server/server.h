@@ -13,7 +13,7 @@
 #include "host/event.h"
 #include "base/limits.h"
 #include "protocol/request.h"
-#include "host/settings.h"
+#include "base/settings/settings.h"
 #include "net/net.h"
 
 struct backup;

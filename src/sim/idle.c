@@ -13,7 +13,7 @@
 
 #include "base/memory.h"
 #include "host/core/peers.h"
-#include "host/replica/internal.h"
+#include "host/entries/internal.h"
 
 #define MARGIN_US 10000 /* a skip ends this long before the next thing that is due */
 

@@ -10,7 +10,7 @@
 #include "base/buffer.h"
 #include "base/error.h"
 #include "host/event.h"
-#include "host/settings.h"
+#include "base/settings/settings.h"
 #include "protocol/request.h"
 #include "sim/moment.h"
 

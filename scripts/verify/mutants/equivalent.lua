@@ -30,15 +30,15 @@ return {
   ["host/snapshot/difference.c descend bound: order <= 0"] = EQUAL,
   ["host/snapshot/snapshot.c compact_last bound: index > trailing"] = EQUAL,
   ["host/snapshot/snapshot.c compact_last bound: from > up_to + 1"] = EQUAL,
-  ["host/replica/apply.c hold never: apply->held_at > apply->held_capacity / 2"] = MEMORY,
-  ["host/replica/apply.c apply_release never: apply->held_count == 0"] = MEMORY,
-  ["host/replica/apply.c answer_index never: host->waiters.lists[WAITER_PROPOSED].count == 0"] = SPEED,
-  ["host/replica/apply.c next_entry bound: apply->held_bytes < READ_AHEAD_BYTES / 2"] = "the next piece is asked for one entry sooner or later, "
+  ["host/entries/apply.c hold never: apply->held_at > apply->held_capacity / 2"] = MEMORY,
+  ["host/entries/apply.c apply_release never: apply->held_count == 0"] = MEMORY,
+  ["host/entries/apply.c answer_index never: host->waiters.lists[WAITER_PROPOSED].count == 0"] = SPEED,
+  ["host/entries/apply.c next_entry bound: apply->held_bytes < READ_AHEAD_BYTES / 2"] = "the next piece is asked for one entry sooner or later, "
     .. "at exactly that many bytes",
-  ["host/replica/apply.c apply_new remove: entry->type >= RAFT_ENTRY_TYPES"] = "entry.c and wire decode no such type: a newer program's entry ends "
+  ["host/entries/apply.c apply_new remove: entry->type >= RAFT_ENTRY_TYPES"] = "entry.c and wire decode no such type: a newer program's entry ends "
     .. "the node before; "
     .. "this protects the table",
-  ["host/replica/apply.c apply_new bound: entry->type >= RAFT_ENTRY_TYPES"] = "entry.c and wire decode no such type: a newer program's entry ends "
+  ["host/entries/apply.c apply_new bound: entry->type >= RAFT_ENTRY_TYPES"] = "entry.c and wire decode no such type: a newer program's entry ends "
     .. "the node before; "
     .. "this protects the table",
   ["host/core/answer.c admin_request_read remove: mp_read_array(&reader, &count)"] = "what is no list has no two elements",
@@ -55,21 +55,21 @@ return {
   ["host/members/members.c check_own_removal remove: host_runs(host)"] = "an uninitialized node was no member; "
     .. "a node that stops or has ended "
     .. "need not stop again",
-  ["host/replica/restore_log.c read_payload never: !mp_read_array(&reader, &count) || !mp_read_string(&reader, &name)"] = "what is no list, or begins with no text, "
+  ["host/entries/restore_log.c read_payload never: !mp_read_array(&reader, &count) || !mp_read_string(&reader, &name)"] = "what is no list, or begins with no text, "
     .. "has no step's name",
-  ["host/replica/restore_log.c read_payload remove: !mp_read_array(&reader, &count)"] = "what is no list has no two elements",
-  ["host/replica/restore_log.c read_payload remove: !mp_read_string(&reader, &name)"] = "what is no text is no step's name",
-  ["host/replica/restore_log.c apply_chunk bound: had < bytes.size"] = EQUAL,
-  ["host/replica/restore_log.c restore_drop never: host->staged_id == 0"] = "stage_end is harmless where nothing is staged (machine.h), "
+  ["host/entries/restore_log.c read_payload remove: !mp_read_array(&reader, &count)"] = "what is no list has no two elements",
+  ["host/entries/restore_log.c read_payload remove: !mp_read_string(&reader, &name)"] = "what is no text is no step's name",
+  ["host/entries/restore_log.c apply_chunk bound: had < bytes.size"] = EQUAL,
+  ["host/entries/restore_log.c restore_drop never: host->staged_id == 0"] = "stage_end is harmless where nothing is staged (machine.h), "
     .. "and there is nothing else to free",
-  ["host/replica/skip.c note never: !read_payload(entry->payload.bytes, &skip.index)"] = "it would be noted as one of index 0, which no entry has",
-  ["host/replica/skip.c skip_passed remove: skips->crash_index == 0"] = "nothing is being applied: that it is over is said once more",
+  ["host/entries/skip.c note never: !read_payload(entry->payload.bytes, &skip.index)"] = "it would be noted as one of index 0, which no entry has",
+  ["host/entries/skip.c skip_passed remove: skips->crash_index == 0"] = "nothing is being applied: that it is over is said once more",
   ["host/core/log_usage.c log_usage_note bound: usage->total_bytes - newest->bytes <= " .. "host->settings.trailing_bytes / LOG_SAMPLES"] = "about so many bytes: a sample an entry "
     .. "sooner or later",
   ["host/core/log_usage.c log_usage_keep_from bound: usage->total_bytes - sample->bytes >= host->settings.trailing_bytes"] = "about so many bytes: a mark more or less",
   ["host/core/log_usage.c log_usage_keep_from bound: sample->index > 0"] = "a sample that is not there keeps from 1 on, as 0 does",
   ["host/snapshot/snapshot.c write_slice bound: snapshots->piece.size >= (host->stop.stage == STOP_NONE ? PIECE_BYTES : LAST_PIECE_BYTES)"] = "a piece of exactly that size, or one slice longer",
-  ["host/replica/system.c add_setting bound: name.size < sizeof text"] = "no setting has a name of that length",
+  ["replica/system.c add_setting bound: name.size < sizeof text"] = "no setting has a name of that length",
   ["host/status.c write_member bound: status->last_index > match"] = EQUAL,
   ["host/core/waiters.c before bound: a->wake_us < b->wake_us"] = "they differ here",
   ["host/core/waiters.c before bound: a->arrival < b->arrival"] = "no two waiters arrive together; none meets itself",
@@ -91,13 +91,13 @@ return {
   ["host/members/policy_view.c peer_status bound: i < status->peer_count"] = "the slot after the last peer never has the wanted id: "
     .. "all servers but the leader are peers",
   ["host/members/policy_view.c write_server bound: last > match"] = EQUAL,
-  ["host/replica/propose.c propose_poll remove: host_runs(host)"] = "a proposal cannot end the node",
-  ["host/replica/propose.c propose_commands never: host->dead"] = "a proposal cannot end the node",
+  ["host/entries/propose.c propose_poll remove: host_runs(host)"] = "a proposal cannot end the node",
+  ["host/entries/propose.c propose_commands never: host->dead"] = "a proposal cannot end the node",
   ["host/requests/reads.c round_find remove: round != NULL"] = "every context that the core answers is in a round",
   ["host/status.c write_member remove: now_us >= peer->contact_us"] = "the clock does not go back (host.h)",
   ["host/core/answer.c answer_error remove: message == NULL"] = "nobody gives a text of its own with a script's error",
-  ["host/replica/system.c app_string never: app == NULL"] = "nobody asks before there is one",
-  ['host/replica/system.c init_payload_decode remove: !mp_map_get(bytes, "settings", &settings)'] = "what is not there is empty, and no map",
+  ["replica/system.c app_string never: app == NULL"] = "nobody asks before there is one",
+  ['replica/system.c init_payload_decode remove: !mp_map_get(bytes, "settings", &settings)'] = "what is not there is empty, and no map",
   ["host/effects.c on_role negate: host->role == RAFT_LEADER"] = LOG_ONLY,
   ["host/core/waiters.c heap_up remove: before(waiter, waiters->heap[(index - 1) / 2])"] = "a waiter that is added or moved sinks to its position right after",
   ["host/effects.c on_role negate: !raft_id_equal(&host->leader, &effect->role.leader) || host->term != effect->role.term"] = LOG_ONLY,
@@ -109,8 +109,8 @@ return {
     .. "random in 64 bits, "
     .. "would have to be one number",
 
-  ["host/replica/propose.c propose_poll never: !host_runs(host)"] = "who does not run leads nobody, or has rejected all commands",
-  ["host/replica/propose.c gather remove: before > 0"] = "the core rejects it then, "
+  ["host/entries/propose.c propose_poll never: !host_runs(host)"] = "who does not run leads nobody, or has rejected all commands",
+  ["host/entries/propose.c gather remove: before > 0"] = "the core rejects it then, "
     .. "and the answer is the same",
   ["host/effects.c on_role invert: !raft_id_equal(&host->leader, &effect->role.leader)"] = LOG_ONLY,
   ["host/effects.c on_role invert: host->term != effect->role.term"] = LOG_ONLY,
@@ -119,49 +119,49 @@ return {
 
   ["host/members/contacts.c contact_heard never: host->roster->contact_count == 0"] = SPEED,
   ["host/members/bootstrap.c bootstrap_wakes_us remove: !raft_id_none(&bootstrap->target)"] = "until a member is known that can be asked, there is no time to ask at",
-  ["host/replica/propose.c batch_accepted never: !waiter_is_deduplicated(waiter)"] = MEMORY,
-  ["host/replica/propose.c batch_rejected remove: code == ERROR_NOT_LEADER"] = CHECKED,
-  ["host/replica/propose.c batch_rejected invert: code == ERROR_NOT_LEADER"] = CHECKED,
-  ["host/replica/propose.c batch_rejected remove: code == ERROR_DISK_FULL"] = "a leader with a full disk leads no more",
-  ["host/replica/propose.c batch_rejected invert: code == ERROR_DISK_FULL"] = "a leader with a full disk leads no more",
-  ["host/replica/propose.c batch_rejected remove: temporary"] = "a leader with a full disk leads no more: "
+  ["host/entries/propose.c batch_accepted never: !waiter_is_deduplicated(waiter)"] = MEMORY,
+  ["host/entries/propose.c batch_rejected remove: code == ERROR_NOT_LEADER"] = CHECKED,
+  ["host/entries/propose.c batch_rejected invert: code == ERROR_NOT_LEADER"] = CHECKED,
+  ["host/entries/propose.c batch_rejected remove: code == ERROR_DISK_FULL"] = "a leader with a full disk leads no more",
+  ["host/entries/propose.c batch_rejected invert: code == ERROR_DISK_FULL"] = "a leader with a full disk leads no more",
+  ["host/entries/propose.c batch_rejected remove: temporary"] = "a leader with a full disk leads no more: "
     .. "the code is OVERLOADED",
-  ["host/replica/propose.c batch_rejected remove: may_ask_again(host, waiter)"] = "who may not be asked again was suspended earlier in this turn",
+  ["host/entries/propose.c batch_rejected remove: may_ask_again(host, waiter)"] = "who may not be asked again was suspended earlier in this turn",
   ["host/requests/reads.c ask remove: !host_runs(host)"] = "queries gather with one who runs; "
     .. "one that stops has told them",
-  ["host/sessions/sessions.c sessions_advance bound: clock_ms > sessions->clock_ms"] = EQUAL,
-  ["host/sessions/sessions.c admit_in_session bound: highest > window"] = "nothing is kept up to 0",
-  ["host/sessions/sessions.c keep_in_session bound: session->highest > settings->session_window"] = "nothing is kept up to 0",
-  ["host/sessions/sessions.c renew_session bound: acknowledged > session->floor"] = EQUAL,
-  ["host/sessions/sessions.c touch never: session->active_ms == sessions->clock_ms"] = MOMENT,
-  ["host/sessions/sessions.c raise_floor bound: floor <= session->floor"] = "nothing is kept up to the floor",
-  ["host/sessions/saved.c read_session remove: reply.type != STATE_STRING"] = "what is no string has no bytes here",
+  ["replica/sessions/sessions.c sessions_advance bound: clock_ms > sessions->clock_ms"] = EQUAL,
+  ["replica/sessions/sessions.c admit_in_session bound: highest > window"] = "nothing is kept up to 0",
+  ["replica/sessions/sessions.c keep_in_session bound: session->highest > settings->session_window"] = "nothing is kept up to 0",
+  ["replica/sessions/sessions.c renew_session bound: acknowledged > session->floor"] = EQUAL,
+  ["replica/sessions/sessions.c touch never: session->active_ms == sessions->clock_ms"] = MOMENT,
+  ["replica/sessions/sessions.c raise_floor bound: floor <= session->floor"] = "nothing is kept up to the floor",
+  ["replica/sessions/saved.c read_session remove: reply.type != STATE_STRING"] = "what is no string has no bytes here",
   ["host/requests/submit.c route remove: waiter->kind == REQUEST_ADMIN"] = "who has forwarded it looks at the code, "
     .. "and knows the leader's address",
   ["host/requests/submit.c route remove: host_runs(host)"] = "an uninitialized node knows no leader, "
     .. "and a stopping one has "
     .. "rejected it above",
 
-  ["host/replica/config.c read_change remove: map"] = "behind a name that cannot be read "
+  ["host/entries/config.c read_change remove: map"] = "behind a name that cannot be read "
     .. "nothing is added, "
     .. "and the answer is the same",
-  ["host/replica/config.c add_pair bound: name.size < sizeof key"] = "either way it is cut to what fits",
+  ["host/entries/config.c add_pair bound: name.size < sizeof key"] = "either way it is cut to what fits",
   ["host/core/monitor.c monitor_write_ended bound: took_us > monitor->disk.longest_us"] = EQUAL,
   ["host/status.c elapsed_us bound: now_us > since_us"] = EQUAL,
 
-  ["host/replica/clocks.c right_us bound: time_us < clock->min_us"] = EQUAL,
-  ["host/replica/clocks.c read_clock bound: ahead_us > clock->ahead_us"] = EQUAL,
-  ["host/replica/clocks.c clocks_on_result remove: host->role != RAFT_LEADER"] = AFRESH,
-  ['host/replica/config.c revoke_propose remove: !mp_get_string(arguments, "name", &change.revoked)'] = "a name that was not read is empty, which is not valid",
+  ["host/entries/clocks.c right_us bound: time_us < clock->min_us"] = EQUAL,
+  ["host/entries/clocks.c read_clock bound: ahead_us > clock->ahead_us"] = EQUAL,
+  ["host/entries/clocks.c clocks_on_result remove: host->role != RAFT_LEADER"] = AFRESH,
+  ['host/entries/config.c revoke_propose remove: !mp_get_string(arguments, "name", &change.revoked)'] = "a name that was not read is empty, which is not valid",
   ["host/members/loss.c loss_check remove: index == 0"] = SPEED,
   ["host/members/addresses.c addresses_poll remove: !roster->addresses_differ"] = SPEED,
   ["host/members/members.c candidate_info remove: raft_id_equal(&candidate->id, &member->id)"] = "two servers would have to draw the same incarnation",
   ["host/members/bootstrap.c choose_limits bound: limit > MIB"] = EQUAL,
-  ["host/replica/clock.c passed_us bound: clock->correction_us < 0"] = EQUAL,
-  ["host/replica/clock.c clock_correct bound: behind_us > 0"] = EQUAL,
-  ["host/replica/clock.c clock_correct bound: behind_us > 0 (2)"] = EQUAL,
-  ["host/replica/clock.c clock_correct bound: ahead_us > 0"] = EQUAL,
-  ["host/replica/deploy.c entry_at remove: index < previous->index"] = "the difference wraps around, beyond any count",
+  ["host/entries/clock.c passed_us bound: clock->correction_us < 0"] = EQUAL,
+  ["host/entries/clock.c clock_correct bound: behind_us > 0"] = EQUAL,
+  ["host/entries/clock.c clock_correct bound: behind_us > 0 (2)"] = EQUAL,
+  ["host/entries/clock.c clock_correct bound: ahead_us > 0"] = EQUAL,
+  ["host/entries/deploy.c entry_at remove: index < previous->index"] = "the difference wraps around, beyond any count",
   ["host/effects.c on_role remove: !was_leader"] = ELECTED,
   ["host/requests/reads.c leave_unreachable remove: !round->answered"] = "an unanswered round has index 0",
   ["host/requests/submit.c route bound: full_until_us(host) < waiter->wake_us"] = EQUAL,
@@ -173,20 +173,20 @@ return {
   ["host/members/members.c cluster_recovered_from remove: first_configuration.size == 0"] = SPEED,
   ["host/members/members.c cluster_recovered_from remove: " .. "raft_configuration_decode(first_configuration, &first, NULL) != ERROR_OK"] = "a configuration that was not read has no servers",
   ["host/members/policy.c admission_of remove: free == NULL"] = "any free slot will do",
-  ["host/replica/apply.c hold bound: apply->held_at > apply->held_capacity / 2"] = MEMORY,
-  ["host/replica/apply.c apply_new remove: type_rows[entry->type] == NULL"] = "every type has a row",
-  ["host/replica/propose.c propose_for remove: code == ERROR_NOT_LEADER"] = "admin_run calls it only on a leader",
-  ["host/replica/apply.c apply_or_defer bound: apply->reported >= host->committed"] = SPEED,
+  ["host/entries/apply.c hold bound: apply->held_at > apply->held_capacity / 2"] = MEMORY,
+  ["host/entries/apply.c apply_new remove: type_rows[entry->type] == NULL"] = "every type has a row",
+  ["host/entries/propose.c propose_for remove: code == ERROR_NOT_LEADER"] = "admin_run calls it only on a leader",
+  ["host/entries/apply.c apply_or_defer bound: apply->reported >= host->committed"] = SPEED,
   ["host/snapshot/restore.c feed_tree remove: code != ERROR_OK"] = "after an error the tree is still there",
   ["host/core/log_usage.c log_usage_keep_from remove: sample->index > 0"] = "an unused sample keeps from 1 on, as 0 does",
-  ["host/replica/system.c system_feed remove: code != ERROR_OK"] = "after an error the tree is not whole, "
+  ["replica/system.c system_feed remove: code != ERROR_OK"] = "after an error the tree is not whole, "
     .. "or state_restore_finish "
     .. "returns the same error",
   ["host/members/admin.c unknown_argument never: !mp_read_map(&reader, &count)"] = "the count stays 0",
   ["host/members/members.c cluster_recovered_from never: " .. "first_configuration.size == 0 || raft_configuration_decode(first_configuration, &first, NULL) != ERROR_OK"] = "a configuration that was not read has no servers",
-  ["host/replica/propose.c propose_for never: host->dead"] = "a proposal cannot end the node",
+  ["host/entries/propose.c propose_for never: host->dead"] = "a proposal cannot end the node",
   ["host/snapshot/snapshot.c snapshot_abandon never: snapshots->stage == SNAPSHOT_NONE"] = SPEED,
-  ["host/replica/apply.c apply_new never: entry->type >= RAFT_ENTRY_TYPES || type_rows[entry->type] == NULL"] = "every type that is decoded has a row",
+  ["host/entries/apply.c apply_new never: entry->type >= RAFT_ENTRY_TYPES || type_rows[entry->type] == NULL"] = "every type that is decoded has a row",
 
   -- ---- raft ----
   ["raft/configuration.c raft_quorum_index bound: capacity > VOTERS_ON_STACK"] = MEMORY,

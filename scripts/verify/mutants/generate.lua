@@ -38,7 +38,9 @@ end
 
 local function mutate_all(texts)
   local c, mutants = require "c", {}
-  for _, path in ipairs(lines_of "find src/raft src/host src/rows/file -name '*.[ch]' | sort") do
+  for _, path in
+    ipairs(lines_of "find src/raft src/replica src/host src/rows/file -name '*.[ch]' | sort")
+  do
     local text, found = c.mutate(texts[path], path:sub(5), #mutants + 1)
     texts[path] = text
     table.move(found, 1, #found, #mutants + 1, mutants)

@@ -10,8 +10,8 @@ local TEXTS = [[src/script/fsm src/script/sandbox src/script/keys.c src/script/p
 -- These files among them only load apps, write snapshots, or serve tools.
 local NOT_REPLICATED = "console describe health load observer self_test snapshot upgrade"
 local CONSTANTS = TEXTS
-  .. [[ src/base/msgpack/mp.h src/state/internal.h src/state/state.h src/host/machine.h
-  src/host/sessions/sessions.[ch] src/host/sessions/idempotency.[ch] src/host/replica/timers.c]]
+  .. [[ src/base/msgpack/mp.h src/state/internal.h src/state/state.h src/replica/machine.h
+  src/replica/sessions/sessions.[ch] src/replica/sessions/idempotency.[ch] src/host/entries/timers.c]]
 -- A constant with one of these in its name is taken for a price or a limit.
 local UNITS = "STEP _MAX _COST _SIZE _BYTES _MS _SHOWN _PARTS FREE_ BATCH_ ERASE_"
 -- Commands run these files, so each instruction is a step, and errors name their lines.
@@ -83,7 +83,7 @@ function M.records()
       records['text "' .. text .. '"'] = true
     end
   end
-  for text in read_c("src/host/replica"):gmatch 'ERROR_COMMAND_FAILED,%s+(".-")' do
+  for text in read_c("src/host/entries"):gmatch 'ERROR_COMMAND_FAILED,%s+(".-")' do
     records["text " .. text] = true
   end
   local code = read_c(CONSTANTS):gsub("%s+/%*.-%*/", "")

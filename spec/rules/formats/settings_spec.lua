@@ -1,5 +1,5 @@
 -- The bytes of a SETTINGS entry, and the settings that it may hold, are frozen
--- (host/settings.h).
+-- (base/settings/settings.h).
 local base = require "native.base"
 local formats = require "native.formats"
 

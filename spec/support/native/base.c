@@ -11,7 +11,7 @@
 #include "base/memory.h"
 #include "base/random.h"
 #include "protocol/request.h"
-#include "host/settings.h"
+#include "base/settings/settings.h"
 #include "native/values.h"
 
 #include <string.h>

@@ -5,7 +5,7 @@
  * Encoders take a table and return bytes; decoders take bytes and return a table, or nil, the
  * error's code and its text.
  */
-#include "host/replica/system.h"
+#include "replica/system.h"
 #include "bindings/common/fields.h"
 #include "native/tables/entry.h"
 #include "native/tables/snapshot.h"

@@ -18,7 +18,7 @@
  *   sessions.key(text[, nth]) -> session, sequence; or nil, code, text
  */
 #include "protocol/request.h"
-#include "host/sessions/sessions.h"
+#include "replica/sessions/sessions.h"
 #include "bindings/common/fields.h"
 #include "native/sessions_bytes.h"
 

@@ -47,7 +47,7 @@ return {
   },
   new_setting = {
     {
-      "src/host/settings.h",
+      "src/base/settings/settings.h",
       "\n/%* clang%-format on",
       ' X(novelties_max, 5, 1, 9, "items", REPLICATED, true, STABLE, "a new limit")%0',
     },

@@ -6,7 +6,7 @@
 #ifndef MOONCLAVE_BINDINGS_COMMON_MACHINE_H
 #define MOONCLAVE_BINDINGS_COMMON_MACHINE_H
 
-#include "host/machine.h"
+#include "replica/machine.h"
 #include "bindings/common/fields.h"
 #include "script/fsm/fsm.h"
 #include "script/values.h"

@@ -7,7 +7,7 @@
 #define MOONCLAVE_BINDINGS_COMMON_TREES_H
 
 #include "bindings/common/fields.h"
-#include "host/replica/system.h"
+#include "replica/system.h"
 #include "raft/types.h"
 #include "state/state.h"
 

@@ -19,7 +19,7 @@ struct hashes {
     raft_index first;
     uint64_t before_timers; /* the hash before the timers of the next entry fired */
 
-    /* replica/recorded.c */
+    /* entries/recorded.c */
     /* The last entry whose client this node has answered from its own state; 0 once a majority has
      * confirmed that state. */
     raft_index unconfirmed;

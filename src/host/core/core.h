@@ -186,7 +186,7 @@ struct host {
 
     /* The facts that each topic publishes to the others. Only that topic changes them. */
 
-    /* replica/ */
+    /* entries/ */
     raft_index committed;     /* the last entry that is committed and durable here */
     raft_index applied;       /* the last entry that is applied to the machine */
     raft_term applied_term;   /* of that entry */
@@ -203,7 +203,7 @@ struct host {
     uint64_t timers_due_ms;
     bool time_known;       /* this leader knows the replicated time, and may stamp commands */
     raft_index staged_id;  /* the entry that began the unfinished restore of a backup; 0: none */
-    raft_index level_cut;  /* the log must be removed up to here (replica/level.c); 0: no need */
+    raft_index level_cut;  /* the log must be removed up to here (entries/level.c); 0: no need */
     raft_index purging;    /* the PURGE entry whose work is not complete here; 0: none */
     raft_index purged;     /* the last PURGE entry whose work is complete here; 0: none */
     struct system *system; /* the replicated data besides the app's state (replica/system.h) */
@@ -228,7 +228,7 @@ struct host {
     uint64_t sql_changed; /* a sql_bit for each changed table; live queries reset the set */
 
     /* The state of each topic. Its internal.h defines the struct, so other topics cannot use it. */
-    struct apply *apply; /* replica/ */
+    struct apply *apply; /* entries/ */
     struct batch *batch;
     struct clock *clock;
     struct skips *skips;

@@ -8,7 +8,7 @@
 
 #include "host/core/core.h"
 
-/* A member's wall clock, relative to this node's monotonic clock (replica/clocks.c). */
+/* A member's wall clock, relative to this node's monotonic clock (entries/clocks.c). */
 struct clock_reading {
     bool heard; /* a reading has arrived since this node became the leader */
     int64_t ahead_us;
@@ -37,7 +37,7 @@ struct state_comparison {
     bool objects; /* the member objects to being outvoted */
 };
 
-/* A follower's last report about applying (replica/backlog.c). */
+/* A follower's last report about applying (entries/backlog.c). */
 struct apply_report {
     raft_index applied;
     uint64_t window;     /* how many entries after `applied` it can apply soon */

@@ -10,7 +10,7 @@
  * Near the threshold, the node frees what it can: it takes snapshots early, and keeps neither a
  * history nor trailing entries.
  *
- * Below the threshold, a leader rejects growth (replica/propose.c), and no node keeps an older
+ * Below the threshold, a leader rejects growth (entries/propose.c), and no node keeps an older
  * snapshot for a backup or a follower. All of this ends with the first measurement that finds
  * enough space.
  *

@@ -10,7 +10,7 @@
  */
 #include "host/members/internal.h"
 
-#include "host/replica/replica.h"
+#include "host/entries/entries.h"
 #include "host/snapshot/divergence.h"
 #include "host/sql/sql.h"
 
@@ -333,7 +333,7 @@ static void run_transfer(struct task *task)
     }
 }
 
-/* Skips an entry that has crashed this leader (replica/skip.c). */
+/* Skips an entry that has crashed this leader (entries/skip.c). */
 static void run_skip(struct task *task)
 {
     raft_index index = argument_u64(task, "index", 0);

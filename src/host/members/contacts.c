@@ -13,7 +13,7 @@
 #include "host/members/internal.h"
 
 #include "base/memory.h"
-#include "host/replica/replica.h"
+#include "host/entries/entries.h"
 
 #include <string.h>
 

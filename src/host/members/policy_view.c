@@ -4,7 +4,7 @@
  */
 #include "host/members/internal.h"
 
-#include "host/replica/replica.h"
+#include "host/entries/entries.h"
 
 #include <string.h>
 

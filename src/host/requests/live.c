@@ -38,7 +38,7 @@
 #include "base/hash.h"
 #include "base/memory.h"
 #include "host/core/peers.h"
-#include "host/replica/replica.h"
+#include "host/entries/entries.h"
 #include "host/sql/sql.h"
 #include "rows/watch.h"
 #include "state/readers.h"

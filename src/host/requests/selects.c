@@ -21,7 +21,7 @@
 
 #include "base/memory.h"
 #include "host/core/consistency.h"
-#include "host/replica/replica.h"
+#include "host/entries/entries.h"
 #include "host/sql/sql.h"
 
 #include <assert.h>

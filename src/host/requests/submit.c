@@ -11,13 +11,13 @@
  *   found no leader or no app until its deadline      unavailable      no
  *   exceeded a limit of this node or of the core      overloaded,      no
  *                                                     too_large
- *   was held back for too long (replica/held.c)       overloaded       no
+ *   was held back for too long (entries/held.c)       overloaded       no
  *   met a full disk, or a full state                  disk_full,       no
  *                                                     state_full
  *   was replaced by another leader's entry            unavailable      no
  *   has a fence, and this node does not lead in       not_leader       no
  *     that term
- *   met a leader that has halted (replica/skip.c)     unavailable      no
+ *   met a leader that has halted (entries/skip.c)     unavailable      no
  *   was proposed or forwarded, and has no outcome     timeout          unknown
  *     at its deadline
  *   was proposed by a former leader whose disk is     timeout,         unknown
@@ -31,7 +31,7 @@
 #include "host/requests/internal.h"
 
 #include "host/members/members.h"
-#include "host/replica/replica.h"
+#include "host/entries/entries.h"
 #include "host/snapshot/snapshot.h"
 #include "host/sql/sql.h"
 

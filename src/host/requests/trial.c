@@ -15,7 +15,7 @@
 #include "host/requests/internal.h"
 
 #include "host/core/peers.h"
-#include "host/replica/system.h"
+#include "replica/system.h"
 
 #include <assert.h>
 #include <stdio.h>

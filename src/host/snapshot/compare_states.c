@@ -321,7 +321,7 @@ void compare_states_on_note(struct host *host, struct member *member, struct sli
 
 /* ---- every heartbeat ---- */
 
-/* Records the last hash that a majority has confirmed in the log: see replica/recorded.c. */
+/* Records the last hash that a majority has confirmed in the log: see entries/recorded.c. */
 static void record_hash(struct host *host)
 {
     const raft_index agreed = host->divergence->report.agreed;

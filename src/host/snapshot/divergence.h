@@ -28,7 +28,7 @@
 #define MOONCLAVE_HOST_SNAPSHOT_DIVERGENCE_H
 
 #include "host/core/peers.h"
-#include "host/replica/replica.h"
+#include "host/entries/entries.h"
 
 /* ---- the consistency ---- */
 void divergence_init(struct host *host, const struct host_options *options);

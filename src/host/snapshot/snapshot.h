@@ -5,7 +5,7 @@
 #ifndef MOONCLAVE_HOST_SNAPSHOT_SNAPSHOT_H
 #define MOONCLAVE_HOST_SNAPSHOT_SNAPSHOT_H
 
-#include "host/replica/replica.h"
+#include "host/entries/entries.h"
 
 /* ---- snapshot.c ---- */
 /* Returns true while a snapshot is being encoded and written. */

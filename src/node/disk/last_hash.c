@@ -1,6 +1,6 @@
 /*
  * The file `last-hash` in the data folder holds the state's hash after the last applied entry
- * (host/replica/recorded.c). It is a memory-mapped page like the crash marker, so it costs no
+ * (host/entries/recorded.c). It is a memory-mapped page like the crash marker, so it costs no
  * system call, and survives the process however that ends. After a power loss it may be older or
  * missing. Only the withdrawal of a hash (index 0) is synced, which happens once per divergence:
  * a wrong hash that came back after the repair would stop a correct replay.

@@ -4,7 +4,7 @@
  * snapshot at or before that index. Raft does not know about the extra entries. All of this runs on
  * the snapshot thread, but other threads may read the atomic fields.
  *
- * A purge (host/replica/purge.c) ends the history. When it is complete, the file `purged` in the
+ * A purge (host/entries/purge.c) ends the history. When it is complete, the file `purged` in the
  * data folder gets its index, so that the next process does not repeat it.
  */
 #ifndef MOONCLAVE_NODE_DISK_RETENTION_H

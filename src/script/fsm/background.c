@@ -1,7 +1,7 @@
 /*
  * Long calls. A call begins in the foreground, on the node's event loop, where it may take only a
  * few steps. If it needs more, it is interrupted and rolled back, and the host repeats it in the
- * background (host/machine.h).
+ * background (replica/machine.h).
  *
  * The first attempt must leave no trace, so its log lines are held back until it has ended. A call
  * in the background must not touch what the event loop uses, so its messages and a new VM wait

@@ -1,5 +1,5 @@
 /*
- * The fsm VM as a machine (host/machine.h): loads an app, applies commands, answers queries.
+ * The fsm VM as a machine (replica/machine.h): loads an app, applies commands, answers queries.
  *
  * A command runs in one protected call, from its bytes to the bytes of its result. Its transaction
  * on the state tree is committed only if all of that succeeds. A command that raises an error,

@@ -1,12 +1,12 @@
 /*
  * The state machine: runs an app's fsm.lua, sandboxed and deterministic, over the state tree. The
- * host calls it through host/machine.h.
+ * host calls it through replica/machine.h.
  */
 #ifndef MOONCLAVE_SCRIPT_FSM_FSM_H
 #define MOONCLAVE_SCRIPT_FSM_FSM_H
 
-#include "host/machine.h"
-#include "host/settings.h"
+#include "replica/machine.h"
+#include "base/settings/settings.h"
 #include "script/stats.h"
 #include "script/sandbox/write_guards/self_test.h"
 

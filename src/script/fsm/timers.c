@@ -4,7 +4,7 @@
  *
  * In the keys of that queue, the first byte of a time is 0. So the queue has all timers, by time
  * and then by id, and after them all expiries, by time. Keys can therefore expire on time while
- * timers are late (host/replica/timers.c). Everything that has expired is removed before a timer
+ * timers are late (host/entries/timers.c). Everything that has expired is removed before a timer
  * runs.
  */
 #include "script/fsm/internal.h"
@@ -94,7 +94,7 @@ uint64_t timers_check_ms(lua_State *L, int at)
 }
 
 /* Returns an id above all earlier ones. A restore takes the counter back with the state, while
- * clients may still hold later ids. The fence offset is above those (host/replica/offsets.h). */
+ * clients may still hold later ids. The fence offset is above those (replica/offsets.h). */
 static int64_t take_id(struct fsm *fsm)
 {
     system_root_prepare(fsm);

@@ -2,7 +2,7 @@
 #ifndef MOONCLAVE_SIM_CHECKS_MACHINE_H
 #define MOONCLAVE_SIM_CHECKS_MACHINE_H
 
-#include "host/machine.h"
+#include "replica/machine.h"
 #include "raft/types.h"
 #include "sim/moment.h"
 

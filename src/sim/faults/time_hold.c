@@ -12,7 +12,7 @@
 #include "sim/internal.h"
 
 #include "base/msgpack/mp.h"
-#include "host/replica/internal.h"
+#include "host/entries/internal.h"
 
 #define CORRECTS        400 /* permille of the operator's actions, if a clock is wrong */
 #define MANUAL_TIMEOUTS 60

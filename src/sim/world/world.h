@@ -4,7 +4,7 @@
 #define MOONCLAVE_SIM_WORLD_WORLD_H
 
 #include "base/random.h"
-#include "host/settings.h"
+#include "base/settings/settings.h"
 #include "sim/sim.h"
 
 /* ---- world.c ---- */

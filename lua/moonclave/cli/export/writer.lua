@@ -258,7 +258,7 @@ function writer:system_root()
   end
 end
 
--- Reads the first tree (src/host/replica/system.h), and keeps only its fence offset.
+-- Reads the first tree (src/replica/system.h), and keeps only its fence offset.
 function writer:system_tree()
   for _ = 1, select(2, self:next()) do
     if select(2, self:next()) == "fence_offset" then

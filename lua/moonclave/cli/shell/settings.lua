@@ -1,6 +1,6 @@
 -- Sorts the settings of a node into the sections of `moonclave help settings`. The settings
 -- themselves, with their defaults and descriptions, come from the table in
--- src/host/settings.h.
+-- src/base/settings/settings.h.
 local program = require "moonclave.program"
 
 local M = {}

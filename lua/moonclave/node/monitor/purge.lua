@@ -1,4 +1,4 @@
--- Reads the progress of a purge (src/host/replica/purge.c) from a node's status, for `moonclave
+-- Reads the progress of a purge (src/host/entries/purge.c) from a node's status, for `moonclave
 -- purge` and the health rules.
 local M = {}
 

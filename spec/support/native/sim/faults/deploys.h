@@ -3,7 +3,7 @@
 #ifndef MOONCLAVE_NATIVE_SIM_FAULTS_DEPLOYS_H
 #define MOONCLAVE_NATIVE_SIM_FAULTS_DEPLOYS_H
 
-#include "host/machine.h"
+#include "replica/machine.h"
 #include "raft/types.h"
 #include "sim/moment.h"
 

@@ -12,7 +12,7 @@
 #include "base/level.h"
 #include "base/msgpack/mp.h"
 #include "host/core/core.h"
-#include "host/replica/system.h"
+#include "replica/system.h"
 
 #include <inttypes.h>
 

@@ -1,0 +1,35 @@
+/*
+ * Paces the indexes and references that a deploy has added to large SQL tables. The machine
+ * keeps their stages (script/fsm/sql/builds.c), and takes one step for each NOOP entry
+ *
+ *   {build: the log index at which the app was installed}
+ *
+ * The leader proposes a step only when its own file has that app's indexes, so that no command has
+ * to wait for one. The step does nothing if another deploy has come first. After each step the
+ * leader rests for as long as the step took, which leaves at least half of the time to commands.
+ */
+#include "host/entries/internal.h"
+
+#include "host/sql/sql.h"
+
+#define RECHECK_US 2000000 /* the rest before offending rows are checked again */
+
+uint64_t builds_poll(struct host *host)
+{
+    struct builds *builds = &host->apply->builds;
+    if (host->role != RAFT_LEADER || !host->has_sql || host->restoring ||
+        host->stop.stage != STOP_NONE || !state_trusted(host))
+        return 0;
+    if (builds->term == host->term && builds->proposed > host->applied) return 0;
+    const struct machine_builds left = machine_figures(host).pending.builds;
+    const bool is_active = left.building + left.validating > 0;
+    if (!is_active && !left.may_be_repaired) return 0;
+    const uint64_t due_us = builds->ended_us + builds->took_us + (is_active ? 0 : RECHECK_US);
+    if (host->now_us < due_us) return due_us;
+    if (host_sql(host).reached < host->system->app_index || host->applied_term != host->term ||
+        !sql_let_propose(host) || propose_is_stuck(host))
+        return retry_at(host);
+    builds->term = host->term;
+    builds->proposed = propose_noop(host, "build", host->system->app_index);
+    return builds->proposed != 0 ? 0 : retry_at(host);
+}

@@ -1,0 +1,46 @@
+/*
+ * Decides whether a command of `moonclave import` may run (protocol/import.h).
+ *
+ * An import is a series of commands, which were planned for one app and its data. A restore or a
+ * recovery discards some of them, a deploy may convert them, another import may overwrite them, and
+ * after a purge they could bring back erased data. Each of these events therefore ends the import:
+ * its next command is rejected, so that it cannot report success.
+ *
+ * The newest import wins. There is thus no lock that a killed import could leave behind.
+ */
+#include "host/entries/internal.h"
+
+#include "protocol/import.h"
+
+/* A restore skips 2^32 ids beyond the fence offset (offsets.h). That covers a counter of ids that
+ * is up to this far above the offset, so a higher id must raise the offset itself. */
+#define ID_LEAD_MAX (UINT64_C(1) << 31)
+
+/* Returns the event that has ended the import, or null. */
+static const char *obstacle(const struct system *system, const struct import_header *header)
+{
+    if (system->restored_index > header->since) return "a restore has replaced the data";
+    if (!header->begins && system->import_index != header->since)
+        return system->import_index == 0 ? "the cluster was recovered" : "another import has begun";
+    if (system->app_index > header->since) return "a deploy has changed the app";
+    if (system->purge_index > header->since) return "a purge has erased data";
+    return NULL;
+}
+
+enum error_code import_admit(struct host *host, const struct raft_entry *entry)
+{
+    struct import_header header;
+    if (!import_read_header(entry->payload.bytes, &header)) return ERROR_OK;
+    const char *event = obstacle(host->system, &header);
+    if (event != NULL) return apply_reject(host, ERROR_CONFLICT, "%s during this import", event);
+    if (header.last_id > host->system->fence_offset + ID_LEAD_MAX && header.last_id > header.fence)
+        header.fence = header.last_id;
+    if (header.fence >= IMPORT_FENCE_LIMIT)
+        return apply_reject(host, ERROR_COMMAND_FAILED, "an import's fence must be below 2^52");
+    if (header.begins) system_set_import(host->system, entry->index);
+    if (header.fence > 0) {
+        system_pass_fence(host->system, header.fence);
+        host->epoch++; /* Live queries may have read ctx.epoch, so they must run again. */
+    }
+    return ERROR_OK;
+}
