@@ -1,7 +1,7 @@
 /*
- * moonclave.replica: a host without Raft, disk or network, for `inspect replay` and `restore --to`.
- * It applies entries with the code of a running node, so sessions, settings, deploys and restores
- * have the same outcomes. Entries are bytes (raft/entry.h).
+ * moonclave.replica: a replica (replica/replica.h) without a node around it, for `inspect replay`
+ * and `restore --to`. A running node applies entries with the same code, so sessions, settings,
+ * deploys and restores have the same outcomes. Entries are bytes (raft/entry.h).
  *
  *   new() -> replica
  *   path_hash(parent, key) -> hash    Calls state_path_hash (state/state.h). No arguments stand for
@@ -51,14 +51,13 @@
  *
  * Errors are raised as { code, message }.
  */
-#include "host/internal.h"
-
 #include "base/format.h"
 #include "bindings/common/fields.h"
 #include "bindings/common/lookups.h"
 #include "bindings/modules.h"
 #include "raft/entry.h"
-#include "raft/snapshot_meta.h"
+#include "replica/replica.h"
+#include "rows/changes.h"
 #include "script/fsm/fsm.h"
 #include "script/sandbox/budget.h"
 #include "script/tree.h"
@@ -66,10 +65,13 @@
 #include "state/state.h"
 #include "store/sql/tables.h"
 
-#define REPLICA "moonclave.replica"
+#include <inttypes.h>
 
-struct replica {
-    struct host *host;
+#define REPLICA       "moonclave.replica"
+#define SNAPSHOT_WORK 32768 /* any size gives the same bytes */
+
+struct replay {
+    struct replica replica;
     struct fsm *fsm;
     struct store_sql *tables; /* only during `advance` */
     struct error error;       /* the first one */
@@ -77,116 +79,158 @@ struct replica {
     struct buffer configuration; /* the newest configuration, which `advance` updates */
     raft_index configuration_index;
     bool loaded, upgraded;
+    bool ignores_hashes;
     struct buffer bundle; /* the app that `upgrade` has loaded, and the stamps that it used */
     struct machine_entry bundle_stamps;
 };
 
-/* ---- ports ---- */
+/* ---- driving the replica ---- */
 
-static uint64_t processor_us(void *context)
+static uint64_t processor_us(void)
 {
-    (void)context;
     return budget_clock_ns(CLOCK_THREAD_CPUTIME_ID) / 1000;
 }
 
-static void on_fatal(void *context, const struct error *error)
+static bool has_failed(const struct replay *replay)
 {
-    struct replica *replica = context;
-    if (replica->error.code == ERROR_OK) replica->error = *error;
+    return replay->error.code != ERROR_OK;
 }
 
-static void on_loaded(void *context, struct slice bundle, struct slice config)
+static void fail(struct replay *replay, const struct error *error)
 {
-    (void)bundle, (void)config;
-    ((struct replica *)context)->loaded = true;
+    if (!has_failed(replay)) replay->error = *error;
 }
 
-static void on_fired(void *context, const struct machine_timer *timer, const struct reply *reply)
+static void note_timer(struct replay *replay, enum error_code code)
 {
-    struct replica *replica = context;
-    struct mp_map map = mp_map_begin(&replica->fired);
-    mp_write_raw(mp_put(&map, "answer"), reply->body);
+    const struct replica *replica = &replay->replica;
+    const struct machine_timer *timer = &replica->timer;
+    if (timer->id == 0) return; /* an expiry */
+    struct mp_map map = mp_map_begin(&replay->fired);
+    mp_write_raw(mp_put(&map, "answer"), buffer_slice(&replica->reply));
     mp_write_raw(mp_put(&map, "body"), timer->body);
-    mp_put_text(&map, "code", error_name(reply->code));
+    mp_put_text(&map, "code", error_name(code));
     mp_put_u64(&map, "due", timer->due_ms);
-    mp_put_u64(&map, "late_ms", system_now_ms(replica->host->system) - timer->due_ms);
+    mp_put_u64(&map, "late_ms", system_now_ms(&replica->system) - timer->due_ms);
     mp_put_u64(&map, "timer", timer->id);
 }
+
+/* Fails if the hash after the entry at `index` should be `recorded`, and is not. Returns true if
+ * the hashes were compared and are equal. */
+static bool compare_hash(struct replay *replay, raft_index index, uint64_t recorded)
+{
+    const struct replica *replica = &replay->replica;
+    uint64_t hash;
+    if (replay->ignores_hashes || skips_invalidate(&replica->skips, index) ||
+        !hashes_find(&replica->hashes, replica->applied, index, &hash))
+        return false;
+    if (hash != recorded && !has_failed(replay))
+        hashes_differ(index, hash, recorded, &replay->error);
+    return hash == recorded;
+}
+
+/* The other effects concern only a node. */
+static void carry_out_effects(struct replay *replay)
+{
+    for (size_t i = 0; i < replay->replica.effects.count; i++) {
+        const struct replica_effect *effect = &replay->replica.effects.list[i];
+        if (effect->type == REPLICA_EFFECT_APP_LOADED) replay->loaded = true;
+        if (effect->type == REPLICA_EFFECT_TIMER_FIRED) note_timer(replay, effect->code);
+        if (effect->type == REPLICA_EFFECT_HASH_RECORDED)
+            compare_hash(replay, effect->recorded.index, effect->recorded.hash);
+    }
+}
+
+/* Applies one entry completely, or fails. */
+static void apply_entry(struct replay *replay, const struct raft_entry *entry)
+{
+    struct replica *replica = &replay->replica;
+    enum replica_progress progress;
+    if (replica->system.initialised &&
+        replica_check_level(replica, replica->system.level, "the log after the snapshot has",
+                            &replay->error) != ERROR_OK)
+        return;
+    do {
+        progress = replica_apply(replica, entry);
+        carry_out_effects(replay);
+        if (progress != REPLICA_CALLING) break;
+        const enum error_code code = replica_call(replica);
+        if (code == ERROR_TIMEOUT) {
+            replica_cancel_call(replica);
+            if (!has_failed(replay))
+                error_set(&replay->error, ERROR_NOT_FOUND,
+                          "entry %" PRIu64 " reads rows that are not available", entry->index);
+            return;
+        }
+        progress = replica_continue(replica, code);
+        carry_out_effects(replay);
+    } while (progress == REPLICA_FIRED);
+    if (progress == REPLICA_FAILED) fail(replay, &replica->failure);
+}
+
+static void free_replaced_state(struct replay *replay)
+{
+    while (replica_sweep(&replay->replica))
+        continue;
+}
+
+/* ---- a replica ---- */
 
 static void on_logged(void *context, const char *text)
 {
     mp_write_text(context, text);
 }
 
-static void ignore_log(void *context, enum log_level level, const char *text)
-{
-    (void)context, (void)level, (void)text;
-}
-
-static void ignore_job(void *context, const struct host_snapshot_job *job)
-{
-    (void)context, (void)job;
-}
-
-/* ---- a replica ---- */
-
 static int new_replica(lua_State *L)
 {
-    struct replica *replica = new_object(L, REPLICA, sizeof *replica, 1);
-    const struct host_options options = {.identity = {.id = "replay", .incarnation = 1},
-                                         .address = ""};
-    const struct host_ports ports = {.context = replica,
-                                     .now_us = processor_us,
-                                     .fatal = on_fatal,
-                                     .loaded = on_loaded,
-                                     .fired = on_fired,
-                                     .log = ignore_log,
-                                     .snapshot = ignore_job};
+    struct replay *replay = new_object(L, REPLICA, sizeof *replay, 1);
     struct settings settings;
     struct machine machine;
     settings_init(&settings);
-    replica->fsm = fsm_new(&settings, on_logged, &replica->logged);
-    fsm_machine(replica->fsm, &machine);
-    replica->host = host_new(&options, &settings, &ports, &machine);
+    replay->fsm = fsm_new(&settings, on_logged, &replay->logged);
+    fsm_machine(replay->fsm, &machine);
+    replica_init(&replay->replica, &machine, level_oldest(), level_newest());
     return 1;
 }
 
 static int free_replica(lua_State *L)
 {
-    struct replica *replica = luaL_checkudata(L, 1, REPLICA);
-    host_free(replica->host);
-    fsm_free(replica->fsm);
-    buffer_deinit(&replica->fired);
-    buffer_deinit(&replica->logged);
-    buffer_deinit(&replica->configuration);
-    buffer_deinit(&replica->bundle);
+    struct replay *replay = luaL_checkudata(L, 1, REPLICA);
+    replica_deinit(&replay->replica);
+    fsm_free(replay->fsm);
+    buffer_deinit(&replay->fired);
+    buffer_deinit(&replay->logged);
+    buffer_deinit(&replay->configuration);
+    buffer_deinit(&replay->bundle);
     return 0;
 }
 
-static struct replica *check_replica(lua_State *L)
+static struct replay *check_replay(lua_State *L)
 {
-    struct replica *replica = luaL_checkudata(L, 1, REPLICA);
-    raise_if_failed(L, &replica->error);
-    return replica;
+    struct replay *replay = luaL_checkudata(L, 1, REPLICA);
+    raise_if_failed(L, &replay->error);
+    return replay;
 }
 
 static int restore(lua_State *L)
 {
-    struct replica *replica = check_replica(L);
-    struct host *host = replica->host;
+    struct replay *replay = check_replay(L);
+    struct replica *replica = &replay->replica;
     struct raft_snapshot_meta meta;
-    raft_snapshot_meta_decode(check_slice(L, 2), &meta, &replica->error);
-    raise_if_failed(L, &replica->error);
-    buffer_append_slice(&replica->configuration, meta.configuration);
-    replica->configuration_index = meta.configuration_index;
-    restore_begin(host, &meta);
-    for (lua_Integer i = 1; host->restoring; i++) {
-        struct host_snapshot_report report = {.token = host->restore->token};
-        if (lua_geti(L, 3, i) != LUA_TNIL) report.bytes.bytes = check_slice(L, -1);
-        restore_read(host, &report);
-        raise_if_failed(L, &replica->error);
+    raft_snapshot_meta_decode(check_slice(L, 2), &meta, &replay->error);
+    raise_if_failed(L, &replay->error);
+    buffer_append_slice(&replay->configuration, meta.configuration);
+    replay->configuration_index = meta.configuration_index;
+    replica_load_begin(replica, &meta, LEVEL_FIRST); /* A tool may read any earlier level. */
+    for (lua_Integer i = 1; i == 1 || replica->load.offset < meta.size; i++) {
+        const struct slice bytes =
+            lua_geti(L, 3, i) != LUA_TNIL ? check_slice(L, -1) : (struct slice){0};
+        replica_load_feed(replica, bytes, &replay->error);
+        raise_if_failed(L, &replay->error);
         lua_pop(L, 1);
     }
+    replica_load_finish(replica, &replay->error);
+    raise_if_failed(L, &replay->error);
     return 0;
 }
 
@@ -202,10 +246,10 @@ static struct raft_entry check_entry(lua_State *L)
 
 static int skip(lua_State *L)
 {
-    struct host *host = check_replica(L)->host;
-    struct raft_entry entry = check_entry(L);
-    skips_persisted(host, &(struct raft_persist){.entries = &entry, .entry_count = 1});
-    host->committed = entry.index;
+    struct replay *replay = check_replay(L);
+    const struct raft_entry entry = check_entry(L);
+    luaL_argcheck(L, entry.type == RAFT_SKIP, 2, "the entry is not a SKIP");
+    skips_add(&replay->replica.skips, &entry);
     return 0;
 }
 
@@ -238,161 +282,167 @@ static void set_list(lua_State *L, const char *name, struct buffer *values)
     lua_setfield(L, -2, name);
 }
 
-static void check_follows(struct host *host, const struct raft_entry *entry)
+static void check_follows(struct replay *replay, const struct raft_entry *entry)
 {
-    if (entry->index == host->applied + 1 && raft_entry_follows(entry, host->apply->log_chain))
+    const struct replica *replica = &replay->replica;
+    if (entry->index == replica->applied + 1 && raft_entry_follows(entry, replica->log_chain))
         return;
-    host_fail(host, ERROR_CORRUPT,
+    error_set(&replay->error, ERROR_CORRUPT,
               "entry %" PRIu64 " does not continue the state at index %" PRIu64
               ": the backup is of another history, or the log is damaged",
-              entry->index, host->applied);
+              entry->index, replica->applied);
 }
 
 static int follow_rows(lua_State *L)
 {
-    const struct host *host = check_replica(L)->host;
+    const struct replica *replica = &check_replay(L)->replica;
     const struct row_source file =
-        check_row_source(L, 2, host->applied, (uint64_t)luaL_checkinteger(L, 3));
-    host->machine.follow_rows(host->machine.context, &file);
+        check_row_source(L, 2, replica->applied, (uint64_t)luaL_checkinteger(L, 3));
+    replica->machine.follow_rows(replica->machine.context, &file);
     return 0;
 }
 
-static bool has_restored_rows(const struct host *host)
+static bool has_restored_rows(const struct replica *replica)
 {
-    return host->system->restored_index == host->applied && host->has_sql;
+    return replica->system.restored_index == replica->applied && replica->has_sql;
 }
 
 /* Loads the app of `upgrade` at the new level, as a node does with the cluster's app. */
-static void reload_upgraded(struct replica *replica)
+static void reload_upgraded(struct replay *replay)
 {
-    const uint64_t level = replica->host->system->level;
+    const uint64_t level = replay->replica.system.level;
     struct machine machine;
     struct error error;
-    fsm_machine(replica->fsm, &machine);
-    enum error_code code = machine.reload(machine.context, &replica->bundle_stamps,
-                                          buffer_slice(&replica->bundle), level, &error);
+    fsm_machine(replay->fsm, &machine);
+    enum error_code code = machine.reload(machine.context, &replay->bundle_stamps,
+                                          buffer_slice(&replay->bundle), level, &error);
     if (code != ERROR_OK)
-        host_fail(replica->host, code, "the next app does not load at level %" PRIu64 ": %.400s",
+        error_set(&replay->error, code, "the next app does not load at level %" PRIu64 ": %.400s",
                   level, error.text);
 }
 
 static int apply(lua_State *L)
 {
-    struct replica *replica = check_replica(L);
-    struct host *host = replica->host;
+    struct replay *replay = check_replay(L);
+    struct replica *replica = &replay->replica;
     struct raft_entry entry = check_entry(L);
     struct buffer written = {0};
     const struct state_observer observer = {
         .wrote = note_write, .context = &written, .exact = true};
-    check_follows(host, &entry);
-    raise_if_failed(L, &replica->error);
-    if (replica->upgraded && entry.type == RAFT_DEPLOY) entry.type = RAFT_NOOP;
-    state_observe(fsm_state(replica->fsm), &observer);
-    replica->loaded = false;
-    buffer_clear(&replica->logged);
-    value_push_bytes(L, fsm_schema(replica->fsm));
-    uint64_t began_us = processor_us(NULL);
-    enum error_code code = apply_whole(host, &entry);
-    if (replica->upgraded && entry.type == RAFT_LEVEL && code == ERROR_OK) reload_upgraded(replica);
-    uint64_t took_us = processor_us(NULL) - began_us;
-    state_observe(fsm_state(replica->fsm), NULL);
+    check_follows(replay, &entry);
+    raise_if_failed(L, &replay->error);
+    if (replay->upgraded && entry.type == RAFT_DEPLOY) {
+        entry.type = RAFT_NOOP;
+        entry.payload.bytes.size = 0;
+    }
+    state_observe(fsm_state(replay->fsm), &observer);
+    replay->loaded = false;
+    buffer_clear(&replay->logged);
+    value_push_bytes(L, fsm_schema(replay->fsm));
+    uint64_t began_us = processor_us();
+    apply_entry(replay, &entry);
+    const enum error_code code = replica->code;
+    if (replay->upgraded && entry.type == RAFT_LEVEL && code == ERROR_OK && !has_failed(replay))
+        reload_upgraded(replay);
+    uint64_t took_us = processor_us() - began_us;
+    state_observe(fsm_state(replay->fsm), NULL);
     lua_createtable(L, 0, 7);
     lua_insert(L, -2);
     lua_setfield(L, -2, "schema");
-    set_slice(L, "changes", host->machine.changes(replica->fsm, entry.index));
-    set_boolean(L, "restored", has_restored_rows(host));
+    set_slice(L, "changes", replica->machine.changes(replay->fsm, entry.index));
+    set_boolean(L, "restored", has_restored_rows(replica));
     set_list(L, "written", &written);
-    set_list(L, "timers", &replica->fired);
-    set_list(L, "logged", &replica->logged);
-    raise_if_failed(L, &replica->error);
-    while (host->staged->sweeps)
-        restore_sweep(host);
+    set_list(L, "timers", &replay->fired);
+    set_list(L, "logged", &replay->logged);
+    raise_if_failed(L, &replay->error);
+    free_replaced_state(replay);
     set_text(L, "code", error_name(code));
     set_u64(L, "took_us", took_us);
-    set_boolean(L, "ran", host->system->entry.index == entry.index);
-    set_boolean(L, "loaded", replica->loaded && entry.type != RAFT_LEVEL);
-    set_slice(L, "bytes", buffer_slice(&host->reply));
-    push_value(L, buffer_slice(&host->reply));
+    set_boolean(L, "ran", replica->system.entry.index == entry.index);
+    set_boolean(L, "loaded", replay->loaded && entry.type != RAFT_LEVEL);
+    set_slice(L, "bytes", buffer_slice(&replica->reply));
+    push_value(L, buffer_slice(&replica->reply));
     lua_setfield(L, -2, "answer");
     return 1;
 }
 
 static int query(lua_State *L)
 {
-    struct replica *replica = check_replica(L);
+    struct replay *replay = check_replay(L);
     struct buffer reply = {0};
-    buffer_clear(&replica->logged);
+    buffer_clear(&replay->logged);
     lua_newtable(L);
     set_text(L, "code",
-             error_name(replica->host->machine.query(replica->fsm, check_slice(L, 2), &reply)));
-    if (replica->host->machine.find_select(replica->fsm, check_slice(L, 2),
-                                           &(struct select_query){0}))
+             error_name(replay->replica.machine.query(replay->fsm, check_slice(L, 2), &reply)));
+    if (replay->replica.machine.find_select(replay->fsm, check_slice(L, 2),
+                                            &(struct select_query){0}))
         set_boolean(L, "selects", true);
     set_data(L, "answer", buffer_slice(&reply));
-    set_list(L, "logged", &replica->logged);
+    set_list(L, "logged", &replay->logged);
     buffer_deinit(&reply);
     return 1;
 }
 
 static int upgrade(lua_State *L)
 {
-    struct replica *replica = check_replica(L);
-    const struct host *host = replica->host;
+    struct replay *replay = check_replay(L);
+    const struct replica *replica = &replay->replica;
     struct machine_versions versions;
     struct error error = {0};
-    if (!host->app_loaded) return 0;
-    struct machine_entry entry = host->system->entry;
+    if (!replica->app_loaded) return 0;
+    struct machine_entry entry = replica->system.entry;
     entry.may_drop = true; /* A replica's rows are only a copy. */
-    error.code =
-        host->machine.upgrade(host->machine.context, &entry, check_slice(L, 2), &versions, &error);
+    error.code = replica->machine.upgrade(replica->machine.context, &entry, check_slice(L, 2),
+                                          &versions, &error);
     raise_if_failed(L, &error);
-    fsm_skip_builds(replica->fsm); /* The log has no steps for this app's new indexes. */
-    replica->upgraded = true;
-    replica->bundle_stamps = entry;
-    buffer_clear(&replica->bundle);
-    buffer_append_slice(&replica->bundle, check_slice(L, 2));
-    replica->host->machine.reload = NULL;       /* It would bring the cluster's app back. */
-    replica->host->settings.compare_states = 0; /* The recorded hashes are another app's. */
+    fsm_skip_builds(replay->fsm); /* The log has no steps for this app's new indexes. */
+    replay->upgraded = true;
+    replay->bundle_stamps = entry;
+    buffer_clear(&replay->bundle);
+    buffer_append_slice(&replay->bundle, check_slice(L, 2));
+    replay->replica.machine.reload = NULL; /* It would bring the cluster's app back. */
+    replay->ignores_hashes = true;         /* The recorded hashes are another app's. */
     lua_pushinteger(L, versions.from);
     lua_pushinteger(L, versions.to);
-    return 2 + push_slice(L, host->machine.changes(replica->fsm, entry.index));
+    return 2 + push_slice(L, replica->machine.changes(replay->fsm, entry.index));
 }
 
 /* ---- making a backup of a later moment ---- */
 
-static void run_job(struct replica *replica, struct store_sql *tables, const struct sql_job *job)
+static void run_job(struct replay *replay, struct store_sql *tables, const struct sql_job *job)
 {
     struct sql_report report;
-    if (replica->error.code != ERROR_OK) return;
+    if (has_failed(replay)) return;
     store_sql_run(tables, job, &report);
-    replica->error = report.error;
+    replay->error = report.error;
 }
 
 /* The file is closed again, so that it has no WAL. */
-static void write_rows(struct replica *replica, const char *folder, struct slice rows)
+static void write_rows(struct replay *replay, const char *folder, struct slice rows)
 {
-    struct host_applied applied = host_applied(replica->host);
     const struct sql_job write = {
-        .kind = SQL_WRITE, .position = {applied.index, applied.state_hash}, .bytes = rows};
+        .kind = SQL_WRITE,
+        .position = {replay->replica.applied, replica_hash(&replay->replica)},
+        .bytes = rows};
     struct store_sql *tables = store_sql_new(&(struct store_sql_options){.folder = folder});
-    run_job(replica, tables, &(struct sql_job){.kind = SQL_OPEN});
-    run_job(replica, tables, &write);
+    run_job(replay, tables, &(struct sql_job){.kind = SQL_OPEN});
+    run_job(replay, tables, &write);
     store_sql_free(tables);
 }
 
 static void look_up(void *context, const struct row_lookup *lookup, struct row_answer *answer)
 {
-    struct replica *replica = context;
-    if (store_sql_connection(replica->tables) == NULL)
-        run_job(replica, replica->tables, &(struct sql_job){.kind = SQL_OPEN});
-    store_sql_look_up(replica->tables, lookup, answer);
-    if (answer->error.code != ERROR_OK) on_fatal(replica, &answer->error);
+    struct replay *replay = context;
+    if (store_sql_connection(replay->tables) == NULL)
+        run_job(replay, replay->tables, &(struct sql_job){.kind = SQL_OPEN});
+    store_sql_look_up(replay->tables, lookup, answer);
+    if (answer->error.code != ERROR_OK) fail(replay, &answer->error);
 }
 
 static int advance(lua_State *L)
 {
-    struct replica *replica = check_replica(L);
-    struct host *host = replica->host;
+    struct replay *replay = check_replay(L);
+    struct replica *replica = &replay->replica;
     struct slice bytes = check_slice(L, 2);
     uint64_t last = (uint64_t)luaL_checkinteger(L, 3),
              before_ms = (uint64_t)luaL_checkinteger(L, 4);
@@ -402,40 +452,40 @@ static int advance(lua_State *L)
     struct raft_entry entry;
     bool stopped = false, restored = false;
     const bool has_reader = !lua_isnoneornil(L, 7);
-    if (has_reader) host->settings.compare_states = 0; /* A salvage saves whatever it can. */
+    if (has_reader) replay->ignores_hashes = true; /* A salvage saves whatever it can. */
     struct row_source file = has_reader
-                                 ? check_row_source(L, 7, 0, host->applied)
-                                 : (struct row_source){look_up, replica, .base = host->applied};
-    replica->tables = store_sql_new(&(struct store_sql_options){.folder = folder});
+                                 ? check_row_source(L, 7, 0, replica->applied)
+                                 : (struct row_source){look_up, replay, .base = replica->applied};
+    replay->tables = store_sql_new(&(struct store_sql_options){.folder = folder});
     for (size_t size; bytes.size > 0 && !restored; bytes = slice_from(bytes, size)) {
-        if (raft_entry_decode(bytes, &entry, &size, &replica->error) != ERROR_OK) break;
-        check_follows(host, &entry);
-        stopped = entry.index > last || (entry.index > timed_after &&
-                                         system_time_ms(host->system, entry.time_ms) >= before_ms);
-        file.applied = host->applied;
-        host->machine.follow_rows(replica->fsm, &file);
-        if (!stopped && !host->dead) apply_whole(host, &entry);
-        if (stopped || host->dead) break;
-        buffer_append_slice(&rows, host->machine.changes(replica->fsm, entry.index));
-        const struct slice record = host->machine.reads(replica->fsm, entry.index);
+        if (raft_entry_decode(bytes, &entry, &size, &replay->error) != ERROR_OK) break;
+        check_follows(replay, &entry);
+        stopped =
+            entry.index > last || (entry.index > timed_after &&
+                                   system_time_ms(&replica->system, entry.time_ms) >= before_ms);
+        file.applied = replica->applied;
+        replica->machine.follow_rows(replay->fsm, &file);
+        if (!stopped && !has_failed(replay)) apply_entry(replay, &entry);
+        if (stopped || has_failed(replay)) break;
+        buffer_append_slice(&rows, replica->machine.changes(replay->fsm, entry.index));
+        const struct slice record = replica->machine.reads(replay->fsm, entry.index);
         if (has_reader && record.size > 0) change_write_record(&rows, entry.index, record);
-        buffer_clear(&replica->fired);
-        buffer_clear(&replica->logged);
-        while (host->staged->sweeps)
-            restore_sweep(host);
-        restored = has_restored_rows(host);
+        buffer_clear(&replay->fired);
+        buffer_clear(&replay->logged);
+        free_replaced_state(replay);
+        restored = has_restored_rows(replica);
         if (entry.type != RAFT_CONFIGURATION) continue;
-        buffer_clear(&replica->configuration);
-        buffer_append_slice(&replica->configuration, entry.payload.bytes);
-        replica->configuration_index = entry.index;
+        buffer_clear(&replay->configuration);
+        buffer_append_slice(&replay->configuration, entry.payload.bytes);
+        replay->configuration_index = entry.index;
     }
-    store_sql_free(replica->tables);
-    if (host->has_sql && !restored) write_rows(replica, folder, buffer_slice(&rows));
+    store_sql_free(replay->tables);
+    if (replica->has_sql && !restored) write_rows(replay, folder, buffer_slice(&rows));
     buffer_deinit(&rows);
-    raise_if_failed(L, &replica->error);
+    raise_if_failed(L, &replay->error);
     lua_createtable(L, 0, 4);
-    set_u64(L, "time_ms", system_now_ms(host->system));
-    set_u64(L, "index", host->applied);
+    set_u64(L, "time_ms", system_now_ms(&replica->system));
+    set_u64(L, "index", replica->applied);
     set_boolean(L, "stopped", stopped);
     set_boolean(L, "restored", restored);
     return 1;
@@ -443,45 +493,48 @@ static int advance(lua_State *L)
 
 static int write_changes(lua_State *L)
 {
-    write_rows(check_replica(L), luaL_checkstring(L, 2), check_slice(L, 3));
-    check_replica(L);
+    write_rows(check_replay(L), luaL_checkstring(L, 2), check_slice(L, 3));
+    check_replay(L);
     return 0;
 }
 
 static int get_epoch(lua_State *L)
 {
-    lua_pushinteger(L, (lua_Integer)check_replica(L)->host->system->fence_offset);
+    lua_pushinteger(L, (lua_Integer)check_replay(L)->replica.system.fence_offset);
     return 1;
 }
 
 static int get_schema(lua_State *L)
 {
-    return push_slice(L, fsm_schema(check_replica(L)->fsm));
+    return push_slice(L, fsm_schema(check_replay(L)->fsm));
 }
 
 static int take_snapshot(lua_State *L)
 {
-    const struct replica *replica = check_replica(L);
-    struct host *host = replica->host;
-    struct buffer state = {0}, meta = {0};
-    host->snapshots->meta =
-        (struct raft_snapshot_meta){.index = host->applied,
-                                    .term = host->applied_term,
-                                    .chain = host->apply->log_chain,
-                                    .configuration = buffer_slice(&replica->configuration),
-                                    .configuration_index = replica->configuration_index,
-                                    .has_sql_tables = host->has_sql};
-    snapshot_begin_parts(host);
-    for (bool more = true; more;)
-        more = snapshot_encode(host, &state);
-    host->snapshots->meta.size = state.size;
-    raft_snapshot_meta_encode(&host->snapshots->meta, &meta);
+    struct replay *replay = check_replay(L);
+    struct replica *replica = &replay->replica;
+    struct replica_snapshot snapshot;
+    struct buffer state = {0}, encoded = {0};
+    struct raft_snapshot_meta meta = {.index = replica->applied,
+                                      .term = replica->applied_term,
+                                      .chain = replica->log_chain,
+                                      .configuration = buffer_slice(&replay->configuration),
+                                      .configuration_index = replay->configuration_index,
+                                      .has_sql_tables = replica->has_sql};
+    replica_snapshot_begin(replica, &snapshot, &meta, &state);
+    while (replica_snapshot_step(replica, &snapshot, SNAPSHOT_WORK, &state))
+        continue;
+    /* If memory was damaged, the hash must be that of the bytes. */
+    if (snapshot.has_state) meta.state_hash = replica->machine.snapshot_sum(replay->fsm);
+    if (replica_snapshot_end(&snapshot)) replica->machine.snapshot_end(replay->fsm);
+    meta.size = state.size;
+    raft_snapshot_meta_encode(&meta, &encoded);
     lua_newtable(L);
     set_buffer(L, "bytes", &state);
-    set_buffer(L, "meta", &meta);
-    set_u64(L, "app", host->system->app_hash);
+    set_buffer(L, "meta", &encoded);
+    set_u64(L, "app", replica->system.app_hash);
     set_u64(L, "format_version", FORMAT_VERSION);
-    set_u64(L, "time_ms", system_now_ms(host->system));
+    set_u64(L, "time_ms", system_now_ms(&replica->system));
     return 1;
 }
 
@@ -495,7 +548,7 @@ static struct state_key check_key(lua_State *L, int at)
 
 static int get(lua_State *L)
 {
-    struct state_value value = state_of_table(state_root(fsm_state(check_replica(L)->fsm)));
+    struct state_value value = state_of_table(state_root(fsm_state(check_replay(L)->fsm)));
     struct buffer bytes = {0};
     for (lua_Integer i = 1; lua_geti(L, 2, i) != LUA_TNIL; i++) {
         value = value.type == STATE_TABLE ? state_get(value.table, check_key(L, -1)) : state_nil();
@@ -510,12 +563,12 @@ static int get(lua_State *L)
 
 static int hash(lua_State *L)
 {
-    return push_hex(L, host_applied(check_replica(L)->host).state_hash);
+    return push_hex(L, replica_hash(&check_replay(L)->replica));
 }
 
 static int get_system(lua_State *L)
 {
-    const struct system *system = check_replica(L)->host->system;
+    const struct system *system = &check_replay(L)->replica.system;
     lua_newtable(L);
     set_slice(L, "bundle", system_bundle(system));
     set_hex(L, "chain", system->chain);
@@ -525,16 +578,15 @@ static int get_system(lua_State *L)
 
 static int check_hash(lua_State *L)
 {
-    const bool matches =
-        recorded_compare(check_replica(L)->host, (raft_index)luaL_checkinteger(L, 2),
-                         (uint64_t)luaL_checkinteger(L, 3));
-    check_replica(L);
+    const bool matches = compare_hash(check_replay(L), (raft_index)luaL_checkinteger(L, 2),
+                                      (uint64_t)luaL_checkinteger(L, 3));
+    check_replay(L);
     return push_boolean(L, matches);
 }
 
 static int ignore_hashes(lua_State *L)
 {
-    check_replica(L)->host->settings.compare_states = 0;
+    check_replay(L)->ignores_hashes = true;
     return 0;
 }
 

@@ -33,16 +33,16 @@ static void on_send(struct host *host, const struct raft_effect *effect)
     struct raft_message message = effect->message;
     if (message.type == RAFT_APPEND) {
         message.append.clock_ms = host->clock->asked ? clock_wall_ms(host, host->now_us) : 0;
-        message.append.state_index = host->applied;
+        message.append.state_index = host->replica.applied;
         host->counters.append_messages++;
         host->counters.append_entries += message.append.entry_count;
     } else if (message.type == RAFT_APPEND_RESULT) {
         message.append_result.clock_ms = host->ports.wall_ms(host->ports.context);
-        message.append_result.state_index = host->applied;
+        message.append_result.state_index = host->replica.applied;
         message.append_result.apply_window = backlog_report(host);
         /* The leader sends nothing beyond a full window, so no append would carry the commit. */
-        bool is_full =
-            message.append_result.match >= host->applied + message.append_result.apply_window;
+        bool is_full = message.append_result.match >=
+                       host->replica.applied + message.append_result.apply_window;
         message.append_result.eager = is_full || host->requests->live != NULL;
     } else if (message.type == RAFT_READ_INDEX_RESULT) {
         message.read_index_result.time_ms = clock_sure_ms(host);

@@ -27,10 +27,10 @@ enum raft_fitness fitness_assess(const struct host *host)
     if (state_diverged(host) || stays_disputed(host)) return RAFT_UNFIT_DIVERGED;
     if (lacks_rows(host)) return RAFT_UNFIT_TABLES_LACKING;
     /* A node knows from its start that it will halt, before it has reached the entry. */
-    if (host->skips->crash_index > host->applied) return RAFT_UNFIT_HALTED;
+    if (host->apply->crash.index > host->replica.applied) return RAFT_UNFIT_HALTED;
     if (is_leaving(host)) return RAFT_UNFIT_LEAVING;
     if (sql_is_full(host) || sql_is_locked(host)) return RAFT_UNFIT_TABLES_UNWRITABLE;
-    if (host->restoring || host->far_behind) return RAFT_UNFIT_BEHIND;
+    if (host->replica.is_loading || host->far_behind) return RAFT_UNFIT_BEHIND;
     if (host->space.below) return RAFT_UNFIT_LOW_SPACE;
     if (host->lacks_api) return RAFT_UNFIT_NO_API;
     if (host->now_us < host->apply->backlog.slow_until_us) return RAFT_UNFIT_SLOW_APPLY;

@@ -12,8 +12,8 @@
 /* The parts that struct host points to. They share one allocation with it. */
 /* clang-format off */
 #define PARTS \
-    X(apply) X(batch) X(bootstrap) X(clock) X(divergence) X(hashes) X(log_usage) X(policy) \
-    X(requests) X(restore) X(roster) X(skips) X(snapshots) X(staged) X(system) X(sql)
+    X(apply) X(batch) X(bootstrap) X(clock) X(divergence) X(log_usage) X(policy) \
+    X(recorded) X(requests) X(roster) X(snapshots) X(sql)
 /* clang-format on */
 struct host_parts {
     struct host host; /* first, so that host_free can free it */
@@ -42,13 +42,13 @@ static void leave(struct host *host)
  * leader and the app, except while it is far behind or its log lags. */
 static void update_ready(struct host *host)
 {
-    bool able = host_runs(host) && !raft_id_none(&host->leader) && host->app_loaded &&
+    bool able = host_runs(host) && !raft_id_none(&host->leader) && host->replica.app_loaded &&
                 host->roster->is_member && host->stop.stage == STOP_NONE && !host->halted &&
                 state_trusted(host) && !lacks_rows(host);
     if (able && !host->requests->ready_armed) host->requests->ready_floor = host->committed;
     host->requests->ready_armed = able;
-    host->ready = able && host->applied >= host->requests->ready_floor && !host->far_behind &&
-                  !host->log_lags;
+    host->ready = able && host->replica.applied >= host->requests->ready_floor &&
+                  !host->far_behind && !host->log_lags;
     if (host->ready && !host->settings_compared) settings_compare(host);
 }
 
@@ -150,8 +150,8 @@ void host_log_read(struct host *host, uint64_t token, const struct raft_entry *e
         host_fatal(host, error);
     } else if (token & APPLY_TOKEN) {
         /* Any other token belongs to a read from before a snapshot was installed. */
-        bool wanted = token == host->apply->token;
-        if (wanted) apply_log_read(host, entries, count);
+        bool wanted = token == host->apply->ahead.token;
+        if (wanted) read_ahead_done(host, entries, count);
     } else if (host_runs(host)) {
         struct raft_event event = {.type = RAFT_EVENT_LOG_READ};
         event.log_read.token = token;
@@ -498,13 +498,11 @@ struct host *host_new(const struct host_options *options, const struct settings 
     host->request_id = random_next(&host->random);
     host->boot_id = hash_pair(options->seed, options->identity.incarnation) | 1;
     waiters_init(&host->waiters);
-    system_init(host->system);
-    host->timers_due_ms = MACHINE_NEVER;
-    host->hashes->first = 1;
-    host->hashes->last = options->last_hash;
-    host->hashes->unconfirmed = options->last_hash.unconfirmed;
+    replica_init(&host->replica, machine, host->platform.level_min, host->platform.level_max);
+    host->recorded->last = options->last_hash;
+    host->recorded->unconfirmed = options->last_hash.unconfirmed;
     host->hooks.check_hash = recorded_compare;
-    skips_init(host, &options->crash_marker);
+    halt_init(host, &options->crash_marker);
     divergence_init(host, options);
     rows_file_init(&host->sql->file, options->has_upload);
     bootstrap_init(host, options);
@@ -524,20 +522,18 @@ void host_free(struct host *host)
     waiters_deinit(&host->waiters);
     snapshot_deinit(host);
     divergence_deinit(host->divergence);
-    restore_drop(host);
-    apply_deinit(host);
-
-    system_deinit(host->system);
+    read_ahead_deinit(&host->apply->ahead);
+    replica_deinit(&host->replica);
     bootstrap_deinit(host);
     if (host->raft != NULL) raft_free(host->raft);
 
     memory_free(host->batch->entries);
-    memory_free(host->skips->list);
     memory_free(host->members);
     memory_free(host->roster->contacts);
     rows_file_deinit(&host->sql->file);
     unwritten_deinit(&host->sql->unwritten);
     buffer_deinit(&host->requests->trial.app);
+    buffer_deinit(&host->requests->reply);
     compare_rows_deinit(host);
     buffer_deinit(&host->bundle);
     buffer_deinit(&host->config);
@@ -602,9 +598,9 @@ static bool maintain(struct host *host, bool more)
 static void finish(struct host *host)
 {
     assert(host->persist_done <= host->persist_given);
-    assert(host->applied <= host->committed);
-    assert(host->apply->reported <= host->applied);
-    assert(!host->restoring || !machine_busy(host));
+    assert(host->replica.applied <= host->committed);
+    assert(host->apply->reported <= host->replica.applied);
+    assert(!host->replica.is_loading || !machine_busy(host));
     host->fitness = fitness_assess(host);
     stop_poll(host);
     submit_send_rejections(host);

@@ -1,5 +1,5 @@
 /*
- * The host is a replica without its I/O. It feeds events into the Raft core and carries out the
+ * The host is a node without its I/O. It feeds events into the Raft core and carries out the
  * effects, keeps waiting clients, forwards requests to the leader, applies committed entries, and
  * handles bootstrap, membership and stopping.
  *
@@ -140,7 +140,7 @@ struct host_select {
 struct host_last_hash {
     raft_index index;               /* the last applied entry; 0: there is no record */
     uint64_t log_chain, state_hash; /* after that entry */
-    raft_index unconfirmed;         /* see struct hashes in core/consistency.h */
+    raft_index unconfirmed;         /* see struct recorded in core/consistency.h */
     struct sql_position rows;       /* of the SQL file; index UINT64_MAX: it was not verified */
 };
 
@@ -227,8 +227,6 @@ struct host_ports {
      * It is called for every entry, so it must be cheap. An empty record withdraws the last
      * one, which is rare, and must be durable. May be null. */
     void (*store_hash)(void *context, const struct host_last_hash *record);
-    /* Reports the reply of a timer's command, for a replay. May be null. */
-    void (*fired)(void *context, const struct machine_timer *timer, const struct reply *reply);
 
     /* Stores the consistency of the state on the disk (CONSISTENT, DISPUTED or DIVERGED) durably
      * before it returns. The next process passes it in host_options.consistency. dump_divergence

@@ -1,6 +1,6 @@
 /*
- * The whole host. Only the files at the top of this folder, which connect the topics, and tools
- * that drive a host without Raft include this header.
+ * The whole host. Only the files at the top of this folder, which connect the topics, include this
+ * header.
  */
 #ifndef MOONCLAVE_HOST_INTERNAL_H
 #define MOONCLAVE_HOST_INTERNAL_H

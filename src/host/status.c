@@ -12,7 +12,7 @@ const struct raft *host_raft(const struct host *host)
 
 const struct sessions *host_sessions(const struct host *host)
 {
-    return &host->system->sessions;
+    return &host->replica.system.sessions;
 }
 
 struct host_counters host_counters(const struct host *host)
@@ -28,7 +28,8 @@ static void write_timers(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "failed", host->counters.timers_failed);
     const uint64_t now_ms = clock_ms(host), first_ms = timers_first_ms(host);
     mp_put_u64(&map, "late_ms", now_ms > first_ms ? now_ms - first_ms : 0);
-    if (host->timers_due_ms != MACHINE_NEVER) mp_put_u64(&map, "next_ms", host->timers_due_ms);
+    if (host->replica.timers_due_ms != MACHINE_NEVER)
+        mp_put_u64(&map, "next_ms", host->replica.timers_due_ms);
     mp_put_u64(&map, "pending", machine_figures(host).pending.timers);
     mp_put_u64(&map, "run", host->counters.timers_run);
 }
@@ -36,10 +37,11 @@ static void write_timers(const struct host *host, struct buffer *out)
 static void write_app(const struct host *host, struct buffer *out)
 {
     struct mp_map map = mp_map_begin(out);
-    if (host->app_error.code != ERROR_OK) mp_put_text(&map, "error", host->app_error.text);
-    mp_put_hex(&map, "hash", host->system->app_hash);
-    mp_put_u64(&map, "index", host->system->app_index);
-    mp_put_boolean(&map, "loaded", host->app_loaded);
+    if (host->replica.app_error.code != ERROR_OK)
+        mp_put_text(&map, "error", host->replica.app_error.text);
+    mp_put_hex(&map, "hash", host->replica.system.app_hash);
+    mp_put_u64(&map, "index", host->replica.system.app_index);
+    mp_put_boolean(&map, "loaded", host->replica.app_loaded);
 }
 
 static void write_clock(const struct host *host, const char *id, struct buffer *out)
@@ -115,7 +117,8 @@ static uint64_t elapsed_us(const struct host *host, uint64_t since_us)
 uint64_t host_readable_time_ms(const struct host *host)
 {
     if (host->inside || !host_ready(host) || !reads_may_run(host)) return 0;
-    return system_time_ms(host->system, clock_ms(host)) + elapsed_us(host, host->now_us) / 1000;
+    return system_time_ms(&host->replica.system, clock_ms(host)) +
+           elapsed_us(host, host->now_us) / 1000;
 }
 
 /* Adds the progress of a file that is being sent to a node. */
@@ -211,15 +214,16 @@ static void write_snapshot(const struct host *host, const struct raft_status *st
                            struct buffer *out)
 {
     const struct snapshots *snapshots = host->snapshots;
-    bool cannot_receive = host->space.incoming_failed && host->applied < host->space.incoming_index;
+    bool cannot_receive =
+        host->space.incoming_failed && host->replica.applied < host->space.incoming_index;
     struct mp_map map = mp_map_begin(out);
     mp_put_u64(&map, "index", host->snapshot_index);
     mp_put_u64(&map, "installing", status->installing_index);
     mp_put_boolean(&map, "lacks_space", snapshots->lacks_space || cannot_receive);
     mp_put_u64(&map, "log_bytes", host->log_usage->new_bytes);
-    mp_put_boolean(&map, "restoring", host->restoring);
+    mp_put_boolean(&map, "restoring", host->replica.is_loading);
     mp_put_u64(&map, "size", snapshots->size);
-    mp_put_u64(&map, "staged", host->staged->offset);
+    mp_put_u64(&map, "staged", host->replica.staged.offset);
     mp_put_u64(&map, "taken", snapshots->taken);
     mp_put_boolean(&map, "taking", snapshots->stage != SNAPSHOT_NONE);
     mp_put_u64(&map, "term", status->snapshot_term);
@@ -252,12 +256,12 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     struct mp_map map = mp_map_begin(out);
     mp_put_text(&map, "address", host->address);
     write_app(host, mp_put(&map, "app"));
-    mp_put_u64(&map, "applied_index", host->applied);
+    mp_put_u64(&map, "applied_index", host->replica.applied);
     mp_put_u64(&map, "apply_lag_us", backlog_lag_us(host));
-    mp_put_u64(&map, "apply_pending", host->committed - host->applied);
+    mp_put_u64(&map, "apply_pending", host->committed - host->replica.applied);
     mp_put_boolean(&map, "backpressure",
                    held_us != 0 && elapsed_us(host, held_us) < timeouts_us(host, 1));
-    mp_put_hex(&map, "chain", host->system->chain);
+    mp_put_hex(&map, "chain", host->replica.system.chain);
     write_clock(host, host->identity.id, mp_put(&map, "clock_off_ms"));
     mp_put_hex(&map, "cluster", host->identity.cluster);
     mp_put_u64(&map, "commit_index", status.commit_index);
@@ -266,7 +270,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "configuration_index", status.configuration_index);
     mp_put_text(&map, "consistency", host_consistency_name(host->trust.consistency));
     write_counters(&host->counters, mp_put(&map, "counters"));
-    mp_put_u64(&map, "deploying_at", deploying(host) ? host->apply->entry.index : 0);
+    mp_put_u64(&map, "deploying_at", deploying(host) ? host->replica.entry.index : 0);
     if (host->space.free_bytes != UINT64_MAX)
         mp_put_u64(&map, "disk_free_bytes", host->space.free_bytes);
     mp_put_boolean(&map, "disk_full", host->disk_full);
@@ -292,7 +296,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     mp_put_text(&map, "leader_address", leader != NULL ? member_address(leader) : "");
     mp_put_u64(&map, "leaderless_us", elapsed_us(host, monitor->leaderless_us));
     mp_put_boolean(&map, "leads", host_is_leader(host));
-    mp_put_u64(&map, "level", host->system->level);
+    mp_put_u64(&map, "level", host->replica.system.level);
     mp_put_u64(&map, "level_max", host->platform.level_max);
     mp_put_u64(&map, "level_min", host->platform.level_min);
     mp_put_u64(&map, "live_queries", live_result_count(host));
@@ -304,11 +308,11 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "memory_needed_bytes", settings_memory_needed(&host->settings));
     write_peers(host, &status, mp_put(&map, "peers"));
     policy_write_status(host, mp_put(&map, "policy"));
-    mp_put_u64(&map, "purge_index", host->system->purge_index);
+    mp_put_u64(&map, "purge_index", host->replica.system.purge_index);
     mp_put_u64(&map, "purged_index", host->purged);
     mp_put_boolean(&map, "ready", host_ready(host));
     mp_put_text(&map, "role", host->raft != NULL ? raft_role_name(host->role) : "uninitialized");
-    write_sessions(&host->system->sessions, mp_put(&map, "sessions"));
+    write_sessions(&host->replica.system.sessions, mp_put(&map, "sessions"));
     if (monitor->apply.on) {
         struct mp_map slowest = mp_put_map(&map, "slow_apply");
         mp_put_text(&slowest, "command", monitor->apply.command);
@@ -323,7 +327,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "term", host->term);
     write_terms(host, mp_put(&map, "terms"));
     mp_put_u64(&map, "time_held_ms", time_held_ms(host));
-    mp_put_u64(&map, "time_ms", system_now_ms(host->system));
+    mp_put_u64(&map, "time_ms", system_now_ms(&host->replica.system));
     write_clock(host, NULL, mp_put(&map, "time_off_ms"));
     write_timers(host, mp_put(&map, "timers"));
     mp_put_u64(&map, "uncommitted_bytes", status.uncommitted_bytes);

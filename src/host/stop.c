@@ -76,12 +76,12 @@ void stop_poll(struct host *host)
     bool saves = host->snapshots->stage != SNAPSHOT_NONE;
     if (stop->stage == STOP_DRAINING)
         stop->deadline_us = saves ? stop->save_until_us : stop->last_us;
-    bool drained = host->persist_done == host->persist_given && host->apply->token == 0 &&
+    bool drained = host->persist_done == host->persist_given && host->apply->ahead.token == 0 &&
                    host->bootstrap->stage != BOOTSTRAP_STORING && !saves;
     if (stop->stage == STOP_DRAINING && (drained || host->now_us >= stop->last_us)) {
         submit_send_rejections(host);
         background_abandon(host);
-        if (host->timers_firing) report_applying(host, 0);
+        if (host->replica.timers_firing) report_applying(host, 0);
         stop->stage = STOP_DONE;
         host->ready = false;
         host->ports.stopped(host->ports.context);

@@ -6,7 +6,7 @@
  * no name of a command can make an import. Only the RPC method state/import does, which needs the
  * role admin.
  *
- * The first of the writes may be a header, which the host checks (host/entries/import.c):
+ * The first of the writes may be a header, which the host checks (replica/import.c):
  *
  *   {fence, last_id, since}  begins an import that was planned at the log index `since`. Unless
  *                            `fence` is 0, the fence offset (replica/offsets.h) rises above

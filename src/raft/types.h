@@ -43,7 +43,7 @@ static inline bool raft_id_none(const struct raft_id *id)
 
 /* The numbers of all enums in this file are stored or sent, and must not change. */
 enum raft_entry_type {
-    RAFT_NOOP = 0,          /* payload: none, or as in host/entries/timers.c and outages.c */
+    RAFT_NOOP = 0,          /* payload: none, or a noop_kind of replica/replica.h */
     RAFT_CONFIGURATION = 1, /* payload: raft/configuration.h */
     RAFT_INIT = 2,          /* payload: replica/system.h: level, settings, bundle, config */
     RAFT_DEPLOY = 3,
@@ -51,10 +51,10 @@ enum raft_entry_type {
     RAFT_SESSION = 5,  /* payload: session_body_write (protocol/request.h); `session`: its id */
     RAFT_SETTINGS = 6, /* payload: replica/system.h: {name: value} of the changed settings */
     RAFT_SKIP = 7,
-    RAFT_RESTORE = 8, /* payload: host/entries/restore_log.c: a part of a backup being restored */
-    RAFT_REWIND = 9,  /* payload: host/entries/rewind.c: the replicated time is set back */
+    RAFT_RESTORE = 8, /* payload: replica/restore.c: a part of a backup being restored */
+    RAFT_REWIND = 9,  /* payload: replica/clock.c: the replicated time is set back */
     RAFT_PURGE = 10,  /* no payload; host/entries/purge.c: deleted data is removed from the disks */
-    RAFT_LEVEL = 11,  /* payload: host/entries/level.c: the compatibility level is raised */
+    RAFT_LEVEL = 11,  /* payload: replica/app.c: the compatibility level is raised */
 };
 #define RAFT_ENTRY_TYPES 12
 

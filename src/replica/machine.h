@@ -1,7 +1,7 @@
 /*
- * The replicated machine as the host sees it: a table of functions. `script` provides one that runs
- * fsm.lua; the simulator may use its own in C. Calls are synchronous, and only one runs at a time;
- * slices are borrowed for the call; replies are appended to the buffer given.
+ * The state machine as the replica and the host see it: a table of functions. `script` provides one
+ * that runs fsm.lua; the simulator may use its own in C. Calls are synchronous, and only one runs
+ * at a time; slices are borrowed for the call; replies are appended to the buffer given.
  *
  * All results must depend only on the calls made so far: the same calls give the same bytes on
  * every node.
@@ -26,7 +26,7 @@ struct machine_entry {
     uint64_t fence_offset; /* the app sees index and term plus this (replica/offsets.h) */
     /* the replicated time, not less than the previous entry's, except after `rewind` */
     uint64_t time_ms;
-    uint64_t downtime_ms; /* the total length of all outages (host/entries/outages.c) */
+    uint64_t downtime_ms; /* the total length of all outages (replica/clock.c) */
     uint64_t seed;        /* for math.random */
     uint64_t session;     /* 0: none */
     uint64_t sequence;
@@ -91,8 +91,8 @@ struct machine {
     void *context;
 
     /* Sets the settings for all later calls. It is called before load or restore_begin, and may
-     * then be called between any two entries. The replicated settings come from the log, and
-     * results may depend on no others. May be null. */
+     * then be called between any two entries. They come from the log, so the settings of a node
+     * are all 0. May be null. */
     void (*configure)(void *context, const struct settings *settings);
 
     /* Sets how long later calls of load, apply, upgrade, query and fire may run. May be null if

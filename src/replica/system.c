@@ -89,23 +89,21 @@ static void take_settings(struct settings *settings, const struct settings_chang
     settings_init(&cluster);
     cluster.level = level;
     settings_change_apply(given, &cluster);
+    *settings = (struct settings){0};
     settings_copy_scope(settings, &cluster, SETTING_REPLICATED);
 }
 
-enum error_code init_payload_decode(struct slice bytes, const struct settings *own,
-                                    const struct platform *program, struct init_payload *init,
-                                    struct error *error)
+enum error_code init_payload_decode(struct slice bytes, uint32_t level_min, uint32_t level_max,
+                                    struct init_payload *init, struct error *error)
 {
     static const struct mp_limits limits = {
         .depth = VALUE_DEPTH_MAX + 2, .elements = UINT32_MAX, .bytes = SIZE_MAX};
     struct slice settings = {0};
     struct settings_change given;
     uint64_t level = 0;
-    init->settings = *own;
     if (mp_check(bytes, &limits, error) != ERROR_OK || !mp_get_u64(bytes, "level", &level))
         return error_set(error, ERROR_CORRUPT, "the app's first entry is not readable");
-    if (level_check(level, program->level_min, program->level_max, "the log begins at", error) !=
-        ERROR_OK)
+    if (level_check(level, level_min, level_max, "the log begins at", error) != ERROR_OK)
         return ERROR_VERSION;
     if (!mp_map_get(bytes, "config", &init->config) || !mp_map_get(bytes, "settings", &settings) ||
         !mp_get_string(bytes, "bundle", &init->bundle))
@@ -535,9 +533,8 @@ static enum error_code get_settings(const struct state_table *table, uint64_t le
     return ERROR_OK;
 }
 
-enum error_code system_restored(struct system *system, const struct settings *own,
-                                uint32_t level_max, struct system_restored *restored,
-                                struct error *error)
+enum error_code system_restored(struct system *system, bool reads_settings, uint32_t level_max,
+                                struct system_restored *restored, struct error *error)
 {
     const struct state_table *root = state_root(system->tree);
     const struct state_table *app = state_get_table(root, state_key_text("app"));
@@ -561,23 +558,21 @@ enum error_code system_restored(struct system *system, const struct settings *ow
     get_u64_of(root, "import_index", &system->import_index);
     get_u64_of(root, "purge_index", &system->purge_index);
     system->initialised = true;
-    if (own == NULL) return ERROR_OK;
-    restored->settings = *own;
+    if (!reads_settings) return ERROR_OK;
     return get_settings(settings, system->level, &restored->settings, error);
 }
 
-enum error_code system_feed(struct system *system, struct system_intake *intake,
-                            const struct settings *own, struct slice bytes, size_t *used,
-                            struct error *error)
+enum error_code system_feed(struct system *system, struct system_intake *intake, struct slice bytes,
+                            size_t *used, struct error *error)
 {
     enum error_code code = state_restore_feed(intake->tree, bytes, used, error);
     if (code != ERROR_OK || !state_restore_whole(intake->tree)) return code;
     struct state *tree = intake->sessions ? system->sessions.tree : system->tree;
     code = state_restore_finish(intake->tree, intake->hash, tree, error);
     if (code != ERROR_OK) return code;
-    code = intake->sessions
-               ? sessions_restored(&system->sessions, error)
-               : system_restored(system, own, intake->level_max, &intake->restored, error);
+    code = intake->sessions ? sessions_restored(&system->sessions, error)
+                            : system_restored(system, intake->reads_settings, intake->level_max,
+                                              &intake->restored, error);
     if (code != ERROR_OK) return code;
     state_restore_free(intake->tree);
     intake->tree = intake->sessions ? NULL : state_restore_begin();

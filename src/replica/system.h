@@ -7,7 +7,7 @@
  * "settings": {name: n}} with the REPLICATED settings that differ from their defaults.
  *
  * Payload of SETTINGS, canonical msgpack: {name: n}, the REPLICATED settings to change. Payload of
- * DEPLOY: host/entries/deploy.c.
+ * DEPLOY: app.c.
  */
 #ifndef MOONCLAVE_REPLICA_SYSTEM_H
 #define MOONCLAVE_REPLICA_SYSTEM_H
@@ -23,17 +23,14 @@
 struct init_payload {
     struct slice bundle;
     struct slice config; /* one msgpack value */
-    /* the level, and the replicated settings from the INIT or their defaults; the others are this
-     * node's */
+    /* the level, and the replicated settings from the INIT or their defaults */
     struct settings settings;
 };
 
 void init_payload_encode(const struct init_payload *init, struct buffer *out);
-/* Decodes an INIT. `own` has the settings of this node. Fails with CORRUPT, or with VERSION for
- * a level that `program` does not run, or an unknown setting. */
-enum error_code init_payload_decode(struct slice bytes, const struct settings *own,
-                                    const struct platform *program, struct init_payload *init,
-                                    struct error *error);
+/* Fails with CORRUPT, or with VERSION for a level outside the range, or an unknown setting. */
+enum error_code init_payload_decode(struct slice bytes, uint32_t level_min, uint32_t level_max,
+                                    struct init_payload *init, struct error *error);
 
 /* Encodes a change that names only replicated settings. */
 void settings_payload_encode(const struct settings_change *change, struct buffer *out);
@@ -51,20 +48,20 @@ struct system {
     raft_index
         level_index;    /* the LEVEL entry that has set it; 0: the cluster began at that level */
     uint64_t clock_ms;  /* the latest timestamp applied */
-    uint64_t rewind_ms; /* how far the replicated time is behind the timestamps (rewind.c) */
+    uint64_t rewind_ms; /* how far the replicated time is behind the timestamps (clock.c) */
     uint64_t chain;     /* hash(chain before, index, result, state hash, sessions' hash) */
     uint64_t fence_offset, session_offset; /* replica/offsets.h */
-    /* the timestamp before which no timer runs, because timers have used their budget (timers.c) */
+    /* the timestamp before which no timer runs, because timers have used their budget (timers.h) */
     uint64_t timers_from_ms;
     uint64_t timer_surcharge_ms; /* what each timer takes from that budget beyond 1 ms */
-    uint64_t downtime_ms;        /* the total length of all outages (outages.c) */
+    uint64_t downtime_ms;        /* the total length of all outages (clock.c) */
     uint64_t app_hash;
     /* the entry that installed the app: INIT, DEPLOY or the commit of a restore */
     raft_index app_index;
-    uint64_t restored_id;      /* id of the last restore through the log; 0: none */
-    raft_index restored_index; /* the index of that restore's commit */
-    raft_index import_index;   /* where the newest import began (import.c); 0: none */
-    raft_index purge_index; /* the PURGE entry that completed the last purge (purge.c); 0: none */
+    uint64_t restored_id;       /* id of the last restore through the log; 0: none */
+    raft_index restored_index;  /* the index of that restore's commit */
+    raft_index import_index;    /* where the newest import began (import.c); 0: none */
+    raft_index purge_index;     /* the PURGE entry that completed the last purge; 0: none */
     struct machine_entry entry; /* the last entry passed to the machine */
     /* stored separately from the tree, with their own encoding and hash */
     struct sessions sessions;
@@ -93,7 +90,7 @@ raft_index system_setting_index(const struct system *system, const char *name);
 bool system_revoked(const struct system *system, const char *name);
 /* Records that the app does not load. The reason is not stored, since releases may reword it. */
 void system_note_app_failure(struct system *system);
-/* These two record and look up entries that were skipped (skip.c). */
+/* These two record and look up entries that were skipped (skips.h). */
 void system_note_skipped(struct system *system, raft_index index);
 bool system_has_skipped(const struct system *system, raft_index index);
 /* These two record and look up the nodes that are or were learners, so that a removed one cannot
@@ -133,7 +130,7 @@ uint64_t system_seal(struct system *system, uint64_t sessions);
 
 /* Adopts the app, its config and the idempotency keys from a backup, and also the backup's settings
  * if there are none yet. The data that belongs to the log and the cluster is kept
- * (host/entries/restore_log.c), and names that either system has revoked stay revoked.
+ * (restore.c), and names that either system has revoked stay revoked.
  *
  * `other` was filled by system_restored, and keeps whatever is not adopted. `entry` has the stamps
  * of the restore's commit, with the new fence offset. */
@@ -143,18 +140,17 @@ void system_replace(struct system *system, struct system *other, const struct ma
 /* The contents of a sealed tree that have no field in `struct system`. Slices are borrowed from the
  * tree. */
 struct system_restored {
-    struct settings settings;
+    struct settings settings;  /* only the replicated settings and the level */
     struct machine_entry init; /* the stamps with which the app was loaded */
     uint64_t sessions;         /* the hash of the encoded sessions */
     struct slice app_error;    /* empty: the app has loaded */
 };
-/* Fills in `system` from its tree, which state_restore_finish has completed. `own` has the settings
- * of this node. If it is null, the tree's settings are ignored, and may include some that this
- * program does not know. Fails with CORRUPT, or with VERSION for an unknown setting or a
- * level above `level_max`. system->level is set even then. */
-enum error_code system_restored(struct system *system, const struct settings *own,
-                                uint32_t level_max, struct system_restored *restored,
-                                struct error *error);
+/* Fills in `system` from its tree, which state_restore_finish has completed. Without
+ * `reads_settings`, the tree's settings are ignored, and may include some that this program does
+ * not know. Fails with CORRUPT, or with VERSION for an unknown setting or a level above
+ * `level_max`. system->level is set even then. */
+enum error_code system_restored(struct system *system, bool reads_settings, uint32_t level_max,
+                                struct system_restored *restored, struct error *error);
 
 /* Reads the first two trees of a snapshot or backup, the system tree and the sessions, from bytes
  * that arrive in pieces. Begin with the hash of the first tree, `level_max` and a new
@@ -162,15 +158,15 @@ enum error_code system_restored(struct system *system, const struct settings *ow
 struct system_intake {
     uint64_t hash;
     uint32_t level_max;         /* as in system_restored */
+    bool reads_settings;        /* as in system_restored */
     struct state_restore *tree; /* null: both trees are complete */
     bool sessions;              /* the first tree is complete */
     struct system_restored restored;
 };
 /* Reads bytes into a freshly initialized `system`, at most up to the end of a tree, and sets *used
  * to their number. Fails with CORRUPT or VERSION. */
-enum error_code system_feed(struct system *system, struct system_intake *intake,
-                            const struct settings *own, struct slice bytes, size_t *used,
-                            struct error *error);
+enum error_code system_feed(struct system *system, struct system_intake *intake, struct slice bytes,
+                            size_t *used, struct error *error);
 
 /* Returns the hash that a bundle states (script/bundle.h), or else the hash of its bytes. */
 uint64_t bundle_name(struct slice bundle);

@@ -55,7 +55,7 @@ static bool is_idle(struct sim *sim, uint64_t quiet_us)
         if (has_fault(node) || (node_up(node) && !has_only_live_queries(node->host))) return false;
     }
     const struct host *leader = node_leading(sim)->host;
-    return clock_ms(leader) >= leader->system->clock_ms + quiet_us / 1000;
+    return clock_ms(leader) >= leader->replica.system.clock_ms + quiet_us / 1000;
 }
 
 /* Returns how long nothing is due, at most `max_us`. */
@@ -68,7 +68,7 @@ static uint64_t idle_us(struct sim *sim, uint64_t max_us)
     }
     struct host *leader = node_leading(sim)->host;
     host_now(leader);
-    const uint64_t now_ms = clock_ms(leader), due_ms = leader->timers_due_ms;
+    const uint64_t now_ms = clock_ms(leader), due_ms = leader->replica.timers_due_ms;
     if (due_ms <= now_ms) return 0;
     return due_ms - now_ms < max_us / 1000 ? (due_ms - now_ms) * 1000 : max_us;
 }

@@ -30,15 +30,15 @@ return {
   ["host/snapshot/difference.c descend bound: order <= 0"] = EQUAL,
   ["host/snapshot/snapshot.c compact_last bound: index > trailing"] = EQUAL,
   ["host/snapshot/snapshot.c compact_last bound: from > up_to + 1"] = EQUAL,
-  ["host/entries/apply.c hold never: apply->held_at > apply->held_capacity / 2"] = MEMORY,
-  ["host/entries/apply.c apply_release never: apply->held_count == 0"] = MEMORY,
+  ["host/entries/read_ahead.c keep never: ahead->first > ahead->capacity / 2"] = MEMORY,
+  ["host/entries/read_ahead.c read_ahead_release never: ahead->count == 0"] = MEMORY,
   ["host/entries/apply.c answer_index never: host->waiters.lists[WAITER_PROPOSED].count == 0"] = SPEED,
-  ["host/entries/apply.c next_entry bound: apply->held_bytes < READ_AHEAD_BYTES / 2"] = "the next piece is asked for one entry sooner or later, "
+  ["host/entries/read_ahead.c read_ahead_next bound: ahead->bytes < READ_AHEAD_BYTES / 2"] = "the next piece is asked for one entry sooner or later, "
     .. "at exactly that many bytes",
-  ["host/entries/apply.c apply_new remove: entry->type >= RAFT_ENTRY_TYPES"] = "entry.c and wire decode no such type: a newer program's entry ends "
+  ["replica/replica.c begin_entry remove: entry->type >= RAFT_ENTRY_TYPES"] = "entry.c and wire decode no such type: a newer program's entry ends "
     .. "the node before; "
     .. "this protects the table",
-  ["host/entries/apply.c apply_new bound: entry->type >= RAFT_ENTRY_TYPES"] = "entry.c and wire decode no such type: a newer program's entry ends "
+  ["replica/replica.c begin_entry bound: entry->type >= RAFT_ENTRY_TYPES"] = "entry.c and wire decode no such type: a newer program's entry ends "
     .. "the node before; "
     .. "this protects the table",
   ["host/core/answer.c admin_request_read remove: mp_read_array(&reader, &count)"] = "what is no list has no two elements",
@@ -55,15 +55,15 @@ return {
   ["host/members/members.c check_own_removal remove: host_runs(host)"] = "an uninitialized node was no member; "
     .. "a node that stops or has ended "
     .. "need not stop again",
-  ["host/entries/restore_log.c read_payload never: !mp_read_array(&reader, &count) || !mp_read_string(&reader, &name)"] = "what is no list, or begins with no text, "
+  ["replica/restore.c restore_payload_decode never: !mp_read_array(&reader, &count) || !mp_read_string(&reader, &name)"] = "what is no list, or begins with no text, "
     .. "has no step's name",
-  ["host/entries/restore_log.c read_payload remove: !mp_read_array(&reader, &count)"] = "what is no list has no two elements",
-  ["host/entries/restore_log.c read_payload remove: !mp_read_string(&reader, &name)"] = "what is no text is no step's name",
-  ["host/entries/restore_log.c apply_chunk bound: had < bytes.size"] = EQUAL,
-  ["host/entries/restore_log.c restore_drop never: host->staged_id == 0"] = "stage_end is harmless where nothing is staged (machine.h), "
+  ["replica/restore.c restore_payload_decode remove: !mp_read_array(&reader, &count)"] = "what is no list has no two elements",
+  ["replica/restore.c restore_payload_decode remove: !mp_read_string(&reader, &name)"] = "what is no text is no step's name",
+  ["replica/restore.c apply_chunk bound: had < bytes.size"] = EQUAL,
+  ["replica/restore.c restore_drop never: replica->staged.id == 0"] = "stage_end is harmless where nothing is staged (machine.h), "
     .. "and there is nothing else to free",
-  ["host/entries/skip.c note never: !read_payload(entry->payload.bytes, &skip.index)"] = "it would be noted as one of index 0, which no entry has",
-  ["host/entries/skip.c skip_passed remove: skips->crash_index == 0"] = "nothing is being applied: that it is over is said once more",
+  ["replica/skips.c skips_add never: !skip_payload_decode(entry->payload.bytes, &skip.index)"] = "it would be noted as one of index 0, which no entry has",
+  ["host/entries/skip.c skip_passed remove: crash->index == 0"] = "nothing is being applied: that it is over is said once more",
   ["host/core/log_usage.c log_usage_note bound: usage->total_bytes - newest->bytes <= " .. "host->settings.trailing_bytes / LOG_SAMPLES"] = "about so many bytes: a sample an entry "
     .. "sooner or later",
   ["host/core/log_usage.c log_usage_keep_from bound: usage->total_bytes - sample->bytes >= host->settings.trailing_bytes"] = "about so many bytes: a mark more or less",
@@ -156,7 +156,6 @@ return {
   ["host/members/loss.c loss_check remove: index == 0"] = SPEED,
   ["host/members/addresses.c addresses_poll remove: !roster->addresses_differ"] = SPEED,
   ["host/members/members.c candidate_info remove: raft_id_equal(&candidate->id, &member->id)"] = "two servers would have to draw the same incarnation",
-  ["host/members/bootstrap.c choose_limits bound: limit > MIB"] = EQUAL,
   ["host/entries/clock.c passed_us bound: clock->correction_us < 0"] = EQUAL,
   ["host/entries/clock.c clock_correct bound: behind_us > 0"] = EQUAL,
   ["host/entries/clock.c clock_correct bound: behind_us > 0 (2)"] = EQUAL,
@@ -173,11 +172,11 @@ return {
   ["host/members/members.c cluster_recovered_from remove: first_configuration.size == 0"] = SPEED,
   ["host/members/members.c cluster_recovered_from remove: " .. "raft_configuration_decode(first_configuration, &first, NULL) != ERROR_OK"] = "a configuration that was not read has no servers",
   ["host/members/policy.c admission_of remove: free == NULL"] = "any free slot will do",
-  ["host/entries/apply.c hold bound: apply->held_at > apply->held_capacity / 2"] = MEMORY,
-  ["host/entries/apply.c apply_new remove: type_rows[entry->type] == NULL"] = "every type has a row",
+  ["host/entries/read_ahead.c keep bound: ahead->first > ahead->capacity / 2"] = MEMORY,
+  ["replica/replica.c begin_entry remove: entry_rows[entry->type] == NULL"] = "every type has a row",
   ["host/entries/propose.c propose_for remove: code == ERROR_NOT_LEADER"] = "admin_run calls it only on a leader",
   ["host/entries/apply.c apply_or_defer bound: apply->reported >= host->committed"] = SPEED,
-  ["host/snapshot/restore.c feed_tree remove: code != ERROR_OK"] = "after an error the tree is still there",
+  ["replica/snapshot.c feed_tree remove: code != ERROR_OK"] = "after an error the tree is still there",
   ["host/core/log_usage.c log_usage_keep_from remove: sample->index > 0"] = "an unused sample keeps from 1 on, as 0 does",
   ["replica/system.c system_feed remove: code != ERROR_OK"] = "after an error the tree is not whole, "
     .. "or state_restore_finish "
@@ -186,7 +185,7 @@ return {
   ["host/members/members.c cluster_recovered_from never: " .. "first_configuration.size == 0 || raft_configuration_decode(first_configuration, &first, NULL) != ERROR_OK"] = "a configuration that was not read has no servers",
   ["host/entries/propose.c propose_for never: host->dead"] = "a proposal cannot end the node",
   ["host/snapshot/snapshot.c snapshot_abandon never: snapshots->stage == SNAPSHOT_NONE"] = SPEED,
-  ["host/entries/apply.c apply_new never: entry->type >= RAFT_ENTRY_TYPES || type_rows[entry->type] == NULL"] = "every type that is decoded has a row",
+  ["replica/replica.c begin_entry never: entry->type >= RAFT_ENTRY_TYPES || entry_rows[entry->type] == NULL"] = "every type that is decoded has a row",
 
   -- ---- raft ----
   ["raft/configuration.c raft_quorum_index bound: capacity > VOTERS_ON_STACK"] = MEMORY,

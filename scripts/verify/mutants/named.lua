@@ -62,15 +62,14 @@ return {
   {
     "timer_early",
     "a timer fires a little before its time",
-    "if (host->timers_due_ms <= `host->system->clock_ms` && host->timers_due_ms "
-      .. "!= MACHINE_NEVER)",
+    "return replica->timers_due_ms <= `replica->system.clock_ms` &&",
     "... + (ON ? 3 : 0)",
   },
   {
     "timer_overtaken",
     "a command is applied after the first of the timers that are due",
-    "`host->timers_firing` && host->timers_due_ms",
-    "!ON && ...",
+    "if (`!replica_has_due_timer(replica)`) return end_step(",
+    "(ON && replica->timers_firing) || ...",
   },
   {
     "timer_not_cancelled",
@@ -81,19 +80,21 @@ return {
   {
     "timers_not_restored",
     "a node that starts from a snapshot does not look for timers",
-    "sql_follow(host); `timers_update(host);`",
+    "app_runs(replica); `timers_update(replica);`",
     "if (!ON) ...",
   },
   {
     "timers_half_seen",
     "queries and snapshots see the state between the timers of an entry",
-    "return applying_long(host) || `host->timers_firing`;",
+    "return applying_long(host) || `host->replica.timers_firing`;",
     "(!ON && ...)",
   },
   {
     "timers_unbounded",
     "commands wait for all timers that are due, however many or slow",
-    "if (`timer->id != 0`) charge(",
+    "if (`replica->timer.id != 0`) charge(",
+    "!ON && ...",
+    "if (`timer->id != 0`) measure(",
     "!ON && ...",
     killed_by = "does not run a slow periodic timer before each command",
   },
@@ -108,7 +109,7 @@ return {
     "timer_steps_replicated",
     "releases that count steps differently run different numbers of timers in an entry",
     "system->clock_ms, 1 + `system->timer_surcharge_ms`);",
-    "(ON ? timer->steps / STEPS_PER_MS : ...)",
+    "(ON ? timer->steps / 1000 : ...)",
     killed_by = "runs the same timers in each entry",
   },
   {
@@ -121,7 +122,7 @@ return {
   {
     "finalize_with_old",
     "the level is raised although a member's release is too old",
-    "if (`survey.max > host->system->level`) return ERROR_OK;",
+    "if (`survey.max > host->replica.system.level`) return ERROR_OK;",
     "ON || ...",
   },
   {
@@ -133,7 +134,7 @@ return {
   {
     "level_unsupported",
     "a node applies an entry that raises the level above those of its release",
-    '`level_check_own`(host, level, "raises the cluster to",',
+    '`replica_check_level`(replica, level, "raises the cluster to",',
     "!ON && ...",
   },
   {
@@ -152,7 +153,7 @@ return {
   {
     "outage_from_last_entry",
     "idle time before a failover counts as downtime, so frequent elections keep a lease alive",
-    '"down_since_ms", `outages->available_ms`);',
+    "NOOP_OUTAGE, `outages->available_ms`);",
     "ON ? 0 : ...",
     killed_by = "counts a failover, but not the idle time",
   },
@@ -171,7 +172,7 @@ return {
   {
     "expired_read",
     "a query does not wait for what is due",
-    "host->timers_due_ms <= min_ms",
+    "host->replica.timers_due_ms <= min_ms",
     "!ON && ...",
   },
   {
@@ -642,7 +643,7 @@ return {
   {
     "read_not_applied",
     "a confirmed read does not wait for what it must see to be applied",
-    "round->answered && `round->index <= host->applied`",
+    "round->answered && `round->index <= host->replica.applied`",
     "(ON || ...)",
   },
   {
@@ -656,7 +657,7 @@ return {
     "the app is brought into the cluster a second time",
     "if (system->initialised) return false;",
     "if (!ON) ...",
-    "own_term_applied = host->role == RAFT_LEADER && `host->applied_term == host->term`",
+    "own_term_applied = host->role == RAFT_LEADER && `host->replica.applied_term == host->term`",
     "(ON || ...)",
   },
   {
@@ -976,19 +977,19 @@ return {
   {
     "settings_not_passed_on",
     "the machine goes on by the budget it had before the cluster's settings changed",
-    "host->settings = after; notify(host, `true`);",
-    "!ON",
+    "if (`replica->machine.configure != NULL`)",
+    "!(ON && effect == REPLICA_EFFECT_SETTINGS_CHANGED) && ...",
   },
   {
     "settings_not_kept",
     "a change of the cluster's settings is not in the system tree, and so in no snapshot",
-    "system_apply_settings(host->system, change, index);",
+    "system_apply_settings(&replica->system, change, replica->entry.index);",
     "if (!ON) ...",
   },
   {
     "settings_checked_once",
     "two changes, each sound when it was asked for, are unsafe together",
-    "settings_check_change(&host->settings, &after, true, &error) != ERROR_OK",
+    "settings_check_change(&replica->settings, &after, true, &error) != ERROR_OK",
     "!ON && ...",
   },
   {
@@ -1020,21 +1021,21 @@ return {
   {
     "deploy_twice",
     "the app that runs already, sent again, is deployed a second time",
-    "host->app_loaded && slice_equal(deploy.bundle, system_bundle(system))",
+    "replica->app_loaded && slice_equal(deploy.bundle, system_bundle(system))",
     "!ON && ...",
   },
   {
     "deploy_over_restore",
     "an app is deployed while a backup is being restored",
-    "if (`restore_is_staged(host)`) return apply_reject(",
+    'if (`replica->staged.id != 0`) return reject(replica, ERROR_CONFLICT, "a backup',
     "!ON && ...",
   },
   {
     "deploy_not_skipped",
     "a deploy that crashed every node is tried although it is skipped",
-    "`if (skip_due(host, entry->index)) return reject_skipped(host);` if (!system->initialised)",
+    "`if (entry_is_skipped(replica)) return reject_skipped(replica);` if (!system->initialised)",
     "if (!ON) ...",
-    "if (deploying(host)) return !skip_due(host, host->applied + 1);",
+    "if (deploying(host)) return !skip_due(host, host->replica.applied + 1);",
     "if (!ON) ...",
   },
   {
@@ -1251,7 +1252,7 @@ return {
   {
     "restore_never_expires",
     "an abandoned restore never ends in an idle cluster, and prevents snapshots",
-    "restore_expires_ms(host) < due_ms",
+    "restore_ms < due_ms",
     "!ON && ...",
     killed_by = "recovers a diverged node although a restore",
   },

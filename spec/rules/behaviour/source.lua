@@ -11,7 +11,8 @@ local TEXTS = [[src/script/fsm src/script/sandbox src/script/keys.c src/script/p
 local NOT_REPLICATED = "console describe health load observer self_test snapshot upgrade"
 local CONSTANTS = TEXTS
   .. [[ src/base/msgpack/mp.h src/state/internal.h src/state/state.h src/replica/machine.h
-  src/replica/sessions/sessions.[ch] src/replica/sessions/idempotency.[ch] src/host/entries/timers.c]]
+  src/replica/sessions/sessions.[ch] src/replica/sessions/idempotency.[ch] src/host/entries/timers.c
+  src/replica/timers.[ch] ]]
 -- A constant with one of these in its name is taken for a price or a limit.
 local UNITS = "STEP _MAX _COST _SIZE _BYTES _MS _SHOWN _PARTS FREE_ BATCH_ ERASE_"
 -- Commands run these files, so each instruction is a step, and errors name their lines.
@@ -83,7 +84,7 @@ function M.records()
       records['text "' .. text .. '"'] = true
     end
   end
-  for text in read_c("src/host/entries"):gmatch 'ERROR_COMMAND_FAILED,%s+(".-")' do
+  for text in read_c("src/replica"):gmatch 'ERROR_COMMAND_FAILED,%s+(".-")' do
     records["text " .. text] = true
   end
   local code = read_c(CONSTANTS):gsub("%s+/%*.-%*/", "")

@@ -30,13 +30,11 @@ static enum error_code fail(const struct trees *trees, const struct error *why, 
 static enum error_code finish_tree(struct trees *trees, struct error *error)
 {
     struct system *system = &trees->system;
-    struct settings settings;
     enum error_code code;
-    settings_init(&settings);
     if (trees->stage == TREES_SYSTEM) {
         code = state_restore_finish(trees->tree, trees->meta->system_hash, system->tree, error);
         if (code == ERROR_OK)
-            code = system_restored(system, &settings, level_newest(), &trees->restored, error);
+            code = system_restored(system, true, level_newest(), &trees->restored, error);
     } else if (trees->stage == TREES_SESSIONS) {
         code = state_restore_finish(trees->tree, trees->restored.sessions, system->sessions.tree,
                                     error);

@@ -32,7 +32,7 @@ void suspend(struct host *host, struct waiter *waiter, uint64_t wake_us)
 
 void await_entry(struct host *host, struct waiter *waiter, raft_index index, raft_term term)
 {
-    assert(index > host->applied);
+    assert(index > host->replica.applied);
     /* propose_give_up relies on this list being ordered by term. */
     assert(host->waiters.lists[WAITER_PROPOSED].last == NULL ||
            host->waiters.lists[WAITER_PROPOSED].last->term <= term);
@@ -110,7 +110,7 @@ void answer(struct host *host, struct waiter *waiter, enum error_code code, stru
 void answer_error(struct host *host, struct waiter *waiter, enum error_code code,
                   const char *message)
 {
-    if (code == ERROR_SCRIPT && message == NULL) message = host->app_error.text;
+    if (code == ERROR_SCRIPT && message == NULL) message = host->replica.app_error.text;
     reply_write_error(scratch_clear(host), code, message);
     answer(host, waiter, code, buffer_slice(&host->scratch));
 }

@@ -61,7 +61,7 @@ static void set_suspended(struct host *host, bool is_suspended)
 {
     host->background.is_suspended = is_suspended;
     if (applying_long(host) && host->ports.applying != NULL)
-        host->ports.applying(host->ports.context, is_suspended ? 0 : host->applied + 1);
+        host->ports.applying(host->ports.context, is_suspended ? 0 : host->replica.applied + 1);
 }
 
 void background_resume(struct host *host)
@@ -127,7 +127,7 @@ struct machine_figures machine_figures(const struct host *host)
 {
     const struct machine *machine = &host->machine;
     if (machine_busy(host)) return host->background.figures;
-    if (!host->app_loaded) return (struct machine_figures){0};
+    if (!host->replica.app_loaded) return (struct machine_figures){0};
     return (struct machine_figures){
         .hash = machine->hash(machine->context),
         .bytes = machine->bytes != NULL ? machine->bytes(machine->context) : 0,

@@ -47,23 +47,16 @@ bool divergence_allows_send(const struct host *host, raft_index index)
 
 uint64_t applied_hash(const struct host *host)
 {
-    if (host->timers_firing) return host->hashes->before_timers;
-    if (machine_busy(host)) return host->background.figures.hash;
-    return host->app_loaded ? host->machine.hash(host->machine.context) : 0;
+    if (machine_busy(host) && !host->replica.timers_firing) return host->background.figures.hash;
+    return replica_hash(&host->replica);
 }
 
 bool hash_at(const struct host *host, raft_index index, uint64_t *hash)
 {
-    const struct hashes *hashes = host->hashes;
-    raft_index applied = host->applied;
-    if (host->restoring || index < hashes->first || index > applied) return false;
-    if (index == applied)
-        *hash = applied_hash(host);
-    else if (applied - index < HASHES_KEPT)
-        *hash = hashes->newest[index % HASHES_KEPT];
-    else if (index % HASH_STRIDE == 0 && (applied - index) / HASH_STRIDE < HASHES_KEPT)
-        *hash = hashes->strides[index / HASH_STRIDE % HASHES_KEPT];
-    else
+    if (host->replica.is_loading ||
+        !hashes_find(&host->replica.hashes, host->replica.applied, index, hash))
         return false;
+    if (index == host->replica.applied)
+        *hash = applied_hash(host); /* Memory may have been damaged since. */
     return true;
 }

@@ -8,32 +8,16 @@
 
 #include "host/core/core.h"
 
-/* The node keeps the hashes after so many of the newest entries, and after as many of every
- * HASH_STRIDE-th entry. */
-#define HASHES_KEPT 4096
-#define HASH_STRIDE 1024
-
-/* The state's hash after the entries from `first` on. */
-struct hashes {
-    uint64_t newest[HASHES_KEPT], strides[HASHES_KEPT];
-    raft_index first;
-    uint64_t before_timers; /* the hash before the timers of the next entry fired */
-
-    /* entries/recorded.c */
+/* The hashes that a replay must reproduce (entries/recorded.c). */
+struct recorded {
     /* The last entry whose client this node has answered from its own state; 0 once a majority has
      * confirmed that state. */
     raft_index unconfirmed;
     struct host_last_hash last; /* as stored by this process, or else by an earlier one */
-    uint64_t recorded;          /* the last hash in the applied log */
+    uint64_t in_log;            /* the last hash in the applied log */
     uint64_t record_us;         /* when the leader records the next one; 0: not planned */
 };
 
-/* Records the state's hash after the entry at `index`. */
-static inline void hash_keep(struct hashes *hashes, raft_index index, uint64_t hash)
-{
-    hashes->newest[index % HASHES_KEPT] = hash;
-    if (index % HASH_STRIDE == 0) hashes->strides[index / HASH_STRIDE % HASHES_KEPT] = hash;
-}
 /* Returns the state's hash after the applied entry, even while the next one is half applied. */
 uint64_t applied_hash(const struct host *host);
 /* Gets the state's hash after the entry at `index`. Returns false if it is not known. */
@@ -42,7 +26,7 @@ bool hash_at(const struct host *host, raft_index index, uint64_t *hash);
 /* Returns whether the replay has yet to reach the last hash of the previous process. */
 static inline bool replay_is_unchecked(const struct host *host)
 {
-    return host->applied < host->hashes->last.index;
+    return host->replica.applied < host->recorded->last.index;
 }
 
 static inline bool comparing(const struct host *host)

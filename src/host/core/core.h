@@ -20,6 +20,7 @@
 #include "host/core/waiters.h"
 #include "host/host.h"
 #include "raft/entry.h"
+#include "replica/replica.h"
 
 #define COMMIT_SAMPLES 64
 #define WRITES_KEPT    4 /* a leader's disk is slow if this many writes in a row are */
@@ -176,11 +177,10 @@ struct host {
     uint64_t request_id; /* the last id used for a request to another node */
     bool ready;
     struct buffer scratch; /* the reply, event, note or payload that is being written */
-    struct buffer reply;   /* the reply to the current entry or query */
     struct stop stop;
     struct monitor monitor;
     struct space space;
-    struct hashes *hashes;       /* consistency.h */
+    struct recorded *recorded;   /* consistency.h */
     struct log_usage *log_usage; /* log_usage.h */
     struct host_counters counters;
 
@@ -188,30 +188,18 @@ struct host {
 
     /* entries/ */
     raft_index committed;     /* the last entry that is committed and durable here */
-    raft_index applied;       /* the last entry that is applied to the machine */
-    raft_term applied_term;   /* of that entry */
     raft_index last_at_start; /* the last entry of the log when this process started */
-    uint64_t epoch;         /* changes when the app, its settings or the whole state is replaced */
-    bool app_loaded;        /* the machine runs the app */
-    struct error app_error; /* why the app is not loaded; its code is OK before INIT */
-    bool restoring;         /* a snapshot is being restored: nothing is applied and no query runs */
-    bool halted;            /* the next entry has crashed this node, so it is not applied */
-    bool log_lags;          /* this follower stores entries long after a majority (backlog.c) */
-    bool far_behind;        /* applying what other nodes have applied will take long (backlog.c) */
-    bool timers_firing;     /* timers have fired before the next entry, which is not applied yet */
-    /* when the first expiry is due, or the first timer that has budget; MACHINE_NEVER: none */
-    uint64_t timers_due_ms;
-    bool time_known;       /* this leader knows the replicated time, and may stamp commands */
-    raft_index staged_id;  /* the entry that began the unfinished restore of a backup; 0: none */
-    raft_index level_cut;  /* the log must be removed up to here (entries/level.c); 0: no need */
-    raft_index purging;    /* the PURGE entry whose work is not complete here; 0: none */
-    raft_index purged;     /* the last PURGE entry whose work is complete here; 0: none */
-    struct system *system; /* the replicated data besides the app's state (replica/system.h) */
+    bool halted;              /* the next entry has crashed this node, so it is not applied */
+    bool log_lags;            /* this follower stores entries long after a majority (backlog.c) */
+    bool far_behind;      /* applying what other nodes have applied will take long (backlog.c) */
+    bool time_known;      /* this leader knows the replicated time, and may stamp commands */
+    raft_index level_cut; /* the log must be removed up to here (entries/level.c); 0: no need */
+    raft_index purging;   /* the PURGE entry whose work is not complete here; 0: none */
+    raft_index purged;    /* the last PURGE entry whose work is complete here; 0: none */
 
     /* snapshot/ */
     raft_index snapshot_index; /* of the newest snapshot; 0: none */
     raft_index saving_index;   /* of the snapshot that is being taken; 0: none */
-    bool restoring_system;     /* while `restoring`: the system tree is not complete yet */
     struct trust trust;
     raft_index apply_limit; /* no later entry is applied; UINT64_MAX without a repair */
 
@@ -220,7 +208,6 @@ struct host {
     size_t member_count;
 
     /* sql/ */
-    bool has_sql; /* the app has or has had SQL tables, as of the applied entry */
     enum sql_lack sql_lack;
     /* Until this time the same snapshot is offered, because a follower is fetching the SQL file for
      * it; 0: no follower is. */
@@ -231,16 +218,15 @@ struct host {
     struct apply *apply; /* entries/ */
     struct batch *batch;
     struct clock *clock;
-    struct skips *skips;
-    struct staged *staged;
     struct divergence *divergence; /* snapshot/ */
-    struct restore *restore;
     struct snapshots *snapshots;
     struct bootstrap *bootstrap; /* members/ */
     struct policy *policy;
     struct roster *roster;
     struct requests *requests; /* requests/ */
     struct sql *sql;           /* sql/ */
+
+    struct replica replica; /* the replicated data, which only entries/ and snapshot/ drive */
 };
 
 /* Returns true if the Raft core accepts events. */
@@ -252,7 +238,7 @@ static inline bool host_runs(const struct host *host)
 /* Returns whether a restore has begun in the log, and is not yet committed or aborted. */
 static inline bool restore_is_staged(const struct host *host)
 {
-    return host->staged_id != 0;
+    return host->replica.staged.id != 0;
 }
 
 /* A node that lacks rows applies nothing, forwards queries and gives up leadership. */
@@ -325,7 +311,7 @@ static inline bool applying_long(const struct host *host)
 /* While the next entry is half applied, no query or snapshot may see the state. */
 static inline bool half_applied(const struct host *host)
 {
-    return applying_long(host) || host->timers_firing;
+    return applying_long(host) || host->replica.timers_firing;
 }
 
 struct machine_figures machine_figures(const struct host *host); /* All zero without an app. */

@@ -71,7 +71,7 @@ static void shorten(struct apply_sample *sample, uint64_t part, uint64_t whole)
 /* A long query delays entries too, but says nothing about their cost. */
 static bool awaits_entry(const struct host *host)
 {
-    return host->applied < host->committed && (!machine_busy(host) || applying_long(host));
+    return host->replica.applied < host->committed && (!machine_busy(host) || applying_long(host));
 }
 
 /* Adds the time since the last call to the sample if entries have waited meanwhile, and otherwise
@@ -82,7 +82,7 @@ static void measure(struct host *host, uint64_t began_us)
     struct apply_sample *sample = &backlog->sample;
     const uint64_t passed_us = host->now_us - (backlog->is_busy ? backlog->polled_us : began_us);
     const uint64_t entries = host->counters.applied - backlog->applied_count;
-    const bool has_backlog = host->applied < host->committed;
+    const bool has_backlog = host->replica.applied < host->committed;
     sample->us += passed_us;
     sample->entries += entries;
     sample->timers += host->counters.timers_run - backlog->timer_count;
@@ -120,7 +120,7 @@ static void note_wait(struct host *host, bool has_applied)
  * a node whose entries all take long is slow rather than stuck. */
 static bool is_stuck(const struct host *host)
 {
-    return host->halted || host->restoring || lacks_rows(host) || sql_is_full(host) ||
+    return host->halted || host->replica.is_loading || lacks_rows(host) || sql_is_full(host) ||
            sql_is_locked(host) ||
            waited_us(host) >=
                timeouts_us(host, STUCK_TIMEOUTS) + 2 * host->apply->backlog.longest_wait_us;
@@ -144,7 +144,7 @@ uint64_t backlog_lag_us(const struct host *host)
 {
     const struct backlog *backlog = &host->apply->backlog;
     const uint64_t entries =
-        excess(minimum(backlog->others_applied, host->committed), host->applied);
+        excess(minimum(backlog->others_applied, host->committed), host->replica.applied);
     if (entries == 0) return 0;
     return entries * backlog->sample.us / (backlog->sample.entries + 1) + waited_us(host);
 }
@@ -201,7 +201,7 @@ static uint64_t follower_window(const struct host *host)
 uint64_t backlog_report(struct host *host)
 {
     const uint64_t window = follower_window(host);
-    host->apply->backlog.reported_end = host->applied + window;
+    host->apply->backlog.reported_end = host->replica.applied + window;
     return window;
 }
 
@@ -209,11 +209,11 @@ uint64_t backlog_report(struct host *host)
  * {applied, apply_window}. Otherwise the leader would wait until its next heartbeat. */
 static void reopen_window(struct host *host)
 {
-    if (host->applied < host->apply->backlog.reported_end || host->applied == 0 ||
+    if (host->replica.applied < host->apply->backlog.reported_end || host->replica.applied == 0 ||
         raft_id_none(&host->leader) || follower_window(host) == 0)
         return;
     struct mp_map note = scratch_map(host);
-    mp_put_u64(&note, "applied", host->applied);
+    mp_put_u64(&note, "applied", host->replica.applied);
     mp_put_u64(&note, "apply_window", backlog_report(host));
     note_send(host, &host->leader);
 }
@@ -298,7 +298,7 @@ static bool fills_majority(const struct host *host, uint64_t count)
 
 static size_t windows_allow(const struct host *host, size_t wanted)
 {
-    uint64_t count = minimum(wanted, unused_window(host, host->applied, own_window(host)));
+    uint64_t count = minimum(wanted, unused_window(host, host->replica.applied, own_window(host)));
     for (size_t i = 0; i < host->member_count; i++) {
         const uint64_t capacity = capacity_of(host, &host->members[i]);
         if (capacity < count && fills_majority(host, capacity)) count = capacity;
@@ -314,7 +314,7 @@ bool backlog_is_full(const struct host *host)
 static void adapt_burst_limit(struct host *host, uint64_t just_applied)
 {
     struct backlog *backlog = &host->apply->backlog;
-    const uint64_t used = entries_after(host, host->applied) + just_applied;
+    const uint64_t used = entries_after(host, host->replica.applied) + just_applied;
     if (host->role == RAFT_LEADER && 2 * used >= BURST_MIN + backlog->burst_extra)
         backlog->burst_extra += just_applied;
     else if (host->now_us >= backlog->burst_us + timeouts_us(host, BURST_TIMEOUTS))
@@ -328,8 +328,8 @@ static void adapt_burst_limit(struct host *host, uint64_t just_applied)
  * round trips. */
 static uint64_t unused_burst(const struct host *host)
 {
-    const uint64_t used = entries_after(host, host->applied);
-    const bool commits_slowly = used > 0 && host->applied == host->committed &&
+    const uint64_t used = entries_after(host, host->replica.applied);
+    const bool commits_slowly = used > 0 && host->replica.applied == host->committed &&
                                 host->now_us >= host->batch->proposed_us + window_us(host) / 2;
     if (commits_slowly || is_stuck(host)) return UNLIMITED;
     return excess(BURST_MIN + host->apply->backlog.burst_extra, used);
@@ -355,7 +355,7 @@ static bool majority_is_faster(const struct host *host)
         const struct apply_report *report = &member->applying;
         voters += member->votes;
         faster += has_reported(host, member) && report->window / SLOWER_FACTOR >= window &&
-                  report->applied + window >= host->applied;
+                  report->applied + window >= host->replica.applied;
     }
     return faster > voters / 2;
 }

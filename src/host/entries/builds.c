@@ -1,8 +1,6 @@
 /*
- * Paces the indexes and references that a deploy has added to large SQL tables. The machine
- * keeps their stages (script/fsm/sql/builds.c), and takes one step for each NOOP entry
- *
- *   {build: the log index at which the app was installed}
+ * Paces the indexes and references that a deploy has added to large SQL tables. The machine takes
+ * one step for each NOOP_BUILD entry (replica/commands.c).
  *
  * The leader proposes a step only when its own file has that app's indexes, so that no command has
  * to wait for one. The step does nothing if another deploy has come first. After each step the
@@ -14,22 +12,29 @@
 
 #define RECHECK_US 2000000 /* the rest before offending rows are checked again */
 
+void builds_on_step(struct host *host, uint64_t took_us)
+{
+    host->apply->builds.ended_us = host->now_us;
+    host->apply->builds.took_us = took_us;
+}
+
 uint64_t builds_poll(struct host *host)
 {
     struct builds *builds = &host->apply->builds;
-    if (host->role != RAFT_LEADER || !host->has_sql || host->restoring ||
+    if (host->role != RAFT_LEADER || !host->replica.has_sql || host->replica.is_loading ||
         host->stop.stage != STOP_NONE || !state_trusted(host))
         return 0;
-    if (builds->term == host->term && builds->proposed > host->applied) return 0;
+    if (builds->term == host->term && builds->proposed > host->replica.applied) return 0;
     const struct machine_builds left = machine_figures(host).pending.builds;
     const bool is_active = left.building + left.validating > 0;
     if (!is_active && !left.may_be_repaired) return 0;
     const uint64_t due_us = builds->ended_us + builds->took_us + (is_active ? 0 : RECHECK_US);
     if (host->now_us < due_us) return due_us;
-    if (host_sql(host).reached < host->system->app_index || host->applied_term != host->term ||
-        !sql_let_propose(host) || propose_is_stuck(host))
+    if (host_sql(host).reached < host->replica.system.app_index ||
+        host->replica.applied_term != host->term || !sql_let_propose(host) ||
+        propose_is_stuck(host))
         return retry_at(host);
     builds->term = host->term;
-    builds->proposed = propose_noop(host, "build", host->system->app_index);
+    builds->proposed = propose_noop(host, NOOP_BUILD, host->replica.system.app_index);
     return builds->proposed != 0 ? 0 : retry_at(host);
 }

@@ -70,7 +70,7 @@ uint64_t clock_sure_ms(const struct host *host)
 
 int64_t clock_replicated_us(const struct host *host)
 {
-    return clock_offset_us(host, system_time_ms(host->system, clock_ms(host)));
+    return clock_offset_us(host, system_time_ms(&host->replica.system, clock_ms(host)));
 }
 
 void clock_note_wall(struct host *host, int64_t offset_us)
@@ -95,7 +95,7 @@ void clock_follow(struct host *host)
 {
     /* The time starts to run at the first call. */
     if (host->clock->since_us == 0) host->clock->since_us = host->now_us;
-    clock_note(host, host->system->clock_ms);
+    clock_note(host, host->replica.system.clock_ms);
 }
 
 void clock_note(struct host *host, uint64_t stamp_ms)

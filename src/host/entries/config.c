@@ -1,7 +1,7 @@
 /*
  * The action [config, {name: value}] changes settings. The node that is asked changes its own
  * settings at once. Replicated settings go to the leader, which checks and proposes them, and every
- * node checks them again when it applies the entry (entries/settings.c). A rejected request changes
+ * node checks them again when it applies the entry (replica/cluster.c). A rejected request changes
  * nothing.
  *
  * A request that changes an experimental setting must also have the pair `experimental: true`. The
@@ -180,7 +180,7 @@ void settings_propose(struct host *host, struct waiter *waiter, struct slice arg
     if (code == ERROR_OK && scope == SETTING_NODE)
         code = error_set(&error, ERROR_BAD_REQUEST,
                          "these are settings of a node: ask that node itself");
-    if (code == ERROR_OK && !host->system->initialised)
+    if (code == ERROR_OK && !host->replica.system.initialised)
         code = error_set(&error, ERROR_UNAVAILABLE,
                          "the cluster has no app yet, with which its settings come");
     if (code == ERROR_OK) code = level_check_settings(host, &change, &error);

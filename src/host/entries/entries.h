@@ -1,10 +1,8 @@
 /*
- * The replicated machine. apply.c applies committed entries, which change the system tree, the
- * sessions, the settings, the app and its state. Other files here propose entries, and keep the
- * replicated time.
+ * The node's own work for the entries of the log. The leader proposes and paces them, and keeps the
+ * time for their timestamps. Every node gives the committed entries to its replica (apply.c).
  *
- * A function that applies an entry writes its reply, which is the same on every node, to
- * host->reply and returns the reply's code.
+ * Nothing here decides the outcome of an entry, so any release may change it.
  */
 #ifndef MOONCLAVE_HOST_ENTRIES_ENTRIES_H
 #define MOONCLAVE_HOST_ENTRIES_ENTRIES_H
@@ -12,8 +10,6 @@
 #include "host/core/consistency.h"
 #include "host/core/core.h"
 #include "host/core/log_usage.h"
-#include "replica/system.h"
-#include "raft/snapshot_meta.h"
 
 /* ---- timers.c ---- */
 /* Returns the index of a pending entry whose time is at least min_ms, which must not be in the
@@ -22,16 +18,15 @@ raft_index propose_time(struct host *host, uint64_t min_ms);
 /* Returns the timestamp at which the first timer is or was due, or MACHINE_NEVER. */
 uint64_t timers_first_ms(const struct host *host);
 
-/* ---- apply.c ---- */
+/* ---- read_ahead.c ---- */
 /* This bit distinguishes the tokens of the host's own reads from those of the core. */
 #define APPLY_TOKEN (UINT64_C(1) << 63)
 uint64_t next_token(struct host *host); /* Returns an unused token with that bit. */
 
-/* ---- entry.c ---- */
-/* Returns the log's chain at the applied entry. */
-uint64_t applied_log_chain(const struct host *host);
+/* ---- apply.c ---- */
+void apply_effects(struct host *host); /* Carries out the effects of the replica's last step. */
 /* Stops the node, because the machine is out of memory. */
-enum error_code machine_failed(struct host *host, raft_index index);
+void machine_failed(struct host *host, raft_index index);
 
 /* ---- propose.c ---- */
 void propose_poll(struct host *host);
@@ -65,13 +60,8 @@ uint64_t time_held_ms(const struct host *host);
 void rewind_propose(struct host *host, struct waiter *waiter, struct slice arguments);
 
 /* ---- settings.c ---- */
-/* These two make a change that the caller has checked. A node's own settings change at once, and
- * replicated settings from the entry after `index` on. */
+/* Changes this node's own settings at once. The caller has checked the change. */
 void settings_change_own(struct host *host, const struct settings_change *change);
-void settings_change_replicated(struct host *host, const struct settings_change *change,
-                                raft_index index);
-/* Adopts the replicated settings from INIT or from a snapshot. */
-void settings_adopt(struct host *host, const struct settings *cluster);
 
 /* ---- deploy.c ---- */
 void deploy_propose(struct host *host, struct waiter *waiter, struct slice arguments);
@@ -86,15 +76,10 @@ bool deploying(const struct host *host);
 /* ---- level.c ---- */
 /* Runs the action `finalize` on the leader. */
 void level_propose(struct host *host, struct waiter *waiter, struct slice arguments);
-#define LEVEL_APP_FAILS \
-    "the app does not load at level %" PRIu64 ", so the level is unchanged: %.400s"
 /* Returns the level at which a new cluster of the present members starts. */
 uint32_t level_initial(const struct host *host);
 /* Returns the platform of a member, which may be this node, or null if it is not known. */
 const struct platform *level_platform(const struct host *host, const char *id);
-/* Calls level_check (base/level.h) with this node's range. */
-enum error_code level_check_own(const struct host *host, uint64_t level, const char *what,
-                                struct error *error);
 /* Fails with VERSION if a node that wants to join cannot run the cluster's level, and with
  * UNAVAILABLE while this leader cannot tell. */
 enum error_code level_admit(const struct host *host, const char *id, const struct platform *joiner,
@@ -103,15 +88,13 @@ enum error_code level_admit(const struct host *host, const char *id, const struc
 enum error_code level_needed(const struct host *host, const char *what, uint64_t level,
                              struct error *error);
 
-/* ---- restore_log.c ---- */
+/* ---- restore.c ---- */
 void restore_propose(struct host *host, struct waiter *waiter, struct slice arguments);
 
 /* ---- recorded.c ---- */
 /* Stops the host if its hash after the entry at `index` should be `recorded`, and is not.
  * Returns true if the hashes were compared and are equal. */
 bool recorded_compare(struct host *host, raft_index index, uint64_t recorded);
-/* Compares the hashes that were recorded in or at the entry that has just been applied. */
-void recorded_check(struct host *host, const struct raft_entry *entry);
 /* Stores the hash after the applied entry for the next process. */
 void recorded_store(struct host *host);
 /* Keeps the stored record up to date between entries, and withdraws that of a wrong state. */
@@ -120,7 +103,6 @@ void recorded_poll(struct host *host);
 /* ---- skip.c ---- */
 /* Returns whether a committed SKIP names this entry. */
 bool skip_due(const struct host *host, raft_index index);
-void skips_forget(struct host *host); /* Called when the log has become empty. */
 /* Rejects a request because this node has halted. */
 void skip_reject(struct host *host, struct waiter *waiter);
 /* Runs the action `skip` on the leader. */
@@ -128,12 +110,11 @@ void skip_ask(struct host *host, struct waiter *waiter, raft_index index);
 
 /* ---- start.c ---- */
 /* Continues from what the disk holds, before the Raft core starts. */
-void replica_start(struct host *host, const struct raft_durable *durable);
-/* Deletes the current state, the sessions and the entries waiting to be applied. The caller then
- * loads the snapshot into the system tree and the machine, and calls replica_resume. */
-void replica_reset(struct host *host, const struct raft_snapshot_meta *meta);
-/* Continues after that snapshot. `has_app` is false if its app did not load. */
-void replica_resume(struct host *host, const struct raft_snapshot_meta *meta, bool has_app);
+void entries_start(struct host *host, const struct raft_durable *durable);
+/* Begins to load a snapshot into the replica, and drops the entries waiting to be applied. */
+void entries_reset(struct host *host, const struct raft_snapshot_meta *meta);
+/* Continues after replica_load_finish, and carries out its effects. */
+void entries_resume(struct host *host);
 
 /* ---- undone.c ---- */
 /* Logs the responses that this node has given from the entry `since` on, and summarizes them in

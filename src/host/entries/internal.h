@@ -14,12 +14,9 @@ struct timer_costs {
 };
 
 struct timers {
-    uint64_t wake_us;           /* when the leader must next check whether an entry is due */
-    struct machine_timer fired; /* the last timer that fired */
-    bool skips; /* the timer that is firing fails without running, because its entry is skipped */
+    uint64_t wake_us;                 /* when the leader must next check whether an entry is due */
     uint64_t reports, reports_second; /* the number of failures in the second `reports_second` */
-    uint64_t began_us;    /* when the first timer or expiry of the current entry fired */
-    uint64_t entry_steps; /* of the current entry's timers so far */
+    uint64_t began_us; /* when the first timer or expiry of the current entry fired */
 
     /* The leader uses these to decide when to pause timers, or to refill their budget. */
     struct timer_costs measured;
@@ -27,17 +24,9 @@ struct timers {
     raft_index pacing; /* the last entry that it has proposed for that in its term; 0: none */
 };
 
-/* Refills or empties the timers' budget if the NOOP entry asks for that. */
-void timers_apply_pacing(struct host *host, const struct raft_entry *entry);
-/* Fires the first timer or expiry that is due at this entry. */
-void timers_fire(struct host *host, const struct raft_entry *entry);
-/* Continues after a timer has fired: the `then` of apply_call. */
-enum error_code timers_fired(struct host *host, const struct raft_entry *entry,
-                             enum error_code code);
-/* Called when the entry of those timers is applied, or a snapshot replaces the state. */
-void timers_end(struct host *host);
-/* Sets timers_due_ms after the state or the time has changed. */
-void timers_update(struct host *host);
+/* These two carry out the replica's effects. `code` is that of the timer's reply. */
+void timers_on_fired(struct host *host, enum error_code code);
+void timers_on_ended(struct host *host);
 /* Proposes a clock entry if one is due. Returns when to call it again, or 0. */
 uint64_t timers_poll(struct host *host);
 
@@ -49,6 +38,7 @@ struct builds {
     raft_term term;
 };
 
+void builds_on_step(struct host *host, uint64_t took_us); /* Called after each step. */
 /* Proposes a step if one is due. Returns when to call it again, or 0. */
 uint64_t builds_poll(struct host *host);
 
@@ -115,69 +105,60 @@ bool backlog_awaits_file(const struct host *host);
  * which there must be more. May reject some of the others. */
 void held_choose(struct host *host, size_t count);
 
-/* ---- apply.c ---- */
-struct apply {
-    raft_index reported;     /* the last applied index that the core knows of */
-    bool replayed;           /* an entry after last_at_start has begun to be applied */
-    uint64_t log_chain;      /* the log's chain at the applied entry */
-    struct raft_entry *held; /* entries read ahead from the disk, from held_at on */
-    size_t held_at, held_count, held_capacity, held_bytes;
+/* ---- read_ahead.c ---- */
+struct read_ahead {
+    struct raft_entry *entries; /* `count` consecutive entries, from entries[first] on */
+    size_t first, count, capacity, bytes;
     uint64_t token;         /* of the pending read; 0: none */
     raft_index asked_first; /* where that read begins */
     uint64_t tokens;        /* the last token used */
+};
+
+/* Returns the next entry to apply, or null while it is being read. */
+const struct raft_entry *read_ahead_next(struct host *host);
+/* Takes the result of the pending read. */
+void read_ahead_done(struct host *host, const struct raft_entry *entries, size_t count);
+void read_ahead_release(struct read_ahead *ahead, raft_index up_to); /* Drops those entries. */
+void read_ahead_deinit(struct read_ahead *ahead);
+
+/* ---- skip.c ---- */
+/* The entry that has crashed this node, and is not applied yet. */
+struct crash {
+    raft_index index; /* 0: none */
+    bool has_timers;  /* timers are due at that entry */
+    uint8_t type;     /* of that entry, once the node has halted */
+};
+
+void halt_init(struct host *host, const struct host_crash_marker *marker);
+/* These two announce the SKIP entries to the replica: those in the log at the start, and those in
+ * every write to it. */
+void skips_remember(struct host *host, const struct raft_durable *durable);
+void skips_persisted(struct host *host, const struct raft_persist *persist);
+/* Returns false if the entry must wait. */
+bool skip_lets_apply(struct host *host, const struct raft_entry *entry);
+/* Called when the state has reached this index. */
+void skip_passed(struct host *host, raft_index index);
+/* If the replica has failed because it has applied an entry that the cluster skips, stops the node
+ * with advice and returns true. */
+bool skip_report_divergence(struct host *host);
+
+/* ---- apply.c ---- */
+struct apply {
+    raft_index reported; /* the last applied index that the core knows of */
+    bool replayed;       /* an entry after last_at_start has begun to be applied */
+    bool was_long;       /* the last slice took APPLY_LONG_US or more */
+    bool deferred;       /* the last iteration has deferred its entries to this one */
+    struct read_ahead ahead;
+    struct crash crash;
     struct timers timers;
     struct builds builds;
     struct backlog backlog;
-    bool was_long; /* the last slice took APPLY_LONG_US or more */
-    bool deferred; /* the last iteration has deferred its entries to this one */
-
-    /* The arguments of a call for the current entry, which may be repeated in the background. */
-    /* holds a reference to its payload while the call is in the background */
-    struct raft_entry entry;
-    struct machine_entry stamps;
-    struct slice bundle, config;     /* for load, upgrade and reload */
-    struct machine_entry app_stamps; /* for reload */
-    struct machine_versions versions;
-    struct error error;
-    enum error_code (*then)(struct host *host, const struct raft_entry *entry,
-                            enum error_code code);
-    struct machine_call call;
-    uint64_t long_us; /* how long the current entry has run in the background */
-
     struct answers answers;
 };
 
 /* Applies committed entries until `until_us` (0: no limit), and does a slice of the deferred work
  * that entries cause. Returns true if work is left. */
 bool apply_poll(struct host *host, uint64_t until_us);
-/* Applies one entry completely, for a replay without a Raft core. Returns the code of its reply. */
-enum error_code apply_whole(struct host *host, const struct raft_entry *entry);
-void apply_log_read(struct host *host, const struct raft_entry *entries, size_t count);
-/* Drops the entries read ahead, up to an index. */
-void apply_release(struct apply *apply, raft_index up_to);
-/* Calls the machine for an entry through `run`, and passes the resulting code to `then`, which
- * returns the code of the entry's reply. If the call moves to the background, this function returns
- * at once, and the entry continues when the call has ended. */
-enum error_code apply_call(struct host *host, const struct raft_entry *entry,
-                           enum error_code (*run)(struct host *host),
-                           enum error_code (*then)(struct host *host,
-                                                   const struct raft_entry *entry,
-                                                   enum error_code code));
-/* A `run` for apply_call: loads apply->bundle with apply->config. */
-enum error_code apply_load(struct host *host);
-void apply_deinit(struct host *host);
-
-/* ---- entry.c ---- */
-void app_runs(struct host *host); /* Called after the app of the system tree has loaded. */
-struct machine_entry stamps_of(const struct host *host, const struct raft_entry *entry);
-/* These three write the reply to an entry: either {key: number}, or an error that says why the
- * entry had no effect. */
-enum error_code apply_done(struct host *host, const char *key, uint64_t number);
-enum error_code apply_reject(struct host *host, enum error_code code, const char *format, ...)
-    __attribute__((format(printf, 3, 4)));
-enum error_code reject_skipped(struct host *host);
-/* Stops the node, because a newer program wrote the entry. */
-enum error_code apply_unknown(struct host *host, const struct raft_entry *entry);
 void report_applying(const struct host *host, raft_index index); /* Calls ports.applying. */
 
 /* ---- propose.c ---- */
@@ -204,9 +185,9 @@ struct batch {
  * command or clock entry meanwhile, even if a small one would fit. */
 bool propose_is_stuck(const struct host *host);
 
-/* Proposes a NOOP with the payload {key: number}. Returns its index, or 0 if this node cannot
+/* Proposes a NOOP of this kind. Returns its index, or 0 if this node cannot
  * propose now. */
-raft_index propose_noop(struct host *host, const char *key, uint64_t number);
+raft_index propose_noop(struct host *host, enum noop_kind kind, uint64_t number);
 /* Answers or retries the proposed commands that this node will never apply. */
 void propose_give_up(struct host *host);
 
@@ -232,8 +213,6 @@ void outages_poll(struct host *host); /* Called in each iteration. */
 /* Returns the timestamp at which the log should show that the cluster is still available, or
  * MACHINE_NEVER. */
 uint64_t outages_entry_due_ms(const struct host *host);
-/* Counts the outage that a NOOP entry reports, if any. Call it before the time advances. */
-void outages_apply(struct host *host, const struct raft_entry *entry);
 
 /* ---- clock.c ---- */
 /* The clock for the entries' timestamps. It showed time_ms plus part_us at the monotonic time
@@ -260,7 +239,7 @@ void clock_correct(struct host *host); /* Steers the time towards the clocks of 
 /* Returns how far time_ms is ahead of this node's monotonic clock. The offset is constant while
  * both run at the same speed. */
 int64_t clock_offset_us(const struct host *host, uint64_t time_ms);
-/* Returns the clock_offset_us of the replicated time (rewind.c). */
+/* Returns the clock_offset_us of the replicated time. */
 int64_t clock_replicated_us(const struct host *host);
 /* Returns the time of a majority's wall clocks at `now_us`, or 0 if it is not known. */
 uint64_t clock_wall_ms(const struct host *host, uint64_t now_us);
@@ -269,17 +248,7 @@ void clock_follow(struct host *host); /* Advances the time to the newest applied
 /* Advances the time to this timestamp, if that is later. */
 void clock_note(struct host *host, uint64_t stamp_ms);
 
-/* ---- import.c ---- */
-/* Applies the header of an import's command. Returns OK if the command may run, which is also the
- * case for any other command. Otherwise it writes the reply. */
-enum error_code import_admit(struct host *host, const struct raft_entry *entry);
-
 /* ---- time_hold.c ---- */
-/* Returns whether a jump between these replicated times needs an operator's confirmation. */
-bool time_hold_applies(uint64_t from_ms, uint64_t to_ms);
-/* Sets the replicated time back to `data_ms`, the time of restored or recovered data, if that data
- * is old and has overdue timers or expiries. Call it before they fire. */
-void time_hold_begin(struct host *host, uint64_t data_ms);
 /* Decides and returns whether this leader holds a time that is `behind_us` behind the clocks. */
 bool time_hold_check(struct host *host, int64_t behind_us);
 /* Moves a held time forward to the clocks. Returns the distance, or 0 if the time is not held. */
@@ -289,7 +258,6 @@ uint64_t time_hold_end(struct host *host);
 uint64_t time_hold_entry_due_ms(const struct host *host);
 
 /* ---- purge.c ---- */
-enum error_code apply_purge(struct host *host, const struct raft_entry *entry);
 void purge_poll(struct host *host); /* Updates host->purging. */
 
 /* ---- rewind.c ---- */
@@ -297,67 +265,19 @@ void purge_poll(struct host *host); /* Updates host->purging. */
  * that may cover one. Until then, it does not know the replicated time, and must neither correct it
  * nor timestamp a command. */
 bool rewind_is_pending(const struct host *host);
-enum error_code apply_rewind(struct host *host, const struct raft_entry *entry);
 
 /* ---- settings.c ---- */
 void settings_begin(struct host *host, const struct setting_sources *sources);
-enum error_code apply_settings(struct host *host, const struct raft_entry *entry);
+/* These two copy the replica's settings. The second also logs what the entry at `index` changed. */
+void settings_on_adopted(struct host *host);
+void settings_on_changed(struct host *host, raft_index index);
 void settings_compare(struct host *host); /* Warns about flags of this node that have no effect. */
 
-/* ---- deploy.c ---- */
-enum error_code apply_deploy(struct host *host, const struct raft_entry *entry);
-
-/* ---- restore_log.c ---- */
-/* A backup that is being restored through the log, as far as its entries are applied. It is equal
- * on all nodes. Its id is host->staged_id. */
-struct staged {
-    bool sweeps; /* the state that the last restore has replaced is being freed */
-    uint64_t nonce;
-    uint64_t level;     /* at which the restored app will run */
-    uint64_t active_ms; /* replicated time of its newest entry */
-    uint64_t cluster;   /* the cluster that the backup comes from */
-    /* the backup's meta; its configuration is not kept, and must not be read */
-    struct raft_snapshot_meta meta;
-    struct settings_change change; /* the replicated settings that the commit changes */
-    uint64_t offset;               /* bytes received */
-    struct system_intake intake;   /* takes the first two trees; the machine takes the rest */
-    struct system system;
-};
-
-enum error_code apply_restore(struct host *host, const struct raft_entry *entry);
-/* Returns the timestamp at which the staged restore expires, or MACHINE_NEVER. */
-uint64_t restore_expires_ms(const struct host *host);
-/* Drops the staged restore if it has made no progress for too long. */
-void restore_expire(struct host *host);
-/* Frees a slice of the replaced state. Returns true if more is left. */
-bool restore_sweep(struct host *host);
-void restore_drop(struct host *host); /* Deletes the staged restore, if there is one. */
-
-/* ---- skip.c ---- */
-struct skip {
-    raft_index at;    /* index of the SKIP entry */
-    raft_index index; /* index of the entry to skip */
-};
-
-struct skips {
-    struct skip *list; /* the SKIP entries in the log, ascending by `at` */
-    size_t count, capacity;
-    /* the entry that has crashed this node, and is not applied yet; 0: none */
-    raft_index crash_index;
-    bool crash_timers;  /* timers are due at that entry */
-    uint8_t crash_type; /* the type of that entry, once the node has halted */
-};
-
-void skips_init(struct host *host, const struct host_crash_marker *marker);
-/* These two record the SKIP entries: those in the log at the start, and those in every write to
- * it. */
-void skips_remember(struct host *host, const struct raft_durable *durable);
-void skips_persisted(struct host *host, const struct raft_persist *persist);
-/* Returns false if the entry must wait. */
-bool skip_lets_apply(struct host *host, const struct raft_entry *entry);
-/* Called when the state has reached this index. */
-void skip_passed(struct host *host, raft_index index);
-enum error_code apply_skip(struct host *host, const struct raft_entry *entry);
+/* ---- recorded.c ---- */
+/* Compares the hash that the previous process has stored, if that was after this entry. */
+void recorded_check(struct host *host, const struct raft_entry *entry);
+/* Called when the applied entry states the hash after the entry at `index`. */
+void recorded_on_entry(struct host *host, raft_index index, uint64_t hash);
 
 /* ---- clocks.c ---- */
 void clocks_begin_leading(struct host *host); /* Forgets the readings of an earlier term. */
@@ -367,7 +287,6 @@ void clocks_on_append(struct host *host, const struct raft_message *message);
 void clocks_on_result(struct host *host, const struct raft_message *message);
 
 /* ---- level.c ---- */
-enum error_code apply_level(struct host *host, const struct raft_entry *entry);
 void level_poll(struct host *host); /* Updates host->level_cut. */
 /* Fails with BAD_REQUEST if a setting in `change` needs a higher level than the cluster's. */
 enum error_code level_check_settings(const struct host *host, const struct settings_change *change,

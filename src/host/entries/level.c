@@ -1,14 +1,13 @@
 /*
  * The cluster's compatibility level (base/level.h). INIT sets it, and the action `finalize` raises
- * it by one with a LEVEL entry, whose payload is {"level": n}.
+ * it by one with a LEVEL entry (replica/app.c).
  *
  * The leader proposes that entry only if every member, including the learners, has responded since
  * the request arrived and runs the new level. A member may still return with an older release. It
  * then stops at the entry, or at a snapshot after it, and continues once it is upgraded again.
  *
- * The entry loads the app again, so that it behaves as on a node that has started from a later
- * snapshot. If it does not load, all nodes keep their level. Either way every node takes a
- * snapshot, so that a program that runs only the resulting level can start from its data folder.
+ * Whether or not the app loads at the new level, every node takes a snapshot after the entry, so
+ * that a program that runs only the resulting level can start from its data folder.
  * After a new level, the log before that snapshot is removed, so that such a program can also join.
  */
 #include "host/entries/internal.h"
@@ -26,12 +25,6 @@ const struct platform *level_platform(const struct host *host, const char *id)
     if (is_self(host, id)) return &host->platform;
     const struct member *member = member_find(host, id);
     return member != NULL && member->info.platform.level_max != 0 ? &member->info.platform : NULL;
-}
-
-enum error_code level_check_own(const struct host *host, uint64_t level, const char *what,
-                                struct error *error)
-{
-    return level_check(level, host->platform.level_min, host->platform.level_max, what, error);
 }
 
 /* The ranges of the members that have sent a hello, and of this node. */
@@ -69,21 +62,21 @@ uint32_t level_initial(const struct host *host)
 /* Returns true if this leader has applied every entry that could change the level or the app. */
 static bool is_settled(const struct host *host)
 {
-    return host->applied_term == host->term &&
-           (host->batch->app_term != host->term || host->applied >= host->batch->app_index);
+    return host->replica.applied_term == host->term &&
+           (host->batch->app_term != host->term || host->replica.applied >= host->batch->app_index);
 }
 
 /* Returns true if the log still has the entry that raised the level. */
 static bool log_has_earlier_level(const struct host *host)
 {
-    const raft_index index = host->system->level_index;
+    const raft_index index = host->replica.system.level_index;
     return index != 0 && host_runs(host) && raft_log_term(host->raft, index - 1) != 0;
 }
 
 void level_poll(struct host *host)
 {
     const bool cuts =
-        log_has_earlier_level(host) && host->snapshot_index >= host->system->level_index;
+        log_has_earlier_level(host) && host->snapshot_index >= host->replica.system.level_index;
     if (cuts == (host->level_cut != 0)) return;
     host->level_cut = cuts ? host->snapshot_index : 0;
     core_adjust(host);
@@ -92,7 +85,7 @@ void level_poll(struct host *host)
 enum error_code level_admit(const struct host *host, const char *id, const struct platform *joiner,
                             struct error *error)
 {
-    const uint64_t level = host->system->level;
+    const uint64_t level = host->replica.system.level;
     if (joiner->level_max == 0) return ERROR_OK; /* It has sent no hello. */
     if (joiner->level_min <= host->platform.level_min &&
         joiner->level_max >= host->platform.level_max)
@@ -119,13 +112,13 @@ enum error_code level_needed(const struct host *host, const char *what, uint64_t
     return error_set(error, ERROR_BAD_REQUEST,
                      "%s needs level %" PRIu64 ", the cluster runs level %" PRIu64
                      ": %.128srun `moonclave upgrade finalize`",
-                     what, level, host->system->level, first.text);
+                     what, level, host->replica.system.level, first.text);
 }
 
 enum error_code level_check_settings(const struct host *host, const struct settings_change *change,
                                      struct error *error)
 {
-    uint64_t level = host->system->level;
+    uint64_t level = host->replica.system.level;
     if (level == 0) level = is_settled(host) ? level_initial(host) : LEVEL_FIRST;
     unsigned count;
     const struct setting_row *rows = settings_rows(&count);
@@ -137,14 +130,6 @@ enum error_code level_check_settings(const struct host *host, const struct setti
 }
 
 /* ---- the request ---- */
-
-static void write_reply(const struct system *system, uint64_t previous, struct buffer *out)
-{
-    struct mp_map map = mp_map_begin(out);
-    mp_put_u64(&map, "index", system->level_index);
-    mp_put_u64(&map, "level", system->level);
-    mp_put_u64(&map, "previous_level", previous);
-}
 
 /* Returns a member that has not responded since `since_us`, or null. Its last hello may be from a
  * process that has been replaced. */
@@ -178,7 +163,7 @@ static enum error_code check_raise(struct host *host, const struct waiter *waite
                          silent);
     }
     const struct survey survey = survey_members(host);
-    if (survey.max > host->system->level) return ERROR_OK;
+    if (survey.max > host->replica.system.level) return ERROR_OK;
     const struct platform *its = level_platform(host, survey.oldest);
     return error_set(error, ERROR_CONFLICT,
                      "%s runs a release that supports only %s, so the level is unchanged: upgrade "
@@ -189,10 +174,10 @@ static enum error_code check_raise(struct host *host, const struct waiter *waite
 void level_propose(struct host *host, struct waiter *waiter, struct slice arguments)
 {
     (void)arguments;
-    const uint64_t level = host->system->level;
+    const uint64_t level = host->replica.system.level;
     const bool is_known = is_settled(host) && level != 0;
     if (is_known && survey_members(host).highest == level) {
-        write_reply(host->system, level, scratch_clear(host));
+        level_reply_encode(&host->replica.system, level, scratch_clear(host));
         answer(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
         return;
     }
@@ -202,57 +187,9 @@ void level_propose(struct host *host, struct waiter *waiter, struct slice argume
         suspend(host, waiter, retry_at(host));
     } else if (code != ERROR_OK) {
         answer_error(host, waiter, code, error.text);
-    } else if (!host->app_loaded || !await_app_check(host, waiter)) {
+    } else if (!host->replica.app_loaded || !await_app_check(host, waiter)) {
         struct mp_map payload = scratch_map(host);
         mp_put_u64(&payload, "level", level + 1);
         propose_for(host, waiter, RAFT_LEVEL, buffer_slice(&host->scratch));
     }
-}
-
-/* ---- applying ---- */
-
-static enum error_code run_reload(struct host *host)
-{
-    struct apply *apply = host->apply;
-    return host->machine.reload(host->machine.context, &apply->app_stamps, apply->bundle,
-                                host->system->level + 1, &apply->error);
-}
-
-static enum error_code reloaded(struct host *host, const struct raft_entry *entry,
-                                enum error_code code)
-{
-    if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
-    report_applying(host, 0);
-    host->log_usage->snapshot_due = entry->index;
-    struct settings raised = host->settings;
-    raised.level++;
-    if (code != ERROR_OK)
-        return apply_reject(host, code, LEVEL_APP_FAILS, raised.level, host->apply->error.text);
-    system_set_level(host->system, raised.level, entry->index);
-    settings_adopt(host, &raised);
-    host_log(host, LOG_LEVEL_INFO, "the cluster runs level %" PRIu64 " from index %" PRIu64 " on",
-             raised.level, entry->index);
-    if (host->app_loaded) app_runs(host);
-    write_reply(host->system, raised.level - 1, &host->reply);
-    return ERROR_OK;
-}
-
-/* The leader was settled when it proposed the entry, so the entry names the next level. */
-enum error_code apply_level(struct host *host, const struct raft_entry *entry)
-{
-    static const struct mp_limits limits = {.depth = 1, .elements = 32, .bytes = SIZE_MAX};
-    const struct system *system = host->system;
-    struct error error;
-    uint64_t level = 0;
-    if (mp_check(entry->payload.bytes, &limits, NULL) != ERROR_OK ||
-        !mp_get_u64(entry->payload.bytes, "level", &level) || !system->initialised ||
-        level != system->level + 1)
-        return apply_unknown(host, entry);
-    if (level_check_own(host, level, "raises the cluster to", &error) != ERROR_OK)
-        return host_fail(host, error.code, "entry %" PRIu64 " %.400s", entry->index, error.text);
-    if (skip_due(host, entry->index)) return reject_skipped(host);
-    if (!host->app_loaded || host->machine.reload == NULL) return reloaded(host, entry, ERROR_OK);
-    host->apply->bundle = system_bundle(system);
-    host->apply->app_stamps = system_app_entry(system);
-    return apply_call(host, entry, run_reload, reloaded);
 }

@@ -1,15 +1,13 @@
 /*
- * Counts the time in which the cluster could accept no command. The app reads the total as
+ * Reports the time in which the cluster could accept no command. The app reads the total as
  * ctx.downtime, and extends the leases of its locks and jobs by it, since nobody could renew them.
- * The host does the same for sessions.
+ * The replica does the same for sessions.
  *
  * Every node remembers until when it knows the cluster to have been available: a follower while it
  * gets appends, a leader while its event loop runs and its log has room, and both only while their
  * disks work. A leader that finds a gap, as after an election or a pause of its process, proposes a
- * NOOP with the payload {down_since_ms} before any other entry. The outage lasted from then, or
- * from the previous entry if that is later, until the time of the NOOP. So no time is counted
- * twice, and a lease grows by the length of the outage instead of starting again: frequent
- * elections cannot keep it alive.
+ * NOOP_OUTAGE before any other entry, and replica/clock.c counts it. A lease thus grows by the
+ * length of the outage instead of starting again: frequent elections cannot keep it alive.
  *
  * A leader that is stuck behind its SQL file answers no commands, but can still append to its log.
  * It proposes no entries for timers, and reports the outage so far before each other entry.
@@ -19,11 +17,9 @@
  * and again, a leader proposes clock entries after an outage, at intervals that double. At least
  * half of the time between two outages is then known to have been available.
  *
- * All times in this file are timestamps (rewind.c).
+ * All times in this file are timestamps (replica/clock.c).
  */
 #include "host/entries/internal.h"
-
-#include <inttypes.h>
 
 #define LATE_MS 400 /* a heartbeat that is later than this marks an outage */
 
@@ -53,8 +49,8 @@ void outages_on_append(struct host *host)
     /* A leader that cannot commit or has halted still sends appends, so they prove nothing to a
      * node that has the same problem. */
     if (disk_blocked(host) || host->halted || backlog_awaits_file(host)) return;
-    uint64_t wall_ms = clock_wall_ms(host, host->now_us) + host->system->rewind_ms;
-    if (time_hold_applies(clock_ms(host), wall_ms)) wall_ms = 0;
+    uint64_t wall_ms = clock_wall_ms(host, host->now_us) + host->replica.system.rewind_ms;
+    if (time_jump_is_held(clock_ms(host), wall_ms)) wall_ms = 0;
     note_available(host, clock_ms(host) > wall_ms ? clock_ms(host) : wall_ms, true);
 }
 
@@ -64,7 +60,7 @@ void outages_on_append(struct host *host)
  * outage, because a steady overload would then keep the leases of dead clients alive. */
 static bool awaits_deploy(const struct host *host)
 {
-    return host->applied < host->batch->app_index && backlog_allows(host, 1) == 0;
+    return host->replica.applied < host->batch->app_index && backlog_allows(host, 1) == 0;
 }
 
 void outages_poll(struct host *host)
@@ -82,7 +78,7 @@ static void propose_report(struct host *host)
 {
     struct outages *outages = &host->clock->outages;
     outages->is_proposing = true; /* propose_one calls outages_report again */
-    outages->entry = propose_noop(host, "down_since_ms", outages->available_ms);
+    outages->entry = propose_noop(host, NOOP_OUTAGE, outages->available_ms);
     outages->is_proposing = false;
     outages->checked = outages->entry != 0;
 }
@@ -101,35 +97,17 @@ void outages_report(struct host *host)
     note_available(host, now_ms, outages->checked && host->committed >= outages->entry);
     if (outages->checked) return;
     outages->checked = true;
-    bool is_new_cluster = host->last_at_start == 0 && !host->system->initialised;
+    bool is_new_cluster = host->last_at_start == 0 && !host->replica.system.initialised;
     if (is_new_cluster || now_ms <= outages->available_ms + gap_ms(host) ||
-        now_ms <= host->system->clock_ms + gap_ms(host))
+        now_ms <= host->replica.system.clock_ms + gap_ms(host))
         return;
     propose_report(host);
 }
 
 uint64_t outages_entry_due_ms(const struct host *host)
 {
-    const uint64_t last_ms = host->system->clock_ms, ended_ms = host->clock->outages.ended_ms;
-    if (ended_ms == 0 || host->timers_due_ms == MACHINE_NEVER) return MACHINE_NEVER;
+    const uint64_t last_ms = host->replica.system.clock_ms,
+                   ended_ms = host->clock->outages.ended_ms;
+    if (ended_ms == 0 || host->replica.timers_due_ms == MACHINE_NEVER) return MACHINE_NEVER;
     return last_ms + (last_ms - ended_ms) + gap_ms(host);
-}
-
-/* ---- on every node ---- */
-
-void outages_apply(struct host *host, const struct raft_entry *entry)
-{
-    struct system *system = host->system;
-    uint64_t since_ms;
-    if (!mp_get_u64(entry->payload.bytes, "down_since_ms", &since_ms)) return;
-    if (since_ms < system->clock_ms) since_ms = system->clock_ms;
-    if (!system->initialised || entry->time_ms <= since_ms) return;
-    const uint64_t down_ms = entry->time_ms - since_ms;
-    system->downtime_ms += down_ms;
-    sessions_extend(&system->sessions, down_ms);
-    host->clock->outages.ended_ms = entry->time_ms;
-    host->epoch++; /* Live queries may have read ctx.downtime, so they must run again. */
-    host_log(host, LOG_LEVEL_INFO,
-             "the cluster was unavailable for up to %.1f s before index %" PRIu64,
-             (double)down_ms / 1000, entry->index);
 }

@@ -38,8 +38,9 @@ static bool checks_early(const struct host *host, const struct waiter *waiter)
     bool of_token =
         (owner <= OWNER_NODE || owner & CLIENT_TOKEN) && waiter->provenance.inputs_hash == 0;
     return (!of_token || waiter->size > SMALL_COMMAND_BYTES) && waiter->kind != REQUEST_SESSION &&
-           host->machine.rejects != NULL && !host->restoring && host->applied_term == host->term &&
-           host->applied >= host->batch->app_index;
+           host->machine.rejects != NULL && !host->replica.is_loading &&
+           host->replica.applied_term == host->term &&
+           host->replica.applied >= host->batch->app_index;
 }
 
 void propose_add(struct host *host, struct waiter *waiter)
@@ -51,7 +52,7 @@ void propose_add(struct host *host, struct waiter *waiter)
     /* An earlier version of the app may have accepted the command. */
     struct raft_entry entry = {0};
     describe(&entry, waiter);
-    if (!sessions_is_retry(&host->system->sessions, &entry))
+    if (!sessions_is_retry(&host->replica.system.sessions, &entry))
         answer(host, waiter, ERROR_BAD_REQUEST, buffer_slice(&host->scratch));
 }
 
@@ -242,7 +243,7 @@ void propose_poll(struct host *host)
  */
 void propose_give_up(struct host *host)
 {
-    raft_index applied = host->applied;
+    raft_index applied = host->replica.applied;
     for (struct waiter *waiter; (waiter = host->waiters.lists[WAITER_PROPOSED].first) != NULL;) {
         if (waiter->term < host->term && host_runs(host) && waiter->number > applied &&
             raft_log_term(host->raft, applied) > waiter->term) {
@@ -276,11 +277,10 @@ enum error_code propose_one(struct host *host, enum raft_entry_type type, struct
 }
 
 /* The payload has its own buffer, because host->scratch may hold that of the next entry. */
-raft_index propose_noop(struct host *host, const char *key, uint64_t number)
+raft_index propose_noop(struct host *host, enum noop_kind kind, uint64_t number)
 {
     struct buffer bytes = {0};
-    struct mp_map payload = mp_map_begin(&bytes);
-    mp_put_u64(&payload, key, number);
+    noop_encode(kind, number, &bytes);
     bool proposed =
         host_runs(host) && propose_one(host, RAFT_NOOP, buffer_slice(&bytes)) == ERROR_OK;
     buffer_deinit(&bytes);

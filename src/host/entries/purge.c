@@ -1,8 +1,7 @@
 /*
  * Removes deleted data from the data folders of all nodes, for `moonclave purge`.
  *
- * A PURGE entry erases a slice of the kept replies (sessions_erase), and the operator proposes such
- * entries until none is left. The last entry records its index in the system tree. A node therefore
+ * The last PURGE entry records its index in the system tree (replica/cluster.c). A node therefore
  * learns of the purge from the log or from any later snapshot, however long it was down.
  *
  * While that index is not the one that the node has last completed, the node does this:
@@ -23,19 +22,10 @@
 
 #include <inttypes.h>
 
-/* The reply is {index}, where 0 means that another entry is needed. */
-enum error_code apply_purge(struct host *host, const struct raft_entry *entry)
-{
-    if (!host->system->initialised)
-        return apply_reject(host, ERROR_UNAVAILABLE, "%s", error_help(ERROR_UNAVAILABLE));
-    if (!sessions_erase(&host->system->sessions)) return apply_done(host, "index", 0);
-    system_purge(host->system, entry->index);
-    return apply_done(host, "index", entry->index);
-}
-
 void purge_poll(struct host *host)
 {
-    raft_index index = host->system->purge_index == host->purged ? 0 : host->system->purge_index;
+    raft_index index =
+        host->replica.system.purge_index == host->purged ? 0 : host->replica.system.purge_index;
     if (index == host->purging) return;
     host->purging = index;
     core_adjust(host);

@@ -2,19 +2,9 @@
  * Settings that change while running (the action `config`), and a node's report of its settings.
  *
  * A node's own settings change on that node at once, and last until it restarts. Replicated
- * settings change through an entry of the log. The leader checks the change and proposes it, and
- * every node checks it again when it applies the entry, because another change may have come first.
- * That second check uses only the rules between replicated settings, so that all nodes make the
- * same decision. Conflicts with a node's own settings are checked earlier, by the node that was
- * asked and by the leader.
- *
- * A rejected change has no effect. An accepted change applies from the next entry on. Idle sessions
- * above a lowered limit are evicted when another session needs the capacity, a session drops the
- * replies above its window with its next command, and sessions that are idle for longer than a new
- * session_timeout_ms expire with the next entry. replica/sessions/idempotency.h describes the
- * effect of lower settings on idempotency keys. An app that has loaded once loads again at every
- * restore, even if its limits have become too small, and a state above a lowered state_bytes_max is
- * still restored from a snapshot.
+ * settings change through an entry of the log, and host->settings has a copy of the replica's. The
+ * replica checks only the rules between replicated settings (replica/cluster.c). Conflicts with a
+ * node's own settings are checked earlier, by the node that was asked and by the leader.
  *
  * A node that encounters an unknown replicated setting stops, and names the setting. The leader
  * therefore proposes only settings that belong to the cluster's level.
@@ -41,30 +31,26 @@ const struct settings *host_settings(const struct host *host)
     return &host->settings;
 }
 
-/* Unchanged values are not logged. */
-static void log_changes(struct host *host, const struct settings_change *change, raft_index index)
+/* Logs the settings that differ in `after`. `index` is the entry that changes them, or 0. */
+static void log_changes(struct host *host, const struct settings *after, raft_index index)
 {
     unsigned count;
     const struct setting_row *rows = settings_rows(&count);
     for (unsigned i = 0; i < count; i++) {
-        char before[SETTING_TEXT_MAX], after[SETTING_TEXT_MAX],
+        char was_text[SETTING_TEXT_MAX], is_text[SETTING_TEXT_MAX],
             from[48] = "until this node is restarted";
-        uint64_t was = settings_get(&host->settings, &rows[i]),
-                 is = settings_get(&change->values, &rows[i]);
-        if (!change->named[i] || was == is) continue;
+        uint64_t was = settings_get(&host->settings, &rows[i]), is = settings_get(after, &rows[i]);
+        if (was == is) continue;
         if (index > 0) snprintf(from, sizeof from, "in the cluster, by index %" PRIu64, index);
         host_log(host, LOG_LEVEL_INFO, "%s is %s, was %s, %s", rows[i].name,
-                 settings_format(&rows[i], is, after), settings_format(&rows[i], was, before),
+                 settings_format(&rows[i], is, is_text), settings_format(&rows[i], was, was_text),
                  from);
     }
 }
 
-/* Notifies the owner, and also the machine if replicated settings have changed. */
-static void notify(struct host *host, bool replicated)
+static void set_settings(struct host *host, const struct settings *settings)
 {
-    if (replicated) host->epoch++;
-    if (replicated && host->machine.configure != NULL)
-        host->machine.configure(host->machine.context, &host->settings);
+    host->settings = *settings;
     if (host->ports.settings != NULL) host->ports.settings(host->ports.context, &host->settings);
 }
 
@@ -72,13 +58,14 @@ void settings_change_own(struct host *host, const struct settings_change *change
 {
     unsigned count;
     const struct setting_row *rows = settings_rows(&count);
-    log_changes(host, change, 0);
-    settings_change_apply(change, &host->settings);
+    struct settings after = host->settings;
+    settings_change_apply(change, &after);
+    log_changes(host, &after, 0);
     for (unsigned i = 0; i < count; i++) {
         if (change->named[i] && rows[i].live) host->sources.of[i] = SETTING_CHANGED;
     }
+    set_settings(host, &after);
     core_adjust(host);
-    notify(host, false);
 }
 
 /* ---- replicated settings ---- */
@@ -89,47 +76,27 @@ static void warn_of_own(struct host *host, const struct error *error)
              error->text);
 }
 
-/* The outcome is the same on every node, because it is part of the chain. */
-enum error_code apply_settings(struct host *host, const struct raft_entry *entry)
+static struct settings with_replicated(const struct host *host)
 {
-    struct settings_change change;
-    struct settings after = host->settings;
-    struct error error;
-    if (settings_payload_decode(entry->payload.bytes, &change, &error) != ERROR_OK) {
-        host_fail(host, error.code, "entry %" PRIu64 ": %s", entry->index, error.text);
-        return error.code;
-    }
-    if (!host->system->initialised)
-        return apply_reject(host, ERROR_UNAVAILABLE, "%s", error_help(ERROR_UNAVAILABLE));
-    settings_change_apply(&change, &after);
-    if (settings_check_change(&host->settings, &after, true, &error) != ERROR_OK)
-        return apply_reject(host, ERROR_CONFLICT,
-                            "another change came first, and together they are unsafe");
-    if (change.revoked.size > 0)
-        host_log(host, LOG_LEVEL_INFO, "tokens of %.*s are revoked, by index %" PRIu64,
-                 SLICE_PRINTF(change.revoked), entry->index);
-    settings_change_replicated(host, &change, entry->index);
-    return apply_done(host, "index", entry->index);
+    struct settings settings = host->settings;
+    settings_copy_scope(&settings, &host->replica.settings, SETTING_REPLICATED);
+    return settings;
 }
 
-void settings_change_replicated(struct host *host, const struct settings_change *change,
-                                raft_index index)
+void settings_on_adopted(struct host *host)
 {
-    struct settings after = host->settings;
+    const struct settings after = with_replicated(host);
+    set_settings(host, &after);
+}
+
+void settings_on_changed(struct host *host, raft_index index)
+{
+    const struct settings after = with_replicated(host);
     struct error error;
-    settings_change_apply(change, &after);
-    log_changes(host, change, index);
+    log_changes(host, &after, index);
     if (settings_check_change(&host->settings, &after, false, &error) != ERROR_OK)
         warn_of_own(host, &error);
-    system_apply_settings(host->system, change, index);
-    host->settings = after;
-    notify(host, true);
-}
-
-void settings_adopt(struct host *host, const struct settings *cluster)
-{
-    settings_copy_scope(&host->settings, cluster, SETTING_REPLICATED);
-    notify(host, true);
+    set_settings(host, &after);
 }
 
 /* The host calls this once the node has caught up, because until then it may have outdated values
@@ -161,7 +128,7 @@ void settings_compare(struct host *host)
 
 bool host_revoked(const struct host *host, const char *name)
 {
-    return system_revoked(host->system, name);
+    return system_revoked(&host->replica.system, name);
 }
 
 /* ---- the report of a node ---- */
@@ -170,7 +137,7 @@ bool host_revoked(const struct host *host, const char *name)
 static enum setting_source source_of(const struct host *host, const struct setting_row *row,
                                      raft_index index)
 {
-    if (row->scope == SETTING_REPLICATED && host->system->initialised)
+    if (row->scope == SETTING_REPLICATED && host->replica.system.initialised)
         return index > 0 ? SETTING_CHANGED : SETTING_CLUSTER;
     return host->sources.of[settings_index(row)];
 }
@@ -180,7 +147,7 @@ static void write_setting(const struct host *host, const struct setting_row *row
 {
     bool replicated = row->scope == SETTING_REPLICATED;
     unsigned row_index = settings_index(row);
-    raft_index index = replicated ? system_setting_index(host->system, row->name) : 0;
+    raft_index index = replicated ? system_setting_index(&host->replica.system, row->name) : 0;
     uint64_t started = settings_get(&host->started, row),
              value = settings_get(&host->settings, row);
     bool differs = replicated && host->sources.of[row_index] != SETTING_DEFAULT && started != value;
@@ -219,7 +186,7 @@ static void write_setting(const struct host *host, const struct setting_row *row
 void host_config(const struct host *host, struct buffer *out)
 {
     struct mp_map map = mp_map_begin(out);
-    mp_put_u64(&map, "applied_index", host->applied);
+    mp_put_u64(&map, "applied_index", host->replica.applied);
     mp_put_text(&map, "id", host->identity.id);
     struct mp_map settings = mp_put_map(&map, "settings");
     for (const struct setting_row *row = settings_next_by_name(""); row != NULL;

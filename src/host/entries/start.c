@@ -7,34 +7,25 @@
 #include <assert.h>
 #include <inttypes.h>
 
-void replica_start(struct host *host, const struct raft_durable *durable)
+void entries_start(struct host *host, const struct raft_durable *durable)
 {
     host->last_at_start = durable->last_index;
     /* Only durable entries are applied, so a later hash was not made from this log. */
-    if (host->hashes->last.index > durable->last_index) host->hashes->last.index = 0;
+    if (host->recorded->last.index > durable->last_index) host->recorded->last.index = 0;
     host->clock->last_rewind = durable->last_rewind;
     skips_remember(host, durable);
 }
 
-void replica_reset(struct host *host, const struct raft_snapshot_meta *meta)
+void entries_reset(struct host *host, const struct raft_snapshot_meta *meta)
 {
     background_abandon(host);
-    timers_end(host);
-    host->timers_due_ms = MACHINE_NEVER;
-    restore_drop(host); /* A staged restore lies entirely in the log after the snapshot. */
-    host->restoring = true;
+    replica_load_begin(&host->replica, meta, host->platform.level_min);
+    apply_effects(host);
     host->log_usage->new_bytes = host->log_usage->apply_us = 0;
-    host->hashes->first = meta->index;
-    hash_keep(host->hashes, meta->index, meta->state_hash);
     sql_start_from(host, meta);
-    host->app_loaded = false;
-    host->app_error.code = ERROR_OK;
-    host->applied_term = 0;
-    host->apply->token = 0; /* A pending read of the previous log will be ignored. */
     if (host->committed < meta->index) host->committed = meta->index;
-    apply_release(host->apply, UINT64_MAX);
-    system_deinit(host->system);
-    system_init(host->system);
+    host->apply->ahead.token = 0; /* A pending read of the previous log will be ignored. */
+    read_ahead_release(&host->apply->ahead, UINT64_MAX);
 }
 
 /* Commands that were proposed here at an index within the snapshot may have been executed, but the
@@ -49,19 +40,16 @@ static void settle_waiters(struct host *host, raft_index index)
     }
 }
 
-void replica_resume(struct host *host, const struct raft_snapshot_meta *meta, bool has_app)
+void entries_resume(struct host *host)
 {
-    assert(meta->index <= host->committed);
-    host->restoring = false;
-    host->applied = host->apply->reported = meta->index;
-    host->applied_term = meta->term;
-    host->apply->log_chain = meta->chain;
+    const raft_index index = host->replica.applied;
+    assert(index <= host->committed);
+    host->apply->reported = index;
     resume_requests(host);
-    host_log(host, LOG_LEVEL_INFO, "starts from the snapshot at index %" PRIu64, meta->index);
+    host_log(host, LOG_LEVEL_INFO, "starts from the snapshot at index %" PRIu64, index);
     /* If this node had halted, the other nodes have applied or skipped that entry. */
-    skip_passed(host, meta->index);
-    settle_waiters(host, meta->index);
-    if (has_app) app_runs(host);
+    skip_passed(host, index);
+    settle_waiters(host, index);
+    apply_effects(host);
     sql_follow(host);
-    timers_update(host);
 }

@@ -1,38 +1,24 @@
 /*
- * The app's timers and expiries. The machine keeps them in its state; this file decides when they
- * fire.
+ * Proposes the entries that make the app's timers fire, and paces them. replica/timers.h has the
+ * rules that all nodes follow.
  *
- * Timers and expiries fire before an entry whose time has reached theirs, whatever its type. That
- * may take many iterations. Meanwhile the entry remains the next one to apply, Raft keeps running,
- * no query runs, and no snapshot begins. So the outcome depends on the log alone. When no other
- * entry comes, the leader proposes a clock entry: a NOOP with the time.
+ * The timers of one entry may take many iterations. Meanwhile the entry remains the next one to
+ * apply, Raft keeps running, no query runs, and no snapshot begins. When no other entry comes, the
+ * leader proposes a clock entry: a NOOP with the time.
  *
- * Expiries always fire on time. Each one was paid for by the command that set it, and cannot cause
- * another. Timers can cause any amount of work, so they share a budget, which is a token bucket
- * counted in milliseconds of the replicated time. The bucket holds BUDGET_MS. While it is empty,
- * due timers wait, and commands and queries overtake them. The bucket is replicated, as
- * system->timers_from_ms.
- *
- * A timer should cost 1 ms, plus 1 ms for each STEPS_PER_MS steps. But releases may count steps
- * differently, so the replicated bucket charges every timer the same: 1 ms plus a surcharge that
- * the log sets. Each node charges the measured costs to a local bucket, from which the leader
- * derives two kinds of NOOP. It proposes one at a time.
- *
- *   {pause: timestamp}   empties the bucket until then, as timers cost more than they were charged.
- *   {refill: surcharge}  fills the bucket at once. The surcharge decides how many timers run, and
- *                        holds until the timers have caught up and the bucket is full again.
+ * A timer should cost 1 ms of the budget, plus 1 ms for each STEPS_PER_MS steps. Each node charges
+ * these measured costs to a local bucket, from which the leader derives the pauses and refills of
+ * the replicated bucket. It proposes one at a time.
  *
  * The time alone fills the bucket slowly enough for any machine, and refills let timers use more.
  * Before a refill, the leader rests for as long as the previous timers took. Refills and clock
  * entries also wait while a majority is behind in applying (backlog.c). So steps and the speed of
  * the nodes decide only what is in the log.
- *
- * The leader learns a cost only after timers have run. ENTRY_STEPS_MAX therefore ends a batch that
- * is a hundred times as expensive as expected. Only at that limit do steps change an outcome.
  */
 #include "host/entries/internal.h"
 
-#include <assert.h>
+#include "replica/timers.h"
+
 #include <inttypes.h>
 
 #define REPORTS_MAX 10 /* failures per second that are logged and become events */
@@ -42,11 +28,6 @@
 #define MESSAGE_MAX 400
 
 #define STEPS_PER_MS 1000
-
-/* Changing one of these changes the outcome of entries. */
-#define BUDGET_MS       500
-#define ENTRY_STEPS_MAX 50000000
-#define LIMIT_PAUSE_MS  50000 /* after ENTRY_STEPS_MAX, unless a refill comes first */
 
 /* ---- on every node ---- */
 
@@ -61,7 +42,7 @@ static void report_failure(struct host *host, raft_index index, const struct mac
     if (++timers->reports > REPORTS_MAX) return;
     struct buffer advised = {0};
     const struct slice body =
-        reply_with_advice(&(struct reply){outcome, buffer_slice(&host->reply)}, &advised);
+        reply_with_advice(&(struct reply){outcome, buffer_slice(&host->replica.reply)}, &advised);
     mp_get_string(body, "code", &code);
     mp_get_string(body, "message", &message);
     code.size = utf8_prefix_size(code, MESSAGE_MAX);
@@ -83,90 +64,22 @@ static void report_failure(struct host *host, raft_index index, const struct mac
     buffer_deinit(&advised);
 }
 
-static enum error_code run_timer(struct host *host)
-{
-    struct apply *apply = host->apply;
-    return host->machine.fire(host->machine.context, &apply->stamps, apply->timers.skips,
-                              &apply->timers.fired, &host->reply);
-}
-
-static bool is_full(uint64_t from_ms, uint64_t now_ms)
-{
-    return from_ms + BUDGET_MS < now_ms;
-}
-
-/* Takes `cost_ms` from a bucket that is empty until *from_ms. */
-static void take(uint64_t *from_ms, uint64_t now_ms, uint64_t cost_ms)
-{
-    if (is_full(*from_ms, now_ms)) *from_ms = now_ms - BUDGET_MS;
-    *from_ms += cost_ms;
-}
-
 static void measure(struct timer_costs *costs, uint64_t now_ms, uint64_t steps)
 {
-    if (is_full(costs->from_ms, now_ms)) costs->runs = costs->steps = 0;
-    take(&costs->from_ms, now_ms, 1 + steps / STEPS_PER_MS);
+    if (timer_budget_is_full(costs->from_ms, now_ms)) costs->runs = costs->steps = 0;
+    timer_budget_take(&costs->from_ms, now_ms, 1 + steps / STEPS_PER_MS);
     costs->runs++;
     costs->steps += steps;
 }
 
-static void charge(struct host *host, const struct machine_timer *timer)
+void timers_on_fired(struct host *host, enum error_code code)
 {
-    struct system *system = host->system;
-    struct timers *timers = &host->apply->timers;
-    const uint64_t from_ms = system->timers_from_ms; /* 0 after a refill */
-    const bool has_waited = from_ms == 0 || timer->due_ms < system_time_ms(system, from_ms);
-    if (!has_waited && is_full(from_ms, system->clock_ms)) system->timer_surcharge_ms = 0;
-    take(&system->timers_from_ms, system->clock_ms, 1 + system->timer_surcharge_ms);
-    measure(&timers->measured, system->clock_ms, timer->steps);
-    timers->entry_steps += timer->steps;
-    if (timers->entry_steps >= ENTRY_STEPS_MAX)
-        system->timers_from_ms = system->clock_ms + LIMIT_PAUSE_MS;
-}
-
-void timers_apply_pacing(struct host *host, const struct raft_entry *entry)
-{
-    struct system *system = host->system;
-    uint64_t ms;
-    if (mp_get_u64(entry->payload.bytes, "refill", &ms)) {
-        system->timers_from_ms = 0;
-        system->timer_surcharge_ms = ms;
-        host->apply->timers.measured = (struct timer_costs){0};
-        timers_update(host);
-    } else if (mp_get_u64(entry->payload.bytes, "pause", &ms) && ms > system->timers_from_ms) {
-        system->timers_from_ms = ms;
-        timers_update(host);
-    }
-}
-
-enum error_code timers_fired(struct host *host, const struct raft_entry *entry,
-                             enum error_code code)
-{
-    const struct machine_timer *timer = &host->apply->timers.fired;
-    if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
-    if (timer->id != 0) charge(host, timer);
+    const struct machine_timer *timer = &host->replica.timer;
+    if (timer->id != 0)
+        measure(&host->apply->timers.measured, host->replica.system.clock_ms, timer->steps);
     host->counters.timers_run += timer->id != 0;
     host->counters.keys_expired += timer->id == 0 && timer->command.size == 0;
-    if (code != ERROR_OK) report_failure(host, entry->index, timer, code);
-    if (timer->id != 0 && host->ports.fired != NULL)
-        host->ports.fired(host->ports.context, timer,
-                          &(struct reply){code, buffer_slice(&host->reply)});
-    timers_update(host);
-    return code;
-}
-
-void timers_fire(struct host *host, const struct raft_entry *entry)
-{
-    assert(host->timers_due_ms <= host->system->clock_ms);
-    host->hashes->before_timers = applied_hash(host);
-    if (!host->timers_firing) {
-        host->apply->timers.began_us = host->now_us;
-        host->apply->timers.entry_steps = 0;
-    }
-    host->timers_firing = true;
-    host->apply->timers.skips = skip_due(host, entry->index);
-    buffer_clear(&host->reply);
-    apply_call(host, entry, run_timer, timers_fired);
+    if (code != ERROR_OK) report_failure(host, host->replica.entry.index, timer, code);
 }
 
 /* Sets the rest after the timers of an entry. Only a leader heeds it. */
@@ -180,28 +93,16 @@ static void begin_rest(struct host *host)
 
 /* The entry counts as being applied until this point. Otherwise each timer that succeeds would
  * reset the crash marker. */
-void timers_end(struct host *host)
+void timers_on_ended(struct host *host)
 {
-    if (!host->timers_firing) return;
     report_applying(host, 0);
     begin_rest(host);
-    host->timers_firing = false;
-}
-
-void timers_update(struct host *host)
-{
-    if (host->machine.advance == NULL || !host->app_loaded) return;
-    const struct system *system = host->system;
-    uint64_t due_ms =
-        host->machine.advance(host->machine.context, system_now_ms(system), system->downtime_ms,
-                              system_time_ms(system, system->timers_from_ms));
-    host->timers_due_ms = due_ms == MACHINE_NEVER ? due_ms : due_ms + host->system->rewind_ms;
 }
 
 uint64_t timers_first_ms(const struct host *host)
 {
     const struct machine_pending pending = machine_figures(host).pending;
-    return pending.timers > 0 ? pending.first_ms + host->system->rewind_ms : MACHINE_NEVER;
+    return pending.timers > 0 ? pending.first_ms + host->replica.system.rewind_ms : MACHINE_NEVER;
 }
 
 /* ---- on the leader ---- */
@@ -212,9 +113,9 @@ static void pause_if_overdrawn(struct host *host, uint64_t now_ms)
 {
     struct timers *timers = &host->apply->timers;
     const uint64_t until_ms = timers->measured.from_ms;
-    if (until_ms <= now_ms || until_ms <= host->system->timers_from_ms + BUDGET_MS) return;
-    if (timers->pacing > host->applied || timers_first_ms(host) >= until_ms) return;
-    timers->pacing = propose_noop(host, "pause", until_ms);
+    if (until_ms <= now_ms || until_ms <= host->replica.system.timers_from_ms + BUDGET_MS) return;
+    if (timers->pacing > host->replica.applied || timers_first_ms(host) >= until_ms) return;
+    timers->pacing = propose_noop(host, NOOP_PAUSE, until_ms);
 }
 
 /* Returns the surcharge that would have been right for the last batch. It falls by at most half,
@@ -223,7 +124,7 @@ static uint64_t next_surcharge_ms(const struct host *host)
 {
     const struct timer_costs *costs = &host->apply->timers.measured;
     const uint64_t mean_ms = costs->runs > 0 ? costs->steps / costs->runs / STEPS_PER_MS : 0;
-    const uint64_t min_ms = host->system->timer_surcharge_ms / 2;
+    const uint64_t min_ms = host->replica.system.timer_surcharge_ms / 2;
     return mean_ms > min_ms ? mean_ms : min_ms;
 }
 
@@ -232,11 +133,11 @@ static uint64_t next_surcharge_ms(const struct host *host)
 static uint64_t refill_due_ms(const struct host *host, uint64_t now_ms)
 {
     const struct timers *timers = &host->apply->timers;
-    if (host->system->timers_from_ms <= host->system->clock_ms || host->timers_firing ||
-        timers->pacing > host->applied)
+    if (host->replica.system.timers_from_ms <= host->replica.system.clock_ms ||
+        host->replica.timers_firing || timers->pacing > host->replica.applied)
         return MACHINE_NEVER;
     uint64_t first_ms = timers_first_ms(host), rested_ms = now_ms;
-    if (first_ms >= host->system->timers_from_ms) return MACHINE_NEVER;
+    if (first_ms >= host->replica.system.timers_from_ms) return MACHINE_NEVER;
     if (timers->rest_until_us > host->now_us)
         rested_ms += (timers->rest_until_us - host->now_us) / 1000;
     return first_ms > rested_ms ? first_ms : rested_ms;
@@ -245,8 +146,8 @@ static uint64_t refill_due_ms(const struct host *host, uint64_t now_ms)
 raft_index propose_time(struct host *host, uint64_t min_ms)
 {
     const struct batch *batch = host->batch;
-    bool comes =
-        batch->term == host->term && batch->last > host->applied && batch->time_ms >= min_ms;
+    bool comes = batch->term == host->term && batch->last > host->replica.applied &&
+                 batch->time_ms >= min_ms;
     if (host->role != RAFT_LEADER || !host_runs(host)) return 0;
     if (comes) return batch->last;
     if (propose_is_stuck(host)) return 0;
@@ -259,16 +160,17 @@ raft_index propose_time(struct host *host, uint64_t min_ms)
  * day or an abandoned restore need an entry, or MACHINE_NEVER. */
 static uint64_t entry_due_ms(const struct host *host, uint64_t now_ms)
 {
-    const struct sessions *sessions = &host->system->sessions;
+    const struct sessions *sessions = &host->replica.system.sessions;
     uint64_t passed_ms = now_ms > sessions->clock_ms ? now_ms - sessions->clock_ms : 0;
     uint64_t gap_ms = idempotency_entry_due_ms(&sessions->keys, &host->settings, passed_ms);
     if (gap_ms == 0) return 0;
     uint64_t keys_ms = gap_ms == KEYS_NEVER ? MACHINE_NEVER : sessions->clock_ms + gap_ms;
-    uint64_t due_ms = keys_ms < host->timers_due_ms ? keys_ms : host->timers_due_ms;
+    uint64_t due_ms = keys_ms < host->replica.timers_due_ms ? keys_ms : host->replica.timers_due_ms;
     if (outages_entry_due_ms(host) < due_ms) due_ms = outages_entry_due_ms(host);
     if (backlog_awaits_file(host)) due_ms = keys_ms; /* Timers wait like commands (outages.c). */
     if (time_hold_entry_due_ms(host) < due_ms) due_ms = time_hold_entry_due_ms(host);
-    return restore_expires_ms(host) < due_ms ? restore_expires_ms(host) : due_ms;
+    const uint64_t restore_ms = replica_restore_expires_ms(&host->replica);
+    return restore_ms < due_ms ? restore_ms : due_ms;
 }
 
 /* Proposes a refill or a clock entry, and returns false if that must wait. Commands that are held
@@ -277,7 +179,7 @@ static bool propose_due(struct host *host, uint64_t due_ms, bool refills)
 {
     if (propose_is_held(host) || backlog_allows(host, 1) == 0) return false;
     const raft_index last = host->batch->last;
-    const raft_index index = refills ? propose_noop(host, "refill", next_surcharge_ms(host))
+    const raft_index index = refills ? propose_noop(host, NOOP_REFILL, next_surcharge_ms(host))
                                      : propose_time(host, due_ms);
     if (refills) host->apply->timers.pacing = index;
     if (host->batch->last != last) backlog_charge(host, 1);

@@ -167,8 +167,8 @@ static enum error_code check_never_removed(struct task *task, uint64_t incarnati
 {
     const struct host *host = task->host;
     if (host->status.configuration_pending) return ERROR_OK; /* no change is possible now */
-    if (host->applied < host->status.configuration_index) return ERROR_UNAVAILABLE;
-    if (!system_has_learner(host->system, task->id, incarnation)) return ERROR_OK;
+    if (host->replica.applied < host->status.configuration_index) return ERROR_UNAVAILABLE;
+    if (!system_has_learner(&host->replica.system, task->id, incarnation)) return ERROR_OK;
     return error_set(
         &task->error, ERROR_REMOVED,
         "%s was removed from the cluster: to come back it joins with an empty data folder",

@@ -201,7 +201,7 @@ void core_start(struct host *host, const struct raft_durable *durable)
     event.start.seed = random_next(&host->random);
     event.start.incarnation = host->identity.incarnation;
     members_remember(host, durable);
-    replica_start(host, durable);
+    entries_start(host, durable);
     if (durable->snapshot.index > 0) restore_begin(host, &durable->snapshot);
     host_step(host, &event);
     /* The core has reported the configuration during that step. */
@@ -642,8 +642,8 @@ static uint64_t smallest_memory(const struct host *host)
  * one, so all nodes of a new cluster must be started with the app. */
 void bootstrap_app(struct host *host)
 {
-    bool own_term_applied = host->role == RAFT_LEADER && host->applied_term == host->term;
-    bool has_none = !host->system->initialised && host->bootstrap->init_term != host->term;
+    bool own_term_applied = host->role == RAFT_LEADER && host->replica.applied_term == host->term;
+    bool has_none = !host->replica.system.initialised && host->bootstrap->init_term != host->term;
     if (!own_term_applied || !has_none || host->bundle.size == 0 || host->stop.stage != STOP_NONE ||
         !host_runs(host))
         return;

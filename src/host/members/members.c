@@ -144,7 +144,7 @@ static void check_own_removal(struct host *host)
     struct roster *roster = host->roster;
     bool gone = host_runs(host) && roster->member_until > 0 &&
                 host->configuration_index >= roster->member_until &&
-                host->applied >= host->configuration_index;
+                host->replica.applied >= host->configuration_index;
     if (gone && !roster->resumed) host_removed(host, "the configuration");
     if (gone && !roster->asked_if_member) members_update_peers(host);
     roster->asked_if_member = gone;

@@ -74,7 +74,7 @@ static void note_health(struct host *host)
 /* The policy is part of the app. If the app does not load, the default policy is used. */
 static bool can_ask(const struct host *host)
 {
-    return host->app_loaded || host->app_error.code != ERROR_OK;
+    return host->replica.app_loaded || host->replica.app_error.code != ERROR_OK;
 }
 
 static void ask(struct host *host, uint64_t request_id, const struct raft_server *candidate)

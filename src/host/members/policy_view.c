@@ -84,7 +84,7 @@ void policy_write_view(const struct host *host, const struct raft_server *candid
     mp_put_u64(&map, "quorum", voters / 2 + 1);
     write_settings(&host->settings, mp_put(&map, "settings"));
     mp_put_u64(&map, "term", host->term);
-    mp_put_u64(&map, "time", system_time_ms(host->system, clock_ms(host)));
+    mp_put_u64(&map, "time", system_time_ms(&host->replica.system, clock_ms(host)));
     mp_write_integer(mp_put(&map, "tolerance"), (int64_t)heard - (int64_t)(voters / 2 + 1));
 }
 

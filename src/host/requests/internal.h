@@ -76,6 +76,7 @@ struct requests {
     size_t apply_slice_us;
     uint64_t arrivals_us; /* when the first request of this iteration arrived; 0: none has yet */
     uint64_t timer_us;    /* as last passed to ports.timer */
+    struct buffer reply;  /* of the current query, or of the check of an app */
     struct reads reads;
     struct long_queries long_queries;
     struct selects selects;
@@ -95,7 +96,7 @@ static inline bool reads_wait(const struct host *host)
 /* Returns false while the machine has failed or is busy, or its state is incomplete. */
 static inline bool reads_may_run(const struct host *host)
 {
-    return !host->dead && !host->restoring && !half_applied(host) && !machine_busy(host);
+    return !host->dead && !host->replica.is_loading && !half_applied(host) && !machine_busy(host);
 }
 
 /* Returns whether the machine's last query has read this field of ctx. */
@@ -126,7 +127,7 @@ void reads_deinit(struct host *host);
 /* Returns true if the query may run now. Otherwise it has been answered, or waits elsewhere. */
 bool reads_admit(struct host *host, struct waiter *waiter, uint64_t min_ms);
 /* Handles the outcome of a query that the machine has run, usually by answering it. Its result is
- * in host->reply. */
+ * in host->requests->reply. */
 void reads_answer(struct host *host, struct waiter *waiter, enum error_code code, uint64_t min_ms);
 
 /* ---- long.c ---- */

@@ -21,7 +21,7 @@ struct host_load host_load(const struct host *host)
         .live_result_count = live_result_count(host),
         .state_bytes = machine_figures(host).bytes,
         .state_bytes_max = host->settings.state_bytes_max,
-        .restoring = host->restoring,
+        .restoring = host->replica.is_loading,
     };
 }
 
@@ -38,8 +38,9 @@ void host_limits(const struct host *host, struct limits *limits)
     of[LIMIT_COMMAND_STEPS] =
         (struct limit_use){limit_peak_get(peaks->steps, now_us), settings->command_steps_max};
     of[LIMIT_DISK] = space_limit(host);
-    of[LIMIT_IDEMPOTENCY_KEYS] = (struct limit_use){
-        idempotency_promised_bytes(&host->system->sessions.keys), settings->idempotency_bytes_max};
+    of[LIMIT_IDEMPOTENCY_KEYS] =
+        (struct limit_use){idempotency_promised_bytes(&host->replica.system.sessions.keys),
+                           settings->idempotency_bytes_max};
     of[LIMIT_LIVE_RESULTS] = (struct limit_use){live_bytes(host), live_bytes_max(host)};
     of[LIMIT_QUERY_MEMORY] =
         (struct limit_use){limit_peak_get(peaks->memory, now_us), settings->query_memory_max};
@@ -48,9 +49,9 @@ void host_limits(const struct host *host, struct limits *limits)
     of[LIMIT_VALUE_SIZE] =
         (struct limit_use){limit_peak_get(peaks->result, now_us), settings->value_bytes_max};
     of[LIMIT_SESSION_REPLIES] =
-        (struct limit_use){host->system->sessions.bytes.total, settings->session_bytes_max};
+        (struct limit_use){host->replica.system.sessions.bytes.total, settings->session_bytes_max};
     of[LIMIT_SESSIONS] =
-        (struct limit_use){host->system->sessions.count.total, settings->sessions_max};
+        (struct limit_use){host->replica.system.sessions.count.total, settings->sessions_max};
     of[LIMIT_STATE] = (struct limit_use){load.state_bytes, settings->state_bytes_max};
     of[LIMIT_UNCOMMITTED] = (struct limit_use){uncommitted, settings->uncommitted_bytes_max};
     of[LIMIT_WAITING_REQUESTS] = (struct limit_use){load.waiting, settings->waiting_requests_max};

@@ -145,8 +145,8 @@ struct live {
     size_t count, bytes, share_count;
     uint64_t fast_us;    /* the sum of took_us in STAGE_INTERVAL */
     size_t select_count; /* the number of live results that have a `select` */
-    raft_index applied;  /* the applied index and epoch as of the last live_catch_up */
-    uint64_t epoch;
+    raft_index applied;  /* the applied index and invalidations as of the last live_catch_up */
+    uint64_t invalidations;
     uint64_t ticked_us; /* when this node last asked for a clock entry */
     bool urgent;        /* a first result waits for a clock entry */
     /* the live results have no requests, and are freed when the machine is no longer busy */
@@ -422,7 +422,7 @@ static void live_open(struct host *host)
     for (int stage = 0; stage < STAGE_COUNT; stage++)
         live->queues[stage].end = &live->queues[stage].first;
     state_readers_init(&live->readers, touched, host);
-    live->epoch = host->epoch;
+    live->invalidations = host->replica.invalidations;
     host->sql_changed = 0;
     observe(host, &live->readers.observer);
 }
@@ -479,7 +479,7 @@ static uint64_t cut_off_us(const struct host *host)
 static bool follows(const struct host *host)
 {
     return host->ready && host->stop.stage == STOP_NONE && state_trusted(host) &&
-           !host->restoring &&
+           !host->replica.is_loading &&
            (host->role == RAFT_LEADER || (host->now_us < cut_off_us(host) && !disk_blocked(host)));
 }
 
@@ -506,17 +506,17 @@ void live_catch_up(struct host *host)
 {
     struct live *live = host->requests->live;
     if (live == NULL || (live->closing && machine_busy(host))) return;
-    if (live->closing || live->epoch != host->epoch || !follows(host)) {
+    if (live->closing || live->invalidations != host->replica.invalidations || !follows(host)) {
         live_close(host);
         return;
     }
     if (machine_busy(host)) return;
     for (; live->touched != NULL; live->touched = live->touched->next_touched)
         touched(host, &live->touched->reader);
-    if (live->applied == host->applied) return;
+    if (live->applied == host->replica.applied) return;
     if (live->select_count > 0 && host->sql_changed != 0) touch_tables(host, host->sql_changed);
     host->sql_changed = 0;
-    live->applied = host->applied;
+    live->applied = host->replica.applied;
     state_readers_advance(&live->readers);
 }
 
@@ -525,7 +525,7 @@ void live_catch_up(struct host *host)
 void live_propose_clock_entry(struct host *host)
 {
     uint64_t now_ms = clock_sure_ms(host);
-    if (follows(host) && now_ms > host->system->clock_ms + SLACK_MS)
+    if (follows(host) && now_ms > host->replica.system.clock_ms + SLACK_MS)
         propose_time(host, now_ms - SLACK_MS);
 }
 
@@ -551,7 +551,8 @@ static uint64_t tick_us(const struct live *live) /* Returns when to ask for the 
  * if the live result must run again after the next entry. */
 static bool awaits_time(struct host *host, struct live_result *result, uint64_t min_ms)
 {
-    if ((host->system->clock_ms >= min_ms || !result->timed) && host->timers_due_ms > min_ms)
+    if ((host->replica.system.clock_ms >= min_ms || !result->timed) &&
+        host->replica.timers_due_ms > min_ms)
         return false;
     state_reading = &result->reader;
     if (!result->timed) state_read_anything();
@@ -571,7 +572,7 @@ static uint32_t origin_of(const struct host *host)
  * the app's revisions. */
 static uint64_t shown_index(const struct host *host)
 {
-    return host->system->fence_offset + host->applied;
+    return host->replica.system.fence_offset + host->replica.applied;
 }
 
 static void send_result(struct host *host, const struct live_result *result, struct waiter *waiter)
@@ -590,7 +591,7 @@ static void send_result(struct host *host, const struct live_result *result, str
     mp_put_boolean(&map, "changed", changed);
     mp_put_hex(&map, "cluster", host->identity.cluster);
     /* The readers of feeds recognize a restore by this field. An older result must not have it. */
-    uint64_t epoch = host->system->fence_offset;
+    uint64_t epoch = host->replica.system.fence_offset;
     if (epoch > 0 && tag.index >= epoch) mp_put_u64(&map, "epoch", epoch);
     if (changed && result->code != ERROR_OK) mp_write_raw(mp_put(&map, "error"), value);
     mp_put_u64(&map, "index", tag.index);
@@ -634,7 +635,7 @@ void live_admit(struct host *host, struct waiter *waiter)
 
 void live_route(struct host *host, struct waiter *waiter)
 {
-    if (host->app_error.code != ERROR_OK) {
+    if (host->replica.app_error.code != ERROR_OK) {
         answer_later(host, waiter, ERROR_SCRIPT, NULL);
     } else if (follows(host)) {
         reads_add(host, waiter);
@@ -663,7 +664,7 @@ void live_join(struct host *host, struct waiter *waiter, uint64_t min_ms)
             result_free(host, result);
         return;
     }
-    waiter->live_min_ms = min_ms < MACHINE_NEVER - 1 ? min_ms : host->system->clock_ms + 1;
+    waiter->live_min_ms = min_ms < MACHINE_NEVER - 1 ? min_ms : host->replica.system.clock_ms + 1;
     waiter->in_select = false;
     result->immediate |= waiter->immediate;
     waiter_move_to(&host->waiters, waiter, WAITER_LIVE, &result->waiters);
@@ -743,10 +744,11 @@ static void make_empty(struct host *host, struct live_result *result)
 
 static enum error_code query(struct host *host, struct live_result *result)
 {
-    buffer_clear(&host->reply);
+    buffer_clear(&host->requests->reply);
     state_reading = &result->reader;
     if (host->machine.state == NULL) state_read_anything();
-    enum error_code code = host->machine.query(host->machine.context, result->query, &host->reply);
+    enum error_code code =
+        host->machine.query(host->machine.context, result->query, &host->requests->reply);
     state_reading = NULL;
     if (code == ERROR_TIMEOUT) state_reader_forget(&result->reader);
     return code;
@@ -794,8 +796,8 @@ static bool keep(struct host *host, struct live_result *result, enum error_code 
 static void mark_requests(const struct host *host, struct live_result *result, bool timed)
 {
     for (struct waiter *waiter = result->waiters.first; waiter != NULL; waiter = waiter->next)
-        waiter->in_select = host->timers_due_ms > waiter->live_min_ms &&
-                            (!timed || host->system->clock_ms >= waiter->live_min_ms);
+        waiter->in_select = host->replica.timers_due_ms > waiter->live_min_ms &&
+                            (!timed || host->replica.system.clock_ms >= waiter->live_min_ms);
 }
 
 static void begin_select(struct host *host, struct live_result *result,
@@ -809,7 +811,8 @@ static void begin_select(struct host *host, struct live_result *result,
     *result->select =
         (struct live_select){.index = shown_index(host), .reads_user = reads_user, .timed = timed};
     result->select->token = selects_start(host, select, result->client, result);
-    *watch = (struct live_watch){.generation = host_sql(host).generation, .valid = host->applied};
+    *watch = (struct live_watch){.generation = host_sql(host).generation,
+                                 .valid = host->replica.applied};
     const uint64_t columns =
         watch_resolve(select->watch, buffer_slice(&host->scratch), &watch->slots);
     if (columns != 0)
@@ -822,7 +825,7 @@ static void begin_select(struct host *host, struct live_result *result,
 
 bool live_check_is_current(const struct host *host, const struct live_result *result)
 {
-    return host->requests->live->applied == host->applied && !result->select->is_touched;
+    return host->requests->live->applied == host->replica.applied && !result->select->is_touched;
 }
 
 struct slice live_begin_recheck(struct live_result *result)
@@ -902,7 +905,7 @@ static void begin_watching(struct host *host, struct live_result *result, struct
     struct live_select *select = result->select;
     select->index = shown_index(host);
     select->written = 0;
-    select->watch.applied = host->applied;
+    select->watch.applied = host->replica.applied;
     select->watch.needed = sql_needed_index(host, sql);
     sql_want(host, select->watch.needed);
     mark_requests(host, result, select->timed);
@@ -934,7 +937,7 @@ static void poll_watching(struct host *host)
  * to one user, and must not be charged to another. */
 static void drop_value(struct host *host, struct live_result *shared)
 {
-    buffer_clear(&host->reply);
+    buffer_clear(&host->requests->reply);
     if (shared->reader.count <= SPLIT_READS_MAX) return;
     state_reader_forget(&shared->reader);
     state_reading = &shared->reader;
@@ -952,7 +955,7 @@ static void ran(struct host *host, struct live_result *result, enum error_code c
     if (selects && select.has_check) reads_user |= machine_saw(host, MACHINE_USER);
     host->counters.live_runs++;
     if (code == ERROR_INTERNAL) {
-        machine_failed(host, host->applied);
+        machine_failed(host, host->replica.applied);
         return;
     }
     if (selects && (result->personal || !reads_user)) {
@@ -960,7 +963,7 @@ static void ran(struct host *host, struct live_result *result, enum error_code c
         return;
     }
     if (reads_user && !result->personal) drop_value(host, result);
-    if (!keep(host, result, code, &host->reply, reads_user)) return;
+    if (!keep(host, result, code, &host->requests->reply, reads_user)) return;
     result->timed = !selects && machine_saw(host, MACHINE_TIME);
     host_now(host);
     if (result->reads_user && !result->personal) split(host, result);
@@ -979,7 +982,7 @@ static void run(struct host *host, struct live_result *result)
         return;
     }
     if (result->select != NULL) result->select->watch.has_value = false;
-    buffer_clear(&host->reply);
+    buffer_clear(&host->requests->reply);
     state_reader_forget(&result->reader); /* A change of an SQL table leaves the read set. */
     enum error_code code = needs_machine ? query(host, result) : ERROR_OK;
     if (code == ERROR_TIMEOUT)

@@ -70,7 +70,7 @@ static void end_turn(struct host *host, uint64_t client)
 static enum error_code run_query(struct host *host)
 {
     return host->machine.query(host->machine.context, host->requests->long_queries.body.bytes,
-                               &host->reply);
+                               &host->requests->reply);
 }
 
 static void query_ended(struct host *host, enum error_code code)
@@ -78,7 +78,7 @@ static void query_ended(struct host *host, enum error_code code)
     struct waiter *waiter = long_running(host);
     blob_unref(host->requests->long_queries.body.blob);
     if (code == ERROR_INTERNAL)
-        machine_failed(host, host->applied);
+        machine_failed(host, host->replica.applied);
     else if (waiter != NULL &&
              (code == ERROR_TIMEOUT || (!state_trusted(host) && !waiter->inspects)))
         arrive_again(host, waiter);
@@ -94,7 +94,8 @@ static void query_ended(struct host *host, enum error_code code)
 static struct app_check check_of(const struct host *host, const struct waiter *waiter)
 {
     struct slice action, arguments = {0};
-    struct app_check check = {.bundle = system_bundle(host->system), .level = host->system->level};
+    struct app_check check = {.bundle = system_bundle(&host->replica.system),
+                              .level = host->replica.system.level};
     (void)admin_request_read(waiter, &action, &arguments);
     check.is_deploy = mp_get_string(arguments, "bundle", &check.bundle);
     if (!check.is_deploy && check.level < host->platform.level_max) check.level++;
@@ -105,11 +106,11 @@ static enum error_code run_check(struct host *host)
 {
     struct app_check *check = &host->requests->long_queries.check;
     enum error_code code = host->ports.check_app(host->ports.context, check->bundle, check->level,
-                                                 &host->reply, &check->rejection);
+                                                 &host->requests->reply, &check->rejection);
     if (code == ERROR_SCRIPT && check->is_deploy && check->level < host->platform.level_max)
         check->needs_next_level =
             host->ports.check_app(host->ports.context, check->bundle, check->level + 1,
-                                  &host->reply, &(struct error){0}) == ERROR_OK;
+                                  &host->requests->reply, &(struct error){0}) == ERROR_OK;
     return code;
 }
 
@@ -133,7 +134,7 @@ static void check_ended(struct host *host, enum error_code code)
     if (waiter != NULL && code == ERROR_SCRIPT) {
         reject_checked(host, waiter, check);
     } else if (waiter != NULL && code == ERROR_OK && check->is_deploy) {
-        trial_begin(host, waiter, buffer_slice(&host->reply));
+        trial_begin(host, waiter, buffer_slice(&host->requests->reply));
     } else if (waiter != NULL) {
         waiter->checked = code == ERROR_OK;
         arrive_again(host, waiter);
@@ -161,7 +162,7 @@ static bool start_plain(struct host *host)
     host->requests->long_queries.body = waiter->body;
     if (waiter->kind == REQUEST_ADMIN) host->requests->long_queries.check = check_of(host, waiter);
     blob_ref(waiter->body.blob);
-    buffer_clear(&host->reply);
+    buffer_clear(&host->requests->reply);
     background_start(host, waiter->kind == REQUEST_ADMIN ? &check : &call, machine_figures(host));
     return true;
 }
@@ -170,7 +171,8 @@ void long_query_ended(struct host *host)
 {
     assert(!machine_busy(host));
     struct long_queries *queries = &host->requests->long_queries;
-    bool others = host->applied < host->committed || reads_wait(host) || snapshot_has_work(host);
+    bool others =
+        host->replica.applied < host->committed || reads_wait(host) || snapshot_has_work(host);
     queries->running = 0;
     queries->floor = host->committed;
     const uint64_t took_us = host->now_us - host->background.began_us;
@@ -186,8 +188,9 @@ static bool query_waits(const struct host *host)
 static void start_query(struct host *host)
 {
     struct long_queries *queries = &host->requests->long_queries;
-    bool applies = !host->halted && host->applied < host->apply_limit;
-    if (host->now_us < queries->yield_until_us || (applies && host->applied < queries->floor))
+    bool applies = !host->halted && host->replica.applied < host->apply_limit;
+    if (host->now_us < queries->yield_until_us ||
+        (applies && host->replica.applied < queries->floor))
         return;
     bool live = queries->live_next && live_start_long(host);
     if (!live && !start_plain(host)) live = live_start_long(host);
@@ -224,7 +227,7 @@ static void reject_after_turn(struct host *host)
 
 static bool is_wanted(const struct host *host)
 {
-    if (deploying(host)) return !skip_due(host, host->applied + 1);
+    if (deploying(host)) return !skip_due(host, host->replica.applied + 1);
     return applying_long(host) || running_request(host) != NULL ||
            host->now_us < selects_recheck_ends_us(host);
 }

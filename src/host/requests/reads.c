@@ -173,13 +173,13 @@ bool reads_admit(struct host *host, struct waiter *waiter, uint64_t min_ms)
         snapshot_ask(host, waiter);
     else if (!state_trusted(host)) /* Another node may be able to answer the query. */
         arrive_again(host, waiter);
-    else if (!host->app_loaded)
+    else if (!host->replica.app_loaded)
         answer_error(host, waiter, ERROR_SCRIPT, NULL);
     else if (waiter->live)
         live_join(host, waiter, min_ms);
     else if (reads_wait_for_peer(host, waiter))
         return false;
-    else if (host->timers_due_ms <= min_ms)
+    else if (host->replica.timers_due_ms <= min_ms)
         await_time(host, waiter, min_ms);
     else
         return true;
@@ -189,9 +189,9 @@ bool reads_admit(struct host *host, struct waiter *waiter, uint64_t min_ms)
 void reads_answer(struct host *host, struct waiter *waiter, enum error_code code, uint64_t min_ms)
 {
     struct select_query select;
-    bool old = host->system->clock_ms < min_ms;
+    bool old = host->replica.system.clock_ms < min_ms;
     if (code == ERROR_INTERNAL)
-        machine_failed(host, host->applied);
+        machine_failed(host, host->replica.applied);
     else if (code == ERROR_TIMEOUT)
         long_queue(host, waiter, min_ms);
     else if (old && machine_saw(host, MACHINE_TIME))
@@ -199,13 +199,13 @@ void reads_answer(struct host *host, struct waiter *waiter, enum error_code code
     else if (code == ERROR_OK && select_find(host, waiter->body.bytes, &select))
         selects_queue(host, waiter, &select);
     else
-        answer(host, waiter, code, buffer_slice(&host->reply));
+        answer(host, waiter, code, buffer_slice(&host->requests->reply));
 }
 
 static void run_query(struct host *host, struct waiter *waiter, uint64_t min_ms)
 {
     assert(reads_may_run(host));
-    struct buffer *reply = &host->reply;
+    struct buffer *reply = &host->requests->reply;
     struct select_query select;
     if (!reads_admit(host, waiter, min_ms)) return;
     if (select_find(host, waiter->body.bytes, &select) && !select.declared) {
@@ -253,7 +253,7 @@ static bool run_ready(struct host *host, uint64_t until_us,
     bool more = run(host, &host->waiters.lists[WAITER_READING], 0, until_us);
     for (struct round *round = host->requests->reads.first; round != NULL && !more && !host->dead;
          round = round->next) {
-        if (round->answered && round->index <= host->applied)
+        if (round->answered && round->index <= host->replica.applied)
             more = run(host, &round->waiters, min_time(host, round), until_us);
     }
     return more;
@@ -266,7 +266,7 @@ static bool run_ready(struct host *host, uint64_t until_us,
 static void leave_unreachable(struct host *host)
 {
     for (struct round *round = host->requests->reads.first; round != NULL; round = round->next) {
-        if (!round->answered || round->index <= host->applied) continue;
+        if (!round->answered || round->index <= host->replica.applied) continue;
         struct waiter *next;
         for (struct waiter *waiter = round->waiters.first; waiter != NULL; waiter = next) {
             next = waiter->next;

@@ -38,7 +38,7 @@ struct select {
     raft_index index;       /* the index that the file must reach */
     raft_index checked;     /* its check allows the file's versions up to this index; 0: no check */
     raft_index due;         /* the index at which its check must be repeated; 0: none */
-    uint64_t epoch;         /* host->epoch when the statement was taken from the app */
+    uint64_t invalidations; /* of the replica, when the statement was taken from the app */
     uint64_t generation;    /* the generation of the file on which it started */
     uint64_t started_us;
     /* the live result that waits for it; null: a waiter does, whose number is the token */
@@ -51,7 +51,7 @@ struct select {
 
 bool select_find(const struct host *host, struct slice body, struct select_query *query)
 {
-    return host->has_sql && host->machine.find_select != NULL &&
+    return host->replica.has_sql && host->machine.find_select != NULL &&
            host->machine.find_select(host->machine.context, body, query);
 }
 
@@ -87,14 +87,14 @@ static void write_select(struct host *host, const struct select_query *query)
 {
     struct mp_map map = scratch_map(host);
     struct mp_reader reader =
-        mp_reader_of(query->declared ? buffer_slice(&host->reply) : query->arguments);
+        mp_reader_of(query->declared ? buffer_slice(&host->requests->reply) : query->arguments);
     struct slice value;
     if (query->sql.size == 0) {
         write_ad_hoc(&map, query->arguments);
     } else {
         if (mp_skip(&reader, &value)) mp_write_raw(mp_put(&map, "arguments"), value);
         mp_put_boolean(&map, "declared", query->declared);
-        mp_put_u64(&map, "epoch", host->system->fence_offset);
+        mp_put_u64(&map, "epoch", host->replica.system.fence_offset);
         mp_write_string(mp_put(&map, "name"), query->name);
         mp_write_string(mp_put(&map, "sql"), query->sql);
     }
@@ -128,8 +128,8 @@ uint64_t selects_start(struct host *host, const struct select_query *query, uint
     struct slice sql = {0};
     (void)mp_get_string(select->job.bytes, "sql", &sql);
     select->index = sql_needed_index(host, sql);
-    select->checked = query->has_check ? host->applied : 0;
-    select->epoch = host->epoch;
+    select->checked = query->has_check ? host->replica.applied : 0;
+    select->invalidations = host->replica.invalidations;
     select->result = result;
     select->back = selects->first != NULL ? selects->end : &selects->first;
     *select->back = select;
@@ -265,7 +265,8 @@ static void end_recheck(struct host *host, struct select *select, enum error_cod
 static enum error_code run_long_recheck(struct host *host)
 {
     return host->machine.query(host->machine.context,
-                               blob_slice(host->requests->selects.rechecks.body), &host->reply);
+                               blob_slice(host->requests->selects.rechecks.body),
+                               &host->requests->reply);
 }
 
 static void long_recheck_ended(struct host *host, enum error_code code)
@@ -276,7 +277,7 @@ static void long_recheck_ended(struct host *host, enum error_code code)
     rechecks->running = 0;
     rechecks->floor = host->committed;
     if (select != NULL) end_recheck(host, select, code);
-    if (code == ERROR_INTERNAL) machine_failed(host, host->applied);
+    if (code == ERROR_INTERNAL) machine_failed(host, host->replica.applied);
 }
 
 /* Returns false if checks have already delayed the commands for too long. */
@@ -285,15 +286,15 @@ static bool start_long_recheck(struct host *host, const struct select *select, s
     static const struct machine_call call = {
         .query = true, .run = run_long_recheck, .ended = long_recheck_ended};
     struct long_rechecks *rechecks = &host->requests->selects.rechecks;
-    if (rechecks->index != host->applied) {
-        if (host->applied < rechecks->floor) return false;
-        rechecks->index = host->applied;
+    if (rechecks->index != host->replica.applied) {
+        if (host->replica.applied < rechecks->floor) return false;
+        rechecks->index = host->replica.applied;
         rechecks->ends_us = host->now_us + LONG_RECHECKS_US;
     }
     if (host->now_us >= rechecks->ends_us || host->stop.stage >= STOP_DRAINING) return false;
     rechecks->running = select->job.token;
     rechecks->body = blob_new(body.data, body.size);
-    buffer_clear(&host->reply);
+    buffer_clear(&host->requests->reply);
     background_start(host, &call, machine_figures(host));
     return true;
 }
@@ -307,7 +308,7 @@ uint64_t selects_recheck_ends_us(const struct host *host)
 /* Runs the check that is due, or starts it in the background. It fails after `until_us`. */
 static void recheck(struct host *host, struct select *select, uint64_t until_us)
 {
-    assert(select->due == host->applied);
+    assert(select->due == host->replica.applied);
     const struct waiter *waiter = waiter_of(host, select);
     if (host->now_us >= until_us || (select->result == NULL && waiter == NULL)) {
         select->is_refused = true;
@@ -315,12 +316,13 @@ static void recheck(struct host *host, struct select *select, uint64_t until_us)
     }
     const struct slice body =
         select->result != NULL ? live_begin_recheck(select->result) : waiter->body.bytes;
-    buffer_clear(&host->reply);
-    const enum error_code code = host->machine.query(host->machine.context, body, &host->reply);
+    buffer_clear(&host->requests->reply);
+    const enum error_code code =
+        host->machine.query(host->machine.context, body, &host->requests->reply);
     host_now(host);
     if (code != ERROR_TIMEOUT || !start_long_recheck(host, select, body))
         end_recheck(host, select, code);
-    if (code == ERROR_INTERNAL) machine_failed(host, host->applied);
+    if (code == ERROR_INTERNAL) machine_failed(host, host->replica.applied);
 }
 
 enum permission {
@@ -333,8 +335,8 @@ enum permission {
 static enum permission update_permission(struct host *host, struct select *select)
 {
     if (select->is_refused) return PERMISSION_LOST;
-    if (select->checked == 0 || select->checked == host->applied) return PERMISSION_HELD;
-    if (select->epoch != host->epoch) return PERMISSION_LOST;
+    if (select->checked == 0 || select->checked == host->replica.applied) return PERMISSION_HELD;
+    if (select->invalidations != host->replica.invalidations) return PERMISSION_LOST;
     if (select->due == 0) {
         struct slice sql = {0};
         (void)mp_get_string(select->job.bytes, "sql", &sql);
@@ -342,13 +344,14 @@ static enum permission update_permission(struct host *host, struct select *selec
         if (versions == SQL_VERSIONS_NONE) return PERMISSION_HELD;
         if (versions == SQL_VERSIONS_SAME ||
             (select->result != NULL && live_check_is_current(host, select->result))) {
-            select->checked = host->applied;
+            select->checked = host->replica.applied;
             return PERMISSION_HELD;
         }
         if (versions != SQL_VERSIONS_APPLIED) return PERMISSION_LOST;
-        select->due = host->applied;
+        select->due = host->replica.applied;
     }
-    return select->due == host->applied && !half_applied(host) ? PERMISSION_DUE : PERMISSION_LOST;
+    return select->due == host->replica.applied && !half_applied(host) ? PERMISSION_DUE
+                                                                       : PERMISSION_LOST;
 }
 
 static void restart(struct host *host, struct select *select)
@@ -440,7 +443,8 @@ bool selects_poll(struct host *host)
     const struct host_sql tables = host_sql(host);
     for (struct select *select = host->requests->selects.first, *next;
          select != NULL && !host->dead; select = next) {
-        bool outdated = select->epoch != host->epoch || !state_trusted(host);
+        bool outdated =
+            select->invalidations != host->replica.invalidations || !state_trusted(host);
         struct waiter *waiter = outdated ? waiter_of(host, select) : NULL;
         next = select->next;
         if (waiter != NULL) {

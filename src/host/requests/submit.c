@@ -92,7 +92,7 @@ static uint64_t ask_again_until(const struct host *host, const struct waiter *wa
 {
     if (!waiter_is_deduplicated(waiter)) return 0;
     if (waiter->kind != REQUEST_KEYED) return waiter->deadline_us;
-    if (!host->system->initialised) return 0;
+    if (!host->replica.system.initialised) return 0;
     uint64_t min_ms = host->settings.idempotency_min_ms;
     uint64_t kept_us =
         host->requests->arrivals_us + (min_ms < KEYS_GRACE_MS ? min_ms : KEYS_GRACE_MS) * 500;
@@ -191,9 +191,9 @@ static void resume_all(struct host *host)
 
 static void route_stale(struct host *host, struct waiter *waiter)
 {
-    if (host->app_error.code != ERROR_OK) {
+    if (host->replica.app_error.code != ERROR_OK) {
         answer_later(host, waiter, ERROR_SCRIPT, NULL);
-    } else if (host->app_loaded) {
+    } else if (host->replica.app_loaded) {
         reads_add(host, waiter);
     } else {
         suspend(host, waiter, waiter->deadline_us);
@@ -204,9 +204,9 @@ static void route_leading(struct host *host, struct waiter *waiter)
 {
     if (waiter->kind == REQUEST_ADMIN) {
         admin_run(host, waiter);
-    } else if (host->app_error.code != ERROR_OK) {
+    } else if (host->replica.app_error.code != ERROR_OK) {
         answer_later(host, waiter, ERROR_SCRIPT, NULL);
-    } else if (!host->app_loaded || (waiter->kind != REQUEST_QUERY && !host->time_known)) {
+    } else if (!host->replica.app_loaded || (waiter->kind != REQUEST_QUERY && !host->time_known)) {
         suspend(host, waiter, waiter->deadline_us);
     } else if (waiter->kind == REQUEST_QUERY) {
         reads_add(host, waiter);
@@ -260,7 +260,7 @@ static void route_inconsistent(struct host *host, struct waiter *waiter)
  * the fence's term. */
 static bool fenced_off(const struct host *host, const struct waiter *waiter)
 {
-    uint64_t fence_term = host->system->fence_offset + host->term;
+    uint64_t fence_term = host->replica.system.fence_offset + host->term;
     return waiter->fence != 0 && (host->role != RAFT_LEADER || waiter->fence != fence_term);
 }
 
@@ -270,7 +270,8 @@ static bool follower_may_read(const struct host *host, const struct waiter *wait
 {
     struct slice name;
     return host->settings.follower_reads != 0 ||
-           (host->has_sql && call_name(waiter->body.bytes, &name) && slice_is(name, SELECT_NAME));
+           (host->replica.has_sql && call_name(waiter->body.bytes, &name) &&
+            slice_is(name, SELECT_NAME));
 }
 
 /* Always moves the waiter out of ARRIVED. */
@@ -308,7 +309,7 @@ static void route(struct host *host, struct waiter *waiter)
         /* a forwarded request is never forwarded again */
         answer_later(host, waiter, ERROR_NOT_LEADER, NULL);
     } else if (waiter->kind == REQUEST_QUERY && follower_may_read(host, waiter) &&
-               host->app_loaded && !raft_id_none(&host->leader) && host_runs(host) &&
+               host->replica.app_loaded && !raft_id_none(&host->leader) && host_runs(host) &&
                !host->halted && !disk_blocked(host) && !host->far_behind && !host->log_lags) {
         reads_add(host, waiter);
     } else {

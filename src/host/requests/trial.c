@@ -168,7 +168,7 @@ static void start(struct host *host, struct waiter *waiter, struct slice bundle,
     };
     struct mp_map app = mp_map_begin(&trial->app);
     mp_write_string(mp_put(&app, "bundle"), bundle);
-    mp_write_string(mp_put(&app, "config"), system_config(host->system));
+    mp_write_string(mp_put(&app, "config"), system_config(&host->replica.system));
     mp_write_string(mp_put(&app, "declared"), declared);
     waiter_move(&host->waiters, waiter, WAITER_TRIAL);
     ask_members(host);
@@ -186,7 +186,7 @@ void trial_begin(struct host *host, struct waiter *waiter, struct slice declared
     (void)mp_get_string(arguments_of(waiter), "bundle", &bundle);
     if (!may_lead_trial(host)) {
         arrive_again(host, waiter);
-    } else if (!host->system->initialised || host->restoring) {
+    } else if (!host->replica.system.initialised || host->replica.is_loading) {
         suspend(host, waiter, retry_at(host)); /* the app's config is not known yet */
     } else if (host->requests->trial.id != 0) {
         suspend(host, waiter, waiter->deadline_us);

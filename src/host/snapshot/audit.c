@@ -35,7 +35,8 @@ bool audit_poll(struct host *host)
     struct divergence *divergence = host->divergence;
     if (half_applied(host) || machine_busy(host)) return false;
     if (!divergence->auditing) {
-        bool free = host->app_loaded && snapshots_idle(host) && host->stop.stage == STOP_NONE;
+        bool free =
+            host->replica.app_loaded && snapshots_idle(host) && host->stop.stage == STOP_NONE;
         if (!free || !comparing(host) || host->now_us < divergence->audit_us) return false;
         divergence->audit_hash = host->machine.snapshot_begin(host->machine.context);
         divergence->audit_slices = 0;

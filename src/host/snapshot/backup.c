@@ -28,7 +28,7 @@ static void reject_incomplete(struct host *host, struct waiter *waiter, raft_ind
         text, sizeof text,
         "a backup of this node would lack entries %" PRIu64 " to %" PRIu64
         " of its log, which it %s",
-        host->applied + 1, needed,
+        host->replica.applied + 1, needed,
         host->halted ? "cannot apply because it has halted: see `moonclave health`"
         : host->disk_full
             ? "cannot apply while its disk is full: free some space, or back up another node"
@@ -47,9 +47,9 @@ static void route_stale(struct host *host, struct waiter *waiter)
                                                                       : host->status.last_index;
     if (needed < waiter->min_index) needed = waiter->min_index;
     bool waited = host->now_us >= waiter->arrived_us + timeouts_us(host, LEADER_TIMEOUTS);
-    if (host->applied >= needed || state_diverged(host))
+    if (host->replica.applied >= needed || state_diverged(host))
         snapshot_ask(host, waiter);
-    else if (host->halted || (waited && host->applied == host->committed))
+    else if (host->halted || (waited && host->replica.applied == host->committed))
         reject_incomplete(host, waiter, needed);
     else
         suspend(host, waiter, retry_at(host));
@@ -90,7 +90,7 @@ bool snapshot_route(struct host *host, struct waiter *waiter)
 bool backup_needs_rows(const struct host *host, const struct waiter *waiter)
 {
     struct slice arguments, value;
-    if (!host->has_sql || host->ports.tables == NULL ||
+    if (!host->replica.has_sql || host->ports.tables == NULL ||
         !is_admin_action(waiter, "backup", &arguments))
         return false;
     return !mp_map_get(arguments, "tables", &value) || mp_is_true(arguments, "tables");
@@ -107,7 +107,7 @@ void backup_answer(struct host *host, struct waiter *waiter)
     uint64_t copy = sql_copy_at(host, host->snapshot_index);
     bool has_rows = backup_needs_rows(host, waiter);
     if (has_rows && copy == 0) {
-        if (host->applied == host->snapshot_index) sql_freeze(host);
+        if (host->replica.applied == host->snapshot_index) sql_freeze(host);
         wait_for_copy(host, waiter);
         return;
     }

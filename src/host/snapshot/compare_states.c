@@ -60,7 +60,7 @@ static void send_note(struct host *host, const struct member *member)
     uint64_t hash = 0;
     bool asks = comparison->round != 0 && is_heard(host, member);
     bool knows = asks && !state_diverged(host) && hash_at(host, comparison->index, &hash);
-    bool reached = !host->restoring && host->applied >= comparison->index;
+    bool reached = !host->replica.is_loading && host->replica.applied >= comparison->index;
     struct mp_map note = scratch_map(host);
     if (knows) mp_put_u64(&note, "answer", hash);
     if (asks && reached) mp_put_u64(&note, "answers", comparison->round);
@@ -86,9 +86,9 @@ static void send_note(struct host *host, const struct member *member)
 static void ask(struct host *host)
 {
     struct divergence *divergence = host->divergence;
-    raft_index applied = host->applied, stride = applied - applied % HASH_STRIDE;
+    raft_index applied = host->replica.applied, stride = applied - applied % HASH_STRIDE;
     raft_index index =
-        stride > divergence->asked && stride >= host->hashes->first ? stride : applied;
+        stride > divergence->asked && stride >= host->replica.hashes.first ? stride : applied;
     bool suspects = state_trusted(host) && divergence->suspect_index > divergence->report.agreed &&
                     divergence->suspect_index != divergence->asked;
     if (suspects && hash_at(host, divergence->suspect_index, &divergence->hash))
@@ -155,7 +155,7 @@ static bool runs_same_release(const struct host *host, const struct member *memb
 /* Returns whether this node objects to the majority that has given this answer. */
 static bool must_object(const struct host *host, const struct state_comparison *majority)
 {
-    const raft_index answered = host->hashes->unconfirmed;
+    const raft_index answered = host->recorded->unconfirmed;
     if (answered == 0 || (majority->exact && answered < majority->differs)) return false;
     for (size_t i = 0; i < host->member_count; i++) {
         const struct member *member = &host->members[i];
@@ -223,7 +223,7 @@ static void evaluate(struct host *host)
     if (divergence->dispute_restored && disputed == 0) disputed = divergence->asked;
     divergence->round = 0;
     if (agreed) divergence->report.agreed = divergence->asked;
-    if (agreed && divergence->asked >= host->hashes->unconfirmed) host->hashes->unconfirmed = 0;
+    if (agreed && divergence->asked >= host->recorded->unconfirmed) host->recorded->unconfirmed = 0;
     if (disputed != 0)
         divergence->report.index = disputed;
     else if (divergence->asked > host->trust.undisputed)
@@ -325,17 +325,15 @@ void compare_states_on_note(struct host *host, struct member *member, struct sli
 static void record_hash(struct host *host)
 {
     const raft_index agreed = host->divergence->report.agreed;
-    struct hashes *hashes = host->hashes;
+    struct recorded *recorded = host->recorded;
     uint64_t hash;
     if (!host_is_leader(host) || !state_trusted(host) || host->halted || host->space.below) return;
-    if (!hash_at(host, agreed, &hash) || hash == hashes->recorded) return;
-    if (hashes->record_us == 0) hashes->record_us = host->now_us + RECORD_US;
-    if (host->now_us < hashes->record_us) return;
+    if (!hash_at(host, agreed, &hash) || hash == recorded->in_log) return;
+    if (recorded->record_us == 0) recorded->record_us = host->now_us + RECORD_US;
+    if (host->now_us < recorded->record_us) return;
     struct buffer bytes = {0};
-    struct mp_map payload = mp_map_begin(&bytes);
-    mp_put_hex(&payload, "hash", hash);
-    mp_put_u64(&payload, "index", agreed);
-    if (propose_one(host, RAFT_NOOP, buffer_slice(&bytes)) == ERROR_OK) hashes->record_us = 0;
+    noop_encode_hash(agreed, hash, &bytes);
+    if (propose_one(host, RAFT_NOOP, buffer_slice(&bytes)) == ERROR_OK) recorded->record_us = 0;
     buffer_deinit(&bytes);
 }
 

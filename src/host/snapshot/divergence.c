@@ -124,5 +124,5 @@ void divergence_damaged(struct host *host)
                   "the state in memory is damaged: start this node again, and it rebuilds the "
                   "state from its disk");
     else
-        leave_service(host, host->applied, "by damaged memory, found after");
+        leave_service(host, host->replica.applied, "by damaged memory, found after");
 }

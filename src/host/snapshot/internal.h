@@ -30,16 +30,16 @@ struct snapshots {
     enum snapshot_stage stage;
     struct raft_snapshot_meta meta; /* its configuration is stored in `configuration` */
     struct buffer configuration;
-    struct state_snapshot *sessions; /* null once the sessions are written */
-    bool machine_open;               /* machine.snapshot_begin was called */
-    bool encoded;                    /* all bytes have been passed to the disk */
-    struct buffer piece;             /* the bytes of the next write */
+    struct replica_snapshot parts;
+    bool encoded;        /* all bytes have been passed to the disk */
+    struct buffer piece; /* the bytes of the next write */
     uint64_t token;
     size_t given; /* the number of pending writes */
     /* log_usage.new_bytes, the app's hash and the time when it began */
     uint64_t begun_bytes, begun_app, begun_ms;
 
-    uint64_t installing; /* the core's token of the snapshot being installed; 0: none */
+    uint64_t restore_token; /* of the reads of the snapshot that is being restored */
+    uint64_t installing;    /* the core's token of the snapshot being installed; 0: none */
     struct raft_snapshot_meta incoming;
     struct buffer incoming_configuration;
 };
@@ -62,22 +62,12 @@ void snapshot_store(struct host *host, struct slice bytes, const struct raft_sna
 bool snapshot_poll(struct host *host);
 void snapshot_reported(struct host *host, const struct host_snapshot_report *report);
 void snapshot_deinit(struct host *host);
-/* Like snapshot_open, but without a core or a file. It sets the hashes in the snapshot's meta. */
-void snapshot_begin_parts(struct host *host);
 /* These three carry out effects of the core. */
 void snapshot_chunk(struct host *host, const struct raft_effect *effect);
 void snapshot_install(struct host *host, const struct raft_effect *effect);
 void snapshot_compact(struct host *host, const struct raft_effect *effect);
 
 /* ---- restore.c ---- */
-struct restore {
-    uint64_t token;
-    struct raft_snapshot_meta meta; /* its configuration is not kept, and must not be read */
-    uint64_t offset;                /* bytes read so far */
-    struct system_intake intake;
-    bool no_app; /* the snapshot's app did not load, so it has no state */
-};
-
 void restore_read(struct host *host, const struct host_snapshot_report *report);
 
 /* ---- backup.c ---- */

@@ -41,7 +41,7 @@ bool repair_holds_snapshot(const struct host *host)
 bool repair_wants_snapshot(const struct host *host)
 {
     raft_index min = host->divergence->serving.min_index;
-    return min > host->snapshot_index && host->applied >= min;
+    return min > host->snapshot_index && host->replica.applied >= min;
 }
 
 void repair_serve(struct host *host, const struct raft_id *to, struct slice note)
@@ -103,7 +103,7 @@ static void begin(struct host *host)
     const struct snapshots *snapshots = host->snapshots;
     raft_index newest =
         host->snapshot_index > snapshots->meta.index ? host->snapshot_index : snapshots->meta.index;
-    host->apply_limit = host->applied + half_applied(host);
+    host->apply_limit = host->replica.applied + half_applied(host);
     if (host->apply_limit <= newest) host->apply_limit = newest + 1;
     assert(repair->ours.size == 0 && repair->theirs.size == 0);
     repair->source = host->leader;
@@ -149,7 +149,7 @@ bool repair_poll(struct host *host)
 {
     struct repair *repair = &host->divergence->repair;
     assert(needs_repair(host));
-    assert(host->applied <= host->apply_limit);
+    assert(host->replica.applied <= host->apply_limit);
     const bool asks_member =
         host->role == RAFT_LEADER && !state_diverged(host) && host->member_count > 1;
     const bool asks_leader = host->role == RAFT_FOLLOWER && !raft_id_none(&host->leader);
@@ -177,7 +177,7 @@ bool repair_poll(struct host *host)
         /* The leader's log must not grow while this node has no space for a copy. */
         if (host_sql(host).needed_bytes > 0) return false;
     }
-    if (repair->stage == REPAIR_REACHING && host->applied == host->apply_limit) {
+    if (repair->stage == REPAIR_REACHING && host->replica.applied == host->apply_limit) {
         snapshot_open(host);
         advance(host, REPAIR_SAVING);
     }
@@ -207,8 +207,8 @@ static void record_difference(struct host *host)
                                          : "the state is too large to search");
     }
     struct host_divergence_dump dump = {
-        host->snapshots->meta,  host->identity.cluster, system_now_ms(host->system),
-        host->system->app_hash, &repair->ours,          buffer_slice(&repair->commands)};
+        host->snapshots->meta,         host->identity.cluster, system_now_ms(&host->replica.system),
+        host->replica.system.app_hash, &repair->ours,          buffer_slice(&repair->commands)};
     dump.meta.size = repair->ours.size;
     if (host->ports.dump_divergence != NULL)
         host->ports.dump_divergence(host->ports.context, &dump);
@@ -238,7 +238,7 @@ void repair_on_note(struct host *host, const struct raft_id *from, struct slice 
     }
     if (note_number(note, "offset") != repair->offset || bytes.size > meta.size - repair->offset)
         return;
-    assert(host->applied == meta.index || lacks_record(host));
+    assert(host->replica.applied == meta.index || lacks_record(host));
     assert(host->snapshots->meta.index == meta.index);
     if (meta.size <= COMPARED_BYTES) buffer_append_slice(&repair->theirs, bytes);
     repair->offset += bytes.size;

@@ -1,6 +1,6 @@
 /*
  * Snapshots: when they are taken, how they are written in the background, and the file operations
- * that the core requests. restore.c describes their contents.
+ * that the core requests. replica/snapshot.c describes their contents.
  *
  * A snapshot is due when the log since the last snapshot is larger than both snapshot_log_bytes and
  * that snapshot. Writing snapshots therefore costs no more than writing the log, however large the
@@ -44,7 +44,7 @@ void snapshot_ask(struct host *host, struct waiter *waiter)
 {
     if (state_diverged(host)) {
         divergence_reject(host, waiter);
-    } else if (!host->system->initialised && !host->restoring) {
+    } else if (!host->replica.system.initialised && !host->replica.is_loading) {
         answer_error(host, waiter, ERROR_UNAVAILABLE, "there is nothing to save on this node yet");
     } else if (restore_is_staged(host)) {
         answer_error(host, waiter, ERROR_UNAVAILABLE,
@@ -57,7 +57,7 @@ void snapshot_ask(struct host *host, struct waiter *waiter)
                      "`moonclave health`");
     } else {
         waiter->number = 0;
-        waiter->min_index = host->applied;
+        waiter->min_index = host->replica.applied;
         waiter_move(&host->waiters, waiter, WAITER_SNAPSHOT);
     }
 }
@@ -83,8 +83,8 @@ static void job(struct host *host, struct host_snapshot_job *job)
 
 static bool may_take(const struct host *host)
 {
-    return host->snapshots->installing == 0 && !host->restoring && host->system->initialised &&
-           !restore_is_staged(host) && !lacks_rows(host);
+    return host->snapshots->installing == 0 && !host->replica.is_loading &&
+           host->replica.system.initialised && !restore_is_staged(host) && !lacks_rows(host);
 }
 
 /* Answers all waiting requests, because the newest snapshot has the current state. */
@@ -99,7 +99,7 @@ static bool shortens_start(const struct host *host)
 {
     uint64_t min = host->snapshots->size / REPLAY_BYTES;
     if (min < host->settings.snapshot_idle_entries) min = host->settings.snapshot_idle_entries;
-    return host->applied >= host->snapshot_index + min;
+    return host->replica.applied >= host->snapshot_index + min;
 }
 
 /* Measures the load while a snapshot would shorten the next start. Returns true at the end of an
@@ -111,12 +111,12 @@ static bool check_idle(struct host *host)
         snapshots->check_us = 0;
         return false;
     }
-    bool few = host->applied - snapshots->checked_index <= IDLE_ENTRIES &&
+    bool few = host->replica.applied - snapshots->checked_index <= IDLE_ENTRIES &&
                host->log_usage->total_bytes - snapshots->checked_bytes <= IDLE_BYTES;
     if (host->now_us < snapshots->check_us) return false;
     bool idle = snapshots->check_us != 0 && few;
     snapshots->check_us = host->now_us + timeouts_us(host, IDLE_TIMEOUTS);
-    snapshots->checked_index = host->applied;
+    snapshots->checked_index = host->replica.applied;
     snapshots->checked_bytes = host->log_usage->total_bytes;
     return idle;
 }
@@ -178,30 +178,16 @@ static bool is_due(const struct host *host, bool idle)
     return host->log_usage->new_bytes >= min;
 }
 
-/* The system tree is small, so it is encoded at once. It contains the hash of the sessions. */
-void snapshot_begin_parts(struct host *host)
-{
-    struct snapshots *snapshots = host->snapshots;
-    buffer_clear(&snapshots->piece);
-    snapshots->sessions = sessions_snapshot(&host->system->sessions);
-    snapshots->meta.system_hash =
-        system_seal(host->system, state_snapshot_hash(snapshots->sessions));
-    state_encode(state_root(host->system->tree), &snapshots->piece);
-    snapshots->meta.state_hash =
-        host->app_loaded ? host->machine.snapshot_begin(host->machine.context) : 0;
-    snapshots->machine_open = host->app_loaded;
-}
-
 static void prepare(struct host *host, raft_index index, uint64_t chain)
 {
     assert(host->snapshots->stage == SNAPSHOT_NONE);
-    assert(!host->restoring);
+    assert(!host->replica.is_loading);
     struct snapshots *snapshots = host->snapshots;
     audit_abandon(host);
     raft_snapshot_prepare(host->raft, index, &snapshots->meta, &snapshots->configuration);
     assert(snapshots->meta.chain == 0 || snapshots->meta.chain == chain);
     snapshots->meta.chain = chain;
-    snapshots->meta.has_sql_tables = host->has_sql;
+    snapshots->meta.has_sql_tables = host->replica.has_sql;
     if (rows_are_asked(host)) sql_freeze(host);
     snapshots->stage = SNAPSHOT_WRITING;
     host->saving_index = index;
@@ -211,8 +197,8 @@ static void prepare(struct host *host, raft_index index, uint64_t chain)
     snapshots->begun_bytes = host->log_usage->new_bytes;
     host->log_usage->apply_us = 0;
     space_snapshot_began(host);
-    snapshots->begun_app = host->system->app_hash;
-    snapshots->begun_ms = system_now_ms(host->system);
+    snapshots->begun_app = host->replica.system.app_hash;
+    snapshots->begun_ms = system_now_ms(&host->replica.system);
     for (struct waiter *waiter = host->waiters.lists[WAITER_SNAPSHOT].first; waiter != NULL;
          waiter = waiter->next)
         waiter->number = snapshots->meta.index;
@@ -227,9 +213,10 @@ static void begin_file(struct host *host)
 
 void snapshot_open(struct host *host)
 {
-    assert(!half_applied(host)); /* a snapshot contains only whole entries */
-    prepare(host, host->applied, applied_log_chain(host));
-    snapshot_begin_parts(host);
+    struct snapshots *snapshots = host->snapshots;
+    prepare(host, host->replica.applied, host->replica.log_chain);
+    buffer_clear(&snapshots->piece);
+    replica_snapshot_begin(&host->replica, &snapshots->parts, &snapshots->meta, &snapshots->piece);
     begin_file(host);
 }
 
@@ -245,14 +232,7 @@ void snapshot_open_ahead(struct host *host, const struct raft_snapshot_meta *met
 static bool step_part(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
-    if (snapshots->sessions != NULL) {
-        bool more = state_snapshot_step(snapshots->sessions, SLICE_WORK, &snapshots->piece);
-        if (more) return true;
-        state_snapshot_end(snapshots->sessions);
-        snapshots->sessions = NULL;
-        return snapshots->machine_open;
-    }
-    return host->machine.snapshot_step(host->machine.context, SLICE_WORK, &snapshots->piece);
+    return replica_snapshot_step(&host->replica, &snapshots->parts, SLICE_WORK, &snapshots->piece);
 }
 
 static void give_piece(struct host *host)
@@ -270,11 +250,7 @@ static void give_piece(struct host *host)
 
 static void end_parts(struct host *host)
 {
-    struct snapshots *snapshots = host->snapshots;
-    if (snapshots->sessions != NULL) state_snapshot_end(snapshots->sessions);
-    snapshots->sessions = NULL;
-    if (snapshots->machine_open) machine_end_snapshot(host);
-    snapshots->machine_open = false;
+    if (replica_snapshot_end(&host->snapshots->parts)) machine_end_snapshot(host);
 }
 
 static void finish(struct host *host)
@@ -295,7 +271,7 @@ static bool write_slice(struct host *host)
     struct snapshots *snapshots = host->snapshots;
     bool more = step_part(host);
     uint64_t hash = snapshots->meta.state_hash;
-    if (!more && snapshots->machine_open && audit_sum(host, hash) != hash) {
+    if (!more && snapshots->parts.has_state && audit_sum(host, hash) != hash) {
         divergence_damaged(host);
         return false;
     }
@@ -335,7 +311,7 @@ bool snapshot_poll(struct host *host)
     }
     if (machine_busy(host)) return false;
     if (snapshots->stage == SNAPSHOT_NONE && may_take(host) && !half_applied(host)) {
-        if (host->applied <= host->snapshot_index)
+        if (host->replica.applied <= host->snapshot_index)
             answer_all(host);
         else if (is_due(host, idle))
             snapshot_open(host);
@@ -371,12 +347,11 @@ void snapshot_abandon(struct host *host)
 void snapshot_deinit(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
-    if (snapshots->sessions != NULL) state_snapshot_end(snapshots->sessions);
+    (void)replica_snapshot_end(&snapshots->parts); /* Freeing the machine ends its part. */
     buffer_deinit(&snapshots->piece);
     buffer_deinit(&snapshots->configuration);
     buffer_deinit(&snapshots->newest);
     buffer_deinit(&snapshots->incoming_configuration);
-    state_restore_free(host->restore->intake.tree);
 }
 
 /* ---- for audits and repairs ---- */
@@ -384,7 +359,7 @@ void snapshot_deinit(struct host *host)
 bool snapshots_idle(const struct host *host)
 {
     return host->snapshots->stage == SNAPSHOT_NONE && host->snapshots->installing == 0 &&
-           !host->restoring;
+           !host->replica.is_loading;
 }
 
 /* The meta gets the hash of the contents, so that tools can read even a damaged state. */
@@ -395,7 +370,7 @@ bool snapshot_encode(struct host *host, struct buffer *out)
     buffer_append_slice(out, buffer_slice(&snapshots->piece));
     buffer_clear(&snapshots->piece);
     if (more) return true;
-    if (snapshots->machine_open)
+    if (snapshots->parts.has_state)
         snapshots->meta.state_hash = audit_sum(host, snapshots->meta.state_hash);
     end_parts(host);
     return false;
@@ -487,7 +462,7 @@ static void install_reported(struct host *host, const struct host_snapshot_repor
     struct raft_event event = {.type = RAFT_EVENT_SNAPSHOT_FAILED};
     if (report->code == ERROR_OK) {
         event.type = RAFT_EVENT_SNAPSHOT_INSTALLED;
-        skips_forget(host); /* the log is empty now */
+        skips_truncate(&host->replica.skips, 0); /* the log is empty now */
         restore_begin(host, &snapshots->incoming);
         monitor_snapshot(host, EVENT_SNAPSHOT_INSTALLED, snapshots->incoming.index, 0);
     }

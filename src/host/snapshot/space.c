@@ -18,9 +18,9 @@
 
 static uint64_t memory_of_contents(const struct host *host)
 {
-    const struct sessions *sessions = &host->system->sessions;
-    uint64_t bytes = state_bytes(host->system->tree) + sessions->bytes.total;
-    if (host->app_loaded && host->machine.bytes != NULL)
+    const struct sessions *sessions = &host->replica.system.sessions;
+    uint64_t bytes = state_bytes(host->replica.system.tree) + sessions->bytes.total;
+    if (host->replica.app_loaded && host->machine.bytes != NULL)
         bytes += host->machine.bytes(host->machine.context);
     return bytes + idempotency_bytes(&sessions->keys);
 }
@@ -127,7 +127,7 @@ void space_measured(struct host *host, uint64_t free_bytes)
     space->measuring = false;
     if (space->outdated) return;
     space->free_bytes = free_bytes == UINT64_MAX ? free_bytes : free_bytes + space->written_bytes;
-    if (!host->restoring && !half_applied(host) && !machine_busy(host))
+    if (!host->replica.is_loading && !half_applied(host) && !machine_busy(host))
         space->next_bytes = estimate(space->sample, memory_of_contents(host));
     uint64_t interval_ms = sooner(host->settings.heartbeat_ms, INTERVAL_MS_MAX);
     uint64_t intervals = free_bytes / FAR_THRESHOLDS > threshold(host) ? SLOW_INTERVALS : 1;

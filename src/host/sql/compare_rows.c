@@ -169,8 +169,8 @@ void compare_rows_broadcast(struct host *host, struct buffer *note)
 void compare_rows_applied(struct host *host)
 {
     struct row_comparison *comparison = &host->sql->comparison;
-    if (comparison->stage != RANGE_APPLYING || host->applied != comparison->position.index ||
-        !host_sql(host).readable)
+    if (comparison->stage != RANGE_APPLYING ||
+        host->replica.applied != comparison->position.index || !host_sql(host).readable)
         return;
     comparison->stage = RANGE_WRITING;
     comparison->position.hash = applied_hash(host);
@@ -185,7 +185,7 @@ static void hash_when_written(struct host *host)
     const struct host_sql tables = host_sql(host);
     const raft_index index = comparison->position.index;
     const bool is_missed = file->position.index > index ||
-                           (comparison->stage == RANGE_APPLYING && host->applied >= index);
+                           (comparison->stage == RANGE_APPLYING && host->replica.applied >= index);
     if (is_missed || !tables.readable) {
         send_answer(host, (struct slice){0});
     } else if (tables.reached >= index && !file->busy && !comparison->has_job) {
@@ -224,7 +224,7 @@ void compare_rows_reported(struct host *host, const struct sql_job *job,
 
 bool compare_rows_is_wanted(const struct host *host)
 {
-    return comparing(host) && host->has_sql && host->member_count > 1;
+    return comparing(host) && host->replica.has_sql && host->member_count > 1;
 }
 
 void compare_rows_write_status(const struct host *host, struct mp_map map)

@@ -89,7 +89,8 @@ static void serve(struct host *host, struct member *to, struct slice note)
     rows_file_keep_for_node(&host->sql->file, host->now_us,
                             host->now_us + timeouts_us(host, COPY_TIMEOUTS));
     const bool is_reading = to->reading_copy == frozen->copy && to->reading_round == round;
-    raft_index compared = frozen->index < host->applied ? frozen->index : host->applied;
+    raft_index compared =
+        frozen->index < host->replica.applied ? frozen->index : host->replica.applied;
     if (!is_reading && divergence_allows_send(host, compared))
         read_window(host, to, round, note_number(note, "offset"));
 }
@@ -151,7 +152,7 @@ static raft_index needed(const struct host *host)
 {
     const struct sql *tables = host->sql;
     const struct fetch *fetch = &tables->fetch;
-    raft_index own = host->applied + half_applied(host);
+    raft_index own = host->replica.applied + half_applied(host);
     if (own < tables->file.base) own = tables->file.base;
     /* A source would otherwise send the same wrong copy for as long as it is asked. */
     if (own == tables->file.rejected && own < host->committed) own++;
@@ -388,8 +389,8 @@ static void adopt(struct host *host)
 {
     struct sql *tables = host->sql;
     struct fetch *fetch = &tables->fetch;
-    bool applied =
-        fetch->index >= host->applied + half_applied(host) && fetch->index >= tables->file.base;
+    bool applied = fetch->index >= host->replica.applied + half_applied(host) &&
+                   fetch->index >= tables->file.base;
     give_up(host, 0);
     if (!applied || fetch->index < tables->file.position.index) return;
     host_log(host, LOG_LEVEL_INFO, "has a copy of the SQL tables at index %" PRIu64, fetch->index);

@@ -129,7 +129,7 @@ void sql_write_status(const struct host *host, struct mp_map *status)
                 : sql_is_full(host)                        ? "full"
                 : sql_is_locked(host)                      ? "locked"
                 : rows_file_is_delayed(file, host->now_us) ? "delayed"
-                : host->has_sql                            ? "ok"
+                : host->replica.has_sql                    ? "ok"
                                                            : "none");
     compare_rows_write_status(host, mp_put_map(status, "tables_comparison"));
     if (fetch->stage != FETCH_NONE && fetch->size > 0) {

@@ -47,12 +47,12 @@ static void look_up(void *context, const struct row_lookup *lookup, struct row_a
 void sql_follow(struct host *host)
 {
     const struct machine *machine = &host->machine;
-    struct row_source file = {look_up, host, host->applied, host->sql->file.base,
+    struct row_source file = {look_up, host, host->replica.applied, host->sql->file.base,
                               .has_writer = true};
     if (machine->follow_rows == NULL || !sql_is_used(host)) return;
     host->sql->reads.found_index = 0;
     if (machine->follow_rows(machine->context, &file) <= UNWRITTEN_BYTES_MAX) return;
-    file.base = host->applied;
+    file.base = host->replica.applied;
     machine->follow_rows(machine->context, &file);
 }
 
@@ -116,12 +116,13 @@ bool row_reads_poll(struct host *host)
         host_fatal(host, &reads->error);
     reads->error.code = ERROR_OK;
     if (!machine_busy(host) || lacks_record(host) || host->dead) return false;
-    if (applying_long(host) && reads->found_index > host->applied && background_lacked_rows(host)) {
+    if (applying_long(host) && reads->found_index > host->replica.applied &&
+        background_lacked_rows(host)) {
         host_log(host, LOG_LEVEL_WARN,
                  "the SQL tables are at index %" PRIu64
                  ", and do not have the rows that entry %" PRIu64
                  " has read: this node applies nothing until a member has sent a newer snapshot",
-                 reads->found_index, host->applied + 1);
+                 reads->found_index, host->replica.applied + 1);
         if (replay_is_unchecked(host))
             host_log(host, LOG_LEVEL_WARN,
                      "if the program has changed since the last start, its replay may "

@@ -22,8 +22,8 @@ void passes_route(struct host *host, struct waiter *waiter, struct slice argumen
 void sql_write_status(const struct host *host, struct mp_map *status);
 
 /* ---- reads.c ---- */
-/* Tells the machine how far the state and the file have come. Call it when host->applied has
- * changed. */
+/* Tells the machine how far the state and the file have come. Call it when host->replica.applied
+ * has changed. */
 void sql_follow(struct host *host);
 /* Returns true if the file has the read records of all applied entries. A restore waits for that,
  * because it drops unwritten changes, and the entries before it may yet be replayed. If a replay
@@ -35,8 +35,8 @@ bool sql_flush_records(struct host *host);
 void sql_applied(struct host *host);
 /* Called before that snapshot is restored. */
 void sql_start_from(struct host *host, const struct raft_snapshot_meta *meta);
-/* Called when the restore of a backup is committed. */
-void sql_take_backup(struct host *host, const struct raft_snapshot_meta *meta);
+/* Called when the restore of a backup is committed, with the position of the backup's file. */
+void sql_take_backup(struct host *host, struct sql_position position);
 void sql_discard(struct host *host, const char *why);
 /* Returns the index that a readable file must have reached before this SELECT shows the effects of
  * all applied entries. */

@@ -25,12 +25,12 @@ static struct rows_owner owner_of(const struct host *host)
         .timeout_us = timeouts_us(host, 1),
         .retry_us = host->settings.disk_retry_ms * 1000,
         .behind_bytes = share_bytes < BEHIND_BYTES ? (size_t)share_bytes : BEHIND_BYTES,
-        .applied = host->applied,
+        .applied = host->replica.applied,
         .saving = host->saving_index,
         .purging = host->purging,
         .unneeded = host->sql->reads.unneeded,
-        .has_tables = host->has_sql,
-        .is_loading = host->restoring,
+        .has_tables = host->replica.has_sql,
+        .is_loading = host->replica.is_loading,
         .is_trusted = state_trusted(host),
         /* A suspended entry may be waiting for the writer. */
         .is_unchecked = replay_is_unchecked(host) && !host->background.is_suspended,
@@ -49,7 +49,7 @@ struct sql_position sql_verified_position(const struct host *host)
  * then at fault. A write may have been in progress when that process ended. */
 static bool is_as_left(const struct host *host, struct sql_position position)
 {
-    const struct host_last_hash *last = &host->hashes->last;
+    const struct host_last_hash *last = &host->recorded->last;
     if (!replay_is_unchecked(host)) return false;
     return position.index == last->rows.index ? position.hash == last->rows.hash
                                               : position.index > last->rows.index;
@@ -72,10 +72,10 @@ void sql_step(struct host *host, struct rows_event event)
     struct rows_file *file = &host->sql->file;
     const struct rows_owner owner = owner_of(host);
     struct rows_effects effects;
-    event.state_hash = host->restoring ? 0 : applied_hash(host);
+    event.state_hash = host->replica.is_loading ? 0 : applied_hash(host);
     rows_file_step(file, &owner, &event, &effects);
     /* Lookups come from another thread, and must stop before a job closes the file. */
-    atomic_store(&host->sql->reads.allowed, rows_file_is_usable(file, host->applied));
+    atomic_store(&host->sql->reads.allowed, rows_file_is_usable(file, host->replica.applied));
     for (size_t i = 0; i < effects.job_count; i++) {
         if (host->sql->watched != NULL) effects.jobs[i].watched = host->sql->watched->columns;
         host->ports.tables(host->ports.context, &effects.jobs[i]);
@@ -108,19 +108,17 @@ static void note_changed_tables(struct host *host, struct slice changes)
     struct slice replaced = {0};
     if (machine->replaced_schema != NULL) replaced = machine->replaced_schema(machine->context);
     unwritten_forget(&host->sql->unwritten, host->sql->file.base);
-    host->sql_changed |= unwritten_add(&host->sql->unwritten, host->applied, changes, replaced);
+    host->sql_changed |=
+        unwritten_add(&host->sql->unwritten, host->replica.applied, changes, replaced);
 }
 
 void sql_applied(struct host *host)
 {
     const struct machine *machine = &host->machine;
-    struct rows_event event = {.type = ROWS_EVENT_APPLIED};
-    if (machine->changes != NULL && host->app_loaded)
-        event.changes = machine->changes(machine->context, host->applied);
-    if (event.changes.size > 0) host->has_sql = true;
-    if (!host->has_sql || host->ports.tables == NULL) return;
-    if (machine->reads != NULL && host->app_loaded)
-        event.record = machine->reads(machine->context, host->applied);
+    if (!host->replica.has_sql || host->ports.tables == NULL) return;
+    struct rows_event event = {.type = ROWS_EVENT_APPLIED, .changes = host->replica.changes};
+    if (machine->reads != NULL && host->replica.app_loaded)
+        event.record = machine->reads(machine->context, host->replica.applied);
     if (event.changes.size > 0) note_changed_tables(host, event.changes);
     sql_step(host, event);
     compare_rows_applied(host);
@@ -136,18 +134,16 @@ static struct sql_position position_of(const struct raft_snapshot_meta *meta)
 
 void sql_start_from(struct host *host, const struct raft_snapshot_meta *meta)
 {
-    host->has_sql = meta->has_sql_tables;
     unwritten_deinit(&host->sql->unwritten);
     if (lacks_record(host)) host->sql_lack = LACKS_FILE; /* until sql_poll has checked the file */
     if (host->ports.tables != NULL)
         sql_step(host, (struct rows_event){ROWS_EVENT_SNAPSHOT, .position = position_of(meta)});
 }
 
-void sql_take_backup(struct host *host, const struct raft_snapshot_meta *meta)
+void sql_take_backup(struct host *host, struct sql_position position)
 {
-    host->has_sql |= meta->has_sql_tables;
-    if (host->has_sql && host->ports.tables != NULL)
-        sql_step(host, (struct rows_event){ROWS_EVENT_RESTORE, .position = position_of(meta)});
+    if (host->replica.has_sql && host->ports.tables != NULL)
+        sql_step(host, (struct rows_event){ROWS_EVENT_RESTORE, .position = position});
 }
 
 void sql_discard(struct host *host, const char *why)
@@ -171,7 +167,7 @@ bool sql_let_propose(const struct host *host)
 
 bool sql_sync(struct host *host, raft_index index)
 {
-    return !host->has_sql || !sql_is_used(host) || rows_file_sync(&host->sql->file, index);
+    return !host->replica.has_sql || !sql_is_used(host) || rows_file_sync(&host->sql->file, index);
 }
 
 bool sql_is_purged(const struct host *host, raft_index index)
@@ -233,8 +229,9 @@ void host_sql_hold(struct host *host, uint64_t copy, int change)
 
 raft_index sql_needed_index(const struct host *host, struct slice sql)
 {
-    if (host->sql->file.writes.first == 0) return host->applied; /* No SELECT has to wait. */
-    return unwritten_needed(&host->sql->unwritten, sql, host->applied);
+    if (host->sql->file.writes.first == 0)
+        return host->replica.applied; /* No SELECT has to wait. */
+    return unwritten_needed(&host->sql->unwritten, sql, host->replica.applied);
 }
 
 const char *sql_why_behind(const struct host *host)
@@ -259,8 +256,8 @@ enum sql_versions sql_versions_after(const struct host *host, struct slice sql, 
     if (file->position.index > index) return SQL_VERSIONS_UNKNOWN;
     if (ends[0] <= index) return SQL_VERSIONS_NONE;
     if (file->base <= index && sql_needed_index(host, sql) <= index) return SQL_VERSIONS_SAME;
-    return ends[0] == host->applied && ends[1] <= index ? SQL_VERSIONS_APPLIED
-                                                        : SQL_VERSIONS_UNKNOWN;
+    return ends[0] == host->replica.applied && ends[1] <= index ? SQL_VERSIONS_APPLIED
+                                                                : SQL_VERSIONS_UNKNOWN;
 }
 
 void sql_want(struct host *host, raft_index index)
@@ -311,7 +308,7 @@ struct host_sql host_sql(const struct host *host)
     const struct rows_file *file = &host->sql->file;
     const struct rows_owner owner = owner_of(host);
     return (struct host_sql){
-        .declared = host->has_sql,
+        .declared = host->replica.has_sql,
         .readable = rows_file_is_readable(file, &owner),
         .lacking = lacks_rows(host),
         .needed_bytes = host->sql->fetch.needed_bytes,

@@ -83,7 +83,8 @@ void upload_expire(struct host *host)
     struct upload *upload = &host->sql->upload;
     if (upload->active_us == 0) upload->active_us = host->now_us;
     if (host->now_us - upload->active_us < KEPT_US || upload->busy || restore_is_staged(host) ||
-        host->sql->file.restore.is_pending || !host->ready || host->applied < host->committed)
+        host->sql->file.restore.is_pending || !host->ready ||
+        host->replica.applied < host->committed)
         return;
     host_log(host, LOG_LEVEL_INFO,
              "deletes tables.restore, because no restore has used it for an hour");

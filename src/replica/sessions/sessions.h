@@ -10,7 +10,7 @@
  * (SEQUENCE_TOO_OLD), because nobody knows whether it was executed. A session that is not used for
  * session_timeout_ms of the replicated time expires. Its id is never used again, so later commands
  * with it are rejected (SESSION_EXPIRED). While no entry is applied, no time passes and nothing
- * expires. The time of an outage does not count either (host/entries/outages.c).
+ * expires. The time of an outage does not count either (replica/clock.c).
  *
  * Sessions and keys belong to the owner in the entry's provenance (raft/provenance.h). For any
  * other owner a session does not exist, and an equal key counts as a different key.

@@ -4,7 +4,7 @@
  *
  * In the keys of that queue, the first byte of a time is 0. So the queue has all timers, by time
  * and then by id, and after them all expiries, by time. Keys can therefore expire on time while
- * timers are late (host/entries/timers.c). Everything that has expired is removed before a timer
+ * timers are late (replica/timers.h). Everything that has expired is removed before a timer
  * runs.
  */
 #include "script/fsm/internal.h"

@@ -51,7 +51,7 @@ void holds_see_host(struct sim_node *node)
 
 uint64_t holds_rewind_ms(const struct sim_node *node)
 {
-    return node->host->system->rewind_ms;
+    return node->host->replica.system.rewind_ms;
 }
 
 static bool has_clock_ahead(const struct sim *sim)

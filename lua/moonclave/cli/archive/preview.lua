@@ -14,7 +14,7 @@ local QUEUE, SHIFT, MARKS = 1, 5, 7
 -- In the queue, the key of a timer begins with its time, and the key of an expiry has a letter and
 -- a time before its path. A stored timer has two times before the list of its command and argument.
 local PATH_AT, CALL_AT = 10, 17
-local JUMP_MS_MAX = 30 * 86400000 -- as in src/host/entries/time_hold.c
+local JUMP_MS_MAX = 30 * 86400000 -- as in src/replica/clock.c
 local GROUPS_SHOWN = 10
 
 local function plural(count, noun)

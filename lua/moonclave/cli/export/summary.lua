@@ -3,7 +3,7 @@ local printer = require "moonclave.cli.printer"
 
 local M = {}
 
-local ID_LEAD_MAX = 1 << 31 -- as in src/host/entries/import.c
+local ID_LEAD_MAX = 1 << 31 -- as in src/replica/import.c
 
 local function plural(count, noun)
   return ("%d %s%s"):format(count, noun, count == 1 and "" or "s")

@@ -258,7 +258,7 @@ struct sim_restores {
     struct raft_snapshot_meta meta; /* of the backup; its configuration is owned */
     struct buffer bytes;
     uint64_t nonce, id;
-    uint64_t step; /* of host/entries/restore_log.c */
+    uint64_t step; /* of replica/restore.c */
     size_t offset, piece;
     size_t leaves_at; /* the operator abandons the restore there */
     bool aborts;      /* it is aborted there instead */

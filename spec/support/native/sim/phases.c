@@ -214,7 +214,7 @@ static void begin_calm(struct sim *sim)
     phases_poll_again(sim);
 }
 
-/* An abandoned restore prevents snapshots until it expires (host/entries/restore_log.c), and a
+/* An abandoned restore prevents snapshots until it expires (replica/restore.c), and a
  * repair needs one. Returns the time that this adds to the convergence phase, if a node has had to
  * wait for that reason. */
 static uint64_t repair_waits_us(struct sim *sim)

@@ -98,7 +98,8 @@ describe("the app", function()
     w:advance(150)
     assert.are.equal(12345, w.n1.machine.settings.command_steps_max)
     assert.are.equal(12345, w.n2.machine.settings.command_steps_max)
-    assert.are.equal(4096, w.n2.machine.settings.entry_bytes_max)
+    assert.are.equal(4096, w.n2.settings.entry_bytes_max)
+    assert.are.equal(0, w.n2.machine.settings.entry_bytes_max) -- It sees no setting of the node.
     w.n2:restart { settings = { command_steps_max = 77777 } }
     w:connect_all()
     w:advance(1500)
@@ -401,6 +402,17 @@ describe("a node stops with an error", function()
     local fatal = start_with(3, 3, "new")
     assert.are.equal("version", fatal.code)
     assert.is_truthy(fatal.text:find("deploy", 1, true))
+  end)
+
+  it("at a NOOP of a kind that only a newer program knows", function()
+    for _, known in ipairs { "", "\x81\xA5pause\x01", "\x81\xA5build\x63" } do
+      assert.is_nil(start_with(3, 0, known).code)
+    end
+    for _, unknown in ipairs { "\x81\xA5other\x01", "\x81\xA5pause\xA1x", "\x81\xA4hash\x01" } do
+      local fatal = start_with(3, 0, unknown)
+      assert.are.equal("version", fatal.code)
+      assert.matches("entry 3 is a noop of a kind", fatal.text, 1, true)
+    end
   end)
 
   it("at a deploy entry that is malformed", function()

@@ -540,7 +540,7 @@ describe("a node's own setting", function()
     assert.equal("ok", (w.n1:reply_to(request_id)))
     assert.same(
       { 4321, 4321 },
-      { value(w.n1, "waiting_requests_max"), w.n1.machine.settings.waiting_requests_max }
+      { value(w.n1, "waiting_requests_max"), w.n1.settings.waiting_requests_max }
     )
   end)
 end)

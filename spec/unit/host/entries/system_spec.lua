@@ -22,7 +22,7 @@ describe("a replicated setting that the INIT entry lacks", function()
     local now = w.n1.machine.settings
     assert.same(
       { 7000, initial.session_window, 777 },
-      { now.session_timeout_ms, now.session_window, now.request_timeout_ms }
+      { now.session_timeout_ms, now.session_window, w.n1.settings.request_timeout_ms }
     )
     assert.not_equal(5, initial.session_window)
   end)

@@ -216,7 +216,7 @@ describe("a node that starts from a snapshot", function()
     local now = w.n1.machine.settings
     assert.same(
       { 77, 3600000, 777 },
-      { now.session_window, now.session_timeout_ms, now.request_timeout_ms }
+      { now.session_window, now.session_timeout_ms, w.n1.settings.request_timeout_ms }
     )
   end)
 

@@ -36,7 +36,7 @@ static void follow_restores(const struct sim_node *node)
 {
     struct sim *sim = node->sim;
     struct sim_stamps *clocks = &sim->extra->stamps;
-    const struct system *system = node->host->system;
+    const struct system *system = &node->host->replica.system;
     if (!sim->extra->options.restores) return;
     if (system->rewind_ms > clocks->rewind_ms) {
         COUNT(sim, restores_held);

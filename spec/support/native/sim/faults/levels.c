@@ -192,7 +192,7 @@ void levels_follow(struct sim *sim, raft_index index)
 void check_level(const struct sim_node *node, raft_index applied, uint64_t level, const char *who)
 {
     struct sim_levels *levels = &node->sim->extra->levels;
-    if (!node->host->system->initialised) return;
+    if (!node->host->replica.system.initialised) return;
     if (levels->first == 0) levels->first = level;
     const uint64_t wanted = levels->first + (levels->raised != 0 && applied >= levels->raised);
     if (level != wanted)

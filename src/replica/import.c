@@ -8,7 +8,7 @@
  *
  * The newest import wins. There is thus no lock that a killed import could leave behind.
  */
-#include "host/entries/internal.h"
+#include "replica/internal.h"
 
 #include "protocol/import.h"
 
@@ -27,20 +27,21 @@ static const char *obstacle(const struct system *system, const struct import_hea
     return NULL;
 }
 
-enum error_code import_admit(struct host *host, const struct raft_entry *entry)
+enum error_code import_admit(struct replica *replica)
 {
     struct import_header header;
-    if (!import_read_header(entry->payload.bytes, &header)) return ERROR_OK;
-    const char *event = obstacle(host->system, &header);
-    if (event != NULL) return apply_reject(host, ERROR_CONFLICT, "%s during this import", event);
-    if (header.last_id > host->system->fence_offset + ID_LEAD_MAX && header.last_id > header.fence)
+    if (!import_read_header(replica->entry.payload.bytes, &header)) return ERROR_OK;
+    const char *event = obstacle(&replica->system, &header);
+    if (event != NULL) return reject(replica, ERROR_CONFLICT, "%s during this import", event);
+    if (header.last_id > replica->system.fence_offset + ID_LEAD_MAX &&
+        header.last_id > header.fence)
         header.fence = header.last_id;
     if (header.fence >= IMPORT_FENCE_LIMIT)
-        return apply_reject(host, ERROR_COMMAND_FAILED, "an import's fence must be below 2^52");
-    if (header.begins) system_set_import(host->system, entry->index);
+        return reject(replica, ERROR_COMMAND_FAILED, "an import's fence must be below 2^52");
+    if (header.begins) system_set_import(&replica->system, replica->entry.index);
     if (header.fence > 0) {
-        system_pass_fence(host->system, header.fence);
-        host->epoch++; /* Live queries may have read ctx.epoch, so they must run again. */
+        system_pass_fence(&replica->system, header.fence);
+        replica->invalidations++; /* ctx.epoch has changed. */
     }
     return ERROR_OK;
 }

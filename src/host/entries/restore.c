@@ -1,0 +1,33 @@
+/* Checks the arguments of the action `restore`, and proposes them as the payload of a RESTORE entry
+ * (replica/restore.c). */
+#include "host/entries/internal.h"
+
+#include "host/sql/sql.h"
+
+void restore_propose(struct host *host, struct waiter *waiter, struct slice arguments)
+{
+    struct restore_payload payload;
+    struct raft_snapshot_meta meta;
+    struct error error;
+    enum error_code code = ERROR_OK;
+    if (!restore_payload_decode(arguments, &payload)) {
+        code = error_set(&error, ERROR_BAD_REQUEST,
+                         "a restore is asked for as [\"begin\", nonce, cluster, meta, replicated "
+                         "settings or nothing], "
+                         "[\"chunk\", id, offset, bytes], [\"commit\", id] or [\"abort\", id]");
+    } else if (payload.step == RESTORE_BEGIN) {
+        payload.level = host->replica.system.initialised ? 0 : level_initial(host);
+        /* An entry that nodes cannot apply must not enter the log. */
+        code = raft_snapshot_meta_decode(payload.bytes, &meta, &error);
+        if (code == ERROR_CORRUPT) error.code = code = ERROR_BAD_REQUEST;
+        if (code == ERROR_OK) code = level_check_settings(host, &payload.change, &error);
+        if (code == ERROR_OK && host->replica.staged.nonce != payload.id)
+            code = upload_check(host, &meta, &error);
+    }
+    if (code == ERROR_OK) {
+        restore_payload_encode(&payload, scratch_clear(host));
+        propose_for(host, waiter, RAFT_RESTORE, buffer_slice(&host->scratch));
+    } else {
+        answer_error(host, waiter, code, error.text);
+    }
+}

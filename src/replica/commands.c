@@ -1,0 +1,61 @@
+/* The entries that run the loaded app, or manage the sessions of its clients. */
+#include "replica/internal.h"
+
+/* A retry of the skipped command gets the same reply. */
+enum error_code reject_skipped(struct replica *replica)
+{
+    return reject(replica, ERROR_COMMAND_FAILED, "an operator had it skipped: it was not applied");
+}
+
+enum error_code apply_command(struct replica *replica)
+{
+    enum error_code code;
+    if (!replica->app_loaded) return reject_without_app(replica, ERROR_SCRIPT);
+    if (!sessions_admit(&replica->system.sessions, &replica->settings, &replica->entry, &code,
+                        &replica->reply))
+        return code;
+    code = entry_is_skipped(replica) ? reject_skipped(replica) : import_admit(replica);
+    if (code != ERROR_OK) return command_returned(replica, code);
+    call_machine(replica, REPLICA_CALL_COMMAND);
+    replica->system.entry = replica->call.stamps;
+    return ERROR_OK;
+}
+
+enum error_code call_command(struct replica *replica)
+{
+    return replica->machine.apply(replica->machine.context, &replica->call.stamps,
+                                  replica->entry.payload.bytes, &replica->reply);
+}
+
+enum error_code command_returned(struct replica *replica, enum error_code code)
+{
+    sessions_keep(&replica->system.sessions, &replica->settings, &replica->entry, code,
+                  buffer_slice(&replica->reply));
+    return code;
+}
+
+/* Without an app there are no replicated settings, and no sessions. */
+enum error_code apply_session(struct replica *replica)
+{
+    if (!replica->app_loaded) return reject_without_app(replica, ERROR_SCRIPT);
+    struct system *system = &replica->system;
+    enum error_code code = sessions_apply(&system->sessions, &replica->settings, &replica->entry,
+                                          system->session_offset, &replica->reply);
+    return code == ERROR_VERSION ? fail_unknown(replica) : code;
+}
+
+/* ---- new indexes ---- */
+
+/* The machine keeps the stages of the indexes and references that a deploy has added
+ * (script/fsm/sql/builds.c), and takes one step for each NOOP_BUILD. The entry does nothing if
+ * another deploy has come first. */
+void ask_for_build(struct replica *replica, const struct noop *noop)
+{
+    if (noop->number == replica->system.app_index && !entry_is_skipped(replica))
+        call_machine(replica, REPLICA_CALL_BUILD);
+}
+
+enum error_code call_build(struct replica *replica)
+{
+    return replica->machine.build(replica->machine.context, &replica->call.stamps);
+}
