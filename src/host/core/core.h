@@ -90,9 +90,8 @@ struct machine_call {
     void (*ended)(struct host *host, enum error_code code);
 };
 
-/* After a long call, other work gets the call's duration divided by this. */
-#define YIELD_DIVISOR   4
-#define LONG_CALL_CYCLE ((struct duty_cycle){.work = YIELD_DIVISOR, .rest = 1})
+/* After a long call, other work gets a quarter of the call's duration. */
+#define LONG_CALL_CYCLE ((struct duty_cycle){.work = 4, .rest = 1})
 
 struct background {
     const struct machine_call *call; /* the running call; null: none */

@@ -198,7 +198,7 @@ static void call_ended(struct host *host, enum error_code code)
     const enum replica_call kind = host->replica.call.kind;
     const uint64_t long_us = host->now_us - host->background.began_us;
     host->log_usage->apply_us += long_us;
-    host->background.yield_until_us = host->now_us + long_us / YIELD_DIVISOR + 1;
+    host->background.yield_until_us = host->now_us + duty_cycle_rest(LONG_CALL_CYCLE, long_us) + 1;
     if (code == ERROR_TIMEOUT) {
         replica_cancel_call(&host->replica);
         if (!host->dead) report_applying(host, 0); /* The interruption must not count as a crash. */

@@ -10,7 +10,8 @@
 
 #include "host/sql/sql.h"
 
-#define RECHECK_US 2000000 /* the rest before offending rows are checked again */
+#define BUILD_CYCLE ((struct duty_cycle){.work = 1, .rest = 1})
+#define RECHECK_US  2000000 /* the rest before offending rows are checked again */
 
 void builds_on_step(struct host *host, uint64_t took_us)
 {
@@ -28,7 +29,8 @@ uint64_t builds_poll(struct host *host)
     const struct machine_builds left = machine_figures(host).pending.builds;
     const bool is_active = left.building + left.validating > 0;
     if (!is_active && !left.may_be_repaired) return 0;
-    const uint64_t due_us = builds->ended_us + builds->took_us + (is_active ? 0 : RECHECK_US);
+    const uint64_t due_us = builds->ended_us + duty_cycle_rest(BUILD_CYCLE, builds->took_us) +
+                            (is_active ? 0 : RECHECK_US);
     if (host->now_us < due_us) return due_us;
     if (host_sql(host).reached < host->replica.system.app_index ||
         host->replica.applied_term != host->term || !sql_let_propose(host) ||

@@ -28,6 +28,7 @@
 #define MESSAGE_MAX 400
 
 #define STEPS_PER_MS 1000
+#define TIMER_CYCLE  ((struct duty_cycle){.work = 1, .rest = 1})
 
 /* ---- on every node ---- */
 
@@ -86,7 +87,7 @@ void timers_on_fired(struct host *host, enum error_code code)
 static void begin_rest(struct host *host)
 {
     struct timers *timers = &host->apply->timers;
-    uint64_t rest_us = host->now_us - timers->began_us;
+    uint64_t rest_us = duty_cycle_rest(TIMER_CYCLE, host->now_us - timers->began_us);
     if (timers->rest_until_us < host->now_us + rest_us)
         timers->rest_until_us = host->now_us + rest_us;
 }
