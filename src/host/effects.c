@@ -83,7 +83,7 @@ static void on_role(struct host *host, const struct raft_effect *effect)
         forward_doubt(host, &leader_before);
     if (host->role == RAFT_LEADER && !was_leader) {
         host_log(host, LOG_LEVEL_INFO, "leads in term %" PRIu64, host->term);
-        clocks_begin_leading(host);
+        wall_clocks_begin_leading(host);
         members_begin_leading(host);
     } else if (was_leader && host->role != RAFT_LEADER) {
         host_log(host, LOG_LEVEL_INFO, "no longer leads; term %" PRIu64, host->term);

@@ -278,8 +278,8 @@ void host_receive(struct host *host, const struct identity *from,
             host->requests->reads.leader_time_ms = message->read_index_result.time_ms;
         host_step(host, &(struct raft_event){.type = RAFT_EVENT_RECEIVE, .message = message});
         if (message->type == RAFT_APPEND) host->heard_us = host->now_us;
-        if (message->type == RAFT_APPEND) clocks_on_append(host, message);
-        if (message->type == RAFT_APPEND_RESULT) clocks_on_result(host, message);
+        if (message->type == RAFT_APPEND) wall_clocks_on_append(host, message);
+        if (message->type == RAFT_APPEND_RESULT) wall_clocks_on_result(host, message);
         backlog_on_message(host, message);
         if (message->type == RAFT_RECEIVING) forward_slow(host, from->id);
     }
@@ -570,7 +570,7 @@ void host_start(struct host *host, const struct raft_durable *durable)
 static void observe(struct host *host)
 {
     core_persisted(host);
-    clocks_poll(host);
+    wall_clocks_poll(host);
     space_poll(host);
 }
 

@@ -250,7 +250,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     const struct member *leader = member_find(host, host->leader.text);
     if (host->raft != NULL) raft_status(host->raft, &status);
     const struct monitor *monitor = &host->monitor;
-    const uint64_t held_us = host->batch->held_us;
+    const uint64_t throttled_us = host->batch->throttled_us;
     const char *holder;
     const raft_index lost = host_lost(host, &holder);
     struct mp_map map = mp_map_begin(out);
@@ -260,7 +260,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "apply_lag_us", backlog_lag_us(host));
     mp_put_u64(&map, "apply_pending", host->committed - host->replica.applied);
     mp_put_boolean(&map, "backpressure",
-                   held_us != 0 && elapsed_us(host, held_us) < timeouts_us(host, 1));
+                   throttled_us != 0 && elapsed_us(host, throttled_us) < timeouts_us(host, 1));
     mp_put_hex(&map, "chain", host->replica.system.chain);
     write_clock(host, host->identity.id, mp_put(&map, "clock_off_ms"));
     mp_put_hex(&map, "cluster", host->identity.cluster);

@@ -149,9 +149,9 @@ return {
   ["host/core/monitor.c monitor_write_ended bound: took_us > monitor->disk.longest_us"] = EQUAL,
   ["host/status.c elapsed_us bound: now_us > since_us"] = EQUAL,
 
-  ["host/entries/clocks.c right_us bound: time_us < clock->min_us"] = EQUAL,
-  ["host/entries/clocks.c read_clock bound: ahead_us > clock->ahead_us"] = EQUAL,
-  ["host/entries/clocks.c clocks_on_result remove: host->role != RAFT_LEADER"] = AFRESH,
+  ["host/entries/wall_clocks.c right_us bound: time_us < clock->min_us"] = EQUAL,
+  ["host/entries/wall_clocks.c read_clock bound: ahead_us > clock->ahead_us"] = EQUAL,
+  ["host/entries/wall_clocks.c wall_clocks_on_result remove: host->role != RAFT_LEADER"] = AFRESH,
   ['host/entries/config.c revoke_propose remove: !mp_get_string(arguments, "name", &change.revoked)'] = "a name that was not read is empty, which is not valid",
   ["host/members/loss.c loss_check remove: index == 0"] = SPEED,
   ["host/members/addresses.c addresses_poll remove: !roster->addresses_differ"] = SPEED,

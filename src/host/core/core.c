@@ -119,7 +119,7 @@ struct raft_settings core_settings(const struct host *host)
         .snapshot_chunk_bytes = host->settings.snapshot_chunk_bytes,
         .snapshot_window = host->settings.snapshot_window,
         .trailing_entries = host->space.near ? 0 : host->settings.trailing_entries,
-        .holds_offers = host->hold_until_us != 0,
+        .holds_offers = host->offer_until_us != 0,
         .keeps_nothing = host->space.below,
         .purge_index = host->purging > host->level_cut ? host->purging : host->level_cut,
     };

@@ -210,7 +210,7 @@ struct host {
     enum sql_lack sql_lack;
     /* Until this time the same snapshot is offered, because a follower is fetching the SQL file for
      * it; 0: no follower is. */
-    uint64_t hold_until_us;
+    uint64_t offer_until_us;
     uint64_t sql_changed; /* a sql_bit for each changed table; live queries reset the set */
 
     /* The state of each topic. Its internal.h defines the struct, so other topics cannot use it. */

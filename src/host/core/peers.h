@@ -8,7 +8,7 @@
 
 #include "host/core/core.h"
 
-/* A member's wall clock, relative to this node's monotonic clock (entries/clocks.c). */
+/* A member's wall clock, relative to this node's monotonic clock (entries/wall_clocks.c). */
 struct clock_reading {
     bool heard; /* a reading has arrived since this node became the leader */
     int64_t ahead_us;

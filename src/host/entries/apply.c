@@ -330,7 +330,7 @@ bool apply_poll(struct host *host, uint64_t until_us)
     recorded_poll(host);
     bool more = apply_or_defer(host, until_us);
     backlog_poll(host, began_us);
-    more |= propose_is_held(host) && backlog_allows(host, 1) > 0;
+    more |= propose_is_throttled(host) && backlog_allows(host, 1) > 0;
     propose_give_up(host);
     purge_poll(host);
     level_poll(host);

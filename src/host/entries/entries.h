@@ -35,8 +35,8 @@ void propose_add(struct host *host, struct waiter *waiter);
 /* Returns true if the waiting commands do not yet fit into uncommitted_bytes_max. */
 bool propose_awaits_commits(const struct host *host);
 /* Returns true if the waiting commands are held back until more entries are applied. */
-bool propose_is_held(const struct host *host);
-#define HELD_TOO_LONG \
+bool propose_is_throttled(const struct host *host);
+#define THROTTLED_TOO_LONG \
     "commands arrive faster than the nodes can apply them, so this one was not applied: send " \
     "fewer at once, and see `moonclave health`"
 /* Proposes one entry with a copy of `payload`. Returns the Raft core's code, or UNAVAILABLE while

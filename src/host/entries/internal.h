@@ -100,10 +100,10 @@ bool backlog_is_full(const struct host *host);
  * locked, or its writer has stalled. */
 bool backlog_awaits_file(const struct host *host);
 
-/* ---- held.c ---- */
+/* ---- fair_queue.c ---- */
 /* Moves the `count` commands that should be proposed next to the front of the waiting commands, of
  * which there must be more. May reject some of the others. */
-void held_choose(struct host *host, size_t count);
+void fair_queue_choose(struct host *host, size_t count);
 
 /* ---- read_ahead.c ---- */
 struct read_ahead {
@@ -168,15 +168,15 @@ struct batch {
     raft_index last; /* the last entry that the core accepted, with its term and time */
     raft_term term;
     uint64_t time_ms;
-    uint64_t proposed_us; /* when the core accepted that entry */
-    raft_index app_index; /* of the last DEPLOY, RESTORE or LEVEL that this node has proposed */
-    raft_term app_term;   /* of that entry */
-    bool awaits_commits;  /* the waiting commands do not fit into uncommitted_bytes_max yet */
-    bool is_held;         /* the waiting commands are held back until more entries are applied */
-    uint64_t held_us;     /* when a full window last held commands back; 0: never */
-    uint64_t last_client; /* of the last command that held_choose has chosen */
-    uint64_t sort_us;     /* when held_choose may sort the commands again */
-    raft_term stuck_term; /* the term and the commit index at which propose_is_stuck became true */
+    uint64_t proposed_us;  /* when the core accepted that entry */
+    raft_index app_index;  /* of the last DEPLOY, RESTORE or LEVEL that this node has proposed */
+    raft_term app_term;    /* of that entry */
+    bool awaits_commits;   /* the waiting commands do not fit into uncommitted_bytes_max yet */
+    bool is_throttled;     /* the waiting commands are held back until more entries are applied */
+    uint64_t throttled_us; /* when a full window last held commands back; 0: never */
+    uint64_t last_client;  /* of the last command that fair_queue_choose has chosen */
+    uint64_t sort_us;      /* when the commands may be sorted again */
+    raft_term stuck_term;  /* the term and the commit index at which propose_is_stuck became true */
     raft_index stuck_index;
 };
 
@@ -279,12 +279,12 @@ void recorded_check(struct host *host, const struct raft_entry *entry);
 /* Called when the applied entry states the hash after the entry at `index`. */
 void recorded_on_entry(struct host *host, raft_index index, uint64_t hash);
 
-/* ---- clocks.c ---- */
-void clocks_begin_leading(struct host *host); /* Forgets the readings of an earlier term. */
-void clocks_poll(struct host *host);
-void clocks_on_append(struct host *host, const struct raft_message *message);
+/* ---- wall_clocks.c ---- */
+void wall_clocks_begin_leading(struct host *host); /* Forgets the readings of an earlier term. */
+void wall_clocks_poll(struct host *host);
+void wall_clocks_on_append(struct host *host, const struct raft_message *message);
 /* Records the follower's clock from an APPEND_RESULT. */
-void clocks_on_result(struct host *host, const struct raft_message *message);
+void wall_clocks_on_result(struct host *host, const struct raft_message *message);
 
 /* ---- level.c ---- */
 void level_poll(struct host *host); /* Updates host->level_cut. */

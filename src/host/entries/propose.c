@@ -164,9 +164,9 @@ static size_t choose_commands(struct host *host)
 {
     const size_t waiting = host->waiters.lists[WAITER_COMMAND].count;
     const size_t count = host->role == RAFT_LEADER ? backlog_allows(host, waiting) : waiting;
-    host->batch->is_held = count == 0;
-    if (count == 0 && backlog_is_full(host)) host->batch->held_us = host->now_us;
-    if (count > 0 && count < waiting) held_choose(host, count);
+    host->batch->is_throttled = count == 0;
+    if (count == 0 && backlog_is_full(host)) host->batch->throttled_us = host->now_us;
+    if (count > 0 && count < waiting) fair_queue_choose(host, count);
     return count;
 }
 
@@ -213,14 +213,14 @@ bool propose_is_stuck(const struct host *host)
            host->batch->stuck_index == host->committed;
 }
 
-bool propose_is_held(const struct host *host)
+bool propose_is_throttled(const struct host *host)
 {
-    return host->batch->is_held;
+    return host->batch->is_throttled;
 }
 
 void propose_poll(struct host *host)
 {
-    host->batch->is_held = false;
+    host->batch->is_throttled = false;
     if (!host_runs(host)) return;
     struct waiter_list *commands = &host->waiters.lists[WAITER_COMMAND];
     /* A halted node cannot learn the outcome of a command. Waiting commands would fill the limit,

@@ -178,7 +178,7 @@ static uint64_t entry_due_ms(const struct host *host, uint64_t now_ms)
  * back go first, because their entries advance the time too. */
 static bool propose_due(struct host *host, uint64_t due_ms, bool refills)
 {
-    if (propose_is_held(host) || backlog_allows(host, 1) == 0) return false;
+    if (propose_is_throttled(host) || backlog_allows(host, 1) == 0) return false;
     const raft_index last = host->batch->last;
     const raft_index index = refills ? propose_noop(host, NOOP_REFILL, next_surcharge_ms(host))
                                      : propose_time(host, due_ms);

@@ -326,26 +326,26 @@ static void recheck(struct host *host, struct select *select, uint64_t until_us)
 }
 
 enum permission {
-    PERMISSION_HELD, /* the check allows every version of the tables that the SELECT may see */
-    PERMISSION_DUE,  /* it does if it also passes on the applied state */
-    PERMISSION_LOST, /* the query must start again */
+    PERMISSION_GRANTED, /* the check allows every version of the tables that the SELECT may see */
+    PERMISSION_DUE,     /* it does if it also passes on the applied state */
+    PERMISSION_LOST,    /* the query must start again */
 };
 
 /* Brings `checked` and `due` up to date with the batches that have ended. Runs no script. */
 static enum permission update_permission(struct host *host, struct select *select)
 {
     if (select->is_refused) return PERMISSION_LOST;
-    if (select->checked == 0 || select->checked == host->replica.applied) return PERMISSION_HELD;
+    if (select->checked == 0 || select->checked == host->replica.applied) return PERMISSION_GRANTED;
     if (select->invalidations != host->replica.invalidations) return PERMISSION_LOST;
     if (select->due == 0) {
         struct slice sql = {0};
         (void)mp_get_string(select->job.bytes, "sql", &sql);
         const enum sql_versions versions = sql_versions_after(host, sql, select->checked);
-        if (versions == SQL_VERSIONS_NONE) return PERMISSION_HELD;
+        if (versions == SQL_VERSIONS_NONE) return PERMISSION_GRANTED;
         if (versions == SQL_VERSIONS_SAME ||
             (select->result != NULL && live_check_is_current(host, select->result))) {
             select->checked = host->replica.applied;
-            return PERMISSION_HELD;
+            return PERMISSION_GRANTED;
         }
         if (versions != SQL_VERSIONS_APPLIED) return PERMISSION_LOST;
         select->due = host->replica.applied;
@@ -392,7 +392,7 @@ bool selects_recheck(struct host *host)
         if (permission == PERMISSION_LOST) {
             restart(host, select);
             more = true;
-        } else if (permission == PERMISSION_HELD && select->has_outcome) {
+        } else if (permission == PERMISSION_GRANTED && select->has_outcome) {
             release_outcome(host, select);
             more = true;
         }

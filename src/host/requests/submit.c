@@ -11,7 +11,7 @@
  *   found no leader or no app until its deadline      unavailable      no
  *   exceeded a limit of this node or of the core      overloaded,      no
  *                                                     too_large
- *   was held back for too long (entries/held.c)       overloaded       no
+ *   was held back for too long (entries/fair_queue.c)       overloaded       no
  *   met a full disk, or a full state                  disk_full,       no
  *                                                     state_full
  *   was replaced by another leader's entry            unavailable      no
@@ -382,8 +382,8 @@ static void expire(struct host *host, struct waiter *waiter)
                      (state == WAITER_LONG && waiter->kind == REQUEST_ADMIN);
     if (state == WAITER_COMMAND && propose_awaits_commits(host))
         answer_at_limit(host, waiter, LIMIT_UNCOMMITTED);
-    else if (state == WAITER_COMMAND && propose_is_held(host))
-        answer_error(host, waiter, ERROR_OVERLOADED, HELD_TOO_LONG);
+    else if (state == WAITER_COMMAND && propose_is_throttled(host))
+        answer_error(host, waiter, ERROR_OVERLOADED, THROTTLED_TOO_LONG);
     else if (state == WAITER_SELECTING || waiter->client_left)
         selects_expire(host, waiter);
     else if (state == WAITER_TRIAL)

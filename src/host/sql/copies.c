@@ -38,10 +38,10 @@
 /* ---- the source ---- */
 
 /* Makes the Raft core offer the same snapshot until this time. 0 ends that. */
-static void hold_offers(struct host *host, uint64_t until_us)
+static void pin_offer(struct host *host, uint64_t until_us)
 {
-    const bool changes = (host->hold_until_us != 0) != (until_us != 0);
-    host->hold_until_us = until_us;
+    const bool changes = (host->offer_until_us != 0) != (until_us != 0);
+    host->offer_until_us = until_us;
     if (changes) core_adjust(host);
 }
 
@@ -339,7 +339,7 @@ void copies_on_note(struct host *host, const struct identity *from, struct slice
     if (from->cluster != host->identity.cluster) return;
     mp_get_string(note, "tables", &kind);
     if (slice_is(kind, "hold")) {
-        if (sql_is_used(host)) hold_offers(host, host->now_us + timeouts_us(host, COPY_TIMEOUTS));
+        if (sql_is_used(host)) pin_offer(host, host->now_us + timeouts_us(host, COPY_TIMEOUTS));
         if (member == NULL) return;
         member->copied_bytes = note_number(note, "offset");
         member->copy_bytes = note_number(note, "size");
@@ -403,7 +403,7 @@ void copies_poll(struct host *host)
     struct sql *tables = host->sql;
     struct fetch *fetch = &tables->fetch;
     if (!host_runs(host)) return;
-    if (host->now_us >= host->hold_until_us) hold_offers(host, 0);
+    if (host->now_us >= host->offer_until_us) pin_offer(host, 0);
     if (tables->to_freeze != 0 && !tables->file.busy) {
         if (tables->file.frozen.index < tables->to_freeze) sql_freeze(host);
         tables->to_freeze = 0;

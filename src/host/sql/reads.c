@@ -68,7 +68,7 @@ bool sql_flush_records(struct host *host)
 static void find_unneeded(struct host *host)
 {
     struct row_reads *reads = &host->sql->reads;
-    if (reads->snapshot != host->snapshot_index && host->hold_until_us == 0) {
+    if (reads->snapshot != host->snapshot_index && host->offer_until_us == 0) {
         reads->previous = reads->snapshot;
         reads->snapshot = host->snapshot_index;
     }

@@ -77,7 +77,7 @@ void check_chunk_result(struct sim_node *node, const struct raft_message *messag
 /* Called after a machine has restored a snapshot, with the hash of its state. */
 void check_restored(struct sim_node *node, const struct machine_entry *entry, uint64_t hash);
 
-/* ---- clocks.c: the time stamps of entries ---- */
+/* ---- wall_clocks.c: the time stamps of entries ---- */
 
 struct sim_stamps {
     uint64_t newest_ms, newest_us; /* the highest time stamp, and when it was given */

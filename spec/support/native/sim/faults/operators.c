@@ -232,10 +232,10 @@ void strike_transfer(struct sim *sim)
     unsigned target = a_server(sim, false);
     if (chance(sim, STREAM_FAULTS, 300)) target = SIM_NOBODY;
     bool pauses_target = chance(sim, STREAM_FAULTS, 300);
-    uint64_t held_us = 1 + draw(sim, STREAM_FAULTS, 2 * sim->plan.election_us);
+    uint64_t throttled_us = 1 + draw(sim, STREAM_FAULTS, 2 * sim->plan.election_us);
     bool deafens = chance(sim, STREAM_FAULTS, 700);
     send_if_safe(sim, (struct sim_admin_request){.action = ACTION_TRANSFER, .subject = target});
-    sim->extra->operators.target_pause_us = pauses_target ? held_us : 0;
+    sim->extra->operators.target_pause_us = pauses_target ? throttled_us : 0;
     sim->extra->operators.deafens = deafens;
 }
 
@@ -259,11 +259,11 @@ void strike_snapshot(struct sim *sim)
 void operators_see_timeout_now(struct sim_node *to)
 {
     struct sim *sim = to->sim;
-    uint64_t held_us = sim->extra->operators.target_pause_us;
+    uint64_t throttled_us = sim->extra->operators.target_pause_us;
     sim->extra->operators.target_pause_us = 0;
-    if (held_us == 0 || sim->phase != PHASE_SAFETY || !to->host || node_paused(to)) return;
+    if (throttled_us == 0 || sim->phase != PHASE_SAFETY || !to->host || node_paused(to)) return;
     COVER(sim, pauses);
-    to->paused_until_us = sim->world.now_us + held_us;
+    to->paused_until_us = sim->world.now_us + throttled_us;
 }
 
 /* When the target campaigns, the old leader no longer hears anybody, but clients still ask it. */

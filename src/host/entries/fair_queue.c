@@ -55,7 +55,7 @@ static bool is_late(const struct host *host, const struct waiter *waiter)
     return host->now_us + (waiter->deadline_us - waiter->arrived_us) / 4 > waiter->deadline_us;
 }
 
-void held_choose(struct host *host, size_t count)
+void fair_queue_choose(struct host *host, size_t count)
 {
     const struct waiter_list *commands = &host->waiters.lists[WAITER_COMMAND];
     if (host->now_us >= host->batch->sort_us) sort_into_rounds(host);
@@ -64,7 +64,7 @@ void held_choose(struct host *host, size_t count)
         struct waiter *waiter = next;
         next = waiter->next;
         if (commands->count > count && is_late(host, waiter) && !waiter->uncertain) {
-            answer_later(host, waiter, ERROR_OVERLOADED, HELD_TOO_LONG);
+            answer_later(host, waiter, ERROR_OVERLOADED, THROTTLED_TOO_LONG);
         } else {
             host->batch->last_client = waiter->client;
             chosen++;

@@ -136,7 +136,7 @@ static void check_clocks(struct host *host)
     if (host->time_known != was_set) resume_requests(host);
 }
 
-void clocks_begin_leading(struct host *host)
+void wall_clocks_begin_leading(struct host *host)
 {
     host->time_known = host->clock->asked = false;
     host->clock->far_since_us = 0;
@@ -146,7 +146,7 @@ void clocks_begin_leading(struct host *host)
         host->members[i].clock = (struct clock_reading){0};
 }
 
-void clocks_poll(struct host *host)
+void wall_clocks_poll(struct host *host)
 {
     clock_follow(host);
     bool due = !host->clock->asked || host->now_us >= host->clock->check_us;
@@ -154,14 +154,14 @@ void clocks_poll(struct host *host)
     outages_poll(host);
 }
 
-void clocks_on_result(struct host *host, const struct raft_message *message)
+void wall_clocks_on_result(struct host *host, const struct raft_message *message)
 {
     struct member *member = member_find(host, message->from.text);
     if (host->role != RAFT_LEADER || message->term != host->term || member == NULL) return;
     read_clock(host, member, message->append_result.clock_ms);
 }
 
-void clocks_on_append(struct host *host, const struct raft_message *message)
+void wall_clocks_on_append(struct host *host, const struct raft_message *message)
 {
     if (message->term != host->term || message->append.clock_ms == 0) return;
     clock_note_wall(host, clock_offset_us(host, message->append.clock_ms));
