@@ -11,7 +11,8 @@
  * address. 0 stands for all who have no share, and may use the whole capacity: the nodes, the app's
  * tasks, and the holders of the cluster's secret, which is everybody if there is none.
  *
- * Sessions and idempotency keys are replicated, so all nodes must have the same rule.
+ * Any release may tune this rule. Sessions and idempotency keys are replicated, so they have their
+ * own copy, which may not change (replica/sessions/shares.h).
  */
 #ifndef MOONCLAVE_BASE_SHARES_H
 #define MOONCLAVE_BASE_SHARES_H

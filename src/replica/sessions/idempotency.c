@@ -16,8 +16,8 @@
 #include "replica/sessions/idempotency.h"
 
 #include "base/hash.h"
-#include "base/shares.h"
 #include "raft/provenance.h"
+#include "replica/sessions/shares.h"
 
 #include <assert.h>
 #include <stddef.h>
@@ -269,7 +269,7 @@ static bool exceeds_share(const struct idempotency_keys *keys, uint64_t capacity
     uint64_t held = stored_in(keys, 0, sharer) + stored_in(keys, 1, sharer);
     if (held > used) held = used;
     if (sharer == OWNER_ANONYMOUS) return held > 0 && used + held > capacity;
-    return share_is_full(sharer, held, (struct limit_use){used, capacity}) ||
+    return owner_share_is_full(sharer, held, (struct limit_use){used, capacity}) ||
            (OWNER_IS_ADDRESS(sharer) && exceeds_share(keys, capacity, OWNER_ANONYMOUS));
 }
 

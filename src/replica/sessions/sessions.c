@@ -7,6 +7,7 @@
 #include "base/msgpack/mp.h"
 #include "base/limits.h"
 #include "protocol/request.h"
+#include "replica/sessions/shares.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -282,13 +283,19 @@ static bool free_space(struct sessions *sessions, uint64_t bytes_max)
     return true;
 }
 
+static bool fills_share(const struct shares *shares, uint64_t owner, uint64_t max)
+{
+    return owner_share_is_full(owner, shares_of(shares, owner),
+                               (struct limit_use){shares->total, max});
+}
+
 /* Evicts idle sessions until the owner is within its share of `max`. Only tokens have shares.
  * Returns false if too few sessions are idle. */
 static bool free_share(struct sessions *sessions, const struct shares *shares, uint64_t owner,
                        uint64_t max)
 {
     uint32_t slot = sessions->oldest;
-    while (owner & CLIENT_TOKEN && shares_rejects(shares, owner, max)) {
+    while (owner & CLIENT_TOKEN && fills_share(shares, owner, max)) {
         if (slot == 0) return false;
         struct session *session = &sessions->slots[slot - 1];
         if (sessions->clock_ms - session->active_ms < SESSION_IDLE_MS) return false;
@@ -470,7 +477,7 @@ static bool admit_in_session(struct sessions *sessions, const struct settings *s
                       " was not applied now",
                       entry->session, session->floor, sequence);
     const uint64_t max = settings->session_bytes_max;
-    if (sessions->bytes.total < max && !shares_rejects(&sessions->bytes, session->owner, max))
+    if (sessions->bytes.total < max && !fills_share(&sessions->bytes, session->owner, max))
         return true;
     uint64_t highest = sequence > session->highest ? sequence : session->highest;
     uint64_t window = settings->session_window;

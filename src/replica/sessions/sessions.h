@@ -30,7 +30,7 @@
  * used sessions are evicted, which ends them as if they had expired. A session that was used within
  * SESSION_IDLE_MS is never evicted, so that too many busy clients do not evict each other for ever.
  * The new command or session is then rejected (OVERLOADED). A token that has filled its share
- * (base/shares.h) of either limit evicts only sessions of owners that hold at least as much.
+ * (shares.h) of either limit evicts only sessions of owners that hold at least as much.
  *
  * The replicated part is a state tree {keys = {position -> block}, open = {id -> {active, floor,
  * owner, rank, replies}}, shares_even, shares_odd}, with an incremental hash and canonical bytes.
