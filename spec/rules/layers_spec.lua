@@ -1,6 +1,7 @@
 -- Checks the layers that src/README.md describes: which folder may include which folder or library,
 -- that raft and rows link with no library, the order of the host's topics, and the rules for text.
 local host_order = require "support.host_order"
+local linker = require "support.linker"
 local read = require "support.shell".read
 
 local BUILD = os.getenv "MOONCLAVE_BUILD" or "build"
@@ -71,8 +72,7 @@ local MAY_INCLUDE = {
   replica = {
     "state",
     "base",
-    "rows/lookup.h",
-    "rows/select.h",
+    "rows",
     "protocol/request.h",
     "protocol/import.h",
     "raft/provenance.h",
@@ -401,17 +401,20 @@ local function objects_of(folder)
   return lines_of(("find %s/%s -name '*.o'"):format(BUILD, folder))
 end
 
-describe("the objects of raft and rows", function()
-  local objects = objects_of "raft"
-  for _, object in ipairs(objects_of "rows") do
-    objects[#objects + 1] = object
+describe("the objects of raft, rows and replica", function()
+  local objects = {}
+  for _, folder in ipairs { "raft", "rows", "replica" } do
+    local own = objects_of(folder)
+    table.move(own, 1, #own, #objects + 1, objects)
   end
 
   it("are all built", function()
     assert(#objects > 0, "no objects in " .. BUILD .. "/raft: build first")
     for _, path in ipairs(SOURCES) do
       local name = path:match "^src/(.*)%.c$"
-      if name and begins_with_any(name, { "raft/", "rows/", "state/", "base/" }) then
+      if
+        name and begins_with_any(name, { "raft/", "rows/", "replica/", "state/", "base/" })
+      then
         local file = io.open(BUILD .. "/" .. name .. ".o")
         assert(file, BUILD .. "/" .. name .. ".o is missing")
         file:close()
@@ -446,6 +449,11 @@ describe("the objects of raft and rows", function()
   it("need nothing but the layers below them, and a few pure functions of C", function()
     assert_needs_only("raft", { "base" }, {})
     assert_needs_only("rows", { "base", "state" }, { floor = true })
+    assert_needs_only(
+      "replica",
+      { "base", "state", "raft", "protocol" },
+      { strtoull = true, access_user_owner = true }
+    )
   end)
 
   it("keep no variables of their own", function()
@@ -460,6 +468,48 @@ describe("the objects of raft and rows", function()
         local name, section = line:match "^(%S+)%s*|.*|(%S+)%s*$"
         if not instrumented and contains({ ".data", ".bss", ".tbss", ".tdata" }, section) then
           list[#list + 1] = object .. ": " .. name .. " in " .. section
+        end
+      end
+    end
+    assert(#list == 0, report(list))
+  end)
+end)
+
+describe("the replicated code", function()
+  local replicated
+  setup(function() replicated = linker.reach(BUILD, "src/replica src/script/fsm") end)
+
+  it("neither includes nor links to any file of the host or of a node", function()
+    local list = {}
+    for _, path in ipairs(replicated) do
+      if begins_with_any(path, { "src/host/", "src/node/", "src/server/", "src/store/" }) then
+        list[#list + 1] = path
+      end
+    end
+    assert(#list == 0, report(list))
+  end)
+
+  it("uses none of the local facilities of base in src/replica", function()
+    local list = {}
+    local LOCAL = { "src/base/log.c", "src/base/random.c", "src/base/shares.c" }
+    for _, one in ipairs(linker.references(BUILD, "src/replica src/base")) do
+      if one.from:find "^src/replica/" and contains(LOCAL, one.to) then
+        list[#list + 1] = one.from .. " uses " .. one.symbol
+      end
+    end
+    assert(#list == 0, report(list))
+  end)
+
+  it("reads no setting of a node", function()
+    local is_local, list = {}, {}
+    for name in read("src/base/settings/settings.h"):gmatch 'X%(([%l_]+),[^\n]-", NODE,' do
+      is_local[name] = true
+    end
+    assert.is_true(is_local.heartbeat_ms and not is_local.sessions_max)
+    for _, path in ipairs(replicated) do
+      for name in read(path):gmatch "settings[.%->]+([%l_]+)" do
+        if is_local[name] and not path:find "^src/base/settings/" then
+          list[#list + 1] = path .. ": " .. name
         end
       end
     end

@@ -1,20 +1,13 @@
 -- The order of the topics of src/host, and the references that the linker sees between its files.
 -- A file is named by its path below src/host, such as "entries/apply.c".
+local linker = require "support.linker"
+
 local host_order = {}
 
 host_order.TOPICS = { "core", "sql", "entries", "snapshot", "members", "requests" }
 
 -- These files at the top of the folder come before all topics. The others there come after them.
 local CONTRACT = { "^host%.h$", "^event%." }
-
-local function lines_of(command)
-  local pipe, list = assert(io.popen(command)), {}
-  for line in pipe:lines() do
-    list[#list + 1] = line
-  end
-  assert(pipe:close(), "cannot read the host's objects: run make at the top of the tree first")
-  return list
-end
 
 local function rank(file)
   local folder = file:match "^([^/]+)/"
@@ -31,26 +24,11 @@ end
 -- Returns true if the file `from` may not use the file `to`, which comes later in the order.
 function host_order.points_upwards(from, to) return rank(from) < rank(to) end
 
--- Returns a list with a { from, to, symbol } for each symbol that one file takes from another. It
--- reads only the objects of existing sources, because `build` may still have those of moved files.
+-- Returns a list with a { from, to, symbol } for each symbol that one file takes from another.
 function host_order.references(build)
-  local objects = {}
-  for i, source in ipairs(lines_of "cd src/host && find * -name '*.c' | sort") do
-    objects[i] = source:gsub("c$", "o")
-  end
-  local command = ("cd '%s/host' && nm -A -P -g %s"):format(build, table.concat(objects, " "))
-  local defined_in, undefined, references = {}, {}, {}
-  for _, line in ipairs(lines_of(command)) do
-    local name, symbol, kind = line:match "^(%S+)%.o: (%S+) (%S)"
-    if kind == "U" then
-      undefined[#undefined + 1] = { from = name .. ".c", symbol = symbol }
-    else
-      defined_in[symbol] = name .. ".c"
-    end
-  end
-  for _, reference in ipairs(undefined) do
-    reference.to = defined_in[reference.symbol]
-    if reference.to then references[#references + 1] = reference end
+  local references = linker.references(build, "src/host")
+  for _, one in ipairs(references) do
+    one.from, one.to = one.from:match "^src/host/(.*)", one.to:match "^src/host/(.*)"
   end
   return references
 end
