@@ -2,6 +2,7 @@
 local channel = require "moonclave.channel"
 local measure = require "rules.behaviour.measure"
 local records = require "rules.behaviour.records"
+local shell = require "support.shell"
 local source = require "rules.behaviour.source"
 
 describe("replicated behaviour", function()
@@ -58,6 +59,27 @@ describe("the records of a level", function()
     local message, is_forbidden = compare(true, { OLD, "probe run g() => ok, 1 steps" })
     assert.is_false(is_forbidden)
     assert.matches("make behaviour", message)
+  end)
+
+  it("notice a change of a constant in any file that the replica links to", function()
+    local names =
+      "JUMP_MS_MAX OWNER_TOKEN_FACTOR RESTORE_TIMEOUT_MS CLIENT_TOKEN JSON_FLOATS_MAX"
+    local printed = shell.must("scripts/verify/constants %s", names)
+    assert.matches("^5 recorded, 0 listed as exceptions, 0 others", printed)
+  end)
+
+  it("have no exception for a file or a constant that is not replicated", function()
+    local files, names = "\n" .. table.concat(source.files(), "\n"), {}
+    for _, path in ipairs(source.files()) do
+      for _, constant in ipairs(source.constants(shell.read(path))) do
+        names[constant.name] = true
+      end
+    end
+    for line in pairs(source.exceptions()) do
+      local path, name = line:match "^%l+ in (.*)", line:match "^constant (.*)"
+      assert(not path or files:find("\n" .. path, 1, true), line)
+      assert(not name or names[name], line)
+    end
   end)
 
   it("do not depend on comments, or on how a text is split", function()

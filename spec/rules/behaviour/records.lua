@@ -46,7 +46,7 @@ function M.survey(level)
   for line in pairs(source.records()) do
     current[line] = level == channel.level_max or recorded[line]
   end
-  local exceptions = read_set(FOLDER .. "exceptions.txt")
+  local exceptions = source.exceptions()
   for _, lines in ipairs { current, recorded } do
     for line in pairs(lines) do
       local key = line:match "^constant %S+" or line:match "^text .*" or line:match "^code .*"

@@ -1,20 +1,13 @@
 -- The records that are read from the source: texts, constants, and the sandbox's Lua.
+local linker = require "support.linker"
+local releases = require "support.releases"
 local shell = require "support.shell"
 
 local M = {}
 
--- The C files whose texts a script can catch, or that write the reply of a command.
-local TEXTS = [[src/script/fsm src/script/sandbox src/script/keys.c src/script/pure.c
-  src/script/ranges.c src/script/tree.c src/script/values.[ch] src/redis/lua51
-  src/redis/machine/batch.c src/rows/schema.[ch] src/state/encode.c]]
--- These files among them only load apps, write snapshots, or serve tools.
-local NOT_REPLICATED = "console describe health load observer self_test snapshot upgrade"
-local CONSTANTS = TEXTS
-  .. [[ src/base/msgpack/mp.h src/state/internal.h src/state/state.h src/replica/machine.h
-  src/replica/sessions/sessions.[ch] src/replica/sessions/idempotency.[ch] src/host/entries/timers.c
-  src/replica/timers.[ch] ]]
--- A constant with one of these in its name is taken for a price or a limit.
-local UNITS = "STEP _MAX _COST _SIZE _BYTES _MS _SHOWN _PARTS FREE_ BATCH_ ERASE_"
+local BUILD = os.getenv "MOONCLAVE_BUILD" or "build"
+-- The code in these folders is replicated, and so is everything that it links to or includes.
+local ROOTS = "src/replica src/script/fsm"
 -- Commands run these files, so each instruction is a step, and errors name their lines.
 local LUA = { "lua/moonclave/sandbox/dates.lua", "lua/moonclave/sandbox/log.lua" }
 
@@ -27,9 +20,38 @@ function M.digest(text)
   return ("%08x"):format(hash)
 end
 
-local function read_c(paths)
-  local others = NOT_REPLICATED:gsub("%S+", "! -name %0.c")
-  return shell.must("find %s -name '*.[ch]' %s -exec cat {} +", paths:gsub("\n", " "), others)
+local reached, exceptions
+
+---Returns the list of the replicated C files and headers.
+function M.files()
+  reached = reached or linker.reach(BUILD, ROOTS)
+  return reached
+end
+
+---Returns the set of the lines of exceptions.txt.
+function M.exceptions()
+  if exceptions then return exceptions end
+  exceptions = {}
+  for _, line in ipairs(releases.read_lines "spec/rules/behaviour/exceptions.txt") do
+    exceptions[line] = true
+  end
+  return exceptions
+end
+
+---Returns true if `kind`, which is "texts" or "constants", is not recorded for this file.
+function M.is_excepted(kind, path)
+  for slash in path:gmatch "()/" do
+    if M.exceptions()[("%s in %s"):format(kind, path:sub(1, slash))] then return true end
+  end
+  return M.exceptions()[("%s in %s"):format(kind, path)] or false
+end
+
+local function read_c(kind)
+  local parts = {}
+  for _, path in ipairs(M.files()) do
+    if not M.is_excepted(kind, path) then parts[#parts + 1] = shell.read(path) end
+  end
+  return table.concat(parts)
 end
 
 ---Returns the string literals of C code, with adjacent ones joined, and \" written as \042.
@@ -56,7 +78,7 @@ end
 ---Returns the set of words that may be names in the sandbox, which cannot list its names itself.
 function M.words()
   local words = {}
-  for word in read_c(TEXTS):gmatch '"([%a_][%w_]*)"' do
+  for word in read_c("texts"):gmatch '"([%a_][%w_]*)"' do
     words[word] = true
   end
   for _, library in ipairs { _G, string, table, math, utf8, os, io, debug, coroutine, package } do
@@ -67,29 +89,50 @@ function M.words()
   return words
 end
 
-local function add_constants(records, code, pattern)
-  for name, value in code:gmatch(pattern) do
-    for unit in UNITS:gmatch "%S+" do
-      if name:find(unit) then records[("constant %s %s"):format(name, value)] = true end
+local function without_comments(code) return (code:gsub("%s+/%*.-%*/", "")) end
+
+---Returns a list with a { name, value, is_text } for each macro without parameters, and for each
+---member of an enum that states its number. A text is recorded as a text, and not as a constant.
+function M.constants(code)
+  local list = {}
+  code = without_comments(code):gsub("%s*\\\n%s*", " ")
+  for name, value in code:gmatch "#define ([%u%d_]+) +([^\n]+)" do
+    list[#list + 1] = { name = name, value = value, is_text = value:find '^"[^"]* ' }
+  end
+  for members in code:gmatch "%f[%w_]enum[%w_ ]*(%b{})" do
+    for name, value in members:gmatch "(%u[%u%d_]*) = ([^,}\n]*[^,}%s])" do
+      list[#list + 1] = { name = name, value = value }
     end
   end
+  return list
+end
+
+---Returns the set of the records of constants. A header may also have constants for code that is
+---not replicated. Those occur only once in the replicated files, and get no record.
+function M.constant_records()
+  local records, occurrences = {}, {}
+  for _, path in ipairs(M.files()) do
+    for name in without_comments(shell.read(path)):gmatch "%f[%w_]%u[%u%d_]*%f[^%w_]" do
+      occurrences[name] = (occurrences[name] or 0) + 1
+    end
+  end
+  for _, constant in ipairs(M.constants(read_c "constants")) do
+    if occurrences[constant.name] > 1 and not constant.is_text then
+      records[("constant %s %s"):format(constant.name, constant.value)] = true
+    end
+  end
+  return records
 end
 
 ---Returns the set of the source's records.
 function M.records()
-  local records = {}
-  for _, text in ipairs(M.literals(read_c(TEXTS))) do
+  local records = M.constant_records()
+  for _, text in ipairs(M.literals(read_c("texts"))) do
     local is_about_declaration = text:find "^fsm%.lua: "
     if text:find " " and not is_about_declaration then
       records['text "' .. text .. '"'] = true
     end
   end
-  for text in read_c("src/replica"):gmatch 'ERROR_COMMAND_FAILED,%s+(".-")' do
-    records["text " .. text] = true
-  end
-  local code = read_c(CONSTANTS):gsub("%s+/%*.-%*/", "")
-  add_constants(records, code, "#define ([%u%d_]+) +([%d(][^\n]*)")
-  add_constants(records, code, " ([%u_]+) = (%d+)")
   for _, path in ipairs(LUA) do
     local text = shell.read(path):gsub(" *%-%-[^\n]*", "")
     records[("code %s %s"):format(path, M.digest(text))] = true
