@@ -22,8 +22,14 @@ static enum error_code (*const entry_rows[RAFT_ENTRY_TYPES])(struct replica *rep
     [RAFT_PURGE] = apply_purge,       [RAFT_LEVEL] = apply_level,
 };
 
-/* When a NOOP has its effect: before the time advances, or after the timers like other entries. */
-enum noop_moment { BEFORE_TIME, AFTER_TIMERS };
+/* The moment at which a NOOP has its effect. */
+enum noop_moment {
+    BEFORE_TIME,  /* before the time advances */
+    AFTER_TIMERS, /* like the other types of entries */
+    /* after all other effects, because the owner may stop at this one. A node would otherwise take
+     * that stop for a crash in the entry's timers. */
+    AFTER_ENTRY,
+};
 
 static const struct noop_row {
     const char *key;
@@ -34,7 +40,7 @@ static const struct noop_row {
     [NOOP_REFILL] = {"refill", BEFORE_TIME, refill_budget},
     [NOOP_PAUSE] = {"pause", BEFORE_TIME, pause_timers},
     [NOOP_BUILD] = {"build", AFTER_TIMERS, ask_for_build},
-    [NOOP_HASH] = {"hash", AFTER_TIMERS, record_hash},
+    [NOOP_HASH] = {"hash", AFTER_ENTRY, record_hash},
 };
 
 static const struct call_row {
@@ -170,6 +176,7 @@ static void finish_entry(struct replica *replica, enum error_code code)
                            : (struct slice){0};
     if (replica->changes.size > 0) replica->has_sql = true;
     timers_update(replica);
+    if (entry->type == RAFT_NOOP) run_noop(replica, AFTER_ENTRY);
 }
 
 /* Ends a step whose `apply_` or `_returned` function has returned `code`. */

@@ -138,6 +138,7 @@ static int new (lua_State *L)
     if (!has_function(L, "machine", "bytes")) machine.bytes = NULL;
     if (!has_function(L, "machine", "last_id")) machine.pending = NULL;
     if (!has_function(L, "machine", "changes")) machine.changes = NULL;
+    if (!has_function(L, "machine", "due_ms")) machine.advance = NULL;
     ports.context = machine.context = world;
     world->stop_delay_ms = settings.stop_delay_ms;
     world->host = host_new(&options, &settings, &ports, &machine);

@@ -482,6 +482,27 @@ static inline struct machine_pending machine_pending(void *context)
     return (struct machine_pending){.last_id = call_for_number(context, 0)};
 }
 
+/* The Lua function returns the time at which an expiry is due, or nil if there is none. */
+static inline uint64_t machine_advance(void *context, uint64_t time_ms, uint64_t downtime_ms,
+                                       uint64_t timers_from_ms)
+{
+    (void)time_ms, (void)downtime_ms, (void)timers_from_ms;
+    begin(context, MACHINE, "due_ms");
+    const uint64_t due_ms = call_for_number(context, 0);
+    return due_ms != 0 ? due_ms : MACHINE_NEVER;
+}
+
+static inline enum error_code machine_fire(void *context, const struct machine_entry *entry,
+                                           bool skips, struct machine_timer *timer,
+                                           struct buffer *reply)
+{
+    (void)entry, (void)skips, (void)reply;
+    *timer = (struct machine_timer){0};
+    begin(context, MACHINE, "expire");
+    call(context, 0, 0);
+    return ERROR_OK;
+}
+
 /* The Lua function returns the encoded changes of rows, and must keep that string alive. */
 static inline struct slice machine_changes(void *context, uint64_t index)
 {
@@ -747,6 +768,8 @@ static const struct machine world_machine = {
     .bytes = machine_bytes,
     .follow_rows = machine_follow_rows,
     .pending = machine_pending,
+    .advance = machine_advance,
+    .fire = machine_fire,
     .changes = machine_changes,
     .snapshot_begin = machine_snapshot_begin,
     .snapshot_step = machine_snapshot_step,

@@ -150,6 +150,9 @@ local function machine_of(node)
     bytes = function() return 1000 * #machine.commands end,
     changes = function() return node.row_changes or "" end,
     last_id = function() return machine.last_id or 0 end,
+    -- With the option `expiries`, a spec sets `expiry_ms` to make one expiry due at that time.
+    due_ms = node.options.expiries and function() return machine.expiry_ms end or nil,
+    expire = function() machine.expiry_ms = nil end,
     snapshot_begin = function() return files.machine_begin(machine) end,
     snapshot_step = function(work) return files.machine_step(machine, work) end,
     snapshot_sum = function()

@@ -35,6 +35,19 @@ describe("the state's hash in the log", function()
     assert.same({ w.n1.machine.hash_value }, { w.n2.machine.hash_value, w.n2.fatal })
   end)
 
+  it("stops a replay without blaming the entry for a crash, even after its timers", function()
+    local w <close> = cluster()
+    w.n1:submit "x"
+    wait(w, 125)
+    function w.n2.on_apply()
+      w.n2.machine.hash_value, w.n2.machine.expiry_ms = 7, 1
+    end
+    w.n2.disk.last_hash, w.n2.options.expiries = nil, true
+    restart(w.n2)
+    assert.matches("the replay gives a different state", w.n2.fatal.text)
+    assert.same({ 0 }, { w.n2.page.applying, w.n2.machine.expiry_ms })
+  end)
+
   it("is not recorded while no majority confirms it", function()
     local w <close> = world.cluster { settings = { compare_states = 0 } }
     w.n1:restart { settings = { compare_states = 1 } }
