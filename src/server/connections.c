@@ -12,7 +12,8 @@
  *
  * The role of a new connection is unknown until its first request. So it is always accepted: if all
  * reserved connections are taken, the least important one is evicted. No client can thus keep out
- * `health`, /healthz or `token --revoke`. The unix socket is not subject to the limit at all.
+ * `health`, /healthz or `token --revoke`. A connection of the unix socket takes a place, but is
+ * never rejected or evicted.
  *
  * Connections between nodes are not counted here, and are never evicted.
  */
@@ -55,7 +56,8 @@ static struct connection *longest_idle(const struct server *server, enum among a
 {
     struct connection *longest = NULL, *at;
     LIST_FOREACH (at, &server->connections.all, link) {
-        if (at->reserved || (among == AMONG_TOKENLESS && at->principal.access.role > ROLE_USER) ||
+        if (at->reserved || at->principal.local ||
+            (among == AMONG_TOKENLESS && at->principal.access.role > ROLE_USER) ||
             (among == AMONG_COUNTED && at->client == 0) || at->type->is_busy(at))
             continue;
         if (longest == NULL ||

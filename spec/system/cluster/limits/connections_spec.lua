@@ -71,3 +71,22 @@ describe("operators and clients with higher roles can connect", function()
     }, 150)
   end)
 end)
+
+describe("a node at its connection limit", function()
+  cluster.it("keeps an idle connection of the unix socket open", function()
+    local c <close> = cluster.started { nodes = 1, flags = { "--clients-max=2" } }
+    local node, status = c.nodes.n1, "\x94\0\1\xa6status\x90"
+    local crowd <close> = sockets.crowd()
+    local repl = crowd:open(node.data .. "/control.sock", status)
+    repl:read_until "applied_index"
+    cluster.sleep(100)
+    local remote = crowd:open(node.port, status)
+    remote:read_until "applied_index"
+    cluster.sleep(10200) -- A connection may be evicted when it has been idle for ten seconds.
+    crowd:open(node.port, status):read_until "applied_index"
+    repl.text = ""
+    repl.stream:write(status)
+    assert.is_false((select(2, repl:read_until "applied_index")))
+    assert.is_true((select(2, remote:read_until())))
+  end)
+end)
