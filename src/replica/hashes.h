@@ -9,8 +9,8 @@
 #include "base/error.h"
 #include "raft/types.h"
 
-/* The replica keeps the hashes after so many of the newest entries, and after as many of every
- * HASH_STRIDE-th entry. */
+/* The replica keeps the hashes of the last HASHES_KEPT entries, and of the last HASHES_KEPT entries
+ * whose index is a multiple of HASH_STRIDE. */
 #define HASHES_KEPT 4096
 #define HASH_STRIDE 1024
 

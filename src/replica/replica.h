@@ -15,7 +15,8 @@
  * Each function that returns a progress, and each replica_load function, leaves a new list in
  * replica->effects. The owner must carry those effects out before the next such call.
  *
- * The owner may read all fields of `struct replica`, but only this folder changes them.
+ * The owner may read all fields of `struct replica`. It announces SKIP entries in `skips`, and a
+ * replay of another app may remove functions from `machine`. Only this folder changes the rest.
  */
 #ifndef MOONCLAVE_REPLICA_REPLICA_H
 #define MOONCLAVE_REPLICA_REPLICA_H
@@ -30,8 +31,7 @@
 
 enum replica_effect_type {
     REPLICA_EFFECT_LOG,              /* `log` is a line for the node's log */
-    REPLICA_EFFECT_SETTINGS_ADOPTED, /* the settings come from INIT, LEVEL, a snapshot or a backup
-                                      */
+    REPLICA_EFFECT_SETTINGS_ADOPTED, /* INIT, LEVEL, a snapshot or a backup has set the settings */
     REPLICA_EFFECT_SETTINGS_CHANGED, /* an operator has changed settings with this entry */
     REPLICA_EFFECT_APP_LOADED,       /* the machine runs the app of the system tree from now on */
     REPLICA_EFFECT_LEVEL_DECIDED,    /* a LEVEL entry has raised the level, or has failed to */
@@ -283,8 +283,8 @@ struct replica_snapshot {
     bool has_state;                  /* machine.snapshot_begin was called */
 };
 
-/* Begins a snapshot at the applied entry: appends its first bytes, and sets both hashes in `meta`.
- */
+/* Begins a snapshot at the applied entry. Appends its first bytes, and sets the hashes of the
+ * system tree and of the state in `meta`. */
 void replica_snapshot_begin(struct replica *replica, struct replica_snapshot *snapshot,
                             struct raft_snapshot_meta *meta, struct buffer *out);
 /* Appends about `work_max` more bytes. Returns true if more remain. */

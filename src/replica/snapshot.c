@@ -114,9 +114,10 @@ static enum error_code feed_tree(struct replica *replica, struct slice bytes, si
     return begin_state(replica, error);
 }
 
-/* The app in a snapshot has loaded before, so if it does not load now, the bytes are damaged. They
- * have passed their checksums, so a different hash does not indicate damage. Other errors, such as
- * running out of memory, keep their code. */
+/* Chooses the code of a failure. The app in a snapshot has loaded before, so if it does not load
+ * now, the snapshot is damaged. A different hash (CONFLICT) points to another program instead,
+ * because the bytes have passed their checksums. Other errors, such as running out of memory, keep
+ * their code. */
 static enum error_code fail_load(const struct replica *replica, const struct error *why,
                                  struct error *error)
 {

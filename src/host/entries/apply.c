@@ -145,7 +145,8 @@ static void report_applied(struct host *host)
               &(struct raft_event){.type = RAFT_EVENT_APPLIED, .applied = host->replica.applied});
 }
 
-/* Carries out what a step of the replica has led to, apart from a call of the machine. */
+/* Carries out the effects of a step of the replica, and handles an applied entry or a failure. The
+ * caller makes any call of the machine that the step has asked for. */
 static void end_step(struct host *host, enum replica_progress progress)
 {
     const struct replica *replica = &host->replica;
@@ -178,7 +179,7 @@ static enum error_code run_call(struct host *host)
 static enum replica_progress finish_call(struct host *host, enum error_code code, uint64_t long_us)
 {
     const enum replica_call kind = host->replica.call.kind;
-    /* After a timer, the entry counts as being applied until timers_on_ended. */
+    /* After a timer, the crash marker stays set until timers_on_ended. */
     if (code != ERROR_INTERNAL && kind != REPLICA_CALL_TIMER) report_applying(host, 0);
     if (kind == REPLICA_CALL_INIT) resume_requests(host); /* even if the app does not load */
     if (kind == REPLICA_CALL_BUILD) builds_on_step(host, long_us);

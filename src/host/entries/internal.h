@@ -185,8 +185,7 @@ struct batch {
  * command or clock entry meanwhile, even if a small one would fit. */
 bool propose_is_stuck(const struct host *host);
 
-/* Proposes a NOOP of this kind. Returns its index, or 0 if this node cannot
- * propose now. */
+/* Proposes a NOOP of this kind. Returns its index, or 0 if this node cannot propose now. */
 raft_index propose_noop(struct host *host, enum noop_kind kind, uint64_t number);
 /* Answers or retries the proposed commands that this node will never apply. */
 void propose_give_up(struct host *host);

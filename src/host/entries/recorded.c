@@ -2,10 +2,10 @@
  * Recorded hashes detect a replay that gives another state than the first run, as a program with
  * other step costs may. Comparing the nodes cannot, because all of them may replay in the same way.
  *
- * In the log. A minute after the state has changed, the leader proposes a NOOP_HASH
- * entry. It records only a hash that a majority has confirmed (snapshot/compare_states.c), so a
- * diverged leader cannot stop healthy nodes. Only a replay checks these entries: a node that
- * differs at a new entry is outvoted and repaired.
+ * In the log. A minute after the state has changed, the leader proposes a NOOP_HASH entry. It
+ * records only a hash that a majority has confirmed (snapshot/compare_states.c), so a diverged
+ * leader cannot stop healthy nodes. Only a replay checks these entries: a node that differs at a
+ * new entry is outvoted and repaired.
  *
  * Outside the log. Each node also stores its hash after every entry, before it answers the client.
  * The next process knows that last hash from its start, and postpones snapshots and writes of rows
