@@ -76,7 +76,8 @@ static void halt(struct host *host, const struct raft_entry *entry)
     host_log(host, LOG_LEVEL_ERROR,
              "entry %" PRIu64
              ", a %s, crashed this node while it was applied, %d times in a row: it continues "
-             "without applying. Give it what it lacks (memory?) and restart it, which tries again; "
+             "without applying. Give it what it lacks (memory?), stop it gracefully and start it "
+             "again, which tries again; "
              "or, where every "
              "node dies of it, `moonclave repair skip %" PRIu64 "`",
              entry->index, raft_entry_type_name(entry->type), CRASHES_MAX, entry->index);
