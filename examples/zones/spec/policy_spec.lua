@@ -30,7 +30,7 @@ describe("the policy", function()
     cluster:crash "n3"
     assert(cluster:join("n4", { zone = "c" }))
     cluster:run(32 * HOUR) -- It is 6:00, and n3 has counted as dead for eight hours.
-    assert.equal("voter", cluster:roles().n3)
+    assert.equal("learner", cluster:roles().n3)
     cluster:run(2 * HOUR)
     assert.same({ n1 = "voter", n2 = "voter", n4 = "voter" }, cluster:roles())
   end)

@@ -155,10 +155,16 @@ describe("the simulator finds no mistake in", function()
       local app <close> = app_with {
         ["sim.lua"] = [[
         local function votes(view)
+          -- A single pod waits if its vote would enlarge the majority while a voter is down.
+          local ready = 0
+          for _, pod in ipairs(view.learners) do ready = ready + (pod.healthy and 1 or 0) end
+          local is_down = view.quorum + view.tolerance < #view.voters
+          local waits = ready == 1 and is_down and #view.voters % 2 == 1
           for _, pod in ipairs(view.members) do
             local is_spare = not pod.healthy and pod.id >= "pod-3" and #view.voters > 3
             if pod.role == "voter" and is_spare then return false, pod.id .. " votes" end
-            if pod.role == "learner" and pod.healthy then return false, pod.id .. " has no vote" end
+            local is_due = pod.healthy and not (waits and pod.id >= "pod-3")
+            if pod.role == "learner" and is_due then return false, pod.id .. " has no vote" end
           end
           return true
         end

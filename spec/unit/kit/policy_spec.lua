@@ -22,7 +22,7 @@ describe("a cluster of the test kit", function()
     assert.equal("learner", cluster:roles().n4)
     assert.is_true(cluster:command("ping", {}, { node = "n4" }))
     cluster:run(24 * HOUR - 60)
-    assert.same({ "voter", "voter" }, { cluster:roles().n3, cluster:roles().n4 })
+    assert.same({ "learner", "voter" }, { cluster:roles().n3, cluster:roles().n4 })
     cluster:run(120)
     assert.is_nil(cluster:roles().n3)
     cluster:restart "n3"
@@ -30,6 +30,41 @@ describe("a cluster of the test kit", function()
     assert.is_false(cluster:up "n3")
     assert(cluster:join "n3")
     assert.equal("learner", cluster:roles().n3)
+  end)
+
+  it("keeps its majority if the replacement of a dead voter dies too", function()
+    local cluster <close> = cluster_with()
+    cluster:crash "n3"
+    assert(cluster:join "n4")
+    cluster:run(60)
+    assert.equal("voter", cluster:roles().n4)
+    cluster:crash "n4"
+    cluster:run(60)
+    assert.is_true(cluster:command("ping", {}))
+    cluster:restart "n3"
+    cluster:run(60)
+    assert.same({ n1 = "voter", n2 = "voter", n3 = "voter", n4 = "learner" }, cluster:roles())
+    cluster:restart "n4"
+    cluster:run(60)
+    assert.same({ n1 = "voter", n2 = "voter", n3 = "voter", n4 = "voter" }, cluster:roles())
+  end)
+
+  it("keeps its majority if a pod joins and dies while one of the base is down", function()
+    local cluster <close> = cluster_with(nil, { policy = "statefulset" })
+    cluster:crash "pod-2"
+    assert(cluster:join "pod-3")
+    cluster:run(60)
+    cluster:crash "pod-3"
+    cluster:run(60)
+    assert.is_true(cluster:command("ping", {}))
+    cluster:restart "pod-3"
+    assert(cluster:join "pod-4")
+    cluster:run(60)
+    local roles = cluster:roles()
+    assert.same(
+      { "voter", "voter", "voter" },
+      { roles["pod-2"], roles["pod-3"], roles["pod-4"] }
+    )
   end)
 
   it("counts skipped time as stable or silent only while the member is so", function()

@@ -114,7 +114,22 @@ describe("the default policy", function()
       { voters_min = 2 },
     },
     { "removes a dead learner", "01* 02 03 04?!", "evict 04" },
-    { "promotes a replacement before it removes a dead voter", "01* 02 03! 04?", "promote 04" },
+    {
+      "gives a dead voter's vote to its replacement",
+      "01* 02 03! 04?",
+      "promote 04, demote 03",
+    },
+    {
+      "takes one vote for one replacement",
+      "01* 02 03 04! 05! 06?",
+      "promote 06, evict 04, evict 05, demote 04",
+    },
+    { "takes no vote for a replacement that is not stable", "01* 02 03! 04?~", "" },
+    {
+      "takes no vote if a promotion keeps the majority's size",
+      "01* 02 03~ 04! 05?",
+      "promote 05",
+    },
     { "does not transfer leadership among equal priorities", "01 02* 03", "" },
     {
       "transfers leadership to the voter with the highest priority",
@@ -136,7 +151,7 @@ describe("the default policy", function()
     {
       "promotes the replacement of a dead voter in the same zone",
       "a1* b1 c1! c2?",
-      "promote c2",
+      "promote c2, demote c1",
     },
     { "removes a dead voter once its zone has a replacement", "a1* b1 c1! c2", "evict c1" },
     { "demotes a voter of a zone that has too many", "a1* a2 b1 c1", "demote a2" },
@@ -224,6 +239,14 @@ describe("an app's policy", function()
       return { evict = function(server, view) return server.id ~= "03" and default.evict(server, view) end }]]
     assert.are.equal("promote 05", (decided(vm, view_of "01* 02 03! 04 05?")))
     assert.are.equal("evict 02", (decided(vm, view_of "01* 02! 03 04")))
+  end)
+
+  it("exchanges a dead voter's vote only if its own `promote` agrees", function()
+    local view = view_of "01* 02 03! 04?"
+    local function with(source) return (decided(vm_of("return {" .. source .. "}"), view)) end
+    assert.equal("", with "promote = function() return false end")
+    assert.equal("promote 04, demote 03", with "promote = function() return true end")
+    assert.equal("promote 04", with "demote = function() return false end")
   end)
 
   it("gets a length for a table with holes that depends only on its contents", function()

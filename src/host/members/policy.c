@@ -14,6 +14,10 @@
  * joined by the policy and have caught up, and with it a majority must answer. A server that has
  * lost its data has lost its vote too, so policy_voters_min does not keep it from being replaced.
  *
+ * If an answer promotes a learner and also demotes a voter that is not heard, the two exchange
+ * their roles in one change, by joint consensus. The majority then never grows, and the number of
+ * voters never falls.
+ *
  * An answer is an array of [verb, text]. For a server that asks to join, it is one ["admit",
  * "learner" or "voter"] or ["reject", reason]. Otherwise the verbs are promote, evict, replace,
  * demote and leader, each with the id of a server.
@@ -291,6 +295,14 @@ static enum error_code edit_demote(struct raft_configuration *wanted, const char
     return raft_configuration_set_role(wanted, id, RAFT_LEARNER, NULL);
 }
 
+/* Gives the vote of the server `value` to the server `id`. */
+static enum error_code edit_exchange(struct raft_configuration *wanted, const char *id,
+                                     const char *value)
+{
+    enum error_code code = edit_to_voter(wanted, id, NULL);
+    return code == ERROR_OK ? edit_demote(wanted, value, NULL) : code;
+}
+
 static enum error_code edit_evict(struct raft_configuration *wanted, const char *id,
                                   const char *value)
 {
@@ -356,7 +368,26 @@ static const struct raft_server *server_named(const struct host *host, struct sl
     return NULL;
 }
 
-static bool policy_act(struct host *host, struct slice verb, struct slice text, bool too_many)
+/* Returns a voter that the answer demotes and that is not heard, or an empty id. An exchange needs
+ * a majority of the present voters too, so without one the id is also empty. */
+static struct raft_id voter_to_exchange(const struct host *host, struct slice actions)
+{
+    struct mp_reader reader = mp_reader_of(actions);
+    struct slice verb, text;
+    uint32_t count = 0;
+    size_t heard, voters = policy_voters(host, NULL, &heard);
+    mp_read_array(&reader, &count);
+    while (heard > voters / 2 && policy_read_action(&reader, &verb, &text)) {
+        const struct raft_server *server = server_named(host, text);
+        if (slice_is(verb, "demote") && server != NULL && server->role == RAFT_VOTER &&
+            !policy_heard(host, server->id.text))
+            return server->id;
+    }
+    return (struct raft_id){0};
+}
+
+static bool policy_act(struct host *host, struct slice actions, struct slice verb,
+                       struct slice text, bool too_many)
 {
     struct action action = {.host = host};
 
@@ -382,13 +413,19 @@ static bool policy_act(struct host *host, struct slice verb, struct slice text, 
                  host->policy->rejection.text);
         return false;
     }
-    enum error_code code = verbs[v].edit != NULL ? admin_edit(host, verbs[v].edit, &action.id, NULL)
-                                                 : transfer_leadership(&action);
+    struct raft_id silent = {0};
+    if (slice_is(verb, "promote") && !too_many) silent = voter_to_exchange(host, actions);
+    configuration_edit *edit = raft_id_none(&silent) ? verbs[v].edit : edit_exchange;
+    enum error_code code = edit != NULL ? admin_edit(host, edit, &action.id, silent.text)
+                                        : transfer_leadership(&action);
     if (code != ERROR_OK) return false; /* not possible now; the next view follows soon */
     host->counters.policy_done++;
     error_set(&host->policy->done, ERROR_OK, "%s %s", verbs[v].verb, action.id.text);
     host_log(host, LOG_LEVEL_INFO, "the policy %s %s%s", verbs[v].does, action.id.text,
              verbs[v].more);
+    if (edit == edit_exchange)
+        host_log(host, LOG_LEVEL_INFO, "the policy makes %s a learner, because %s takes its vote",
+                 silent.text, action.id.text);
     return true;
 }
 
@@ -450,7 +487,7 @@ static void on_review(struct host *host, struct slice actions, const struct erro
     struct slice verb, text;
     mp_read_array(&reader, &count);
     while (policy_read_action(&reader, &verb, &text)) {
-        if (policy_act(host, verb, text, too_many)) return;
+        if (policy_act(host, actions, verb, text, too_many)) return;
     }
 }
 

@@ -8,6 +8,9 @@
 -- first. With zone= labels, no zone gets or keeps so many voters that losing the zone would lose
 -- the quorum, if that can be avoided. The member with the highest priority leads.
 --
+-- If a promotion would enlarge the majority while a voter is silent, that voter becomes a learner
+-- in the same change. If it returns, it is promoted like any other learner.
+--
 -- A policy gets a view of the cluster (described in moonclave/kit/meta/policy.lua) and answers. The
 -- host checks each answer and makes one change at a time.
 local policy = {}
@@ -145,6 +148,20 @@ local function to_demote(view)
   return last
 end
 
+-- Returns the voter that gives its vote to a promoted learner: the one that has been silent for
+-- longest. Returns nil if all voters respond, or if their number is even, because one more voter
+-- then does not enlarge the majority.
+local function to_exchange(view)
+  if #view.voters % 2 == 0 or view.quorum + view.tolerance == #view.voters then return nil end
+  local found
+  for _, member in ipairs(view.voters) do
+    if not member.healthy and (not found or member.silent_ms > found.silent_ms) then
+      found = member
+    end
+  end
+  return found
+end
+
 function policy.admit() return "learner" end
 
 function policy.promote(member, view)
@@ -162,7 +179,11 @@ function policy.evict(member, view)
     and #stable >= view.quorum
 end
 
-function policy.demote(member, view) return once(view, "to_demote", to_demote) == member end
+-- run.lua sets view.promoting, because an app's own `promote` may have made that decision.
+function policy.demote(member, view)
+  local silent = view.promoting and once(view, "to_exchange", to_exchange)
+  return (silent or once(view, "to_demote", to_demote)) == member
+end
 
 -- An operator decides about a member that has lost its data.
 function policy.replace() return false end

@@ -101,6 +101,7 @@ local function decide(given)
   if candidate then return admit(candidate, view) end
   local actions = {}
   ask("promote", view.learners, view, actions)
+  view.promoting = actions[1] ~= nil -- The default `demote` needs this for an exchange.
   ask("replace", view.members, view, actions)
   ask("evict", view.voters, view, actions)
   ask("evict", view.learners, view, actions)

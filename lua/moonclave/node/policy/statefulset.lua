@@ -10,7 +10,8 @@
 -- A pod beyond the base gives up its vote before it stops, so scaling down never costs the
 -- majority. If it was only restarted, it gets its vote back. It is removed when it has been silent
 -- for policy_dead_ms, unless a higher pod answers. A pod that has lost its volume replaces its
--- former self.
+-- former self. A silent pod of the base cannot give its vote to a new pod, so a single new pod
+-- waits for its vote if that would only enlarge the majority.
 local default = require "moonclave.policy"
 
 local policy = { admit = default.admit, prefer_leader = default.prefer_leader }
@@ -38,14 +39,31 @@ local function to_demote(view)
   return leaving
 end
 
--- A pod of the base votes even if that unbalances the zones, because scaling down leaves only the
--- base.
-function policy.promote(member, view)
-  if is_beyond_base(member, view) then return default.promote(member, view) end
+local function is_ready(member, view)
   return member.healthy
     and not member.leaving
     and member.stable_ms >= view.settings.stable_ms
     and member.lag <= view.settings.lag_max
+end
+
+-- Returns true if promoting this pod would make the majority depend on it: a voter of the base is
+-- silent, one more voter enlarges the majority, and no other learner is ready to follow.
+local function would_weaken(pod, view)
+  if #view.voters % 2 == 0 or view.quorum + view.tolerance == #view.voters then return false end
+  for _, other in ipairs(view.learners) do
+    if other ~= pod and other.promotable and is_ready(other, view) then return false end
+  end
+  for _, voter in ipairs(view.voters) do
+    if not voter.healthy and not is_beyond_base(voter, view) then return true end
+  end
+  return false
+end
+
+-- A pod of the base votes even if that unbalances the zones, because scaling down leaves only the
+-- base.
+function policy.promote(member, view)
+  if not is_beyond_base(member, view) then return is_ready(member, view) end
+  return default.promote(member, view) and not would_weaken(member, view)
 end
 
 function policy.demote(member, view)

@@ -17,7 +17,7 @@ local function strict(what, optional)
 end
 
 local MEMBER, VIEW, SETTINGS =
-  strict("a member", "zone"), strict "the view", strict "view.settings"
+  strict("a member", "zone"), strict("the view", "promoting"), strict "view.settings"
 
 local function complete_member(member)
   member.zone = member.labels.zone

@@ -379,6 +379,28 @@ describe("a server", function()
     assert.are.equal("n1 voter, n2 voter, n3 voter", roles(w.n1))
   end)
 
+  it("that is silent gives its vote to a promoted learner in one change", function()
+    local says, policy = fake_policy()
+    local w <close> = cluster(policy, { settings = { policy_voters_min = 3 } })
+    join(w, "n4")
+    w:isolate "n3"
+    w:advance(2000)
+    says.review, says.once = { { "promote", "n4" }, { "demote", "n3" } }, true
+    w:advance(1000)
+    assert.are.equal("n1 voter, n2 voter, n3 learner, n4 voter", roles(w.n2))
+    assert.are.equal(1, w.n1:logged "makes n3 a learner, because n4 takes its vote")
+    assert.is_true(says.view.members[3].promotable)
+  end)
+
+  it("that responds keeps its vote when a learner is promoted", function()
+    local says, policy = fake_policy()
+    local w <close> = cluster(policy)
+    join(w, "n4")
+    says.review, says.once = { { "promote", "n4" }, { "demote", "n3" } }, true
+    w:advance(1000)
+    assert.are.equal("n1 voter, n2 voter, n3 voter, n4 voter", roles(w.n2))
+  end)
+
   it("that the policy prefers becomes the leader after a minimum delay", function()
     local says, policy = fake_policy()
     local w <close> = cluster(policy)

@@ -3,7 +3,7 @@
  * (the app's policy.lua, or the default one), or "dice": a policy that asks for random changes,
  * rejects servers at random, raises errors, and returns nonsense. Answers are late, or never come.
  *
- * Whatever the policy answers, the host's changes are judged here: one server at a time, never the
+ * Whatever the policy answers, the host's changes are judged here: one vote at a time, never the
  * leader's vote, only with a majority of voters that is heard, and no change at all if the policy
  * failed. While a healed majority must make progress, policies only admit learners, because clients
  * may be asking those. No disks are lost in runs with policies, since the policy decides which are
@@ -189,12 +189,16 @@ static void capture_before(struct sim_node *node, struct before *before)
  * majority for it. It happens when a leader's process was paused: it has heard nobody since, still
  * considers itself the leader, and gets the policy's answer about a learner that was dead before.
  * The entry is committed by a majority of the same voters, or never.
+ *
+ * Two servers change only in an exchange: a learner gets the vote of a voter that is not heard,
+ * that voter stays as a learner, and a majority of the previous voters is heard too.
  */
 void policy_judge_change(struct sim_node *node, const struct raft_configuration *before,
                          uint64_t heard_nodes, const struct raft_configuration *now)
 {
     struct sim *sim = node->sim;
     unsigned voters = 0, heard = 0, voters_before = 0, changed = 0, learners_gone = 0;
+    unsigned heard_before = 0, promoted = 0, silent_demoted = 0;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         const struct raft_server *was = raft_configuration_find(before, &sim->nodes[n].id);
         const struct raft_server *is = raft_configuration_find(now, &sim->nodes[n].id);
@@ -203,10 +207,17 @@ void policy_judge_change(struct sim_node *node, const struct raft_configuration 
         if (is && is->role == RAFT_VOTER && (heard_nodes >> n & 1)) heard++;
         if ((was != NULL) != (is != NULL) || (was && is && was->role != is->role)) changed++;
         if (was && was->role == RAFT_LEARNER && !is) learners_gone++;
+        const bool is_heard = heard_nodes >> n & 1;
+        if (was && was->role == RAFT_VOTER && is_heard) heard_before++;
+        if (!was || !is || was->role == is->role) continue;
+        if (is->role == RAFT_VOTER) promoted++;
+        if (is->role == RAFT_LEARNER && !is_heard) silent_demoted++;
     }
+    const bool is_exchange =
+        changed == 2 && promoted == 1 && silent_demoted == 1 && heard_before * 2 > voters_before;
     if (voters > voters_before) COUNT(sim, policy_promotions);
     if (voters < voters_before) COUNT(sim, policy_losses);
-    if (changed != 1)
+    if (changed != 1 && !is_exchange)
         breach(sim, node, "policy_safe", "changes %u servers for one answer of a policy", changed);
     bool votes_stay = changed == 1 && learners_gone == 1;
     if (!votes_stay && heard * 2 <= voters)
