@@ -20,6 +20,7 @@ local GROUPS_SHOWN = 10
 local function plural(count, noun)
   return ("%d %s%s"):format(count, noun, count == 1 and "" or "s")
 end
+M.plural = plural
 
 -- Decodes the first value of some msgpack, which is an integer or a string.
 local function first_key(bytes, at)
@@ -174,6 +175,12 @@ function M.make(reader, about, status, app, without_rows)
   }
 end
 
+-- Returns the result of find_overdue for the state in `reader` and `about`, at the time `now_ms`.
+function M.overdue(reader, about, now_ms)
+  local machine, _, _, timers = offline.load_app(reader, about), reader:roots()
+  return find_overdue(machine, timers, (machine:sql() or {}).tables or {}, now_ms)
+end
+
 -- Calls show(name, count) for the largest counts. Returns the sum of the others.
 local function each_largest(counts, show)
   local names, rest = printer.sorted_keys(counts), 0
@@ -191,7 +198,9 @@ local function each_largest(counts, show)
   return rest
 end
 
-local function describe_overdue(overdue, note)
+-- Calls note(format, ...) for each line that describes a result of find_overdue. The caller may
+-- have added the `count` of the rows to each SQL table.
+function M.describe_overdue(overdue, note)
   local rest = each_largest(
     overdue.timers,
     function(name, count)
@@ -210,7 +219,8 @@ local function describe_overdue(overdue, note)
     local rows = overdue.rows[name]
     note(
       "overdue:  keep_ms will delete %s at once",
-      rows.all and "all rows of " .. name
+      rows.count and plural(rows.count, "row") .. " of " .. name
+        or rows.all and "all rows of " .. name
         or ("the rows of %s written before %s (_index <= %d)"):format(
           name,
           files.time_text(rows.written_before_ms),
@@ -254,7 +264,7 @@ function M.lines(preview)
   if preview.erased then
     note "erased:   the backup is older than a purge, so erased data comes back: erase it again"
   end
-  describe_overdue(overdue, note)
+  M.describe_overdue(overdue, note)
   local is_overdue = next(overdue.timers) or next(overdue.expiries) or next(overdue.rows)
   if is_overdue and preview.old then
     note(

@@ -11,7 +11,10 @@ local APP = [[
 local MONTH_MS = 30 * 86400000
 local fsm = { commands = {}, queries = {} }
 fsm.sql = {
-  tables = { notes = { columns = { id = "integer" }, key = { "id" }, keep_ms = MONTH_MS } },
+  tables = {
+    notes = { columns = { id = "integer" }, key = { "id" }, keep_ms = MONTH_MS },
+    deeds = { columns = { id = "integer" }, key = { "id" }, keep_ms = 24 * MONTH_MS },
+  },
   queries = { notes = "SELECT id FROM notes" },
 }
 function fsm.commands.fill(state, _, ctx)
@@ -19,6 +22,13 @@ function fsm.commands.fill(state, _, ctx)
   state.key, state.asleep = true, true
   expire(state, "key", ctx.time + MONTH_MS)
   ctx.after(MONTH_MS, "clear", "asleep")
+end
+function fsm.commands.write(state, _, ctx)
+  ctx.sql.put("notes", { id = 2 })
+  ctx.sql.put("deeds", { id = 2 })
+  state.codes = { brief = true, lasting = true }
+  expire(state.codes, "brief", ctx.time + MONTH_MS)
+  expire(state.codes, "lasting", ctx.time + 24 * MONTH_MS)
 end
 function fsm.commands.nap(state, _, ctx)
   state.napping = true
@@ -98,6 +108,26 @@ describe("data that is a year older than the clock", function()
       confirm(c)
     end
   )
+
+  cluster.it("is counted, with the writes of the hold, before the time is confirmed", function()
+    local folder <close> = shell.folder()
+    local c <close> = filled(folder, 1)
+    restart(c, YEAR_MS)
+    assert.same(HELD, observe(c))
+    post(c, "command/write")
+    local code, text = operate(c, "repair", "time", "--forward")
+    assert.equal(2, code, text)
+    assert.matches("keep_ms will delete 2 rows of notes", text)
+    assert.matches("1 key in state.codes will expire", text)
+    assert.matches("1 timer of clear will run", text)
+    assert.not_matches("deeds", text)
+    assert.matches(
+      "deletes 2 rows and 2 keys, and runs 1 timer.*during the hold.*%-%-yes",
+      text
+    )
+    assert.equal('[{"id":1},{"id":2}]', post(c, "query/notes"))
+    confirm(c)
+  end)
 
   cluster.it("is kept after a recovery #extra", function()
     local folder <close> = shell.folder()

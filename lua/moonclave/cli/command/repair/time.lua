@@ -1,4 +1,7 @@
+local backups = require "moonclave.cli.backups"
 local fail = require "moonclave.cli.cluster".fail
+local previews = require "moonclave.cli.archive.preview"
+local sql = require "moonclave.cli.sql"
 
 -- A held time is behind the clocks, so setting it back would repair nothing.
 local function check_not_held(report)
@@ -24,18 +27,60 @@ local function consequence(report)
   )
 end
 
-local function move_forward(options, cluster)
-  if not options.yes then
-    local report = cluster:ask_leader("health", true)
-    cluster:confirm(
-      string.format(
-        "a held time moves forward to the clocks of a majority (%s has %s UTC). All timers, "
-          .. "expiries and keep_ms that are due by then take effect, even recent ones",
-        report.id,
-        os.date("!%Y-%m-%d %H:%M:%S", report.wall_ms // 1000)
-      )
-    )
+local function sum(counts)
+  local total = 0
+  for _, count in pairs(counts) do
+    total = total + count
   end
+  return total
+end
+
+-- Prints what is due at `now_ms`, and returns the totals as a sentence. Only the state knows when
+-- keys and rows are due, so this downloads it. The rows themselves are counted by a node.
+local function count_overdue(cluster, now_ms)
+  local reader <close>, about = backups.fetch(cluster, { what = "counting" })
+  local overdue, rows = previews.overdue(reader, about, now_ms), 0
+  for name, due in pairs(overdue.rows) do
+    local statement = ('SELECT count(_index) FROM "%s" WHERE _index <= ?'):format(name)
+    due.count = sql.run(cluster, statement, { due.index }, {}).rows[1][1]
+    rows = rows + due.count
+    if due.count == 0 then overdue.rows[name] = nil end
+  end
+  previews.describe_overdue(overdue, function(text, ...) cluster:print(text:format(...)) end)
+  return ("This deletes %s and %s, and runs %s"):format(
+    previews.plural(rows, "row"),
+    previews.plural(sum(overdue.expiries), "key"),
+    previews.plural(sum(overdue.timers), "timer")
+  )
+end
+
+-- Describes the jump. A hold has no state, so nothing records which data was written during it.
+local function forward_consequence(cluster)
+  local status = cluster:ask_leader("status", true)
+  local effect = "All timers, expiries and keep_ms that are due by then take effect"
+  if (status.time_held_ms or 0) > 0 then
+    -- time_ms is that of the last entry, which may be a day old.
+    local now_ms = math.max(status.wall_ms, status.time_ms + status.time_held_ms)
+    local counted, result = pcall(count_overdue, cluster, now_ms)
+    if counted then
+      effect = result
+    elseif type(result) == "table" then
+      cluster:print("warning: the overdue rows and keys cannot be counted: " .. result.message)
+    else
+      error(result, 0)
+    end
+  end
+  return string.format(
+    "a held time moves forward to the clocks of a majority (%s has %s UTC). %s. Data that was "
+      .. "written during the hold is included, because it ages by the whole jump too",
+    status.id,
+    os.date("!%Y-%m-%d %H:%M:%S", status.wall_ms // 1000),
+    effect
+  )
+end
+
+local function move_forward(options, cluster)
+  if not options.yes then cluster:confirm(forward_consequence(cluster)) end
   local response = cluster:admin("rewind", { forward = true })
   if response.forward_ms == 0 then
     return response, "the replicated time is not held: there is nothing to do"
@@ -60,7 +105,8 @@ app has stored in its state do not change, so they may lie in the future afterwa
 
 The time does not jump forward by more than 30 days by itself, as after a long stop or the restore
 of an old backup. `moonclave health` then reports time_held. If the clocks are right, confirm the
-jump with --forward. Overdue timers then run, and expired keys and rows are deleted.
+jump with --forward. Overdue timers then run, and expired keys and rows are deleted, even if
+they were written during the hold. The command counts them before it asks; --yes skips the count.
 
   moonclave repair time
   moonclave repair time --forward
