@@ -312,7 +312,16 @@ describe("the SQL file", function()
       expect(nil)
     end)
 
-    it("needs a copy if the file of a restored backup is missing", function()
+    it("is behind, and not damaged, if the file of a restored backup was not sent", function()
+      step("restore", { index = 3 })
+      apply "schema"
+      fail(expect "restore", "corrupt")
+      finish(expect "open", 10)
+      assert_status { state = "behind" }
+    end)
+
+    it("needs a copy if the file of a restored backup is damaged", function()
+      step("upload", { is_used = true })
       step("restore", { index = 3 })
       apply "schema"
       fail(expect "restore", "corrupt")

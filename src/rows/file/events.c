@@ -305,8 +305,12 @@ static void on_failed(const struct rows_step *step)
     const enum sql_kind kind = step->event->job->kind;
     const struct error *error = &step->event->report->error;
     if (error->code == ERROR_CORRUPT && kind != SQL_DISCARD) {
+        /* A node that was down during a restore, or has joined since, was not sent the backup's
+         * file. Its own file is intact, but behind, so the node fetches a copy. */
+        const bool lacks_upload =
+            sql_takes_upload(step->event->job) && !file->exists[SQL_OF_BACKUP];
         if (kind == SQL_RESTORE) file->restore.is_pending = false;
-        note_damage(step, error->text);
+        if (!lacks_upload) note_damage(step, error->text);
     } else if (is_obstacle(error->code)) {
         step->effects->met_obstacle = file->obstacle == ERROR_OK;
         file->again_us = step->owner->now_us + step->owner->retry_us;

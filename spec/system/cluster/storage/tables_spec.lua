@@ -220,6 +220,7 @@ describe("the SQL tables of a cluster", function()
     run("restore", path, "--yes", "--addr", address)
     c:start "n3"
     assert.equal(rows, ("%d|%d"):format(expect_all_rows(), expect_all_rows()))
+    assert.not_matches("was not sent the SQL tables", c:log "n3")
     add("n1", 1)
     c:kill(table.unpack(c.names))
     c:start()
