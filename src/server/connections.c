@@ -27,8 +27,9 @@
 
 #include <assert.h>
 
-#define IDLE_MS  10000
-#define RESERVED 16
+#define AUDIT_SERIES_MS 60000
+#define IDLE_MS         10000
+#define RESERVED        16
 #define NOT_FOR_USERS \
     "this does not exist, or is not open to users: api.access says what users may call"
 
@@ -309,6 +310,26 @@ bool connection_is_backlogged(struct connection *connection)
 
 /* ---- access control ---- */
 
+/* Dry runs, exports and imports repeat one request many times. Its audit event has no arguments, so
+ * the repetitions would add nothing. Returns true if this client's previous request of that kind
+ * was recorded a short time ago. */
+static bool continues_series(struct connection *connection, const struct operation *operation)
+{
+    if (operation == NULL ||
+        (operation->does != OPERATION_STATE && operation->does != OPERATION_IMPORT &&
+         !(operation->does == OPERATION_SUBMIT && operation->kind == REQUEST_QUERY &&
+           operation->role == ROLE_OPERATE)))
+        return false;
+    const struct audited now = {operation, access_owner(&connection->principal.access),
+                                net_loop_ms(connection->server->net)};
+    const struct audited *last = &connection->audited;
+    if (last->operation == operation && last->client == now.client &&
+        now.time_ms < last->time_ms + AUDIT_SERIES_MS)
+        return true;
+    connection->audited = now;
+    return false;
+}
+
 static void audit(const struct connection *connection, enum event_type type, const char *name,
                   struct slice asked)
 {
@@ -398,7 +419,8 @@ enum error_code connection_admit(struct connection *connection, const struct ope
         acts = !connection->archives;
         connection->archives = true;
     }
-    if (acts && auth_required(server)) audit(connection, EVENT_AUDIT, access->name, asked);
+    if (acts && auth_required(server) && !continues_series(connection, operation))
+        audit(connection, EVENT_AUDIT, access->name, asked);
     if (connection->principal.local) return ERROR_OK;
     if (audience == ACCESS_LOCAL)
         return error_set(error, ERROR_UNAUTHORIZED,

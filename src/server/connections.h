@@ -40,6 +40,11 @@ struct connection {
     bool ended;       /* the client sends no more */
     bool was_checked; /* connection_admit has seen a request, so the client's role is known */
     bool archives;    /* the client has made a request of an archiver */
+    /* the last request of a series (connections.c) that got an audit event */
+    struct audited {
+        const struct operation *operation;
+        uint64_t client, time_ms;
+    } audited;
     /* the connection is beyond clients_max or its client's share, so only operators' short requests
      * are served */
     bool reserved;

@@ -280,6 +280,29 @@ describe("a client with a low role", function()
     end)
   end)
 
+  it("causes one audit event for a series of reads, but one for each action", function()
+    with_app("", function(c, _, token)
+      local connection = c:client "n1"
+      local function post(name, path)
+        local headers = { authorization = "Bearer " .. token("operate", name) }
+        assert(connection:request("POST", path, "{}", { headers = headers }))
+      end
+      for _, name in ipairs { "ann", "ann", "ann", "bob" } do
+        post(name, "/v1/state")
+      end
+      post("ann", "/v1/admin/snapshot")
+      post("ann", "/v1/admin/snapshot")
+      connection:close()
+      local function count(pattern) return select(2, c:log("n1"):gsub(pattern, "")) end
+      cluster.eventually(
+        "the actions are logged",
+        function() return count "ann at %S+ asks for [^\n]*snapshot" == 2 end
+      )
+      assert.equal(1, count "ann at %S+ asks for [^\n]*state")
+      assert.equal(1, count "bob at %S+ asks for [^\n]*state")
+    end)
+  end)
+
   it("sees that a task has failed, but only the log says why", function()
     with_app(
       "tasks = { mail = function() error 'the password is private' end },",
