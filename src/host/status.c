@@ -244,6 +244,14 @@ static void write_terms(const struct host *host, struct buffer *out)
     }
 }
 
+/* Returns true if this node leads, and has heard from the previous leader a moment ago. After a
+ * silent leader, an election takes longer than that. */
+static bool is_handover(const struct host *host)
+{
+    return host_is_leader(host) && host->heard_us != 0 &&
+           elapsed_us(host, host->heard_us) < timeouts_us(host, 1);
+}
+
 struct mp_map host_status(const struct host *host, struct buffer *out)
 {
     struct raft_status status = {0};
@@ -285,6 +293,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     mp_put_text(&map, "fitness", raft_fitness_name(host->fitness));
     mp_put_optional_text(&map, "foreign_address", host_foreign_address(host));
     mp_put_u64(&map, "halted_at", host_halted(host));
+    mp_put_boolean(&map, "handover", is_handover(host));
     mp_put_text(&map, "id", host->identity.id);
     mp_put_hex(&map, "incarnation", host->identity.incarnation);
     mp_put_boolean(&map, "joint",
@@ -316,6 +325,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     if (monitor->apply.on) {
         struct mp_map slowest = mp_put_map(&map, "slow_apply");
         mp_put_text(&slowest, "command", monitor->apply.command);
+        mp_put_u64(&slowest, "count", monitor->apply.count);
         mp_put_u64(&slowest, "longest_us", monitor->apply.longest_us);
     }
     write_snapshot(host, &status, mp_put(&map, "snapshot"));

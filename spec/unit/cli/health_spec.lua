@@ -122,6 +122,32 @@ describe("the health rules", function()
     return table.concat(lines, "\n")
   end
 
+  it("give a connected peer time to answer a leader that has just taken over", function()
+    local status = healthy()
+    status.handover, status.peers[1] = true, { id = "n2", lag = 7, match = 0 }
+    assert.equal("", problems(status))
+    status.peers[1].silent_us = 0
+    assert.equal("", problems(status))
+    status.peers[1].match = 3
+    assert.equal("", problems(status))
+    status.peers[1].lag = 1001
+    assert.equal("lag n2: is 1001 entries behind", problems(status))
+    status.peers[1], status.connected.n2 = { id = "n2", lag = 7, match = 0 }, nil
+    assert.equal("silent n2: has not answered in this term", problems(status))
+    status.handover, status.connected.n2 = false, true
+    assert.equal("silent n2: has not answered in this term", problems(status))
+  end)
+
+  it("report slow applying as a note, unless commands are slow repeatedly", function()
+    local status = healthy()
+    status.slow_apply = { command = "", count = 5, longest_us = 131000 }
+    assert.equal("slow_apply? n1: applies slowly: an entry took 131 ms", problems(status))
+    status.slow_apply.command, status.slow_apply.count = "put", 1
+    assert.matches("^slow_apply%? n1: applies slowly: the command put", problems(status))
+    status.slow_apply.count = 2
+    assert.equal("slow_apply n1: applies slowly: the command put took 131 ms", problems(status))
+  end)
+
   it("report only the most serious problem of a peer, and none of a removed peer", function()
     local status = healthy()
     assert.equal("", problems(status))

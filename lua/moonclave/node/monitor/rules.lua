@@ -24,6 +24,7 @@ local purge = require "moonclave.node.monitor.purge"
 local rows = require "moonclave.node.monitor.rows"
 
 local SILENT_TIMEOUTS = 2 -- a peer counts as silent after this many election timeouts
+local HANDOVER_LAG_MAX = 1000 -- the entries that a peer may lack just after a change of leader
 local CLOCK_OFF_MS = 2000 -- the same as HOST_CLOCK_OFF_MS, from which the node logs a warning
 local TIME_AHEAD_MS = 60000 -- a replicated time that is further ahead degrades the cluster
 local ARCHIVE_AGE_MS = 60000 -- an archive that is further behind degrades the cluster
@@ -36,6 +37,25 @@ local HALTED = "has stopped applying: it crashed twice on one entry. Give it wha
 
 -- Returns the formatted text if the condition holds.
 local function when(condition, format, ...) return condition and format:format(...) end
+
+-- A single slow entry may be due to a pause of the machine, and entries without a command, such as
+-- a restore or a deploy, are expected to take long. Neither degrades the cluster.
+local function has_slow_commands(s)
+  return s.slow_apply and s.slow_apply.command ~= "" and s.slow_apply.count > 1
+end
+
+local function describe_slow_apply(slow)
+  local what = slow.command ~= "" and "the command " .. slow.command or "an entry"
+  return ("applies slowly: %s took %d ms"):format(what, slow.longest_us // 1000)
+end
+
+-- Returns true if a leader has just taken over, and a connected peer has not yet had the time to
+-- acknowledge its first entries. A match of 0 means that the leader does not know the peer's log.
+local function is_awaited(s, peer)
+  return s.handover
+    and s.connected[peer.id]
+    and (peer.match == 0 or peer.lag <= HANDOVER_LAG_MAX)
+end
 
 -- Describes the last rejection of a client, if it is recent. A user may have chosen its id, and a
 -- handler the message, so control characters are replaced.
@@ -370,9 +390,10 @@ return {
       "has a slow disk: writes take %d ms or longer", s.settings.slow_disk_ms)
   end },
   { "slow_apply", "node", "degrades", function(s)
-    local slow = s.slow_apply
-    return slow and ("applies slowly: %s took %d ms"):format(
-      slow.command ~= "" and "the command " .. slow.command or "an entry", slow.longest_us // 1000)
+    return has_slow_commands(s) and describe_slow_apply(s.slow_apply)
+  end },
+  { "slow_apply", "node", "note", function(s)
+    return s.slow_apply and not has_slow_commands(s) and describe_slow_apply(s.slow_apply)
   end },
   { "behind", "node", "disables", function(s)
     if not s.far_behind or s.halted_at ~= 0 or s.snapshot.restoring then return nil end
@@ -433,6 +454,7 @@ return {
     return peer.forgot and "has lost entries that it acknowledged: remove it and let it join again"
   end },
   { "silent", "peer", "disables", function(s, peer)
+    if is_awaited(s, peer) then return nil end
     if not peer.silent_us then return "has not answered in this term" end
     local text = ("silent for %.1f s"):format(peer.silent_us / 1e6)
     local limit_us = SILENT_TIMEOUTS * s.settings.election_timeout_ms * 1000
@@ -456,7 +478,8 @@ return {
   { "stuck", "peer", "disables", function(_, peer)
     return when(peer.stuck, "takes no entries: it is %d behind (a full or slow disk?)", peer.lag)
   end },
-  { "lag", "peer", "disables", function(_, peer)
+  { "lag", "peer", "disables", function(s, peer)
+    if is_awaited(s, peer) then return nil end
     return when(not peer.caught_up and peer.lag > 0, "is %d entries behind", peer.lag)
   end },
   { "behind", "peer", "disables", function(s, peer)
