@@ -95,10 +95,17 @@ function M.sleep(self, seconds)
 end
 
 ---Stops renewing, and sends the module's command `release`. Returns whether that has succeeded.
+---A release may be applied twice, and must work when the caller has no keys left. So it has an
+---idempotency key only if the app's `require_key` insists.
 function M.release(self, arguments)
   self.ended = true
-  local options = { timeout = math.min(self.ttl, 5) }
-  local _, err = self.client:command(self.module .. ".release", arguments, options)
+  local name, timeout_s = self.module .. ".release", math.min(self.ttl, 5)
+  local call = retry.call("command", name, arguments)
+  call.once, call.done_code = "", "not_held"
+  local _, err = retry.ask(self.client, call, timeout_s)
+  if err and err.code == "bad_request" then
+    _, err = self.client:command(name, arguments, { timeout = timeout_s })
+  end
   return not err
 end
 

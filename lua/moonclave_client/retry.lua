@@ -1,6 +1,6 @@
 -- Sends one call until it has an outcome: decides which node to ask, how long to wait, and whether
 -- to ask again. Every call is safe to repeat, because a command has an idempotency key or a
--- session, or only renews a lease. The guide's page on HTTP lists the errors.
+-- session, or only renews or releases a lease. The guide's page on HTTP lists the errors.
 local clock = require "moonclave_client.clock"
 local json = require "moonclave_client.json"
 local nodes = require "moonclave_client.nodes"
@@ -195,7 +195,8 @@ end
 ---token, and `client.current`: the node to ask first.
 ---@param call table from M.call. A command also has `once`, the header lines that make its retries
 ---  safe, and its `key`. `wait_s` is the time for which the node may delay its response. A call
----  that is useless after `urgent_s` gets shorter attempts
+---  that is useless after `urgent_s` gets shorter attempts. A command without a key succeeds if it
+---  is rejected with `done_code` after an attempt that may have been applied
 ---@param timeout_s number for all attempts together, in addition to `wait_s`
 function M.ask(client, call, timeout_s)
   if call.once then timeout_s = math.min(timeout_s, COMMAND_S_MAX) end
@@ -217,6 +218,7 @@ function M.ask(client, call, timeout_s)
     local step = progress.credentials and ask_node or get_token
     local meaning, value = step(client, call, progress, math.min(progress.attempt_s, left_s))
     if meaning == "result" then return value end
+    if meaning and progress.maybe_done and value.code == call.done_code then return true end
     if meaning == "rejected" and progress.maybe_done and call.once then break end
     if meaning then return nil, value end
     left_s = progress.left_s()

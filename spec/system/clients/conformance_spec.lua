@@ -621,6 +621,48 @@ describe("every client library #extra", function()
     end
   end)
 
+  -- Takes a lock and a lease, and returns what their releases return through such a proxy.
+  local function release_both(t, new_handler)
+    local results = {}
+    for i, verb in ipairs { "lock", "lease" } do
+      local on_release = new_handler()
+      local proxy <close> = support.proxy(c, function(request, forward)
+        if not request.path:find "release" then return forward() end
+        return on_release(request.headers["idempotency-key"], forward)
+      end)
+      local holder = t.start(verb, t.name, nil, { ttl = 600 }, proxy.url)
+      holder:await(verb == "lock" and "token" or "id")
+      holder:open_gate()
+      cluster.wait(holder.process)
+      results[i] = holder:events "released"[1]
+    end
+    return results
+  end
+
+  scenario(
+    "releases locks and leases when it has no keys left, and a reply is lost",
+    function(t)
+      local results = release_both(t, function()
+        local replies = 0
+        return function(key, forward)
+          if key then return error_response(429, "overloaded") end
+          replies = replies + 1
+          return forward() and replies > 1 and forward()
+        end
+      end)
+      assert.same({ true, true }, results)
+    end
+  )
+
+  scenario("releases locks and leases with a key if the app requires one", function(t)
+    local results = release_both(t, function()
+      return function(key, forward)
+        return key and forward() or error_response(400, "bad_request")
+      end
+    end)
+    assert.same({ true, true }, results)
+  end)
+
   scenario("keeps a lease through rejected tokens, unless that lasts for its ttl", function(t)
     local valid = "third"
     local proxy <close> = lease_proxy(

@@ -349,6 +349,7 @@ export function connect(settings = {}) {
 
   // Sends a request until it has an outcome. A command has the headers `once`, which make its retries safe.
   // The node may delay its response for `waitMs`. A request that is useless after `urgentMs` gets shorter attempts.
+  // A command without a key succeeds if it is rejected with `doneCode` after an attempt that may have been applied.
   async function ask(request, args, options = {}) {
     const seconds = options.timeout ?? timeout, body = stringify(args ?? {});
     if (!(seconds > 0 && seconds <= 86_400)) throw new RangeError("timeout is in seconds, and at most a day");
@@ -358,7 +359,7 @@ export function connect(settings = {}) {
     return retry({ ...request, body, attemptMs }, limit).finally(limit.close);
   }
 
-  async function retry({ path, parameters = "", body, once, waitMs = 0, attemptMs }, limit) {
+  async function retry({ path, parameters = "", body, once, doneCode, waitMs = 0, attemptMs }, limit) {
     const { signal, aborted, isOver, leftMs } = limit;
     let used = signIn(), renewed = false, unknown = false, patienceMs = PATIENCE_MS;
     for (let failures = 0; ; failures++) {
@@ -375,6 +376,7 @@ export function connect(settings = {}) {
           [used, renewed] = [signIn(used), true];
           continue;
         }
+        if (unknown && doneCode && error.code === doneCode) return true;
         if (isTransient(error)) {
           unknown ||= mayBeExecuted(error);
           // A worker sends smaller commands while disks are full.
@@ -643,8 +645,14 @@ function keepAlive({ ask, log, timeout, closed }, { kind, name, ttlMs, command, 
   };
 }
 
-const release = ({ command }, module, args, ttl) =>
-  command(module + ".release", args, { timeout: Math.min(ttl, 5) }).then(() => true, () => false);
+// A release may be applied twice, and must work when the caller has no keys left. So it has an idempotency key only if
+// the app's `require_key` insists.
+function release({ ask, command }, module, args, ttl) {
+  const name = module + ".release", options = { timeout: Math.min(ttl, 5) };
+  return ask({ path: pathOf("command", name), once: {}, doneCode: "not_held" }, args, options)
+    .catch(error => error.code === "bad_request" ? command(name, args, options) : Promise.reject(error))
+    .then(() => true, () => false);
+}
 
 async function lease(core, options) {
   checked(options, "ttl", "values", "module", "signal", "onLost");

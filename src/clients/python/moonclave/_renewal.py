@@ -14,8 +14,22 @@ Self = TypeVar("Self")
 
 
 def release(transport: Transport, module: str, args: dict[str, Any], ttl: float) -> bool:
+    """A release may be applied twice, and must work when the caller has no keys left.
+
+    So it has an idempotency key only if the app's `require_key` insists.
+    """
+    name, limit = module + ".release", min(ttl, 5)
+
+    def send() -> None:
+        try:
+            transport.ask(path_of("command", name), args, limit, once={}, done_code="not_held")
+        except MoonclaveError as error:
+            if error.code != "bad_request":
+                raise
+            transport.command(name, args, limit)
+
     try:
-        shielded(transport.command, module + ".release", args, min(ttl, 5))
+        shielded(send)
     except MoonclaveError:
         return False
     return True

@@ -167,12 +167,13 @@ class Transport:
     def ask(
         self, path: str, args: Any, timeout: float | None = None, *,
         once: dict[str, str] | None = None, parameters: str = "", wait: float = 0,
-        urgent: float = math.inf,
+        urgent: float = math.inf, done_code: str | None = None,
     ) -> Any:
         """Returns a request's result. A command has the headers `once`, which make retries safe.
 
         The node may delay its response for `wait` seconds. A request that is useless after `urgent`
-        seconds gets shorter attempts.
+        seconds gets shorter attempts. A command without a key succeeds if it is rejected with
+        `done_code` after an attempt that may have been applied.
         """
         timeout = self.timeout if timeout is None else timeout
         if not 0 < timeout <= 86400:
@@ -198,6 +199,8 @@ class Transport:
                 if error.status == 401 and self.credentials.function and headers and not rejected:
                     headers, rejected = None, headers
                     continue
+                if unknown and error.code == done_code:
+                    return True
                 if kind in MAYBE_EXECUTED:
                     unknown = True
                 elif kind not in NOT_EXECUTED:
