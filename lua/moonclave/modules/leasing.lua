@@ -51,16 +51,20 @@ end
 ---It still keeps other callers out until it ends, because its holder may be working until then.
 function M.is_stale(lease, ctx) return lease.id <= ctx.epoch end
 
+---Returns why the caller does not hold a lease, which may be nil. Returns nil if the caller does.
+function M.objection(lease, ctx)
+  if not M.alive(lease, ctx) then
+    return "this lease has ended"
+  elseif lease.identity ~= M.identity(ctx) then
+    return "this lease belongs to another caller"
+  elseif M.is_stale(lease, ctx) then
+    return "this lease is from before a restore, recovery or import: acquire a new one"
+  end
+end
+
 ---Returns the lease if the caller holds it. Otherwise, also for nil, rejects with `not_held`.
 function M.held(lease, ctx)
-  local objection
-  if not M.alive(lease, ctx) then
-    objection = "this lease has ended"
-  elseif lease.identity ~= M.identity(ctx) then
-    objection = "this lease belongs to another caller"
-  elseif M.is_stale(lease, ctx) then
-    objection = "this lease is from before a restore, recovery or import: acquire a new one"
-  end
+  local objection = M.objection(lease, ctx)
   if objection then error { code = "not_held", message = objection } end
   return lease
 end

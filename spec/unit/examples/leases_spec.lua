@@ -134,6 +134,46 @@ describe("a lock or a lease", function()
   end)
 end)
 
+describe("a renewal of several leases", function()
+  it("gives each its own ttl, and lists those that the caller cannot use", function()
+    local app = start()
+    local short, long = app.grant { a = 1 }.id, app.send("leases.grant", { ttl_ms = 9000 }).id
+    local others, replaced = app.grant({ b = 1 }, BOB).id, app.grant { c = 1 }.id
+    local ended = app.grant { c = 2 }.id
+    app.send("leases.release", { id = ended })
+    app.pass(4000)
+    local lost = {}
+    for i, id in ipairs { others, ended, replaced } do
+      lost[i] = { id = id, message = select(2, app.send("leases.renew", { id = id })).message }
+    end
+    local ids = { others, short, ended, long, replaced, short }
+    assert.same({ lost = lost }, app.send("leases.renew", { ids = ids }))
+    assert.equal(app.entry.time + 5000, app.query("leases.lease", { id = short }).ends)
+    assert.equal(app.entry.time + 9000, app.query("leases.lease", { id = long }).ends)
+    app.pass(2000)
+    assert.same({ { name = "a", value = 1, lease = short } }, app.values())
+  end)
+
+  it("takes 1,000 leases in a tenth of a command's steps, and rejects other lists", function()
+    local app, ids = start(nil, { command_steps_max = 1000000 }), {}
+    for i = 1, 1000 do
+      ids[i] = app.grant().id
+    end
+    app.entry.no_growth = true
+    assert.same({ lost = {} }, app.send("leases.renew", { ids = ids }))
+    ids[1001] = ids[1]
+    for _, wrong in ipairs {
+      { ids = ids },
+      { ids = { "1" } },
+      { ids = { a = 1 } },
+      { ids = { 1 }, id = 1 },
+      {},
+    } do
+      assert.equal("bad_request", rejection(app.send("leases.renew", wrong)))
+    end
+  end)
+end)
+
 describe("a lease", function()
   it("keeps its values while it is renewed, and then passes them to on_end once", function()
     local app = start()

@@ -16,11 +16,12 @@ local commands = { run_on_end = ended.run, retry_on_end = ended.retry, dismiss =
 local queries = {}
 
 local NAME_BYTES_MAX, LEASE_BYTES_MAX, PAGE_BYTES_MAX = 256, 64 << 10, 512 << 10
+local RENEWALS_MAX = 1000 -- The clients know this limit.
 
 local ID, NAME = { type = "integer", required = true }, { type = "string", required = true }
 local ARGUMENTS = {
   grant = { ttl_ms = leasing.TTL_MS, values = "table" },
-  renew = { id = ID },
+  renew = { id = "integer", ids = { type = "list", max = RENEWALS_MAX } },
   release = { id = ID },
   revoke = { id = ID },
   dismiss = { id = ID },
@@ -53,19 +54,26 @@ local function is_owed_grace(lease, ctx)
   return leasing.is_stale(lease, ctx) and lease.grace_epoch ~= ctx.epoch
 end
 
--- Returns the caller's lease, or rejects with `not_held`. A program whose name has ended with a
+-- Returns why the caller cannot use a lease, or nil. A program whose name has ended with a
 -- newer lease must find out, or it would stay unregistered. An earlier rejection would make two
 -- running copies take the name from each other without end.
-local function usable(state, id, ctx)
-  local lease = leasing.held(state.leases[id], ctx)
+local function why_unusable(state, lease, ctx)
+  local objection = leasing.objection(lease, ctx)
+  if objection then return objection end
   for successor in pairs(lease.successors or {}) do
     if not state.leases[successor] then
       local message =
         "the lease %d took a name from this lease, and has ended: acquire a new one"
-      reject("not_held", message, successor)
+      return message:format(successor)
     end
   end
-  return lease
+end
+
+-- Returns the caller's lease, or rejects with `not_held`.
+local function usable(state, id, ctx)
+  local objection = why_unusable(state, state.leases[id], ctx)
+  if objection then reject("not_held", "%s", objection) end
+  return state.leases[id]
 end
 
 -- Deletes a lease and its values, and has on_end run.
@@ -151,8 +159,29 @@ function commands.grant(state, command, ctx)
   return show(lease, ctx)
 end
 
--- Makes the caller's lease last for its `ttl_ms` from now.
+-- Renews each lease that the caller holds, and returns the others as `lost`.
+local function renew_all(state, ids, ctx)
+  local lost = moonclave.array {}
+  for _, id in ipairs(ids) do
+    if math.type(id) ~= "integer" then reject("bad_request", "`ids` must list integers") end
+    local lease = state.leases[id]
+    local objection = why_unusable(state, lease, ctx)
+    if objection then
+      lost[#lost + 1] = { id = id, message = objection }
+    else
+      leasing.renew(lease, id, lease.ttl_ms, ctx)
+    end
+  end
+  return { lost = lost }
+end
+
+-- Makes the caller's lease `id`, or each of the leases `ids`, last for its `ttl_ms` from now. Both
+-- forms are one command, so that one access rule covers them.
 function commands.renew(state, command, ctx)
+  if (command.id == nil) == (command.ids == nil) then
+    reject("bad_request", "a renewal needs either `id` or `ids`")
+  end
+  if command.ids then return renew_all(state, command.ids, ctx) end
   local lease = usable(state, command.id, ctx)
   leasing.renew(lease, command.id, lease.ttl_ms, ctx)
   return show(lease, ctx)
