@@ -207,6 +207,7 @@ function M.connect(options)
     host = host,
     nodes = list,
     current = list[1],
+    lease_groups = {}, -- by module, for renewal.lua
     log = options.log or print_to_stderr,
     timeout = options.timeout or TIMEOUT_S,
     sign_in = sign_in,

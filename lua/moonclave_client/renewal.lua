@@ -5,19 +5,32 @@
 -- renewed for as long as the cluster may have it. Both have the fields `client`, `kind` ("lock" or
 -- "lease"), `name`, `module`, `ttl` and `on_lost`.
 local clock = require "moonclave_client.clock"
+local json = require "moonclave_client.json"
 local retry = require "moonclave_client.retry"
 
 local M = {}
 
+local LATE_S = 0.1 -- a request may exceed its time limit by so much
+local RENEWALS_MAX = 1000 -- the module's limit for the leases of one command
+local SINGLY_S = 60 -- after this time, a client checks whether the app now accepts batches
+-- The module of 0.4.0 rejects a batch with the first of these, and a cluster with low limits with
+-- the others.
+local NO_BATCHES = { bad_request = true, too_large = true, command_failed = true }
+
 ---Returns the seconds for which the last renewal can still be trusted.
 function M.left_s(self) return self.ttl * clock.TRUST_SHARE - self.age() end
+
+local function finish(self)
+  self.ended = true
+  if self.group then self.group.wanted[self] = nil end
+end
 
 ---Stops renewing and calls `on_lost`, unless the renewals have ended before. Returns the error.
 function M.lose(self, why)
   local message = ("the %s %s is lost: %s"):format(self.kind, self.name, why)
   local err = retry.error { code = self.kind .. "_lost", message = message }
   if self.ended then return err end
-  self.ended = true
+  finish(self)
   if self.on_lost then self.on_lost(err) end
   return err
 end
@@ -30,13 +43,27 @@ local function is_valid(self)
   return not self.ended
 end
 
+-- Returns true, and notes it, if the last attempt began longer ago than the lease and the attempt's
+-- time limit last. Only this program can have caused that.
+local function is_late(self, timeout_s)
+  local seconds = self.tried()
+  if seconds < math.max(self.ttl, timeout_s + LATE_S) then return false end
+  self.late_s = seconds
+  return true
+end
+
+local function lose_lease(self, why)
+  local format = "%s; this program was paused or too busy to renew it for %.1f s"
+  M.lose(self, self.late_s and format:format(why, self.late_s) or why)
+end
+
 -- A rejection, such as that of a token, may pass. The cluster is running, so the lease expires
 -- meanwhile.
 local function note_lease_failure(self, err)
   local client = self.client
   self.rejected = err.status and (self.rejected or clock.stopwatch(client.host))
   if err.code == "not_held" or self.rejected and self.rejected() >= self.ttl then
-    return M.lose(self, tostring(err))
+    return lose_lease(self, tostring(err))
   end
   if not self.failed then
     local format = "moonclave: still trying to renew the lease %s: %s"
@@ -45,20 +72,81 @@ local function note_lease_failure(self, err)
   self.failed = clock.stopwatch(client.host)
 end
 
+-- Returns a list of the lease and of those that are renewed with it: they have a similar length,
+-- and are half due. A lease leaves `group.wanted` at each renewal, and returns when its holder or
+-- its thread next looks at it. So the other leases cannot keep an abandoned lease alive.
+local function batch_of(self)
+  local batch, group = { self }, self.group
+  if not group or group.singly and group.singly() < SINGLY_S then return batch end
+  for other in pairs(group.wanted) do
+    local is_similar = other.ttl <= self.ttl * 2 and other.ttl >= self.ttl / 2
+    if other ~= self and is_similar and #batch < RENEWALS_MAX then
+      local is_half_due = other.age() >= other.ttl * clock.RENEW_SHARE / 2
+      if is_half_due and not other.is_sent() then batch[#batch + 1] = other end
+    end
+  end
+  return batch
+end
+
+local function never() return false end
+
+-- Sends the renewal of a batch. Returns the messages of the lost leases by name, or nil and an
+-- error.
+local function send(batch, timeout_s)
+  local first, ids, lost = batch[1], {}, {}
+  local call, elapsed = first.renewal, clock.stopwatch(first.client.host)
+  local function is_sent() return elapsed() < timeout_s end -- nginx may end this thread meanwhile.
+  for i, one in ipairs(batch) do
+    is_late(one, timeout_s)
+    ids[i], one.is_sent, one.tried = one.id, is_sent, elapsed
+  end
+  if batch[2] then
+    call = retry.call("command", call.name, { ids = ids })
+    call.once = ""
+  end
+  local reply, err = retry.ask(first.client, call, timeout_s)
+  timeout_s = -math.huge
+  if err then return nil, err end
+  for _, one in ipairs(batch[2] and reply.lost or {}) do
+    lost[json.encode(one.id, "id")] = "not_held: " .. one.message
+  end
+  return lost
+end
+
+-- A lease that is lost in the batch of another learns that in its own thread, so that its `on_lost`
+-- runs there.
 local function renew_if_due(self)
   local client, interval_s = self.client, self.ttl * clock.RENEW_SHARE
-  if not is_valid(self) or self.age() < interval_s then return end
+  if self.loss then lose_lease(self, self.loss) end
+  if not is_valid(self) then return end
+  if self.group then self.group.wanted[self] = true end
+  if self.age() < interval_s or self.is_sent() then return end
   if self.rejected and self.failed() < math.min(interval_s, 1) then return end
-  local age = clock.stopwatch(client.host)
+  local batch, age = batch_of(self), clock.stopwatch(client.host)
   local timeout_s = self.kind == "lock" and math.max(M.left_s(self), 0.01)
     or math.min(math.max(self.ttl / 2, 1), client.timeout)
-  local _, err = retry.ask(client, self.renewal, timeout_s)
-  if not is_valid(self) then return end
-  if not err then
-    self.age, self.rejected, self.failed = age, nil, nil
-  elseif self.kind == "lease" then
-    note_lease_failure(self, err)
-  elseif err.status then
+  local lost, err = send(batch, timeout_s)
+  if err and batch[2] and NO_BATCHES[err.code] then
+    self.group.singly = clock.stopwatch(client.host)
+    return renew_if_due(self)
+  end
+  local is_held = is_valid(self)
+  for _, one in ipairs(lost and batch or {}) do
+    if lost[one.name] then
+      is_late(one, timeout_s)
+      one.loss = lost[one.name]
+    else
+      one.age, one.rejected, one.failed, one.late_s = age, nil, nil, nil
+    end
+    if one.group then one.group.wanted[one] = nil end
+  end
+  if not is_held then return end
+  if self.loss then
+    lose_lease(self, self.loss)
+  elseif err and self.kind == "lease" then
+    -- A request whose time this program has used up says nothing about the nodes.
+    if not is_late(self, timeout_s) or err.status then note_lease_failure(self, err) end
+  elseif err and err.status then
     M.lose(self, tostring(err))
   end
 end
@@ -68,6 +156,12 @@ function M.start(self, age, command, arguments)
   local host = self.client.host
   self.age, self.renewal = age, retry.call("command", self.module .. "." .. command, arguments)
   self.renewal.once = "" -- A renewal may be applied twice, so it has no idempotency key.
+  self.is_sent, self.tried = never, clock.stopwatch(host)
+  if self.kind == "lease" then
+    local groups = self.client.lease_groups
+    self.group = groups[self.module] or { wanted = setmetatable({}, { __mode = "k" }) }
+    groups[self.module], self.group.wanted[self] = self.group, true
+  end
   if not host.spawn then return end
   host.spawn(function()
     while is_valid(self) do
@@ -98,7 +192,7 @@ end
 ---A release may be applied twice, and must work when the caller has no keys left. So it has an
 ---idempotency key only if the app's `require_key` insists.
 function M.release(self, arguments)
-  self.ended = true
+  finish(self)
   local name, timeout_s = self.module .. ".release", math.min(self.ttl, 5)
   local call = retry.call("command", name, arguments)
   call.once, call.done_code = "", "not_held"

@@ -603,6 +603,72 @@ describe("every client library #extra", function()
     end
   )
 
+  -- Returns how often the proxy has seen each lease in a batch, or else in a single renewal.
+  local function renewals(proxy, in_batches)
+    local counts = setmetatable({}, { __index = function() return 0 end })
+    for _, request in ipairs(proxy.requests) do
+      local args = json.decode(request.body)
+      for _, id in ipairs(in_batches and (args.ids or {}) or { args.id }) do
+        counts[id] = counts[id] + 1
+      end
+    end
+    return counts
+  end
+
+  local function await_renewals(proxy, in_batches, ids)
+    local before = renewals(proxy, in_batches)
+    for _, id in ipairs(ids) do
+      cluster.eventually(
+        "the lease is renewed",
+        function() return renewals(proxy, in_batches)[id] >= before[id] + 2 end
+      )
+    end
+  end
+
+  scenario(
+    "renews similar leases together, and loses only the one that ends #threads",
+    function(t)
+      local proxy <close> = lease_proxy(function(_, forward) return forward() end)
+      local holder = t.start("leases", t.name, { 600, 0.6, 0.6, 0.7 }, nil, proxy.url)
+      local long, a, b, revoked = table.unpack(holder:await "ids")
+      await_renewals(proxy, true, { a, b, revoked })
+      ask("command/leases.revoke", { id = revoked })
+      assert.matches(("lease %d is lost: .*has ended"):format(revoked), holder:await "lost")
+      await_renewals(proxy, true, { a, b })
+      assert.same({ 1, 0 }, { #holder:events "lost", renewals(proxy, true)[long] })
+    end
+  )
+
+  scenario("renews leases singly after a rollback to the module of 0.4.0 #threads", function(t)
+    local is_old = false
+    local proxy <close> = lease_proxy(
+      function(request, forward)
+        return is_old and request.body:find '"ids"' and error_response(400, "bad_request")
+          or forward()
+      end
+    )
+    local holder = t.start("leases", t.name, { 0.6, 0.6, 0.6 }, nil, proxy.url)
+    local ids = holder:await "ids"
+    await_renewals(proxy, true, ids)
+    is_old = true
+    await_renewals(proxy, false, ids)
+    assert.same({}, holder:events "lost")
+  end)
+
+  scenario("says that it was paused when that has cost it a lease", function(t)
+    local is_paused = false
+    local proxy <close> = lease_proxy(
+      function(_, forward) return is_paused and error_response(409, "not_held") or forward() end
+    )
+    local holder = t.start("leases", t.name, { 0.5 }, nil, proxy.url)
+    await_renewals(proxy, false, holder:await "ids")
+    cluster.signal(holder.process, "sigstop")
+    cluster.sleep(1500)
+    is_paused = true
+    cluster.signal(holder.process, "sigcont")
+    assert.matches("this program was paused or too busy", holder:await "lost")
+  end)
+
   scenario("renews locks and leases without idempotency keys or sessions", function(t)
     for _, verb in ipairs { "lock", "lease" } do
       local proxy <close> = support.proxy(

@@ -99,6 +99,22 @@ function verbs.lease()
   must(lease:put(name, 3))
 end
 
+function verbs.leases()
+  local leases, ids = {}, {}
+  local function on_lost(err) say("lost", err.message) end
+  for i, ttl in ipairs(args) do
+    leases[i] = must(client:lease { ttl = ttl, on_lost = on_lost })
+    ids[i] = leases[i].id
+  end
+  say("ids", ids)
+  while not is_open() do
+    for _, lease in ipairs(leases) do
+      lease:held()
+    end
+    client.host.sleep(0.02)
+  end
+end
+
 function verbs.worker()
   local worker
   local function action(input, call)

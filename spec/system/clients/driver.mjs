@@ -60,6 +60,11 @@ const verbs = {
     if (lease.held()) say("released", await lease.release());
     await lease.put(name, 3);
   },
+  async leases() {
+    const leases = [], onLost = error => say("lost", error.message);
+    for (const ttl of args) leases.push(await client.lease({ ttl, onLost }));
+    say("ids", leases.map(lease => lease.id));
+  },
   async worker() {
     const worker = client.worker({ [name]: action }, options);
     async function action(input, call) {

@@ -116,6 +116,11 @@ try:
             else:
                 time.sleep(60)  # on_lost runs on another thread
         lease.put(name, 3)
+    elif verb == "leases":
+        options["on_lost"] = lambda error: say("lost", error.message)
+        leases = [client.lease(ttl=ttl, **options) for ttl in args]
+        say("ids", [lease.id for lease in leases])
+        await_gate()
     elif verb == "fork":
         with client.lock(name, ttl=600) as lock:
             is_parent = os.fork() and os.wait()

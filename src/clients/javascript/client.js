@@ -16,6 +16,7 @@ const HEARTBEAT_MS = 1000; // replaces both of these intervals if there is anoth
 const COMMAND_MS_MAX = 150_000; // half of the time for which the cluster keeps every idempotency key
 // A lease is renewed after the first of these shares of its length, and is unconfirmed after the second.
 const RENEW_SHARE = 0.2, TRUST_SHARE = 0.8;
+const LATE_MS = 100; // a timer that is later than this shows that the program was paused or busy
 
 // The errors that are retried, by status and code. After the first kind, the request was not executed.
 const NOT_EXECUTED = ["503 unavailable", "503 not_leader", "503 shutting_down", "503 overloaded", "429 overloaded",
@@ -320,7 +321,9 @@ export function connect(settings = {}) {
     }
     function allow(ms) {
       [timer, watcher].forEach(clearTimeout);
-      timer = setTimeout(() => attempt.abort(new Error("the node is silent")), ms);
+      const due = performance.now() + ms, giveUp = () => attempt.abort(new Error("the node is silent"));
+      // Timers run before responses are read, so a program that is late must first look for the response.
+      timer = setTimeout(() => performance.now() - due > LATE_MS ? timer = setTimeout(giveUp, LATE_MS) : giveUp(), ms);
       watcher = setTimeout(watch, patienceMs);
     }
     signal.throwIfAborted();
@@ -391,9 +394,9 @@ export function connect(settings = {}) {
           throw error;
         }
         if (unknown && once) {
-          const message = `the command may or may not have been applied (${error.message}): send it again with its key`;
-          throw new MoonclaveError(
-            { code: "timeout", message, key: once["idempotency-key"], outcomeUnknown: true, cause: error });
+          const key = once["idempotency-key"], advice = key ? ": send it again with its key" : "";
+          const message = `the command may or may not have been applied (${error.message})${advice}`;
+          throw new MoonclaveError({ code: "timeout", message, key, outcomeUnknown: true, cause: error });
         }
         if (signal.aborted && signal.reason?.name !== "TimeoutError") throw signal.reason;
         const message = `no node has ${unknown ? "responded to" : "accepted"} the request in time (${error.message})`;
@@ -512,7 +515,7 @@ export function connect(settings = {}) {
   globalThis.addEventListener?.("pagehide", () => following?.abort(), { signal: closing.signal });
   globalThis.addEventListener?.("pageshow", event => event.persisted && restart(), { signal: closing.signal });
 
-  const core = { ask, command, poll, log, timeout, closed: closing.signal };
+  const core = { ask, command, poll, log, timeout, closed: closing.signal, leaseGroups: new Map() };
   return {
     command: async (name, args, options = {}) => command(name, args, checked(options, "key", "timeout", "signal")),
     async query(name, args, options = {}) {
@@ -596,11 +599,20 @@ async function* feed({ poll }, name, args, { cursor = undefined, signal = undefi
 
 // ---- locks and leases ----
 
-// Renews a lock or a lease that is `age()` milliseconds old, by sending `command` with `args`. A lock is lost as soon
-// as it is unconfirmed, because another program may take it. A lease is renewed for as long as the cluster may have it.
-function keepAlive({ ask, log, timeout, closed }, { kind, name, ttlMs, command, args, age, onLost }) {
-  const ending = new AbortController(), { signal } = ending, isLock = kind === "lock";
-  const leftMs = () => ttlMs * TRUST_SHARE - age();
+const RENEWALS_MAX = 1000; // the module's limit for the leases of one command
+const SINGLES_MAX = 64; // so many single renewals of a group are in flight at a time
+const SINGLY_MS = 60_000; // after this time, a group that renews singly checks whether the app has changed
+// The module of 0.4.0 rejects a batch with the first of these, and a cluster with low limits with the others.
+const NO_BATCHES = ["bad_request", "too_large", "command_failed"];
+
+// A renewal may be applied twice, so it has no idempotency key.
+const renewalOf = command => ({ path: pathOf("command", command), once: {} });
+
+// Returns the state of a lock or a lease that is `age()` milliseconds old. A lock is lost as soon as it is unconfirmed,
+// because another program may take it. A lease is renewed for as long as the cluster may have it.
+function holding({ closed }, { kind, name, ttlMs, age, onLost }) {
+  const ending = new AbortController(), { signal } = ending;
+  const leftMs = () => ttlMs * TRUST_SHARE - self.age();
   const lossError = why => new MoonclaveError({ code: kind + "_lost", message: `the ${kind} ${name} is lost: ${why}` });
 
   function lose(why) {
@@ -611,38 +623,148 @@ function keepAlive({ ask, log, timeout, closed }, { kind, name, ttlMs, command, 
 
   function held() {
     if (closed.aborted) lose("the client is closed");
-    if (isLock && leftMs() <= 0) lose("its lease was not renewed in time");
+    if (kind === "lock" && leftMs() <= 0) lose("its lease was not renewed in time");
     return !signal.aborted;
   }
 
-  async function renew() {
-    const request = { path: pathOf("command", command), once: {} }; // a renewal may be applied twice, so it has no key
-    for (let rejected, loggedAt; ;) {
-      await sleep(rejected ? Math.min(ttlMs * RENEW_SHARE, 1000) : ttlMs * RENEW_SHARE - age(), signal);
-      if (!held()) return;
-      const next = stopwatch(), ms = isLock ? leftMs() : Math.min(Math.max(ttlMs / 2, 1000), timeout * 1000);
-      try {
-        await ask(request, args, { timeout: ms / 1000, signal });
-        if (held()) [age, rejected] = [next, undefined];
-      } catch (error) {
-        // A rejection, such as that of a token, may pass. The cluster is running, so the lease expires meanwhile.
-        rejected = isOutage(error) ? undefined : rejected ?? stopwatch();
-        if (rejected && (isLock || error.code === "not_held" || rejected() >= ttlMs)) lose(error.message);
-        if (isLock || !held() || loggedAt === age) continue;
-        loggedAt = age;
-        log(`moonclave: still trying to renew the lease ${name}: ${error.message}`);
-      }
+  const members = { signal, held, sleep: seconds => sleep(seconds * 1000, signal).then(held) };
+  const self = { name, ttlMs, age, members, leftMs, lose, lossError, stop: () => ending.abort() };
+  onAbort(signal, onAbort(closed, held));
+  return self;
+}
+
+async function renewLock({ ask }, command, args, lock) {
+  const { signal, held } = lock.members;
+  for (;;) {
+    await sleep(lock.ttlMs * RENEW_SHARE - lock.age(), signal);
+    if (!held()) return;
+    const next = stopwatch();
+    try {
+      await ask(renewalOf(command), args, { timeout: lock.leftMs() / 1000, signal });
+      if (held()) lock.age = next;
+    } catch (error) {
+      if (!isOutage(error)) lock.lose(error.message);
     }
   }
+}
 
-  renew().finally(onAbort(closed, held));
-  return {
-    members: { signal, held, sleep: seconds => sleep(seconds * 1000, signal).then(held) },
-    confirmed: () => held() && leftMs() > 0,
-    stop: () => ending.abort(),
-    lose,
-    lossError,
-  };
+// The leases of one module whose lengths differ by less than a factor of two. All are renewed when the first is due.
+// Other lengths have their own groups, so that a short lease neither hurries a long one nor waits for its request.
+class LeaseGroup {
+  #core; #command; #key;
+  #leases = new Set(); // each from `holding`
+  #ending = new AbortController();
+  #alarm = new AbortController(); // ends the wait for the next renewal
+  #dueMs = () => Infinity; // the time until that renewal
+  #singly; // a stopwatch since the app has rejected a batch
+  #tickMs; #tick = stopwatch(); #pausedTotalMs = 0;
+
+  static join(core, module, lease) {
+    const rank = Math.floor(Math.log2(lease.ttlMs)), key = `${rank} ${module}`, known = core.leaseGroups.get(key);
+    const group = known ?? new LeaseGroup(core, module + ".renew", key, 2 ** rank);
+    group.#add(lease);
+    if (!known) group.#run();
+  }
+
+  constructor(core, command, key, ttlMsMin) {
+    [this.#core, this.#command, this.#key, this.#tickMs] = [core, command, key, Math.max(ttlMsMin / 10, LATE_MS)];
+    core.leaseGroups.set(key, this);
+  }
+
+  #add(lease) {
+    lease.pausedMs = this.#pausedMs();
+    this.#leases.add(lease);
+    if (this.#dueMsOf(lease) < this.#dueMs()) this.#alarm.abort();
+    onAbort(lease.members.signal, () => {
+      this.#leases.delete(lease);
+      if (this.#leases.size > 0) return;
+      this.#core.leaseGroups.delete(this.#key);
+      this.#ending.abort();
+      this.#alarm.abort();
+    });
+  }
+
+  // Returns the total time for which this program has not run the group's timer, although it was due.
+  #pausedMs() {
+    const lateMs = this.#tick() - this.#tickMs;
+    if (lateMs > LATE_MS) this.#pausedTotalMs += lateMs;
+    this.#tick = stopwatch();
+    return this.#pausedTotalMs;
+  }
+
+  #dueMsOf({ ttlMs, age, rejected, failed }) {
+    return rejected ? Math.min(ttlMs * RENEW_SHARE, 1000) - failed() : ttlMs * RENEW_SHARE - age();
+  }
+
+  async #run() {
+    const ticker = setInterval(() => this.#pausedMs(), this.#tickMs);
+    while (this.#leases.size > 0) {
+      const waitMs = [...this.#leases].reduce((least, lease) => Math.min(least, this.#dueMsOf(lease)), Infinity);
+      const waited = stopwatch();
+      [this.#alarm, this.#dueMs] = [new AbortController(), () => waitMs - waited()];
+      await sleep(waitMs, this.#alarm.signal);
+      if (!this.#alarm.signal.aborted) await this.#renewAll();
+    }
+    clearInterval(ticker);
+  }
+
+  async #renewAll() {
+    const leases = [...this.#leases];
+    while (leases.length > 1 && !(this.#singly?.() < SINGLY_MS)) {
+      const batch = leases.splice(0, RENEWALS_MAX);
+      if (await this.#renew(batch)) continue;
+      this.#singly = stopwatch();
+      leases.push(...batch);
+    }
+    // The most urgent lease is last. Unlike a batch, a single renewal costs too much to send it early.
+    const due = leases.map(lease => ({ lease, ms: this.#dueMsOf(lease) }))
+      .filter(({ lease, ms }) => ms < lease.ttlMs * RENEW_SHARE / 4).sort((a, b) => b.ms - a.ms);
+    await Promise.all(due.slice(0, SINGLES_MAX).map(async () => {
+      while (due.length > 0) await this.#renew([due.pop().lease]);
+    }));
+  }
+
+  // Sends one request. Returns false if the app does not accept batches.
+  async #renew(batch) {
+    const leases = batch.filter(lease => lease.members.held()), ids = leases.map(lease => lease.name);
+    if (leases.length === 0) return true;
+    const { ask, timeout } = this.#core, isBatch = leases.length > 1, age = stopwatch(), pausedMs = this.#pausedMs();
+    const ms = Math.min(Math.max(Math.min(...leases.map(lease => lease.ttlMs)) / 2, 1000), timeout * 1000);
+    try {
+      const options = { timeout: ms / 1000, signal: this.#ending.signal };
+      const reply = await ask(renewalOf(this.#command), isBatch ? { ids } : { id: ids[0] }, options);
+      const lost = new Map(isBatch ? reply.lost.map(({ id, message }) => [id, message]) : []);
+      for (const lease of leases) {
+        if (lost.has(lease.name)) this.#lose(lease, lost.get(lease.name));
+        else Object.assign(lease, { age, pausedMs, rejected: undefined, failed: undefined });
+      }
+    } catch (error) {
+      if (isBatch && NO_BATCHES.includes(error.code)) return false;
+      // A request whose time this program has used up says nothing about the nodes.
+      if (!isOutage(error) || this.#pausedMs() - pausedMs < ms / 2) this.#noteFailure(leases, error);
+    }
+    return true;
+  }
+
+  #lose(lease, why) {
+    const lateMs = this.#pausedMs() - lease.pausedMs, seconds = (lateMs / 1000).toFixed(1);
+    const isLate = lateMs >= lease.ttlMs * RENEW_SHARE;
+    lease.lose(isLate ? `${why}; this program was paused or too busy for ${seconds} s since the last renewal` : why);
+  }
+
+  // A rejection, such as that of a token, may pass. The cluster is running, so the leases expire meanwhile.
+  #noteFailure(leases, error) {
+    const now = stopwatch(), news = [];
+    for (const lease of leases) {
+      lease.rejected = isOutage(error) ? undefined : lease.rejected ?? now;
+      if (error.code === "not_held" || lease.rejected?.() >= lease.ttlMs) this.#lose(lease, error.message);
+      if (lease.members.held() && !lease.failed) news.push(lease.name);
+      lease.failed = now;
+    }
+    if (news.length === 0) return;
+    const what = news.length > 1 ? `${news.length} leases` : `the lease ${news[0]}`;
+    this.#core.log(`moonclave: still trying to renew ${what}: ${error.message}`);
+  }
 }
 
 // A release may be applied twice, and must work when the caller has no keys left. So it has an idempotency key only if
@@ -659,8 +781,9 @@ async function lease(core, options) {
   const { ttl = 10, values, module = "leases", signal, onLost } = options;
   const ttlMs = Math.ceil(ttl * 1000), age = stopwatch();
   const { id } = await core.command(module + ".grant", { ttl_ms: ttlMs, values }, { signal, urgentMs: ttlMs });
-  const { members, confirmed, stop, lose, lossError } =
-    keepAlive(core, { kind: "lease", name: id, ttlMs, command: module + ".renew", args: { id }, age, onLost });
+  const state = holding(core, { kind: "lease", name: id, ttlMs, age, onLost });
+  const { members, leftMs, stop, lose, lossError } = state;
+  if (members.held()) LeaseGroup.join(core, module, state);
 
   async function change(verb, args) {
     if (!members.held()) throw lossError("it has ended");
@@ -674,7 +797,7 @@ async function lease(core, options) {
   return {
     ...members,
     id,
-    confirmed,
+    confirmed: () => members.held() && leftMs() > 0,
     put: (name, value) => change("put", { name, value }),
     delete: name => change("delete", { name }),
     release() {
@@ -726,8 +849,8 @@ async function lock(core, name, options) {
 // Returns the Lock for a grant that is `age()` milliseconds old.
 function hold(core, module, args, age, onLost) {
   const { name, owner, token, ttl_ms: ttlMs } = args;
-  const { members, stop } =
-    keepAlive(core, { kind: "lock", name, ttlMs, command: module + ".acquire", args, age, onLost });
+  const state = holding(core, { kind: "lock", name, ttlMs, age, onLost }), { members, stop } = state;
+  if (members.held()) renewLock(core, module + ".acquire", args, state);
   return {
     ...members,
     token,

@@ -3,11 +3,11 @@ from __future__ import annotations
 
 from typing import Any, Callable
 
-from ._clock import Stopwatch, stopwatch
+from ._clock import RENEW_SHARE, Stopwatch, stopwatch
 from ._errors import MoonclaveError, error_of
 from ._follow import checked
-from ._renewal import Renewed, release
-from ._transport import Transport
+from ._renewal import Renewed, release, start_thread
+from ._transport import Transport, path_of
 
 
 def unlock(transport: Transport, module: str, args: dict[str, Any]) -> bool:
@@ -58,6 +58,19 @@ class Lock(Renewed):
         self.token, age = acquire(transport, module, args, wait)
         super().__init__(
             transport, "lock", args["name"], ttl=args["ttl_ms"] / 1000, age=age, on_lost=on_lost,
-            command=module + ".acquire", args={**args, "token": self.token},
             send_release=lambda: unlock(transport, module, args),
         )
+        start_thread(self._renew, module + ".acquire", {**args, "token": self.token})
+        if on_lost:  # This has its own thread, because a name lookup can delay a renewal for long.
+            start_thread(self.sleep, float("inf"))
+
+    def _renew(self, command: str, args: dict[str, Any]) -> None:
+        while self.sleep(self._ttl * RENEW_SHARE - self._age()):
+            age, limit = stopwatch(), max(self._left(), 0.01)
+            try:  # A renewal may be applied twice, so it has no idempotency key.
+                self._transport.ask(path_of("command", command), args, limit, once={})
+                if self.held():
+                    self._age = age
+            except MoonclaveError as error:
+                if error.status:
+                    self._end(str(error))

@@ -139,6 +139,7 @@ class Transport:
     ):
         self.nodes, self.credentials, self.timeout, self.log = nodes, credentials, timeout, log
         self.current, self.is_closed = nodes[0], False
+        self.lease_groups: dict[tuple[int, str, int], Any] = {}  # see _group.py
 
     def raise_if_ended(self) -> None:
         if self.is_closed:
