@@ -645,26 +645,27 @@ return { commands = { visit = function(state, _, ctx) state[ctx.user.id] = true 
 
   it("reports commands and queries that always fail, since they were not tested", function()
     local fsm = [[
-local fsm = { commands = {}, queries = {}, arguments = { add = { by = "integer" } } }
+local fsm = { commands = {}, queries = {} }
 function fsm.init() return { n = 0 } end
 function fsm.commands.put(state, command) state.totals.n = command.n end
 function fsm.commands.no() error { code = "no", message = "never", status = 200 } end
 function fsm.commands.add(state, command) state.n = state.n + (command.by or 1) end
 function fsm.queries.get(state, query) return state.items[query.key] end
+fsm.arguments = { add = { by = "integer" }, put = { n = "integer" }, get = { key = "string" } }
 return fsm]]
     local lines = expect.exit(1, check({ ["fsm.lua"] = fsm }, "--entries 60"))
     assert.matches(
-      "^app/fsm.lua: note: every command no is rejected, (%d+) of %1: never. "
-        .. "Its arguments are made up",
+      "^app/fsm.lua:3: every command put fails, (%d+) of %1: attempt to index a nil value "
+        .. "%(field 'totals'%)",
       lines[1]
     )
     assert.matches(
-      "^app/fsm.lua:3: every command put fails, (%d+) of %1: attempt to index a nil value "
-        .. "%(field 'totals'%)",
+      "^app/fsm.lua:6: every query get fails, (%d+) of %1: .* %[never done%]$",
       lines[2]
     )
     assert.matches(
-      "^app/fsm.lua:6: every query get fails, (%d+) of %1: .* %[never done%]$",
+      "^app/fsm.lua: note: every command no is rejected, (%d+) of %1: never. "
+        .. "Its arguments are made up",
       lines[3]
     )
     assert.equal(
@@ -675,6 +676,28 @@ return fsm]]
     -- A rejection may well be correct, so it is only a note.
     assert.matches("^check: 1 file, 3 findings; 60 entries applied", lines[5])
     assert.equal(5, #lines)
+  end)
+
+  it("gives one note for all that fails only on made-up arguments", function()
+    local app = {
+      ["fsm.lua"] = [[
+local fsm = { commands = {}, queries = {} }
+function fsm.init() return { sum = 0 } end
+function fsm.commands.add(state, command) state.sum = state.sum + command.line.price.cents end
+function fsm.commands.close() error { code = "not_open" } end
+function fsm.queries.times(state, query) return state.sum * query.rate.factor.value end
+return fsm]],
+    }
+    local lines = expect.exit(0, check(app, "--entries 60"))
+    assert.matches(
+      "^app/fsm.lua: note: 3 commands and queries never succeeded .*: add, close, times%. "
+        .. "For example, add: fsm.lua:3: attempt to index .*sim.lua %[never done%]$",
+      lines[1]
+    )
+    assert.matches("^check: 1 file, 0 findings", lines[2])
+    app["sim.lua"] = "return { commands = { close = function() return {} end } }"
+    local _, text = expect.exit(1, check(app, "--entries 60"))
+    assert.matches("app/fsm.lua: every command close is rejected", text)
   end)
 
   it("prints JSON with --json, and the same output for the same seed", function()

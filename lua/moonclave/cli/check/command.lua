@@ -17,6 +17,7 @@ local M = {}
 
 local DONE, FOUND = 0, 1
 local EMPTY_MAP = "\x80"
+local MADE_UP = ". Its arguments are made up: write real ones in a sim.lua"
 local finding_of = source.finding_of
 
 local function fail(text)
@@ -92,22 +93,55 @@ local function is_internal(rules, what)
   return rules ~= nil and rules[kind == "query" and "queries" or "commands"][name] == "internal"
 end
 
--- Reports commands and queries that never succeeded: they were not really checked.
-local function check_done(app, rules, tally, findings)
-  for _, one in ipairs(tallies.never_done(tally)) do
-    local finding = finding_of("fsm.lua", "never done", one.text)
-    finding.text = ("every %s %s, %d of %d: %s%s"):format(
-      one.what,
-      one.raised and "fails" or "is rejected",
-      one.tried,
-      one.tried,
-      finding.text,
-      app.scenario_path and "" or ". Its arguments are made up: write real ones in a sim.lua"
-    )
-    -- Rejecting made-up arguments may be right, and an internal function may trust its callers.
-    finding.note = not app.scenario_path and (not one.raised or is_internal(rules, one.what))
-    if not forbidden(one.text, findings) then findings[#findings + 1] = finding end
+local function never_done(one, advice)
+  local finding = finding_of("fsm.lua", "never done", one.text)
+  finding.text = ("every %s %s, %d of %d: %s%s"):format(
+    one.what,
+    one.raised and "fails" or "is rejected",
+    one.tried,
+    one.tried,
+    finding.text,
+    advice
+  )
+  return finding
+end
+
+-- Returns one note for a list of commands and queries that may only lack better arguments.
+local function untested(list)
+  local note, called, example = never_done(list[1], MADE_UP), {}, list[1]
+  note.note = true
+  if #list == 1 then return note end
+  for i, one in ipairs(list) do
+    called[i] = one.what:match " (.*)"
+    if one.raised and not example.raised then example = one end
   end
+  note.file, note.line = "fsm.lua", 0
+  note.text = (
+    "%d commands and queries never succeeded with made-up arguments, so they were not tested: "
+    .. "%s. For example, %s: %s. Declare their arguments in fsm.arguments, or write real ones in "
+    .. "a sim.lua"
+  ):format(#list, table.concat(called, ", "), example.what:match " (.*)", example.text)
+  return note
+end
+
+-- Reports commands and queries that never succeeded: they were not really checked. Without a
+-- sim.lua, that is a mistake only if a function raises errors for the arguments that it declares.
+-- Rejecting made-up arguments may be right, and an internal function may trust its callers.
+local function check_done(app, rules, tally, findings)
+  local excused = {}
+  for _, one in ipairs(tallies.never_done(tally)) do
+    if not forbidden(one.text, findings) then
+      local is_declared = app.names.types[one.what:match " (.*)"] ~= nil
+      if app.scenario_path then
+        findings[#findings + 1] = never_done(one, "")
+      elseif one.raised and is_declared and not is_internal(rules, one.what) then
+        findings[#findings + 1] = never_done(one, MADE_UP)
+      else
+        excused[#excused + 1] = one
+      end
+    end
+  end
+  if excused[1] then findings[#findings + 1] = untested(excused) end
 end
 
 -- Reports errors with an invalid status: the client would get another one.
