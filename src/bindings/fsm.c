@@ -230,6 +230,16 @@ static int machine_builds(lua_State *L)
     return 1;
 }
 
+/* machine:health(time_ms): the result of fsm_health, without its nulls as in a node's report */
+static int machine_health(lua_State *L)
+{
+    struct buffer out = {0};
+    fsm_health(check_machine(L, 1)->fsm, (uint64_t)luaL_checkinteger(L, 2), &out);
+    value_push_bytes(L, buffer_slice(&out));
+    buffer_deinit(&out);
+    return 1;
+}
+
 /* machine:system_root(): a pointer for machine:scan to the table with the timers
  * (script/fsm/system_root.c), or nothing if there is none */
 static int machine_system_root(lua_State *L)
@@ -479,6 +489,7 @@ int luaopen_moonclave_fsm(lua_State *L)
         {"advance", machine_advance},
         {"try_timer", machine_try_timer},
         {"builds", machine_builds},
+        {"health", machine_health},
         {"system_root", machine_system_root},
         {"__gc", machine_gc},
         {NULL, NULL},

@@ -700,6 +700,66 @@ return fsm]],
     assert.matches("app/fsm.lua: every command close is rejected", text)
   end)
 
+  describe("runs the health functions, and", function()
+    local function with_health(body)
+      local source = [[
+local fsm = require "moonclave.app" { version = 1 }
+function fsm.init() return { n = 0 } end
+function fsm.commands.add(state) state.n = state.n + 1 end
+function fsm.health(state) %s end
+return fsm]]
+      return { ["fsm.lua"] = source:format(body) }
+    end
+
+    it("finds a result that a node would report as broken, once", function()
+      for body, why in pairs {
+        ['return { "late" }'] = "problem 1 is a string, not a table",
+        ['return "late"'] = "it must return a list of problems, not a string",
+        ['return { { code = "late" } }'] = "problem 1 needs a `message`",
+        ["return state.gone.late"] = "attempt to index a nil value",
+        ["while true do end"] = "",
+      } do
+        for _, entries in ipairs { 0, 20 } do
+          local lines = expect.exit(1, check(with_health(body), "--entries " .. entries))
+          assert.matches(
+            "the app's health function fails: " .. why .. ".*%[health%]$",
+            lines[1]
+          )
+          assert.matches("^check: 1 file, 1 finding", lines[2])
+        end
+      end
+    end)
+
+    it("finds a wrong result that only one of the later states has", function()
+      local app = with_health 'return { state.n == 7 and "late" or nil }'
+      assert.matches("is a string.*%[health%]$", expect.exit(1, check(app, "--entries 20"))[1])
+    end)
+
+    it("names the module whose function fails", function()
+      local app = with_health ""
+      app["fsm.lua"] = app["fsm.lua"]:gsub(
+        "return fsm$",
+        'fsm.use("own", { version = 1, health = function() return { "late" } end }) %0'
+      )
+      assert.matches("health function of the module own fails", expect.exit(1, check(app))[1])
+    end)
+
+    it("only notes an error in a state that made-up arguments have built", function()
+      local app = with_health 'assert(state.n < 7, "odd")'
+      assert.matches(
+        "^app/fsm.lua:4: note: the app's health function fails: odd.*%[health%]$",
+        expect.exit(0, check(app, "--entries 20"))[1]
+      )
+      app["sim.lua"] = "return { commands = { add = function() return {} end } }"
+      expect.exit(1, check(app, "--entries 20"))
+    end)
+
+    it("accepts the problems that they report", function()
+      local app = with_health 'return { { code = "late", message = "pay", count = state.n } }'
+      assert.equal(1, #expect.exit(0, check(app, "--entries 20")))
+    end)
+  end)
+
   it("prints JSON with --json, and the same output for the same seed", function()
     local _, text = expect.exit(
       1,

@@ -4,6 +4,7 @@ local access = require "moonclave.cli.check.access"
 local apps = require "moonclave.kit.sim.app"
 local core = require "moonclave.simcore"
 local fsm = require "moonclave.fsm"
+local health = require "moonclave.cli.check.health"
 local json = require "moonclave.json"
 local json_types = require "moonclave.cli.check.json_types"
 local names = require "moonclave.kit.sim.names"
@@ -60,11 +61,12 @@ local function forbidden(text, findings)
 end
 
 -- Loads each file in the VM that runs it on a node. Returns whether fsm.lua loads, and the access
--- rules if api.lua loads too.
-local function check_loading(bundle, files, findings)
+-- rules if api.lua loads too. Runs the health functions on the first state.
+local function check_loading(bundle, files, findings, unhealthy)
   local machine = fsm.new()
   local code, text = machine:load(bundle, {}, { index = 1, term = 1 })
   if code == "ok" then
+    health.run(unhealthy, machine, replay.START_MS, false)
     for _, finding in ipairs(selects.check(machine, files)) do
       findings[#findings + 1] = finding
     end
@@ -181,7 +183,7 @@ local function check_json_types(app, results, findings)
   end
 end
 
-local function check_replay(path, rules, options, findings)
+local function check_replay(path, rules, options, findings, unhealthy)
   local app, problem = apps.load(path)
   if not app then
     local file = path:match "%.lua$" and "fsm.lua" or "sim.lua"
@@ -191,8 +193,11 @@ local function check_replay(path, rules, options, findings)
     return 0
   end
   local results = json_types.new()
+  local function inspect(machine, time_ms)
+    health.run(unhealthy, machine, time_ms, not app.scenario_path)
+  end
   local fine, differs, failures, tally =
-    pcall(replay.run, app, options.entries, options.seed, results)
+    pcall(replay.run, app, options.entries, options.seed, results, inspect)
   if not fine then
     findings[#findings + 1] = finding_of("fsm.lua", "replay", differs)
     return 0
@@ -282,14 +287,15 @@ end
 -- the app loads.
 function M.find(bundle, options)
   local files = fsm.files(bundle)
-  local findings, entries = {}, 0
+  local findings, entries, unhealthy = {}, 0, {}
   local loads, rules
   if source.check(files, findings) then
-    loads, rules = check_loading(bundle, files, findings)
+    loads, rules = check_loading(bundle, files, findings, unhealthy)
   end
   if loads and options.entries > 0 then
-    entries = check_replay(options.app, rules, options, findings)
+    entries = check_replay(options.app, rules, options, findings, unhealthy)
   end
+  health.report(unhealthy, findings, forbidden)
   local left_out = source.left_out(options.app)
   findings[#findings + 1] = left_out
     and { file = "", line = 0, rule = "left out", text = left_out, note = true }

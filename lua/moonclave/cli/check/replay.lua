@@ -18,6 +18,8 @@ local RESTORE_EVERY_MIN, RESTORE_EVERY_MAX = 3, 20
 local PAUSE_EVERY, PAUSE_MS = 100, 86400000
 local INIT = { index = 1, term = 1, time = 1700000000000, seed = 1 }
 
+M.START_MS = INIT.time
+
 -- Returns a machine that has loaded the app and created its first state.
 local function loaded(app)
   local machine = fsm.new()
@@ -105,10 +107,11 @@ end
 ---@param entries integer
 ---@param seed integer
 ---@param results moonclave.cli.check.json_types  gets every result
+---@param inspect? fun(machine: userdata, time_ms: integer)  is called after each entry
 ---@return string? divergence
 ---@return table<string, string> failures
 ---@return table<string, moonclave.sim.tried> tally
-function M.run(app, entries, seed, results)
+function M.run(app, entries, seed, results, inspect)
   local list, failures, tally = { command = {}, query = {} }, {}, {}
   local scenario = app:scenario()
   local plain, asked, moved = loaded(app), loaded(app), loaded(app)
@@ -188,6 +191,7 @@ function M.run(app, entries, seed, results)
         asked:query(query.name, query.arguments, query.user, callers.encode(query.caller))
       )
     end
+    if inspect then inspect(asked, time) end
     if index >= restore_at then
       moved = restored(app, moved, entry)
       restore_at = index + random(RESTORE_EVERY_MIN, RESTORE_EVERY_MAX)

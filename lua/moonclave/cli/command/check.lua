@@ -12,6 +12,7 @@ finding with its file, its line and advice. These are the kinds of findings:
   kept outside  a variable outside the state that a function changes after loading
   syntax, loading, sim.lua, raises   code that does not compile or load; errors raised by commands of sim.lua
   never done    a command or query that always fails (one note for all whose arguments were guessed)
+  health        a health function that raises an error, or does not return a list of problems
   status        an HTTP status of an error that is not a number from 400 to 599
   action        a workflow's call whose name differs slightly from one in api.actions
   json type     a result that is a JSON array in one call and an object in another
