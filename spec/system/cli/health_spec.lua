@@ -46,7 +46,7 @@ describe("moonclave health", function()
         return code == 1 and text:match(
           "^degraded: 2 of 3 voters, no further failure can be survived: "
             .. one
-            .. " silent for %d+%.%d s\n$"
+            .. " silent for %d+%.%d s\nremedy: check_machine%. [^\n]*troubleshoot`%.\n$"
         ),
           text
       end)
@@ -59,6 +59,14 @@ describe("moonclave health", function()
       assert.same(
         { one, "silent", true },
         { value.problems[1].id, value.problems[1].code, value.problems[1].disables }
+      )
+      assert.same(
+        { "check_machine", "check_machine" },
+        { value.remedy, value.problems[1].remedy }
+      )
+      assert.matches(
+        '\nmoonclave_problems{code="silent",remedy="check_machine",severity="warning"} 1\n',
+        c:http(leader, "GET", "/metrics").body
       )
       for _, server in ipairs(value.servers) do
         assert.equal(server.id ~= one, server.good)
@@ -91,7 +99,12 @@ describe("moonclave health", function()
       text = expect.exit(3, health(c, one, two))
       assert.matches("^unavailable: no node responds: ", text)
       text = expect.exit(3, cluster.moonclave("health", "--json", "--addr", c:address(leader)))
-      assert.matches('"problems":[],"state":"unavailable"', text, 1, true)
+      assert.matches(
+        '"problems":[],"remedy":"check_machine","state":"unavailable"',
+        text,
+        1,
+        true
+      )
 
       c:start()
       cluster.eventually("healthy again", function()
@@ -106,7 +119,9 @@ describe("moonclave health", function()
     local code, text = health(c, "n1")
     assert.same({
       1,
-      "degraded: 1 of 1 voters, no failure can be survived: that takes at least three voters\n",
+      "degraded: 1 of 1 voters, no failure can be survived: that takes at least three voters\n"
+        .. "remedy: add_capacity. Add the disk space, memory, workers or voters that are lacking. "
+        .. "See `moonclave help troubleshoot`.\n",
     }, { code, text })
     c:join("n2", "n1")
     cluster.eventually("n2 votes", function() -- retried until n2 has been admitted

@@ -40,6 +40,9 @@ local SERIES = {
   { 'app_problems{code="a.b",severity="warning"}', "0x4 3x2 0x12", AppProblem = "3x20" },
   { 'app_problems{code="a.c",severity="critical"}', "0x4 3 0x14", AppCritical = "3x20" },
   { 'app_problems{code="a.d",severity="note"}', "3x20" },
+  { 'problems{remedy="repair",severity="warning"}', "1x9 0x10", NeedsRemedy = "1x20" },
+  { 'problems{remedy="repair",severity="note"}', "1x20" },
+  { 'problems{remedy="wait",severity="warning"}', "1x20" },
   { "timers_failed_total", "3x20", TimersFail = "3x15 4x4" },
 }
 
@@ -92,7 +95,7 @@ describe("moonclave monitor", function()
       for alert in rules:gmatch "alert: Moonclave(%a+)" do
         tests[#tests + 1] = scene(alert)
       end
-      assert.equal(25, #tests)
+      assert.equal(26, #tests)
       promtool("test", { rule_files = { "rules.yml" }, tests = tests })
     end
   )

@@ -509,7 +509,10 @@ describe("workers", function()
       { 500, 503, 403 },
       { run(c, DIE).status, run(c, "").status, add(c, "a").status }
     )
-    assert.matches('"note":false,"text":"cannot load api.lua: api.lua:', get(c, "/v1/health"))
+    assert.matches(
+      '"note":false,"remedy":"fix_app","text":"cannot load api.lua: api.lua:',
+      get(c, "/v1/health")
+    )
     os.remove(broken)
     await_metric(c, "api_workers 1")
     c:stop "n1"

@@ -75,6 +75,30 @@ describe("a health report", function()
     it("says " .. text, function() assert.equal(text, judge(table.unpack(case)).text) end)
   end
 
+  it("adds the remedies that a node of an earlier release has left out", function()
+    for code, remedy in pairs {
+      wiped = "replace_node",
+      state = "change_setting",
+      ["jobs.workers_busy"] = "add_capacity",
+      ["app.workers_busy"] = "fix_app",
+      ["own.invented"] = "fix_app",
+    } do
+      local judged = judge(report "vvv", { code = code, id = "", text = "" })
+      assert.same({ remedy, remedy }, { judged.remedy, judged.problems[1].remedy })
+    end
+    local newer = { code = "new", id = "", text = "", remedy = "newer" }
+    assert.equal("newer", judge(report "vvv", newer).remedy)
+  end)
+
+  it("has a remedy for a missing leader and for too few voters, which have no code", function()
+    assert.equal("", judge(report "vvv").remedy)
+    assert.equal("wait", judge(report "vvv", NOTE).remedy)
+    assert.equal("add_capacity", judge(report "vv", NOTE, STUCK).remedy)
+    assert.equal("check_machine", judge(report("vvv", NO_LEADER), NOTE).remedy)
+    local wiped = { code = "wiped", id = "n1", text = "", disables = true }
+    assert.equal("replace_node", judge(report("vvv", NO_LEADER), wiped).remedy)
+  end)
+
   it("gives the first of the most important problems as its reason", function()
     for why, problems in pairs {
       [""] = {},
@@ -235,6 +259,16 @@ describe("the health rules", function()
     assert.matches("lacks rows of the SQL tables", problems(status))
     status.disk_free_bytes = 40 << 20
     assert.matches("needs 61 MiB of free disk space .* has 40", problems(status))
+  end)
+
+  it("choose the remedy for the SQL tables by the cause", function()
+    local status = healthy()
+    for tables, remedy in pairs { full = "add_capacity", locked = "check_machine" } do
+      status.tables = tables
+      assert.equal(remedy, health.report(status).problems[1].remedy)
+    end
+    status.tables, status.tables_copy = "lacking", { received_bytes = 0, bytes = 1 }
+    assert.equal("wait", health.report(status).problems[1].remedy)
   end)
 
   it("estimate the time to catch up only for a node that can apply entries", function()

@@ -134,8 +134,8 @@ static struct mp_map write_tree(struct node *node, struct buffer *out)
     return map;
 }
 
-/* Writes the tree with `app_health`, for lua/moonclave/node/monitor/app.lua. GET /v1/status must
- * not have that key, because it may contain the data of users. */
+/* Writes the tree with `app_health` and the last rejections, for the health report and the metrics.
+ * GET /v1/status must not have those keys, because they may contain the data of users. */
 static struct mp_map write_tree_with_app(struct node *node, struct buffer *out)
 {
     struct buffer *results = &node->app_health;
@@ -144,7 +144,10 @@ static struct mp_map write_tree_with_app(struct node *node, struct buffer *out)
         buffer_clear(results);
         fsm_health(node->fsm, time_ms, results);
     }
+    /* This is the only use of the disk. It lasts only until the operator corrects the mode. */
+    node->exposed = node->exposed && store_is_exposed(node->options->data);
     struct mp_map map = write_tree(node, out);
+    server_write_rejections(node->server, &map);
     if (results->size > 0) mp_write_raw(mp_put(&map, "app_health"), buffer_slice(results));
     return map;
 }
@@ -194,10 +197,7 @@ bool health_write(void *context, enum role role, struct buffer *out)
 {
     struct node *node = context;
     struct buffer tree = {0};
-    /* This is the only use of the disk. It lasts only until the operator corrects the mode. */
-    node->exposed = node->exposed && store_is_exposed(node->options->data);
     struct mp_map map = write_tree_with_app(node, &tree);
-    server_write_rejections(node->server, &map);
     mp_put_boolean(&map, "shows_details", role >= ROLE_OPERATE);
     bool is_available = monitor_vm_report(node->monitor_vm, "health", buffer_slice(&tree), out);
     buffer_deinit(&tree);

@@ -41,6 +41,12 @@ export function update(status, { leader, node }, detailed) {
   open();
 }
 
+// A leader of release 0.4.0 names no remedies.
+function remedy(name) {
+  const href = `/ui/docs/troubleshoot#${name}`;
+  return name ? [" ", h("small", {}, "Remedy: ", h("a", { href }, name))] : [];
+}
+
 // The leader knows most about the cluster, but not the problems within this node.
 function showHealth(best, local, detailed) {
   const isSound = health => health.state === "healthy" || health.state === "app_degraded";
@@ -61,7 +67,8 @@ function showHealth(best, local, detailed) {
     h("div", {}, h("h1", { "aria-live": "polite" }, word), h("p.soft", {}, summary),
       [...problems.values(), ...ofApp].map(one =>
         h(one.note ? "p.soft" : one.severity === "critical" ? "p.bad" : "p.warn", {}, `${one.id} ${one.text}`,
-          one.detail && [h("br", {}), h("small", {}, one.detail)]))));
+          one.detail && [h("br", {}), h("small", {}, one.detail)], remedy(one.remedy))),
+      !problems.size && !ofApp.length && best.remedy ? h("p.soft", {}, remedy(best.remedy)) : []));
 }
 
 function row(member, health, self) {

@@ -1,5 +1,6 @@
 local channel = require "moonclave.channel"
 local health = require "moonclave.node.monitor.health"
+local remedies = require "moonclave.node.monitor.remedies"
 local view = require "moonclave.cli.shell.view"
 
 local RESPONSE_S = 2.0
@@ -116,6 +117,14 @@ local function add_answers(report, responses)
   })
 end
 
+local function describe_remedy(name)
+  local advice = remedies.advice(name)
+  return ("remedy: %s. %sSee `moonclave help troubleshoot`."):format(
+    name,
+    advice and advice .. " " or ""
+  )
+end
+
 return {
   summary = "check whether the cluster would survive losing a node",
   usage = "[--addr HOST:PORT,HOST:PORT] [--json]",
@@ -123,6 +132,10 @@ return {
 Checks the health of every member, and prints a one-line summary, or a line for each problem if
 there are several. If the cluster has idempotency keys, a last line shows how far back they are
 remembered. If the members differ in their releases of Moonclave, Lua or SQLite, those are listed.
+
+Each problem has a remedy, which says what kind of action it needs: wait, check_machine,
+add_capacity, change_setting, fix_app, replace_node or repair. The line that begins with "remedy:"
+names the one to begin with, and `moonclave help troubleshoot` has the steps for each.
 
 The exit code describes the result. During a rolling restart, it is safe to stop the next node after
 0 or 4.
@@ -141,7 +154,8 @@ The exit code describes the result. During a rolling restart, it is safe to stop
   unreachable = function(err)
     local text = "unavailable: no node responds: " .. err.failures
     local report = { state = "unavailable", text = text, problems = channel.array {} }
-    return report, text, STATUS.unavailable
+    report.remedy = remedies.of "no_answer"
+    return report, text .. "\n" .. describe_remedy(report.remedy), STATUS.unavailable
   end,
   run = function(_, cluster)
     local first = cluster:rpc "health"
@@ -155,11 +169,13 @@ The exit code describes the result. During a rolling restart, it is safe to stop
     for _, problem in ipairs(report.problems) do
       if report.problems[2] then
         lines[#lines + 1] = "  "
+          .. (problem.remedy and "[" .. problem.remedy .. "] " or "")
           .. (problem.id ~= "" and problem.id .. " " or "")
           .. problem.text
       end
       if problem.detail then lines[#lines + 1] = "    " .. problem.detail end
     end
+    if report.remedy ~= "" then lines[#lines + 1] = describe_remedy(report.remedy) end
     local releases = view.releases(report.servers)
     if releases[2] then table.move(releases, 1, #releases, #lines + 1, lines) end
     lines[#lines + 1] = view.keys(report)

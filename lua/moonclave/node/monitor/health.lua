@@ -5,6 +5,7 @@
 -- The app's problems (app.lua) have a state of their own, "app_degraded". Restarting or replacing a
 -- node cannot cure them, so they must not look like a fault of the cluster.
 local app = require "moonclave.node.monitor.app"
+local remedies = require "moonclave.node.monitor.remedies"
 local rules = require "moonclave.node.monitor.rules"
 
 local TEXT_BYTES_MAX = 320 -- the text of a problem may contain a long error message of the app
@@ -56,13 +57,17 @@ local function find_problems(status)
   for _, rule in ipairs(rules) do
     local code, kind, severity, check = table.unpack(rule)
     for _, subject in ipairs(subjects[kind]) do
-      local text = not subject.finished and check(status, subject.element)
+      local text, remedy
+      if not subject.finished then
+        text, remedy = check(status, subject.element)
+      end
       if text then
         subject.finished = kind == "peer"
         problems[#problems + 1] = {
           code = subject.code or code,
           id = subject.id,
           text = shortened(text),
+          remedy = remedy,
           disables = severity == "disables",
           note = severity == "note",
         }
@@ -167,7 +172,7 @@ local function describe_problems(report, reason)
 end
 
 ---Draws the conclusions from the `servers` and `problems` of a report. Sets `state`, `text`, `why`,
----`voters`, `voters_good`, `survives`, and `good` of each node.
+---`remedy`, `voters`, `voters_good`, `survives`, `good` of each node, and each problem's `remedy`.
 ---@param report table  changed in place
 ---@param null any      stands for `voters_good` and `survives` unless the report is the leader's
 ---@return table report
@@ -185,6 +190,7 @@ function M.evaluate(report, null)
     or has_margin and reason.severity and "app_degraded"
     or "degraded"
   report.why = reason and reason.code or ""
+  remedies.assign(report, reason)
   report.text = ("%s: %s%s"):format(
     (report.state:gsub("_", " ")),
     unavailable or describe_voters(report),

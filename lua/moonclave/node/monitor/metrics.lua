@@ -15,6 +15,7 @@
 -- the value of the only label. In a list, a label is the element's field of that name, or its `id`.
 local app = require "moonclave.node.monitor.app"
 local expiry = require "moonclave.node.monitor.expiry"
+local health = require "moonclave.node.monitor.health"
 local rows = require "moonclave.node.monitor.rows"
 
 local function roles(status)
@@ -66,6 +67,25 @@ local function app_problems(status)
   return list
 end
 
+-- Counts the problems of the node's health report by their labels. Here too, one series always
+-- exists.
+local function problems(status)
+  local list =
+    { { code = "health_failed", remedy = "fix_app", severity = "warning", count = 0 } }
+  local by_labels = { ["health_failed fix_app warning"] = list[1] }
+  for _, one in ipairs(health.report(status).problems) do
+    local severity = one.severity or one.note and "note" or "warning"
+    local labels = ("%s %s %s"):format(one.code, one.remedy, severity)
+    if not by_labels[labels] then
+      by_labels[labels] =
+        { code = one.code, remedy = one.remedy, severity = severity, count = 0 }
+      list[#list + 1] = by_labels[labels]
+    end
+    by_labels[labels].count = by_labels[labels].count + 1
+  end
+  return list
+end
+
 local function certificate_remaining_s(status)
   local remaining_ms = expiry.certificate_remaining_ms(status)
   return remaining_ms and remaining_ms / 1000
@@ -85,6 +105,8 @@ return {
     { "term", "term", "the newest term that this node knows" },
     { "leader_known", function(s) return s.leader ~= "" end, "1 if this node knows the leader" },
     { "leaderless_seconds", "leaderless_us", "how long this node has known no leader" },
+    { "problems", "count", "problems in this node's health report",
+      each = problems, labels = "code,remedy,severity" },
   },
   { title = "Log",
     { "log_first_index", "first_index", "index of the first entry in the log" },

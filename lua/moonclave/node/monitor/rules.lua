@@ -17,7 +17,8 @@
 --             "degrades"  the cluster needs attention
 --             "note"      the cluster is still healthy
 --   check     function(status, element) returns the text of the problem, or a false value. The text
---             is shown after the id of the node, so it begins with a verb.
+--             is shown after the id of the node, so it begins with a verb. A second result
+--             replaces the remedy that remedies.lua has for the code.
 
 local expiry = require "moonclave.node.monitor.expiry"
 local purge = require "moonclave.node.monitor.purge"
@@ -284,12 +285,12 @@ return {
   -- ---- the SQL tables ----
   { "tables", "node", "disables", function(s)
     if s.tables_copy then
-      return copy_progress(s.tables_copy)
+      return copy_progress(s.tables_copy), "wait"
     elseif s.disk_free_bytes and s.tables_file.needed_bytes > s.disk_free_bytes then
       return ("needs %d MiB of free disk space for a copy of the SQL tables, and has %d: free some "
         .. "space, or enlarge the disk. It deletes its outdated or damaged file by itself, but "
         .. "only when two other members have the rows: start any that are down"):format(
-        s.tables_file.needed_bytes // MIB + 1, s.disk_free_bytes // MIB)
+        s.tables_file.needed_bytes // MIB + 1, s.disk_free_bytes // MIB), "add_capacity"
     elseif s.tables_wait == "snapshot" then
       return "applies nothing until a member has sent a snapshot, because its SQL tables are too "
         .. "new for its state. If none does, start the members that are down, and end an "
@@ -305,12 +306,12 @@ return {
         .. "tables.db: end its transaction"
     end
     return s.tables == "full"
-      and "has no disk space for the rows of the SQL tables: free some space"
+      and "has no disk space for the rows of the SQL tables: free some space", "add_capacity"
   end },
   { "tables", "node", "degrades", function(s)
     return s.tables_wait == "writer"
       and ("has suspended entry %d, which reads rows, until the earlier rows are written: "
-        .. "commands and queries wait meanwhile"):format(s.applied_index + 1)
+        .. "commands and queries wait meanwhile"):format(s.applied_index + 1), "wait"
   end },
   { "tables", "node", "degrades", function(s)
     return s.tables_file.stalled
@@ -323,7 +324,7 @@ return {
       and "is building the indexes or changing the columns of " .. table.concat(altering, ", ")
       or "is writing or deleting many rows, or has a slow disk"
     return when(waiting[1], "%s: SELECTs of %s wait meanwhile", work, table.concat(waiting, ", "))
-      or work
+      or work, "wait"
   end },
   { "rows_differ", "node", "degrades", rows.difference },
   { "rows_uncompared", "node", "degrades", rows.stall },
@@ -341,7 +342,7 @@ return {
     return s.tables_file.wal_reader == "program" and long_wal(s)
   end },
   { "tables_wal", "node", "note", function(s)
-    return s.tables_file.wal_reader ~= "program" and long_wal(s)
+    return s.tables_file.wal_reader ~= "program" and long_wal(s), "wait"
   end },
   { "undone", "node", "degrades", function(s)
     return s.divergence.undone
@@ -510,7 +511,7 @@ return {
     return (s.time_off_ms or 0) > TIME_AHEAD_MS and wrong_time(s)
   end },
   { "time", "cluster", "note", function(s)
-    return (s.time_off_ms or 0) <= TIME_AHEAD_MS and wrong_time(s)
+    return (s.time_off_ms or 0) <= TIME_AHEAD_MS and wrong_time(s), "wait"
   end },
   { "lua", "server", "degrades", function(s, server)
     return when(s.leads and server.lua and server.lua ~= s.lua,

@@ -77,7 +77,8 @@ describe("an app's own problems", function()
       health_says(
         4,
         "^app degraded: 3 of 3 voters, survives the loss of 1: app: pay %(2%) %(and 1 more%)\n"
-          .. "  app: pay %(2%)\n    ann@example.com\n  app: ship %(3%)\n"
+          .. "  %[fix_app%] app: pay %(2%)\n    ann@example.com\n"
+          .. "  %[fix_app%] app: ship %(3%)\nremedy: fix_app"
       )
       answers("read", "n3", "/metrics", 'app_problems{code="app.late",severity="critical"} 5\n')
       check_readers "app.late"

@@ -272,11 +272,11 @@ describe("the dashboard #extra", function()
       sign_in "read"
       page:sees(
         "#health",
-        "^The app needs attention .* app: pay %(needs the role operate%) app: "
+        "^The app needs attention .* app: pay %(needs the role operate%) Remedy: fix_app app: "
       )
       page:choose "Sign out"
       sign_in "operate"
-      page:sees("#health", "app: pay " .. EVIL .. " app: ship A%-7")
+      page:sees("#health", "app: pay " .. EVIL .. " Remedy: fix_app app: ship A%-7")
     end, app)
   end)
 

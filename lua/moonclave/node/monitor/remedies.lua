@@ -1,0 +1,104 @@
+-- The remedy of each problem code: the kind of thing that an operator has to do about it. There are
+-- many codes but few remedies, and guide/howto/troubleshoot.md has a section for each remedy.
+-- spec/rules/remedies_spec.lua checks that no code is missing here.
+--
+-- Where one code has several causes, its rule in rules.lua may name another remedy for a cause.
+local M = {}
+
+---The remedies, each with one sentence of `advice` and its `codes`. The `module_codes` are those of
+---the shipped modules, which a report shows after the module's name, as in "flows.suspended".
+M.LIST = {
+  {
+    name = "wait",
+    advice = "This should pass by itself, so act only if it lasts.",
+    codes = [[archive_gap behind deploying health_delayed index_building installing joint lag moved
+      purge restoring snapshot stopping]],
+    module_codes = "slow",
+  },
+  {
+    name = "check_machine",
+    advice = "Check that the process runs, and check its machine's network, disk and clock.",
+    codes = [[apply_stopped archive clock copied disk_stalled dropped foreign
+      leader_silent log no_answer protocol_error repaired rows_uncompared silent slow_disk stuck
+      tables tables_damage tables_wal unasked uninitialized]],
+  },
+  {
+    name = "add_capacity",
+    advice = "Add the disk space, memory, workers or voters that are lacking.",
+    codes = "backpressure disk disk_full memory memory_limits tables_space",
+    module_codes = "not_stored not_taken workers_busy",
+  },
+  {
+    name = "change_setting",
+    advice = "Change the setting, credential or release that the problem names.",
+    codes = [[certificate credentials exposed insecure learner lua no_workers rejected_token
+      rejected_user select sqlite token upgrade version volatile
+      client_memory command_size command_steps connections idempotency_keys live_results
+      query_memory query_steps session_replies sessions state uncommitted value_size
+      waiting_requests worker_memory]],
+  },
+  {
+    name = "fix_app",
+    advice = "Correct the app, its data or a service that it uses.",
+    codes = [[app health_failed index_failed no_api policy slow_apply task timer_failed timers_late
+      tzdata worker]],
+    module_codes = [[dead_letters failing not_started on_end_failed runs_failed schedule_failed
+      schedule_late suspended unchecked]],
+  },
+  {
+    name = "replace_node",
+    advice = "Remove the node from the cluster, and let it join again with an empty data folder.",
+    codes = "forgot wiped",
+  },
+  {
+    name = "repair",
+    advice = "Keep all data folders, and follow the problem's text.",
+    codes = "disputed diverged lost rows_differ time time_held undone",
+  },
+}
+
+local by_name, by_code, by_module_code = {}, {}, {}
+for _, remedy in ipairs(M.LIST) do
+  by_name[remedy.name] = remedy
+  for code in remedy.codes:gmatch "%S+" do
+    by_code[code] = remedy.name
+  end
+  for code in (remedy.module_codes or ""):gmatch "%S+" do
+    by_module_code[code] = remedy.name
+  end
+end
+
+---Returns the name of a code's remedy, or nil for an unknown code. The codes that an app or its own
+---modules have invented need "fix_app".
+---@param code string
+---@return string?
+function M.of(code)
+  local owner, own_code = code:match "^(.*)%.(.*)$"
+  if not owner then return by_code[code] end
+  return owner ~= "app" and by_module_code[own_code] or "fix_app"
+end
+
+---Returns the advice of a remedy, or nil if only a later release knows that remedy.
+---@param name string
+---@return string?
+function M.advice(name) return by_name[name] and by_name[name].advice end
+
+---Sets `remedy` in an evaluated health report, and in each problem that has none yet, such as those
+---from a node of release 0.4.0. The report's remedy is "" if there is nothing to do.
+---@param report table   changed in place
+---@param reason? table  the most important of its problems
+function M.assign(report, reason)
+  for _, problem in ipairs(report.problems) do
+    problem.remedy = problem.remedy or M.of(problem.code)
+  end
+  -- A missing leader and a lack of voters have no code, and a lesser problem must not hide them.
+  if report.leader == "" and not (reason and reason.disables) then
+    report.remedy = "check_machine"
+  elseif report.state == "degraded" and (not reason or reason.note or reason.severity) then
+    report.remedy = "add_capacity"
+  else
+    report.remedy = reason and reason.remedy or ""
+  end
+end
+
+return M
