@@ -763,7 +763,9 @@ class LeaseGroup {
     }
     if (news.length === 0) return;
     const what = news.length > 1 ? `${news.length} leases` : `the lease ${news[0]}`;
-    this.#core.log(`moonclave: still trying to renew ${what}: ${error.message}`);
+    try {
+      this.#core.log(`moonclave: still trying to renew ${what}: ${error.message}`);
+    } catch { /* A fault of the program's logger must not end the renewals. */ }
   }
 }
 

@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import os
 import threading
+from contextlib import suppress
 from typing import Any, Callable, Literal, TypeVar
 
 from ._cancel import Scope, current_scope, raise_if_cancelled, shielded
@@ -109,7 +110,11 @@ class Renewed:
             self._ended.set()
             self._scope.releases.discard(self.release)
         if loss and self._on_lost:
-            start_thread(self._on_lost, self._loss_error())
+            try:
+                start_thread(self._on_lost, self._loss_error())
+            except RuntimeError:  # No more threads can start, and other leases depend on this one.
+                with suppress(Exception):
+                    self._on_lost(self._loss_error())
 
     def _loss_error(self) -> MoonclaveError:
         why = self._loss or "it was released, or belongs to the parent process"
