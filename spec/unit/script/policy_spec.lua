@@ -241,6 +241,11 @@ describe("an app's policy", function()
     assert.are.equal("evict 02", (decided(vm, view_of "01* 02! 03 04")))
   end)
 
+  it("takes no vote for a learner that the host would not promote", function()
+    local vm = vm_of "return { promote = function() return true end }"
+    assert.not_matches("demote", (decided(vm, view_of "01* 02 03! 04?!")))
+  end)
+
   it("exchanges a dead voter's vote only if its own `promote` agrees", function()
     local view = view_of "01* 02 03! 04?"
     local function with(source) return (decided(vm_of("return {" .. source .. "}"), view)) end

@@ -101,7 +101,13 @@ local function decide(given)
   if candidate then return admit(candidate, view) end
   local actions = {}
   ask("promote", view.learners, view, actions)
-  view.promoting = actions[1] ~= nil -- The default `demote` needs this for an exchange.
+  -- The default `demote` needs this for an exchange. The host promotes only a healthy learner.
+  view.promoting = false
+  for _, learner in ipairs(view.learners) do
+    for _, action in ipairs(actions) do
+      view.promoting = view.promoting or action[2] == learner.id and learner.healthy
+    end
+  end
   ask("replace", view.members, view, actions)
   ask("evict", view.voters, view, actions)
   ask("evict", view.learners, view, actions)
