@@ -325,7 +325,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     if (monitor->apply.on) {
         struct mp_map slowest = mp_put_map(&map, "slow_apply");
         mp_put_text(&slowest, "command", monitor->apply.command);
-        mp_put_u64(&slowest, "count", monitor->apply.count);
+        mp_put_u64(&slowest, "command_count", monitor->apply.command_count);
         mp_put_u64(&slowest, "longest_us", monitor->apply.longest_us);
     }
     write_snapshot(host, &status, mp_put(&map, "snapshot"));

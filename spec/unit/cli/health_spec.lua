@@ -164,12 +164,15 @@ describe("the health rules", function()
 
   it("report slow applying as a note, unless commands are slow repeatedly", function()
     local status = healthy()
-    status.slow_apply = { command = "", count = 5, longest_us = 131000 }
+    status.slow_apply = { command = "", command_count = 0, longest_us = 131000 }
     assert.equal("slow_apply? n1: applies slowly: an entry took 131 ms", problems(status))
-    status.slow_apply.command, status.slow_apply.count = "put", 1
+    assert.equal("wait", health.report(status).problems[1].remedy)
+    status.slow_apply.command, status.slow_apply.command_count = "put", 1
     assert.matches("^slow_apply%? n1: applies slowly: the command put", problems(status))
-    status.slow_apply.count = 2
+    status.slow_apply.command_count = 2
     assert.equal("slow_apply n1: applies slowly: the command put took 131 ms", problems(status))
+    status.slow_apply.command = "" -- A slower deploy must not hide the slow commands after it.
+    assert.equal("slow_apply n1: applies slowly: an entry took 131 ms", problems(status))
   end)
 
   it("report only the most serious problem of a peer, and none of a removed peer", function()

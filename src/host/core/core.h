@@ -30,7 +30,8 @@
 struct slow_phase {
     bool on;
     uint64_t count, longest_us;
-    raft_index index; /* SLOW_APPLY: the slowest entry */
+    uint64_t command_count; /* SLOW_APPLY: how many of the slow entries have run a command */
+    raft_index index;       /* SLOW_APPLY: the slowest entry */
     char command[64]; /* that entry's heaviest command, truncated to fit; empty: it ran none */
     uint64_t last_us; /* the last slow operation */
 };

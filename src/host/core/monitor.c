@@ -46,12 +46,13 @@ static void note_slow(struct host *host, struct slow_phase *phase, enum event_ty
     if (begins) *phase = (struct slow_phase){.on = true};
     phase->count++;
     phase->last_us = host->now_us;
+    const bool has_name = type == EVENT_SLOW_APPLY && host->machine.heaviest != NULL;
+    struct slice name =
+        has_name ? host->machine.heaviest(host->machine.context, index) : slice_text("");
+    phase->command_count += name.size > 0;
     if (took_us >= phase->longest_us) {
         phase->longest_us = took_us;
         phase->index = index;
-        bool has_name = type == EVENT_SLOW_APPLY && host->machine.heaviest != NULL;
-        struct slice name =
-            has_name ? host->machine.heaviest(host->machine.context, index) : slice_text("");
         name = utf8_for_message(name, sizeof phase->command - 1);
         snprintf(phase->command, sizeof phase->command, "%.*s", SLICE_PRINTF(name));
     }

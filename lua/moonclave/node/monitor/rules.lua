@@ -41,9 +41,7 @@ local function when(condition, format, ...) return condition and format:format(.
 
 -- A single slow entry may be due to a pause of the machine, and entries without a command, such as
 -- a restore or a deploy, are expected to take long. Neither degrades the cluster.
-local function has_slow_commands(s)
-  return s.slow_apply and s.slow_apply.command ~= "" and s.slow_apply.count > 1
-end
+local function has_slow_commands(s) return s.slow_apply and s.slow_apply.command_count > 1 end
 
 local function describe_slow_apply(slow)
   local what = slow.command ~= "" and "the command " .. slow.command or "an entry"
@@ -394,7 +392,7 @@ return {
     return has_slow_commands(s) and describe_slow_apply(s.slow_apply)
   end },
   { "slow_apply", "node", "note", function(s)
-    return s.slow_apply and not has_slow_commands(s) and describe_slow_apply(s.slow_apply)
+    return s.slow_apply and not has_slow_commands(s) and describe_slow_apply(s.slow_apply), "wait"
   end },
   { "behind", "node", "disables", function(s)
     if not s.far_behind or s.halted_at ~= 0 or s.snapshot.restoring then return nil end
