@@ -54,8 +54,9 @@ void clocks_see_entry(struct sim_node *node, const struct raft_entry *entry)
 {
     struct sim *sim = node->sim;
     struct sim_stamps *clocks = &sim->extra->stamps;
-    if (entry->type == RAFT_NOOP) return;
+    /* A NOOP may be the only entry that carries the time after a restore to the next leader. */
     follow_restores(node);
+    if (entry->type == RAFT_NOOP) return;
     uint64_t own_us = node_clock_us(node), slack_ms = SLACK * sim->plan.slowest_us / 1000;
     if (clocks->term != entry->term) {
         clocks->term = entry->term;
