@@ -6,12 +6,12 @@
 
 uint32_t level_oldest(void)
 {
-    return LEVEL_FIRST;
+    return LEVEL_INDEXES;
 }
 
 uint32_t level_newest(void)
 {
-    return LEVEL_INDEXES;
+    return LEVEL_REPAIRS;
 }
 
 enum error_code level_check(uint64_t level, uint32_t min, uint32_t max, const char *what,

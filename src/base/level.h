@@ -16,6 +16,7 @@
 enum level {
     LEVEL_FIRST = 1,
     LEVEL_INDEXES = 2, /* SQL tables have named indexes, references and text search. */
+    LEVEL_REPAIRS = 3, /* Failed timers are kept, and an operator can retry them. */
 };
 
 /* These two return the range of the levels that this program runs. */
