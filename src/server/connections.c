@@ -477,6 +477,12 @@ enum error_code connection_check_listed(const struct connection *connection,
                      access->name);
 }
 
+/* Returns true for the commands and queries that Moonclave adds to every app, for its operators. */
+static bool is_built_in(struct slice name)
+{
+    return slice_is(name, SELECT_NAME) || fsm_names_failures(name);
+}
+
 /* An admin can replace the app, and so need not wait for its roles: the last ones that are known
  * apply. */
 enum error_code connection_may_name(const struct connection *connection, struct slice name,
@@ -491,9 +497,9 @@ enum error_code connection_may_name(const struct connection *connection, struct 
     /* A command that runs other commands cannot be opened, because that would open them too. */
     if (rule != ROLE_UNSET && rule < usual && fsm_dispatches(connection->server->fsm, name))
         rule = usual;
-    /* An ad hoc statement can read all rows, as a backup does. The request of the machine's
-     * extension can call any name. */
-    if (slice_is(name, SELECT_NAME)) rule = ROLE_OPERATE;
+    /* Built-in names can read any data, as a backup does. The request of the machine's extension
+     * can call any name. */
+    if (is_built_in(name)) rule = ROLE_OPERATE;
     if (slice_equal(name, fsm_extension.request_name))
         rule = outline_access_max(outline) > ROLE_ADMIN ? ROLE_INTERNAL : ROLE_ADMIN;
     if (role < ROLE_ADMIN && connections_know_roles(connection->server, error) != ERROR_OK)
@@ -520,9 +526,14 @@ enum error_code connection_may_call(const struct connection *connection,
     const bool is_query = request->kind == REQUEST_QUERY;
     if (connection_may_name(connection, name, is_query ? ROLE_READ : ROLE_WRITE, error) != ERROR_OK)
         return error->code;
+    if (fsm_names_failures(name) && connection->server->app.loaded && !fsm_keeps_failures(fsm))
+        return error_set(error, ERROR_VERSION,
+                         "the list of failed work needs level %d: upgrade all nodes, and run "
+                         "`moonclave upgrade finalize`",
+                         LEVEL_REPAIRS);
     /* A deploy that this node has not applied yet may have added the name, with any rule. */
     if (access->role < ROLE_ADMIN && !(is_query ? fsm_has_query : fsm_has_command)(fsm, name) &&
-        !slice_is(name, SELECT_NAME)) {
+        !is_built_in(name)) {
         name = utf8_for_message(name, NAME_MAX_BYTES);
         return error_set(error, ERROR_NO_SUCH_COMMAND, "the app has no %s '%.*s'",
                          is_query ? "query" : "command", SLICE_PRINTF(name));

@@ -15,6 +15,7 @@ local FIELDS = {
   checks = "table",
   commands = "table",
   exports = "table",
+  failures = "table",
   health = "function",
   init = "function",
   level = "integer",
@@ -27,6 +28,8 @@ local FIELDS = {
   sql = "table",
   version = "integer",
 }
+
+local FAILURES_FUNCTIONS = { "items", "describe", "retry", "dismiss" }
 
 local function fail(format, ...) error(format:format(...), 0) end
 
@@ -391,6 +394,11 @@ local function check_module(name, module)
       fail("the module %s: `callbacks` must list names of the app's commands", name)
     end
   end
+  for _, field in ipairs(module.failures and FAILURES_FUNCTIONS or {}) do
+    if type(module.failures[field]) ~= "function" then
+      fail("the module %s: `failures` needs the function `%s`", name, field)
+    end
+  end
   for field in pairs(module.sql or {}) do
     if field ~= "tables" and field ~= "queries" then
       fail("the module %s: `sql` has no option `%s`: it has tables and queries", name, field)
@@ -501,12 +509,33 @@ local function add_module(app, mount, wrapped)
   if module.sql then add_sql(app, mount) end
 end
 
+-- Returns the health function of a module that has `failures`, but no such function of its own.
+local function default_health(items)
+  local message = "work has failed, and is kept: see `moonclave failures`"
+  return function(state)
+    return { { code = "failed", count = count(items(state) or {}), message = message } }
+  end
+end
+
+-- Returns the `failures` of the modules by name, each with its ctx, for sandbox/failures.lua.
+local function failures_of(mounts)
+  local all = {}
+  for _, mount in ipairs(mounts) do
+    all[mount.name] = mount.module.failures and { ctx = mount.ctx }
+    for field, value in pairs(mount.module.failures or {}) do
+      all[mount.name][field] = value
+    end
+  end
+  return all
+end
+
 -- Returns the list for src/script/fsm/health.c: the name of each module that has a health function,
 -- followed by that function. The host fills the first two places for the app itself.
 local function health_of(mounts)
   local list = { false, false }
   for _, mount in ipairs(mounts) do
-    local name, health = mount.name, mount.module.health
+    local name, module = mount.name, mount.module
+    local health = module.health or module.failures and default_health(module.failures.items)
     if health then
       list[#list + 1] = name
       list[#list + 1] = function(state) return health(state[name], mount.ctx) end
@@ -712,6 +741,7 @@ return function(app)
     if not mounts[1] then return end
     assembly.modules = describe(mounts)
     assembly.health = health_of(mounts)
+    assembly.failures = failures_of(mounts)
     assembly.rollback = rollbacks_of(app, mounts)
     function assembly.migrate(state, from) return start(app, mounts, state, from, ctx) end
   end

@@ -94,6 +94,23 @@ function kinds.import(level, code)
   )
 end
 
+-- The timer runs once, and an operator then lists and retries the failed timers.
+function kinds.timer(level, code)
+  local machine = fsm.new({ command_steps_max = STEPS_MAX }, level)
+  machine:load(bundle((app_with(code):gsub("{ pcall%(probe, %.%.%.%) }", "probe(...)"))))
+  local entry, kind = { index = 2, term = 1, time = 9000 }, { kind = "timer:run" }
+  local fired = machine:advance(entry)[1]
+  local seen = machine:hash() .. select(3, machine:query("$failures", kind))
+  kind.all = true
+  local retried, _, bytes = machine:apply(entry, "$failures.retry", kind)
+  return ("%s, then %s, %d steps, %s"):format(
+    fired.code,
+    retried,
+    machine:steps(),
+    source.digest(seen .. bytes .. machine:hash())
+  )
+end
+
 function kinds.require(level, code)
   local app = bundle("require 'm' return { commands = {} }", code)
   return lowest_limit(

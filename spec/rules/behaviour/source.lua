@@ -9,7 +9,11 @@ local BUILD = os.getenv "MOONCLAVE_BUILD" or "build"
 -- The code in these folders is replicated, and so is everything that it links to or includes.
 local ROOTS = "src/replica src/script/fsm"
 -- Commands run these files, so each instruction is a step, and errors name their lines.
-local LUA = { "lua/moonclave/sandbox/dates.lua", "lua/moonclave/sandbox/log.lua" }
+local LUA = {
+  "lua/moonclave/sandbox/dates.lua",
+  "lua/moonclave/sandbox/failures.lua",
+  "lua/moonclave/sandbox/log.lua",
+}
 
 ---Returns the FNV-1a hash of a string as 8 hexadecimal digits.
 function M.digest(text)

@@ -18,7 +18,7 @@ describe("the health of a queue", function()
     end
     local all, first = problems.of(c)
     assert.equal("jobs.dead_letters 2", all)
-    assert.matches("jobs.retry", first.text)
+    assert.matches("moonclave failures jobs", first.text)
     assert.equal(("%d, %d. %d: no such inbox"):format(ids[1], ids[2], ids[1]), first.detail)
     assert(c:command("jobs.retry", { id = ids[1] }))
     assert(c:command("jobs.delete", { id = ids[2] }))

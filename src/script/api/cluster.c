@@ -7,6 +7,7 @@
 #include "script/api/internal.h"
 
 #include "base/msgpack/mp.h"
+#include "script/fsm/fsm.h"
 #include "script/library.h"
 #include "rows/select.h"
 #include "script/values.h"
@@ -136,11 +137,14 @@ static int submit(lua_State *L, struct request *request, const char *name)
 
 /* Writes [name, arguments], from the stack indexes 1 and 2, to the scratch buffer, and returns
  * that. A call of the app also gets the caller of the running handler. Handlers often pass on a
- * name that a client has chosen, so only cluster.sql may name the query for ad hoc statements. */
+ * name that a client has chosen, so only cluster.sql may name the query for ad hoc statements,
+ * and no handler may name the calls for failed work. */
 static struct buffer *write_call(lua_State *L, const char *verb, bool for_app)
 {
     if (slice_is(value_text(L, 1), SELECT_NAME) && strcmp(verb, "sql") != 0)
         luaL_error(L, "cluster.%s cannot run an ad hoc statement: use cluster.sql", verb);
+    if (fsm_names_failures(value_text(L, 1)))
+        luaL_error(L, "cluster.%s cannot reach the failed work: only an operator can", verb);
     const struct exchange *running = vm_of(L)->api->running;
     struct buffer *body = &vm_of(L)->api->scratch;
     buffer_clear(body);

@@ -213,7 +213,7 @@ void fsm_write_missed_index(struct fsm *fsm, struct buffer *reply)
  * applies only if there is a limit.
  */
 
-static bool exceeds_limit(const struct fsm *fsm)
+bool fsm_exceeds_limit(const struct fsm *fsm)
 {
     uint64_t bytes = state_bytes(fsm->state), max = fsm->settings.state_bytes_max;
     return max > 0 && bytes > max && bytes - max > max / 100 * fsm->overdraft_percent;
@@ -232,7 +232,8 @@ bool fsm_is_full(const struct fsm *fsm, uint64_t before)
 {
     const bool grown = has_grown(fsm->state, before);
     if (!grown && fsm->rows.puts == 0) return false;
-    return (grown && exceeds_limit(fsm)) || (fsm->entry.no_growth && fsm->overdraft_percent == 0);
+    return (grown && fsm_exceeds_limit(fsm)) ||
+           (fsm->entry.no_growth && fsm->overdraft_percent == 0);
 }
 
 int fsm_overdraw(lua_State *L)
@@ -257,7 +258,7 @@ char *fsm_full_text(const struct fsm *fsm, char text[FSM_MESSAGE_MAX])
     else if (fsm->rows.puts > 0 && fsm->entry.no_growth)
         snprintf(text, FSM_MESSAGE_MAX,
                  "the leader's disk has no space for more rows: nothing was changed");
-    else if (!exceeds_limit(fsm))
+    else if (!fsm_exceeds_limit(fsm))
         snprintf(text, FSM_MESSAGE_MAX,
                  "the state would grow, and the leader's disk has no space for a larger snapshot: "
                  "nothing was changed");

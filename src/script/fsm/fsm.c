@@ -582,6 +582,12 @@ enum error_code fsm_call_query(struct fsm_call *call)
     return end_call(call, began_ns, run_call(call, FSM_QUERY));
 }
 
+static enum error_code call_by_name(struct fsm_call *call, const uint64_t *before)
+{
+    if (failures_is_call(call->fsm, call->name, before == NULL)) call->run = failures_run;
+    return before ? fsm_call_command(call, *before) : fsm_call_query(call);
+}
+
 /* Runs a command, or a query if `before` is null. */
 static enum error_code call_body(struct fsm *fsm, struct slice body, const uint64_t *before,
                                  struct buffer *reply)
@@ -592,7 +598,7 @@ static enum error_code call_body(struct fsm *fsm, struct slice body, const uint6
     if (fsm_extension.is_request(body))
         code = fsm_extension.run_request(fsm, body, before != NULL, reply);
     else if (fsm_read_body(body, &call))
-        code = before ? fsm_call_command(&call, *before) : fsm_call_query(&call);
+        code = call_by_name(&call, before);
     else if (before && import_is(body))
         code = fsm_import(fsm, body, *before, reply);
     else if (!before && mp_map_get(body, FSM_CONSOLE_NAME, &(struct slice){0}))

@@ -19,6 +19,20 @@ struct state;
 #define FSM_CONSOLE_NAME "$console"
 #define FSM_CONSOLE_HEAD "\x81\xa8" FSM_CONSOLE_NAME
 
+/* The names of the query that lists failed work, and of the commands that retry and dismiss it.
+ * They are called like the app's own, but are for operators only, and need fsm_keeps_failures. */
+#define FSM_FAILURES_NAME "$failures"
+#define FSM_RETRY_NAME    FSM_FAILURES_NAME ".retry"
+#define FSM_DISMISS_NAME  FSM_FAILURES_NAME ".dismiss"
+static inline bool fsm_names_failures(struct slice name)
+{
+    return name.size > 0 && name.data[0] == '$' &&
+           (slice_is(name, FSM_FAILURES_NAME) || slice_is(name, FSM_RETRY_NAME) ||
+            slice_is(name, FSM_DISMISS_NAME));
+}
+/* Returns true if the compatibility level keeps failed timers. */
+bool fsm_keeps_failures(const struct fsm *fsm);
+
 /* `log` receives the lines of the script's log(...); may be null. Of the settings, it uses the
  * limits of commands, queries and the state. Free it with fsm_free. */
 struct fsm *fsm_new(const struct settings *settings, void (*log)(void *context, const char *text),
@@ -113,10 +127,11 @@ void fsm_skip_builds(struct fsm *fsm);
  *
  *   {"builds"?: as from fsm_write_builds,
  *    "failed_timers": {COMMAND: {"count", "failed_ms", "lost", "pending"}},
- *    "functions": {MODULE: {"result" or "error"}}, "time_ms"}
+ *    "functions": {MODULE: {"result" or "error"}}, "kept_timers"?: {COMMAND: count}, "time_ms"}
  *
  * The MODULE "" is the app itself. `pending` is true if the timer that failed last will run again.
- * `lost` counts the timers that will not, and whose error was not a rejection.
+ * `lost` counts the timers that will not, and whose error was not a rejection. Only a level that
+ * keeps failed timers has `kept_timers`. Its `failed_timers` are those that were refused, and wait.
  * The map is empty if no app is loaded, or if it is being replaced. This changes nothing, and takes
  * at most a few milliseconds for each function. Call it only when a query could run. */
 void fsm_health(struct fsm *fsm, uint64_t time_ms, struct buffer *out);

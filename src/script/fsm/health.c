@@ -106,7 +106,7 @@ void fsm_note_timer(struct fsm *fsm, const struct machine_timer *timer, uint64_t
                     enum error_code code)
 {
     struct fsm_function *command = fsm_find(&fsm->commands, timer->command);
-    if (!command || code == ERROR_TIMEOUT) return;
+    if (!command) return;
     struct fsm_failed_timers *failed = &command->failed_timers;
     if (code == ERROR_OK) {
         if (failed->last_id == timer->id && failed->lost == 0) failed->count = 0;
@@ -146,5 +146,6 @@ void fsm_health(struct fsm *fsm, uint64_t time_ms, struct buffer *out)
     write_functions(fsm, mp_put_map(&map, "functions"));
     fsm->checks_health = false;
     fsm->entry.time_ms = applied_ms;
+    if (fsm_keeps_failures(fsm)) failures_write_counts(fsm, mp_put_map(&map, "kept_timers"));
     mp_put_u64(&map, "time_ms", time_ms);
 }

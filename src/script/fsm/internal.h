@@ -155,6 +155,7 @@ struct fsm {
     /* A reference to a list of names, each followed by its health function. The first name is "",
      * for the app itself, whose function may be nil. The others are the names of modules. */
     int health;
+    int module_failures; /* A reference to the modules' `failures` by name, or to nil. */
     int rollback;        /* A reference to the app's table of that name, or to nil. */
     int lua51_slots[11]; /* enum lua51_slot */
     int64_t version;     /* The app's version, or 0. */
@@ -299,6 +300,24 @@ void fsm_end_check(lua_State *L, int at, const struct fsm_call *call);
 /* Runs a body that begins with FSM_CONSOLE_HEAD as a query. Works like fsm_call_query. */
 enum error_code fsm_console(struct fsm *fsm, struct slice body, struct buffer *reply);
 
+/* ---- failures.c ---- */
+struct mp_map;
+struct reply;
+/* Returns true if a final reply of a timer's command is a failure. A rejection is the app's answer,
+ * unless its code means that the app has made a mistake. */
+bool failures_is_failure(const struct reply *reply);
+/* Keeps the timer in fsm->fired as failed, in a transaction of its own. */
+void failures_keep(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
+                   struct slice code, struct slice message);
+/* These two forget the failure of one timer, or those of all commands with a prefix. */
+void failures_cancel(lua_State *L, int64_t id);
+void failures_cancel_prefixed(struct fsm *fsm, struct slice prefix);
+/* Adds the number of failed timers of each command to a map. */
+void failures_write_counts(const struct fsm *fsm, struct mp_map counts);
+/* Returns true if a call by this name is for failures_run, which is an fsm_call's `run`. */
+bool failures_is_call(const struct fsm *fsm, struct slice name, bool is_query);
+int failures_run(lua_State *L);
+
 /* ---- health.c ---- */
 /* Collects the health functions of the app's checked fields and of its assembly. Raises. */
 void fsm_take_health(lua_State *L, int module, int assembly);
@@ -352,8 +371,8 @@ extern const luaL_Reg fsm_control_functions[];
 /* Pushes a new table, and returns its index. If lua/moonclave/modules/app.lua has built the app,
  * the table has init(config, ctx, state), and fsm->on_deploy is set. If the app has modules, they
  * are added to it, and the table also has their description `modules`, the list `health`, the
- * function that each wrapper calls, migrate(state, from), and `rollback`: the app's functions by
- * version, and modules(state, the next app's fsm_names). */
+ * function that each wrapper calls, `failures`, migrate(state, from), and `rollback`: the app's
+ * functions by version, and modules(state, the next app's fsm_names). */
 int fsm_assemble(lua_State *L, int app);
 
 /* ---- snapshot.c, upgrade.c, timers.c, sql/tables.c, sql/selects.c: each fills its part of the
@@ -403,6 +422,8 @@ void fsm_write_missed_index(struct fsm *fsm, struct buffer *reply);
 /* Returns true if the open transaction has grown the state, which had `before` bytes, to more than
  * state_bytes_max. */
 bool fsm_is_full(const struct fsm *fsm, uint64_t before);
+/* Returns true if the state is larger than state_bytes_max and the running command's overdraft. */
+bool fsm_exceeds_limit(const struct fsm *fsm);
 int fsm_overdraw(lua_State *L); /* ctx.overdraw */
 /* Writes the error for a full state, and returns `text`. Call it while the transaction is open. */
 char *fsm_full_text(const struct fsm *fsm, char text[FSM_MESSAGE_MAX]);
@@ -501,21 +522,27 @@ enum system_root_part {
     PART_SHIFT,
     PART_ROWS_HASH,
     PART_MARKS,
-    PART_BUILDS
+    PART_BUILDS,
+    PART_FAILURES
 };
 void system_root_prepare(struct fsm *fsm); /* Makes the system root, if there is none. */
-/* Works like system_root_prepare, and also adds the missing parts up to PART_MARKS. */
-void system_root_prepare_sql(struct fsm *fsm);
+/* Works like system_root_prepare, and also adds the missing parts up to `last`. */
+void system_root_extend(struct fsm *fsm, enum system_root_part last);
 /* These two return a part, or null and 0 if that part or the whole system root is missing. */
 struct state_table *system_root_table(const struct fsm *fsm, enum system_root_part part);
 int64_t system_root_integer(const struct fsm *fsm, enum system_root_part part);
 /* Replaces a part in the open transaction, as state_put does. The system root must exist. */
 void system_root_put(struct fsm *fsm, enum system_root_part part, struct state_value value);
+void system_root_remove(struct fsm *fsm, enum system_root_part part); /* likewise */
 /* These two convert between the replicated time and the times in the system root. */
 uint64_t system_root_stored_ms(const struct fsm *fsm, uint64_t time_ms);
 uint64_t system_root_replicated_ms(const struct fsm *fsm, uint64_t stored_ms);
 
 /* ---- timers.c ---- */
+#define TIMER_HEAD 16 /* A stored timer begins with its due time and its period. */
+/* Puts a stored timer back into the queue, to run at once, in the open transaction. For a periodic
+ * timer this replaces its next run, which the timer then sets again. */
+void timers_run_again(struct fsm *fsm, uint64_t id, struct slice timer);
 /* Returns an argument in ms, rounded up and at least 0. */
 uint64_t timers_check_ms(lua_State *L, int at);
 /* A protected call for a deploy, in a state that has a system root. Raises an error if the app

@@ -256,9 +256,9 @@ static void list_functions(lua_State *L, int table, const char *kind,
 static void freeze(lua_State *L, int module)
 {
     const struct fsm *fsm = fsm_of(L);
-    const int roots[] = {fsm->command_table, fsm->query_table, fsm->migrate,
-                         fsm->rollback,      fsm->modules,     fsm->context,
-                         fsm->health,        fsm->on_deploy,   LUA_RIDX_GLOBALS};
+    const int roots[] = {fsm->command_table, fsm->query_table,    fsm->migrate, fsm->rollback,
+                         fsm->modules,       fsm->context,        fsm->health,  fsm->on_deploy,
+                         LUA_RIDX_GLOBALS,   fsm->module_failures};
     fsm_freeze_environment(L);
     frozen_reject_writers(L, fsm->command_table);
     frozen_reject_writers(L, fsm->query_table);
@@ -334,6 +334,11 @@ int fsm_load_app(lua_State *L)
     lua_getfield(L, hooks, "rollback");
     fsm->rollback = luaL_ref(L, LUA_REGISTRYINDEX);
     fsm_take_health(L, checked, assembly);
+    if (fsm_keeps_failures(fsm))
+        lua_getfield(L, assembly, "failures");
+    else
+        lua_pushnil(L);
+    fsm->module_failures = luaL_ref(L, LUA_REGISTRYINDEX);
     freeze(L, module);
     if (call->config) make_first_state(L, fsm->on_deploy ? assembly : checked, *call->config);
     return 0;

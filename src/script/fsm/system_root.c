@@ -12,8 +12,10 @@
  *   6  the hash of all changes of SQL tables, if the app has ever had any (sql/tables.c)
  *   7  marks      table -> time -> index, with 6
  *   8  builds     the indexes and references that are not ready, if there are any (sql/builds.c)
+ *   9  failures   command -> id -> a timer that has failed, if one ever has (failures.c)
  *
- * Numbers in strings have 8 bytes, big-endian. A state has no system root until a part is needed.
+ * A part that is missing before a later one is 0. Numbers in strings have 8 bytes, big-endian. A
+ * state has no system root until a part is needed.
  */
 #include "script/fsm/internal.h"
 
@@ -27,13 +29,14 @@ void system_root_prepare(struct fsm *fsm)
     state_put_system_root(fsm->state, root);
 }
 
-void system_root_prepare_sql(struct fsm *fsm)
+void system_root_extend(struct fsm *fsm, enum system_root_part last)
 {
     system_root_prepare(fsm);
     struct state_table *root = state_system_root(fsm->state);
-    for (int64_t part = state_length(root) + 1; part <= PART_MARKS; part++) {
+    for (int64_t part = state_length(root) + 1; part <= last; part++) {
+        const bool is_table = part == PART_MARKS || part == PART_FAILURES;
         state_put(fsm->state, root, state_key_integer(part),
-                  part == PART_MARKS ? state_of_table(state_build(true)) : state_integer(0));
+                  is_table ? state_of_table(state_build(true)) : state_integer(0));
     }
 }
 
@@ -53,6 +56,12 @@ int64_t system_root_integer(const struct fsm *fsm, enum system_root_part part)
 void system_root_put(struct fsm *fsm, enum system_root_part part, struct state_value value)
 {
     state_put(fsm->state, state_system_root(fsm->state), state_key_integer(part), value);
+}
+
+void system_root_remove(struct fsm *fsm, enum system_root_part part)
+{
+    const bool is_last = state_length(state_system_root(fsm->state)) <= part;
+    system_root_put(fsm, part, is_last ? state_nil() : state_integer(0));
 }
 
 uint64_t system_root_stored_ms(const struct fsm *fsm, uint64_t time_ms)

@@ -6,18 +6,21 @@
  * and then by id, and after them all expiries, by time. Keys can therefore expire on time while
  * timers are late (replica/timers.h). Everything that has expired is removed before a timer
  * runs.
+ *
+ * A timer whose command is refused for the moment stays in the queue. A timer whose command fails
+ * is kept for the operator (failures.c).
  */
 #include "script/fsm/internal.h"
 
 #include "base/hash.h"
+#include "base/msgpack/mp.h"
 #include "protocol/request.h"
 #include "script/values.h"
 
 #include <math.h>
 
-#define TIME_MAX   ((UINT64_C(1) << 53) - 1) /* JSON keeps these numbers exact */
-#define TIMER_KEY  17
-#define TIMER_HEAD 16 /* A stored timer begins with its due time and its period. */
+#define TIME_MAX  ((UINT64_C(1) << 53) - 1) /* JSON keeps these numbers exact */
+#define TIMER_KEY 17
 
 /* A timer is retried after a pause between these two bounds. */
 #define PAUSE_MIN_MS 1000
@@ -66,9 +69,29 @@ static struct queued first_expiry(const struct fsm *fsm)
     return (struct queued){system_root_replicated_ms(fsm, get_big_endian(key.data + 1)), key};
 }
 
+/* Removes a timer from the queue. Returns false if it is not pending. */
+static bool remove_timer(struct fsm *fsm, int64_t id)
+{
+    const struct state_table *timers = system_root_table(fsm, PART_TIMERS);
+    const struct state_value time =
+        timers && id > 0 ? state_get(timers, state_key_integer(-id)) : state_nil();
+    if (time.type != STATE_NIL) store(fsm, (uint64_t)id, (uint64_t)time.integer, state_nil());
+    return time.type != STATE_NIL;
+}
+
+void timers_run_again(struct fsm *fsm, uint64_t id, struct slice timer)
+{
+    buffer_clear(&fsm->scratch);
+    buffer_append_slice(&fsm->scratch, timer);
+    remove_timer(fsm, (int64_t)id);
+    store(fsm, id, system_root_stored_ms(fsm, fsm->entry.time_ms),
+          state_string(buffer_slice(&fsm->scratch)));
+}
+
 void timers_cancel_prefixed(lua_State *L, struct slice prefix)
 {
     struct fsm *fsm = fsm_of(L);
+    failures_cancel_prefixed(fsm, prefix);
     const struct state_table *timers = system_root_table(fsm, PART_TIMERS);
     for (uint64_t left = timers ? state_count(timers) : 0; left > 0; left--) {
         budget_charge(L, 1);
@@ -170,12 +193,9 @@ static int context_every(lua_State *L)
 static int context_cancel(lua_State *L)
 {
     struct fsm *fsm = check_changing(L);
-    const struct state_table *timers = system_root_table(fsm, PART_TIMERS);
-    lua_Integer id = luaL_optinteger(L, 1, 0);
-    struct state_value time =
-        timers && id > 0 ? state_get(timers, state_key_integer(-id)) : state_nil();
-    if (time.type != STATE_NIL) store(fsm, (uint64_t)id, (uint64_t)time.integer, state_nil());
-    lua_pushboolean(L, time.type != STATE_NIL);
+    const lua_Integer id = luaL_optinteger(L, 1, 0);
+    failures_cancel(L, id);
+    lua_pushboolean(L, remove_timer(fsm, id));
     return 1;
 }
 
@@ -266,6 +286,7 @@ static void take_timer(struct fsm *fsm, struct slice key, struct slice value, ui
     next_ms = system_root_stored_ms(fsm, next_ms);
     put_big_endian(fsm->fired.data, next_ms);
     store(fsm, timer->id, next_ms, state_string(buffer_slice(&fsm->fired)));
+    put_big_endian(fsm->fired.data, system_root_stored_ms(fsm, timer->due_ms));
 }
 
 static bool fired_is_periodic(const struct fsm *fsm)
@@ -273,9 +294,9 @@ static bool fired_is_periodic(const struct fsm *fsm)
     return get_big_endian(fsm->fired.data + 8) != 0;
 }
 
-/* Schedules the timer in fsm->fired again after its command has found the state full or an index
- * not ready, because no client would retry it. The pause equals the timer's lateness, so successive
- * pauses double. A periodic timer is scheduled already, and is retried only before that time. */
+/* Schedules the timer in fsm->fired again after its command was refused for the moment, because no
+ * client would retry it. The pause equals the timer's lateness, so successive pauses double. A
+ * periodic timer is scheduled already, and is retried only before that time. */
 static void retry_later(struct fsm *fsm, const struct machine_timer *timer, uint64_t now_ms)
 {
     uint64_t pause_ms = now_ms - timer->due_ms;
@@ -287,12 +308,42 @@ static void retry_later(struct fsm *fsm, const struct machine_timer *timer, uint
     if (fired_is_periodic(fsm) && (next.type == STATE_NIL || (uint64_t)next.integer <= retry_ms))
         return;
     state_begin(fsm->state);
-    if (fired_is_periodic(fsm)) {
-        store(fsm, timer->id, (uint64_t)next.integer, state_nil());
-        put_big_endian(fsm->fired.data, system_root_stored_ms(fsm, timer->due_ms));
-    }
+    if (fired_is_periodic(fsm)) store(fsm, timer->id, (uint64_t)next.integer, state_nil());
     store(fsm, timer->id, retry_ms, state_string(buffer_slice(&fsm->fired)));
     state_commit(fsm->state);
+}
+
+/* Returns the message that the state keeps for a failure. The line at which a limit stops a command
+ * may differ between nodes. */
+static struct slice message_to_keep(const struct fsm *fsm, struct slice reply)
+{
+    struct slice message = slice_text("");
+    if (fsm->budget.stop == BUDGET_STEPS)
+        return slice_text("more steps than command_steps_max: the node's log names the line");
+    if (fsm->budget.stop == BUDGET_STACK)
+        return slice_text("stack overflow: the node's log names the line");
+    mp_get_string(reply, "message", &message);
+    return message;
+}
+
+/* Decides what becomes of the timer in fsm->fired, whose command has given this reply. */
+static void settle(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
+                   const struct reply *reply)
+{
+    const bool awaits_index = fsm->budget.stop == BUDGET_INDEX, keeps = fsm_keeps_failures(fsm);
+    const bool waits =
+        keeps ? !reply_is_final(reply)
+              : awaits_index || (reply->code == ERROR_STATE_FULL && !fired_is_periodic(fsm));
+    if (waits) {
+        retry_later(fsm, timer, time_ms);
+    } else if (keeps && failures_is_failure(reply)) {
+        struct slice code = slice_text("");
+        mp_get_string(reply->body, "code", &code);
+        failures_keep(fsm, timer, time_ms, code, message_to_keep(fsm, reply->body));
+    }
+    /* The health report names the index instead of the timers that wait for it. */
+    if (!awaits_index)
+        fsm_note_timer(fsm, timer, time_ms, keeps && !waits ? ERROR_OK : reply->code);
 }
 
 /* Runs the command of a timer that was taken from the queue. `bytes` is the size of the state
@@ -311,19 +362,18 @@ static enum error_code run_timer(struct fsm *fsm, const struct machine_entry *en
                                       .seed = hash_pair(entry->seed ^ entry->index, timer->id)};
     fsm->timer = timer->id;
     fsm->due_ms = timer->due_ms;
+    const size_t reply_start = reply->size;
     enum error_code code = fsm_apply(fsm, &own, timer->body, bytes, reply);
-    const bool awaits_index = fsm->budget.stop == BUDGET_INDEX;
     /* The host limits the sum of these. A command that a limit has stopped may have been in a
      * walk over a Lua table, whose order differs between nodes, so it is charged all steps. */
     timer->steps = fsm->budget.steps_max;
-    if (fsm->budget.stop == BUDGET_RUNS || awaits_index)
+    if (fsm->budget.stop == BUDGET_RUNS || fsm->budget.stop == BUDGET_INDEX)
         timer->steps -= (uint64_t)fsm->budget.steps_left;
     fsm->timer = 0;
     fsm->entry = last;
-    if (awaits_index || (code == ERROR_STATE_FULL && !fired_is_periodic(fsm)))
-        retry_later(fsm, timer, entry->time_ms);
-    /* The health report names the index instead of the timers that wait for it. */
-    if (!awaits_index) fsm_note_timer(fsm, timer, entry->time_ms, code);
+    /* An interrupted command runs again, and a node without memory stops. */
+    if (code != ERROR_TIMEOUT && code != ERROR_INTERNAL)
+        settle(fsm, timer, entry->time_ms, &(struct reply){code, buffer_from(reply, reply_start)});
     fsm->postponed = (struct fsm_postponed){.timer = code == ERROR_TIMEOUT, .bytes = bytes};
     return code;
 }
@@ -355,6 +405,9 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
     take_timer(fsm, first.key, value, skip ? MACHINE_NEVER : entry->time_ms, timer);
     state_commit(fsm->state);
     if (skip) {
+        if (fsm_keeps_failures(fsm))
+            failures_keep(fsm, timer, entry->time_ms, slice_text(error_name(ERROR_COMMAND_FAILED)),
+                          slice_text("an operator skipped the entry in which this timer was due"));
         reply_write_error(reply, ERROR_COMMAND_FAILED,
                           "an operator skipped the entry, which ends this timer");
         return ERROR_COMMAND_FAILED;

@@ -3,13 +3,14 @@ import { $, clock, facts, h, millis, show } from "./dom.js";
 import { ask, holder, role, sleep, token } from "./http.js";
 import * as app from "./app.js";
 import * as events from "./events.js";
+import * as failures from "./failures.js";
 import * as overview from "./overview.js";
 import * as sql from "./sql.js";
 import * as state from "./state.js";
 import * as stats from "./stats.js";
 import * as workflows from "./workflows.js";
 
-const SECTIONS = { overview, state, sql, app, workflows, events };
+const SECTIONS = { overview, state, sql, app, workflows, failures, events };
 let status, heardAt, visit;
 
 // The address is #/SECTION/PART/...; each section has open(parts, signal), and the signal says when it is left.

@@ -16,7 +16,7 @@ local LINE_LEVELS = 6
 local HEAD_BYTES = 9 -- the longest head of a msgpack value
 local LINES_HELD = 1024
 -- The positions of the parts of the system root (src/script/fsm/system_root.c).
-local QUEUE, TIMERS, EXPIRIES, SHIFT = 1, 2, 3, 5
+local QUEUE, TIMERS, EXPIRIES, SHIFT, FAILURES = 1, 2, 3, 5, 9
 -- The offset of a timer's command name, which follows two times and the head of a list.
 local TIMER_COMMAND_AT = 18
 
@@ -222,6 +222,18 @@ function writer:queue_item()
   if module then counts[module] = (counts[module] or 0) + 1 end
 end
 
+-- Counts the failed timers of some commands. Like pending timers, they are not exported.
+function writer:failed_timers(commands)
+  local modules = self.counts.module_timers
+  for _ = 1, commands do
+    local module = select(2, self:next()):match "^([%w_]+)%."
+    local _, count = self:next()
+    self:skip(2 * count)
+    self.counts.timers = self.counts.timers + count
+    if module then modules[module] = (modules[module] or 0) + count end
+  end
+end
+
 -- The expiry times depend on the shift, which comes after them in the data, so they are spooled to
 -- a temporary file.
 function writer:system_root()
@@ -234,7 +246,11 @@ function writer:system_root()
     local kind, count = self:next()
     if part == TIMERS then self.counts.timers = count end
     if part == SHIFT then shift = count end
-    if part ~= QUEUE and part ~= EXPIRIES and kind == "map" then self:skip(2 * count) end
+    if part == FAILURES then
+      self:failed_timers(count)
+    elseif part ~= QUEUE and part ~= EXPIRIES and kind == "map" then
+      self:skip(2 * count)
+    end
     for _ = 1, part == QUEUE and count or 0 do
       self:queue_item()
     end

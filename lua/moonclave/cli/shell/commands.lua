@@ -53,6 +53,7 @@ local SECTIONS = {
     "restore",
     "export",
     "import",
+    "failures",
     "inspect",
     "repair",
   },

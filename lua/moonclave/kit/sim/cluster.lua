@@ -458,6 +458,45 @@ function cluster:sql(statement, arguments, options)
   )
 end
 
+---Returns the background work that has failed, as `moonclave failures` does: its kinds, or the
+---first 500 items of one kind.
+---@param kind? string
+---@return table[]? kinds_or_items
+---@return moonclave.error? err
+function cluster:failures(kind)
+  local page, err = self:query("$failures", kind and { kind = kind, limit = 500 })
+  return page and (page.kinds or page.items), err
+end
+
+local function change_failures(self, name, kind, id)
+  local page, total = {}, 0
+  repeat
+    local err
+    page, err =
+      self:command(name, { kind = kind, id = id, all = not id or nil, after = page.after })
+    if not page then return nil, err end
+    if page.rejected[1] then
+      return nil, new_error { code = "conflict", message = page.rejected[1].message }
+    end
+    total = total + page.count
+  until not page.after
+  return total
+end
+
+---Retries one failed item, or all of a kind if there is no id. The work runs when time advances.
+---@param kind string
+---@param id? integer|string
+---@return integer? count
+---@return moonclave.error? err
+function cluster:retry(kind, id) return change_failures(self, "$failures.retry", kind, id) end
+
+---Dismisses one failed item, or all of a kind if there is no id.
+---@param kind string
+---@param id? integer|string
+---@return integer? count
+---@return moonclave.error? err
+function cluster:dismiss(kind, id) return change_failures(self, "$failures.dismiss", kind, id) end
+
 ---Iterates over a live query, as the client's `live` does. Each call of the iterator advances time
 ---until the result changes. The iterator returns nil after options.timeout virtual seconds (default
 ---5) without a change.

@@ -7,13 +7,13 @@
 --   state.failing[id]   the error of the last attempt
 local codec = require "moonclave.runner.values"
 local leasing = require "moonclave.leasing"
+local timers = require "moonclave.runner.timers"
 local usage = require "moonclave.leases.usage"
 
 local M = {}
 
 local RETRY_MS_MIN, RETRY_MS_MAX = 1000, 60 * 1000
-local NOT_FINISHED =
-  "the command has exceeded a limit, an index is not ready, or the state is full"
+local NOT_FINISHED = "the command has exceeded a limit: the node's log has the error"
 
 local function schedule(ended, id, retry_ms, ctx)
   ctx.cancel(ended.run_timer)
@@ -43,16 +43,20 @@ function M.add(state, id, ended, ctx)
   state.ended[id] = ended
 end
 
----The timer that runs on_end.
-function M.run(state, id, ctx)
-  local ended, values = find_for_timer(state, id, ctx), moonclave.object {}
+local function arguments_of(id, ended)
+  local values = moonclave.object {}
   for name, text in pairs(ended.texts) do
     values[name] = codec.decode(text)
   end
-  local lease = { id = id, caller = ended.caller, values = values, reason = ended.reason }
-  local _, err = ctx.try(ctx.options.on_end, lease)
+  return { id = id, caller = ended.caller, values = values, reason = ended.reason }
+end
+
+---The timer that runs on_end.
+function M.run(state, id, ctx)
+  local _, err = ctx.try(ctx.options.on_end, arguments_of(id, find_for_timer(state, id, ctx)))
   if not state.ended[id] then return end -- The command has dismissed its own lease.
   if not err then return forget(state, id, ctx) end
+  timers.wait_if_refused(err)
   if not state.failing[id] then
     log(
       ("warning: %s has failed for the lease %d: %s"):format(
@@ -69,7 +73,10 @@ end
 function M.retry(state, id, ctx)
   local ended = find_for_timer(state, id, ctx)
   ctx.overdraw(leasing.OVERDRAFT.timer)
-  state.failing[id] = state.failing[id] or NOT_FINISHED
+  -- The first timer is still pending if it was refused for the moment, which is not a failure.
+  if not timers.is_pending(ctx, ended.run_timer) then
+    state.failing[id] = state.failing[id] or NOT_FINISHED
+  end
   schedule(ended, id, math.min(2 * ended.retry_ms, RETRY_MS_MAX), ctx)
 end
 
@@ -80,6 +87,18 @@ function M.dismiss(state, command, ctx)
   end
   forget(state, command.id, ctx)
   return true
+end
+
+---The module's `failures`. A retry only ends the pause before the next attempt.
+M.failures = { items = function(state) return state.failing end, dismiss = forget }
+
+function M.failures.describe(state, id)
+  return { arguments = arguments_of(id, state.ended[id]), error = state.failing[id] }
+end
+
+function M.failures.retry(state, id, ctx)
+  ctx.cancel(state.ended[id].retry_timer)
+  schedule(state.ended[id], id, RETRY_MS_MIN, ctx)
 end
 
 ---Rejects a version of the app that could not run on_end.

@@ -280,6 +280,7 @@ return function(name, options)
     version = 1,
     init = init,
     health = ended.health,
+    failures = ended.failures,
     on_deploy = ended.on_deploy,
     commands = commands,
     queries = queries,

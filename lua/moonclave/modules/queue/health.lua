@@ -6,13 +6,13 @@ local function dead_letters(state, ctx)
   for id in range(state.dead, { limit = health.IDS_SHOWN }) do
     ids[#ids + 1] = id
   end
-  local message = "jobs have used up their attempts: %s.dead lists them. Correct the cause and use "
-    .. "%s.retry, or use %s.delete"
+  local message = "jobs have used up their attempts: `moonclave failures %s` or %s.dead lists "
+    .. "them. Correct the cause and retry them, or dismiss them"
   return ids[1]
     and {
       code = "dead_letters",
       count = total,
-      message = message:format(ctx.name, ctx.name, ctx.name),
+      message = message:format(ctx.name, ctx.name),
       detail = health.detail(ids, total, state.dead[ids[1]].failure),
     }
 end

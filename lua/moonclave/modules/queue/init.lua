@@ -214,6 +214,17 @@ return function(name, given)
     return true
   end
 
+  M.failures = {
+    items = function(state) return state.dead end,
+    retry = function(state, id, ctx) M.commands.retry(state, { id = id }, ctx) end,
+    dismiss = function(state, id, ctx) M.commands.delete(state, { id = id }, ctx) end,
+  }
+
+  function M.failures.describe(state, id)
+    local job = state.dead[id]
+    return { arguments = job.input, error = job.failure, count = job.attempt }
+  end
+
   -- Counts the jobs that were pushed, and those that are ready, dead and done.
   function M.queries.counts(state)
     return {

@@ -48,12 +48,12 @@ local function failed_earlier(state, ctx)
     state.failed_runs,
     function(name) return not is_failing(state, name, ctx) end
   )
-  local message = "earlier runs of a schedule have failed, and are not repeated: %s.get shows "
-    .. "when. Repeat their work if it is needed, and call %s.dismiss"
+  local message = "earlier runs of a schedule have failed: `moonclave failures %s` shows the "
+    .. "latest. Correct the cause and retry it, or dismiss it"
   return {
     code = "runs_failed",
     count = total,
-    message = message:format(ctx.name, ctx.name),
+    message = message:format(ctx.name),
     detail = names[1] and health.detail(names, total, state.failed_runs[names[1]].failure),
   }
 end

@@ -9,6 +9,7 @@ local workflows = require "moonclave.scheduler.workflows"
 local commands, queries = {}, {}
 
 local NOT_ENDED = "the command has not ended"
+local ABORTED = "the command has exceeded a limit: the node's log has the error"
 local OVERDRAFT_PERCENT = 5
 local PAUSE_MIN_MS, PAUSE_MAX_MS = 1000, 60000
 
@@ -98,7 +99,7 @@ end
 local function note_aborted_run(state, name, ctx)
   local schedule = state.schedules[name]
   if not schedule.run_timer or timers.is_pending(ctx, schedule.run_timer) then return end
-  note_failed_run(state, name, schedule.run_due, NOT_ENDED)
+  note_failed_run(state, name, schedule.run_due, ABORTED)
   schedule.run_timer, schedule.run_due = nil, nil
 end
 
@@ -238,6 +239,7 @@ function commands.wake(state, command, ctx)
 end
 
 -- The second timer, which runs the schedule's command. Its ctx.due is the time of the run.
+-- `is_retry` marks the repetition of a failed run.
 function commands.run(state, command, ctx)
   if not ctx.timer then reject "only the timer of a schedule calls this command" end
   local schedule = state.schedules[command.name]
@@ -246,16 +248,22 @@ function commands.run(state, command, ctx)
     schedule.run_timer, schedule.run_due = nil, nil
   end
   local _, err
-  if workflows.module_of(schedule.command, ctx) then
-    _, err = workflows.start(command.name, schedule, ctx)
-  else
+  if not workflows.module_of(schedule.command, ctx) then
     _, err = ctx.try(schedule.command, schedule.arguments)
+  elseif command.is_retry then
+    _, err = workflows.retry(command.name, schedule, ctx)
+  else
+    _, err = workflows.start(command.name, schedule, ctx)
   end
   if not state.schedules[command.name] then return end -- The command has deleted its schedule.
-  record(state, command.name, err and tostring(err.message), ctx)
+  local failure = err and tostring(err.message)
+  if err then timers.wait_if_refused(err) end
+  if not (command.is_retry and schedule.run_timer) then
+    record(state, command.name, failure, ctx)
+  end
   if not err then return end
-  note_failed_run(state, command.name, ctx.due, schedule.failure)
-  log(("the schedule %s has failed: %s"):format(command.name, schedule.failure))
+  note_failed_run(state, command.name, ctx.due, failure)
+  log(("the schedule %s has failed: %s"):format(command.name, failure))
 end
 
 -- The timer that follows the workflow of a run. No client waits for that workflow, so its failure
@@ -266,10 +274,31 @@ function commands.check(state, run, ctx)
   if failure then note_failed_run(state, run.name, run.due, failure) end
 end
 
+-- The module's `failures`. A schedule keeps only its latest failed run, which a retry repeats.
+local failed_runs = {
+  items = function(state) return state.failed_runs end,
+  dismiss = function(state, name, ctx) commands.dismiss(state, { name = name }, ctx) end,
+}
+
+function failed_runs.describe(state, name)
+  local failed, schedule = state.failed_runs[name], state.schedules[name]
+  return {
+    arguments = { command = schedule.command, arguments = schedule.arguments },
+    error = failed.failure,
+    count = failed.count,
+    due = failed.last,
+  }
+end
+
+function failed_runs.retry(state, name, ctx)
+  ctx.at(state.failed_runs[name].last, "run", { name = name, is_retry = true })
+  state.failed_runs[name] = nil
+end
+
 -- Returns a schedule as clients see it.
 local function show(state, name, ctx)
-  local schedule, failed_runs = find(state, name), copy(state.failed_runs[name])
-  if failed_runs and failures.are_hidden(ctx) then failed_runs.failure = failures.HIDDEN end
+  local schedule, failed = find(state, name), copy(state.failed_runs[name])
+  if failed and failures.are_hidden(ctx) then failed.failure = failures.HIDDEN end
   return {
     name = name,
     cron = schedule.cron,
@@ -282,7 +311,7 @@ local function show(state, name, ctx)
     runs = schedule.runs,
     failure = schedule.failure and failures.are_hidden(ctx) and failures.HIDDEN
       or schedule.failure,
-    failed_runs = failed_runs,
+    failed_runs = failed,
     skipped = schedule.skipped,
     waiting = schedule.waiting,
     workflow = schedule.workflow and schedule.workflow.id,
@@ -348,6 +377,7 @@ return function(name, options)
     version = 1,
     init = init,
     health = health,
+    failures = failed_runs,
     on_deploy = on_deploy,
     commands = commands,
     queries = queries,

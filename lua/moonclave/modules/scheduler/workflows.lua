@@ -72,6 +72,13 @@ function M.check(run, ctx)
   end
 end
 
+-- Sets the first timer that checks the workflow of the current run, and returns that workflow.
+local function follow(name, schedule, id, ctx)
+  local workflow = { module = M.module_of(schedule.command, ctx), id = id, started = ctx.time }
+  ctx.after(PAUSE_MIN_MS, "check", { name = name, due = ctx.due, workflow = workflow })
+  return workflow
+end
+
 ---Starts the workflow of a run, and the timer that checks it. Returns what ctx.try returns.
 function M.start(name, schedule, ctx)
   local arguments, last = M.arguments_of(name, schedule, ctx.due), schedule.workflow
@@ -80,15 +87,20 @@ function M.start(name, schedule, ctx)
     if err then return nil, err end
   end
   local result, err = ctx.try(schedule.command, arguments)
-  if not err then
-    local module = M.module_of(schedule.command, ctx)
-    schedule.workflow = { module = module, id = arguments.id, started = ctx.time }
-    ctx.after(
-      PAUSE_MIN_MS,
-      "check",
-      { name = name, due = ctx.due, workflow = schedule.workflow }
-    )
+  if not err then schedule.workflow = follow(name, schedule, arguments.id, ctx) end
+  return result, err
+end
+
+---Repeats a run that has failed: starts its workflow, or begins it again if it still exists. The
+---rule `overlap` does not apply. Returns what ctx.try returns.
+function M.retry(name, schedule, ctx)
+  local arguments = M.arguments_of(name, schedule, ctx.due)
+  local result, err = ctx.try(schedule.command, arguments)
+  if err and err.code == "already_started" then
+    if err.workflow.status == "done" then return true end
+    result, err = ctx.try(M.module_of(schedule.command, ctx) .. ".retry", { id = arguments.id })
   end
+  if not err then follow(name, schedule, arguments.id, ctx) end
   return result, err
 end
 

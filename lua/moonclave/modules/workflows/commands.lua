@@ -176,6 +176,13 @@ local function retry_all(world, command)
   return true
 end
 
+-- Ends the pauses of a workflow's calls.
+local function end_pauses(world, run)
+  for _, step in ipairs(history.decode(run.steps)) do
+    if step.kind == "call" or step.calling then calls.end_pause(world, calls.key(run, step)) end
+  end
+end
+
 function clients.retry(world, command)
   if command.name or not command.id then return retry_all(world, command) end
   local run = runs.get(world.state, command.id)
@@ -194,9 +201,7 @@ function clients.retry(world, command)
   if command.accept then accept_inputs(run, command.accept) end
   if command.skip then skip_compensation(world, run) end
   if run.ended then run = runs.begin_again(world, run, run.input) end
-  for _, step in ipairs(history.decode(run.steps)) do
-    if step.kind == "call" or step.calling then calls.end_pause(world, calls.key(run, step)) end
-  end
+  end_pauses(world, run)
   return reply(runs.wake(world, run))
 end
 
@@ -226,6 +231,43 @@ function clients.delete(world, command)
   end
   runs.delete(world, run)
   return true
+end
+
+-- ---- for `moonclave failures` ----
+
+-- These take the id of a suspended workflow. One command may handle hundreds of workflows, so each
+-- is woken in a transaction of its own.
+local suspended = {}
+
+function suspended.describe(world, id)
+  local run = world.state.runs.suspended[id]
+  return {
+    arguments = { name = run.name, input = values.decode(run.input) },
+    error = run.problem,
+  }
+end
+
+function suspended.retry(world, id)
+  local run = world.state.runs.suspended[id]
+  children.resume(world, run)
+  end_pauses(world, run)
+  runs.wake_later(world, run)
+end
+
+-- Cancels the workflow. A compensation is too important to be left out along with other work.
+function suspended.dismiss(world, id)
+  local run = world.state.runs.suspended[id]
+  if run.error or run.cancel then
+    reject(
+      "conflict",
+      "the workflow %s is suspended while it ends: correct the cause and retry it, or leave out "
+        .. "a compensation with %s.retry and skip",
+      id,
+      world.ctx.name
+    )
+  end
+  runs.note_cancel(run, "wait")
+  runs.wake_later(world, run)
 end
 
 -- ---- for the runner ----
@@ -330,4 +372,9 @@ function timers.end_wait(world, step)
   notify(world, step[1], runs.wake_later)
 end
 
-return { clients = clients, timers = timers, on_calls_ended = on_calls_ended }
+return {
+  clients = clients,
+  suspended = suspended,
+  timers = timers,
+  on_calls_ended = on_calls_ended,
+}

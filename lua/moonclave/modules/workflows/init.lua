@@ -106,6 +106,10 @@ return function(name, given)
       module.access[own] = "internal"
     end
   end
+  module.failures = { items = function(state) return state.runs.suspended end }
+  for action, body in pairs(commands.suspended) do
+    module.failures[action] = function(state, id, ctx) return body(world(state, ctx), id) end
+  end
   runner.mount(module, world, commands.on_calls_ended)
 
   -- The REPL, the dashboard and OpenAPI show the comment above each of these functions.

@@ -15,6 +15,7 @@ local PROBLEMS_MAX = 20 -- of one health function
 local CODE_BYTES_MAX, TEXT_BYTES_MAX = 40, 400
 local COUNT_MAX = 1 << 53
 local TIMER_FAILURE_MS = 600000 -- a rejected or cancelled timer becomes a note after this time
+local REFUSALS_WARNING = 7 -- a single timer has waited for about half a minute by then
 local TIMERS_LATE_MS, TIMERS_CRITICAL_MS = 10000, 300000
 local TASK_FAILURE_MS = 60000 -- the failure of a task is reported for this long
 local TASK_FAILURES_IN_ROW = 3 -- from this many on, a task counts as failing even while it runs
@@ -173,6 +174,31 @@ end
 
 -- ---- timers and tasks ----
 
+local function add_kept_timers(problems, app_health)
+  for _, command in ipairs(sorted_keys(app_health.kept_timers)) do
+    local total, shown = app_health.kept_timers[command], printable(command)
+    local text = "%s of the command %s %s failed: `moonclave failures timer:%s` shows why. Correct "
+      .. "the cause and retry, or dismiss"
+    text = total == 1 and text:format("a timer", shown, "has", shown)
+      or text:format(total .. " timers", shown, "have", shown)
+    add(problems, "timer_failed", "warning", total, text)
+  end
+end
+
+-- From level 3 on, `failed_timers` counts only the refusals after which a timer waits.
+local function add_waiting_timers(problems, app_health)
+  for _, command in ipairs(sorted_keys(app_health.failed_timers)) do
+    local refused = app_health.failed_timers[command]
+    local text = "timers of the command %s are refused for the moment, and wait: `moonclave events "
+      .. "--type timer_failed` shows why"
+    local severity = refused.count >= REFUSALS_WARNING and "warning" or "note"
+    if refused.pending then
+      add(problems, "timer_failed", severity, refused.count, text:format(printable(command)))
+    end
+  end
+end
+
+-- Level 2 does not keep failed timers, so a node only counts them until the next deploy or restart.
 local function add_failed_timers(problems, app_health)
   for _, command in ipairs(sorted_keys(app_health.failed_timers)) do
     local failed = app_health.failed_timers[command]
@@ -245,7 +271,12 @@ function M.problems(status)
   local problems, zones = M.reported(app_health)
   if status.ready then add_outdated_zones(problems, status, zones) end
   add_builds(problems, app_health)
-  add_failed_timers(problems, app_health)
+  if app_health.kept_timers then
+    add_kept_timers(problems, app_health)
+    add_waiting_timers(problems, app_health)
+  else
+    add_failed_timers(problems, app_health)
+  end
   add_late_timers(problems, status)
   add_failed_tasks(problems, status)
   add_old_results(problems, status, app_health)

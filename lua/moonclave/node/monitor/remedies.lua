@@ -42,8 +42,8 @@ M.LIST = {
     advice = "Correct the app, its data or a service that it uses.",
     codes = [[app health_failed index_failed no_api policy slow_apply task timer_failed timers_late
       tzdata worker]],
-    module_codes = [[dead_letters failing not_started on_end_failed runs_failed schedule_failed
-      schedule_late suspended unchecked]],
+    module_codes = [[dead_letters failed failing not_started on_end_failed runs_failed
+      schedule_failed schedule_late suspended unchecked]],
   },
   {
     name = "replace_node",

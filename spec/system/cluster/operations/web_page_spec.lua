@@ -401,6 +401,36 @@ describe("the dashboard #extra", function()
     end, require "support.flows_app", OPEN_FLOWS)
   end)
 
+  cluster.it("lists failed work, and retries it", function()
+    local app = [[return { commands = {
+      begin = function(_, _, ctx) ctx.after(1, "work", { note = "<b>first</b>" }) end,
+      mend = function(state) state.is_mended = true end,
+      work = function(state) assert(state.is_mended, "out of order") end,
+    } }]]
+    with_cluster(1, function(c, token)
+      c:leader()
+      c:http("n1", "POST", "/v1/command/begin", "{}")
+      cluster.eventually(
+        "the timer has failed",
+        function() return c:http("n1", "GET", "/v1/failures").body:find "timer:work" end
+      )
+      c:http("n1", "POST", "/v1/command/mend", "{}")
+      local page <close> =
+        browser.open(c.folder, ("http://127.0.0.1:%d/#/failures"):format(c.nodes.n1.http_port))
+      page:sees("#login", "needs a token")
+      page:type(token "operate")
+      page:press "Enter"
+      page:sees("#failed", "timer:work.*out of order")
+      page:choose "timer:work"
+      page:sees("#failed", "<b>first</b>")
+      page:choose "Retry all"
+      page:sees("#failures-outcome", "Retried 1 item")
+      page:choose "All kinds"
+      page:sees("#failed-title", "No background work has failed")
+      assert.same({}, page.errors)
+    end, app)
+  end)
+
   cluster.it("adds, demotes and promotes a node", function()
     local c <close> = cluster.started { nodes = 1 }
     c.nodes.nobody = { port = cluster.free_port(c.claims) }

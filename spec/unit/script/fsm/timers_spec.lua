@@ -1,4 +1,5 @@
 -- Timers and expiries in one machine.
+local channel = require "moonclave.channel"
 local depth = require "support.depth"
 local fsm = require "native.machine"
 
@@ -155,7 +156,8 @@ describe("a timer", function()
       assert.equal(step[2], #machine:advance { time = step[1] })
     end
     assert.is_true(run("state.big = nil return ctx.cancel(2)", 201000))
-    assert.same({ {}, { 2000 }, { 2000 } }, { notes(260999), notes(261000), notes(400000) })
+    assert.same({ 201000 }, notes(260999)) -- the periodic timer, whose pause is the shortest
+    assert.same({ { 201000, 2000 }, { 201000, 2000 } }, { notes(261000), notes(400000) })
   end)
 
   it("raises a clear error when it is set with invalid arguments or in a query", function()
@@ -374,5 +376,47 @@ describe("a deploy with pending timers", function()
     assert.matches("deletes 500 of the pending timers", machine:logged())
     assert.equal(500, #machine:advance { time = 2000 })
     assert.same({ n = 500, key = 1 }, machine:state().t)
+  end)
+end)
+
+describe("a timer that has failed", function()
+  local ALL = { kind = "timer:run", all = true, limit = 500 }
+  local function items()
+    return select(2, machine:query("$failures", { kind = ALL.kind, limit = 500 })).items
+  end
+
+  it("leaves out its message while the state is full, and can still be retried", function()
+    machine = new { state_bytes_max = 65536 }
+    run [[for _ = 1, 200 do ctx.after(1, "run", "error(('x'):rep(1000))") end]]
+    machine:advance { time = 2000 }
+    assert.is_true(machine:bytes() < 65536 * 3 // 2)
+    assert.same({ 400, "see the log" }, { #items()[1].error, items()[200].error })
+    assert.equal(200, select(2, machine:apply({ time = 2000 }, "$failures.retry", ALL)).count)
+    assert.equal(200, #machine:advance { time = 2000 })
+  end)
+
+  it("does not hold up a deploy that removes its command, and is kept after a retry", function()
+    machine = new(nil, "function fsm.commands.old() error 'broken' end")
+    run "ctx.every(10, 'old')"
+    machine:advance { time = 1010 }
+    assert.equal("ok", machine:upgrade(bundle(), { time = 1010, may_drop = true }))
+    machine:apply({ time = 1010 }, "$failures.retry", { kind = "timer:old", id = 1 })
+    assert.equal(1, #machine:advance { time = 2000 })
+    assert.same({
+      {
+        kind = "timer:old",
+        count = 1,
+        error = "no_such_command: the app has no command 'old'",
+      },
+    }, select(2, machine:query "$failures").kinds)
+  end)
+
+  it("is cancelled by an import that replaces the data of its module", function()
+    machine = new()
+    run [[ctx.after(1, "run", "error 'broken'")]]
+    machine:advance { time = 2000 }
+    local import = channel.pack { ["$import"] = channel.pack { { cancel = "ru" } } }
+    assert.equal("ok", machine:apply_bytes({ time = 2000 }, import))
+    assert.same({}, items())
   end)
 end)

@@ -143,7 +143,7 @@ static void save(struct fsm *fsm, struct rule rule, const struct build *build)
                             state_key_integer(PART_BUILDS));
     struct state_table *builds = system_root_table(fsm, PART_BUILDS);
     put(fsm->state, builds, rule, build);
-    if (state_count(builds) == 0) system_root_put(fsm, PART_BUILDS, state_nil());
+    if (state_count(builds) == 0) system_root_remove(fsm, PART_BUILDS);
 }
 
 static uint64_t rows_hash(const struct fsm *fsm)
@@ -314,7 +314,7 @@ bool builds_follow_schema(struct fsm *fsm)
         return true;
     }
     state_discard(builds);
-    if (system_root_table(fsm, PART_BUILDS)) system_root_put(fsm, PART_BUILDS, state_nil());
+    if (system_root_table(fsm, PART_BUILDS)) system_root_remove(fsm, PART_BUILDS);
     return false;
 }
 
@@ -459,6 +459,6 @@ void fsm_skip_builds(struct fsm *fsm)
 {
     if (system_root_table(fsm, PART_BUILDS) == NULL) return;
     state_begin(fsm->state);
-    system_root_put(fsm, PART_BUILDS, state_nil());
+    system_root_remove(fsm, PART_BUILDS);
     state_commit(fsm->state);
 }

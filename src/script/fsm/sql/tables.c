@@ -137,7 +137,7 @@ void rows_end(struct fsm *fsm, bool commits)
     if (commits) {
         assert(fsm->mode == FSM_IDLE); /* No script can commit its own transaction. */
         assert(rows_are_pending(fsm));
-        system_root_prepare_sql(fsm);
+        system_root_extend(fsm, PART_MARKS);
         uint64_t hash = (uint64_t)system_root_integer(fsm, PART_ROWS_HASH);
         const struct slice added =
             buffer_from(&rows->overlay.changes, rows->overlay.committed_size);

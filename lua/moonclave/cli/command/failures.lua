@@ -1,0 +1,151 @@
+local errors = require "moonclave.cli.client.errors"
+local flags = require "moonclave.cli.shell.flags"
+local printer = require "moonclave.cli.printer"
+
+local BATCH = 200 -- how many items one command retries or dismisses
+local REJECTED_SHOWN = 10
+local DONE = { retry = "retried", dismiss = "dismissed" }
+
+local function call(cluster, how, name, arguments)
+  local result, err =
+    cluster.client[how](cluster.client, name, arguments, { timeout = cluster:left() })
+  if not err then return result end
+  if err.code == "no_such_command" and err.message:find "%$failures" then
+    err.message = "this cluster does not keep failed work yet: upgrade all nodes, and run "
+      .. "`moonclave upgrade finalize`"
+  end
+  error(errors.of(err), 0)
+end
+
+local function date(ms) return ms and os.date("!%FT%TZ", ms // 1000) end
+
+-- ---- listing ----
+
+local function list_kinds(cluster)
+  local result = call(cluster, "query", "$failures", {})
+  if not result.kinds[1] then return result, "no background work has failed" end
+  local text = printer.columns(result.kinds, { columns = { "kind", "count", "error" } })
+  return result, text .. ("\n`%s failures KIND` lists the items of a kind."):format(arg[0])
+end
+
+local function item_text(item)
+  local head = { printer.line(item.id, true) }
+  if item.due then head[#head + 1] = "due " .. date(item.due) end
+  if item.failed then head[#head + 1] = "failed " .. date(item.failed) end
+  if item.count > 1 then head[#head + 1] = item.count .. " failures" end
+  return ("%s\n  arguments  %s\n  error      %s"):format(
+    table.concat(head, ", "),
+    printer.line(item.arguments),
+    printer.line(item.error, true)
+  )
+end
+
+local function list_items(cluster, options)
+  local asked = { kind = options[1], after = options.after, limit = options.limit }
+  local result, lines = call(cluster, "query", "$failures", asked), {}
+  for i, item in ipairs(result.items) do
+    lines[i] = item_text(item)
+  end
+  lines[#lines + 1] = ("%d of %d shown"):format(#result.items, result.count)
+    .. (result.after and (": continue with --after %s"):format(result.after) or "")
+  return result, table.concat(lines, "\n")
+end
+
+-- ---- retrying and dismissing ----
+
+local function change_each(cluster, name, options, total)
+  for i = 2, #options do
+    local is_done, err =
+      pcall(call, cluster, "command", name, { kind = options[1], id = options[i] })
+    if is_done then
+      total.count = total.count + 1
+    elseif #options > 2 and (err.code == "not_found" or err.code == "conflict") then
+      table.insert(total.rejected, { id = options[i], message = err.message })
+    else
+      error(err, 0)
+    end
+  end
+end
+
+-- An item that fails again keeps its id, so the cursor has passed it, and the loop ends.
+local function change_all(cluster, name, options, total)
+  local page = {}
+  repeat
+    local asked = { kind = options[1], all = true, after = page.after, limit = BATCH }
+    page = call(cluster, "command", name, asked)
+    total.count = total.count + page.count
+    table.move(page.rejected, 1, #page.rejected, #total.rejected + 1, total.rejected)
+    cluster:wait_text(page.after and ("%d so far"):format(total.count))
+  until not page.after
+end
+
+local function change(cluster, action, options)
+  if action == "dismiss" and not options.yes then
+    local count = not options.all and #options - 1
+      or call(cluster, "query", "$failures", { kind = options[1], limit = 1 }).count
+    cluster:confirm(("this gives up the work of %d items of %s"):format(count, options[1]))
+  end
+  local total = { count = 0, rejected = {} }
+  local apply = options.all and change_all or change_each
+  apply(cluster, "$failures." .. action, options, total)
+  local lines = { ("%s: %d"):format(DONE[action], total.count) }
+  if action == "retry" and total.count > 0 then
+    lines[1] = lines[1] .. ". Work that fails again returns to the list."
+  end
+  for i = 1, math.min(#total.rejected, REJECTED_SHOWN) do
+    lines[#lines + 1] = ("not %s: %s"):format(
+      DONE[action],
+      printer.line(total.rejected[i].message, true)
+    )
+  end
+  if #total.rejected > REJECTED_SHOWN then
+    lines[#lines + 1] = ("and %d more"):format(#total.rejected - REJECTED_SHOWN)
+  end
+  return total, table.concat(lines, "\n"), total.rejected[1] and 1 or 0
+end
+
+return {
+  summary = "list, retry or dismiss background work that has failed",
+  usage = "[KIND [ID...]] [--retry | --dismiss] [--all] [flags]",
+  help = [[
+Background work that fails is kept, with its arguments and its error, until you retry or dismiss it.
+Without arguments, this command prints one line for each kind of such work. A kind is the name of a
+module, such as a queue, or `timer:` and the name of a timer's command. With a KIND, the command
+lists the items of that kind.
+
+  moonclave failures
+  moonclave failures timer:close_month
+  moonclave failures timer:close_month --retry --all
+  moonclave failures emails 17 18 --dismiss
+
+A retry runs the work again in the background, with the app's current code. Dismissing gives the
+work up for good. The command needs the role `operate`. See `moonclave help background-work`.
+]],
+  connects = true,
+  arguments = { "KIND", "ID..." },
+  flags = {
+    { "retry", "run the items again" },
+    { "dismiss", "give the items up" },
+    { "all", "retry or dismiss all items of the kind" },
+    { "after", "list the items after this one", value = "ID" },
+    { "limit", "how many items to list (20)", value = "N", min = 1, max = 500, default = 20 },
+    { "yes", "do not ask for confirmation" },
+  },
+  check = function(options)
+    local changes = options.retry or options.dismiss
+    if options.retry and options.dismiss then
+      flags.usage "give either --retry or --dismiss"
+    elseif not options[1] and (changes or options.after) then
+      flags.usage("KIND is missing: `%s failures` lists the kinds", arg[0])
+    elseif changes and (options.all or false) == (options[2] ~= nil) then
+      flags.usage "give either the ids of the items, or --all"
+    elseif not changes and (options.all or options[2]) then
+      flags.usage "ids and --all need --retry or --dismiss"
+    end
+  end,
+  run = function(options, cluster)
+    if options.retry then return change(cluster, "retry", options) end
+    if options.dismiss then return change(cluster, "dismiss", options) end
+    return (options[1] and list_items or list_kinds)(cluster, options)
+  end,
+}

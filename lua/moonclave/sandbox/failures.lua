@@ -1,0 +1,158 @@
+-- Lists, retries and dismisses background work that has failed. This runs in the app's sandbox, as
+-- a query or a command (src/script/fsm/failures.c). guide/reference/http.md describes the arguments
+-- and the results.
+--
+-- A *kind* of work is either "timer:" and the name of a command, or the name of a module. `modules`
+-- has the `failures` of each module by name, with the module's `ctx` (../modules/app.lua).
+-- luacheck: read globals count moonclave range
+local name, arguments, state, ctx, timers, modules = ...
+
+local LIMIT_DEFAULT, LIMIT_MAX = 50, 500
+-- Retrying may add a little to the state, and the work that is retried may be what frees space.
+local OVERDRAFT_PERCENT = 5
+
+local KNOWN = {
+  ["$failures"] = "after kind limit",
+  ["$failures.dismiss"] = "after all id kind limit",
+  ["$failures.retry"] = "after all id kind limit",
+}
+
+local function reject(code, format, ...) error { code = code, message = format:format(...) } end
+
+-- ---- the kinds ----
+
+-- Each kind has its `count`, and functions that take an id: `has`, `describe`, `retry`, `dismiss`,
+-- and `next`, which takes nil for the first id. `id_of` converts an id that has arrived as text.
+local function timer_kind(command, total)
+  local kind = { count = total, id_of = math.tointeger }
+  function kind.next(id) return timers.next(command, id or 0) end
+  function kind.has(id) return id > 0 and timers.next(command, id - 1) == id end
+  function kind.retry(id) timers.retry(command, id) end
+  function kind.dismiss(id) timers.dismiss(command, id) end
+  function kind.describe(id)
+    local times, failed, due, code, message, given = timers.describe(command, id)
+    local text = code == "command_failed" and message or ("%s: %s"):format(code, message)
+    return { arguments = given, error = text, count = times, failed = failed, due = due }
+  end
+  return kind
+end
+
+local function module_kind(module, own_state)
+  local items = module.items(own_state) or {}
+  local kind = { count = count(items) }
+  function kind.next(id) return (range(items, { after = id })()) end
+  function kind.has(id) return items[id] ~= nil end
+  kind.id_of = math.type(kind.next(nil)) and math.tointeger or tostring
+  for _, action in ipairs { "describe", "retry", "dismiss" } do
+    kind[action] = function(id) return module[action](own_state, id, module.ctx) end
+  end
+  return kind
+end
+
+local function find_kind(kind_name)
+  local command = kind_name:match "^timer:(.*)"
+  if command then return timer_kind(command, timers.counts()[command] or 0) end
+  if modules and modules[kind_name] then
+    return module_kind(modules[kind_name], state[kind_name])
+  end
+  reject("not_found", "there is no kind '%s': `moonclave failures` lists the kinds", kind_name)
+end
+
+-- ---- the calls ----
+
+local function list_kinds()
+  local kinds = moonclave.array {}
+  local function add(kind_name, kind)
+    if kind.count == 0 then return end
+    -- One module's mistake must not hide the failures of the others.
+    local is_described, first = pcall(kind.describe, kind.next(nil))
+    local text = is_described and first.error or ("cannot be described: %s"):format(first)
+    kinds[#kinds + 1] = { kind = kind_name, count = kind.count, error = text }
+  end
+  for module_name in pairs(modules or {}) do
+    add(module_name, find_kind(module_name))
+  end
+  for command, total in pairs(timers.counts()) do
+    add("timer:" .. command, timer_kind(command, total))
+  end
+  return { kinds = kinds }
+end
+
+local function check_id(kind, field)
+  local id = arguments[field]
+  if id == nil then return nil end
+  return (type(id) == "string" or math.type(id) == "integer") and kind.id_of(id)
+    or reject("bad_request", "`%s` must be the id of an item of this kind", field)
+end
+
+-- Returns the ids of one page, and the `after` of the next page if there is one.
+local function page_of(kind)
+  local limit, ids = math.tointeger(arguments.limit or LIMIT_DEFAULT), {}
+  if not limit or limit < 1 or limit > LIMIT_MAX then
+    reject("bad_request", "`limit` must be an integer from 1 to %d", LIMIT_MAX)
+  end
+  local id = kind.count > 0 and kind.next(check_id(kind, "after"))
+  while id and #ids < limit do
+    ids[#ids + 1], id = id, kind.next(id)
+  end
+  return ids, id and ids[#ids] or nil
+end
+
+local function list_items(kind)
+  local items, ids, after = moonclave.array {}, page_of(kind)
+  for i, id in ipairs(ids) do
+    local item = kind.describe(id)
+    items[i] = {
+      id = id,
+      arguments = item.arguments,
+      error = item.error,
+      count = item.count or 1,
+      failed = item.failed,
+      due = item.due,
+    }
+  end
+  return { items = items, after = after, count = kind.count }
+end
+
+local function text_of(err) return tostring(type(err) == "table" and err.message or err) end
+
+-- An item that a module rejects must not hold up the others, so it is only reported.
+local function change_all(kind, action)
+  local rejected, ids, after = moonclave.array {}, page_of(kind)
+  for _, id in ipairs(ids) do
+    local is_done, why = true, nil
+    if kind.has(id) then
+      is_done, why = moonclave.savepoint(kind[action], text_of, id)
+    end
+    if not is_done then rejected[#rejected + 1] = { id = id, message = why } end
+  end
+  return { count = #ids - #rejected, rejected = rejected, after = after }
+end
+
+local function change(kind, action)
+  if (arguments.all == true) == (arguments.id ~= nil) then
+    reject("bad_request", "give either the `id` of an item, or `all` as true")
+  end
+  ctx.overdraw(OVERDRAFT_PERCENT)
+  if arguments.all == true then return change_all(kind, action) end
+  local id = check_id(kind, "id")
+  if not kind.has(id) then
+    reject("not_found", "the kind %s has no failed item %s", arguments.kind, id)
+  end
+  kind[action](id)
+  return { count = 1, rejected = moonclave.array {} }
+end
+
+if type(arguments) ~= "table" then reject("bad_request", "the arguments must be a map") end
+for field in pairs(arguments) do
+  if not (" %s "):format(KNOWN[name]):find((" %s "):format(field), 1, true) then
+    reject("bad_request", "there is no argument `%s`: there are %s", field, KNOWN[name])
+  end
+end
+local action = name:match "%.(.*)"
+if not action and next(arguments) == nil then return list_kinds() end
+if type(arguments.kind) ~= "string" then
+  reject("bad_request", "`kind` must be a kind that `moonclave failures` lists")
+end
+if action then return change(find_kind(arguments.kind), action) end
+return list_items(find_kind(arguments.kind))

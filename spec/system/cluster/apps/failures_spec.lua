@@ -1,0 +1,143 @@
+-- Background work that fails on real nodes, and `moonclave failures`.
+local cluster = require "support.cluster"
+local secret = require "moonclave.secret"
+local shell = require "support.shell"
+
+local APP = "spec/support/failing"
+local KINDS = { "cron", "flows", "jobs", "leases", "outbox", "timer:work" }
+
+local function has(text, part) assert.matches(part, text, 1, true) end
+
+-- Runs a command of the program on the cluster, and returns its output and exit code.
+local function run(c, ...)
+  local words = { ... }
+  words[#words + 1] = "--addr=" .. c:address "n1"
+  local code, output = cluster.moonclave(table.unpack(words))
+  return output, code
+end
+
+local function kinds(c)
+  local names = {}
+  for name, count in run(c, "failures"):gmatch "\n(%S+) +(%d+)  " do
+    names[#names + 1] = count == "1" and name or name .. " x" .. count
+  end
+  return table.concat(names, " ")
+end
+
+local function await_kinds(c, wanted)
+  cluster.eventually("the failures are " .. wanted, function()
+    local listed = kinds(c)
+    return listed == wanted, listed
+  end)
+end
+
+local function deploy(c, from, to)
+  local copy = c.folder .. "/next"
+  shell.must("rm -rf '%s' && cp -r %s '%s'", copy, APP, copy)
+  shell.write(copy .. "/fsm.lua", (shell.read(APP .. "/fsm.lua"):gsub(from, to)))
+  has(run(c, "deploy", copy, "--yes"), "deployed at index")
+end
+
+describe("background work that fails", function()
+  cluster.it("survives a deploy, a restart and a restore, and a retry runs it once", function()
+    local all = table.concat(KINDS, " ")
+    local old <close> = cluster.started { nodes = 1, app = APP }
+    assert.equal(200, old:http("n1", "POST", "/v1/command/begin", "{}").status)
+    await_kinds(old, all)
+    deploy(old, "An app in which", "A comment that has changed:")
+    assert.equal(all, kinds(old))
+    has(run(old, "health"), "`moonclave failures timer:work` shows why")
+    old:kill "n1"
+    old:start()
+    await_kinds(old, all)
+    run(old, "backup", old.folder .. "/backup")
+    has(run(old, "export", old.folder .. "/export"), "not exported")
+
+    local c <close> = cluster.started { nodes = 3, app = APP }
+    run(c, "restore", old.folder .. "/backup", "--yes")
+    await_kinds(c, all)
+    local names = { "schedule", "workflow", "job", "lease", "letter", "timer" }
+    for i, kind in ipairs(KINDS) do
+      assert.matches("error .*the " .. names[i] .. " is broken", (run(c, "failures", kind)))
+    end
+    has(run(c, "failures", "timer:work"), 'arguments  { name = "timer" }')
+
+    deploy(c, "IS_CORRECTED = false", "IS_CORRECTED = true")
+    for _, kind in ipairs(KINDS) do
+      assert.equal(0, select(2, run(c, "failures", kind, "--retry", "--all")))
+    end
+    local once = '{"job":1,"lease":1,"letter":1,"schedule":1,"timer":1,"workflow":1}'
+    cluster.eventually("all work is done once", function()
+      local done = c:http("n2", "GET", "/v1/query/done").body
+      return done == once, done
+    end)
+    await_kinds(c, "")
+    for _, kind in ipairs(KINDS) do
+      has(run(c, "failures", kind, "--retry", "--all"), "retried: 0")
+    end
+    assert.equal(once, c:http("n1", "GET", "/v1/query/done").body)
+  end)
+
+  cluster.it("is dismissed only with confirmation, in the shell and in the REPL", function()
+    local c <close> = cluster.started { nodes = 1, app = APP }
+    c:http("n1", "POST", "/v1/command/begin", "{}")
+    await_kinds(c, table.concat(KINDS, " "))
+    has(run(c, "failures", "cron", "report", "--dismiss"), "add --yes to confirm")
+    has(run(c, "failures", "cron", "--dismiss"), "give either the ids of the items, or --all")
+    has(run(c, "failures", "corn"), "there is no kind 'corn'")
+    local output, code = run(c, "failures", "cron", "other", "report", "--dismiss", "--yes")
+    assert.equal(1, code)
+    has(output, 'dismissed: 1\nnot dismissed: "the kind cron has no failed item other"')
+    local input = 'failures("timer:work", 1, { dismiss = true, yes = true })'
+    has(select(2, cluster.moonclave("repl", c:address "n1", "-e", input)), "dismissed: 1")
+    for _, kind in ipairs { "flows", "jobs", "leases", "outbox" } do
+      has(run(c, "failures", kind, "--dismiss", "--all", "--yes"), "dismissed: 1")
+    end
+    await_kinds(c, "")
+    assert.not_matches("fix_app", (run(c, "health")))
+  end)
+
+  cluster.it("is available over HTTP, and only to operators", function()
+    cluster.in_folder(function(folder)
+      local file = folder .. "/secret"
+      cluster.write_file(file, secret.make() .. "\n")
+      shell.must("chmod 600 '%s'", file)
+      local c <close> =
+        cluster.new { nodes = 1, app = APP, flags = { "--secret-file=" .. file } }
+      local function ask(role, ...)
+        c.headers = { authorization = "Bearer " .. secret.token(file, role, role, 4102444800) }
+        return ... and c:http("n1", ...)
+      end
+      ask "admin"
+      c:start()
+      ask("write", "POST", "/v1/command/begin", "{}")
+      cluster.eventually(
+        "the timer has failed",
+        function()
+          return ask("operate", "GET", "/v1/failures?kind=timer:work").body:find '"name":"timer"'
+        end
+      )
+      local item = '{"kind":"timer:work","id":1}'
+      for _, path in ipairs { "/v1/failures/dismiss", "/v1/command/%24failures.dismiss" } do
+        assert.equal(403, ask("write", "POST", path, item).status)
+      end
+      assert.equal(403, ask("write", "GET", "/v1/failures").status)
+      assert.equal(403, ask("write", "GET", "/v1/query/%24failures").status)
+      assert.equal(500, ask("write", "POST", "/run", '{"name":"$failures.dismiss"}').status)
+      has(c:log "n1", "only an operator can")
+      assert.equal(
+        '{"count":1,"rejected":[]}',
+        ask("operate", "POST", "/v1/failures/dismiss", item).body
+      )
+      assert.equal(404, ask("operate", "POST", "/v1/failures/retry", item).status)
+    end)
+  end)
+
+  cluster.it("needs level 3, and the command says so", function()
+    local c <close> = cluster.started { nodes = 1, app = APP, flags = { "--initial-level=2" } }
+    has(run(c, "failures"), "run `moonclave upgrade finalize`")
+    c:http("n1", "POST", "/v1/command/jobs.push", '{"body":{"name":"job"}}')
+    run(c, "upgrade", "finalize", "--yes")
+    await_kinds(c, "jobs")
+  end)
+end)

@@ -1,0 +1,256 @@
+-- The rule for background work that fails: it is kept until an operator retries or dismisses it,
+-- and work that is only refused for the moment waits.
+local shell = require "support.shell"
+local sim = require "moonclave.sim"
+
+local APP = [[
+local fsm = require "moonclave.app" { version = 1 }
+fsm.use("cron", require "moonclave.scheduler", { commands = { "work", "flows.start" } })
+local flows = fsm.use("flows", require "moonclave.workflows")
+fsm.use("leases", require "moonclave.leases", { on_end = "work" })
+fsm.sql = { tables = { rows = { columns = { id = "integer" }, key = { "id" } } } }
+function fsm.init() return { runs = {} } end
+function fsm.commands.set(state, values) state.how = values.how end
+function fsm.commands.work(state, args, ctx)
+  while state.how == "loop" do end
+  if state.how == "add" then return args.missing + setmetatable({}, { __add = 1 }) end
+  if state.how == "insert" then
+    for _ = 1, 2 do ctx.sql.insert("rows", { id = 1 }) end
+  end
+  if state.how then error(copy(state.how)) end
+  table.insert(state.runs, ctx.due or 0)
+end
+function fsm.commands.after(_, args, ctx)
+  local id
+  for n = 1, args.count or 1 do id = ctx.after(1, "work", { n = n }) end
+  return id
+end
+function fsm.commands.every(_, _, ctx) return ctx.every(10000, "work") end
+function fsm.commands.cancel(_, args, ctx) return ctx.cancel(args.id) end
+function fsm.queries.runs(state) return state.runs end
+function flows.define.once(flow) flow:command("work", {}) end
+function flows.define.undone(flow)
+  flow:add_compensation("work", {})
+  error { code = "given_up" }
+end
+return fsm
+]]
+
+describe("failed background work", function()
+  local folder
+  before_each(function() folder = shell.folder() end)
+  after_each(function() getmetatable(folder).__close(folder) end)
+
+  local function start(how, nodes)
+    shell.write(folder.path .. "/fsm.lua", APP)
+    local c = sim.cluster { app = folder.path, nodes = nodes or 1 }
+    assert(c:command("set", { how = how }))
+    return c
+  end
+
+  local function kinds(c)
+    local list = {}
+    for i, kind in ipairs(assert(c:failures())) do
+      list[i] = kind.kind .. " " .. kind.count
+    end
+    return table.concat(list, ", ")
+  end
+
+  local function problems(c)
+    local list = {}
+    for i, problem in ipairs(c:health()) do
+      list[i] = ("%s %s %d"):format(problem.code, problem.severity, problem.count)
+    end
+    return table.concat(list, ", ")
+  end
+
+  local function correct(c) assert(c:command("set", {})) end
+
+  describe("of a timer", function()
+    it("is kept with its arguments, and a retry runs it with its original due time", function()
+      local c <close> = start("broken", 3)
+      local id = c:command "after"
+      c:run(1)
+      local item = c:failures("timer:work")[1]
+      assert.same({ id, { n = 1 }, 1 }, { item.id, item.arguments, item.count })
+      assert.matches("^fsm.lua:%d+: broken$", item.error)
+      assert.equal("timer_failed warning 1", problems(c))
+      assert.equal(1, c:retry("timer:work", id))
+      c:run(1)
+      assert.equal("timer:work 1", kinds(c))
+      correct(c)
+      assert.equal(1, c:retry("timer:work", id))
+      assert.equal("not_found", select(2, c:retry("timer:work", id)).code)
+      c:run(1)
+      assert.same({ { item.due }, "", "" }, { c:query "runs", kinds(c), problems(c) })
+    end)
+
+    it("is one line for many timers, which count towards the size of the state", function()
+      local c <close> = start "broken"
+      local empty = c:status("n1").state_bytes
+      c:command("after", { count = 1200 })
+      c:run(5)
+      assert.equal("timer:work 1200", kinds(c))
+      assert.is_true(c:status("n1").state_bytes > empty + 1200 * 50)
+      assert.equal(1200, c:retry "timer:work") -- It ends although each of them fails again.
+      c:run(5)
+      assert.equal(1200, c:dismiss "timer:work")
+      assert.is_true(c:status("n1").state_bytes < empty + 2000)
+    end)
+
+    it(
+      "is only the latest failure if the timer repeats, and a retry keeps its rhythm",
+      function()
+        local c <close> = start "broken"
+        c:command "every"
+        c:run(35)
+        correct(c)
+        c:run(10)
+        local items = c:failures "timer:work"
+        assert.same({ 1, 3 }, { #items, items[1].count })
+        c:retry "timer:work"
+        c:run(10)
+        local due = items[1].due
+        assert.same({ due + 10000, due, due + 20000 }, c:query "runs")
+      end
+    )
+
+    it("is forgotten when the app cancels the timer", function()
+      local c <close> = start "broken"
+      local id = c:command "after"
+      c:run(1)
+      assert.is_false(c:command("cancel", { id = id }))
+      assert.equal("", kinds(c))
+    end)
+
+    it("does not include a rejection with a code of the app", function()
+      local c <close> = start { code = "already_paid" }
+      c:command "after"
+      c:run(1)
+      assert.same({ "", "", 0 }, { kinds(c), problems(c), c:status("n1").timers.pending })
+    end)
+
+    it("includes a rejection that means a mistake of the app", function()
+      local c <close> = start "insert"
+      c:command "after"
+      c:run(1)
+      assert.matches("^duplicate: ", c:failures()[1].error)
+    end)
+
+    it("has a message that is the same under every release of Lua", function()
+      local c <close> = start "add"
+      c:command "after"
+      c:run(1)
+      c:command("set", { how = "loop" })
+      c:command "after"
+      c:run(1)
+      local items = c:failures "timer:work"
+      assert.matches("attempt to call a number value$", items[1].error)
+      assert.matches("^more steps than command_steps_max", items[2].error)
+    end)
+  end)
+
+  describe("does not include work that is refused for the moment:", function()
+    local BEGIN = {
+      ["a timer"] = { "after" },
+      ["a scheduled run"] = { "cron.set", { name = "a", cron = "0 0 * * *", command = "work" } },
+      ["the on_end of a lease"] = { "leases.grant", { ttl_ms = 1 } },
+    }
+    for name, call in pairs(BEGIN) do
+      it(name .. " waits, and then runs once", function()
+        local c <close> = start { code = "busy", status = 429 }
+        if call[1] == "cron.set" then
+          call[2].cron = os.date("!%S %M %H * * *", c:time() // 1000 + 2)
+        end
+        assert(c:command(table.unpack(call)))
+        c:run(200)
+        assert.equal("", kinds(c))
+        assert.matches("timer_failed warning", problems(c))
+        correct(c)
+        c:run(70)
+        assert.same({ 1, "" }, { #c:query "runs", problems(c) })
+      end)
+    end
+  end)
+
+  describe("of a schedule", function()
+    it("is its latest run, which a retry repeats", function()
+      local c <close> = start "broken"
+      c:command("cron.set", { name = "a", cron = "* * * * *", command = "work" })
+      c:run(180)
+      local item = c:failures("cron")[1]
+      assert.same({ "a", 3 }, { item.id, item.count })
+      correct(c)
+      c:retry("cron", "a")
+      c:run(0.1)
+      assert.same({ { item.due }, "", "" }, { c:query "runs", kinds(c), problems(c) })
+    end)
+
+    it("is listed once if its run has exceeded a limit", function()
+      local c <close> = start "loop"
+      c:command("cron.set", { name = "a", cron = "* * * * *", command = "work" })
+      c:run(60)
+      assert.equal("timer:cron.run 1", kinds(c))
+      correct(c)
+      c:run(60)
+      assert.equal("cron 1", kinds(c))
+    end)
+
+    it("may be a failed workflow, which a retry begins again", function()
+      local c <close> = start { code = "no_stock" }
+      local schedule = { name = "a", command = "flows.start", arguments = { name = "once" } }
+      schedule.cron = os.date("!%S %M %H * * *", c:time() // 1000 + 2)
+      assert(c:command("cron.set", schedule))
+      c:run(10)
+      assert.equal("cron 1", kinds(c))
+      correct(c)
+      c:retry "cron"
+      c:run(10)
+      assert.same({ 1, "", 1 }, { #c:query "runs", kinds(c), c:query("flows.counts").done })
+    end)
+  end)
+
+  it(
+    "of workflows is dismissed by cancelling them, which never skips a compensation",
+    function()
+      local c <close> = start "broken"
+      c:command("flows.start", { id = "1", name = "undone" })
+      c:command("flows.start", { id = "2", name = "once" })
+      assert.equal("flows 2", kinds(c))
+      assert.matches(
+        "workflow 1 is suspended while it ends",
+        select(2, c:dismiss "flows").message
+      )
+      c:run(1)
+      assert.equal("cancelled", c:query("flows.get", { id = "2" }).status)
+      correct(c)
+      assert.equal(1, c:retry("flows", 1))
+      c:run(1)
+      assert.same({ 1, "" }, { #c:query "runs", kinds(c) })
+    end
+  )
+
+  it("is changed only by valid arguments", function()
+    local c <close> = start "broken"
+    c:command "after"
+    c:run(1)
+    for _, case in ipairs {
+      { { kind = "timer:work" }, "either the `id` of an item, or `all`" },
+      { { kind = "timer:work", id = 1, all = true }, "either the `id` of an item, or `all`" },
+      { { kind = "timer:work", all = true, ids = {} }, "there is no argument `ids`" },
+      { { kind = "timer:work", all = true, limit = 501 }, "from 1 to 500" },
+      { { kind = "timer:work", id = "x" }, "must be the id of an item" },
+      { { all = true }, "`kind` must be" },
+      { 7, "must be a map" },
+    } do
+      assert.matches(
+        case[2],
+        select(2, c:command("$failures.dismiss", case[1])).message,
+        1,
+        true
+      )
+    end
+    assert.equal("no_such_command", select(2, c:query("$failures.dismiss", {})).code)
+    assert.equal("timer:work 1", kinds(c))
+  end)
+end)

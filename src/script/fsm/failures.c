@@ -1,0 +1,239 @@
+/*
+ * Background work that has failed: keeps the failed timers, and runs the query and the two commands
+ * with which an operator lists, retries and dismisses them and the failed work of the modules.
+ * lua/moonclave/sandbox/failures.lua implements those calls, and describes their arguments.
+ *
+ * The system root (system_root.c) maps the name of a command to its failed timers, by id. So the
+ * number of each command's failures is known without a walk over them. Each failure is the msgpack
+ * array [count, time, code, message, timer], where `timer` has the bytes that the queue had.
+ */
+#include "script/fsm/internal.h"
+
+#include "base/msgpack/mp.h"
+#include "protocol/request.h"
+#include "script/library.h"
+#include "script/values.h"
+#include "state/readers.h"
+
+#include <assert.h>
+
+#define FAILURE_MESSAGE_MAX 400
+
+/* Its slices are borrowed from the state. */
+struct failure {
+    uint64_t count, stored_ms;
+    struct slice code, message, timer;
+};
+
+/* ---- the failed timers ---- */
+
+static struct state_table *failures_of(const struct fsm *fsm, struct slice command)
+{
+    const struct state_table *all = system_root_table(fsm, PART_FAILURES);
+    return all ? state_get_table(all, state_key_string(command)) : NULL;
+}
+
+/* Returns a failure whose count is 0 if that timer has none. */
+static struct failure read_failure(const struct fsm *fsm, struct slice command, int64_t id)
+{
+    const struct state_table *failures = failures_of(fsm, command);
+    const struct state_value value =
+        failures ? state_get(failures, state_key_integer(id)) : state_nil();
+    struct failure failure = {0};
+    if (value.type != STATE_STRING) return failure;
+    struct mp_reader reader = mp_reader_of(value.string);
+    const bool is_valid =
+        mp_read_array(&reader, &(uint32_t){0}) && mp_read_u64(&reader, &failure.count) &&
+        mp_read_u64(&reader, &failure.stored_ms) && mp_read_string(&reader, &failure.code) &&
+        mp_read_string(&reader, &failure.message) && mp_read_string(&reader, &failure.timer);
+    assert(is_valid);
+    return failure;
+}
+
+/* `command` may be borrowed from the key that this removes. */
+static void remove_failure(struct fsm *fsm, struct slice command, int64_t id)
+{
+    struct state_table *failures = failures_of(fsm, command);
+    if (state_count(failures) > 1)
+        state_put(fsm->state, failures, state_key_integer(id), state_nil());
+    else
+        state_put(fsm->state, system_root_table(fsm, PART_FAILURES), state_key_string(command),
+                  state_nil());
+}
+
+bool failures_is_failure(const struct reply *reply)
+{
+    struct slice code = {0};
+    if (reply->code != ERROR_REJECTED) return reply->code != ERROR_OK;
+    mp_get_string(reply->body, "code", &code);
+    return slice_is_listed(code,
+                           "bad_request, duplicate, has_children, missing_parent, no_such_command");
+}
+
+/* The state must not depend on the release of Lua. Since 5.4.3, a message may end with a note on
+ * the function that Lua has called implicitly, so such notes are left out. */
+static struct slice portable_message(struct slice message)
+{
+    static const char *const notes[] = {" (metamethod '", " (for iterator '"};
+    for (size_t i = 0; i < sizeof notes / sizeof *notes; i++) {
+        const uint8_t *at = memmem(message.data, message.size, notes[i], strlen(notes[i]));
+        if (at) message.size = (size_t)(at - message.data);
+    }
+    return slice_of(message.data, utf8_prefix_size(message, FAILURE_MESSAGE_MAX));
+}
+
+void failures_keep(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
+                   struct slice code, struct slice message)
+{
+    const int64_t id = (int64_t)timer->id;
+    /* Without its message, a failure takes about as much space as its timer did. */
+    if (fsm_exceeds_limit(fsm)) message = slice_text("see the log");
+    struct buffer *bytes = &fsm->scratch;
+    buffer_clear(bytes);
+    mp_write_array(bytes, 5);
+    mp_write_u64(bytes, read_failure(fsm, timer->command, id).count + 1);
+    mp_write_u64(bytes, system_root_stored_ms(fsm, time_ms));
+    mp_write_string(bytes, code);
+    mp_write_string(bytes, portable_message(message));
+    mp_write_string(bytes, buffer_slice(&fsm->fired));
+    state_begin(fsm->state);
+    system_root_extend(fsm, PART_FAILURES);
+    struct state_table *failures = state_make_table(
+        fsm->state, system_root_table(fsm, PART_FAILURES), state_key_string(timer->command));
+    state_put(fsm->state, failures, state_key_integer(id), state_string(buffer_slice(bytes)));
+    state_commit(fsm->state);
+}
+
+void failures_cancel(lua_State *L, int64_t id)
+{
+    struct fsm *fsm = fsm_of(L);
+    const struct state_table *all = system_root_table(fsm, PART_FAILURES);
+    for (uint64_t left = all ? state_count(all) : 0; left > 0; left--) {
+        budget_charge(L, FSM_KEY_STEPS);
+        const struct slice command = state_key_at(all, left - 1).string;
+        if (read_failure(fsm, command, id).count > 0) remove_failure(fsm, command, id);
+    }
+}
+
+void failures_cancel_prefixed(struct fsm *fsm, struct slice prefix)
+{
+    struct state_table *all = system_root_table(fsm, PART_FAILURES);
+    for (uint64_t left = all ? state_count(all) : 0; left > 0; left--) {
+        const struct state_key command = state_key_at(all, left - 1);
+        if (command.string.size >= prefix.size &&
+            slice_equal(slice_of(command.string.data, prefix.size), prefix))
+            state_put(fsm->state, all, command, state_nil());
+    }
+}
+
+void failures_write_counts(const struct fsm *fsm, struct mp_map counts)
+{
+    const struct state_table *all = system_root_table(fsm, PART_FAILURES);
+    for (uint64_t i = 0; all && i < state_count(all); i++) {
+        const struct state_key command = state_key_at(all, i);
+        mp_write_string(mp_put_pair(&counts), command.string);
+        mp_write_u64(counts.out, state_count(state_get_table(all, command)));
+    }
+}
+
+/* ---- the table `timers` of failures.lua ---- */
+
+/* () -> the number of failures by command */
+static int timers_counts(lua_State *L)
+{
+    struct buffer *counts = &fsm_of(L)->scratch;
+    buffer_clear(counts);
+    failures_write_counts(fsm_of(L), mp_map_begin(counts));
+    fsm_charge_unpacked(L, buffer_slice(counts));
+    return value_push_bytes(L, buffer_slice(counts));
+}
+
+/* (command, id) -> the next higher id of a failure, or nothing */
+static int timers_next(lua_State *L)
+{
+    const struct state_table *failures = failures_of(fsm_of(L), sandbox_check_text(L, 1));
+    if (!failures) return 0;
+    const uint64_t below =
+        state_keys_below(failures, state_key_integer(luaL_checkinteger(L, 2)), true);
+    if (below == state_count(failures)) return 0;
+    lua_pushinteger(L, state_key_at(failures, below).integer);
+    return 1;
+}
+
+static struct failure check_failure(lua_State *L)
+{
+    const struct failure failure =
+        read_failure(fsm_of(L), sandbox_check_text(L, 1), luaL_checkinteger(L, 2));
+    luaL_argcheck(L, failure.count > 0, 2, "the id of a failed timer expected");
+    return failure;
+}
+
+/* (command, id) -> count, time, due time, code, message, arguments */
+static int timers_describe(lua_State *L)
+{
+    const struct fsm *fsm = fsm_of(L);
+    const struct failure failure = check_failure(L);
+    struct fsm_call call = {0};
+    fsm_read_body(slice_from(failure.timer, TIMER_HEAD), &call);
+    fsm_charge_unpacked(L, call.arguments);
+    lua_pushinteger(L, (lua_Integer)failure.count);
+    lua_pushinteger(L, (lua_Integer)system_root_replicated_ms(fsm, failure.stored_ms));
+    lua_pushinteger(
+        L, (lua_Integer)system_root_replicated_ms(fsm, get_big_endian(failure.timer.data)));
+    value_push_text(L, failure.code);
+    value_push_text(L, failure.message);
+    return 5 + fsm_push_arguments(L, call.arguments, true);
+}
+
+/* (command, id) */
+static int timers_dismiss(lua_State *L)
+{
+    check_failure(L);
+    remove_failure(fsm_of(L), value_text(L, 1), lua_tointeger(L, 2));
+    return 0;
+}
+
+/* (command, id) */
+static int timers_retry(lua_State *L)
+{
+    struct fsm *fsm = fsm_of(L);
+    timers_run_again(fsm, (uint64_t)lua_tointeger(L, 2), check_failure(L).timer);
+    return timers_dismiss(L);
+}
+
+/* ---- the operator's calls ---- */
+
+/* The file is loaded again for each call, so that it leaves nothing in the VM. */
+int failures_run(lua_State *L)
+{
+    static const luaL_Reg timers[] = {{"counts", timers_counts},   {"describe", timers_describe},
+                                      {"dismiss", timers_dismiss}, {"next", timers_next},
+                                      {"retry", timers_retry},     {NULL, NULL}};
+    struct fsm_call *call = lua_touserdata(L, 1);
+    struct fsm *fsm = call->fsm;
+    if (state_reading) state_read_anything(); /* Reads of the system root are not recorded. */
+    fsm->caller = call->caller;
+    library_push(L, "moonclave/sandbox/failures.lua");
+    value_push_text(L, call->name);
+    fsm_charge_unpacked(L, call->arguments);
+    if (!fsm_push_arguments(L, call->arguments, false)) lua_pushnil(L);
+    fsm_push_table(fsm, state_root(fsm->state));
+    fsm_push_context(L);
+    luaL_newlib(L, timers);
+    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->module_failures);
+    lua_call(L, 6, 1);
+    fsm_resolve_links(L);
+    fsm_encode_plain(L, lua_gettop(L), call->reply);
+    return 0;
+}
+
+bool failures_is_call(const struct fsm *fsm, struct slice name, bool is_query)
+{
+    return fsm_names_failures(name) && fsm->loaded && fsm_keeps_failures(fsm) &&
+           is_query == slice_is(name, FSM_FAILURES_NAME);
+}
+
+bool fsm_keeps_failures(const struct fsm *fsm)
+{
+    return fsm->settings.level >= LEVEL_REPAIRS;
+}

@@ -1,0 +1,69 @@
+// Background work that has failed: its kinds, or the items of one kind, which is the part of the address. The section
+// asks only when it is opened and after each action, because every request is recorded as an audit event.
+import { $, clock, coloured, counted, h, link, number, show } from "./dom.js";
+import { ask, lacks } from "./http.js";
+
+const PAGE = 50, BATCH = 200, SHOWN = 2000; // items, items, characters
+const DONE = { retry: "Retried", dismiss: "Dismissed" };
+let kind, items, after, latest;
+
+const time = ms => ms && `${new Date(ms).toLocaleDateString("sv")} ${clock(ms)}`;
+const report = (tone, ...text) => show($("failures-outcome"), h(`span.${tone}`, {}, text));
+const button = (action, text, position) => h("button", { "data-action": action, "data-position": position }, text);
+
+function kindRow({ kind, count, error }) {
+  return h("tr", {}, h("td", {}, h("a", { href: link("failures", kind) }, kind)), h("td.number", {}, number(count)),
+    h("td", {}, h("code.bad", {}, error)));
+}
+
+function itemRow(item, position) {
+  const text = JSON.stringify(item.arguments) ?? "";
+  return h("tr", {}, h("td", {}, item.id, h("div", {}, h("small", {}, time(item.due ?? item.failed)))),
+    h("td.number", {}, number(item.count)),
+    h("td", {}, h("code.bad", {}, item.error),
+      h("div", {}, h("code", {}, coloured(text.slice(0, SHOWN)), text.length > SHOWN && "…"))),
+    h("td", {}, h("div.row", {}, button("retry", "Retry", position), button("dismiss", "Dismiss", position))));
+}
+
+async function load(from) {
+  const mine = latest = {};
+  if (lacks("operate")) throw new Error(lacks("operate"));
+  const query = kind ? new URLSearchParams({ kind, limit: PAGE, ...from !== undefined && { after: from } }) : "";
+  const page = await ask(`/v1/failures?${query}`);
+  if (latest !== mine) return;
+  ({ items, after } = page);
+  show($("failed-title"), kind ? [h("a", { href: link("failures") }, "All kinds"), ` / ${kind}: ${counted(page.count, "item")}`]
+    : page.kinds.length > 0 ? counted(page.kinds.length, "kind") : "No background work has failed.");
+  show($("failed-actions"), after !== undefined && button("next", "Next"),
+    page.count > 0 && [button("retry", "Retry all"), button("dismiss", "Dismiss all")]);
+  show($("failed-columns"), h("th", {}, kind ? "Id" : "Kind"), h("th.number", {}, kind ? "Failures" : "Items"),
+    h("th", {}, kind ? "Error and arguments" : "First error"), kind && h("th", { "aria-label": "Actions" }));
+  show($("failed"), kind ? items.map(itemRow) : page.kinds.map(kindRow));
+}
+
+async function change(action, item) {
+  const what = item ? `item ${item.id}` : "all items", of = kind;
+  if (action === "dismiss" && !confirm(`Give up the work of ${what} of ${of}?`)) return;
+  let count = 0, rejected = [], page = {};
+  do {
+    page = await ask(`/v1/failures/${action}`,
+      item ? { kind: of, id: item.id } : { kind: of, all: true, limit: BATCH, after: page.after },
+      { headers: { "idempotency-key": crypto.getRandomValues(new Uint32Array(4)).join("-") } });
+    count += page.count;
+    rejected.push(...page.rejected);
+    report(rejected.length > 0 ? "bad" : "good", `${DONE[action]} ${counted(count, "item")}. `,
+      rejected.length > 0 && `${counted(rejected.length, "item")} left: ${rejected[0].message}`);
+  } while (page.after !== undefined);
+  await load();
+}
+
+export function open(parts) {
+  [kind] = parts;
+  for (const id of ["failures-outcome", "failed-title", "failed-actions", "failed-columns", "failed"]) show($(id));
+  load().catch(error => report("bad", error.message));
+}
+
+$("failures").onclick = event => {
+  const { action, position } = event.target.dataset;
+  if (action) (action === "next" ? load(after) : change(action, items[position])).catch(error => report("bad", error.message));
+};
