@@ -3,9 +3,57 @@ local core = require "moonclave.simcore"
 local depth = require "support.depth"
 local merged = require "support.merged"
 local search = require "search.sim.search"
+local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
 local APP, NODES = "spec/search/sim/timed/alarms.lua", { "n1", "n2", "n3" }
+
+describe("failed timers", function()
+  local SOURCE = [[return {
+    init = function(_, ctx)
+      for n = 1, 120 do ctx.after(1, "work", { n = n }) end
+      return { runs = {} }
+    end,
+    commands = {
+      correct = function(state) state.is_corrected = true end,
+      work = function(state, args)
+        assert(state.is_corrected)
+        state.runs[args.n] = (state.runs[args.n] or 0) + 1
+      end,
+    },
+  }]]
+
+  it("each run once although two operators retry them while nodes crash", function()
+    local folder <close> = shell.folder()
+    shell.write(folder.path .. "/fsm.lua", SOURCE)
+    for seed = 1, depth(3, 40) do
+      local c <close> = sim.cluster { app = folder.path, seed = seed }
+      math.randomseed(seed)
+      for round = 1, 12 do
+        local node = NODES[math.random(3)]
+        if round == 6 then
+          repeat
+          until c:command "correct"
+        end
+        if math.random(3) == 1 then c:snapshot(node) end
+        for client = 1, 2 do
+          local asked = { kind = "timer:work", all = true, limit = math.random(20) }
+          c:start_command("$failures.retry", asked, { client = client })
+        end
+        c:run(math.random() * 0.02)
+        c:crash(node)
+        c:restart(node)
+        c:settle()
+      end
+      assert(c:retry "timer:work")
+      c:run(2)
+      assert.same({}, c:failures())
+      for _, node in ipairs(NODES) do
+        assert.equal(("1"):rep(120), table.concat(c:state(node).runs), "seed " .. seed)
+      end
+    end
+  end)
+end)
 
 describe("a cluster with timers", function()
   local c

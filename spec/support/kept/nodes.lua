@@ -152,6 +152,8 @@ function M.continue(folder, source, upgrades)
     local app = c.folder .. "/app"
     shell.must("cp -r '%s/scenario/app' '%s' && echo >'%s/new.lua'", folder, app, app)
     assert(json.decode(ask(c, "deploy", app, "--yes", "--json")).deployed)
+    -- The current modules list the failed work that those of the release have left.
+    assert(assert(client:query("$failures", { kind = "jobs" })).count == 1)
   end
   run_steps(c, client, steps.after_upgrade)
   ask(c, "repair", "time", "--forward", "--yes")

@@ -30,6 +30,7 @@ return {
     { "tag", { id = 1, note = 10, name = "Ärger" }, gives = 10 },
     { "compute", { text = "The moon is kept", ms = DAY_MS }, user = { id = "Ann" } },
     { "timers", { name = "Late timer", ms = DAY_MS } },
+    { "fail_later" },
     { "locks.acquire", { name = "Lock", owner = "Ann", ttl_ms = DAY_MS } },
     { "leases.grant", { ttl_ms = DAY_MS, values = { Agent = "here" } } },
     { "quota.take", { name = "Ann" } },
@@ -78,6 +79,7 @@ return {
   -- A later program continues here, while the time is still held at that of the data.
   after_upgrade = {
     { "add", { amount = 100 }, gives = 101 },
+    { "$failures.retry", { kind = "timer:finish_if_large", all = true } },
     { query = "texts", gives = { { text = "first" }, { text = "second" } } },
     { "rows", { id = 30, text = "fourth" } },
     { "tag", { id = 4, note = 30, name = "ärger" }, rejects = "duplicate" },
@@ -100,6 +102,7 @@ return {
 
   -- The time has moved forward by years.
   after_jump = {
+    finished "Retried timer",
     finished "Late timer",
     finished "Repeated",
     finished "Late mail",

@@ -150,6 +150,14 @@ function commands.timers(_, args, ctx)
   return ctx.after(args.ms, "finish", { name = args.name })
 end
 
+-- The timer of `fail_later` fails while the total is at most 100.
+function commands.fail_later(_, _, ctx) return ctx.after(1, "finish_if_large") end
+
+function commands.finish_if_large(state)
+  assert(state.total > 100, "the total is too small")
+  state.finished["Retried timer"] = true
+end
+
 -- Acts as an outside worker: takes a new job, and reports on it with the command `args.report`.
 function commands.work(_, args)
   assert(jobs.push { body = "Job", attempts = args.attempts })
