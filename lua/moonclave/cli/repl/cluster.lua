@@ -41,10 +41,10 @@ local function add_problems(says, health)
   end
 end
 
--- Asks every member. Returns a row for each, and the leader's summary and problems if a leader
--- answers.
+-- Asks every member. Returns a row for each, and the leader's summary, problems and remedy if a
+-- leader answers.
 function M.health(session, members)
-  local rows, says, furthest, addresses, note, leader_health = {}, {}, 0, {}, nil, nil
+  local rows, says, furthest, addresses, note, leader_health = {}, {}, 0, {}, nil, {}
   for i, member in ipairs(members) do
     addresses[i] = member.address
   end
@@ -73,7 +73,7 @@ function M.health(session, members)
     row.behind = row.applied and furthest - row.applied
     row.says = says[row.id] and table.concat(says[row.id], "; ") or nil
   end
-  return rows, note, leader_health and leader_health.problems or {}
+  return rows, note, leader_health.problems or {}, leader_health.remedy
 end
 
 -- ---- settings ----
@@ -204,7 +204,7 @@ function M.install(session, env)
   end
 
   function env.health()
-    local rows, note, problems = M.health(session, session:rpc "members")
+    local rows, note, problems, remedy = M.health(session, session:rpc "members")
     local remarks = {}
     for _, row in ipairs(rows) do
       if row.says then remarks[#remarks + 1] = ("%s: %s"):format(row.id, row.says) end
@@ -213,6 +213,9 @@ function M.install(session, env)
       if problem.severity and problem.id == "" then
         remarks[#remarks + 1] = problem.text .. (problem.detail and " " .. problem.detail or "")
       end
+    end
+    if remedy and remedy ~= "" then
+      remarks[#remarks + 1] = ('remedy: %s. See help "troubleshoot".'):format(remedy)
     end
     session:hint(rows, { columns = HEALTH_COLUMNS, note = note, remarks = remarks })
     return rows
