@@ -123,7 +123,7 @@ describe("a new index or reference", function()
         flow:sleep(10)
         error { code = "no" }
       end
-      local jobs = fsm.use("jobs", require "moonclave.queue", { action = "find", attempts = 9 })
+      local jobs = fsm.use("jobs", require "moonclave.queue", { action = "find", attempts = 1 })
       local cron = fsm.use("cron", require "moonclave.scheduler", { commands = { "find" } })
       local leases = fsm.use("leases", require "moonclave.leases", { on_end = "find" })
       function fsm.commands.begin(state, _, ctx)

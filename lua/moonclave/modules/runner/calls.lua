@@ -16,7 +16,9 @@
 --
 -- A call's `attempt` numbers all its attempts. Its `failures` counts only the attempts that were at
 -- fault, and the option `attempts` limits those. An attempt is not at fault if its worker releases
--- it, or if its lease expires for a reason that lies in the cluster (M.end_lease).
+-- it, or if its lease expires for a reason that lies in the cluster (M.end_lease). Nor is it at
+-- fault if the cluster has refused one of its requests for the moment. `refusals` counts those
+-- attempts since the last failure.
 --
 -- `world` has the module's `state` and `ctx`, the `options` for options.of_action, and optionally
 -- `decode`, which turns a call's stored input into the input for a worker. If it has
@@ -35,6 +37,7 @@ local M = {}
 
 -- A pause doubles until it is a minute, or PAUSE_GROWTH_MAX times the first pause if that is more.
 local PAUSE_MS_MAX, PAUSE_GROWTH_MAX = 60000, 120
+local REFUSED_PAUSE_MS = 1000 -- the first pause after a refusal, whatever the call's retry_ms
 local RETRY_AFTER_MS_MAX = 3600000
 local BATCH_BYTES = 1 << 20 -- a worker gets no further call after inputs of this size
 -- A call whose attempts are lost or released this often is reported as failing, although it was not
@@ -293,6 +296,7 @@ local function begin_attempt(world, batch, action, call_key, is_first)
     token = token,
     attempt = attempt,
     failures = call.failures,
+    refusals = call.refusals or 0, -- This also tells the worker that it may answer with `refused`.
     action = action,
     id = call.id,
     input = input,
@@ -406,12 +410,24 @@ local function note_failure(world, call_key, call, failure)
   if world.on_failing then world.on_failing(world.state, call, true) end
 end
 
+-- Queues a call again after a pause of `pause_ms`, or of `retry_after_ms` if that is longer.
+local function pause(world, call_key, call, pause_ms, retry_after_ms)
+  pause_ms = math.max(pause_ms, math.min(retry_after_ms or 0, RETRY_AFTER_MS_MAX))
+  if pause_ms == 0 then return enqueue(world, call_key, call) end
+  call.timer = world.ctx.after(pause_ms + math.random(0, pause_ms // 4), "end_pause", call_key)
+end
+
+---Returns the pause in milliseconds after work was refused this many times in a row.
+function M.refused_pause_ms(refusals)
+  return math.min(REFUSED_PAUSE_MS << math.min(refusals - 1, 15), PAUSE_MS_MAX)
+end
+
 -- Ends an attempt that was at fault. The next attempt follows a pause of at least `retry_after_ms`,
 -- unless the failure is final.
 local function fail(world, call_key, call, failure, retry_after_ms, is_final)
-  local ctx, failures = world.ctx, call.failures + 1
+  local failures = call.failures + 1
   unlease(world, call_key, call)
-  call.failures, failure = failures, values.cut(failure)
+  call.failures, call.refusals, failure = failures, nil, values.cut(failure)
   if
     is_final
     or call.dropped
@@ -426,9 +442,15 @@ local function fail(world, call_key, call, failure, retry_after_ms, is_final)
     first_ms << math.min(failures - 1, 15),
     math.max(first_ms * PAUSE_GROWTH_MAX, PAUSE_MS_MAX)
   )
-  pause_ms = math.max(pause_ms, math.min(retry_after_ms or 0, RETRY_AFTER_MS_MAX))
-  if pause_ms == 0 then return enqueue(world, call_key, call) end
-  call.timer = ctx.after(pause_ms + math.random(0, pause_ms // 4), "end_pause", call_key)
+  pause(world, call_key, call, pause_ms, retry_after_ms)
+end
+
+-- Ends an attempt of which the cluster has refused a request. The call waits, and tries again.
+local function postpone(world, call_key, call, answer)
+  unlease(world, call_key, call)
+  call.refusals = (call.refusals or 0) + 1
+  note_failure(world, call_key, call, values.cut(answer.failure))
+  pause(world, call_key, call, M.refused_pause_ms(call.refusals), answer.retry_after_ms)
 end
 
 -- Returns a failure if the attempt has run for longer than its timeout. A supervised attempt may
@@ -449,6 +471,7 @@ local function hand_back(world, call_key, call)
   call.losses = (call.losses or 0) + 1
   if call.losses >= LOSSES_REPORTED then
     local failure = ("%d attempts were lost or handed back"):format(call.losses)
+    call.refusals = nil
     note_failure(world, call_key, call, failure)
   end
   enqueue(world, call_key, call)
@@ -516,7 +539,9 @@ local function is_well_formed(answer)
     + (answer.failure and 1 or 0)
     + (answer.renew and 1 or 0)
     + (answer.release and 1 or 0)
-  return given <= 1 and (not answer.error or values.is_rejection(answer.error))
+  return given <= 1
+    and (not answer.error or values.is_rejection(answer.error))
+    and (not answer.refused or answer.failure and not answer.final)
 end
 
 local function is_success(answer)
@@ -562,10 +587,14 @@ function M.answer(world, answer, lease_ms)
   if not is_well_formed(answer) then
     return nil,
       "bad_request",
-      "an answer has at most one of result, error (with a code), failure, renew and release"
+      "an answer has at most one of result, error (with a code), failure, renew and release, "
+        .. "and has refused only with a failure that is not final"
   end
   if answer.renew then return renew(world, call_key, call, lease_ms, answer.waiting_for) end
   if answer.release then return release(world, call_key, call) end
+  if answer.refused and not (call.dropped or call.stopping) then
+    return postpone(world, call_key, call, answer)
+  end
   if answer.failure then
     return fail(world, call_key, call, answer.failure, answer.retry_after_ms, answer.final)
   end
@@ -626,16 +655,17 @@ local function old_actions(state, before_ms)
 end
 
 -- Looks at an action's entries in state.retrying or state.renewed from before a time. Returns their
--- number, the oldest call, and the ids of the first few.
+-- number, the oldest call, the ids of the first few, and whether all of those few were refused.
 local function oldest(state, index, action, before_ms)
   local within, first, ids = { from = key(action), to = key(action, before_ms) }, nil, {}
-  local total = count(index, within)
+  local total, are_refused = count(index, within), true
   within.limit = IDS_SHOWN
   for _, call_key in range(index, within) do
-    first = first or state.calls[call_key]
-    ids[#ids + 1] = state.calls[call_key].id
+    local call = state.calls[call_key]
+    first, ids[#ids + 1] = first or call, call.id
+    are_refused = are_refused and call.refusals ~= nil
   end
-  return total, first or {}, ids
+  return total, first or {}, ids, are_refused
 end
 
 -- Adds the fields about the action's next lane to its summary, if a call can be taken.
@@ -657,6 +687,7 @@ end
 ---  action       the name
 ---  failing      the number of open calls whose first failure was before `before_ms`
 ---  ids          the ids of the oldest three of them. `failure` is the last failure of the oldest
+---  are_refused  true if the last attempts of those three were only refused for the moment
 ---  running      the number of attempts that began before `before_ms`, and are being renewed
 ---  running_ids  the ids of the oldest three of them. The oldest began at `running_since`
 ---  ready_since  since when a call could have been taken, but was not; nil if none can be taken
@@ -666,13 +697,14 @@ end
 function M.summary(state, before_ms)
   local list, actions, is_incomplete = {}, old_actions(state, before_ms)
   for i, action in ipairs(actions) do
-    local failing, failed, ids = oldest(state, state.retrying, action, before_ms)
+    local failing, failed, ids, are_refused = oldest(state, state.retrying, action, before_ms)
     local running, slowest, running_ids = oldest(state, state.renewed, action, before_ms)
     list[i] = {
       action = action,
       failing = failing,
       ids = ids,
       failure = failed.failure,
+      are_refused = are_refused,
       running = running,
       running_ids = running_ids,
       running_since = slowest.began,

@@ -61,6 +61,19 @@ local function waiting_problem(one, subject, now_ms, words)
   return problem
 end
 
+---Returns the problem of `total` pieces of work that wait after a refusal. `subject` names them in
+---the plural, and `reason` is the refusal of the first of the `ids`.
+function M.refused_problem(subject, ids, total, reason)
+  return {
+    code = "refused",
+    count = total,
+    message = subject
+      .. " are waiting, because the cluster keeps refusing their requests: they continue by "
+      .. "themselves when the cause is gone",
+    detail = M.detail(ids, total, reason),
+  }
+end
+
 -- The problem of the attempts that wait for each thing in state.waiting.
 local WAITING = {
   process = {
@@ -94,7 +107,9 @@ function M.add_problems(problems, state, ctx, words)
   local summary, is_incomplete = calls.summary(state, ctx.time - FAILING_MS)
   for _, one in ipairs(summary) do
     local subject = words.subject(one.action)
-    if one.failing > 0 then
+    if one.failing > 0 and one.are_refused then
+      problems[#problems + 1] = M.refused_problem(subject, one.ids, one.failing, one.failure)
+    elseif one.failing > 0 then
       problems[#problems + 1] = {
         code = "failing",
         count = one.failing,

@@ -18,6 +18,7 @@ local ANSWER = {
     failure = "string",
     retry_after_ms = "integer",
     final = "boolean",
+    refused = "boolean",
     renew = "boolean",
     waiting_for = { type = "string", one_of = { "process", "space" } },
     release = "boolean",

@@ -105,6 +105,21 @@ end
 ---is a bug.
 function M.is_rejection(err) return type(err) == "table" and type(err.code) == "string" end
 
+---Returns true if a rejection of a command or query only refuses it for the moment, because its
+---HTTP status means "try again". The program's rule is reply_is_final in src/protocol/request.c.
+function M.is_refusal(err)
+  local status = err.status
+  if math.type(status) ~= "integer" or status < 400 or status > 599 then
+    return err.code == "overloaded"
+  end
+  return status == 408 or status == 429 or status > 500
+end
+
+---Returns the text of a rejection.
+function M.text_of(err)
+  return err.message and ("%s: %s"):format(err.code, err.message) or err.code
+end
+
 ---Shortens a message, but never within a character.
 function M.cut(text)
   if #text <= MESSAGE_BYTES_MAX then return text end

@@ -13,7 +13,7 @@ M.LIST = {
     advice = "This should pass by itself, so act only if it lasts.",
     codes = [[archive_gap behind deploying health_delayed index_building installing joint lag moved
       purge restoring snapshot stopping]],
-    module_codes = "slow",
+    module_codes = "refused slow",
   },
   {
     name = "check_machine",

@@ -70,11 +70,12 @@ function Worker:post(running, answer, bytes)
   answer.key, answer.token = call.key, call.token
   if answer.failure then
     warn(
-      "attempt %d of %s.%s for %s failed: %s",
+      "attempt %d of %s.%s for %s %s: %s",
       call.attempt,
       self.name,
       call.action,
       call.id,
+      answer.refused and "was refused" or "failed",
       answer.failure
     )
   end
