@@ -128,6 +128,7 @@ function verbs.worker()
       client.host.sleep(0.02)
     end
     if input.reject then error { code = input.reject, detail = 7 } end
+    if input.ask and call.attempt == 1 then assert(client:command("reject", input.ask)) end
     if call.attempt <= (input.fail or 0) then error "broken" end
     if input.unprintable then error(setmetatable({}, { __tostring = error })) end
     if input.garbled then error "garbled\255" end

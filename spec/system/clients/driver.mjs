@@ -75,6 +75,7 @@ const verbs = {
         await sleep(20);
       }
       if (input.reject) throw new Rejection(input.reject, { detail: 7 });
+      if (input.ask && call.attempt === 1) await client.command("reject", input.ask);
       if (call.attempt <= input.fail) throw Object.assign(new Error("broken"), { code: "ECONNRESET" });
       if (input.unprintable) throw Object.create(null);
       if (input.garbled) throw new Error("garbled" + "😀".repeat(600));

@@ -40,6 +40,8 @@ def action(given, call):
         time.sleep(0.02)
     if "reject" in given:
         raise moonclave.Rejection(given["reject"], detail=7)
+    if "ask" in given and call.attempt == 1:
+        client.command("reject", given["ask"])
     if call.attempt <= given.get("fail", 0):
         raise ConnectionError("broken")
     if "unprintable" in given:

@@ -877,11 +877,17 @@ const SEND_APART = ["state_full", "disk_full", "index_not_ready"];
 const unsendable = ({ failure, release, final = !failure && !release }, error) =>
   ({ failure: `the result cannot be sent: ${error.message}`, final });
 
-function failureOf(error) {
+// A request that has timed out may have been executed, so the cluster has not refused it.
+const isRefusal = error => error instanceof MoonclaveError && !mayBeExecuted(error) &&
+  (error.status ? [408, 429].includes(error.status) || error.status > 500 : error.code === "unavailable");
+
+// Only a module that sends `refusals` with its calls accepts the field `refused`.
+function failureOf(error, call) {
   try {
     // A node rejects half of a surrogate pair, which the cut may leave.
     const failure = String(error?.message || error).slice(0, 1000).replace(/\p{Surrogate}/gu, "?");
-    return { failure, retry_after_ms: Math.min(Math.ceil(error?.retry_after_ms) || 0, 3_600_000) };
+    const answer = { failure, retry_after_ms: Math.min(Math.ceil(error?.retry_after_ms) || 0, 3_600_000) };
+    return "refusals" in call && isRefusal(error) ? { ...answer, refused: true } : answer;
   } catch {
     return { failure: "the action's error cannot be converted to text" };
   }
@@ -972,7 +978,8 @@ class Worker {
       const context = { ...call, signal, cancelled: () => signal.aborted };
       answer = { result: await this.#actions[call.action](call.input, context) };
     } catch (error) {
-      answer = error instanceof Rejection ? { error: error.fields } : attempt.cancelled?.answer ?? failureOf(error);
+      answer = error instanceof Rejection ? { error: error.fields }
+        : attempt.cancelled?.answer ?? failureOf(error, call);
     }
     this.#finish(attempt, answer);
   }
