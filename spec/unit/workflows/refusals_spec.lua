@@ -2,6 +2,7 @@
 local problems = require "support.problems"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
+local workflows = require "support.workflows"
 
 local FSM = [[
 local fsm = require "moonclave.app" { version = 1 }
@@ -28,13 +29,40 @@ function fsm.commands.busy(state, args)
   fsm.commands.note(state, args)
 end
 function fsm.commands.ended(state, run, ctx)
-  if run.name == "hooked" then fsm.command(run.input.command, run.input) end
+  if run.name == "hooked" then return fsm.command(run.input.command, run.input) end
 end
 function flows.define.call(flow, input) flow:call("send", input, { attempts = 1 }) end
 function flows.define.undo_call(flow, input)
   flow:add_compensation("send", input, { attempts = 1 })
   error { code = "no" }
 end
+function flows.define.race(flow, input)
+  return (flow:first {
+    function()
+      flow:sleep(10)
+      if input.id == "query" then flow:query "look" else flow:command("find", input) end
+    end,
+    function() flow:wait "stop" end,
+    function()
+      flow:sleep(input.timeout_ms or 1e9)
+      flow:command("note", { id = "late" })
+    end,
+  })
+end
+function flows.define.moves_on(flow, input)
+  flow:first { function() flow:command("find", input) end, function() flow:sleep(40000) end }
+  flow:wait "go"
+end
+function flows.define.plain(flow, input)
+  flow:command("note", { id = "before" })
+  flow:command("find", input)
+  flow:wait "go"
+end
+function flows.define.undo(flow, input)
+  flow:add_compensation(input.command, input)
+  flow:wait "never"
+end
+function flows.define.hooked() end
 return fsm]]
 
 local API = [[
@@ -119,5 +147,92 @@ describe("an action whose request is refused", function()
     run("jobs.push", { body = { id = "c", command = "busy" } })
     c:run(1)
     assert.equal(3, c:query("jobs.counts").dead)
+  end)
+end)
+
+describe("a workflow whose step is refused", function()
+  before_each(start)
+  after_each(function() c:close() end)
+
+  local function signal(id, name) run("flows.signal", { id = id, name = name }) end
+
+  it("still sees the timeouts and signals of other branches, and a cancel", function()
+    for _, id in ipairs { "timeout", "signal", "cancel", "wins", "query" } do
+      begin(
+        "race",
+        { id = id, timeout_ms = (id == "timeout" or id == "query") and 2000 or nil }
+      )
+    end
+    c:run(1)
+    assert.matches("^index_not_ready", get("signal").waits[3].failure)
+    signal("signal", "stop")
+    run("flows.cancel", { id = "cancel" })
+    c:run(1.5)
+    assert.same(
+      { 3, 3, 2 },
+      { get("timeout").result, get("query").result, get("signal").result }
+    )
+    assert.equal("cancelled", get("cancel").status)
+    c:run(40)
+    assert.matches("flows.refused 1", (problems.of(c)))
+    repair()
+    assert.equal(1, get("wins").result)
+    assert.same({ wins = 1, late = 2 }, done())
+  end)
+
+  it("loses a race to a signal that arrives before it is tried again", function()
+    begin "race"
+    c:run(40)
+    run "repair"
+    c:settle()
+    assert.equal("running", get("race").status)
+    signal("race", "stop")
+    assert.same({ 2, {} }, { get("race").result, done() })
+  end)
+
+  it("no longer waits for a step whose branch has lost", function()
+    begin "moves_on"
+    c:run(41)
+    assert.equal(1, #get("moves_on").waits)
+    assert.not_matches("refused", (problems.of(c)))
+  end)
+
+  it("outside a branch waits with the steps before it, and accepts signals", function()
+    begin "plain"
+    for _ = 1, 5 do
+      signal("plain", "go")
+      c:run(1)
+    end
+    assert.same({}, done())
+    repair()
+    assert.same({ "done", { before = 1, plain = 1 } }, { get("plain").status, done() })
+  end)
+
+  it("waits for a compensation or on_end, and is not suspended", function()
+    for _, command in ipairs { "find", "busy" } do
+      begin("undo", { id = "undo_" .. command, command = command, status = 503 })
+      run("flows.cancel", { id = "undo_" .. command })
+      begin("hooked", { id = "end_" .. command, command = command, status = 429 })
+    end
+    c:run(40)
+    assert.equal(0, c:query("flows.counts").suspended)
+    assert.matches("flows.refused 4", (problems.of(c)))
+    repair()
+    assert.same({ undo_find = 1, undo_busy = 1, end_find = 1, end_busy = 1 }, done())
+    assert.same({ "cancelled", "done" }, { get("undo_busy").status, get("end_busy").status })
+  end)
+end)
+
+describe("a workflow at level 2, which lacks moonclave.refusable,", function()
+  it("runs its commands, and waits for a compensation that is refused", function()
+    local source = [[function flows.define.main(flow)
+      flow:command("note", { text = "step" })
+      flow:add_compensation("note", { text = "undo", reject = "overloaded" })
+      error { code = "no" }
+    end]]
+    local app = workflows.new(source, nil, nil, 2)
+    app:start "w"
+    app:pass(5000)
+    assert.same({ "compensating", "step" }, { app:get("w").status, app:notes() })
   end)
 end)

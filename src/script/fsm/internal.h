@@ -368,6 +368,8 @@ void fsm_note_places(lua_State *L, int wrapped);
 void fsm_call_rollback_hooks(lua_State *L, int skipped);
 /* savepoint, limited, as_app, on_rollback, stoppable, stop and pure of `moonclave` */
 extern const luaL_Reg fsm_control_functions[];
+/* Adds the functions that depend on the level to `moonclave`. Call it before the app loads. */
+void fsm_add_level_functions(lua_State *L);
 /* Pushes a new table, and returns its index. If lua/moonclave/modules/app.lua has built the app,
  * the table has init(config, ctx, state), and fsm->on_deploy is set. If the app has modules, they
  * are added to it, and the table also has their description `modules`, the list `health`, the

@@ -300,6 +300,7 @@ int fsm_load_app(lua_State *L)
     struct slice source;
     bool found = bundle_file(fsm->bundle, "fsm.lua", &source);
     assert(found); /* bundle_verify has checked that the file exists. */
+    fsm_add_level_functions(L);
     sandbox_run_file(L, "fsm", "fsm.lua", source);
     fsm_require_ahead(L);
     int module = lua_gettop(L);

@@ -61,7 +61,9 @@ static int run_with_rollback(struct fsm *fsm, uint64_t *written)
     return status;
 }
 
-static int run_savepoint(lua_State *L, int64_t steps)
+/* With `is_refusable`, an index that is not ready ends only the savepoint, which then returns nil
+ * and a message. */
+static int run_savepoint(lua_State *L, int64_t steps, bool is_refusable)
 {
     struct fsm *fsm = fsm_of(L);
     sandbox_xpcall_prepare(L);
@@ -77,17 +79,32 @@ static int run_savepoint(lua_State *L, int64_t steps)
     const int status = may_write ? run_with_rollback(fsm, &written) : sandbox_xpcall_run(L);
     fsm->caller = caller;
     budget_end_share(&fsm->budget, share);
+    const bool is_refused =
+        is_refusable && status == LUA_ERRRUN && fsm->budget.stop == BUDGET_INDEX;
+    char reason[FSM_MESSAGE_MAX];
+    if (is_refused) {
+        fsm_failure_text(fsm, reason);
+        budget_resume(L);
+    }
     const bool goes_on = status != LUA_ERRMEM && fsm->budget.stop == BUDGET_RUNS;
     if (may_write && status != LUA_OK && goes_on) {
         fsm_charge_written(L, written);
         fsm_call_rollback_hooks(L, hooks);
     }
-    return sandbox_xpcall_results(L, status);
+    if (!is_refused) return sandbox_xpcall_results(L, status);
+    lua_pushnil(L);
+    lua_pushstring(L, reason);
+    return 2;
 }
 
 static int savepoint(lua_State *L)
 {
-    return run_savepoint(L, INT64_MAX);
+    return run_savepoint(L, INT64_MAX, false);
+}
+
+static int refusable(lua_State *L)
+{
+    return run_savepoint(L, INT64_MAX, true);
 }
 
 static int limited(lua_State *L)
@@ -96,7 +113,7 @@ static int limited(lua_State *L)
     luaL_argcheck(L, steps >= STEPS_PER_TICK, 1, "at least 1000 steps expected");
     luaL_checktype(L, 3, LUA_TFUNCTION);
     lua_remove(L, 1);
-    return run_savepoint(L, steps);
+    return run_savepoint(L, steps, false);
 }
 
 /* The end of the enclosing savepoint restores the caller. */
@@ -149,6 +166,16 @@ const luaL_Reg fsm_control_functions[] = {
     {"savepoint", savepoint},     {"limited", limited}, {"as_app", as_app},
     {"stoppable", stoppable},     {"stop", stop},       {"pure", pure},
     {"on_rollback", on_rollback}, {NULL, NULL}};
+
+void fsm_add_level_functions(lua_State *L)
+{
+    if (fsm_of(L)->settings.level < LEVEL_REPAIRS) return;
+    lua_getglobal(L, "moonclave");
+    luaL_getmetafield(L, -1, "__index"); /* Scripts see the library through a proxy. */
+    lua_pushcfunction(L, refusable);
+    lua_setfield(L, -2, "refusable");
+    lua_pop(L, 2);
+}
 
 /* ---- for lua/moonclave/modules/app.lua ---- */
 

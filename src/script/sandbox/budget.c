@@ -349,6 +349,15 @@ int budget_end(lua_State *L, enum budget_stop why)
     return raise_spent(L, budget);
 }
 
+void budget_resume(lua_State *L)
+{
+    struct budget *budget = budget_of(L);
+    assert(budget->stop == BUDGET_INDEX);
+    budget->stop = BUDGET_RUNS;
+    tick_after(L, budget, STEPS_PER_TICK);
+    budget_charge(L, STEPS_PER_TICK);
+}
+
 void budget_forgive_overflow(struct budget *budget)
 {
     if (budget->stop == BUDGET_STACK && budget->ticked_in_script) budget->stop = BUDGET_RUNS;

@@ -163,6 +163,9 @@ uint64_t budget_steps_available(const struct budget *budget);
 bool budget_take(struct budget *budget, uint64_t steps);
 /* Ends the command: raises now and in every further instruction. */
 int budget_end(lua_State *L, enum budget_stop why);
+/* Lets the script continue after a protected call has ended with BUDGET_INDEX. May raise, because
+ * it charges for the instructions since the last tick. */
+void budget_resume(lua_State *L);
 /* A script in Lua 5.1 may survive its own stack overflow. Call this before budget_rethrow to allow
  * that. The next instruction ticks, so the command ends after all if its stack is still too
  * deep. */

@@ -369,6 +369,17 @@ function moonclave.as_app() end
 ---@return any ... The results of `f`, the result of the handler, or a message about the limit.
 function moonclave.limited(steps, f, handler, ...) end
 
+---Calls a function in a [savepoint](#moonclavesavepoint), and lets the command continue if the
+---function needs an index that is not ready. The function's changes are then rolled back, and the
+---caller should try again later. This function needs compatibility level 3, and is nil before.
+---@param f function The function to call.
+---@param handler fun(err: any): any The handler for errors that `f` raises.
+---@param ... any The arguments to pass to `f`.
+---@return boolean? returned True if `f` returned, false if it raised an error, and nil if it needs
+---  an index that is not ready.
+---@return any ... The results of `f`, the result of the handler, or a message that names the index.
+function moonclave.refusable(f, handler, ...) end
+
 ---Calls a function as `xpcall` does, and allows it to exit early with `moonclave.stop`. The changes
 ---that the function has made are not rolled back.
 ---@param f function The function to call.

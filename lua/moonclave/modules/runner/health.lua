@@ -13,6 +13,7 @@ local WAITING_MS = 60000
 local ID_BYTES_MAX = 60
 
 M.IDS_SHOWN = 3
+M.FAILING_MS = FAILING_MS
 
 ---Returns a duration in words, such as "90 s" or "3 h", rounded down.
 function M.duration(ms)

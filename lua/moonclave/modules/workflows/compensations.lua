@@ -7,6 +7,7 @@
 -- The compensation that flow:child or flow:map declares is given to each child that succeeds.
 local calls = require "moonclave.workflows.calls"
 local history = require "moonclave.workflows.history"
+local refusals = require "moonclave.workflows.refusals"
 local values = require "moonclave.runner.values"
 
 local M = {}
@@ -163,12 +164,14 @@ local function follow_deploy(world, run, step)
 end
 
 ---Runs the command of a compensation or queues its call, unless that has happened. If the
----compensation has failed, returns the error, and leaves the step open for another try.
+---compensation has failed, returns the error, and leaves the step open for another try. A command
+---that is refused for the moment has not failed, and leaves the step open too.
 function M.run(world, run, step)
   local err = values.decode(step.error)
   if M.is_unserved(world.state, step) then follow_deploy(world, run, step) end
   if not step.done and not step.options then
-    err = select(2, world.ctx.try(step.name, values.decode(step.input)))
+    err = select(2, refusals.call(world.ctx.try, step.name, values.decode(step.input)))
+    if err and values.is_refusal(err) then return refusals.note(world, step, err) end
     step.done = true
   elseif not step.done and not step.calling then
     calls.add(world, run, step, step.input, values.decode(step.options))

@@ -1,4 +1,4 @@
--- The module's health function: suspended workflows, and calls that make no progress.
+-- The module's health function: suspended and refused workflows, and calls that make no progress.
 local health = require "moonclave.runner.health"
 local listing = require "moonclave.workflows.listing"
 
@@ -30,8 +30,23 @@ local function add_suspended(problems, state, ctx)
   return problems
 end
 
+-- refusals.lua describes state.refused.
+local function add_refused(problems, state, ctx)
+  if not state.refused then return end
+  local within, ids, reason = { to = key(ctx.time - health.FAILING_MS) }, {}, nil
+  local total = count(state.refused, within)
+  within.limit = health.IDS_SHOWN
+  for position, record in range(state.refused, within) do
+    ids[#ids + 1] = select(2, unkey(position))
+    reason = reason or select(2, next(record.steps)).failure
+  end
+  problems[#problems + 1] = ids[1] and health.refused_problem("workflows", ids, total, reason)
+end
+
 return function(state, ctx)
-  return health.add_problems(add_suspended({}, state, ctx), state, ctx, {
+  local problems = add_suspended({}, state, ctx)
+  add_refused(problems, state, ctx)
+  return health.add_problems(problems, state, ctx, {
     subject = function(action) return "calls of the action " .. action end,
     failing = (
       "correct the action or the service that it calls. %s.list{ failing = true } lists "

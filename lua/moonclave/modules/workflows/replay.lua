@@ -13,6 +13,7 @@ local compensations = require "moonclave.workflows.compensations"
 local failures = require "moonclave.failures"
 local history = require "moonclave.workflows.history"
 local options = require "moonclave.workflows.options"
+local refusals = require "moonclave.workflows.refusals"
 local values = require "moonclave.runner.values"
 
 local M = {}
@@ -326,11 +327,27 @@ end
 
 -- ---- steps that complete immediately ----
 
--- Executes a new step by calling `action`, which returns the same values as ctx.try.
+-- Stops a branch at its new step, which a later pass will find new again.
+local function postpone(pass)
+  pass.steps[#pass.steps] = nil
+  stop(pass)
+end
+
+-- Handles a new step that needs an index which is not ready (refusals.lua). A branch that drains
+-- ends there, as at any other step that would wait.
+local function refuse(pass, step, err)
+  local is_branch = pass.branch ~= ""
+  if not (is_branch and pass.draining) then refusals.note(pass.world, step, err) end
+  if not is_branch then pass.bug = { is_refusal = true } end
+  postpone(pass)
+end
+
+-- Executes a new step by calling `action`, which returns the same values as refusals.call.
 local function perform(pass, step, action, ...)
   moonclave.pure(false)
-  local fine, result, err, has_failed = pcall(action, ...)
+  local fine, result, err, has_failed, is_refused = pcall(action, ...)
   moonclave.pure(true)
+  if is_refused then refuse(pass, step, err) end
   if has_failed or not fine then
     local why = fine and err.message or values.without_engine(tostring(result))
     note_bug(pass, ("%s failed: %s"):format(history.title(step), why), fine and err.traceback)
@@ -351,7 +368,9 @@ local function app_step(flow, kind, action, name, arguments, given, surplus)
       step.label = next_label(pass.trail, kind, name)
       step.input = encode(pass, step, "input", arguments)
     end
-    perform(pass, step, pass.world.ctx[action], name, arguments)
+    local may_wait = pass.branch ~= "" and not pass.draining
+    if may_wait and refusals.hold(pass.world, step) then postpone(pass) end
+    perform(pass, step, refusals.call, pass.world.ctx[action], name, arguments)
     if step.compensation then compensations.settle(pass.run, pass.steps, step, step) end
   end
   return outcome(pass, step)
@@ -560,6 +579,7 @@ local function run_branches(pass, step, branches, decides, force)
       pass.would_go_on = true
     elseif is_deciding then
       step.decided = i
+      refusals.drop(pass.world, step.place .. ".")
       M.drop(pass.world, pass.run, pass.steps, step.place .. ".", force)
     end
     if step.decided == i then decision = ended end
@@ -631,7 +651,7 @@ end
 ---Runs a workflow's function over its history `steps`, and appends new steps to the history. `dry`
 ---is nil, "check" or "lines". Returns the pass, which has one of these fields unless the workflow
 ---is waiting:
----  bug      as for runs.suspend
+---  bug      as for runs.suspend, or with `is_refusal` if the wake-up must be rolled back and wait
 ---  restart  holds the `input` and the first `steps` of the next round
 ---  ended    together with `result` or `error`
 ---It also has `corrected` if it has changed the name of a step (compensations.is_unserved).

@@ -20,6 +20,7 @@ local compensations = require "moonclave.workflows.compensations"
 local failures = require "moonclave.failures"
 local history = require "moonclave.workflows.history"
 local listing = require "moonclave.workflows.listing"
+local refusals = require "moonclave.workflows.refusals"
 local replay = require "moonclave.workflows.replay"
 local rounds = require "moonclave.workflows.rounds"
 local values = require "moonclave.runner.values"
@@ -106,6 +107,7 @@ end
 ---answer of a call wakes the workflow. Returns the new record.
 function M.suspend(world, run, bug)
   run = move(world.state, run, "suspended")
+  refusals.forget(world.state, run)
   run.problem, run.failed_step = values.cut(failures.message(bug.message)), bug.step
   run.accepted, run.awaits_worker = nil, bug.awaits_worker
   run.traceback = failures.positions(bug.traceback, true)
@@ -170,6 +172,7 @@ local function apply_event(world, run, steps)
   local event, step, position = next_event(state, id, waiting_for)
   local merges = event and not event.error and not event.signal and history.is_gathering(steps)
   local timers, last_timer = 0, nil
+  world.refusals.has_event = event ~= nil
   while event do
     complete(world, run, steps, step, event)
     state.events[position] = nil
@@ -378,8 +381,12 @@ local function finish(world, run, steps, status)
   -- The origin of a child contains its parent's round, so it is never used again.
   if not run.parent then rounds.remember(state, run, world.options.remembered_max) end
   if not hook then return run end
-  local _, err = ctx.try(hook, M.show(run, steps))
+  local _, err = refusals.call(ctx.try, hook, M.show(run, steps))
   if not err then return run end
+  if values.is_refusal(err) then
+    refusals.note(world, { kind = "command", name = hook, place = "on_end" }, err)
+    error { is_refusal = true }
+  end
   error {
     message = ("the command %s failed: %s"):format(hook, err.message),
     traceback = err.traceback,
@@ -520,33 +527,57 @@ end
 
 local function as_bug(err) return type(err) == "table" and err or { message = tostring(err) } end
 
+-- Cancels the timer that would wake a workflow after a refusal, and its guard.
+local function end_pause(world, run)
+  if not run.pause then return end
+  world.ctx.cancel(run.pause)
+  if run.guard then world.ctx.cancel(run.guard) end
+  run.pause, run.guard = nil, nil
+end
+
+-- Sets the timers of M.wake_later, and returns the id of the first.
+local function set_timers(world, run, delay_ms)
+  local wake = world.ctx.after(delay_ms, "wake", run.id)
+  run.guard = world.ctx.after(delay_ms, "guard", { run.id, wake })
+  return wake
+end
+
+-- Lets a workflow try again later if its wake-up has met a refusal. Returns the workflow.
+local function pause_if_refused(world, run, is_rolled_back)
+  local pause_ms = refusals.settle(world, run, is_rolled_back)
+  if pause_ms and not run.guard then run.pause = set_timers(world, run, pause_ms) end
+  return run
+end
+
 ---Runs a workflow until it waits again, or suspends it after a bug. Returns its new record.
 function M.wake_now(world, run)
   local state, id = world.state, run.id
+  end_pause(world, run)
   if run.guard then
     world.ctx.cancel(run.guard)
     run.guard = nil
   end
   state.busy = true
+  refusals.begin(world, run)
   if run.batch_size then close_batch(world, run) end
   local fine, outcome =
     moonclave.limited(world.options.instructions_max, advance, as_bug, world, run)
   state.busy = nil
   if fine then
     if outcome.accepted then outcome.accepted = nil end
-    return outcome
+    return outcome.status == "suspended" and outcome or pause_if_refused(world, outcome)
   end
   if type(outcome) == "string" then outcome = { message = M.TOO_LONG, detail = outcome } end
+  if outcome.is_refusal then return pause_if_refused(world, M.find(state, id), true) end
   return M.suspend(world, M.find(state, id), outcome)
 end
 
 ---Wakes a workflow in a separate transaction, using two timers. If the wake-up exceeds a limit that
 ---cannot be caught, such as value_bytes_max, the second timer suspends the workflow. Otherwise the
----first timer cancels the second. `delay_ms` is 0 by default.
+---first timer cancels the second. `delay_ms` is 0 by default. This ends a pause after a refusal.
 function M.wake_later(world, run, delay_ms)
-  if run.guard then return run end
-  local wake = world.ctx.after(delay_ms or 0, "wake", run.id)
-  run.guard = world.ctx.after(delay_ms or 0, "guard", { run.id, wake })
+  end_pause(world, run)
+  if not run.guard then set_timers(world, run, delay_ms or 0) end
   return run
 end
 

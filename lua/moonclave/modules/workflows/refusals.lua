@@ -1,0 +1,112 @@
+-- Workflows that wait because the app's code was refused for the moment: it needs an index that is
+-- not ready, or a compensation or on_end was rejected with a status that means "try again".
+--
+--   state.refused[key(run.refused_at, id)]  a workflow that waits. The table exists only if needed:
+--     steps[place]  the `kind`, `name` and `failure` of each refused step
+--     count, due    the number of refusals in a row, and the time of the next try
+--
+-- A refused step is not recorded, so a later pass finds it new, and tries it again. In a branch it
+-- stops only that branch. A pass that delivers an event does not try such steps, so that the
+-- event decides a race as if they were still waiting. Any other refused step rolls back its whole
+-- wake-up, so that it stays in one transaction with the steps before it.
+--
+-- During a wake-up, `world.refusals` has the `old` record and the `steps` for the next one. It has
+-- `has_event` if an event was delivered, and `is_refused` if a step was tried in vain.
+local runner = require "moonclave.runner.calls"
+local values = require "moonclave.runner.values"
+
+local M = {}
+
+local NONE = {}
+
+local function position_of(run) return key(run.refused_at, run.id) end
+
+---Returns the record of a workflow that waits after a refusal, or nil.
+function M.of(state, run) return run.refused_at and (state.refused or NONE)[position_of(run)] end
+
+---Deletes the record of a workflow, if it has one.
+function M.forget(state, run)
+  if not run.refused_at then return end
+  if state.refused then state.refused[position_of(run)] = nil end
+  run.refused_at = nil
+end
+
+---Deletes the records of workflows that have continued under a module which keeps no such records.
+---`find(state, id)` returns a workflow.
+function M.sweep(state, find)
+  for position in pairs(state.refused or NONE) do
+    local since, id = unkey(position)
+    local run = find(state, id)
+    if not (run and run.guard and run.refused_at == since) then
+      state.refused[position] = nil
+    end
+  end
+end
+
+-- ---- during a wake-up ----
+
+---Begins the wake-up of a workflow.
+function M.begin(world, run) world.refusals = { old = M.of(world.state, run), steps = {} } end
+
+local function pass_on(err) return err end
+
+local function results_of(returned, ...)
+  if returned then return ... end
+  if returned == false then error((...), 0) end
+  return nil, { code = "index_not_ready", message = ..., status = 503 }, false, true
+end
+
+---Calls ctx.try or ctx.query, and returns its results. If the code needs an index that is not
+---ready, returns nil, that rejection, false and true. Below level 3, such code ends the whole
+---command instead, and its timer or its client repeats it.
+function M.call(call, name, arguments)
+  if not moonclave.refusable then return call(name, arguments) end
+  return results_of(moonclave.refusable(call, pass_on, name, arguments))
+end
+
+---Notes that a step was refused with the rejection `err`, and that the workflow must try again.
+function M.note(world, step, err)
+  local failure = values.cut(values.text_of(err))
+  world.refusals.is_refused = true
+  world.refusals.steps[step.place] = { kind = step.kind, name = step.name, failure = failure }
+end
+
+---Returns true, and lets the step go on waiting, if the new step of a branch must not be tried in
+---this pass.
+function M.hold(world, step)
+  local new = world.refusals
+  local held = new.has_event and new.old and new.old.steps[step.place]
+  if held then new.steps[step.place] = copy(held) end
+  return held and true
+end
+
+---Stops waiting for the steps whose places begin with `prefix`.
+function M.drop(world, prefix)
+  local steps = world.refusals.steps
+  for place in pairs(steps) do
+    if place:sub(1, #prefix) == prefix then steps[place] = nil end
+  end
+end
+
+---Ends the wake-up of a workflow, which has not been suspended by it. Returns the milliseconds
+---after which the workflow must try again, or nil if no step waits for that.
+function M.settle(world, run, is_rolled_back)
+  local state, time, new = world.state, world.ctx.time, world.refusals
+  if run.ended or not next(new.steps) then return M.forget(state, run) end
+  if not new.old then
+    state.refused, run.refused_at = state.refused or {}, time
+    state.refused[position_of(run)] = { count = 0, due = time, steps = {} }
+  end
+  local record = M.of(state, run)
+  if not is_rolled_back then record.steps = {} end
+  for place, step in pairs(new.steps) do
+    record.steps[place] = step
+  end
+  if new.is_refused and record.due <= time then
+    record.count = record.count + 1
+    record.due = time + runner.refused_pause_ms(record.count)
+  end
+  return math.max(record.due - time, 0)
+end
+
+return M
