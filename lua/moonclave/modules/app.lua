@@ -574,7 +574,7 @@ local function describe(mounts)
 end
 
 local function check_level(mount, level)
-  if (mount.module.level or 1) <= level then return end
+  if not mount.module.level or mount.module.level <= level then return end
   fail(
     "fsm.use: with these options, the module %s needs level %d, but the cluster runs level %d: "
       .. "upgrade all nodes, and run `moonclave upgrade finalize`",
@@ -721,7 +721,7 @@ return function(app)
 
   local function assemble(assembly, ctx, prepare, read_only, level)
     for _, mount in ipairs(mounts) do
-      check_level(mount, level or 1)
+      check_level(mount, level)
       mount.ctx = context_of(mount, calls, ctx)
       add_module(app, mount, assembly)
       for own, check in pairs(mount.module.checks or {}) do

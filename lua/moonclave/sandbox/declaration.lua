@@ -3,7 +3,6 @@ local M = {}
 
 local NAME_BYTES_MAX, KEY_COLUMNS_MAX, CONSTANT_BYTES_MAX = 63, 16, 1024
 
-M.LEVEL_INDEXES = 2 -- as in src/base/level.h
 M.CONSTANT_LIMITS = ("Numbers must be whole, and strings have at most %d bytes"):format(
   CONSTANT_BYTES_MAX
 )
@@ -24,6 +23,7 @@ function M.names_of(value)
 end
 
 -- Raises an error if the cluster's `level` is below the one that the option at `place` needs.
+-- The levels are those of src/base/level.h.
 function M.check_level(place, level, needed)
   if level >= needed then return end
   M.fail(

@@ -12,10 +12,6 @@ local WHERE_COLUMNS_MAX, WHERE_VALUES_MAX = 8, 32
 local REFERRING_NAME_BYTES_MAX = 62 -- The name of its index has one more byte.
 local SEARCHED_NAME_BYTES_MAX = 48 -- FTS5 makes tables such as NAME_search_docsize.
 
-local function check_level(place, level)
-  declaration.check_level(place, level, declaration.LEVEL_INDEXES)
-end
-
 -- Splits a table into its fields with names, and the others.
 local function split(mixed)
   local named, others = {}, {}
@@ -176,10 +172,9 @@ function M.contents_of(index)
   )
 end
 
-local function named_indexes_of(place, declared, columns, level)
+local function named_indexes_of(place, declared, columns)
   local indexes, seen = {}, {}
   for i, name in ipairs(names_of(declared)) do
-    check_level(place .. "." .. name, level)
     indexes[i] = named_index_of(place .. "." .. name, name, declared[name], columns)
     local contents = M.contents_of(indexes[i])
     if seen[contents] then
@@ -198,10 +193,9 @@ end
 -- ---- references ----
 
 -- Sets `references` and `on_delete` in a column of the schema, from its declared options.
-function M.declare_reference(place, options, column, level)
+function M.declare_reference(place, options, column)
   local parent, on_delete = options.references, options.on_delete
   if parent == nil and on_delete == nil then return end
-  check_level(place .. ".references", level)
   if type(parent) ~= "string" then fail(place, ".references must be the name of a table") end
   if on_delete ~= nil and on_delete ~= "reject" and on_delete ~= "cascade" then
     fail(place, '.on_delete must be "reject" or "cascade"')
@@ -311,9 +305,8 @@ function M.check_searches(tables)
   end
 end
 
-local function search_of(place, declared, columns, level)
+local function search_of(place, declared, columns)
   if declared == nil then return nil end
-  check_level(place, level)
   local search = list_of(place, declared, columns)
   for _, name in ipairs(search) do
     if columns[name].type ~= "string" then
@@ -326,14 +319,14 @@ end
 -- ---- a table ----
 
 -- Sets `indexes`, `named_indexes` and `search` in `result`, a table of the schema that has its
--- columns and its key. `declared` is the table's declaration, and `level` is the cluster's.
-function M.declare(place, declared, result, level)
+-- columns and its key. `declared` is the table's declaration.
+function M.declare(place, declared, result)
   local columns, with_name, without_name = by_name(result.columns), {}, declared.indexes
   if declared.indexes == nil or type(declared.indexes) == "table" then
     with_name, without_name = split(declared.indexes or {})
   end
   result.indexes = unnamed_indexes_of(place .. ".indexes", without_name, columns)
-  local named = named_indexes_of(place .. ".indexes", with_name, columns, level)
+  local named = named_indexes_of(place .. ".indexes", with_name, columns)
   add_reference_indexes(named, result)
   if #named > INDEXES_MAX then
     fail(
@@ -343,7 +336,7 @@ function M.declare(place, declared, result, level)
     )
   end
   result.named_indexes = named[1] and named
-  result.search = search_of(place .. ".search", declared.search, columns, level)
+  result.search = search_of(place .. ".search", declared.search, columns)
 end
 
 return M

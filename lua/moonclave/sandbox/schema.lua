@@ -77,7 +77,7 @@ local function default_of(place, kind, value)
   )
 end
 
-local function columns_of(place, declared, level)
+local function columns_of(place, declared)
   local names, columns = names_of(declared) or {}, {}
   if not names[1] then
     fail(place, ' must be a table of names and types: { id = "integer", memo = "string?" }')
@@ -103,7 +103,7 @@ local function columns_of(place, declared, level)
     end
     columns[i] = { name = name, type = kind, optional = mark == "?" }
     columns[i].renamed_from = former_names_of(place .. "." .. name, options.renamed_from)
-    indexes.declare_reference(place .. "." .. name, options, columns[i], level)
+    indexes.declare_reference(place .. "." .. name, options, columns[i])
     if options.default ~= nil then
       columns[i].default = default_of(place .. "." .. name, options.type, options.default)
     end
@@ -120,9 +120,9 @@ function M.has_write_order(declared)
   return false
 end
 
-local function table_of(place, declared, level)
+local function table_of(place, declared)
   check_options(place, declared, "columns, key, indexes, search, keep_ms and renamed_from")
-  local columns = columns_of(place .. ".columns", declared.columns, level)
+  local columns = columns_of(place .. ".columns", declared.columns)
   local named, keep_ms = by_name(columns), declared.keep_ms
   local key = list_of(place .. ".key", declared.key, named)
   for _, name in ipairs(key) do
@@ -136,7 +136,7 @@ local function table_of(place, declared, level)
     end
   end
   local result = { columns = columns, key = key }
-  indexes.declare(place, declared, result, level)
+  indexes.declare(place, declared, result)
   if keep_ms ~= nil then
     keep_ms = math.type(keep_ms) and math.tointeger(keep_ms) or 0
     if keep_ms < 1 or keep_ms > KEEP_MS_MAX then
@@ -167,8 +167,9 @@ end
 -- raises an error that names the place of a mistake. The SELECTs are not parsed here, because
 -- releases of SQLite could disagree about them. If any have a check, `checked` lists their names.
 -- If any have `watch`, `dependencies` has the result of watch.lua by their names.
--- `level` is the cluster's compatibility level.
-function M.declare(declared, level)
+-- The cluster's compatibility level is passed as a second argument. An option that only the newest
+-- level has must check it with declaration.check_level.
+function M.declare(declared)
   check_options("sql", declared, "tables and queries")
   local names, tables = names_of(declared.tables) or {}, {}
   if not names[1] then
@@ -183,7 +184,7 @@ function M.declare(declared, level)
       name,
       name:find "^sqlite_" or name:find "^pragma_" or RESERVED[name]
     )
-    tables[name] = table_of("sql.tables." .. name, declared.tables[name], level)
+    tables[name] = table_of("sql.tables." .. name, declared.tables[name])
   end
   check_former_names("sql.tables", tables)
   indexes.check_references(tables)
@@ -199,7 +200,6 @@ function M.declare(declared, level)
     if options.check then checked[#checked + 1] = name end
     if options.watch ~= nil then
       local place = "sql.queries." .. name .. ".watch"
-      declaration.check_level(place, level, declaration.LEVEL_INDEXES)
       dependencies[name] = watch_of(place, options.watch, queries[name], tables)
     end
   end

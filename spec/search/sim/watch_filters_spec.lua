@@ -7,7 +7,7 @@ local sim = require "moonclave.sim"
 local function is_accepted(statement)
   local t = { columns = { id = "integer", b = "integer?" }, key = { "id" } }
   local q = { sql = statement, watch = { t = { b = ":b" } } }
-  local fine, why = pcall(schema.declare, { tables = { t = t, u = t }, queries = { q = q } }, 2)
+  local fine, why = pcall(schema.declare, { tables = { t = t, u = t }, queries = { q = q } })
   assert(fine or why:find "may read other rows" or why:find "does not read this table", why)
   return fine
 end

@@ -268,17 +268,16 @@ describe("a live SELECT with watch", function()
     assert.same({}, c:query("m.q", { id = "a" }))
   end)
 
-  it("is rejected if it has a mistake, or below level 2", function()
+  it("is rejected if it has a mistake", function()
     local columns = { a = "string", b = "string", c = "bytes", d = "string" }
     local t = { columns = columns, key = { "a" } }
-    local function rejects(message, watch, level, check)
+    local function rejects(message, watch, check)
       local q =
         { sql = "SELECT c FROM t WHERE a = :aa AND b >= :b", watch = watch, check = check }
       local sql = { tables = { t = t, u = t }, queries = { q = q } }
-      assert.error_matches(function() schema.declare(sql, level or 2) end, message)
+      assert.error_matches(function() schema.declare(sql) end, message)
     end
-    rejects("q.watch needs level 2", { t = { a = ":aa" } }, 1)
-    rejects("q.check must be a function", { t = { a = ":aa" } }, 2, false)
+    rejects("q.check must be a function", { t = { a = ":aa" } }, false)
     rejects("q.watch must be a table such as", { "t" })
     rejects("q.watch must be a table such as", false)
     rejects("watch.t must be a table such as", { t = {} })

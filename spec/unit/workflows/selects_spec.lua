@@ -1,5 +1,4 @@
 -- flow:select runs a declared SELECT as a step.
-local fsm = require "moonclave.fsm"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 local workflows = require "support.workflows"
@@ -93,15 +92,6 @@ describe("flow:select", function()
   it("cannot be deployed with a name that is not a SELECT", function()
     local _, why = workflows.new(APP, OPTIONS):deploy(APP, '{ selects = { "notes" } }')
     assert.matches("selects names notes, and the app has no such SELECT", why)
-  end)
-
-  it("cannot be deployed at level 1, unlike other workflows", function()
-    local function load(options)
-      local bundle = fsm.bundle { ["fsm.lua"] = workflows.source(APP, options) }
-      return fsm.new(nil, 1):load(bundle, {}, { index = 1, term = 1 })
-    end
-    assert.equal("ok", (load()))
-    assert.matches("flows needs level 2.*upgrade finalize", (select(2, load(OPTIONS))))
   end)
 
   it("reads the simulated cluster's rows in seeded runs", function()

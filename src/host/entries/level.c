@@ -119,7 +119,7 @@ enum error_code level_check_settings(const struct host *host, const struct setti
                                      struct error *error)
 {
     uint64_t level = host->replica.system.level;
-    if (level == 0) level = is_settled(host) ? level_initial(host) : LEVEL_FIRST;
+    if (level == 0) level = is_settled(host) ? level_initial(host) : host->platform.level_min;
     unsigned count;
     const struct setting_row *rows = settings_rows(&count);
     for (unsigned i = 0; i < count; i++) {

@@ -220,9 +220,8 @@ int fsm_assemble(lua_State *L, int app)
     fsm_push_context(L);
     lua_pushcfunction(L, prepare);
     lua_pushcfunction(L, read_only);
-    bool has_level = fsm_of(L)->settings.level >= LEVEL_INDEXES;
-    if (has_level) lua_pushinteger(L, (lua_Integer)fsm_of(L)->settings.level);
-    lua_call(L, has_level ? 5 : 4, 0);
+    lua_pushinteger(L, (lua_Integer)fsm_of(L)->settings.level);
+    lua_call(L, 5, 0);
     lua_getfield(L, assembly, "on_deploy");
     fsm_of(L)->on_deploy = luaL_ref(L, LUA_REGISTRYINDEX);
     return assembly;

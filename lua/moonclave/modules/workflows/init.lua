@@ -90,8 +90,6 @@ return function(name, given)
     api = "moonclave.workflows.api",
     sim = "moonclave.kit.workloads.workflows",
   }
-  -- At level 1, the leader may run a release whose worker would never take the call of a SELECT.
-  if next(checked.selects) then module.level = 2 end
   module.checks = {
     start = function(command)
       return not define[command.name] and "the app defines no workflow " .. command.name

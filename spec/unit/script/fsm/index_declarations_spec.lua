@@ -1,4 +1,5 @@
 -- Declaring named indexes, references and searched columns, and what the tools say about them.
+local channel = require "moonclave.channel"
 local fsm = require "moonclave.fsm"
 local schema = require "moonclave.sandbox.schema"
 local space = require "moonclave.cli.deploy.space"
@@ -103,12 +104,22 @@ describe("the declaration of a table", function()
     end
   end)
 
-  it("needs level 2 for these options, and is the same at both levels without them", function()
-    for _, edit in ipairs { REFERS, UNIQUE, SEARCH } do
-      assert.matches("needs level 2, .*`moonclave upgrade finalize`", declare(edit, 1))
+  it("is the same at each level that the program runs", function()
+    for _, edit in ipairs { REFERS, UNIQUE, SEARCH, 't.indexes, t.keep_ms = { { "s" } }, 5' } do
+      assert.same(
+        assert(declare(edit, channel.level_min).t),
+        declare(edit, channel.level_max).t
+      )
     end
-    local plain = 't.indexes, t.keep_ms = { { "s" } }, 5'
-    assert.same(assert(declare(plain, 1).t), declare(plain, 2).t)
+  end)
+
+  it("in a module is rejected below the level that the module needs", function()
+    local edit = ([[
+      local module = { version = 1, level = %d, sql = app.sql }
+      app = require "moonclave.app" { version = 1 }
+      app.use("one", module)]]):format(channel.level_max + 1)
+    assert.matches("one needs level %d+, .*`moonclave upgrade finalize`", declare(edit))
+    assert.is_table(declare(edit, channel.level_max + 1))
   end)
 
   it("in a module refers to the tables of each use of that module", function()
