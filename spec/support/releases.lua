@@ -30,6 +30,14 @@ function M.list()
   return list
 end
 
+---Returns the oldest release of M.list whose newest level is `level`.
+function M.first_with(level)
+  for _, release in ipairs(M.list()) do
+    if release.level == level then return release end
+  end
+  error("no release has level " .. level)
+end
+
 ---Describes a folder of kept data as { version, level, path }.
 function M.open(path)
   local level = tonumber(shell.read(path .. "/LEVEL"))

@@ -7,6 +7,7 @@
  */
 #include "node/internal.h"
 
+#include "base/level.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "base/stderr.h"
@@ -261,6 +262,29 @@ static enum error_code read_last_entries(struct node *node, struct error *error)
     return ERROR_OK;
 }
 
+/* Without a snapshot, the first INIT entry has the level at which the replay begins. The replica
+ * checks that level only when the entry is known to be committed, which may need other nodes. A
+ * level that is too low is therefore rejected here, before this node takes part in an election. */
+static enum error_code check_first_level(struct node *node, struct error *error)
+{
+    const struct raft_durable *durable = store_durable(node->store);
+    if (durable->snapshot.index != 0) return ERROR_OK;
+    enum error_code code = ERROR_OK;
+    bool found = false;
+    for (raft_index index = 1; index <= durable->last_index && code == ERROR_OK && !found;
+         index++) {
+        struct store_entries read = {0};
+        code = store_read(node->store, index, index, LAST_ENTRIES_BYTES, &read, error);
+        found = code == ERROR_OK && read.count == 1 && read.entries[0].type == RAFT_INIT;
+        uint64_t level;
+        if (found && mp_get_u64(read.entries[0].payload.bytes, "level", &level) &&
+            level < level_oldest())
+            code = level_check(level, level_oldest(), level_newest(), "the log begins at", error);
+        store_entries_free(&read);
+    }
+    return code;
+}
+
 static void emit_started(struct node *node)
 {
     const struct node_options *options = node->options;
@@ -419,6 +443,7 @@ static enum exit_status open_and_run(struct node *node, struct slice bundle)
     struct error error;
     store_sql_set_temporary_folder(options.folder);
     enum error_code code = store_open(&options, &node->store, &error);
+    if (code == ERROR_OK) code = check_first_level(node, &error);
     if (code == ERROR_OK) code = read_last_entries(node, &error);
     if (code == ERROR_OK && store_identity(node->store)->cluster == 0 &&
         store_sql_exist(options.folder, SQL_OWN))

@@ -1,5 +1,7 @@
 -- The checks of the current program against a kept release, as from releases.open. Each raises an
 -- error that says what differs, and what the author of the change should do about it.
+local cluster = require "support.cluster"
+local expect = require "support.expect"
 local nodes = require "support.kept.nodes"
 local observe = require "support.kept.observe"
 local records = require "support.kept.records"
@@ -110,6 +112,49 @@ M.continue = with_advice(
   function(release, source, upgrades)
     local folder <close> = unpack(release)
     nodes.continue(folder.path, source, upgrades)
+  end
+)
+
+-- ---- a release whose level the program no longer runs ----
+
+local DROPPED = "Name the release that upgrades this level in src/base/level.c."
+
+local function assert_names_upgrade(release, text)
+  local advice = "use release " .. releases.first_with(release.level + 1).version
+  assert(text:find(advice, 1, true), text)
+end
+
+---Must be called within cluster.run.
+M.rejects = with_advice(DROPPED, function(release)
+  local folder <close> = unpack(release)
+  for _, source in ipairs { "data", "killed" } do
+    local c <close> = cluster.new { nodes = 1, app = false }
+    c.nodes.n1.data = folder.path .. "/" .. source
+    local code, text = cluster.execute(cluster.program, c:arguments "n1")
+    assert(code > 0 and code < 128, text)
+    assert_names_upgrade(release, text)
+    assert_names_upgrade(
+      release,
+      expect.exit(1, cluster.moonclave("repair", "doctor", c.nodes.n1.data, "--alone"))
+    )
+  end
+end)
+
+---Must be called within cluster.run.
+M.old_archive = with_advice(
+  "The snapshots of all archives must stay readable.",
+  function(release)
+    local folder <close> = unpack(release, "archive")
+    local archive = folder.path .. "/archive"
+    local function restore(to)
+      local output = ("--output=%s/%s.backup"):format(folder.path, to)
+      return cluster.moonclave("restore", archive, "--to=" .. to, output)
+    end
+    local text = expect.exit(0, cluster.moonclave("restore", "--verify", archive))
+    assert(text:find("has level " .. release.level .. ", so this program"), text)
+    local index = math.tointeger(text:match "restores  index (%d+)")
+    expect.exit(0, restore(index))
+    assert_names_upgrade(release, expect.exit(1, restore(index + 1)))
   end
 )
 

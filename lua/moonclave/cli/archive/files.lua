@@ -323,16 +323,19 @@ function M:skips_after(index)
   return list
 end
 
--- Reads a snapshot with this reader, and returns its origin. Calls take_data(bytes) for each piece
--- of the state, and take_rows(bytes) for each piece of the SQL tables. Either may be nil. The
--- errors of a damaged snapshot have the code "corrupt".
+-- Reads a snapshot with this reader, and returns its origin. That also has the `level`, unless the
+-- reader only checks checksums. Calls take_data(bytes) for each piece of the state, and
+-- take_rows(bytes) for each piece of the SQL tables. Either may be nil. The errors of a damaged
+-- snapshot have the code "corrupt".
 function M:read_snapshot(terminal, file, reader, take_data, take_rows)
   local path, name = self.storage:fetch(file.name), self.storage:path(file.name)
+  local level
   backups.each_piece(terminal, "reading", path, function(bytes)
     local result, code, text = reader[bytes and "feed" or "finish"](reader, bytes, take_rows)
     if code == "version" then fail(code, "%s cannot be read: %s", name, text) end
     if not result then fail(code, "%s is damaged: %s", name, text) end
     if bytes and take_data and result ~= "" then take_data(result) end
+    if type(result) == "table" then level = result.level end
     return true
   end)
   local origin = reader:origin()
@@ -347,6 +350,7 @@ function M:read_snapshot(terminal, file, reader, take_data, take_rows)
   if time_ms ~= file.time_ms then
     fail("corrupt", "%s is of the time %s", name, M.time_text(time_ms))
   end
+  origin.level = level
   return origin
 end
 

@@ -14,7 +14,17 @@ for _, release in ipairs(releases.kept()) do
       function() checks.continue(release, "backup", true) end
     )
 
-    if release.level < channel.level_min then return end
+    if release.level < channel.level_min then
+      cluster.it(
+        "rejects its data folders, and names the release that upgrades them",
+        function() checks.rejects(release) end
+      )
+      cluster.it(
+        "restores the snapshots of its archive, and names the release for other moments",
+        function() checks.old_archive(release) end
+      )
+      return
+    end
 
     cluster.it(
       "finishes the work in the data folder of a killed node",

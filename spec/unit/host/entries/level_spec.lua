@@ -204,11 +204,26 @@ describe("a node that cannot run the cluster's level", function()
     local w <close> = cluster { OLD }
     for _, what in ipairs { "^the log begins at", "^the snapshot .* has" } do
       restart(w, "n1", LATER)
-      stopped(w.n1, what .. " level 1, .* only levels 2 to 3.* use an older release")
+      stopped(w.n1, what .. " level 1, .* only levels 2 to 3.* use release 0%.4%.0")
       restart(w, "n1", OLD)
       assert.equal("ok", (run(w, "snapshot")))
     end
   end)
+
+  it(
+    "stops if it has the entry of finalize but no snapshot after it, until it has one",
+    function()
+      local w <close> = cluster({ NEW }, FIRST)
+      assert.equal("ok", (run(w, "snapshot")))
+      w.n1:crash()
+      w.n1:plant { type = 11, payload = base.pack { level = 2 } }
+      restart(w, "n1", LATER)
+      stopped(w.n1, "has level 1, .*`moonclave snapshot`")
+      restart(w, "n1", NEW)
+      restart(w, "n1", LATER)
+      assert.same({ 2 }, levels(w))
+    end
+  )
 
   it("cannot join", function()
     for level, release in ipairs { LATER, OLD } do
