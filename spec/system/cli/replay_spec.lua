@@ -205,7 +205,7 @@ describe("moonclave inspect replay", function()
       {
         bundle = fsm.bundle(app(1, 1000)),
         config = {},
-        level = 1,
+        level = require("moonclave.channel").level_min,
         settings = { session_window = 128 },
       },
     })
