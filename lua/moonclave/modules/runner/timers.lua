@@ -1,4 +1,4 @@
--- Helps a module to tell work that has failed from work that was only refused for the moment.
+-- Lets a module find out whether a timer is still to run, or has failed.
 local M = {}
 
 ---Returns true if the timer with this id is pending, as it is after a refusal. Only ctx.cancel
@@ -7,13 +7,6 @@ local M = {}
 ---cannot call this function.
 function M.is_pending(ctx, timer)
   return not moonclave.savepoint(function() assert(not ctx.cancel(timer)) end, tostring)
-end
-
----Takes the error of ctx.try in a timer's command. If it is a rejection that says "try again
----later", this passes it on, so that the timer waits.
-function M.wait_if_refused(err)
-  local status = math.tointeger(err.status) or err.code == "overloaded" and 429 or 0
-  if status == 408 or status == 429 or status > 500 and status < 600 then error(err) end
 end
 
 return M
