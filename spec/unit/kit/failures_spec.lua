@@ -123,6 +123,19 @@ describe("failed background work", function()
       assert.equal("", kinds(c))
     end)
 
+    it("is retried only once if a deploy has deleted its repeating timer", function()
+      local c <close> = start "broken"
+      c:command "every"
+      c:run(11)
+      local renamed = APP:gsub("work%f[%W]", "other")
+      assert(c:deploy({ ["fsm.lua"] = renamed }, { drop_data = true }))
+      assert(c:deploy { ["fsm.lua"] = APP })
+      correct(c)
+      assert.equal(1, c:retry "timer:work")
+      c:run(30)
+      assert.same({ 1, 0 }, { #c:query "runs", c:status("n1").timers.pending })
+    end)
+
     it("does not include a rejection with a code of the app", function()
       local c <close> = start { code = "already_paid" }
       c:command "after"

@@ -126,6 +126,25 @@ void failures_cancel_prefixed(struct fsm *fsm, struct slice prefix)
     }
 }
 
+void failures_end_repetition(lua_State *L, int64_t id)
+{
+    struct fsm *fsm = fsm_of(L);
+    const struct state_table *all = system_root_table(fsm, PART_FAILURES);
+    for (uint64_t i = 0; all && i < state_count(all); i++) {
+        budget_charge(L, FSM_KEY_STEPS);
+        const struct slice command = state_key_at(all, i).string;
+        const struct failure failure = read_failure(fsm, command, id);
+        if (failure.count == 0) continue;
+        struct state_table *failures = failures_of(fsm, command);
+        struct buffer *bytes = &fsm->scratch;
+        buffer_clear(bytes);
+        buffer_append_slice(bytes, state_get(failures, state_key_integer(id)).string);
+        /* The timer is the last part of the failure, and its period follows its due time. */
+        put_big_endian(bytes->data + bytes->size - failure.timer.size + 8, 0);
+        state_put(fsm->state, failures, state_key_integer(id), state_string(buffer_slice(bytes)));
+    }
+}
+
 void failures_write_counts(const struct fsm *fsm, struct mp_map counts)
 {
     const struct state_table *all = system_root_table(fsm, PART_FAILURES);

@@ -312,6 +312,8 @@ void failures_keep(struct fsm *fsm, const struct machine_timer *timer, uint64_t 
 /* These two forget the failure of one timer, or those of all commands with a prefix. */
 void failures_cancel(lua_State *L, int64_t id);
 void failures_cancel_prefixed(struct fsm *fsm, struct slice prefix);
+/* Keeps the failure of a repeating timer that was deleted, but a retry then runs it only once. */
+void failures_end_repetition(lua_State *L, int64_t id);
 /* Adds the number of failed timers of each command to a map. */
 void failures_write_counts(const struct fsm *fsm, struct mp_map counts);
 /* Returns true if a call by this name is for failures_run, which is an fsm_call's `run`. */

@@ -246,7 +246,10 @@ int timers_check_pending(lua_State *L)
         const char *objection = push_objection(
             L, state_get(system_root_table(fsm, PART_QUEUE), queue_key(bytes, id, time_ms)).string);
         if (!objection) continue;
-        if (fsm->entry.may_drop) store(fsm, id, time_ms, state_nil());
+        if (fsm->entry.may_drop) {
+            store(fsm, id, time_ms, state_nil());
+            failures_end_repetition(L, (int64_t)id);
+        }
         if (failing++ > 0) continue;
         lua_pushfstring(L, "the first is timer %I: %s", (lua_Integer)id, objection);
         lua_replace(L, 1);
