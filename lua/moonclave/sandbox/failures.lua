@@ -5,9 +5,13 @@
 -- A *kind* of work is either "timer:" and the name of a command, or the name of a module. `modules`
 -- has the `failures` of each module by name, with the module's `ctx` (../modules/app.lua).
 -- luacheck: read globals count moonclave range
-local name, arguments, state, ctx, timers, modules = ...
+local name, arguments, state, ctx, timers, limits, modules = ...
 
 local LIMIT_DEFAULT, LIMIT_MAX = 50, 500
+local ERROR_BYTES_MAX = 2000
+-- A page ends early when its items take this share of value_bytes_max, or of the command's steps.
+-- One item may take ITEM_STEPS_SHARE of those steps, which leaves some for the reply.
+local PAGE_BYTES_SHARE, PAGE_STEPS_SHARE, ITEM_STEPS_SHARE = 0.25, 0.1, 0.8
 -- Retrying may add a little to the state, and the work that is retried may be what frees space.
 local OVERDRAFT_PERCENT = 5
 
@@ -60,14 +64,41 @@ end
 
 -- ---- the calls ----
 
+local function text_of(err) return tostring(type(err) == "table" and err.message or err) end
+
+-- Returns an error as a short text in valid UTF-8, so that it is a string in JSON too.
+local function readable(err)
+  local text = text_of(err)
+  if #text > ERROR_BYTES_MAX then
+    text = text:sub(1, ERROR_BYTES_MAX + 1):gsub("[^\x80-\xBF][\x80-\xBF]*$", "") .. "..."
+  end
+  if utf8.len(text) then return text end
+  return (text:gsub("[\x80-\xFF]", function(byte) return ("\\x%02x"):format(byte:byte()) end))
+end
+
+-- A module's mistake with one item must not hide the other items and kinds.
+local function describe(kind, id)
+  local is_described, item = pcall(function()
+    local given = kind.describe(id)
+    return {
+      id = id,
+      arguments = given.arguments,
+      error = readable(given.error or "unknown"),
+      count = given.count or 1,
+      failed = given.failed,
+      due = given.due,
+    }
+  end)
+  if is_described then return item end
+  return { id = id, error = "cannot be described: " .. readable(item), count = 1 }
+end
+
 local function list_kinds()
   local kinds = moonclave.array {}
   local function add(kind_name, kind)
     if kind.count == 0 then return end
-    -- One module's mistake must not hide the failures of the others.
-    local is_described, first = pcall(kind.describe, kind.next(nil))
-    local text = is_described and first.error or ("cannot be described: %s"):format(first)
-    kinds[#kinds + 1] = { kind = kind_name, count = kind.count, error = text }
+    local first = describe(kind, kind.next(nil))
+    kinds[#kinds + 1] = { kind = kind_name, count = kind.count, error = first.error }
   end
   for module_name in pairs(modules or {}) do
     add(module_name, find_kind(module_name))
@@ -98,33 +129,51 @@ local function page_of(kind)
   return ids, id and ids[#ids] or nil
 end
 
+-- Returns the share of a reply that an item takes. Leaves out arguments that are too large for a
+-- reply, or nested too deep within it.
+local function fit(item, total)
+  local page = { items = { item }, after = item.id, count = total }
+  local fits, share = pcall(limits.share_of, page)
+  if fits then return share end
+  item.arguments, item.arguments_omitted = nil, true
+  return limits.share_of(page)
+end
+
 local function list_items(kind)
   local items, ids, after = moonclave.array {}, page_of(kind)
+  local share = 0
   for i, id in ipairs(ids) do
-    local item = kind.describe(id)
-    items[i] = {
-      id = id,
-      arguments = item.arguments,
-      error = item.error,
-      count = item.count or 1,
-      failed = item.failed,
-      due = item.due,
-    }
+    local item = describe(kind, id)
+    share = share + fit(item, kind.count)
+    if i > 1 and share > PAGE_BYTES_SHARE then
+      return { items = items, after = ids[i - 1], count = kind.count }
+    end
+    items[i] = item
   end
   return { items = items, after = after, count = kind.count }
 end
 
-local function text_of(err) return tostring(type(err) == "table" and err.message or err) end
+local function as_rejection(err) return { message = readable(err) } end
 
--- An item that a module rejects must not hold up the others, so it is only reported.
+-- An item that a module rejects, or that takes too many steps, must not hold up the others. So it
+-- is only reported. The message of a limit names a line, which may differ between nodes.
 local function change_all(kind, action)
   local rejected, ids, after = moonclave.array {}, page_of(kind)
-  for _, id in ipairs(ids) do
+  local steps = limits.steps_left()
+  local item_steps = math.max(math.floor(steps * ITEM_STEPS_SHARE), 1000)
+  for i, id in ipairs(ids) do
+    if i > 1 and steps - limits.steps_left() > steps * PAGE_STEPS_SHARE then
+      return { count = i - 1 - #rejected, rejected = rejected, after = ids[i - 1] }
+    end
     local is_done, why = true, nil
     if kind.has(id) then
-      is_done, why = moonclave.savepoint(kind[action], text_of, id)
+      is_done, why = moonclave.limited(item_steps, kind[action], as_rejection, id)
     end
-    if not is_done then rejected[#rejected + 1] = { id = id, message = why } end
+    if not is_done then
+      local message = type(why) == "table" and why.message
+        or ("the item %s takes too many steps: give its id instead of `all`"):format(id)
+      rejected[#rejected + 1] = { id = id, message = message }
+    end
   end
   return { count = #ids - #rejected, rejected = rejected, after = after }
 end

@@ -216,8 +216,29 @@ static int timers_dismiss(lua_State *L)
 static int timers_retry(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
-    timers_run_again(fsm, (uint64_t)lua_tointeger(L, 2), check_failure(L).timer);
+    const struct slice timer = check_failure(L).timer;
+    budget_charge_bytes(L, timer.size);
+    timers_run_again(fsm, (uint64_t)lua_tointeger(L, 2), timer);
     return timers_dismiss(L);
+}
+
+/* ---- the table `limits` of failures.lua ---- */
+
+/* () -> the steps that the running call may still take */
+static int limits_steps_left(lua_State *L)
+{
+    lua_pushinteger(L, fsm_of(L)->budget.steps_left);
+    return 1;
+}
+
+/* (value) -> its size as a share of value_bytes_max. Raises an error if no reply can hold it. */
+static int limits_share_of(lua_State *L)
+{
+    struct fsm *fsm = fsm_of(L);
+    buffer_clear(&fsm->scratch);
+    fsm_encode_plain(L, 1, &fsm->scratch);
+    lua_pushnumber(L, (double)fsm->scratch.size / (double)fsm->budget.block_max);
+    return 1;
 }
 
 /* ---- the operator's calls ---- */
@@ -228,6 +249,8 @@ int failures_run(lua_State *L)
     static const luaL_Reg timers[] = {{"counts", timers_counts},   {"describe", timers_describe},
                                       {"dismiss", timers_dismiss}, {"next", timers_next},
                                       {"retry", timers_retry},     {NULL, NULL}};
+    static const luaL_Reg limits[] = {
+        {"share_of", limits_share_of}, {"steps_left", limits_steps_left}, {NULL, NULL}};
     struct fsm_call *call = lua_touserdata(L, 1);
     struct fsm *fsm = call->fsm;
     if (state_reading) state_read_anything(); /* Reads of the system root are not recorded. */
@@ -239,8 +262,9 @@ int failures_run(lua_State *L)
     fsm_push_table(fsm, state_root(fsm->state));
     fsm_push_context(L);
     luaL_newlib(L, timers);
+    luaL_newlib(L, limits);
     lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->module_failures);
-    lua_call(L, 6, 1);
+    lua_call(L, 7, 1);
     fsm_resolve_links(L);
     fsm_encode_plain(L, lua_gettop(L), call->reply);
     return 0;

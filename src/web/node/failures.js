@@ -17,7 +17,7 @@ function kindRow({ kind, count, error }) {
 }
 
 function itemRow(item, position) {
-  const text = JSON.stringify(item.arguments) ?? "";
+  const text = item.arguments_omitted ? "(too large or too deep to list)" : JSON.stringify(item.arguments) ?? "";
   return h("tr", {}, h("td", {}, item.id, h("div", {}, h("small", {}, time(item.due ?? item.failed)))),
     h("td.number", {}, number(item.count)),
     h("td", {}, h("code.bad", {}, item.error),

@@ -35,7 +35,7 @@ local function item_text(item)
   if item.count > 1 then head[#head + 1] = item.count .. " failures" end
   return ("%s\n  arguments  %s\n  error      %s"):format(
     table.concat(head, ", "),
-    printer.line(item.arguments),
+    item.arguments_omitted and "(too large or too deep to list)" or printer.line(item.arguments),
     printer.line(item.error, true)
   )
 end

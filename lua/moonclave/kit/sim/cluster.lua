@@ -459,7 +459,7 @@ function cluster:sql(statement, arguments, options)
 end
 
 ---Returns the background work that has failed, as `moonclave failures` does: its kinds, or the
----first 500 items of one kind.
+---first page of up to 500 items of one kind.
 ---@param kind? string
 ---@return table[]? kinds_or_items
 ---@return moonclave.error? err
