@@ -411,6 +411,13 @@ describe("an import into a cluster with newer data", function()
     local timer = run 'state.later = nil return ctx.after(86400000, "run", { code = "" })'
     assert_has(expect.exit(1, import()), "1 pending timer")
     run(("ctx.cancel(%d)"):format(timer))
+    run 'ctx.after(0, "run", { code = "error()" })'
+    cluster.eventually(
+      "the timer has failed",
+      function() return must("failures"):find "timer:" end
+    )
+    assert_has(expect.exit(1, import()), "keeps: the cluster's 1 failed timer")
+    must("failures", "timer:run", "--dismiss", "--all", "--yes")
     expect.exit(0, import())
     assert_has(expect.exit(1, import()), "the SQL table events")
   end)

@@ -43,6 +43,7 @@ local function check_timers(plan, options, name)
   fail(
     "bad_request",
     "%s lacks the pending timers (%d) of its state, so their commands would never run. "
+      .. "That number includes failed timers. "
       .. "Restore a backup instead, or add --without-timers. Nothing was imported",
     name,
     plan.needed_timers

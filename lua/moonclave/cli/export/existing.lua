@@ -86,6 +86,17 @@ function M:count_rows(name)
   )
 end
 
+-- Returns the number of failed timers. The cluster must be at level 3 or above.
+function M:count_failed_timers()
+  local result, err = self.cluster.client:query("$failures", {})
+  if err then self.cluster.explain_call(err, "query/$failures") end
+  local total = 0
+  for _, kind in ipairs(result.kinds) do
+    if kind.kind:find "^timer:" then total = total + kind.count end
+  end
+  return total
+end
+
 -- Returns the name of a table that has_keys or count_rows has found empty, but that has data now.
 function M:find_filled()
   for name in pairs(self.empty_tables) do

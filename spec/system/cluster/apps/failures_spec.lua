@@ -136,6 +136,8 @@ describe("background work that fails", function()
   cluster.it("needs level 3, and the command says so", function()
     local c <close> = cluster.started { nodes = 1, app = APP, flags = { "--initial-level=2" } }
     has(run(c, "failures"), "run `moonclave upgrade finalize`")
+    run(c, "export", c.folder .. "/export") -- An import must not ask for the failed timers.
+    has(run(c, "import", c.folder .. "/export", "--mode=replace", "--yes"), "imported ")
     c:http("n1", "POST", "/v1/command/jobs.push", '{"body":{"name":"job"}}')
     run(c, "upgrade", "finalize", "--yes")
     await_kinds(c, "jobs")
