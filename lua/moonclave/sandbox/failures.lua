@@ -5,13 +5,11 @@
 -- A *kind* of work is either "timer:" and the name of a command, or the name of a module. `modules`
 -- has the `failures` of each module by name, with the module's `ctx` (../modules/app.lua).
 -- luacheck: read globals count moonclave range
-local name, arguments, state, ctx, timers, limits, modules = ...
+local name, arguments, state, ctx, timers, share_of, modules = ...
 
 local LIMIT_DEFAULT, LIMIT_MAX = 50, 500
 local ERROR_BYTES_MAX = 2000
--- A page ends early when its items take this share of value_bytes_max, or of the command's steps.
--- One item may take ITEM_STEPS_SHARE of those steps, which leaves some for the reply.
-local PAGE_BYTES_SHARE, PAGE_STEPS_SHARE, ITEM_STEPS_SHARE = 0.25, 0.1, 0.8
+local PAGE_SHARE = 0.25 -- A page ends early when its items take this share of value_bytes_max.
 -- Retrying may add a little to the state, and the work that is retried may be what frees space.
 local OVERDRAFT_PERCENT = 5
 
@@ -31,7 +29,12 @@ local function timer_kind(command, total)
   local kind = { count = total, id_of = math.tointeger }
   function kind.next(id) return timers.next(command, id or 0) end
   function kind.has(id) return id > 0 and timers.next(command, id - 1) == id end
-  function kind.retry(id) timers.retry(command, id) end
+  function kind.retry(id)
+    if not timers.has_command(command) then
+      reject("conflict", "the app has no command %s: deploy it again, or dismiss", command)
+    end
+    timers.retry(command, id)
+  end
   function kind.dismiss(id) timers.dismiss(command, id) end
   function kind.describe(id)
     local times, failed, due, code, message, given = timers.describe(command, id)
@@ -55,11 +58,16 @@ end
 
 local function find_kind(kind_name)
   local command = kind_name:match "^timer:(.*)"
-  if command then return timer_kind(command, timers.counts()[command] or 0) end
+  local total = command and timers.counts()[command]
+  if total or command and timers.has_command(command) then
+    return timer_kind(command, total or 0)
+  end
   if modules and modules[kind_name] then
     return module_kind(modules[kind_name], state[kind_name])
   end
-  reject("not_found", "there is no kind '%s': `moonclave failures` lists the kinds", kind_name)
+  local advice = timers.has_command(kind_name) and "write timer:" .. kind_name
+    or "`moonclave failures` lists the kinds"
+  reject("not_found", "there is no kind '%s': %s", kind_name, advice)
 end
 
 -- ---- the calls ----
@@ -101,7 +109,13 @@ local function list_kinds()
     kinds[#kinds + 1] = { kind = kind_name, count = kind.count, error = first.error }
   end
   for module_name in pairs(modules or {}) do
-    add(module_name, find_kind(module_name))
+    local is_found, kind = pcall(find_kind, module_name)
+    if is_found then
+      add(module_name, kind)
+    else
+      local text = "the module cannot list its failed work: " .. readable(kind)
+      kinds[#kinds + 1] = { kind = module_name, count = 0, error = text }
+    end
   end
   for command, total in pairs(timers.counts()) do
     add("timer:" .. command, timer_kind(command, total))
@@ -133,10 +147,10 @@ end
 -- reply, or nested too deep within it.
 local function fit(item, total)
   local page = { items = { item }, after = item.id, count = total }
-  local fits, share = pcall(limits.share_of, page)
+  local fits, share = pcall(share_of, page)
   if fits then return share end
   item.arguments, item.arguments_omitted = nil, true
-  return limits.share_of(page)
+  return share_of(page)
 end
 
 local function list_items(kind)
@@ -145,7 +159,7 @@ local function list_items(kind)
   for i, id in ipairs(ids) do
     local item = describe(kind, id)
     share = share + fit(item, kind.count)
-    if i > 1 and share > PAGE_BYTES_SHARE then
+    if i > 1 and share > PAGE_SHARE then
       return { items = items, after = ids[i - 1], count = kind.count }
     end
     items[i] = item
@@ -153,27 +167,16 @@ local function list_items(kind)
   return { items = items, after = after, count = kind.count }
 end
 
-local function as_rejection(err) return { message = readable(err) } end
-
--- An item that a module rejects, or that takes too many steps, must not hold up the others. So it
--- is only reported. The message of a limit names a line, which may differ between nodes.
+-- An item that a module rejects must not hold up the others, so it is only reported. The size of a
+-- page must not depend on the steps that it takes, which releases of Lua may count differently.
 local function change_all(kind, action)
   local rejected, ids, after = moonclave.array {}, page_of(kind)
-  local steps = limits.steps_left()
-  local item_steps = math.max(math.floor(steps * ITEM_STEPS_SHARE), 1000)
-  for i, id in ipairs(ids) do
-    if i > 1 and steps - limits.steps_left() > steps * PAGE_STEPS_SHARE then
-      return { count = i - 1 - #rejected, rejected = rejected, after = ids[i - 1] }
-    end
+  for _, id in ipairs(ids) do
     local is_done, why = true, nil
     if kind.has(id) then
-      is_done, why = moonclave.limited(item_steps, kind[action], as_rejection, id)
+      is_done, why = moonclave.savepoint(kind[action], readable, id)
     end
-    if not is_done then
-      local message = type(why) == "table" and why.message
-        or ("the item %s takes too many steps: give its id instead of `all`"):format(id)
-      rejected[#rejected + 1] = { id = id, message = message }
-    end
+    if not is_done then rejected[#rejected + 1] = { id = id, message = why } end
   end
   return { count = #ids - #rejected, rejected = rejected, after = after }
 end

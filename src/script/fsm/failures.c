@@ -222,17 +222,17 @@ static int timers_retry(lua_State *L)
     return timers_dismiss(L);
 }
 
-/* ---- the table `limits` of failures.lua ---- */
-
-/* () -> the steps that the running call may still take */
-static int limits_steps_left(lua_State *L)
+/* (command) -> whether the app has it */
+static int timers_has_command(lua_State *L)
 {
-    lua_pushinteger(L, fsm_of(L)->budget.steps_left);
+    lua_pushboolean(L, fsm_has_command(fsm_of(L), sandbox_check_text(L, 1)));
     return 1;
 }
 
+/* ---- the operator's calls ---- */
+
 /* (value) -> its size as a share of value_bytes_max. Raises an error if no reply can hold it. */
-static int limits_share_of(lua_State *L)
+static int share_of(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
     buffer_clear(&fsm->scratch);
@@ -241,16 +241,16 @@ static int limits_share_of(lua_State *L)
     return 1;
 }
 
-/* ---- the operator's calls ---- */
-
 /* The file is loaded again for each call, so that it leaves nothing in the VM. */
 int failures_run(lua_State *L)
 {
-    static const luaL_Reg timers[] = {{"counts", timers_counts},   {"describe", timers_describe},
-                                      {"dismiss", timers_dismiss}, {"next", timers_next},
-                                      {"retry", timers_retry},     {NULL, NULL}};
-    static const luaL_Reg limits[] = {
-        {"share_of", limits_share_of}, {"steps_left", limits_steps_left}, {NULL, NULL}};
+    static const luaL_Reg timers[] = {{"counts", timers_counts},
+                                      {"describe", timers_describe},
+                                      {"dismiss", timers_dismiss},
+                                      {"next", timers_next},
+                                      {"retry", timers_retry},
+                                      {"has_command", timers_has_command},
+                                      {NULL, NULL}};
     struct fsm_call *call = lua_touserdata(L, 1);
     struct fsm *fsm = call->fsm;
     if (state_reading) state_read_anything(); /* Reads of the system root are not recorded. */
@@ -262,7 +262,7 @@ int failures_run(lua_State *L)
     fsm_push_table(fsm, state_root(fsm->state));
     fsm_push_context(L);
     luaL_newlib(L, timers);
-    luaL_newlib(L, limits);
+    lua_pushcfunction(L, share_of);
     lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->module_failures);
     lua_call(L, 7, 1);
     fsm_resolve_links(L);

@@ -67,24 +67,46 @@ local function change_each(cluster, name, options, total)
   end
 end
 
--- An item that fails again keeps its id, so the cursor has passed it, and the loop ends.
+-- An item that fails again keeps its id, so the cursor has passed it, and the loop ends. A batch
+-- that exceeds a limit of commands changes nothing, and is sent again in halves.
 local function change_all(cluster, name, options, total)
-  local page = {}
-  repeat
-    local asked = { kind = options[1], all = true, after = page.after, limit = BATCH }
-    page = call(cluster, "command", name, asked)
-    total.count = total.count + page.count
-    table.move(page.rejected, 1, #page.rejected, #total.rejected + 1, total.rejected)
-    cluster:wait_text(page.after and ("%d so far"):format(total.count))
-  until not page.after
+  local asked = { kind = options[1], all = true, limit = BATCH }
+  while asked do
+    local is_done, page = pcall(call, cluster, "command", name, asked)
+    if is_done then
+      total.count = total.count + page.count
+      table.move(page.rejected, 1, #page.rejected, #total.rejected + 1, total.rejected)
+      cluster:wait_text(page.after and ("%d so far"):format(total.count))
+      asked.after = page.after
+      asked = page.after and asked
+    elseif page.code == "command_failed" and asked.limit > 1 then
+      asked.limit = asked.limit // 2
+    else
+      error(page, 0)
+    end
+  end
+end
+
+local function confirm_dismissal(cluster, options)
+  local count = not options.all and #options - 1
+    or call(cluster, "query", "$failures", { kind = options[1], limit = 1 }).count
+  local text = ("this gives up %d item%s of %s"):format(
+    count,
+    count == 1 and "" or "s",
+    options[1]
+  )
+  local module = options[1]:match "^timer:([%w_]+)%."
+  if module then
+    text = ("%s. If the module %s waits for these timers, its work stops for good"):format(
+      text,
+      module
+    )
+  end
+  cluster:confirm(text)
 end
 
 local function change(cluster, action, options)
-  if action == "dismiss" and not options.yes then
-    local count = not options.all and #options - 1
-      or call(cluster, "query", "$failures", { kind = options[1], limit = 1 }).count
-    cluster:confirm(("this gives up the work of %d items of %s"):format(count, options[1]))
-  end
+  if action == "dismiss" and not options.yes then confirm_dismissal(cluster, options) end
   local total = { count = 0, rejected = {} }
   local apply = options.all and change_all or change_each
   apply(cluster, "$failures." .. action, options, total)
@@ -119,8 +141,9 @@ lists the items of that kind.
   moonclave failures emails 17 18 --dismiss
 
 A retry runs the work again in the background, with the app's current code. Dismissing gives the
-work up for good. The command needs the role `operate`. See `moonclave help background-work`.
+work up for good. The command needs the role `operate`.
 ]],
+  topic = "background-work",
   connects = true,
   arguments = { "KIND", "ID..." },
   flags = {

@@ -7,6 +7,7 @@
 --   summary             one line that says what the command does
 --   usage               one line that shows what follows the command's name
 --   help                paragraphs; lines that begin with two spaces are examples
+--   topic               the page of the guide that the help refers to; default: the command's name
 --   arguments           the names of the arguments, in order; a last name like "ID..." may repeat
 --   needs               how many arguments are required
 --   flags               a list of flags, as flags.lua describes them

@@ -124,8 +124,9 @@ function M.command(name)
     ),
     (command.help:gsub("\n$", "")),
   }
-  if guide.has_topic(name) then
-    lines[#lines + 1] = ("\nThe guide has more: `moonclave help guide/%s`."):format(name)
+  local topic = command.topic or name
+  if guide.has_topic(topic) then
+    lines[#lines + 1] = ("\nThe guide has more: `moonclave help guide/%s`."):format(topic)
   end
   if command.subcommands then
     add_commands(lines, "Commands", command.subcommands, name .. " ")

@@ -84,7 +84,8 @@ describe("background work that fails", function()
     await_kinds(c, table.concat(KINDS, " "))
     has(run(c, "failures", "cron", "report", "--dismiss"), "add --yes to confirm")
     has(run(c, "failures", "cron", "--dismiss"), "give either the ids of the items, or --all")
-    has(run(c, "failures", "corn"), "there is no kind 'corn'")
+    has(run(c, "failures", "timer:wrok", "--retry", "--all"), "there is no kind 'timer:wrok'")
+    has(run(c, "failures", "work"), "write timer:work")
     local output, code = run(c, "failures", "cron", "other", "report", "--dismiss", "--yes")
     assert.equal(1, code)
     has(output, 'dismissed: 1\nnot dismissed: "the kind cron has no failed item other"')
@@ -95,6 +96,25 @@ describe("background work that fails", function()
     end
     await_kinds(c, "")
     assert.not_matches("fix_app", (run(c, "health")))
+  end)
+
+  cluster.it("is retried in smaller batches if one exceeds the limit of steps", function()
+    local c <close> =
+      cluster.started { nodes = 1, app = APP, flags = { "--command-steps-max=100000" } }
+    for n = 1, 12 do
+      c:http(
+        "n1",
+        "POST",
+        "/v1/command/jobs.push",
+        ('{"body":{"name":"%s"}}'):format(("x"):rep(100000 + n))
+      )
+    end
+    await_kinds(c, "jobs x12")
+    assert.equal(
+      500,
+      c:http("n1", "POST", "/v1/failures/retry", '{"kind":"jobs","all":true}').status
+    )
+    has(run(c, "failures", "jobs", "--retry", "--all"), "retried: 12")
   end)
 
   cluster.it("is available over HTTP, and only to operators", function()

@@ -7,7 +7,7 @@ fsm.use("own", {
   init = function() return { failed = {} } end,
   commands = { add = function(state, items) state.failed = items end },
   failures = {
-    items = function(state) return state.failed end,
+    items = function(state) return assert(state.failed, "no items") end,
     describe = function(state, id)
       local item = state.failed[id]
       if item.raises then error("no description", 0) end
@@ -16,10 +16,7 @@ fsm.use("own", {
       local text = ("x"):rep(item.bytes or 0)
       return { arguments = { nested, text, text }, error = item.error }
     end,
-    retry = function(state, id)
-      for _ = 1, state.failed[id].steps do end
-      state.failed[id] = nil
-    end,
+    retry = function() end,
     dismiss = function() end,
   },
 })
@@ -49,18 +46,6 @@ local function list()
   return items
 end
 
--- Returns the number of items that were retried, and the rejections.
-local function retry_all()
-  local total, rejected, page = 0, {}, {}
-  repeat
-    local asked = { kind = "own", all = true, after = page.after }
-    page = result_of(machine:apply({}, "$failures.retry", asked))
-    total = total + page.count
-    table.move(page.rejected, 1, #page.rejected, #rejected + 1, rejected)
-  until not page.after
-  return total, rejected
-end
-
 describe("the list of failed work", function()
   it("has smaller pages if the arguments are large", function()
     start { { bytes = 20000 }, { bytes = 20000 }, { bytes = 20000 } }
@@ -75,30 +60,20 @@ describe("the list of failed work", function()
     assert.same({ true, 3 }, { items[2].arguments_omitted, #items[3].arguments })
   end)
 
+  it("names a module whose function `items` fails", function()
+    start {}
+    machine:apply({}, "own.add", false)
+    assert.matches(
+      "cannot list its failed work: .*no items",
+      result_of(machine:query "$failures").kinds[1].error
+    )
+  end)
+
   it("has a short text in UTF-8 as the error of every item", function()
     start { { error = "a\xffb" }, { raises = true }, { error = "x" .. ("é"):rep(5000) } }
     local items, kinds = list(), result_of(machine:query("$failures", {})).kinds
     assert.same({ "a\\xffb", "a\\xffb" }, { items[1].error, kinds[1].error })
     assert.equal("cannot be described: no description", items[2].error)
     assert.equal("x" .. ("é"):rep(999) .. "...", items[3].error)
-  end)
-end)
-
-describe("a retry of all failed work", function()
-  it("has smaller pages if the items take many steps", function()
-    local items = {}
-    for id = 1, 12 do
-      items[id] = { steps = id % 6 == 0 and 700000 or 60000 }
-    end
-    start(items)
-    assert.same({ 12, {} }, { retry_all() })
-    assert.same({}, list())
-  end)
-
-  it("continues after an item that takes more steps than a command may", function()
-    start { { steps = 1 }, { steps = 2000000 }, { steps = 1 } }
-    local message = "the item 2 takes too many steps: give its id instead of `all`"
-    assert.same({ 2, { { id = 2, message = message } } }, { retry_all() })
-    assert.equal(1, #list())
   end)
 end)

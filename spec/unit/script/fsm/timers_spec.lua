@@ -395,20 +395,18 @@ describe("a timer that has failed", function()
     assert.equal(200, #machine:advance { time = 2000 })
   end)
 
-  it("does not hold up a deploy that removes its command, and is kept after a retry", function()
+  it("does not hold up a deploy that removes its command, and then keeps its error", function()
     machine = new(nil, "function fsm.commands.old() error 'broken' end")
     run "ctx.every(10, 'old')"
     machine:advance { time = 1010 }
     assert.equal("ok", machine:upgrade(bundle(), { time = 1010, may_drop = true }))
-    machine:apply({ time = 1010 }, "$failures.retry", { kind = "timer:old", id = 1 })
-    assert.equal(1, #machine:advance { time = 2000 })
-    assert.same({
-      {
-        kind = "timer:old",
-        count = 1,
-        error = "no_such_command: the app has no command 'old'",
-      },
-    }, select(2, machine:query "$failures").kinds)
+    local _, err = machine:apply(
+      { time = 1010 },
+      "$failures.retry",
+      { kind = "timer:old", id = 1 }
+    )
+    assert.equal("the app has no command old: deploy it again, or dismiss", err.message)
+    assert.matches("broken$", select(2, machine:query "$failures").kinds[1].error)
   end)
 
   it("is cancelled by an import that replaces the data of its module", function()
