@@ -199,6 +199,28 @@ describe("failed background work", function()
       assert.same({ { item.due }, "", "" }, { c:query "runs", kinds(c), problems(c) })
     end)
 
+    it("keeps its arguments, and the count of the earlier runs if all runs matter", function()
+      local c <close> = start "broken"
+      local schedule = { name = "a", cron = "* * * * *", command = "work", missed = "all" }
+      c:command("cron.set", schedule)
+      c:run(180)
+      schedule.arguments = { is_new = true }
+      c:command("cron.set", schedule)
+      c:retry("cron", "a")
+      c:run(0.1)
+      local item = c:failures("cron")[1]
+      assert.same({ 3, { command = "work" } }, { item.count, item.arguments })
+      correct(c)
+      c:retry("cron", "a")
+      c:run(0.1)
+      assert.same({ { item.due }, 2 }, { c:query "runs", c:failures("cron")[1].count })
+      assert.matches(
+        "only the latest failed run was kept",
+        select(2, c:retry("cron", "a")).message
+      )
+      assert.same({ 1, "" }, { c:dismiss("cron", "a"), problems(c) })
+    end)
+
     it("is listed once if its run has exceeded a limit", function()
       local c <close> = start "loop"
       c:command("cron.set", { name = "a", cron = "* * * * *", command = "work" })

@@ -11,6 +11,8 @@ local commands, queries = {}, {}
 
 local NOT_ENDED = "the command has not ended"
 local ABORTED = "the command has exceeded a limit: the node's log has the error"
+local NOT_KEPT = "only the latest failed run was kept and retried: do the work of the earlier runs "
+  .. "in another way, and then dismiss them"
 local OVERDRAFT_PERCENT = 5
 local PAUSE_MIN_MS, PAUSE_MAX_MS = 1000, 60000
 
@@ -21,7 +23,8 @@ local TIMEZONES_OPTION = ("timezones = require %q"):format [[moonclave.timezones
 -- Two indexes let a health check find schedules in trouble without a walk over all. `failing` and
 -- `waiting` map a name to the time since which its runs have failed, or have waited for an earlier
 -- run. `failed_runs` maps a name to { count, first, last, failure }: the number of failed runs
--- since `dismiss`, the times for which the first and the last were due, and the last error.
+-- since `dismiss`, the times for which the first and the last were due, and the last error. Its
+-- `task` has the `command` and the `arguments` of the last, and is false once that was retried.
 -- `zones` counts the schedules in each time zone.
 local function init()
   return { schedules = {}, failing = {}, waiting = {}, failed_runs = {}, zones = {} }
@@ -85,14 +88,16 @@ local function record(state, name, failure, ctx)
   if not failure then schedule.runs = schedule.runs + 1 end
 end
 
-local function note_failed_run(state, name, due, failure)
-  local old = state.failed_runs[name] or { count = 0, first = due, last = due }
-  state.failed_runs[name] = {
-    count = old.count + 1,
-    first = math.min(old.first, due),
-    last = math.max(old.last, due),
-    failure = failure,
-  }
+-- `task` has the run's command and arguments, which by default are those of the schedule.
+local function note_failed_run(state, name, due, failure, task)
+  local failed = state.failed_runs[name] or { count = 0, first = due, last = due }
+  task = task or state.schedules[name]
+  failed.count, failed.first = failed.count + 1, math.min(failed.first, due)
+  if due >= failed.last then
+    failed.last, failed.failure = due, failure
+    failed.task = { command = task.command, arguments = copy(task.arguments) }
+  end
+  state.failed_runs[name] = failed
 end
 
 -- A command that exceeds a limit cannot record its failure. This records it later, unless the
@@ -240,7 +245,7 @@ function commands.wake(state, command, ctx)
 end
 
 -- The second timer, which runs the schedule's command. Its ctx.due is the time of the run.
--- `is_retry` marks the repetition of a failed run.
+-- The repetition of a failed run has that run's `task`.
 function commands.run(state, command, ctx)
   if not ctx.timer then reject "only the timer of a schedule calls this command" end
   local schedule = state.schedules[command.name]
@@ -248,22 +253,23 @@ function commands.run(state, command, ctx)
   if schedule.run_timer == ctx.timer then
     schedule.run_timer, schedule.run_due = nil, nil
   end
+  local task = command.task or schedule
   local _, err
-  if not workflows.module_of(schedule.command, ctx) then
-    _, err = ctx.try(schedule.command, schedule.arguments)
-  elseif command.is_retry then
-    _, err = workflows.retry(command.name, schedule, ctx)
+  if not workflows.module_of(task.command, ctx) then
+    _, err = ctx.try(task.command, task.arguments)
+  elseif command.task then
+    _, err = workflows.retry(command.name, task, ctx)
   else
     _, err = workflows.start(command.name, schedule, ctx)
   end
   if not state.schedules[command.name] then return end -- The command has deleted its schedule.
   local failure = err and tostring(err.message)
   if err and values.is_refusal(err) then error(err) end -- The timer waits, and runs again.
-  if not (command.is_retry and schedule.run_timer) then
+  if not (command.task and schedule.run_timer) then
     record(state, command.name, failure, ctx)
   end
   if not err then return end
-  note_failed_run(state, command.name, ctx.due, failure)
+  note_failed_run(state, command.name, ctx.due, failure, command.task)
   log(("the schedule %s has failed: %s"):format(command.name, failure))
 end
 
@@ -281,24 +287,41 @@ local failed_runs = {
   dismiss = function(state, name, ctx) commands.dismiss(state, { name = name }, ctx) end,
 }
 
+-- A failure that an earlier release has recorded has no `task`.
+local function task_of(state, name)
+  local task = state.failed_runs[name].task or state.schedules[name]
+  return { command = task.command, arguments = task.arguments }
+end
+
 function failed_runs.describe(state, name)
-  local failed, schedule = state.failed_runs[name], state.schedules[name]
+  local failed = state.failed_runs[name]
+  local due = failed.task == false and failed.first or failed.last
   return {
-    arguments = { command = schedule.command, arguments = schedule.arguments },
+    arguments = task_of(state, name),
     error = failed.failure,
     count = failed.count,
-    due = failed.last,
+    due = due,
   }
 end
 
+-- If every run of the schedule matters, the earlier failed runs must not vanish with the latest.
 function failed_runs.retry(state, name, ctx)
-  ctx.at(state.failed_runs[name].last, "run", { name = name, is_retry = true })
-  state.failed_runs[name] = nil
+  local failed = state.failed_runs[name]
+  if failed.task == false then
+    error { code = "conflict", message = name .. ": " .. NOT_KEPT }
+  end
+  ctx.at(failed.last, "run", { name = name, task = task_of(state, name) })
+  if failed.count > 1 and state.schedules[name].missed == "all" then
+    failed.count, failed.task, failed.failure = failed.count - 1, false, NOT_KEPT
+  else
+    state.failed_runs[name] = nil
+  end
 end
 
 -- Returns a schedule as clients see it.
 local function show(state, name, ctx)
   local schedule, failed = find(state, name), copy(state.failed_runs[name])
+  if failed then failed.task = nil end
   if failed and failures.are_hidden(ctx) then failed.failure = failures.HIDDEN end
   return {
     name = name,
