@@ -140,7 +140,10 @@ describe("failed background work", function()
       local c <close> = start { code = "already_paid" }
       c:command "after"
       c:run(1)
-      assert.same({ "", "", 0 }, { kinds(c), problems(c), c:status("n1").timers.pending })
+      assert.same({ "", 0 }, { kinds(c), c:status("n1").timers.pending })
+      assert.equal("timer_failed note 1", problems(c))
+      c:run(600)
+      assert.equal("", problems(c))
     end)
 
     it("includes a rejection that means a mistake of the app", function()
@@ -176,7 +179,9 @@ describe("failed background work", function()
           call[2].cron = os.date("!%S %M %H * * *", c:time() // 1000 + 2)
         end
         assert(c:command(table.unpack(call)))
-        c:run(200)
+        c:run(20)
+        assert.not_matches("warning", problems(c))
+        c:run(180)
         assert.equal("", kinds(c))
         assert.matches("timer_failed warning", problems(c))
         correct(c)

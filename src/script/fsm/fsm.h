@@ -126,12 +126,13 @@ void fsm_skip_builds(struct fsm *fsm);
 /* Runs the app's health functions with `time_ms` as ctx.time, and appends the msgpack map
  *
  *   {"builds"?: as from fsm_write_builds,
- *    "failed_timers": {COMMAND: {"count", "failed_ms", "lost", "pending"}},
+ *    "failed_timers": {COMMAND: {"count", "due_ms", "failed_ms", "lost", "pending", "waits"}},
  *    "functions": {MODULE: {"result" or "error"}}, "kept_timers"?: {COMMAND: count}, "time_ms"}
  *
- * The MODULE "" is the app itself. `pending` is true if the timer that failed last will run again.
- * `lost` counts the timers that will not, and whose error was not a rejection. Only a level that
- * keeps failed timers has `kept_timers`. Its `failed_timers` are those that were refused, and wait.
+ * The MODULE "" is the app itself. Only a level that keeps failed timers has `kept_timers`.
+ * `failed_timers` counts the rejections and failures that were not kept. `pending` is true if the
+ * last such timer will run again, and `waits` if it was refused for the moment. `lost` counts the
+ * timers that will not run again, and whose error was not a rejection.
  * The map is empty if no app is loaded, or if it is being replaced. This changes nothing, and takes
  * at most a few milliseconds for each function. Call it only when a query could run. */
 void fsm_health(struct fsm *fsm, uint64_t time_ms, struct buffer *out);

@@ -103,7 +103,7 @@ static bool is_pending(const struct fsm *fsm, uint64_t timer_id)
 }
 
 void fsm_note_timer(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
-                    enum error_code code)
+                    enum error_code code, bool waits)
 {
     struct fsm_function *command = fsm_find(&fsm->commands, timer->command);
     if (!command) return;
@@ -116,6 +116,17 @@ void fsm_note_timer(struct fsm *fsm, const struct machine_timer *timer, uint64_t
     failed->lost += code != ERROR_REJECTED && !is_pending(fsm, timer->id);
     failed->last_id = timer->id;
     failed->last_ms = time_ms;
+    failed->last_due_ms = timer->due_ms;
+    failed->last_waits = waits;
+}
+
+void fsm_carry_lost_timers(const struct fsm *fsm, struct fsm *next)
+{
+    for (size_t i = 0; i < fsm->commands.count; i++) {
+        struct fsm_function *command = fsm_find(&next->commands, fsm->commands.all[i].name);
+        if (command && fsm->commands.all[i].failed_timers.lost > 0)
+            command->failed_timers = fsm->commands.all[i].failed_timers;
+    }
 }
 
 static void write_failed_timers(const struct fsm *fsm, struct mp_map commands)
@@ -126,9 +137,11 @@ static void write_failed_timers(const struct fsm *fsm, struct mp_map commands)
         mp_write_string(mp_put_pair(&commands), fsm->commands.all[i].name);
         struct mp_map map = mp_map_begin(commands.out);
         mp_put_u64(&map, "count", failed->count);
+        mp_put_u64(&map, "due_ms", failed->last_due_ms);
         mp_put_u64(&map, "failed_ms", failed->last_ms);
         mp_put_u64(&map, "lost", failed->lost);
         mp_put_boolean(&map, "pending", is_pending(fsm, failed->last_id));
+        mp_put_boolean(&map, "waits", failed->last_waits);
     }
 }
 

@@ -74,6 +74,8 @@ struct fsm_function {
      * those have failed without a rejection, and do not run again. */
     struct fsm_failed_timers {
         uint64_t count, lost, last_id, last_ms;
+        uint64_t last_due_ms;
+        bool last_waits; /* The last one was refused for the moment. */
     } failed_timers;
 };
 
@@ -325,7 +327,9 @@ int failures_run(lua_State *L);
 void fsm_take_health(lua_State *L, int module, int assembly);
 /* Records the outcome of a timer's command, which has run at `time_ms`. */
 void fsm_note_timer(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
-                    enum error_code code);
+                    enum error_code code, bool waits);
+/* Gives a VM of the same app at another level the failures that are `lost`. */
+void fsm_carry_lost_timers(const struct fsm *fsm, struct fsm *next);
 
 /* ---- import.c ---- */
 /* Runs a body for which import_is is true as a command. Works like fsm_call_command. */

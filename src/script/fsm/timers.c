@@ -337,16 +337,15 @@ static void settle(struct fsm *fsm, const struct machine_timer *timer, uint64_t 
     const bool waits =
         keeps ? !reply_is_final(reply)
               : awaits_index || (reply->code == ERROR_STATE_FULL && !fired_is_periodic(fsm));
-    if (waits) {
-        retry_later(fsm, timer, time_ms);
-    } else if (keeps && failures_is_failure(reply)) {
+    const bool is_kept = keeps && !waits && failures_is_failure(reply);
+    if (waits) retry_later(fsm, timer, time_ms);
+    if (is_kept) {
         struct slice code = slice_text("");
         mp_get_string(reply->body, "code", &code);
         failures_keep(fsm, timer, time_ms, code, message_to_keep(fsm, reply->body));
     }
     /* The health report names the index instead of the timers that wait for it. */
-    if (!awaits_index)
-        fsm_note_timer(fsm, timer, time_ms, keeps && !waits ? ERROR_OK : reply->code);
+    if (!awaits_index) fsm_note_timer(fsm, timer, time_ms, is_kept ? ERROR_OK : reply->code, waits);
 }
 
 /* Runs the command of a timer that was taken from the queue. `bytes` is the size of the state

@@ -312,6 +312,7 @@ static enum error_code machine_reload(void *context, const struct machine_entry 
     if (code == ERROR_OK && (next->version != fsm->version || rows_schema_differs(fsm, next)))
         code = error_set(error, ERROR_SCRIPT, "it would have another version or other SQL tables");
     next->entry = fsm->entry;
+    if (code == ERROR_OK) fsm_carry_lost_timers(fsm, next);
     return conclude(fsm, next, code);
 }
 

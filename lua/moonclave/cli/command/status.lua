@@ -43,7 +43,8 @@ end
 local function add_timers(lines, status)
   local timers = status.timers
   if not timers or timers.pending + timers.expiring + timers.failed == 0 then return end
-  lines[#lines + 1] = ("timers: %d pending, %d failed; keys that will expire: %d%s"):format(
+  local text = "timers: %d pending, %d failed since the start; keys that will expire: %d%s"
+  lines[#lines + 1] = text:format(
     timers.pending,
     timers.failed,
     timers.expiring,

@@ -74,9 +74,11 @@ function M.retry(state, id, ctx)
   local ended = find_for_timer(state, id, ctx)
   ctx.overdraw(leasing.OVERDRAFT.timer)
   -- The first timer is still pending if it was refused for the moment, which is not a failure.
-  if not timers.is_pending(ctx, ended.run_timer) then
-    state.failing[id] = state.failing[id] or NOT_FINISHED
+  if timers.is_pending(ctx, ended.run_timer) then
+    ended.retry_timer = ctx.after(RETRY_MS_MAX, "retry_on_end", id)
+    return
   end
+  state.failing[id] = state.failing[id] or NOT_FINISHED
   schedule(ended, id, math.min(2 * ended.retry_ms, RETRY_MS_MAX), ctx)
 end
 

@@ -14,8 +14,8 @@ local M = {}
 local PROBLEMS_MAX = 20 -- of one health function
 local CODE_BYTES_MAX, TEXT_BYTES_MAX = 40, 400
 local COUNT_MAX = 1 << 53
-local TIMER_FAILURE_MS = 600000 -- a rejected or cancelled timer becomes a note after this time
-local REFUSALS_WARNING = 7 -- a single timer has waited for about half a minute by then
+local TIMER_FAILURE_MS = 600000 -- a rejected timer is reported for this long
+local TIMER_WAIT_MS = 30000 -- a timer that is refused for longer is a warning
 local TIMERS_LATE_MS, TIMERS_CRITICAL_MS = 10000, 300000
 local TASK_FAILURE_MS = 60000 -- the failure of a task is reported for this long
 local TASK_FAILURES_IN_ROW = 3 -- from this many on, a task counts as failing even while it runs
@@ -174,51 +174,53 @@ end
 
 -- ---- timers and tasks ----
 
+-- A module needs its timers, so an operator should not dismiss those.
 local function add_kept_timers(problems, app_health)
   for _, command in ipairs(sorted_keys(app_health.kept_timers)) do
     local total, shown = app_health.kept_timers[command], printable(command)
     local text = "%s of the command %s %s failed: `moonclave failures timer:%s` shows why. Correct "
-      .. "the cause and retry, or dismiss"
+      .. "the cause and retry"
+      .. (command:find "%." and "" or ", or dismiss")
     text = total == 1 and text:format("a timer", shown, "has", shown)
       or text:format(total .. " timers", shown, "have", shown)
     add(problems, "timer_failed", "warning", total, text)
   end
 end
 
--- From level 3 on, `failed_timers` counts only the refusals after which a timer waits.
-local function add_waiting_timers(problems, app_health)
-  for _, command in ipairs(sorted_keys(app_health.failed_timers)) do
-    local refused = app_health.failed_timers[command]
-    local text = "timers of the command %s are refused for the moment, and wait: `moonclave events "
-      .. "--type timer_failed` shows why"
-    local severity = refused.count >= REFUSALS_WARNING and "warning" or "note"
-    if refused.pending then
-      add(problems, "timer_failed", severity, refused.count, text:format(printable(command)))
-    end
+-- Describes timers that have failed at level 2, which does not keep them. A node only counts them,
+-- until the next deploy or restart.
+local function describe_unkept(command, failed, age_ms)
+  local is_warning = failed.pending or failed.lost > 0 or age_ms <= TIMER_FAILURE_MS
+  local text = ("a timer's command %s has failed %s%d s ago%s"):format(
+    command,
+    failed.count > 1 and failed.count .. " times, last " or "",
+    age_ms // 1000,
+    failed.pending and "" or ", and that timer does not run again"
+  )
+  local remedy = ": `moonclave events --type timer_failed` and the log have the error"
+    .. (failed.lost > 0 and ". Deploy a correction, and repeat the lost work" or "")
+  return is_warning and "warning" or "note", text .. remedy
+end
+
+-- Describes timers that wait after a refusal, or that the app has rejected a short time ago.
+local function describe_rejected(command, failed, age_ms)
+  local text = "timers of the command %s %s: `moonclave events --type timer_failed` shows why"
+  if failed.waits and failed.pending then
+    local is_long = failed.failed_ms - failed.due_ms >= TIMER_WAIT_MS
+    return is_long and "warning" or "note", text:format(command, "are refused, and wait")
+  elseif not failed.waits and age_ms <= TIMER_FAILURE_MS then
+    return "note", text:format(command, "were rejected, which the app may intend")
   end
 end
 
--- Level 2 does not keep failed timers, so a node only counts them until the next deploy or restart.
 local function add_failed_timers(problems, app_health)
   for _, command in ipairs(sorted_keys(app_health.failed_timers)) do
     local failed = app_health.failed_timers[command]
+    local describe = app_health.kept_timers and failed.lost == 0 and describe_rejected
+      or describe_unkept
     local age_ms = math.abs(app_health.time_ms - failed.failed_ms)
-    local is_warning = failed.pending or failed.lost > 0 or age_ms <= TIMER_FAILURE_MS
-    local text = ("a timer's command %s has failed %s%d s ago%s"):format(
-      printable(command),
-      failed.count > 1 and failed.count .. " times, last " or "",
-      age_ms // 1000,
-      failed.pending and "" or ", and that timer does not run again"
-    )
-    local remedy = ": `moonclave events --type timer_failed` and the log have the error"
-      .. (failed.lost > 0 and ". Deploy a correction, and repeat the lost work" or "")
-    add(
-      problems,
-      "timer_failed",
-      is_warning and "warning" or "note",
-      failed.count,
-      text .. remedy
-    )
+    local severity, text = describe(printable(command), failed, age_ms)
+    if severity then add(problems, "timer_failed", severity, failed.count, text) end
   end
 end
 
@@ -271,12 +273,8 @@ function M.problems(status)
   local problems, zones = M.reported(app_health)
   if status.ready then add_outdated_zones(problems, status, zones) end
   add_builds(problems, app_health)
-  if app_health.kept_timers then
-    add_kept_timers(problems, app_health)
-    add_waiting_timers(problems, app_health)
-  else
-    add_failed_timers(problems, app_health)
-  end
+  add_kept_timers(problems, app_health)
+  add_failed_timers(problems, app_health)
   add_late_timers(problems, status)
   add_failed_tasks(problems, status)
   add_old_results(problems, status, app_health)

@@ -99,22 +99,29 @@ describe("background work that fails", function()
   end)
 
   cluster.it("is retried in smaller batches if one exceeds the limit of steps", function()
-    local c <close> =
-      cluster.started { nodes = 1, app = APP, flags = { "--command-steps-max=100000" } }
-    for n = 1, 12 do
-      c:http(
-        "n1",
-        "POST",
-        "/v1/command/jobs.push",
-        ('{"body":{"name":"%s"}}'):format(("x"):rep(100000 + n))
-      )
-    end
-    await_kinds(c, "jobs x12")
+    local folder <close> = shell.folder()
+    shell.write(
+      folder.path .. "/fsm.lua",
+      [[
+      local fsm = require "moonclave.app" { version = 1 }
+      fsm.use("slow", {
+        init = function() return { a = 1, b = 2, c = 3, d = 4, e = 5 } end,
+        failures = {
+          items = function(state) return state end,
+          describe = function() return {} end,
+          retry = function(state, id) for _ = 1, 400000 do end state[id] = nil end,
+          dismiss = function() end,
+        },
+      })
+      return fsm]]
+    )
+    local flags = { "--command-steps-max=1000000" }
+    local c <close> = cluster.started { nodes = 1, app = folder.path, flags = flags }
     assert.equal(
       500,
-      c:http("n1", "POST", "/v1/failures/retry", '{"kind":"jobs","all":true}').status
+      c:http("n1", "POST", "/v1/failures/retry", '{"kind":"slow","all":true}').status
     )
-    has(run(c, "failures", "jobs", "--retry", "--all"), "retried: 12")
+    has(run(c, "failures", "slow", "--retry", "--all"), "retried: 5")
   end)
 
   cluster.it("is available over HTTP, and only to operators", function()
@@ -153,13 +160,16 @@ describe("background work that fails", function()
     end)
   end)
 
-  cluster.it("needs level 3, and the command says so", function()
+  cluster.it("needs level 3, and a timer that was lost before stays a problem", function()
     local c <close> = cluster.started { nodes = 1, app = APP, flags = { "--initial-level=2" } }
     has(run(c, "failures"), "run `moonclave upgrade finalize`")
     run(c, "export", c.folder .. "/export") -- An import must not ask for the failed timers.
     has(run(c, "import", c.folder .. "/export", "--mode=replace", "--yes"), "imported ")
-    c:http("n1", "POST", "/v1/command/jobs.push", '{"body":{"name":"job"}}')
+    c:http("n1", "POST", "/v1/command/begin", "{}")
+    local function reports_loss() return run(c, "health"):find "repeat the lost work" end
+    cluster.eventually("the timer is lost", reports_loss)
     run(c, "upgrade", "finalize", "--yes")
-    await_kinds(c, "jobs")
+    await_kinds(c, "cron flows jobs leases outbox")
+    assert.truthy(reports_loss())
   end)
 end)

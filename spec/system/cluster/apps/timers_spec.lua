@@ -30,7 +30,10 @@ describe("timers in a cluster", function()
       local status = c:status "n1"
       return number(status, "expired") == 1 and status:find '"pending":1,"run"', status
     end)
-    has(at(c, "status"), "timers: 1 pending, 1 failed; keys that will expire: 0; next at 20")
+    has(
+      at(c, "status"),
+      "timers: 1 pending, 1 failed since the start; keys that will expire: 0; next at 20"
+    )
     has(get(c, "/metrics"), "timers_pending 1\n")
     has(at(c, "events", "--once", "--type", "timer_failed"), "out of order")
     c:stop "n1"

@@ -41,9 +41,9 @@ memory, give it more and restart it, so that it tries again.
 
 Use this command if the entry crashes every node. The entry then fails with command_failed on all
 nodes, and does not change the state. Timers that are due at that entry end, including periodic
-ones, and `moonclave failures` lists them. The leader accepts the request only if it has itself
-stopped at the entry. If any member has applied the entry, nothing is skipped. A voter that has
-applied it takes over as the leader automatically.
+ones, until you retry them with `moonclave failures`. The leader accepts the request only if it has
+itself stopped at the entry. If any member has applied the entry, nothing is skipped. A voter that
+has applied it takes over as the leader automatically.
 
   moonclave repair skip 4711 --addr 127.0.0.1:5001
 ]],
