@@ -528,6 +528,7 @@ void host_free(struct host *host)
     if (host->raft != NULL) raft_free(host->raft);
 
     memory_free(host->batch->entries);
+    memory_free(host->batch->queue.proposed);
     memory_free(host->members);
     memory_free(host->roster->contacts);
     rows_file_deinit(&host->sql->file);

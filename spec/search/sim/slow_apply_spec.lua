@@ -173,4 +173,16 @@ describe("commands that are held back", function()
     assert.equal(0, downtime_of(false))
     assert.is_true(downtime_of(true) >= 1000)
   end)
+
+  it("count as downtime behind a burst that overfills the log, but not afterwards", function()
+    local cluster <close> = start(1, 1, { 1 }, 300000)
+    for _ = 1, 30 do
+      cluster:start_command("count", {}, { timeout = 30 })
+    end
+    rate_of(cluster, 12)
+    local downtime = cluster:query "downtime"
+    assert.near(7500, downtime, 1500)
+    rate_of(cluster, 10)
+    assert.equal(downtime, cluster:query "downtime")
+  end)
 end)

@@ -12,18 +12,20 @@
 
 /* ---- lists ---- */
 
+static void list_insert(struct waiter_list *list, struct waiter *waiter, struct waiter *previous)
+{
+    struct waiter **before = previous != NULL ? &previous->next : &list->first;
+    struct waiter **after = *before != NULL ? &(*before)->previous : &list->last;
+    waiter->list = list;
+    waiter->previous = previous;
+    waiter->next = *before;
+    *before = *after = waiter;
+    list->count++;
+}
+
 static void list_append(struct waiter_list *list, struct waiter *waiter)
 {
-    waiter->list = list;
-    waiter->next = NULL;
-    waiter->previous = list->last;
-    if (list->last != NULL) {
-        list->last->next = waiter;
-    } else {
-        list->first = waiter;
-    }
-    list->last = waiter;
-    list->count++;
+    list_insert(list, waiter, list->last);
 }
 
 static void list_remove(struct waiter *waiter)
@@ -252,6 +254,14 @@ void waiter_move_to(struct waiters *waiters, struct waiter *waiter, enum waiter_
     list_remove(waiter);
     waiter->state = state;
     list_append(list, waiter);
+}
+
+void waiter_place_after(struct waiter *waiter, struct waiter *previous)
+{
+    struct waiter_list *list = waiter->list;
+    assert(previous == NULL || (previous->list == list && previous != waiter));
+    list_remove(waiter);
+    list_insert(list, waiter, previous);
 }
 
 void waiter_drop_body(struct waiter *waiter)

@@ -129,6 +129,8 @@ void waiter_free(struct waiters *waiters, struct waiter *waiter);
 void waiter_move(struct waiters *waiters, struct waiter *waiter, enum waiter_state state);
 void waiter_move_to(struct waiters *waiters, struct waiter *waiter, enum waiter_state state,
                     struct waiter_list *list);
+/* Moves the waiter within its list: behind `previous`, or to the front if that is null. */
+void waiter_place_after(struct waiter *waiter, struct waiter *previous);
 void waiter_wake_at(struct waiters *waiters, struct waiter *waiter, uint64_t wake_us);
 /* Moves the waiter's deadline to at_us, if that is earlier. */
 void waiter_end_by(struct waiters *waiters, struct waiter *waiter, uint64_t at_us);

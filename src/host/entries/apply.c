@@ -207,6 +207,7 @@ static void call_ended(struct host *host, enum error_code code)
         if (kind == REPLICA_CALL_COMMAND || kind == REPLICA_CALL_TIMER)
             monitor_applied(host, entry.index, long_us);
         finish_call(host, code, long_us);
+        fair_queue_on_applied(host, long_us);
         report_applied(host);
     }
     raft_entry_drop(&entry);
@@ -300,6 +301,7 @@ static bool apply_slice(struct host *host, uint64_t until_us)
         if (resumed && !half_applied(host)) over = true;
         /* The entry has restored a backup, whose idempotency keys must be indexed first. */
         if (!idempotency_indexed(&host->replica.system.sessions.keys)) over = true;
+        fair_queue_on_applied(host, host->now_us - began_us);
         if (timed) host->log_usage->apply_us += host->now_us - began_us;
         if (timed && !machine_busy(host)) monitor_applied(host, index, host->now_us - began_us);
     }
@@ -331,7 +333,8 @@ bool apply_poll(struct host *host, uint64_t until_us)
     recorded_poll(host);
     bool more = apply_or_defer(host, until_us);
     backlog_poll(host, began_us);
-    more |= propose_is_throttled(host) && backlog_allows(host, 1) > 0;
+    more |=
+        propose_is_throttled(host) && !host->batch->queue.is_blocked && backlog_allows(host, 1) > 0;
     propose_give_up(host);
     purge_poll(host);
     level_poll(host);

@@ -17,6 +17,7 @@
  * The cost of an entry is known only after it was applied, so the windows are too large when
  * entries suddenly become expensive. The leader's backlog therefore also has a burst limit, which
  * works like TCP's slow start: it doubles with each round trip that uses it, and shrinks otherwise.
+ * If a burst overfills the log nevertheless, the wait behind it is an outage (outages.c).
  */
 #include "host/entries/internal.h"
 
@@ -132,12 +133,16 @@ bool backlog_awaits_file(const struct host *host)
     return sql_is_full(host) || (waits && is_stuck(host));
 }
 
-static uint64_t own_window(const struct host *host)
+uint64_t backlog_window(const struct host *host, const struct apply_sample *sample)
 {
-    const struct apply_sample *sample = &host->apply->backlog.sample;
     if (sample->us == 0 || is_stuck(host)) return UNLIMITED;
     const uint64_t entries = window_us(host) * (sample->entries + 1) / sample->us;
     return maximum(WINDOW_MIN, minimum(entries, UNLIMITED));
+}
+
+static uint64_t own_window(const struct host *host)
+{
+    return backlog_window(host, &host->apply->backlog.sample);
 }
 
 uint64_t backlog_lag_us(const struct host *host)
@@ -311,6 +316,11 @@ bool backlog_is_full(const struct host *host)
     return windows_allow(host, 1) == 0;
 }
 
+bool backlog_is_overfull(const struct host *host)
+{
+    return entries_after(host, host->replica.applied) > 2 * own_window(host);
+}
+
 static void adapt_burst_limit(struct host *host, uint64_t just_applied)
 {
     struct backlog *backlog = &host->apply->backlog;
@@ -326,13 +336,19 @@ static void adapt_burst_limit(struct host *host, uint64_t just_applied)
 
 /* There is no burst limit while commits are slow, because commands could time out during the extra
  * round trips. */
-static uint64_t unused_burst(const struct host *host)
+bool backlog_limits_bursts(const struct host *host)
 {
     const uint64_t used = entries_after(host, host->replica.applied);
     const bool commits_slowly = used > 0 && host->replica.applied == host->committed &&
                                 host->now_us >= host->batch->proposed_us + window_us(host) / 2;
-    if (commits_slowly || is_stuck(host)) return UNLIMITED;
-    return excess(BURST_MIN + host->apply->backlog.burst_extra, used);
+    return !commits_slowly && !is_stuck(host);
+}
+
+static uint64_t unused_burst(const struct host *host)
+{
+    if (!backlog_limits_bursts(host)) return UNLIMITED;
+    return excess(BURST_MIN + host->apply->backlog.burst_extra,
+                  entries_after(host, host->replica.applied));
 }
 
 size_t backlog_allows(const struct host *host, size_t wanted)

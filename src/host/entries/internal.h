@@ -94,6 +94,13 @@ void backlog_on_note(struct host *host, const struct raft_id *from, struct slice
  * that it has proposed to backlog_charge. */
 size_t backlog_allows(const struct host *host, size_t wanted);
 void backlog_charge(struct host *host, size_t count);
+/* Returns how many entries like those of the sample this node can apply in an apply window. */
+uint64_t backlog_window(const struct host *host, const struct apply_sample *sample);
+bool backlog_limits_bursts(
+    const struct host *host); /* Returns false while no such limit applies. */
+/* Returns true if this leader has proposed more than twice its window, because the entries have
+ * turned out to be more expensive than earlier ones. */
+bool backlog_is_overfull(const struct host *host);
 /* Returns true if the apply windows allow no entry, whatever the burst limit allows. */
 bool backlog_is_full(const struct host *host);
 /* Returns true if this node could answer no command as the leader, because its SQL file is full or
@@ -101,9 +108,39 @@ bool backlog_is_full(const struct host *host);
 bool backlog_awaits_file(const struct host *host);
 
 /* ---- fair_queue.c ---- */
-/* Moves the `count` commands that should be proposed next to the front of the waiting commands, of
- * which there must be more. May reject some of the others. */
-void fair_queue_choose(struct host *host, size_t count);
+/* LANE_APP is that of client 0 (base/shares.h). */
+enum lane_id { LANE_APP, LANE_TOKENS, LANE_USERS, LANE_ADDRESSES, LANES };
+
+struct lane {
+    struct apply_sample recent; /* its commands that this node has proposed and applied */
+    uint64_t backlog;           /* the number of its commands that are proposed and not applied */
+    uint64_t burst_extra;       /* the entries by which its burst limit has grown */
+    bool is_limited;            /* its last commands did not fit into that limit */
+    uint64_t last_client;       /* of the last command that was chosen from it */
+};
+
+struct lane_entry {
+    raft_index index;
+    enum lane_id lane;
+};
+
+struct fair_queue {
+    struct lane lanes[LANES];
+    /* from `first` to before `end`: the commands that were proposed in `term` and not applied */
+    struct lane_entry *proposed;
+    size_t first, end, capacity;
+    raft_term term;
+    uint64_t period;  /* the time of the last decay, in election timeouts */
+    uint64_t sort_us; /* when the commands may be sorted again */
+    bool is_blocked;  /* the waiting commands are all in lanes that must first apply an entry */
+};
+
+/* Moves the commands that should be proposed next to the front of the waiting commands, and returns
+ * their number, which is at most `count_max`. May reject some of the others. */
+size_t fair_queue_choose(struct host *host, size_t count_max);
+void fair_queue_on_proposed(struct host *host, const struct waiter *waiter, raft_index index);
+/* Called after each step of applying, with the time that the step took. */
+void fair_queue_on_applied(struct host *host, uint64_t took_us);
 
 /* ---- read_ahead.c ---- */
 struct read_ahead {
@@ -174,10 +211,9 @@ struct batch {
     bool awaits_commits;   /* the waiting commands do not fit into uncommitted_bytes_max yet */
     bool is_throttled;     /* the waiting commands are held back until more entries are applied */
     uint64_t throttled_us; /* when a full window last held commands back; 0: never */
-    uint64_t last_client;  /* of the last command that fair_queue_choose has chosen */
-    uint64_t sort_us;      /* when the commands may be sorted again */
     raft_term stuck_term;  /* the term and the commit index at which propose_is_stuck became true */
     raft_index stuck_index;
+    struct fair_queue queue;
 };
 
 /* Returns true from the time that this leader rejects commands at uncommitted_bytes_max until its

@@ -56,11 +56,13 @@ void outages_on_append(struct host *host)
 
 /* ---- on the leader ---- */
 
-/* Returns true if commands are held back behind a deploy or a restore. Other backpressure is not an
- * outage, because a steady overload would then keep the leases of dead clients alive. */
-static bool awaits_deploy(const struct host *host)
+/* Returns true if commands are held back behind a deploy, a restore, or a burst that has overfilled
+ * the log. Other backpressure is not an outage, because a steady overload would then keep the
+ * leases of dead clients alive. Renewals overtake such an overload instead (fair_queue.c). */
+static bool awaits_backlog(const struct host *host)
 {
-    return host->replica.applied < host->batch->app_index && backlog_allows(host, 1) == 0;
+    return (host->replica.applied < host->batch->app_index || backlog_is_overfull(host)) &&
+           backlog_allows(host, 1) == 0;
 }
 
 void outages_poll(struct host *host)
@@ -88,7 +90,7 @@ void outages_report(struct host *host)
     struct outages *outages = &host->clock->outages;
     if (host->machine.advance == NULL || outages->is_proposing) return;
     if (!host_is_leader(host) || !host->time_known || disk_blocked(host)) return;
-    if (propose_is_stuck(host) || awaits_deploy(host)) return;
+    if (propose_is_stuck(host) || awaits_backlog(host)) return;
     if (backlog_awaits_file(host)) {
         propose_report(host);
         return;

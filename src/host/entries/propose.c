@@ -137,6 +137,7 @@ static void batch_accepted(struct host *host, size_t count)
         /* The waiters are in the order of their entries. */
         assert(waiter->body.blob == host->batch->entries[i].payload.blob);
         if (!waiter_is_deduplicated(waiter)) waiter_drop_body(waiter);
+        fair_queue_on_proposed(host, waiter, host->batch->entries[i].index);
         await_entry(host, waiter, host->batch->entries[i].index, host->batch->entries[i].term);
     }
 }
@@ -163,10 +164,12 @@ static void batch_rejected(struct host *host, size_t count, enum error_code code
 static size_t choose_commands(struct host *host)
 {
     const size_t waiting = host->waiters.lists[WAITER_COMMAND].count;
-    const size_t count = host->role == RAFT_LEADER ? backlog_allows(host, waiting) : waiting;
-    host->batch->is_throttled = count == 0;
+    if (host->role != RAFT_LEADER) return waiting;
+    size_t count = backlog_allows(host, waiting);
+    host->batch->queue.is_blocked = false;
     if (count == 0 && backlog_is_full(host)) host->batch->throttled_us = host->now_us;
-    if (count > 0 && count < waiting) fair_queue_choose(host, count);
+    if (count > 0) count = fair_queue_choose(host, count);
+    host->batch->is_throttled = count == 0;
     return count;
 }
 

@@ -92,6 +92,121 @@ describe("commands that are held back", function()
   end)
 end)
 
+describe("the lanes of commands", function()
+  local TOKEN, USER, ADDRESS = 1 << 63, 1 << 62, 1 << 61 -- as in src/base/shares.h
+
+  -- Returns a cluster that n1 leads, in which the command "slow" takes 300 ms.
+  local function start(nodes)
+    local w = world.new { nodes = nodes }
+    for _, node in ipairs(w.nodes) do
+      node.options.apply_slice_us = 1000
+    end
+    w:bootstrap()
+    w:elect "n1"
+    w.n1:request "first"
+    for _, node in ipairs(w.nodes) do -- They share one clock, so each takes a part of the time.
+      function node.on_apply(_, body) w:pass(body == "slow" and 300 // nodes or 1) end
+    end
+    return w
+  end
+
+  -- Returns `count` clients of one kind, which send this command to the node.
+  local function clients(node, kind, count, body)
+    local group = { node = node, body = body, done = 0, failed = 0, longest_ms = 0 }
+    for i = 1, count do
+      group[i] = { client = kind == 0 and 0 or kind | i, next_us = 0 }
+    end
+    return group
+  end
+
+  local function poll(w, group, one)
+    local reply = one.request_id and group.node.replies[one.request_id]
+    if reply then
+      local outcome = reply.code == "ok" and "done" or "failed"
+      group[outcome], one.request_id = group[outcome] + 1, nil
+    end
+    if one.request_id or reply then
+      group.longest_ms = math.max(group.longest_ms, (w.now - one.sent_us) // 1000)
+    end
+    if not one.request_id and w.now >= one.next_us then
+      one.request_id = group.node:submit(group.body, { client = one.client })
+      one.sent_us, one.next_us = w.now, group.body == "renew" and w.now + 1000000 or 0
+    end
+  end
+
+  -- Each client keeps one command waiting, except that "renew" is sent once a second.
+  local function run(w, seconds, groups)
+    local until_us = w.now + seconds * 1000000
+    while w.now < until_us do
+      for _, group in ipairs(groups) do
+        for _, one in ipairs(group) do
+          poll(w, group, one)
+        end
+      end
+      for _, node in ipairs(w.nodes) do
+        if node.timer > 0 and node.timer <= w.now then node.host:timer() end
+        node.host:iterate()
+        node:flush()
+      end
+      w:deliver_all()
+      w:pass(1)
+    end
+  end
+
+  for _, case in ipairs {
+    { "tokens overtake those of 300 addresses", TOKEN, ADDRESS, "n1" },
+    { "tokens overtake those of 300 users, also through a follower", TOKEN, USER, "n2" },
+    { "users overtake those of 300 addresses", USER, ADDRESS, "n1" },
+    { "the app overtake those of 300 addresses", 0, ADDRESS, "n1" },
+  } do
+    it("let the cheap commands of " .. case[1], function()
+      local w <close> = start(case[4] == "n1" and 1 or 3)
+      local agents = clients(w[case[4]], case[2], 20, "renew")
+      local flood = clients(w[case[4]], case[3], 300, "slow")
+      run(w, 8, { flood, agents })
+      assert.equal(0, agents.failed)
+      assert(agents.longest_ms < 2500, agents.longest_ms) -- half of a lease of 5 s
+      assert(flood.done > 20 and flood.failed > 0, flood.done)
+      assert.is_true(w.n1.host:status().backpressure)
+    end)
+  end
+
+  it("give greedy tokens no more time than greedy addresses", function()
+    local w <close> = start(1)
+    local tokens = clients(w.n1, TOKEN, 20, "slow")
+    local addresses = clients(w.n1, ADDRESS, 300, "slow")
+    run(w, 10, { tokens, addresses })
+    tokens.done, addresses.done = 0, 0
+    run(w, 15, { tokens, addresses })
+    assert.near(25, tokens.done, 5)
+    assert.near(25, addresses.done, 5)
+  end)
+
+  it("count the entries of clients that have left", function()
+    local w <close> = start(1)
+    local before = w.n1:counters().proposals
+    for i = 1, 20 do
+      local request_id = w.n1:submit("slow", { client = ADDRESS | i })
+      w.n1:iterate()
+      w.n1.host:cancel(request_id)
+    end
+    assert.equal(4, w.n1:counters().proposals - before)
+  end)
+
+  it("let a burst of cheap public commands through in a few round trips", function()
+    local w <close> = start(1)
+    local last
+    w.n1.on_apply = nil
+    local before = w.n1:counters().propose_steps
+    for i = 1, 1000 do
+      last = w.n1:submit("x", { client = USER | i })
+    end
+    w:settle()
+    assert.equal("ok done 1001 x", w.n1:answer(last))
+    assert(w.n1:counters().propose_steps - before <= 10)
+  end)
+end)
+
 describe("a leader that runs a long command", function()
   it("keeps the leadership although its followers have finished that command", function()
     local w <close> = world.cluster()
