@@ -16,6 +16,7 @@ local SINGLY_S = 60 -- after this time, a client checks whether the app now acce
 -- The module of 0.4.0 rejects a batch with the first of these, and a cluster with low limits with
 -- the others.
 local NO_BATCHES = { bad_request = true, too_large = true, command_failed = true }
+local KEY_DEMAND = "needs the header Idempotency-Key" -- in the rejection by api.require_key
 
 ---Returns the seconds for which the last renewal can still be trusted.
 function M.left_s(self) return self.ttl * clock.TRUST_SHARE - self.age() end
@@ -90,21 +91,29 @@ end
 
 local function never() return false end
 
+-- Sends a renewal or a release. These may be applied twice, and must work when the caller has no
+-- keys left. So they have an idempotency key only if the app's `require_key` insists.
+local function ask(client, name, arguments, timeout_s, done_code)
+  local call, elapsed = retry.call("command", name, arguments), clock.stopwatch(client.host)
+  call.once, call.done_code = "", done_code
+  local reply, err = retry.ask(client, call, timeout_s)
+  local is_bad = err and err.code == "bad_request"
+  if not (is_bad and tostring(err.message):find(KEY_DEMAND, 1, true)) then return reply, err end
+  return client:command(name, arguments, { timeout = math.max(timeout_s - elapsed(), 0.01) })
+end
+
 -- Sends the renewal of a batch. Returns the messages of the lost leases by name, or nil and an
 -- error.
 local function send(batch, timeout_s)
   local first, ids, lost = batch[1], {}, {}
-  local call, elapsed = first.renewal, clock.stopwatch(first.client.host)
+  local elapsed = clock.stopwatch(first.client.host)
   local function is_sent() return elapsed() < timeout_s end -- nginx may end this thread meanwhile.
   for i, one in ipairs(batch) do
     is_late(one, timeout_s)
     ids[i], one.is_sent, one.tried = one.id, is_sent, elapsed
   end
-  if batch[2] then
-    call = retry.call("command", call.name, { ids = ids })
-    call.once = ""
-  end
-  local reply, err = retry.ask(first.client, call, timeout_s)
+  local arguments = batch[2] and { ids = ids } or first.renewal.arguments
+  local reply, err = ask(first.client, first.renewal.name, arguments, timeout_s)
   timeout_s = -math.huge
   if err then return nil, err end
   for _, one in ipairs(batch[2] and reply.lost or {}) do
@@ -154,8 +163,7 @@ end
 ---Starts to renew a grant that is `age()` seconds old, with this command of the module.
 function M.start(self, age, command, arguments)
   local host = self.client.host
-  self.age, self.renewal = age, retry.call("command", self.module .. "." .. command, arguments)
-  self.renewal.once = "" -- A renewal may be applied twice, so it has no idempotency key.
+  self.age, self.renewal = age, { name = self.module .. "." .. command, arguments = arguments }
   self.is_sent, self.tried = never, clock.stopwatch(host)
   if self.kind == "lease" then
     local groups = self.client.lease_groups
@@ -189,17 +197,10 @@ function M.sleep(self, seconds)
 end
 
 ---Stops renewing, and sends the module's command `release`. Returns whether that has succeeded.
----A release may be applied twice, and must work when the caller has no keys left. So it has an
----idempotency key only if the app's `require_key` insists.
 function M.release(self, arguments)
   finish(self)
   local name, timeout_s = self.module .. ".release", math.min(self.ttl, 5)
-  local call = retry.call("command", name, arguments)
-  call.once, call.done_code = "", "not_held"
-  local _, err = retry.ask(self.client, call, timeout_s)
-  if err and err.code == "bad_request" then
-    _, err = self.client:command(name, arguments, { timeout = timeout_s })
-  end
+  local _, err = ask(self.client, name, arguments, timeout_s, "not_held")
   return not err
 end
 

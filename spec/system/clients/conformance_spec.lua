@@ -13,8 +13,14 @@ for _, host in ipairs { "nginx", "neovim", "tarantool" } do
   if hosts.has(host) then table.insert(WITH_THREADS, host) end
 end
 
-local function error_response(status, code)
-  return { status = status, body = json.encode { error = { code = code, message = code } } }
+local function error_response(status, code, message)
+  local body = json.encode { error = { code = code, message = message or code } }
+  return { status = status, body = body }
+end
+
+-- What a node answers under api.require_key. spec/unit/kit/api_spec.lua checks these words.
+local function key_required()
+  return error_response(400, "bad_request", "this command needs the header Idempotency-Key")
 end
 
 describe("every client library #extra", function()
@@ -722,12 +728,32 @@ describe("every client library #extra", function()
 
   scenario("releases locks and leases with a key if the app requires one", function(t)
     local results = release_both(t, function()
-      return function(key, forward)
-        return key and forward() or error_response(400, "bad_request")
-      end
+      return function(key, forward) return key and forward() or key_required() end
     end)
     assert.same({ true, true }, results)
   end)
+
+  scenario(
+    "renews locks and leases with new keys if the app requires them #threads",
+    function(t)
+      for verb, ttl in pairs { lock = 5, lease = 0.5 } do
+        local keys = {}
+        local proxy <close> = support.proxy(c, function(request, forward)
+          local key, args =
+            request.headers["idempotency-key"], json.decode(request.body or "{}")
+          if not request.path:find "/command/" then return forward() end
+          if not key then return key_required() end
+          if not (args.id or args.token) then return forward() end
+          table.insert(keys, key)
+          return { status = 200, body = "{}" } -- A stalled machine cannot lose this renewal.
+        end)
+        local holder = t.start(verb, t.name, nil, { ttl = ttl }, proxy.url)
+        cluster.eventually("two renewals have keys", function() return keys[2] end)
+        assert.are_not.equal(keys[1], keys[2])
+        assert.same({}, holder:events "lost")
+      end
+    end
+  )
 
   scenario("keeps a lease through rejected tokens, unless that lasts for its ttl", function(t)
     local valid = "third"

@@ -214,6 +214,10 @@ describe("api.lua in the test kit", function()
       local all <close> = start(with "true")
       assert.same({ 400, 400, 400, 400, 200 }, statuses(all))
       assert.same(keyed, statuses(all, true))
+      assert.matches( -- The client libraries recognise the rejection by these words.
+        "needs the header Idempotency%-Key",
+        all:request { method = "POST", path = "/v1/command/reset" }:json().error.message
+      )
       assert.error_matches(
         function() start(with '{ "POST /add" }') end,
         "require_key names `POST /add`, but"

@@ -46,6 +46,7 @@ const neverConnected = cause => cause?.errors?.every(neverConnected) ??
   ["connect", "getaddrinfo"].includes(cause?.syscall);
 const mayBeExecuted = ({ status, code, cause = undefined }) =>
   code === "network" && !status ? !neverConnected(cause?.cause) : MAYBE_EXECUTED.includes(`${status} ${code}`);
+const demandsKey = error => error.code === "bad_request" && error.message.includes("needs the header Idempotency-Key");
 const isTransient = error => error instanceof MoonclaveError && error.code !== "closed" &&
   (!error.status || mayBeExecuted(error) || NOT_EXECUTED.includes(`${error.status} ${error.code}`));
 // Other errors come before the node looks at the key or are not stored under it, so an earlier attempt may still count.
@@ -353,6 +354,7 @@ export function connect(settings = {}) {
   // Sends a request until it has an outcome. A command has the headers `once`, which make its retries safe.
   // The node may delay its response for `waitMs`. A request that is useless after `urgentMs` gets shorter attempts.
   // A command without a key succeeds if it is rejected with `doneCode` after an attempt that may have been applied.
+  // It gets a key if the app's `require_key` demands one.
   async function ask(request, args, options = {}) {
     const seconds = options.timeout ?? timeout, body = stringify(args ?? {});
     if (!(seconds > 0 && seconds <= 86_400)) throw new RangeError("timeout is in seconds, and at most a day");
@@ -380,6 +382,10 @@ export function connect(settings = {}) {
           continue;
         }
         if (unknown && doneCode && error.code === doneCode) return true;
+        if (once && Object.keys(once).length === 0 && demandsKey(error)) {
+          once = { "idempotency-key": randomText() };
+          continue;
+        }
         if (isTransient(error)) {
           unknown ||= mayBeExecuted(error);
           // A worker sends smaller commands while disks are full.
@@ -605,7 +611,7 @@ const SINGLY_MS = 60_000; // after this time, a group that renews singly checks 
 // The module of 0.4.0 rejects a batch with the first of these, and a cluster with low limits with the others.
 const NO_BATCHES = ["bad_request", "too_large", "command_failed"];
 
-// A renewal may be applied twice, so it has no idempotency key.
+// A renewal may be applied twice, so it needs no idempotency key.
 const renewalOf = command => ({ path: pathOf("command", command), once: {} });
 
 // Returns the state of a lock or a lease that is `age()` milliseconds old. A lock is lost as soon as it is unconfirmed,
@@ -771,10 +777,9 @@ class LeaseGroup {
 
 // A release may be applied twice, and must work when the caller has no keys left. So it has an idempotency key only if
 // the app's `require_key` insists.
-function release({ ask, command }, module, args, ttl) {
+function release({ ask }, module, args, ttl) {
   const name = module + ".release", options = { timeout: Math.min(ttl, 5) };
   return ask({ path: pathOf("command", name), once: {}, doneCode: "not_held" }, args, options)
-    .catch(error => error.code === "bad_request" ? command(name, args, options) : Promise.reject(error))
     .then(() => true, () => false);
 }
 

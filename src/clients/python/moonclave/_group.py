@@ -143,7 +143,7 @@ class Group:
         is_batch, age, paused = len(leases) > 1, stopwatch(), self.paused()
         args = {"ids": [lease.id for lease in leases]} if is_batch else {"id": leases[0].id}
         limit = min(max(min(lease._ttl for lease in leases) / 2, 1), self.transport.timeout)
-        try:  # A renewal may be applied twice, so it has no idempotency key.
+        try:  # A renewal may be applied twice, so it needs no idempotency key.
             reply = self.transport.ask(self.path, args, limit, once={})
         except MoonclaveError as error:
             if is_batch and error.code in NO_BATCHES:

@@ -67,7 +67,7 @@ class Lock(Renewed):
     def _renew(self, command: str, args: dict[str, Any]) -> None:
         while self.sleep(self._ttl * RENEW_SHARE - self._age()):
             age, limit = stopwatch(), max(self._left(), 0.01)
-            try:  # A renewal may be applied twice, so it has no idempotency key.
+            try:  # A renewal may be applied twice, so it needs no idempotency key.
                 self._transport.ask(path_of("command", command), args, limit, once={})
                 if self.held():
                     self._age = age

@@ -28,12 +28,7 @@ def release(transport: Transport, module: str, args: dict[str, Any], ttl: float)
     name, limit = module + ".release", min(ttl, 5)
 
     def send() -> None:
-        try:
-            transport.ask(path_of("command", name), args, limit, once={}, done_code="not_held")
-        except MoonclaveError as error:
-            if error.code != "bad_request":
-                raise
-            transport.command(name, args, limit)
+        transport.ask(path_of("command", name), args, limit, once={}, done_code="not_held")
 
     try:
         shielded(send)

@@ -25,6 +25,7 @@ PATIENCE_S = 0.3
 ATTEMPT_S_MIN, ATTEMPT_S_MAX = 1, 10
 NODE_SHARE = 0.9  # the node's share of an attempt's time, so that its own error still arrives
 COMMAND_S_MAX = 150  # half of the time for which the cluster keeps every idempotency key
+KEY_DEMAND = "needs the header Idempotency-Key"  # in the rejection by api.require_key
 # The length of one long poll. It is short if there is another node to move to, because a silent
 # node is noticed only afterwards.
 POLL_S, SHORT_POLL_S = 5, 1
@@ -174,7 +175,8 @@ class Transport:
 
         The node may delay its response for `wait` seconds. A request that is useless after `urgent`
         seconds gets shorter attempts. A command without a key succeeds if it is rejected with
-        `done_code` after an attempt that may have been applied.
+        `done_code` after an attempt that may have been applied. It gets a key if the app's
+        `require_key` demands one.
         """
         timeout = self.timeout if timeout is None else timeout
         if not 0 < timeout <= 86400:
@@ -202,6 +204,9 @@ class Transport:
                     continue
                 if unknown and error.code == done_code:
                     return True
+                if once == {} and error.code == "bad_request" and KEY_DEMAND in error.message:
+                    once = {"idempotency-key": uuid.uuid4().hex}
+                    continue
                 if kind in MAYBE_EXECUTED:
                     unknown = True
                 elif kind not in NOT_EXECUTED:
