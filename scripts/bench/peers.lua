@@ -325,10 +325,15 @@ local function renewal_costs()
       .. "etcd's keep-alive does not go through its log: it changes only the leader's memory.",
     { "renewals arrive", "system", "leader µs", "min to max", "follower µs" }
   )
-  for _, case in ipairs { { "one each millisecond", count }, { "all at once", 0 } } do
+  for _, case in ipairs {
+    { "one each millisecond", passes = 2, spread_ms = count },
+    { "all at once", passes = 2, spread_ms = 0 },
+    { "together, from one client", passes = 20 },
+  } do
+    local passes = math.ceil(case.passes * options.seconds)
     local results = kit.alternate(
       group,
-      function(c) return renewals.measure(c, math.ceil(2 * options.seconds), case[2]) end
+      function(c) return renewals.measure(c, passes, case.spread_ms) end
     )
     for _, c in ipairs(group) do
       local median, min, max = kit.median(results[c.name], "leader")

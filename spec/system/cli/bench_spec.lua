@@ -52,6 +52,7 @@ describe("the benchmarks #extra", function()
         end
         assert.matches("\n| Redis, equal script +| yes | %d", text)
         assert.matches("\n| all at once +| Moonclave | %d", text)
+        assert.matches("\n| together, from one client | Moonclave | %d", text)
         assert.equal(6, select(2, text:gsub("\n| Moonclave ", "")), text)
         assert.equal("", shell.output("ls " .. shell.quote(folder)))
       end)
