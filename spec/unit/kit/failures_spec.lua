@@ -11,9 +11,11 @@ fsm.use("leases", require "moonclave.leases", { on_end = "work" })
 fsm.sql = { tables = { rows = { columns = { id = "integer" }, key = { "id" } } } }
 function fsm.init() return { runs = {} } end
 function fsm.commands.set(state, values) state.how = values.how end
-function fsm.commands.work(state, args, ctx)
+function fsm.commands.work(state, _, ctx)
   while state.how == "loop" do end
-  if state.how == "add" then return args.missing + setmetatable({}, { __add = 1 }) end
+  if state.how == "add" then
+    error(select(2, pcall(function() return 1 + setmetatable({}, { __add = 1 }) end)) .. " here")
+  end
   if state.how == "insert" then
     for _ = 1, 2 do ctx.sql.insert("rows", { id = 1 }) end
   end
@@ -115,6 +117,20 @@ describe("failed background work", function()
       end
     )
 
+    it("is not lost if its timer repeats, and its retry is refused for a while", function()
+      local c <close> = start "broken"
+      c:command "every"
+      c:run(11)
+      local due = c:failures("timer:work")[1].due
+      c:command("set", { how = { code = "busy", status = 429 } })
+      c:run(18)
+      c:retry "timer:work"
+      c:run(15)
+      correct(c)
+      c:run(60)
+      assert.equal(due, c:query("runs")[1])
+    end)
+
     it("is forgotten when the app cancels the timer", function()
       local c <close> = start "broken"
       local id = c:command "after"
@@ -161,8 +177,8 @@ describe("failed background work", function()
       c:command "after"
       c:run(1)
       local items = c:failures "timer:work"
-      assert.matches("attempt to call a number value$", items[1].error)
-      assert.matches("^more steps than command_steps_max", items[2].error)
+      assert.matches("attempt to call a number value here$", items[1].error)
+      assert.matches("^it has taken too many steps", items[2].error)
     end)
   end)
 

@@ -273,14 +273,18 @@ static uint64_t entries_after(const struct host *host, raft_index applied)
     return excess(host->batch->term == host->term ? host->batch->last : host->committed, applied);
 }
 
-/* Returns the number of entries that still fit into a node's window. Timers fire once before a
- * batch, however many commands it has. Their cost must therefore delay the next batch, but not
- * shrink it. */
-static uint64_t unused_window(const struct host *host, raft_index applied, uint64_t window)
+/* Returns the factor by which a batch may exceed a window. Timers fire once before a batch, however
+ * many commands it has. Their cost must therefore delay the next batch, but not shrink it. */
+static uint64_t timer_factor(const struct host *host)
 {
     const struct apply_sample *sample = &host->apply->backlog.sample;
-    return excess(window, entries_after(host, applied)) *
-           (1 + sample->timers / (sample->entries + 1));
+    return 1 + sample->timers / (sample->entries + 1);
+}
+
+/* Returns the number of entries that still fit into a node's window. */
+static uint64_t unused_window(const struct host *host, raft_index applied, uint64_t window)
+{
+    return excess(window, entries_after(host, applied)) * timer_factor(host);
 }
 
 static uint64_t capacity_of(const struct host *host, const struct member *member)
@@ -318,7 +322,7 @@ bool backlog_is_full(const struct host *host)
 
 bool backlog_is_overfull(const struct host *host)
 {
-    return entries_after(host, host->replica.applied) > 2 * own_window(host);
+    return entries_after(host, host->replica.applied) > 2 * own_window(host) * timer_factor(host);
 }
 
 static void adapt_burst_limit(struct host *host, uint64_t just_applied)

@@ -15,6 +15,9 @@
 #include "state/readers.h"
 
 #include <string.h>
+#include <assert.h>
+
+#define ORIGINAL_GLOBALS "moonclave.globals" /* in the registry */
 
 static const char *const libraries[] = {"moonclave", "string",  "table", "math",      "utf8", "os",
                                         "io",        "package", "debug", "coroutine", NULL};
@@ -263,7 +266,21 @@ void fsm_open_environment(lua_State *L)
     lua_setfield(L, globals, "_G");
     lua_rawseti(L, LUA_REGISTRYINDEX, LUA_RIDX_GLOBALS);
     library_open_log(L);
+    lua_newtable(L);
+    for (lua_pushnil(L); lua_next(L, globals); lua_rawset(L, -4)) {
+        lua_pushvalue(L, -2);
+        lua_insert(L, -2);
+    }
+    lua_setfield(L, LUA_REGISTRYINDEX, ORIGINAL_GLOBALS);
     lua_pop(L, 1);
+}
+
+void fsm_push_library(lua_State *L, const char *file)
+{
+    const bool is_found = library_push(L, file);
+    assert(is_found);
+    lua_getfield(L, LUA_REGISTRYINDEX, ORIGINAL_GLOBALS);
+    lua_setupvalue(L, -2, 1);
 }
 
 void fsm_freeze_environment(lua_State *L)

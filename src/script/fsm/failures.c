@@ -11,13 +11,12 @@
 
 #include "base/msgpack/mp.h"
 #include "protocol/request.h"
-#include "script/library.h"
 #include "script/values.h"
 #include "state/readers.h"
 
 #include <assert.h>
 
-#define FAILURE_MESSAGE_MAX 400
+#define FAILURE_MESSAGE_MAX 401 /* with one byte that shows whether the last character is whole */
 
 /* Its slices are borrowed from the state. */
 struct failure {
@@ -70,16 +69,37 @@ bool failures_is_failure(const struct reply *reply)
                            "bad_request, duplicate, has_children, missing_parent, no_such_command");
 }
 
-/* The state must not depend on the release of Lua. Since 5.4.3, a message may end with a note on
- * the function that Lua has called implicitly, so such notes are left out. */
-static struct slice portable_message(struct slice message)
+static const uint8_t *find_text(struct slice in, const char *text)
+{
+    return memmem(in.data, in.size, text, strlen(text));
+}
+
+/* Appends a message without the parts that may differ between nodes, as modules/failures.lua does.
+ * One is the note with which Lua 5.4.3 and later name a function that was called implicitly. The
+ * other is the line at which a limit has stopped a function. */
+static void write_portable(struct buffer *out, struct slice message)
 {
     static const char *const notes[] = {" (metamethod '", " (for iterator '"};
-    for (size_t i = 0; i < sizeof notes / sizeof *notes; i++) {
-        const uint8_t *at = memmem(message.data, message.size, notes[i], strlen(notes[i]));
-        if (at) message.size = (size_t)(at - message.data);
+    char text[FAILURE_MESSAGE_MAX];
+    size_t size = 0;
+    if (find_text(message, " steps (command_steps_max)") || find_text(message, " steps: is there"))
+        message = slice_text("it has taken too many steps: the node's log names the line");
+    else if (find_text(message, "stack overflow"))
+        message = slice_text("stack overflow: the node's log names the line");
+    for (size_t at = 0; at < message.size && size < sizeof text; at++) {
+        const struct slice rest = slice_from(message, at);
+        const uint8_t *end = NULL;
+        for (size_t i = 0; i < sizeof notes / sizeof *notes; i++) {
+            if (rest.size > strlen(notes[i]) && memcmp(rest.data, notes[i], strlen(notes[i])) == 0)
+                end = find_text(rest, "')");
+        }
+        if (end)
+            at = (size_t)(end + 1 - message.data);
+        else
+            text[size++] = (char)message.data[at];
     }
-    return slice_of(message.data, utf8_prefix_size(message, FAILURE_MESSAGE_MAX));
+    const struct slice kept = slice_of(text, size);
+    mp_write_string(out, slice_of(text, utf8_prefix_size(kept, sizeof text - 1)));
 }
 
 void failures_keep(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
@@ -94,7 +114,7 @@ void failures_keep(struct fsm *fsm, const struct machine_timer *timer, uint64_t 
     mp_write_u64(bytes, read_failure(fsm, timer->command, id).count + 1);
     mp_write_u64(bytes, system_root_stored_ms(fsm, time_ms));
     mp_write_string(bytes, code);
-    mp_write_string(bytes, portable_message(message));
+    write_portable(bytes, message);
     mp_write_string(bytes, buffer_slice(&fsm->fired));
     state_begin(fsm->state);
     system_root_extend(fsm, PART_FAILURES);
@@ -255,7 +275,7 @@ int failures_run(lua_State *L)
     struct fsm *fsm = call->fsm;
     if (state_reading) state_read_anything(); /* Reads of the system root are not recorded. */
     fsm->caller = call->caller;
-    library_push(L, "moonclave/sandbox/failures.lua");
+    fsm_push_library(L, "moonclave/sandbox/failures.lua");
     value_push_text(L, call->name);
     fsm_charge_unpacked(L, call->arguments);
     if (!fsm_push_arguments(L, call->arguments, false)) lua_pushnil(L);

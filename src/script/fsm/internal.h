@@ -588,6 +588,9 @@ bool expiry_fire(struct fsm *fsm, struct slice path);
 
 /* ---- environment.c ---- */
 void fsm_open_environment(lua_State *L); /* Sets up the globals and libraries. */
+/* Pushes a file of the Lua library as a function, which sees the globals as they were before the
+ * app could replace them. */
+void fsm_push_library(lua_State *L, const char *file);
 /* Makes the globals read-only, when the app has loaded. */
 void fsm_freeze_environment(lua_State *L);
 /* Loads the modules that functions of the app would require later, when no module can run any more.

@@ -299,7 +299,8 @@ static bool fired_is_periodic(const struct fsm *fsm)
 
 /* Schedules the timer in fsm->fired again after its command was refused for the moment, because no
  * client would retry it. The pause equals the timer's lateness, so successive pauses double. A
- * periodic timer is scheduled already, and is retried only before that time. */
+ * periodic timer is scheduled already, and is retried only before that time. But its next run
+ * cannot stand in for one from an earlier period, which an operator may have retried. */
 static void retry_later(struct fsm *fsm, const struct machine_timer *timer, uint64_t now_ms)
 {
     uint64_t pause_ms = now_ms - timer->due_ms;
@@ -308,25 +309,15 @@ static void retry_later(struct fsm *fsm, const struct machine_timer *timer, uint
     const uint64_t retry_ms = system_root_stored_ms(fsm, now_ms + pause_ms);
     const struct state_value next =
         state_get(system_root_table(fsm, PART_TIMERS), state_key_integer(-(int64_t)timer->id));
-    if (fired_is_periodic(fsm) && (next.type == STATE_NIL || (uint64_t)next.integer <= retry_ms))
+    const bool is_old =
+        fsm_keeps_failures(fsm) && now_ms - timer->due_ms >= get_big_endian(fsm->fired.data + 8);
+    if (fired_is_periodic(fsm) &&
+        (next.type == STATE_NIL || (!is_old && (uint64_t)next.integer <= retry_ms)))
         return;
     state_begin(fsm->state);
     if (fired_is_periodic(fsm)) store(fsm, timer->id, (uint64_t)next.integer, state_nil());
     store(fsm, timer->id, retry_ms, state_string(buffer_slice(&fsm->fired)));
     state_commit(fsm->state);
-}
-
-/* Returns the message that the state keeps for a failure. The line at which a limit stops a command
- * may differ between nodes. */
-static struct slice message_to_keep(const struct fsm *fsm, struct slice reply)
-{
-    struct slice message = slice_text("");
-    if (fsm->budget.stop == BUDGET_STEPS)
-        return slice_text("more steps than command_steps_max: the node's log names the line");
-    if (fsm->budget.stop == BUDGET_STACK)
-        return slice_text("stack overflow: the node's log names the line");
-    mp_get_string(reply, "message", &message);
-    return message;
 }
 
 /* Decides what becomes of the timer in fsm->fired, whose command has given this reply. */
@@ -340,9 +331,10 @@ static void settle(struct fsm *fsm, const struct machine_timer *timer, uint64_t 
     const bool is_kept = keeps && !waits && failures_is_failure(reply);
     if (waits) retry_later(fsm, timer, time_ms);
     if (is_kept) {
-        struct slice code = slice_text("");
+        struct slice code = slice_text(""), message = code;
+        mp_get_string(reply->body, "message", &message);
         mp_get_string(reply->body, "code", &code);
-        failures_keep(fsm, timer, time_ms, code, message_to_keep(fsm, reply->body));
+        failures_keep(fsm, timer, time_ms, code, message);
     }
     /* The health report names the index instead of the timers that wait for it. */
     if (!awaits_index) fsm_note_timer(fsm, timer, time_ms, is_kept ? ERROR_OK : reply->code, waits);

@@ -1,4 +1,6 @@
 -- Lets a module find out whether a timer is still to run, or has failed.
+local values = require "moonclave.runner.values"
+
 local M = {}
 
 ---Returns true if the timer with this id is pending, as it is after a refusal. Only ctx.cancel
@@ -7,6 +9,13 @@ local M = {}
 ---cannot call this function.
 function M.is_pending(ctx, timer)
   return not moonclave.savepoint(function() assert(not ctx.cancel(timer)) end, tostring)
+end
+
+---Takes the error of ctx.try in a timer's command. If it only refuses the work for the moment, this
+---raises it, so that the timer waits. Below level 3, which lacks moonclave.refusable, that would
+---end the timer instead.
+function M.wait_if_refused(err)
+  if moonclave.refusable and values.is_refusal(err) then error(err) end
 end
 
 return M

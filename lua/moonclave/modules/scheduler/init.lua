@@ -4,7 +4,6 @@ local failures = require "moonclave.failures"
 local health = require "moonclave.scheduler.health"
 local timers = require "moonclave.runner.timers"
 local times = require "moonclave.scheduler.times"
-local values = require "moonclave.runner.values"
 local workflows = require "moonclave.scheduler.workflows"
 
 local commands, queries = {}, {}
@@ -264,7 +263,7 @@ function commands.run(state, command, ctx)
   end
   if not state.schedules[command.name] then return end -- The command has deleted its schedule.
   local failure = err and tostring(err.message)
-  if err and values.is_refusal(err) then error(err) end -- The timer waits, and runs again.
+  if err then timers.wait_if_refused(err) end
   if not (command.task and schedule.run_timer) then
     record(state, command.name, failure, ctx)
   end
