@@ -23,7 +23,8 @@ local TIMEZONES_OPTION = ("timezones = require %q"):format [[moonclave.timezones
 -- `waiting` map a name to the time since which its runs have failed, or have waited for an earlier
 -- run. `failed_runs` maps a name to { count, first, last, failure }: the number of failed runs
 -- since `dismiss`, the times for which the first and the last were due, and the last error. Its
--- `task` has the `command` and the `arguments` of the last, and is false once that was retried.
+-- `task` has the `command` and the `arguments` of the last if the schedule may have changed since,
+-- and is false once that run was retried.
 -- `zones` counts the schedules in each time zone.
 local function init()
   return { schedules = {}, failing = {}, waiting = {}, failed_runs = {}, zones = {} }
@@ -87,16 +88,19 @@ local function record(state, name, failure, ctx)
   if not failure then schedule.runs = schedule.runs + 1 end
 end
 
--- `task` has the run's command and arguments, which by default are those of the schedule.
+-- `task` has the run's command and arguments, unless they are those of the schedule.
 local function note_failed_run(state, name, due, failure, task)
   local failed = state.failed_runs[name] or { count = 0, first = due, last = due }
-  task = task or state.schedules[name]
   failed.count, failed.first = failed.count + 1, math.min(failed.first, due)
   if due >= failed.last then
-    failed.last, failed.failure = due, failure
-    failed.task = { command = task.command, arguments = copy(task.arguments) }
+    failed.last, failed.failure, failed.task = due, failure, task
   end
   state.failed_runs[name] = failed
+end
+
+local function task_of(state, name)
+  local task = state.failed_runs[name].task or state.schedules[name]
+  return { command = task.command, arguments = task.arguments }
 end
 
 -- A command that exceeds a limit cannot record its failure. This records it later, unless the
@@ -191,7 +195,10 @@ function commands.set(state, command, ctx)
   local objection = objection_to_zone(command.timezone, ctx)
     or objection_to(command.name, command, ctx)
   if objection then reject(objection) end
-  local schedule = state.schedules[command.name]
+  local schedule, name = state.schedules[command.name], command.name
+  if schedule then note_aborted_run(state, name, ctx) end
+  local failed = state.failed_runs[name]
+  if failed and failed.task == nil then failed.task = copy(task_of(state, name)) end
   if not schedule or schedule.cron ~= command.cron or schedule.timezone ~= command.timezone then
     schedule = replace(state, command, ctx)
   end
@@ -285,12 +292,6 @@ local failed_runs = {
   items = function(state) return state.failed_runs end,
   dismiss = function(state, name, ctx) commands.dismiss(state, { name = name }, ctx) end,
 }
-
--- A failure that an earlier release has recorded has no `task`.
-local function task_of(state, name)
-  local task = state.failed_runs[name].task or state.schedules[name]
-  return { command = task.command, arguments = task.arguments }
-end
 
 function failed_runs.describe(state, name)
   local failed = state.failed_runs[name]
