@@ -13,11 +13,11 @@
 /* Rows with the same path are next to each other; "admin/" and "/v1/admin/" accept every action
  * (guide/reference/http.md). */
 static const struct operation operations[] = {
-    {ROLE_OPERATE, "command/" FSM_RETRY_NAME, "POST", "/v1/failures/retry",
+    {ROLE_OPERATE, "command/$failures.retry", "POST", "/v1/failures/retry",
      .kind = REQUEST_COMMAND},
-    {ROLE_OPERATE, "command/" FSM_DISMISS_NAME, "POST", "/v1/failures/dismiss",
+    {ROLE_OPERATE, "command/$failures.dismiss", "POST", "/v1/failures/dismiss",
      .kind = REQUEST_COMMAND},
-    {ROLE_OPERATE, "query/" FSM_FAILURES_NAME, "GET, HEAD", "/v1/failures", .kind = REQUEST_QUERY},
+    {ROLE_OPERATE, "query/$failures", "GET, HEAD", "/v1/failures", .kind = REQUEST_QUERY},
     {ROLE_WRITE, "command/", "POST", "/v1/command/", .kind = REQUEST_COMMAND},
     {ROLE_OPERATE, "query/$sql", "POST", "/v1/sql", .kind = REQUEST_QUERY},
     {ROLE_READ, "query/", "GET, HEAD, POST", "/v1/query/", .kind = REQUEST_QUERY},

@@ -226,7 +226,7 @@ describe("the guide's page about HTTP", function()
       "Routes",
       "\n| `",
       "src/server/operations.c",
-      "{ROLE_(%u+), (%S+), (.-), %.",
+      "{ROLE_(%u+), (%S+), (.-),%s+%.",
       function(role, rpc, http)
         local verbs, path = http:gsub(", HEAD", ""):match '"(.-)", "(.-)"'
         local method = rpc:gsub('"(.*)"', "`%1` "):gsub("NULL", "")

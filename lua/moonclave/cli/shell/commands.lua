@@ -54,15 +54,22 @@ local SECTIONS = {
     "restore",
     "export",
     "import",
-    "failures",
     "inspect",
     "repair",
   },
 }
 
 -- `moonclave help` mentions these in a sentence below its sections.
-M.UNLISTED =
-  { heading = "Other commands", "help", "version", "env", "snapshot", "purge", "sql" }
+M.UNLISTED = {
+  heading = "Other commands",
+  "help",
+  "version",
+  "env",
+  "snapshot",
+  "purge",
+  "sql",
+  "failures",
+}
 
 local UNSTABLE = [[
 

@@ -18,6 +18,9 @@ local RANK = { anybody = 0, read = 1, write = 2, operate = 3, admin = 4 }
 -- `name` is appended to a method or path that ends in "/". These requests are harmless even when
 -- the role is sufficient.
 local OPERATIONS = {
+  { "operate", "command/$failures.retry", "POST", "/v1/failures/retry" },
+  { "operate", "command/$failures.dismiss", "POST", "/v1/failures/dismiss" },
+  { "operate", "query/$failures", "GET, HEAD", "/v1/failures" },
   { "write", "command/", "POST", "/v1/command/", name = "none" },
   { "operate", "query/$sql", "POST", "/v1/sql" },
   { "read", "query/", "GET, HEAD, POST", "/v1/query/", name = "none" },
@@ -201,10 +204,10 @@ describe("a cluster with a secret", function()
   it("requires the expected role for each operation", function()
     local rows = {}
     for role, rest in
-      cluster.read_file "src/server/operations.c":gmatch "\n    {ROLE_(%u+), ([^\n]*)"
+      cluster.read_file "src/server/operations.c":gmatch "\n    {ROLE_(%u+), ([^}]*)"
     do
       local fields = { role:lower() }
-      for field in rest:match "^(.-) %.":gsub("NULL", '"NULL"'):gmatch '"(.-)"' do
+      for field in rest:match "^(.-)%s%.":gsub("NULL", '"NULL"'):gmatch '"(.-)"' do
         fields[#fields + 1] = field
       end
       rows[#rows + 1] = table.concat(fields, " ")
@@ -303,7 +306,7 @@ describe("a cluster with a secret", function()
         for verb in (row[3] or ""):gmatch "%u+" do
           local wanted = row[1] == "anybody" and 200
             or row.name == "none" and RANK[row[1]] <= RANK.write and 403
-            or row[4] == "/v1/sql" and 403
+            or (row[4] == "/v1/sql" or row[4]:find "^/v1/failures") and 403
             or row[4] == "/v1/live" and 400
             or 401
           assert.equal(
