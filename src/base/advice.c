@@ -129,6 +129,7 @@ static const struct row {
     {"", " is missing from the key",
      ": give the whole key, or its first columns and a range of the next"},
     {"", "or a range under its name", ": \"all\", or both `from` and `to`"},
+    {"of the pending timers would fail", "", ". `--keep-data` makes them dormant instead"},
     {"this deploy renames", " before migrate runs", ": use the new name"},
     {"this deploy drops", "\"",
      ". To rename it, add that to the new declaration. To read rows in migrate, keep it in "

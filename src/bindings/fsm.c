@@ -292,6 +292,13 @@ static int machine_sql(lua_State *L)
     return sql.size > 0 ? push_data(L, sql) : 0;
 }
 
+/* machine:dormant(): the result of fsm_dormant, or nothing */
+static int machine_dormant(lua_State *L)
+{
+    struct slice dormant = fsm_dormant(check_machine(L, 1)->fsm);
+    return dormant.size > 0 ? push_data(L, dormant) : 0;
+}
+
 /* machine:changes(index): the changes that this entry has made to SQL tables (rows/changes.h), as
  * a list and as bytes */
 static int machine_changes(lua_State *L)
@@ -491,6 +498,7 @@ int luaopen_moonclave_fsm(lua_State *L)
         {"builds", machine_builds},
         {"health", machine_health},
         {"system_root", machine_system_root},
+        {"dormant", machine_dormant},
         {"__gc", machine_gc},
         {NULL, NULL},
     };

@@ -255,14 +255,14 @@ static int simulation_inject(lua_State *L)
     return 0;
 }
 
-/* admin(node, bundle, drops_data) -> whether the node is up; deploys the bundle, or takes a
- * snapshot if it is
- * "" */
+/* admin(node, bundle, drops_data, keeps_data) -> whether the node is up; deploys the bundle, or
+ * takes a snapshot if it is "" */
 static int simulation_admin(lua_State *L)
 {
     struct simulation *self = check_simulation(L);
     unsigned node = check_node(L, self, 2);
-    return push_boolean(L, sim_admin(self->sim, node, check_slice(L, 3), lua_toboolean(L, 4)));
+    return push_boolean(
+        L, sim_admin(self->sim, node, check_slice(L, 3), lua_toboolean(L, 4), lua_toboolean(L, 5)));
 }
 
 /* operate(node, { action, arguments }) -> whether the node is up */

@@ -486,6 +486,8 @@ void host_last_commands(const struct host *host, const struct raft_entry *previo
  * that changed the setting, `restart` the reason why it cannot change while running, and
  * `started_with` this node's flag if the cluster has another value. Missing values are null. */
 void host_config(const struct host *host, struct buffer *out);
+/* Appends {hash, previous?, running}: the bundles of the app, and the hash of the running one. */
+void host_bundles(const struct host *host, struct buffer *out);
 /* These three let the owner read the settings in force, the core (null while the node is
  * uninitialized) and the sessions. */
 const struct settings *host_settings(const struct host *host);

@@ -5,7 +5,8 @@
  *
  * DEPLOY replaces the app with another version. Its payload is a canonical msgpack map:
  *
- *   {"bundle": bytes, "drop_data"?: true, "replaces": hash}
+ *   {"bundle": bytes, "drop_data"?: true, "drop_dormant"?: true, "keep_data"?: true,
+ *    "replaces": hash, "rollback"?: true}
  *
  * `replaces` is the hash of the bundle that this one follows, as a signed 64-bit integer; null:
  * any. `drop_data` allows an app that loses rows or columns of SQL tables, or pending timers.
@@ -14,6 +15,11 @@
  * migrate it (machine.upgrade). If the app of INIT did not load, the new one starts as INIT's would
  * have. Sessions and idempotency keys are kept. The system tree gets the new bundle and the stamps
  * of this entry, with which the app is loaded again from a snapshot.
+ *
+ * From LEVEL_REPAIRS on, the system tree keeps the bundle that a deploy has replaced. `keep_data`
+ * makes the data dormant that the new app does not know. So does `rollback`, which also forgets the
+ * previous bundle, so that a second rollback cannot undo the first. `drop_dormant` deploys the
+ * running bundle again, and deletes what is dormant.
  *
  * LEVEL raises the compatibility level (base/level.h) by one. Its payload is {"level": n}. It loads
  * the app again, so that the app behaves as on a node that has started from a later snapshot. If
@@ -77,15 +83,26 @@ void deploy_payload_encode(const struct deploy_payload *deploy, struct buffer *o
     struct mp_map map = mp_map_begin(out);
     mp_write_string(mp_put(&map, "bundle"), deploy->bundle);
     if (deploy->drop_data) mp_put_boolean(&map, "drop_data", true);
+    if (deploy->drop_dormant) mp_put_boolean(&map, "drop_dormant", true);
+    if (deploy->keep_data) mp_put_boolean(&map, "keep_data", true);
     if (deploy->any)
         mp_write_nil(mp_put(&map, "replaces"));
     else
         mp_write_integer(mp_put(&map, "replaces"), (int64_t)deploy->replaces);
+    if (deploy->rollback) mp_put_boolean(&map, "rollback", true);
+}
+
+void deploy_read_flags(struct slice map, struct deploy_payload *deploy)
+{
+    deploy->drop_data = mp_is_true(map, "drop_data");
+    deploy->drop_dormant = mp_is_true(map, "drop_dormant");
+    deploy->keep_data = mp_is_true(map, "keep_data");
+    deploy->rollback = mp_is_true(map, "rollback");
 }
 
 static bool deploy_payload_decode(struct slice payload, struct deploy_payload *deploy)
 {
-    static const struct mp_limits limits = {.depth = 1, .elements = 7, .bytes = SIZE_MAX};
+    static const struct mp_limits limits = {.depth = 1, .elements = 13, .bytes = SIZE_MAX};
     struct slice replaces;
     struct mp_item item;
     if (mp_check(payload, &limits, NULL) != ERROR_OK ||
@@ -93,7 +110,7 @@ static bool deploy_payload_decode(struct slice payload, struct deploy_payload *d
         !mp_map_get(payload, "replaces", &replaces))
         return false;
     mp_read(&(struct mp_reader){replaces.data, replaces.data + replaces.size}, &item);
-    deploy->drop_data = mp_is_true(payload, "drop_data");
+    deploy_read_flags(payload, deploy);
     deploy->any = item.type == MP_NIL;
     deploy->replaces = (uint64_t)item.integer;
     return deploy->any || item.type == MP_INTEGER;
@@ -120,6 +137,8 @@ static enum error_code begin_deploy(struct replica *replica, const struct deploy
     call->versions = (struct machine_versions){0};
     if (!replica->app_loaded) return ERROR_OK;
     call->stamps.may_drop = deploy->drop_data;
+    call->stamps.keeps_data = deploy->keep_data || deploy->rollback;
+    call->stamps.drops_dormant = deploy->drop_dormant;
     replica_log(replica, LOG_LEVEL_INFO,
                 "switches to the app %016" PRIx64 " at index %" PRIu64
                 ": commands and queries wait until that is done",
@@ -136,8 +155,10 @@ enum error_code apply_deploy(struct replica *replica)
     if (!system->initialised)
         return reject(replica, ERROR_CONFLICT,
                       "the cluster has no app yet: its first one comes with the nodes' start");
-    if (replica->app_loaded && slice_equal(deploy.bundle, system_bundle(system)))
-        return reply_deployed(replica, NULL);
+    const bool is_same = replica->app_loaded && slice_equal(deploy.bundle, system_bundle(system));
+    if (is_same && !deploy.drop_dormant) return reply_deployed(replica, NULL);
+    if (!is_same && deploy.drop_dormant)
+        return reject(replica, ERROR_CONFLICT, "drop_dormant needs the app that is running");
     if (!deploy.any && deploy.replaces != system->app_hash)
         return reject(replica, ERROR_CONFLICT,
                       "it is meant to follow the app %016" PRIx64
@@ -172,6 +193,10 @@ enum error_code deploy_returned(struct replica *replica, enum error_code code)
                       call->error.text);
     }
     const struct machine_entry stamps = entry_stamps(replica);
+    struct deploy_payload deploy = {0};
+    deploy_read_flags(replica->entry.payload.bytes, &deploy);
+    if (replica->system.level >= LEVEL_REPAIRS && replica->app_loaded && !deploy.drop_dormant)
+        system_set_previous(&replica->system, !deploy.rollback);
     system_deploy(&replica->system, &stamps, call->bundle);
     replica_log(replica, LOG_LEVEL_INFO,
                 "the app is %016" PRIx64 " from index %" PRIu64 " on (its version %" PRId64

@@ -34,6 +34,9 @@ struct machine_entry {
     bool no_growth;
     /* for upgrade: the new version may drop rows or columns of SQL tables, and pending timers */
     bool may_drop;
+    /* for upgrade: tables, columns, modules and timers that it does not know become dormant */
+    bool keeps_data;
+    bool drops_dormant; /* for upgrade: everything that is dormant is deleted */
 };
 
 /* The version numbers in the app's code; 0: none. */

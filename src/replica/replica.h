@@ -230,12 +230,14 @@ bool time_jump_is_held(uint64_t from_ms, uint64_t to_ms);
 
 struct deploy_payload {
     struct slice bundle;
-    bool drop_data;
+    bool drop_data, drop_dormant, keep_data, rollback;
     bool any; /* it replaces any app, and `replaces` has no meaning */
     uint64_t replaces;
 };
 
 void deploy_payload_encode(const struct deploy_payload *deploy, struct buffer *out);
+/* Reads the four flags from a payload, or from the arguments of a request. */
+void deploy_read_flags(struct slice map, struct deploy_payload *deploy);
 /* Appends the reply to a LEVEL entry, {index, level, previous_level}. */
 void level_reply_encode(const struct system *system, uint64_t previous, struct buffer *out);
 #define LEVEL_APP_FAILS \

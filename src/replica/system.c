@@ -249,6 +249,24 @@ void system_deploy(struct system *system, const struct machine_entry *entry, str
     state_commit(system->tree);
 }
 
+void system_set_previous(struct system *system, bool keeps)
+{
+    struct buffer bundle = {0}; /* The write may move the original. */
+    buffer_append_slice(&bundle, system_bundle(system));
+    state_begin(system->tree);
+    put(system, find_table(system, "app"), "previous",
+        keeps ? state_string(buffer_slice(&bundle)) : state_nil());
+    state_commit(system->tree);
+    buffer_deinit(&bundle);
+}
+
+struct slice system_previous(const struct system *system)
+{
+    const struct state_table *app = find_table(system, "app");
+    const struct state_value value = app ? state_get(app, state_key_text("previous")) : state_nil();
+    return value.type == STATE_STRING ? value.string : (struct slice){0};
+}
+
 static void revoke(struct system *system, struct state_key name, raft_index index)
 {
     bool fits =

@@ -39,9 +39,10 @@ enum error_code settings_payload_decode(struct slice bytes, struct settings_chan
                                         struct error *error);
 
 struct system {
-    /* The tree has app {bundle, config, hash, index, failed?, entry}, settings, changed? (the index
-     * of the last SETTINGS entry of each setting), level, level_index, learners?, purge_index?,
-     * revoked?, rewind_ms?, import_index?, skipped? and restored?. system_seal adds the rest. */
+    /* The tree has app {bundle, config, hash, index, failed?, entry, previous?}, settings, changed?
+     * (the index of the last SETTINGS entry of each setting), level, level_index, learners?,
+     * purge_index?, revoked?, rewind_ms?, import_index?, skipped? and restored?. system_seal adds
+     * the rest. */
     struct state *tree;
     bool initialised; /* an INIT has been applied */
     uint64_t level;   /* the compatibility level; 0 before INIT */
@@ -76,6 +77,8 @@ bool system_apply_init(struct system *system, const struct machine_entry *entry,
                        const struct init_payload *init);
 /* Replaces the bundle, after an INIT. `entry` has the stamps with which the new app was loaded. */
 void system_deploy(struct system *system, const struct machine_entry *entry, struct slice bundle);
+/* Makes the present bundle the previous one, or with `keeps` false forgets the previous one. */
+void system_set_previous(struct system *system, bool keeps);
 /* Sets level and level_index. */
 void system_set_level(struct system *system, uint64_t level, raft_index index);
 /* Returns the stamps with which the app was loaded, after an INIT. */
@@ -97,7 +100,8 @@ bool system_has_skipped(const struct system *system, raft_index index);
  * join again. */
 void system_note_learner(struct system *system, const char *id, uint64_t incarnation);
 bool system_has_learner(const struct system *system, const char *id, uint64_t incarnation);
-struct slice system_bundle(const struct system *system); /* borrowed; empty before INIT */
+struct slice system_bundle(const struct system *system);   /* borrowed; empty before INIT */
+struct slice system_previous(const struct system *system); /* borrowed; empty: none */
 struct slice system_config(const struct system *system);
 
 /* Moves the time forward, never back, and removes expired sessions and idempotency keys. `settings`

@@ -138,6 +138,7 @@ static struct sql_index index_of(const struct sql_table *table, struct slice dec
 static void add_table(struct buffer *tables, struct slice name, struct slice declared)
 {
     struct sql_table table = {.name = name,
+                              .is_dormant = mp_is_true(declared, "dormant"),
                               .former_names = elements_of(declared, "renamed_from"),
                               .indexes = elements_of(declared, "indexes"),
                               .search = elements_of(declared, "search")};
@@ -154,6 +155,8 @@ static void add_table(struct buffer *tables, struct slice name, struct slice dec
         (void)mp_get_string(item, "references", &column->references);
         column->cascades = mp_map_get(item, "on_delete", &(struct slice){0});
         column->former_names = elements_of(item, "renamed_from");
+        column->cleared_by = elements_of(item, "cleared_by");
+        table.dormant_count += column->name.size > 0 && column->name.data[0] == '_';
         while (!slice_is(type, column->type->name))
             column->type++;
     }

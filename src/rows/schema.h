@@ -23,6 +23,11 @@
  * key is one column of the same type. It is the first column of the key, or of a named index
  * without `ignore_case` and `where`. If the app declares no such index, it has the name `_COLUMN`.
  *
+ * From LEVEL_REPAIRS on, the *stored* schema may have more than the app declares
+ * (script/fsm/dormant.c). A dormant table has "dormant": true. A dormant column has
+ * ROWS_DORMANT_PREFIX before its name, so it comes before the other columns, and its own name is
+ * the first of its former names. If it was filled, "cleared_by" lists its inputs.
+ *
  * `renamed_from` lists the former names of a table or a column. Among the tables of a schema, and
  * among the columns of a table, no name occurs twice, whether it is a present or a former one.
  *
@@ -49,6 +54,8 @@
 #define ROWS_KEY_MAX     16  /* columns of a key or an index */
 #define ROWS_INDEXES_MAX 32  /* named indexes of a table */
 #define ROWS_NAME_MAX    64  /* bytes of a name, with the final zero */
+
+#define ROWS_DORMANT_PREFIX "_dormant_"
 
 /* The type of a column. */
 struct sql_type {
@@ -81,10 +88,12 @@ struct sql_table {
     bool needs_mark;                                /* The open transaction has put a row. */
     /* The machine sets these: it has a unique index or a reference; a column refers to it. */
     bool has_rules, is_parent;
+    bool is_dormant;
     uint32_t column_count, key_count, named_count;
+    uint32_t dormant_count; /* This many of the first columns are dormant. */
     struct sql_column {
         struct slice name;
-        struct mp_reader former_names;
+        struct mp_reader former_names, cleared_by;
         const struct sql_type *type;
         bool optional;
         bool cascades;           /* The row is deleted with the row that it refers to. */

@@ -48,6 +48,7 @@ static const struct operation operations[] = {
     {ROLE_READ, "app", "GET, HEAD", "/v1/app", .does = OPERATION_REPORT, .report = REPORT_APP},
     {ROLE_READ, "app/stats", "GET, HEAD", "/v1/app/stats", .does = OPERATION_REPORT,
      .report = REPORT_STATS},
+    {ROLE_OPERATE, "app/bundles", NULL, NULL, .does = OPERATION_REPORT, .report = REPORT_BUNDLES},
     {ROLE_OPERATE, "log/commands", NULL, NULL, .does = OPERATION_REPORT,
      .report = REPORT_LAST_COMMANDS},
     {ROLE_OPERATE, "policy/view", NULL, NULL, .does = OPERATION_REPORT, .report = REPORT_POLICY},
@@ -186,6 +187,7 @@ bool operation_write_report(struct server *server, enum operation_report report,
         return write_flag("ready", server_ready(server) && host_votes(server->host), out);
     case REPORT_MEMBERS: host_members(server->host, out); break;
     case REPORT_CONFIG: host_config(server->host, out); break;
+    case REPORT_BUNDLES: host_bundles(server->host, out); break;
     case REPORT_POLICY: {
         struct mp_map map = mp_map_begin(out);
         if (server->options.policy != NULL) mp_put_text(&map, "default", server->options.policy);

@@ -52,10 +52,12 @@ struct reply sim_live_reply(const struct sim *sim)
     return (struct reply){sim->clients.live.code, buffer_slice(&sim->clients.live.reply)};
 }
 
-bool sim_admin(struct sim *sim, unsigned node, struct slice bundle, bool drops_data)
+bool sim_admin(struct sim *sim, unsigned node, struct slice bundle, bool drops_data,
+               bool keeps_data)
 {
     if (!node_up(node_at(sim, node))) return false;
     sim->admin.drops_data = drops_data;
+    sim->admin.keeps_data = keeps_data;
     admin_ask(sim, node, bundle, ADMIN_TIMEOUT_MS);
     return true;
 }

@@ -257,8 +257,9 @@ bool sim_live(struct sim *sim, unsigned node, struct slice body);
 struct reply sim_live_reply(const struct sim *sim); /* an empty body: not answered yet */
 
 /* Deploys a bundle through a node, or with an empty bundle makes the node take a snapshot. Returns
- * false if the node is down. `drops_data` is the deploy's argument drop_data. */
-bool sim_admin(struct sim *sim, unsigned node, struct slice bundle, bool drops_data);
+ * false if the node is down. The flags are the deploy's drop_data and keep_data. */
+bool sim_admin(struct sim *sim, unsigned node, struct slice bundle, bool drops_data,
+               bool keeps_data);
 /* Like sim_admin, for any other admin request. `body` is [action, arguments], and is copied. */
 bool sim_operate(struct sim *sim, unsigned node, struct slice body);
 /* Returns whether the last admin request has ended. The reply is valid until the next one. Its body

@@ -328,7 +328,7 @@ local function finish(app, mounts, state, ctx)
     if not mounts[name] and state[name] ~= nil then
       fail(
         "the app no longer uses the module %s, whose data is still there: "
-          .. "use the module again, or change the app's "
+          .. "deploy with --keep-data, use the module again, or change the app's "
           .. "version and set state.%s = nil in its migrate or rollback",
         name,
         name
@@ -719,10 +719,11 @@ return function(app)
     feeds[name] = options
   end
 
-  local function assemble(assembly, ctx, prepare, read_only, level)
+  local function assemble(assembly, ctx, prepare, read_only, level, module_context)
     for _, mount in ipairs(mounts) do
       check_level(mount, level)
-      mount.ctx = context_of(mount, calls, ctx)
+      -- From level 3 on, the ctx.downtime of a module includes the time for which it was dormant.
+      mount.ctx = context_of(mount, calls, module_context and module_context(mount.name) or ctx)
       add_module(app, mount, assembly)
       for own, check in pairs(mount.module.checks or {}) do
         host.checks[mount.name .. "." .. own] = check

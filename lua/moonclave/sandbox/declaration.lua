@@ -3,6 +3,7 @@ local M = {}
 
 local NAME_BYTES_MAX, KEY_COLUMNS_MAX, CONSTANT_BYTES_MAX = 63, 16, 1024
 
+M.NAME_BYTES_MAX = NAME_BYTES_MAX
 M.CONSTANT_LIMITS = ("Numbers must be whole, and strings have at most %d bytes"):format(
   CONSTANT_BYTES_MAX
 )

@@ -18,9 +18,18 @@ local KEEP_MS_MAX = 1 << 52
 
 local TYPES = { boolean = true, bytes = true, integer = true, number = true, string = true }
 local RESERVED = { json_each = true, json_tree = true } -- a table would hide these functions
+local KEEP_ADVICE = ". With --keep-data, tables and columns become dormant instead"
 local RENAME_ADVICE = ". Dropped data is gone before migrate and its timers run. To rename a "
   .. "column or a table instead, declare the new one with renamed_from"
+local DORMANT_PREFIX = "_dormant_" -- as in src/rows/schema.h
 local OBJECT = { __jsontype = "object" }
+
+M.COLUMNS_MAX, M.DORMANT_PREFIX = COLUMNS_MAX, DORMANT_PREFIX
+
+function M.is_dormant_column(name) return name:sub(1, #DORMANT_PREFIX) == DORMANT_PREFIX end
+
+-- Returns the name that a column has while it is not dormant.
+local function own_name(name) return (name:gsub("^" .. DORMANT_PREFIX, "")) end
 
 -- ---- the declaration ----
 
@@ -211,6 +220,18 @@ function M.declare(declared)
   }
 end
 
+-- Raises an error if the dormant tables of a stored schema do not fit beside the declared ones.
+function M.check_stored(tables)
+  if #names_of(tables) > TABLES_MAX then
+    fail(
+      "sql.tables",
+      ": with the dormant ones, there would be more than %d tables",
+      TABLES_MAX
+    )
+  end
+  indexes.check_searches(tables)
+end
+
 -- ---- renames ----
 
 local function ignore() end
@@ -253,7 +274,13 @@ local function match(old, new, what, note)
         )
       else
         targets[from], sources[to] = to, from
-        note("renames", "%s%s to %s", what, from, to)
+        if M.is_dormant_column(to) then
+          note("dormant", "%s%s", what, from)
+        elseif M.is_dormant_column(from) then
+          note("revived", "%s%s", what, to)
+        else
+          note("renames", "%s%s to %s", what, from, to)
+        end
       end
     end
   end
@@ -275,6 +302,7 @@ local function renamed_table(old, old_name, names, table_names)
   end
   local renamed = index_changes.with_names(old, names)
   renamed.old_name, renamed.columns, renamed.keep_ms = old_name, columns, old.keep_ms
+  renamed.dormant = old.dormant
   return renamed
 end
 
@@ -312,6 +340,10 @@ local function compare_columns(name, old, new, note)
         path,
         column.type
       )
+    elseif M.is_dormant_column(was.old_name) and was.optional and not column.optional then
+      local text =
+        'rows that were written while the column %s was dormant lack it: declare it as "%s?"'
+      note("rejected", text, path, column.type)
     elseif was.type ~= column.type or was.optional and not column.optional then
       note(
         "rejected",
@@ -320,14 +352,16 @@ local function compare_columns(name, old, new, note)
         type_text(was),
         type_text(column)
       )
-    elseif column.optional and not was.optional then
+    elseif column.optional and not was.optional and not M.is_dormant_column(column.name) then
       note("changes", "makes the column %s optional", path)
     elseif column.default ~= was.old_default then
       note("changes", "changes the default of the column %s", path)
     end
   end
   for _, column in ipairs(old.columns) do
-    if not after[column.name] then note("drops", "the column %s.%s", name, column.name) end
+    if not after[column.name] then
+      note("drops", "the column %s.%s", name, own_name(column.name))
+    end
   end
 end
 
@@ -339,6 +373,9 @@ local function compare_tables(name, old, new, note)
       name
     )
   end
+  if new.dormant ~= old.dormant then
+    note(new.dormant and "dormant" or "revived", "the table %s", name)
+  end
   compare_columns(name, old, new, note)
   index_changes.compare(name, old, new, note)
   if new.keep_ms and new.keep_ms < (old.keep_ms or math.huge) then
@@ -349,10 +386,11 @@ local function compare_tables(name, old, new, note)
   end
 end
 
--- Compares two schemas. Returns { adds, renames, changes, drops, rejected }, which are lists of
--- descriptions. `drops` lists the changes that lose data.
+-- Compares two schemas. Returns { adds, renames, changes, dormant, revived, drops, rejected }, which
+-- are lists of descriptions. `drops` lists the changes that lose data.
 function M.compare(old, new)
   local found = { adds = {}, renames = {}, changes = {}, drops = {}, rejected = {} }
+  found.dormant, found.revived = {}, {}
   local function note(kind, format, ...) table.insert(found[kind], format:format(...)) end
   old = with_names_of(old, new, note)
   for _, name in ipairs(names_of(new)) do
@@ -377,8 +415,12 @@ function M.admit(change)
     error(
       (
         "the new version loses data, so it needs `moonclave deploy "
-        .. "--drop-data`: it drops %s%s"
-      ):format(table.concat(found.drops, ", "), found.adds[1] and RENAME_ADVICE or ""),
+        .. "--drop-data`: it drops %s%s%s"
+      ):format(
+        table.concat(found.drops, ", "),
+        found.drops[1]:find "^the rows" and "" or KEEP_ADVICE,
+        found.adds[1] and RENAME_ADVICE or ""
+      ),
       0
     )
   end

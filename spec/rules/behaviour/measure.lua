@@ -144,6 +144,27 @@ function kinds.tables(level, code)
   return table.concat(outcomes, ", with drop_data ")
 end
 
+-- The app of measure.lua comes back after a deploy of this one with keep_data, which has run `run`.
+function kinds.dormant(level, code)
+  local machine = fsm.new({}, level)
+  if level < 3 then return "needs level 3" end
+  local function deploy(app, index)
+    local entry = { index = index, term = 1, time = 1000, keeps_data = true }
+    return machine:upgrade(bundle(app), entry)
+      .. machine:hash()
+      .. select(2, machine:changes(index))
+  end
+  machine:load(bundle(app_with ""))
+  local seen = deploy(value_of(code), 2)
+  local ran = machine:apply({ index = 3, term = 1, time = 1000 }, "run")
+  seen = seen .. machine:hash()
+  return ("%s, %d steps, %s"):format(
+    ran,
+    machine:steps(),
+    source.digest(seen .. deploy(app_with "", 4))
+  )
+end
+
 -- The command runs after the deploy, and after each step of the build.
 function kinds.build(level, code)
   local count, change, command = value_of(code)

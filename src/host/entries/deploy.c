@@ -31,7 +31,7 @@ static bool read_asked(struct slice arguments, struct deploy_payload *deploy)
         return false;
     if (mp_map_get(arguments, "replaces", &value))
         mp_read(&(struct mp_reader){value.data, value.data + value.size}, &item);
-    deploy->drop_data = mp_is_true(arguments, "drop_data");
+    deploy_read_flags(arguments, deploy);
     deploy->any = item.type == MP_NIL;
     return deploy->any || read_hash(item, &deploy->replaces);
 }
@@ -62,12 +62,29 @@ void deploy_propose(struct host *host, struct waiter *waiter, struct slice argum
     const bool repeats = host->replica.app_loaded && !mp_is_true(arguments, "trial_only") &&
                          slice_equal(deploy.bundle, system_bundle(&host->replica.system));
     if (!repeats && await_app_check(host, waiter)) return;
+    if ((deploy.keep_data || deploy.rollback || deploy.drop_dormant) &&
+        host->replica.system.level < LEVEL_REPAIRS) {
+        answer_error(host, waiter, ERROR_VERSION,
+                     "dormant data needs level 3: upgrade all nodes, and run `moonclave upgrade "
+                     "finalize`");
+        return;
+    }
     if (mp_is_true(arguments, "trial_only")) {
         answer_error(host, waiter, ERROR_BAD_REQUEST, "a simulated node cannot try an app");
         return;
     }
     deploy_payload_encode(&deploy, scratch_clear(host));
     propose_for(host, waiter, RAFT_DEPLOY, buffer_slice(&host->scratch));
+}
+
+void host_bundles(const struct host *host, struct buffer *out)
+{
+    const struct system *system = &host->replica.system;
+    struct mp_map map = mp_map_begin(out);
+    mp_put_hex(&map, "hash", system->app_hash);
+    if (system_previous(system).size > 0)
+        mp_write_string(mp_put(&map, "previous"), system_previous(system));
+    mp_write_string(mp_put(&map, "running"), system_bundle(system));
 }
 
 bool deploying(const struct host *host)

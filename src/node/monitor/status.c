@@ -113,6 +113,8 @@ static struct mp_map write_tree(struct node *node, struct buffer *out)
     mp_put_u64(&archive, "gap", node->archive.gap);
     mp_put_u64(&archive, "index", node->archive.index);
     write_connected(node, mp_put_map(&map, "connected"));
+    if (fsm_dormant(node->fsm).size > 0)
+        mp_write_raw(mp_put(&map, "dormant"), fsm_dormant(node->fsm));
     mp_put_optional_text(&map, "exposed_folder", node->exposed ? options->data : NULL);
     mp_put_optional_text(&map, "http", options->http);
     mp_put_boolean(&map, "insecure", options->insecure);

@@ -238,7 +238,8 @@ static int timers_retry(lua_State *L)
     struct fsm *fsm = fsm_of(L);
     const struct slice timer = check_failure(L).timer;
     budget_charge_bytes(L, timer.size);
-    timers_run_again(fsm, (uint64_t)lua_tointeger(L, 2), timer);
+    timers_put_back(fsm, (uint64_t)lua_tointeger(L, 2),
+                    system_root_stored_ms(fsm, fsm->entry.time_ms), timer);
     return timers_dismiss(L);
 }
 

@@ -80,7 +80,10 @@ static int context_index(lua_State *L)
     if (strcmp(name, "term") == 0) return push_of_entry(L, entry->term + entry->fence_offset);
     if (strcmp(name, "session") == 0) return push_of_entry(L, entry->session);
     if (strcmp(name, "downtime") == 0) {
-        lua_pushinteger(L, (lua_Integer)entry->downtime_ms);
+        const bool is_module = !lua_isnone(L, lua_upvalueindex(2));
+        const uint64_t dormant_ms =
+            is_module ? dormant_downtime_ms(fsm_of(L), value_text(L, lua_upvalueindex(2))) : 0;
+        lua_pushinteger(L, (lua_Integer)(entry->downtime_ms + dormant_ms));
         return 1;
     }
     if (strcmp(name, "epoch") == 0) {
@@ -128,6 +131,16 @@ static void make_read_only(lua_State *L)
     lua_setfield(L, -2, "__newindex");
     sandbox_seal(L);
     lua_setmetatable(L, -2);
+}
+
+int fsm_module_context(lua_State *L)
+{
+    fsm_push_context(L);
+    lua_getfield(L, -1, "sql");
+    value_push_text(L, sandbox_check_text(L, 1));
+    lua_pushcclosure(L, context_index, 2);
+    make_read_only(L);
+    return 1;
 }
 
 static int open_vm(lua_State *L)
@@ -203,6 +216,7 @@ void fsm_free(struct fsm *fsm)
     buffer_deinit(&fsm->types);
     buffer_deinit(&fsm->sql);
     buffer_deinit(&fsm->tables);
+    buffer_deinit(&fsm->dormant);
     buffer_deinit(&fsm->extension);
     buffer_deinit(&fsm->dispatching);
     buffer_deinit(&fsm->published);

@@ -123,6 +123,14 @@ void fsm_write_builds(const struct fsm *fsm, struct buffer *out);
 /* Makes them all ready, without checking the existing rows. Only for a tool's copy of the state. */
 void fsm_skip_builds(struct fsm *fsm);
 
+/* Returns what was dormant after the last deploy or restore, or no bytes if nothing was:
+ *
+ *   {"columns": {TABLE: [COLUMN ...]}, "modules": {NAME: true}, "tables": {TABLE: true},
+ *    "timers": {COMMAND: count}}
+ *
+ * It is borrowed until the app is replaced. */
+struct slice fsm_dormant(const struct fsm *fsm);
+
 /* Runs the app's health functions with `time_ms` as ctx.time, and appends the msgpack map
  *
  *   {"builds"?: as from fsm_write_builds,

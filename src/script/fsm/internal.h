@@ -121,6 +121,8 @@ struct fsm {
     struct buffer types;     /* The result of lua/moonclave/sandbox/arguments.lua, or empty. */
     struct buffer sql;       /* The result of fsm_sql. */
     struct buffer tables;    /* The SQL tables, from rows_parse_schema. */
+    bool has_stored_schema;  /* Those two have the stored schema, which is not the declared one. */
+    struct buffer dormant;   /* The result of fsm_dormant. */
     /* The SQL tables of the previous version while a deploy migrates from it, and otherwise null.
      */
     const struct buffer *old_tables;
@@ -230,8 +232,9 @@ bool fsm_read_body(struct slice body, struct fsm_call *call);
 void fsm_encode_plain(lua_State *L, int at, struct buffer *out);
 /* Commits or rolls back the state and the rows. */
 void fsm_end_transaction(struct fsm *fsm, bool commits);
-void fsm_push_context(lua_State *L); /* Pushes ctx. */
-void fsm_reset(struct fsm *fsm);     /* Makes a new VM and an empty state. */
+void fsm_push_context(lua_State *L);  /* Pushes ctx. */
+int fsm_module_context(lua_State *L); /* (name) -> a ctx with the downtime of that module */
+void fsm_reset(struct fsm *fsm);      /* Makes a new VM and an empty state. */
 /* Loads an app, and calls its init unless `config` is null. Fails with SCRIPT or INTERNAL, and the
  * reason. */
 enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, struct slice bundle,
@@ -301,6 +304,24 @@ void fsm_end_check(lua_State *L, int at, const struct fsm_call *call);
 /* ---- console.c ---- */
 /* Runs a body that begins with FSM_CONSOLE_HEAD as a query. Works like fsm_call_query. */
 enum error_code fsm_console(struct fsm *fsm, struct slice body, struct buffer *reply);
+
+/* ---- dormant.c ---- */
+/* Adds the dormant tables and columns to the schema of `next`, which has loaded and is to follow
+ * `fsm`. Fails with SCRIPT and the reason. */
+enum error_code dormant_extend_schema(struct fsm *fsm, struct fsm *next, struct error *error);
+/* A protected call of a deploy, before its migration. Brings back the modules and timers that the
+ * app knows, or drops all. With entry.keeps_data, the modules that it does not use become dormant.
+ */
+int dormant_begin_deploy(lua_State *L);
+void dormant_end_deploy(struct fsm *fsm); /* Stores the schema, in the open transaction. */
+/* Gives a VM that has loaded the running app the stored schema from the state of `owner`. */
+void dormant_adopt(struct fsm *fsm, const struct fsm *owner);
+void dormant_summarize(struct fsm *fsm); /* Updates the result of fsm_dormant. */
+/* Keeps a timer, as the queue has it at the stored time `time_ms`. */
+void dormant_add_timer(struct fsm *fsm, struct slice command, uint64_t id, uint64_t time_ms,
+                       struct slice timer);
+bool dormant_cancel_timer(lua_State *L, int64_t id); /* Returns false if it is not dormant. */
+uint64_t dormant_downtime_ms(const struct fsm *fsm, struct slice module);
 
 /* ---- failures.c ---- */
 struct mp_map;
@@ -531,7 +552,8 @@ enum system_root_part {
     PART_ROWS_HASH,
     PART_MARKS,
     PART_BUILDS,
-    PART_FAILURES
+    PART_FAILURES,
+    PART_DORMANT
 };
 void system_root_prepare(struct fsm *fsm); /* Makes the system root, if there is none. */
 /* Works like system_root_prepare, and also adds the missing parts up to `last`. */
@@ -548,14 +570,16 @@ uint64_t system_root_replicated_ms(const struct fsm *fsm, uint64_t stored_ms);
 
 /* ---- timers.c ---- */
 #define TIMER_HEAD 16 /* A stored timer begins with its due time and its period. */
-/* Puts a stored timer back into the queue, to run at once, in the open transaction. For a periodic
+/* Puts a stored timer into the queue at a stored time, in the open transaction. For a periodic
  * timer this replaces its next run, which the timer then sets again. */
-void timers_run_again(struct fsm *fsm, uint64_t id, struct slice timer);
+void timers_put_back(struct fsm *fsm, uint64_t id, uint64_t time_ms, struct slice timer);
+/* Returns why the app would reject the call of a stored timer, or null. */
+const char *timers_push_objection(lua_State *L, struct slice timer);
 /* Returns an argument in ms, rounded up and at least 0. */
 uint64_t timers_check_ms(lua_State *L, int at);
 /* A protected call for a deploy, in a state that has a system root. Raises an error if the app
- * lacks the command of a pending timer, or rejects its arguments. With entry.may_drop it removes
- * such timers instead. */
+ * lacks the command of a pending timer, or rejects its arguments. With entry.keeps_data it makes
+ * such timers dormant instead, and otherwise with entry.may_drop it removes them. */
 int timers_check_pending(lua_State *L);
 /* Cancels the timers of the commands whose names begin with `prefix`. Charges a step per timer. */
 void timers_cancel_prefixed(lua_State *L, struct slice prefix);

@@ -96,6 +96,8 @@ void fsm_clear_names(struct fsm *fsm)
     buffer_clear(&fsm->types);
     buffer_clear(&fsm->sql);
     buffer_clear(&fsm->tables);
+    buffer_clear(&fsm->dormant);
+    fsm->has_stored_schema = false;
     buffer_clear(&fsm->extension);
     buffer_clear(&fsm->dispatching);
     mp_write_map(&fsm->dispatching, 0);

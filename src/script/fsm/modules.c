@@ -221,7 +221,9 @@ int fsm_assemble(lua_State *L, int app)
     lua_pushcfunction(L, prepare);
     lua_pushcfunction(L, read_only);
     lua_pushinteger(L, (lua_Integer)fsm_of(L)->settings.level);
-    lua_call(L, 5, 0);
+    const bool has_dormant_data = fsm_of(L)->settings.level >= LEVEL_REPAIRS;
+    if (has_dormant_data) lua_pushcfunction(L, fsm_module_context);
+    lua_call(L, 5 + has_dormant_data, 0);
     lua_getfield(L, assembly, "on_deploy");
     fsm_of(L)->on_deploy = luaL_ref(L, LUA_REGISTRYINDEX);
     return assembly;

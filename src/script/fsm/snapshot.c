@@ -71,6 +71,8 @@ static enum error_code restore_finish(void *context, const struct machine_entry 
     state_restore_free(fsm->restore);
     fsm->restore = NULL;
     fsm->entry = *entry;
+    dormant_adopt(fsm, fsm);
+    dormant_summarize(fsm);
     if (fsm->subscriber) fsm->subscriber->skipped(fsm->subscriber->context);
     return code;
 }
@@ -158,6 +160,8 @@ static enum error_code stage_take(void *context, const struct settings *settings
     state_free(fsm->state);
     fsm->state = next;
     fsm->entry = *last;
+    dormant_adopt(fsm, fsm);
+    dormant_summarize(fsm);
     rows_declare(fsm);
     return code;
 }

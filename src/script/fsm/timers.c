@@ -79,13 +79,12 @@ static bool remove_timer(struct fsm *fsm, int64_t id)
     return time.type != STATE_NIL;
 }
 
-void timers_run_again(struct fsm *fsm, uint64_t id, struct slice timer)
+void timers_put_back(struct fsm *fsm, uint64_t id, uint64_t time_ms, struct slice timer)
 {
     buffer_clear(&fsm->scratch);
     buffer_append_slice(&fsm->scratch, timer);
     remove_timer(fsm, (int64_t)id);
-    store(fsm, id, system_root_stored_ms(fsm, fsm->entry.time_ms),
-          state_string(buffer_slice(&fsm->scratch)));
+    store(fsm, id, time_ms, state_string(buffer_slice(&fsm->scratch)));
 }
 
 void timers_cancel_prefixed(lua_State *L, struct slice prefix)
@@ -195,7 +194,7 @@ static int context_cancel(lua_State *L)
     struct fsm *fsm = check_changing(L);
     const lua_Integer id = luaL_optinteger(L, 1, 0);
     failures_cancel(L, id);
-    lua_pushboolean(L, remove_timer(fsm, id));
+    lua_pushboolean(L, remove_timer(fsm, id) || dormant_cancel_timer(L, id));
     return 1;
 }
 
@@ -220,8 +219,7 @@ int timers_context_field(lua_State *L, const char *name)
 
 /* ---- for deploys ---- */
 
-/* Returns why the app would reject the call of a stored timer, or null. */
-static const char *push_objection(lua_State *L, struct slice timer)
+const char *timers_push_objection(lua_State *L, struct slice timer)
 {
     struct fsm_call call = {0};
     fsm_read_body(slice_from(timer, TIMER_HEAD), &call);
@@ -243,9 +241,17 @@ int timers_check_pending(lua_State *L)
         const uint64_t id = (uint64_t)-key.integer,
                        time_ms = (uint64_t)state_get(timers, key).integer;
         uint8_t bytes[TIMER_KEY];
-        const char *objection = push_objection(
-            L, state_get(system_root_table(fsm, PART_QUEUE), queue_key(bytes, id, time_ms)).string);
+        const struct slice timer =
+            state_get(system_root_table(fsm, PART_QUEUE), queue_key(bytes, id, time_ms)).string;
+        const char *objection = timers_push_objection(L, timer);
         if (!objection) continue;
+        if (fsm->entry.keeps_data) {
+            struct fsm_call call = {0};
+            fsm_read_body(slice_from(timer, TIMER_HEAD), &call);
+            dormant_add_timer(fsm, call.name, id, time_ms, timer);
+            store(fsm, id, time_ms, state_nil());
+            continue;
+        }
         if (fsm->entry.may_drop) {
             store(fsm, id, time_ms, state_nil());
             failures_end_repetition(L, (int64_t)id);

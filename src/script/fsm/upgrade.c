@@ -20,6 +20,9 @@
  * runs at the deploy's own index, so it also sees the timers that were set after a dry run. It is
  * left out if the names and the declared arguments have not changed.
  *
+ * Dormant modules and timers (dormant.c) return before migrate runs. Modules also become dormant
+ * before it, because it may replace the whole state.
+ *
  * Loading and replacing an app are rare and may be long, so they make no attempt in the foreground
  * (background.c).
  */
@@ -263,6 +266,8 @@ static enum error_code convert(struct fsm *fsm, struct fsm *next, struct error *
     next->old_tables = &fsm->tables;
     const bool builds = code == ERROR_OK && builds_follow_schema(next);
     if (builds) code = run_step(step, builds_begin_deploy, NULL, error);
+    if (code == ERROR_OK && (next->entry.keeps_data || system_root_table(next, PART_DORMANT)))
+        code = run_step(step, dormant_begin_deploy, NULL, error);
     next->is_migrating = true;
     if (code == ERROR_OK && next->migrate && (next->has_modules || next->version > fsm->version))
         code = run_step(step, run_migrate, next->has_modules ? NULL : "migrate", error);
@@ -273,6 +278,7 @@ static enum error_code convert(struct fsm *fsm, struct fsm *next, struct error *
         code = reject_left_modules(next->state, error);
     if (code == ERROR_OK && state_system_root(next->state) && !accepts_same_calls(fsm, next))
         code = run_step(step, timers_check_pending, NULL, error);
+    if (code == ERROR_OK) dormant_end_deploy(next);
     next->old_tables = NULL;
     fsm_end_transaction(next, code == ERROR_OK);
     swap_states(fsm, next);
@@ -292,6 +298,7 @@ static enum error_code machine_upgrade(void *context, const struct machine_entry
     struct fsm *next = new_vm(fsm, fsm->settings.level);
     enum error_code code = fsm_load(next, entry, bundle, NULL, error);
     *versions = (struct machine_versions){.from = fsm->version, .to = next->version};
+    if (code == ERROR_OK) code = dormant_extend_schema(fsm, next, error);
     if (code == ERROR_OK && rows_schema_differs(fsm, next))
         code = rows_admit_schema(fsm, next, error);
     if (code == ERROR_OK) code = convert(fsm, next, error);
@@ -309,6 +316,8 @@ static enum error_code machine_reload(void *context, const struct machine_entry 
     buffer_clear(&fsm->traceback);
     struct fsm *next = new_vm(fsm, level);
     enum error_code code = fsm_load(next, entry, bundle, NULL, error);
+    if (code == ERROR_OK) dormant_adopt(next, fsm);
+    buffer_append_slice(&next->dormant, fsm_dormant(fsm));
     if (code == ERROR_OK && (next->version != fsm->version || rows_schema_differs(fsm, next)))
         code = error_set(error, ERROR_SCRIPT, "it would have another version or other SQL tables");
     next->entry = fsm->entry;

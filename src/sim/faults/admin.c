@@ -76,6 +76,7 @@ static void write_body(const struct sim_node *node, struct buffer *body)
     if (bundle.size > 0) {
         mp_write_string(mp_put(&arguments, "bundle"), bundle);
         if (admin_drops_data(sim)) mp_put_boolean(&arguments, "drop_data", true);
+        if (sim->admin.keeps_data) mp_put_boolean(&arguments, "keep_data", true);
     }
     TRACE(sim, node, "an operator asks for a %s", action);
 }

@@ -84,10 +84,10 @@ struct sim_admin {
     struct buffer bundle; /* of admin_ask */
     uint32_t timeout_ms;
     bool pending;
-    enum error_code code; /* of the reply */
-    struct buffer reply;  /* empty: the node has died */
-    bool drops_data;      /* as given to sim_admin */
-    bool wants_next;      /* options.next is still to be deployed */
+    enum error_code code;        /* of the reply */
+    struct buffer reply;         /* empty: the node has died */
+    bool drops_data, keeps_data; /* as given to sim_admin */
+    bool wants_next;             /* options.next is still to be deployed */
 };
 
 /* Returns true if a deploy may drop data: as the test kit asks, or else if the app has tables. */

@@ -511,7 +511,9 @@ static int compare_columns(const void *one, const void *other)
  */
 static bool is_hidden(sqlite3_stmt *statement, const char *name)
 {
-    if (strcmp(name, "_index") != 0 && strcmp(name, "_number") != 0) return false;
+    if (strcmp(name, "_index") != 0 && strcmp(name, "_number") != 0 &&
+        strncmp(name, ROWS_DORMANT_PREFIX, strlen(ROWS_DORMANT_PREFIX)) != 0)
+        return false;
     const struct slice sql = slice_text(sqlite3_sql(statement));
     char word[ROWS_NAME_MAX];
     for (size_t at = 0; sql_next_word(sql, &at, word);) {

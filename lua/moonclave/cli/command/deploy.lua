@@ -5,8 +5,12 @@
 -- The request names the app that it replaces, which is the app of the trial. If somebody else has
 -- deployed in the meantime, the cluster rejects the request. Deploying the same bundle twice does
 -- nothing, so requests can be retried, and repeating the command resolves an unknown outcome.
+--
+-- `moonclave rollback` and `moonclave dormant --drop` call `run` with a `bundle` from the cluster,
+-- the hash that it `replaces`, and the option `rollback` or `drop_dormant`.
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
+local dormant = require "moonclave.cli.deploy.dormant"
 local fail = require "moonclave.cli.cluster".fail
 local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsm"
@@ -30,9 +34,14 @@ local INDEXES_NOTE = "\nnew indexes are being built or checked, and commands tha
 
 -- Returns true if `hash` is the new version's hash. An app that failed to load never counts as the
 -- same, so that it can be deployed again.
-local function is_same(found, hash)
+local function is_same(options, found, hash)
+  if hash ~= (options.replaces or hash) then
+    fail("conflict", "somebody else has deployed in the meantime: nothing was sent")
+  end
   found.report.replaces = hash
-  found.report.same = hash == found.report.hash and (found.status.app.error or "") == ""
+  found.report.same = hash == found.report.hash
+    and (found.status.app.error or "") == ""
+    and not options.drop_dormant
   return found.report.same
 end
 
@@ -45,8 +54,10 @@ local function begin_report(options, cluster)
     problems = {},
     warnings = {},
   }
-  report.left_out = source.left_out(options[1])
+  if not options.replaces then report.left_out = source.left_out(options[1]) end
   local found = {
+    is_from_cluster = options.replaces ~= nil,
+    is_rollback = options.rollback,
     report = report,
     bundle = options.bundle,
     contents = contents,
@@ -56,7 +67,14 @@ local function begin_report(options, cluster)
   if runs:find "^0*$" then
     fail("conflict", "the cluster has no app yet: its first one comes with the nodes' start")
   end
-  is_same(found, runs)
+  is_same(options, found, runs)
+  if options.keep_data and found.status.level < 3 then
+    fail(
+      "version",
+      "--keep-data needs level 3: upgrade all nodes, and run `moonclave upgrade finalize`"
+    )
+  end
+  if options.drop_dormant then report.drops_dormant = dormant.list(found.status.dormant) end
   return found
 end
 
@@ -97,11 +115,11 @@ local function dry_run(options, cluster, found)
     fail(reader.code, "the state cannot be fetched for the dry run: %s", reader.message)
   end
   local _ <close> = reader
-  if is_same(found, about.app) then return end
+  if is_same(options, found, about.app) then return end
   found.app, found.about = reader:system(), about
   local log = cluster:rpc "log/commands"
   local select = lookups.on_cluster(cluster, { timeout = options.timeout })
-  found.trial = trials.run(reader, about, found.bundle, log, options.drop_data, select)
+  found.trial = trials.run(reader, about, found.bundle, log, options, select)
   reports.complete(found)
   if not found.trial.rejected then
     check_selects(found, found.trial.machine)
@@ -110,8 +128,9 @@ local function dry_run(options, cluster, found)
     local running = fsm.files(found.app.bundle)
     if found.contents["policy.lua"] or running["policy.lua"] then try_policy(cluster, found) end
     workflows.check_actions(found.trial.machine, running, found.contents, found.report.warnings)
+    if not options.replaces then found.report.rollback = found.trial.try_rollback() end
   end
-  check_source(found)
+  if not options.replaces then check_source(found) end
 end
 
 -- Checks the app without the state, and so without the cluster's budgets and config. Problems are
@@ -195,6 +214,9 @@ local function send(options, cluster, found, trial_only)
     bundle = found.bundle,
     replaces = found.report.replaces,
     drop_data = options.drop_data,
+    drop_dormant = options.drop_dormant,
+    keep_data = options.keep_data,
+    rollback = options.rollback,
     trial_only = trial_only,
   }
   local deadline, unsure = channel.clock() + (options.timeout or 60), false
@@ -271,7 +293,17 @@ local function add_load_errors(statuses, report, text)
   return report, text .. "\nSuch a node rejects its clients. " .. cure, 1
 end
 
+local function check_flags(options)
+  if options.dry_run and options.skip_dry_run then
+    flags.usage "--dry-run and --skip-dry-run: give one of them"
+  end
+  if options.json and not options.yes and not options.dry_run then
+    flags.usage "--json cannot ask for confirmation: add --yes or --dry-run"
+  end
+end
+
 return {
+  check_flags = check_flags,
   summary = "deploy a new version of the app",
   usage = "APP [--dry-run] [-y] [flags]",
   help = [[
@@ -300,13 +332,12 @@ The deploy needs --force in these cases, and then lists them as `forced`:
   - A node lacks the disk space to add an index or to drop a column.
   - Built-in modules would change, and this program's release differs from the leader's.
 
-A new version may add SQL tables, indexes, and columns that are optional or have a default. It needs
---drop-data if it drops a table or a column, or keeps rows for a shorter time. It also needs
---drop-data if it lacks the command of a pending timer or rejects the timer's arguments, and those
-timers are then deleted. If a node lacks one of the secrets in api.secrets, nothing is sent.
+A new version may add SQL tables, indexes, and columns that are optional or have a default. If it
+lacks a table, a column, a module or the command of a pending timer, it needs --keep-data, which makes
+those dormant, or --drop-data, which deletes tables, columns and timers. Keeping rows for a shorter
+time needs --drop-data. If a node lacks one of the secrets in api.secrets, nothing is sent.
 
-To roll back, deploy the older files. If their `version` is lower, the running app must have an
-fsm.rollback that converts the state. See `moonclave help roll-back`.
+The line `rollback` of the report says whether `moonclave rollback` could undo the deploy.
 
 If somebody else deploys at the same time, the command reports a conflict, and you should review
 their change before you retry. After a timeout you can safely repeat the command, because a deploy
@@ -328,6 +359,7 @@ is never applied twice.
       "even if api.lua or policy.lua does not load here, a trial fails, or a disk is too small",
     },
     { "json", "print everything as one JSON object; needs --yes or --dry-run" },
+    { "keep-data", "make the tables, columns, modules and timers dormant that the app lacks" },
     {
       "skip-dry-run",
       "do not fetch the state and try the app on it: for a state that is too large",
@@ -338,12 +370,7 @@ is never applied twice.
     if not options[1] then
       flags.usage "which app? `moonclave deploy APP`, a folder with an fsm.lua or a .lua file"
     end
-    if options.dry_run and options.skip_dry_run then
-      flags.usage "--dry-run and --skip-dry-run: give one of them"
-    end
-    if options.json and not options.yes and not options.dry_run then
-      flags.usage "--json cannot ask for confirmation: add --yes or --dry-run"
-    end
+    check_flags(options)
     local bundle, code, text = fsm.bundle(options[1])
     options.bundle = bundle
     if bundle then
@@ -371,7 +398,9 @@ is never applied twice.
     -- The deploy has a trial of its own, so this one is only for a user who has yet to decide.
     if options.dry_run or not options.yes then try_on_members(options, cluster, found) end
     if options.dry_run then return found.report, "dry run: nothing has changed" end
-    if not options.yes then cluster:confirm "it changes the app of the whole cluster" end
+    local effect = options.drop_dormant and "it deletes the dormant data for good"
+      or "it changes the app of the whole cluster"
+    if not options.yes then cluster:confirm(effect) end
     local response = send(options, cluster, found)
     local unconfirmed, statuses = cluster:await_applied(response.index)
     local report, text = describe_result(found, response, unconfirmed)

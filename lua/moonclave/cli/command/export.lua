@@ -1,4 +1,5 @@
 local backups = require "moonclave.cli.backups"
+local dormant = require "moonclave.cli.deploy.dormant"
 local fail = require "moonclave.cli.cluster".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
@@ -18,8 +19,10 @@ local function plural(count, one, many)
 end
 
 -- Returns { name, declared } for each SQL table of a schema that is to be exported, sorted by name.
-local function select_tables(schema, options)
-  local selected, keys = {}, options.keys
+-- An export is for an app that has the same declarations, so it leaves out what is dormant.
+local function select_tables(stored, options)
+  local selected, keys, schema = {}, options.keys
+  schema, options.omits_dormant = dormant.declared(stored)
   if options.without_rows then return selected end
   for _, name in ipairs(printer.sorted_keys(schema)) do
     if #keys == 0 or #keys == 1 and keys[1] == name then
@@ -213,6 +216,7 @@ then compares the two. That needs the role `admin`. `moonclave help migrating` d
     if lacking then
       text = ("%s; not exported: %s"):format(text, plural(timers, "timer", "timers"))
     end
+    if options.omits_dormant then text = text .. "; dormant data is not exported" end
     if path == "-" then return cluster:print(text) end
     return {
       index = first.index,

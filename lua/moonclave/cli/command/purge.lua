@@ -1,11 +1,14 @@
 -- The nodes do the work by themselves (src/host/entries/purge.c). This command starts it, and
 -- follows their status.
 local channel = require "moonclave.channel"
+local dormant = require "moonclave.cli.deploy.dormant"
 local fail = require "moonclave.cli.cluster".fail
 local progress = require "moonclave.node.monitor.purge"
 
 local RESPONSE_S, POLL_S = 2.0, 0.1
 
+local DORMANT_NOTE = "Dormant data remains, and the app cannot delete it: %s. "
+  .. "Run `moonclave dormant --drop`, and purge again."
 local NOT_REACHED = [[
 Older backups, archives and exports, the nodes' log output, and the folders of removed nodes may
 still have the deleted data. If the key of an SQL table is a single integer, that number may remain
@@ -131,6 +134,11 @@ integer, the keys of some deleted rows remain. See `moonclave help guide/erasure
         .. "again to confirm that."
     lines[#lines + 1] = NOT_REACHED
     local notes = { (NOT_REACHED:gsub("\n", " ")) }
+    local remains = dormant.line(cluster:ask_leader("status").dormant)
+    if remains then
+      notes[2] = DORMANT_NOTE:format(remains)
+      lines[#lines + 1] = notes[2]
+    end
     local response = { index = index, complete = complete, nodes = nodes, notes = notes }
     return response, table.concat(lines, "\n"), complete and 0 or 1
   end,

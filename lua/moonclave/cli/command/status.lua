@@ -1,3 +1,4 @@
+local dormant = require "moonclave.cli.deploy.dormant"
 local health = require "moonclave.node.monitor.health"
 local view = require "moonclave.cli.shell.view"
 
@@ -60,6 +61,11 @@ local function add_indexes(lines, status)
   local text = "new indexes: %d building, %d validating, %d failed; %d rows checked "
     .. "(`moonclave health` has details)"
   lines[#lines + 1] = text:format(new.building, new.validating, new.failed, new.checked_rows)
+end
+
+local function add_dormant(lines, status)
+  if not status.dormant then return end
+  lines[#lines + 1] = ("dormant: %s"):format(dormant.line(status.dormant))
 end
 
 local function add_tasks(lines, leader)
@@ -172,6 +178,7 @@ releases of Moonclave, Lua and SQLite.
     add_timers(lines, status)
     lines[#lines + 1] = view.keys(status.sessions or {})
     add_indexes(lines, leader or status)
+    add_dormant(lines, leader or status)
     add_tasks(lines, leader or status)
     add_warnings(lines, status)
     lines[#lines + 1] = view.members(members)

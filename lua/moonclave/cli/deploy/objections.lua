@@ -23,9 +23,11 @@ local function add_backfills(list, trial)
   end
 end
 
-local function add_trial(list, trial)
-  if not trial.round_trip then add_backfills(list, trial) end
-  for _, broken in ipairs(trials.broken(trial)) do
+-- The previous app is expected to fail on commands that use the features of the newer one.
+local function add_trial(list, trial, is_previous)
+  local is_rollback = is_previous or trial.round_trip
+  if not is_rollback then add_backfills(list, trial) end
+  for _, broken in ipairs(is_previous and {} or trials.broken(trial)) do
     add(
       list,
       "every %s fails with the new version, %d of %d, and %d with the one that runs: %s: "
@@ -48,8 +50,8 @@ local function add_trial(list, trial)
       timers.error
     )
   end
-  -- A rollback to a lower version is deliberate, and is expected to suspend the newest workflows.
-  if trial.unfit and not trial.round_trip then
+  -- A rollback is deliberate, and is expected to suspend the newest workflows.
+  if trial.unfit and not is_rollback then
     add(
       list,
       "%d open workflow%s would be suspended: keep the old steps and inputs for the old "
@@ -64,7 +66,9 @@ end
 function M.list(found)
   local report, list = found.report, {}
   local running = found.app and fsm.files(found.app.bundle)
-  list[1] = modules.objection(running, found.contents, channel.version, found.status.version)
+  if not found.is_from_cluster then
+    list[1] = modules.objection(running, found.contents, channel.version, found.status.version)
+  end
   if found.shortage then add(list, "%s: free some space", found.shortage) end
   for _, problem in ipairs(report.problems) do
     add(list, "%s: the file does not load on this machine", problem)
@@ -88,7 +92,7 @@ function M.list(found)
       report.rollback_unchecked
     )
   end
-  if found.trial then add_trial(list, found.trial) end
+  if found.trial then add_trial(list, found.trial, found.is_rollback) end
   return list
 end
 

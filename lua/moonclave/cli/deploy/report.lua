@@ -3,9 +3,11 @@
 -- `found` holds the results of the deploy's checks: `report` (the table), `bundle`, and `contents`
 -- (its files). After a trial it also has `app` (reader:system() of the backup), `about` (the
 -- description of the backup) and `trial` (the result of trial.lua). `shortage` is the result of
--- space.check.
+-- space.check. `is_from_cluster` says that the cluster has kept the bundle, and `is_rollback` that it
+-- is the previous one.
 local access = require "moonclave.cli.check.access"
 local backups = require "moonclave.cli.backups"
+local dormant = require "moonclave.cli.deploy.dormant"
 local files = require "moonclave.cli.deploy.files"
 local fsm = require "moonclave.fsm"
 local modules = require "moonclave.cli.deploy.modules"
@@ -161,6 +163,10 @@ function M.complete(found)
     table.insert(report.warnings, text:format(name))
   end
   local sql = trial.sql
+  for _, text in ipairs(sql.revived) do
+    table.insert(sql.adds, text .. ", with its dormant data")
+  end
+  report.dormant = trial.dormant and dormant.list(trial.dormant)
   if sql.adds[1] or sql.renames[1] or sql.changes[1] or sql.drops[1] then
     report.sql =
       { added = sql.adds, renamed = sql.renames, changed = sql.changes, removed = sql.drops }
@@ -286,6 +292,9 @@ local function add_state(lines, found)
   )
   add_differences(lines, state.first)
   if state.more then add(lines, "            ... and more") end
+  if found.trial.dormant and next(found.trial.dormant.modules) then
+    add(lines, "          the data of a dormant module leaves the state, but is kept")
+  end
 end
 
 local function add_commands(lines, found)
@@ -347,6 +356,15 @@ local function add_builds(lines, builds)
   end
   texts[#texts + 1] = "meanwhile, SELECTs wait for tables whose rows or columns have changed"
   add_all(lines, "builds", texts)
+end
+
+local function add_rollback(lines, report)
+  local loses = report.sql
+    and report.sql.removed[1]
+    and ", but the dropped data would not return"
+  local text = report.rollback.possible and "possible" .. (loses or "")
+    or "NOT possible: " .. report.rollback.why
+  add(lines, "rollback  %s", text)
 end
 
 local function add_access(lines, report)
@@ -417,6 +435,9 @@ function M.text(found)
     if report.timers then add_timers(lines, report.timers) end
     if report.suspends then add_suspended(lines, report.suspends) end
   end
+  if report.dormant then add_all(lines, "dormant", report.dormant) end
+  if report.drops_dormant then add_all(lines, "drops", report.drops_dormant) end
+  if report.rollback then add_rollback(lines, report) end
   if report.builds then add_builds(lines, report.builds) end
   if report.policy then add_policy(lines, report.policy) end
   for _, line in ipairs(report.logged or {}) do

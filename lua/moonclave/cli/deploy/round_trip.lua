@@ -138,7 +138,9 @@ local function doubled_timers(trip, present, again, back)
   if not next(trip.skipped) then return doubled end
   local before, after, kept =
     timers.pending(present), timers.pending(again), timers.pending(back)
+  local dormant = (back:dormant() or {}).timers or {}
   for command, count in pairs(before) do
+    kept[command] = (kept[command] or 0) + (dormant[command] or 0)
     if trip.skipped[command] and kept[command] == count and (after[command] or 0) > count then
       doubled[command] = { before = count, after = after[command] }
     end

@@ -17,6 +17,7 @@ local workflows = require "moonclave.cli.deploy.workflows"
 local M = {}
 
 local STEP_BYTES = 1 << 20
+local TRIED_ENTRIES_MAX = 1000000 -- The tried commands and timers have lower indexes than this many.
 local TRY_S = 5.0 -- how long to try commands, and how long to try timers
 
 -- Returns the results of a machine's call, without the code. Raises unless the code is `ok`.
@@ -161,9 +162,31 @@ local function try_commands(old, new, log, last)
   return list
 end
 
+-- ---- going back ----
+
+-- Returns { possible, why }: whether `moonclave rollback` could undo the deploy. `new` is the machine
+-- after the deploy and the tried commands, and then runs the old app.
+local function try_rollback(new, app, about, last)
+  if about.level < 3 then
+    return { possible = false, why = "the cluster keeps no previous app before level 3" }
+  end
+  local entry = {
+    index = last.index + TRIED_ENTRIES_MAX,
+    term = last.term,
+    fence_offset = last.fence_offset,
+    time = last.time,
+    keeps_data = true,
+  }
+  local code, text = new:upgrade(app.bundle, entry)
+  if code == "ok" or code == "script_error" then
+    return { possible = code == "ok", why = text }
+  end
+  return { possible = false, why = "the dry run lacks the memory or the rows to try it" }
+end
+
 -- ---- the whole trial ----
 
-local function run(reader, about, bundle, log, may_drop, cache)
+local function run(reader, about, bundle, log, options, cache)
   local app, trial = reader:system(), { bytes_before = 0, bytes_after = 0 }
   local old, new = fsm.new(about.settings, about.level), fsm.new(about.settings, about.level)
   local function copy_old()
@@ -189,7 +212,9 @@ local function run(reader, about, bundle, log, may_drop, cache)
     fence_offset = app.fence_offset,
     time = math.max(now_ms, about.time_ms),
     seed = now_ms,
-    may_drop = may_drop,
+    may_drop = options.drop_data,
+    keeps_data = options.keep_data or options.rollback,
+    drops_dormant = options.drop_dormant,
   }
   local code, text
   if trial.had_app then
@@ -214,6 +239,10 @@ local function run(reader, about, bundle, log, may_drop, cache)
   local written = {}
   rows.note_writes(written, new, entry.index, rows.schema(old))
   trial.rows = rows.between(written, cache, old, new)
+  trial.dormant = new:dormant()
+  function trial.try_rollback()
+    return trial.had_app and try_rollback(new, app, about, entry) or nil
+  end
   trial.machine, trial.unfit = new, workflows.unfit(new)
   each_piece(new, function(bytes) trial.bytes_after = trial.bytes_after + #bytes end)
   if trial.had_app and round_trip.is_rollback(old, new) then
@@ -233,7 +262,7 @@ local function run(reader, about, bundle, log, may_drop, cache)
 end
 
 -- Tries `bundle` on the backup in `reader` and `about` (../backups.lua), and then tries the
--- commands in `log`. `may_drop` allows a version that drops data of SQL tables, or timers. `select`
+-- commands in `log`. `options` are those of `moonclave deploy`. `select`
 -- reads the cluster's rows (../rows/lookups.lua).
 --
 -- Returns { had_app, from, to, took_ms, logged }. If the cluster would reject the version, the
@@ -250,10 +279,12 @@ end
 --   backfills                  if the deploy drops SQL data, the result of timers.started
 --   rows                       the differences between the rows, as in rows.lua
 --   round_trip                 for a rollback, the result of round_trip.run
+--   dormant                    the result of machine:dormant
 --   machine                    the new version's machine
-function M.run(reader, about, bundle, log, may_drop, select)
+--   try_rollback()             returns the result of try_rollback, and spoils that machine
+function M.run(reader, about, bundle, log, options, select)
   local cache = row_caches.new(select)
-  local done, result = pcall(run, reader, about, bundle, log, may_drop, cache)
+  local done, result = pcall(run, reader, about, bundle, log, options, cache)
   local err = cache.failure
   if err and err.code then
     fail(

@@ -12,6 +12,7 @@
 -- Lines that "with_next" joins are a *group*. A group is one element of a batch, so it is applied
 -- by one command.
 local channel = require "moonclave.channel"
+local dormant = require "moonclave.cli.deploy.dormant"
 local existing = require "moonclave.cli.export.existing"
 local fail = require "moonclave.cli.cluster".fail
 local key_checks = require "moonclave.cli.export.keys"
@@ -72,7 +73,7 @@ function M.new(cluster, options, file_name)
     version = app.version,
     module_versions = app.modules or {},
     exported = {}, -- the fields of the export's first line
-    sql_tables = (app.sql or {}).tables or {},
+    sql_tables = dormant.declared((app.sql or {}).tables or {}),
     bytes_max = cluster:rpc "config".settings.entry_bytes_max.value,
     now_ms = math.max(status.time_ms, status.wall_ms),
     cluster_timers = status.timers.pending,

@@ -41,13 +41,14 @@ local SECTIONS = {
     heading = "Run a cluster",
     "start",
     "deploy",
+    "rollback",
     "member",
     "config",
     "secret",
     "token",
     "upgrade",
   },
-  { heading = "Watch a cluster", "status", "top", "health", "events", "monitor", "bench" },
+  { heading = "Watch a cluster", "status", "top", "health", "events", "monitor" },
   {
     heading = "Back up and repair",
     "backup",
@@ -69,6 +70,8 @@ M.UNLISTED = {
   "purge",
   "sql",
   "failures",
+  "dormant",
+  "bench",
 }
 
 local UNSTABLE = [[

@@ -43,6 +43,7 @@ local OPERATIONS = {
   { "read", "health", "GET, HEAD", "/v1/health" },
   { "read", "app", "GET, HEAD", "/v1/app" },
   { "read", "app/stats", "GET, HEAD", "/v1/app/stats" },
+  { "operate", "app/bundles" },
   { "operate", "log/commands" },
   { "operate", "policy/view" },
   { "read", "events", "GET", "/v1/events" },

@@ -27,7 +27,7 @@ void rows_raise_unknown_table(lua_State *L)
     const struct fsm *fsm = fsm_of(L);
     const struct sql_table *old =
         fsm->old_tables ? rows_find_table(fsm->old_tables, value_text(L, 1)) : NULL;
-    if (old == NULL) {
+    if (old == NULL || rows_find_table(&fsm->tables, old->name) != NULL) { /* It may be dormant. */
         luaL_error(L, "fsm.sql.tables has no table '%s'", lua_tostring(L, 1));
         return;
     }

@@ -155,7 +155,9 @@ static int push_row(lua_State *L, const struct sql_table *table, struct slice ro
     lua_createtable(L, 0, (int)table->column_count);
     mp_skip(&reader, NULL); /* `_index` */
     mp_skip(&reader, NULL); /* `_number` */
-    for (uint32_t i = 0; i < table->column_count; i++) {
+    for (uint32_t i = 0; i < table->dormant_count; i++)
+        mp_skip(&reader, NULL);
+    for (uint32_t i = table->dormant_count; i < table->column_count; i++) {
         value_push_text(L, table->columns[i].name);
         value_push(L, &reader);
         lua_rawset(L, -3);
@@ -225,6 +227,13 @@ static void write_key(lua_State *L, struct buffer *key, const struct sql_table *
     key_begin(key, table);
     for (uint32_t i = 0; i < count; i++)
         append_checked(L, key, table, i, values[table->key[i]]);
+}
+
+struct slice rows_read_row_of(lua_State *L, const struct sql_table *table,
+                              const struct mp_item *values)
+{
+    write_key(L, &fsm_of(L)->rows.low, table, values, table->key_count);
+    return read_one_key(L, table);
 }
 
 /* Reads the key or its first columns into `values`, and sets both bounds to them. Returns their
@@ -340,7 +349,7 @@ static struct iterator begin_read(lua_State *L, int count, struct mp_reader *rea
     const struct slice table_name = slice_split(&name, '.');
     const struct sql_table *table =
         name.size > 0 ? rows_find_table(&fsm_of(L)->tables, table_name) : NULL;
-    if (table == NULL || table->named_count == 0)
+    if (table == NULL || table->named_count == 0 || table->is_dormant)
         return (struct iterator){.table = rows_begin_call(L, false, count, reader)};
     const struct sql_index *index = rows_find_index(table, name);
     if (index != NULL)
@@ -378,13 +387,11 @@ static int get(lua_State *L)
 
 static int insert(lua_State *L)
 {
-    struct fsm_rows *rows = &fsm_of(L)->rows;
     struct mp_reader reader;
     struct mp_item values[ROWS_COLUMNS_MAX];
     struct sql_table *table = rows_begin_call(L, true, 1, &reader);
     rows_read_columns(L, table, &reader, values, false);
-    write_key(L, &rows->low, table, values, table->key_count);
-    if (read_one_key(L, table).size == 0) {
+    if (rows_read_row_of(L, table, values).size == 0) {
         rows_write(L, table, ROWS_PUT, values, (struct slice){0});
         return 0;
     }
@@ -409,6 +416,7 @@ static int update(lua_State *L)
     write_key(L, &rows->high, table, values, table->key_count);
     if (!slice_equal(buffer_slice(&rows->low), buffer_slice(&rows->high)))
         luaL_error(L, "%s: an update cannot change the key", lua_tostring(L, 1));
+    if (table->dormant_count > 0) rows_keep_dormant(L, table, values, row);
     rows_write(L, table, ROWS_PUT, values, row);
     return 0;
 }

@@ -24,6 +24,8 @@ void rows_require_index(lua_State *L, const struct sql_table *table, const struc
                         bool as_unique);
 
 /* ---- tables.c ---- */
+/* Returns the schema, which is an empty map if there are no tables. */
+struct slice rows_schema_map(const struct fsm *fsm);
 /* Returns the buffer to which the caller appends one change of the entry at `index`. */
 struct buffer *rows_begin_change(struct fsm *fsm, uint64_t index);
 
@@ -93,6 +95,16 @@ struct slice rows_scan(lua_State *L, const struct sql_table *table, const struct
                        struct key_range range, struct row_page *page, bool reverse);
 /* Works like rows_read_first for one whole primary key. */
 struct slice rows_read_key(lua_State *L, const struct sql_table *table, struct slice key);
+
+/* Works like rows_read_key for the key among the values of a row, which it checks. */
+struct slice rows_read_row_of(lua_State *L, const struct sql_table *table,
+                              const struct mp_item *values);
+
+/* ---- dormant_columns.c ---- */
+/* Sets the dormant columns among the values of a row that is about to be written. `old` is the row
+ * that an update replaces. If it is empty, the row with that key is read. */
+void rows_keep_dormant(lua_State *L, const struct sql_table *table, struct mp_item *values,
+                       struct slice old);
 
 /* ---- old_names.c ---- */
 /* Raises the error for a table that the schema does not have. */

@@ -161,8 +161,7 @@ void rows_end(struct fsm *fsm, bool commits)
 
 /* ---- another schema ---- */
 
-/* Returns the schema, which is an empty map if the app has no tables. */
-static struct slice schema_map(const struct fsm *fsm)
+struct slice rows_schema_map(const struct fsm *fsm)
 {
     return table_count(fsm) > 0 ? fsm_schema(fsm) : slice_text("\x80");
 }
@@ -177,9 +176,9 @@ enum error_code rows_admit_schema(struct fsm *fsm, struct fsm *next, struct erro
     struct buffer change = {0};
     struct slice why;
     mp_write_array(&change, 3);
-    mp_write_raw(&change, schema_map(fsm));
-    mp_write_raw(&change, schema_map(next));
-    mp_write_boolean(&change, next->entry.may_drop);
+    mp_write_raw(&change, rows_schema_map(fsm));
+    mp_write_raw(&change, rows_schema_map(next));
+    mp_write_boolean(&change, next->entry.may_drop || next->entry.drops_dormant);
     enum error_code code = ERROR_OK;
     if (!fsm_convert(fsm, "moonclave/sandbox/schema.lua", "admit", &change, &why))
         code = error_set(error, ERROR_SCRIPT, "%.*s", SLICE_PRINTF(why));
@@ -204,7 +203,7 @@ static void move_marks(struct fsm *fsm, const struct sql_table *was, const struc
 void rows_change_schema(struct fsm *fsm, const struct fsm *before)
 {
     overlay_end_schema(&fsm->rows.overlay, before ? fsm_schema(before) : (struct slice){0});
-    change_write_schema(rows_begin_change(fsm, fsm->entry.index), schema_map(fsm));
+    change_write_schema(rows_begin_change(fsm, fsm->entry.index), rows_schema_map(fsm));
     for (size_t i = 0; i < table_count(fsm); i++)
         table_at(fsm, i)->needs_mark = true;
     for (size_t i = 0; before && i < table_count(before); i++) {
@@ -219,7 +218,7 @@ void rows_declare(struct fsm *fsm)
 {
     assert(!rows_are_pending(fsm)); /* Other changes would escape the hash. */
     if (table_count(fsm) == 0) return;
-    change_write_schema(rows_begin_change(fsm, fsm->entry.index), schema_map(fsm));
+    change_write_schema(rows_begin_change(fsm, fsm->entry.index), rows_schema_map(fsm));
     overlay_commit(&fsm->rows.overlay);
 }
 

@@ -19,7 +19,7 @@ struct sql_table *rows_begin_call(lua_State *L, bool writes, int count, struct m
     if (writes && fsm->mode == FSM_QUERY) sandbox_raise(L, "a query cannot write rows");
     luaL_argexpected(L, lua_type(L, 1) == LUA_TSTRING, 1, "the name of a table");
     struct sql_table *table = rows_find_table(&fsm->tables, value_text(L, 1));
-    if (table)
+    if (table && !table->is_dormant)
         rows_encode_arguments(L, table, table->key[0], count, reader);
     else
         rows_raise_unknown_table(L);
@@ -142,6 +142,8 @@ static int write_row(lua_State *L, enum rows_change kind)
     struct mp_item values[ROWS_COLUMNS_MAX];
     struct sql_table *table = rows_begin_call(L, true, 1, &reader);
     rows_read_columns(L, table, &reader, values, false);
+    if (table->dormant_count > 0 && kind == ROWS_PUT)
+        rows_keep_dormant(L, table, values, (struct slice){0});
     rows_write(L, table, kind, values, (struct slice){0});
     return 0;
 }

@@ -1,0 +1,43 @@
+local deploy = require "moonclave.cli.command.deploy"
+local fail = require "moonclave.cli.cluster".fail
+
+local NO_PREVIOUS = "the cluster has no previous app. It keeps one from the first deploy after "
+  .. "`moonclave upgrade finalize`, and none after a rollback. To go back further, deploy the older "
+  .. "files with --keep-data"
+
+return {
+  summary = "return to the previous version of the app",
+  usage = "[--dry-run] [-y] [flags]",
+  help = [[
+Deploys the app that ran before the last deploy. The cluster keeps that app, so you do not need its
+files. The command shows the same report as `moonclave deploy`, and asks for confirmation.
+
+A rollback deletes nothing. Tables, columns, modules and timers that the previous app does not know
+become dormant, and return when you deploy a version that knows them. If the last deploy has raised
+the app's `version`, the running app needs an fsm.rollback function that converts the state.
+
+To undo a rollback, deploy the newer files again. A second rollback does not do that, so you can
+safely repeat the command after a timeout.
+
+  moonclave rollback --dry-run
+  moonclave rollback --addr 127.0.0.1:5002 -y
+]],
+  topic = "roll-back",
+  connects = true,
+  flags = {
+    { "drop-data", "even if the previous app keeps the rows of a table for a shorter time" },
+    { "dry-run", "only show what would change" },
+    { "force", "even if the dry run finds likely problems" },
+    { "json", "print everything as one JSON object; needs --yes or --dry-run" },
+    { "skip-dry-run", "do not fetch the state: for a state that is too large" },
+    { "yes", "do not ask for confirmation" },
+  },
+  check = deploy.check_flags,
+  run = function(options, cluster)
+    local bundles = cluster:ask_leader("app/bundles", true)
+    if not bundles.previous then fail("not_found", NO_PREVIOUS) end
+    options[1], options.bundle = "the previous app", bundles.previous
+    options.rollback, options.replaces = true, bundles.hash
+    return deploy.run(options, cluster)
+  end,
+}

@@ -1,0 +1,110 @@
+-- Computes the *stored* schema of a deploy: the tables that the new version declares, together with
+-- the dormant tables and columns. Like schema.lua, it runs on every node, so nothing here may depend
+-- on the order of a table. src/rows/schema.h describes both forms.
+--
+-- A column becomes dormant by a rename, so a SELECT of the app cannot confuse it with another
+-- column, and the rules of renames bring it back when a version declares it again.
+local declaration = require "moonclave.sandbox.declaration"
+local schema = require "moonclave.sandbox.schema"
+
+local by_name, names_of, fail = declaration.by_name, declaration.names_of, declaration.fail
+local is_dormant, PREFIX = schema.is_dormant_column, schema.DORMANT_PREFIX
+
+local M = {}
+
+local function copy_of(item)
+  local copy = {}
+  for field, value in pairs(item) do
+    copy[field] = value
+  end
+  return copy
+end
+
+-- Nothing enforces a dormant reference, and nothing fills a dormant column.
+local function without_rules(column)
+  local copy = copy_of(column)
+  copy.references, copy.on_delete, copy.fill, copy.fill_from = nil, nil, nil, nil
+  return copy
+end
+
+local function dormant_table(was)
+  local kept = copy_of(was)
+  kept.dormant, kept.columns = true, {}
+  for i, column in ipairs(was.columns) do
+    kept.columns[i] = without_rules(column)
+  end
+  return kept
+end
+
+-- Returns the names of the columns from which a column of the table `was` has been filled, or nil.
+local function inputs_of(column, was)
+  if not column.fill or column.fill_from then return column.fill_from or column.cleared_by end
+  local names = {}
+  for _, other in ipairs(was.columns) do
+    if other ~= column and not is_dormant(other.name) then names[#names + 1] = other.name end
+  end
+  return names
+end
+
+local function dormant_column(table_name, column, was)
+  local kept = without_rules(column)
+  kept.cleared_by = inputs_of(column, was)
+  if is_dormant(column.name) then return kept end
+  kept.name, kept.optional = PREFIX .. column.name, column.default == nil
+  kept.renamed_from = { column.name, table.unpack(column.renamed_from or {}) }
+  if #kept.name > declaration.NAME_BYTES_MAX then
+    local text = ": the name of the column %s.%s is too long for a dormant one: rename it first"
+    fail("sql", text, table_name, column.name)
+  end
+  return kept
+end
+
+-- `renamed` is `was` with the names of the new version, and `keeps` says which data stays.
+local function add_dormant_columns(name, declared, was, renamed, keeps)
+  local is_declared, names, added = by_name(declared.columns), {}, {}
+  for i, column in ipairs(was.columns) do
+    if is_declared[renamed.columns[i].name] then
+      names[column.name] = renamed.columns[i].name
+    elseif keeps(is_dormant(column.name)) then
+      added[#added + 1] = dormant_column(name, column, was)
+      names[column.name] = added[#added].name
+    end
+  end
+  for _, column in ipairs(added) do
+    local inputs = {}
+    for _, input in ipairs(column.cleared_by or {}) do
+      inputs[#inputs + 1] = names[input]
+    end
+    column.cleared_by = inputs[1] and inputs
+    table.insert(declared.columns, column)
+  end
+  table.sort(declared.columns, function(a, b) return a.name < b.name end)
+  if #declared.columns > schema.COLUMNS_MAX then
+    local text = ": with its dormant columns, %s would have more than %d: drop those first"
+    fail("sql", text, name, schema.COLUMNS_MAX)
+  end
+end
+
+-- `change` has the stored schema `old`, the new version's schema `declared`, and the flags
+-- `keep_data` and `drop_dormant` of the deploy. Returns the next stored schema, which reuses
+-- `declared`, or raises an error.
+function M.stored_schema(change)
+  local old, stored = change.old, change.declared
+  local function keeps(was_dormant)
+    if was_dormant then return not change.drop_dormant end
+    return change.keep_data
+  end
+  local renamed = schema.with_names_of(old, stored)
+  for _, name in ipairs(names_of(renamed)) do
+    local was = old[renamed[name].old_name]
+    if stored[name] then
+      add_dormant_columns(name, stored[name], was, renamed[name], keeps)
+    elseif keeps(was.dormant) then
+      stored[name] = dormant_table(was)
+    end
+  end
+  schema.check_stored(stored)
+  return stored
+end
+
+return M

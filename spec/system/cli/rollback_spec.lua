@@ -1,0 +1,142 @@
+-- `moonclave rollback`, `deploy --keep-data` and `moonclave dormant` on real nodes.
+local cluster = require "support.cluster"
+local shell = require "support.shell"
+
+local FIRST = [[
+local fsm = require "moonclave.app" { version = 1 }
+local items = { key = { "id" }, columns = { id = "integer", name = "string?" } }
+fsm.sql = { tables = { items = items }, queries = { all = "SELECT * FROM items" } }
+function fsm.commands.put(_, row, ctx) ctx.sql.put("items", row) end
+]]
+local SECOND = FIRST
+  .. [[
+items.columns.note = "string?"
+fsm.sql.tables.stars = { key = { "id" }, columns = { id = "integer" } }
+local cron = fsm.use("cron", require "moonclave.scheduler", { commands = { "star" } })
+function fsm.commands.star(_, _, ctx) ctx.sql.put("stars", { id = 1 }) end
+function fsm.on_deploy(_, ctx)
+  assert(cron.set { name = "a", cron = "@yearly", command = "star" })
+  ctx.at(1 << 50, "star")
+end
+]]
+local DORMANT = "the table stars, the column items.note, the module cron, 1 timer of star"
+
+local function has(text, part) assert.matches(part, text, 1, true) end
+
+local function run(c, ...)
+  local words = { ... }
+  words[#words + 1] = "--addr=" .. c:address "n1"
+  local code, output = cluster.moonclave(table.unpack(words))
+  return output, code
+end
+
+local function must(c, ...)
+  local output, code = run(c, ...)
+  assert.equal(0, code, output)
+  return output
+end
+
+describe("moonclave rollback", function()
+  local folder
+  before_each(function() folder = shell.folder() end)
+  after_each(function() folder.remove() end)
+
+  local function file(name, text)
+    shell.write(("%s/%s.lua"):format(folder.path, name), text .. "\nreturn fsm")
+    return ("%s/%s.lua"):format(folder.path, name)
+  end
+  local function put(c, row)
+    assert.equal(200, c:http("n1", "POST", "/v1/command/put", row).status)
+  end
+  local function all(c) return c:http("n1", "GET", "/v1/query/all").body end
+
+  -- Returns a cluster that has run the second version, and has been rolled back.
+  local function rolled_back(nodes)
+    local c = cluster.started { nodes = nodes, app = file("first", FIRST) }
+    has(run(c, "rollback", "--yes"), "the cluster has no previous app")
+    has(must(c, "deploy", file("second", SECOND), "--yes"), "\nrollback  possible\n")
+    put(c, '{"id":1,"note":"kept"}')
+    c:http("n1", "POST", "/v1/command/star", "{}")
+    has(
+      must(c, "rollback", "--yes"),
+      "\ndormant   the table stars\n          the column items.note\n"
+    )
+    return c
+  end
+
+  cluster.it("deletes nothing, and neither does a restart, a purge or a restore", function()
+    local old <close> = rolled_back(1)
+    has(run(old, "rollback", "--yes"), "none after a rollback")
+    put(old, '{"id":1,"name":"old app"}')
+    assert.equal('[{"id":1,"name":"old app"}]', all(old))
+    has(must(old, "purge"), "Dormant data remains, and the app cannot delete it: " .. DORMANT)
+    old:kill "n1"
+    old:start()
+    has(must(old, "status"), "\ndormant: " .. DORMANT)
+    must(old, "backup", folder.path .. "/backup")
+    has(must(old, "sql", "SELECT count(*) AS n FROM stars", "--json"), '"n":1')
+    has(must(old, "export", folder.path .. "/export"), "dormant data is not exported")
+
+    local c <close> = cluster.started { nodes = 3, app = file("first", FIRST) }
+    must(c, "import", folder.path .. "/export", "--yes")
+    must(c, "restore", folder.path .. "/backup", "--yes")
+    has(must(c, "dormant"), (DORMANT:gsub(", ", "\n")))
+    put(c, '{"id":1,"name":"restored"}')
+    has(
+      must(c, "deploy", file("second", SECOND), "--yes"),
+      "+ the column items.note, with its dormant data"
+    )
+    assert.equal('[{"id":1,"name":"restored","note":"kept"}]', all(c))
+    has(must(c, "dormant"), "nothing is dormant")
+    has(must(c, "status"), "timers: 3 pending")
+  end)
+
+  cluster.it("leaves dormant data that `dormant --drop` deletes", function()
+    local c <close> = rolled_back(1)
+    has(run(c, "dormant", "--drop"), "it deletes the dormant data for good")
+    has(must(c, "dormant", "--drop", "--yes"), "\ndrops     the table stars\n")
+    has(must(c, "dormant"), "nothing is dormant")
+    must(c, "deploy", file("second", SECOND), "--yes")
+    assert.equal('[{"id":1}]', all(c))
+    has(must(c, "status"), "timers: 2 pending")
+    put(c, '{"id":2}')
+    must(c, "deploy", file("first", FIRST), "--keep-data", "--yes")
+    must(c, "rollback", "--yes")
+    has(must(c, "dormant"), "nothing is dormant")
+  end)
+
+  cluster.it(
+    "is announced as impossible by a deploy that lacks its rollback function",
+    function()
+      local c <close> = cluster.started { nodes = 1, app = file("first", FIRST) }
+      local output = must(c, "deploy", file("second", FIRST .. "fsm.version = 2"), "--yes")
+      assert.matches("\nrollback  NOT possible: .*has no fsm.rollback%[2%]", output)
+      has(run(c, "rollback", "--yes"), "has no fsm.rollback[2]")
+    end
+  )
+
+  cluster.it("stops if the next deploy would start a dormant repeating timer again", function()
+    local c <close> = cluster.started { nodes = 1, app = file("first", FIRST) }
+    must(
+      c,
+      "deploy",
+      file("second", FIRST .. [[fsm.version = 2
+      function fsm.commands.sync() end
+      function fsm.migrate(state, _, ctx) ctx.every(86400000, "sync") return state end
+      fsm.rollback = { [2] = function(state) return state end }]]),
+      "--yes"
+    )
+    has(run(c, "rollback", "--yes"), "timers of sync, 1 -> 2")
+  end)
+
+  cluster.it("needs level 3", function()
+    local c <close> =
+      cluster.started { nodes = 1, app = file("first", FIRST), flags = { "--initial-level=2" } }
+    has(
+      must(c, "deploy", file("second", SECOND), "--yes"),
+      "NOT possible: the cluster keeps no previous"
+    )
+    has(run(c, "rollback", "--yes"), "the cluster has no previous app")
+    has(run(c, "deploy", file("first", FIRST), "--keep-data", "--yes"), "needs level 3")
+  end)
+end)

@@ -1,0 +1,174 @@
+-- Deploys with keep_data, after which the data that the app does not know is dormant.
+local sim = require "moonclave.sim"
+local shell = require "support.shell"
+
+-- Returns an app with the table `items`. `more` may change it.
+local function app(more)
+  return {
+    ["fsm.lua"] = [[
+      local fsm = require "moonclave.app" { version = 1 }
+      local items = { key = { "id" }, columns = { id = "integer", name = "string?" } }
+      local tags = { key = { "id" }, columns = { id = "integer" } }
+      fsm.sql = {
+        tables = { items = items, tags = tags },
+        queries = { all = "SELECT * FROM items", names = "SELECT name FROM items, tags" },
+      }
+      function fsm.init() return { rung = 0 } end
+      function fsm.commands.run(state, code, ctx)
+        return assert(load("local state, ctx = ... " .. code))(state, ctx)
+      end
+      ]] .. (more or "") .. " return fsm",
+  }
+end
+
+describe("a deploy with keep_data", function()
+  local c
+  after_each(function() c:close() end)
+
+  local function start(files, nodes)
+    local folder <close> = shell.folder()
+    shell.write(folder.path .. "/fsm.lua", files["fsm.lua"])
+    c = sim.cluster { app = folder.path, nodes = nodes or 1 }
+  end
+  local function run(code) return assert(c:command("run", code)) end
+  local function keep(more) return assert(c:deploy(app(more), { keep_data = true })) end
+  local function rejection(more, options) return select(2, c:deploy(app(more), options)).message end
+  local function restart_from_snapshot()
+    assert(c:snapshot "n1")
+    c:crash "n1"
+    c:restart "n1"
+    c:settle()
+  end
+
+  local COLUMNS =
+    [[items.columns.note = "string?" items.columns.size = { type = "integer", default = 7 }
+    tags.columns.name2 = "string?"]]
+
+  it("hides columns from the app, whose writes keep their values until they return", function()
+    start(app(COLUMNS), 3)
+    run [[for id = 1, 3 do ctx.sql.put("items", { id = id, note = "n" .. id, size = id }) end return 1]]
+    assert.matches("With %-%-keep%-data", rejection())
+    keep()
+    restart_from_snapshot()
+    assert.same({ id = 1 }, run 'return ctx.sql.get("items", { id = 1 })')
+    run [[ctx.sql.put("items", { id = 1, name = "a" }) ctx.sql.update("items", { id = 2 }, { name = "b" })
+      ctx.sql.delete("items", { id = 3 }) ctx.sql.put("items", { id = 3 }) return 1]]
+    assert.same({ { id = 1, name = "a" }, { id = 2, name = "b" }, { id = 3 } }, c:query "all")
+    assert.same(
+      { { _dormant_note = "n1" } },
+      c:sql "SELECT _dormant_note FROM items WHERE id = 1"
+    )
+    assert(c:deploy(app "local _ = 'Another deploy keeps them dormant.'", { drop_data = true }))
+    assert(c:deploy(app(COLUMNS)))
+    assert.same({
+      { id = 1, name = "a", note = "n1", size = 1 },
+      { id = 2, name = "b", note = "n2", size = 2 },
+      { id = 3, size = 7 },
+    }, c:query "all")
+  end)
+
+  it("does not let a dormant column make a SELECT of the app ambiguous", function()
+    start(app [[tags.columns.name = "string?" fsm.sql.queries.names = nil]])
+    run [[ctx.sql.put("items", { id = 1, name = "item" }) ctx.sql.put("tags", { id = 1, name = "tag" }) return 1]]
+    keep()
+    assert.same({ { name = "item" } }, c:query "names")
+  end)
+
+  it(
+    "lets a column return under a new name, but not with another type or as required",
+    function()
+      start(app 'items.columns.note = "string"')
+      run [[ctx.sql.put("items", { id = 1, note = "a" }) return 1]]
+      keep()
+      run [[ctx.sql.put("items", { id = 2 }) return 1]]
+      assert.matches(
+        "while the column items.note was dormant",
+        rejection 'items.columns.note = "string"'
+      )
+      assert.matches("cannot change", rejection 'items.columns.note = "integer?"')
+      assert(c:deploy(app 'items.columns.memo = { type = "string?", renamed_from = "note" }'))
+      assert.same({ { id = 1, memo = "a" }, { id = 2 } }, c:query "all")
+    end
+  )
+
+  local TABLE = [[fsm.sql.tables.stars = { key = { "id" },
+    columns = { id = "integer", item = { type = "integer", references = "items" } } }]]
+
+  it("hides a table and its references, also from an app without any tables", function()
+    start(app(TABLE))
+    run [[for id = 1, 2 do ctx.sql.put("items", { id = id }) end
+      ctx.sql.put("stars", { id = 1, item = 1 }) return 1]]
+    keep()
+    for _, code in ipairs {
+      'ctx.sql.get("stars", { id = 1 })',
+      'ctx.sql.range("stars._item", "all")',
+    } do
+      assert.matches("has no table 'stars", select(2, c:command("run", code)).message)
+    end
+    run [[ctx.sql.delete("items", { id = 1 }) return 1]]
+    assert.matches("rows without a parent", rejection(TABLE))
+    run [[ctx.sql.put("items", { id = 1 }) return 1]]
+    keep "fsm.sql = nil"
+    restart_from_snapshot()
+    assert.same({ { n = 2 } }, c:sql "SELECT count(*) AS n FROM items")
+    assert(c:deploy(app(TABLE)))
+    assert.same({ id = 1, item = 1 }, run 'return ctx.sql.get("stars", { id = 1 })')
+  end)
+
+  it("still needs drop_data to keep rows for a shorter time", function()
+    start(app())
+    assert.matches(
+      "the rows of items after",
+      rejection("items.keep_ms = 5", { keep_data = true })
+    )
+  end)
+
+  local RING = "function fsm.commands.ring(state) state.rung = state.rung + 1 end"
+
+  it("stops the timers of a missing command, which the app can still cancel", function()
+    start(app(RING))
+    local id = run [[ctx.after(5000, "ring") return ctx.after(5000, "ring")]]
+    keep()
+    c:run(10)
+    restart_from_snapshot()
+    assert.is_true(run("return ctx.cancel(" .. id .. ")"))
+    assert.same({}, c:failures())
+    assert(c:deploy(app(RING)))
+    c:run(1)
+    assert.equal(1, c:state("n1").rung)
+  end)
+
+  local MODULES = [[fsm.use("leases", require "moonclave.leases")
+    fsm.use("quota", require "moonclave.limiter", { limit = 1, window_ms = 200000 })]]
+
+  it(
+    "sets a module aside with its timers and expiries, and counts that as its downtime",
+    function()
+      start(app(MODULES), 3)
+      local lease = assert(c:command("leases.grant", { ttl_ms = 10000, values = { a = 1 } }))
+      assert(c:command("quota.take", { name = "ann" }))
+      assert.matches("deploy with %-%-keep%-data", rejection(nil, { drop_data = true }))
+      assert(c:deploy({
+        ["fsm.lua"] = [[return { version = 2, commands = {},
+      migrate = function() return { rung = 5 } end, rollback = { [2] = function(s) return s end } }]],
+      }, { keep_data = true }))
+      assert.same({ rung = 5 }, c:state(c:leader()))
+      c:run(100)
+      restart_from_snapshot()
+      assert(c:deploy(app(MODULES)))
+      c:run(1)
+      assert(c:command("leases.renew", { id = lease.id }))
+      assert.equal(1, c:query("quota.used", { name = "ann" }))
+      c:run(110)
+      assert.is_nil(next(c:query("leases.list").values))
+      assert.is_nil(next(c:state(c:leader()).quota.windows))
+    end
+  )
+
+  it("does not let a module return over the app's own data", function()
+    start(app(MODULES))
+    keep()
+    run "state.quota = 1 return 1"
+    assert.matches("the dormant module quota needs state.quota", rejection(MODULES))
+  end)
+end)
