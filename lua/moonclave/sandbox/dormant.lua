@@ -1,6 +1,6 @@
 -- Computes the *stored* schema of a deploy: the tables that the new version declares, together with
--- the dormant tables and columns. Like schema.lua, it runs on every node, so nothing here may depend
--- on the order of a table. src/rows/schema.h describes both forms.
+-- the dormant tables and columns. Like schema.lua, it runs on every node, so nothing here may
+-- depend on the order of a table. src/rows/schema.h describes both forms.
 --
 -- A column becomes dormant by a rename, so a SELECT of the app cannot confuse it with another
 -- column, and the rules of renames bring it back when a version declares it again.

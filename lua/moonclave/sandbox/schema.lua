@@ -341,8 +341,7 @@ local function compare_columns(name, old, new, note)
         column.type
       )
     elseif M.is_dormant_column(was.old_name) and was.optional and not column.optional then
-      local text =
-        'rows that were written while the column %s was dormant lack it: declare it as "%s?"'
+      local text = 'rows written while the column %s was dormant lack it: declare it as "%s?"'
       note("rejected", text, path, column.type)
     elseif was.type ~= column.type or was.optional and not column.optional then
       note(

@@ -162,7 +162,7 @@ describe("moonclave deploy", function()
         commands = {},
         timers = { before = 0, after = 0 },
         rows = {},
-        sql = { adds = {}, renames = {}, changes = {}, drops = {} },
+        sql = require "moonclave.sandbox.schema".compare({}, {}),
       },
     }
     report.complete(found)

@@ -101,7 +101,7 @@ describe("moonclave rollback", function()
     has(must(c, "status"), "timers: 2 pending")
     put(c, '{"id":2}')
     must(c, "deploy", file("first", FIRST), "--keep-data", "--yes")
-    must(c, "rollback", "--yes")
+    assert.not_matches("\nbuilds", must(c, "rollback", "--skip-dry-run", "--yes"))
     has(must(c, "dormant"), "nothing is dormant")
   end)
 

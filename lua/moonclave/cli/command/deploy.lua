@@ -23,6 +23,7 @@ local scripts = require "moonclave.cli.deploy.scripts"
 local selects = require "moonclave.cli.check.selects"
 local source = require "moonclave.cli.check.source"
 local space = require "moonclave.cli.deploy.space"
+local stored_schema = require "moonclave.sandbox.dormant".stored_schema
 local trials = require "moonclave.cli.deploy.trial"
 local workflows = require "moonclave.cli.deploy.workflows"
 
@@ -95,8 +96,7 @@ local function check_selects(found, machine)
   end
 end
 
-local function check_space(options, cluster, found, machine)
-  local tables = (machine:sql() or {}).tables
+local function check_space(options, cluster, found, tables)
   found.shortage = tables and space.check(cluster, tables, found.report, options.timeout)
 end
 
@@ -123,7 +123,7 @@ local function dry_run(options, cluster, found)
   reports.complete(found)
   if not found.trial.rejected then
     check_selects(found, found.trial.machine)
-    check_space(options, cluster, found, found.trial.machine)
+    check_space(options, cluster, found, (found.trial.machine:sql() or {}).tables)
     scripts.check(found, cluster, found.app.config, found.trial.machine, found.report.problems)
     local running = fsm.files(found.app.bundle)
     if found.contents["policy.lua"] or running["policy.lua"] then try_policy(cluster, found) end
@@ -139,14 +139,22 @@ local function check_without_state(options, cluster, found)
   local machine = fsm.new(nil, found.status.level)
   local code, text = machine:restore_begin(found.bundle)
   if code ~= "ok" then fail(code, "the app does not load, nothing was sent: %s", text) end
-  if machine:version() < cluster:rpc "app".version then
+  local running = cluster:rpc "app"
+  if machine:version() < running.version then
     table.insert(
       found.report.warnings,
       "without the dry run, nothing checks that the rollback undoes the migration"
     )
   end
   check_selects(found, machine)
-  if not options.force then check_space(options, cluster, found, machine) end
+  -- If the tables do not fit, the cluster says why.
+  local fits, tables = pcall(stored_schema, {
+    old = (running.sql or {}).tables or {},
+    declared = (machine:sql() or {}).tables or {},
+    keep_data = options.keep_data or options.rollback,
+    drop_dormant = options.drop_dormant,
+  })
+  if fits and not options.force then check_space(options, cluster, found, tables) end
   scripts.check(found, cluster, {}, machine, found.report.warnings)
   check_source(found)
 end

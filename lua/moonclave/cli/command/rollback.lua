@@ -1,9 +1,8 @@
 local deploy = require "moonclave.cli.command.deploy"
 local fail = require "moonclave.cli.cluster".fail
 
-local NO_PREVIOUS = "the cluster has no previous app. It keeps one from the first deploy after "
-  .. "`moonclave upgrade finalize`, and none after a rollback. To go back further, deploy the older "
-  .. "files with --keep-data"
+local NO_PREVIOUS = "the cluster has no previous app. It keeps one from the first deploy at "
+  .. "level 3, and none after a rollback. To go back further, deploy the files with --keep-data"
 
 return {
   summary = "return to the previous version of the app",

@@ -3,8 +3,8 @@
 -- `found` holds the results of the deploy's checks: `report` (the table), `bundle`, and `contents`
 -- (its files). After a trial it also has `app` (reader:system() of the backup), `about` (the
 -- description of the backup) and `trial` (the result of trial.lua). `shortage` is the result of
--- space.check. `is_from_cluster` says that the cluster has kept the bundle, and `is_rollback` that it
--- is the previous one.
+-- space.check. `is_from_cluster` says that the cluster has kept the bundle, and `is_rollback` that
+-- it is the previous one.
 local access = require "moonclave.cli.check.access"
 local backups = require "moonclave.cli.backups"
 local dormant = require "moonclave.cli.deploy.dormant"

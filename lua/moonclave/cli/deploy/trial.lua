@@ -17,7 +17,7 @@ local workflows = require "moonclave.cli.deploy.workflows"
 local M = {}
 
 local STEP_BYTES = 1 << 20
-local TRIED_ENTRIES_MAX = 1000000 -- The tried commands and timers have lower indexes than this many.
+local TRIED_ENTRIES_MAX = 1000000 -- more than the commands and timers that are tried
 local TRY_S = 5.0 -- how long to try commands, and how long to try timers
 
 -- Returns the results of a machine's call, without the code. Raises unless the code is `ok`.
@@ -164,8 +164,8 @@ end
 
 -- ---- going back ----
 
--- Returns { possible, why }: whether `moonclave rollback` could undo the deploy. `new` is the machine
--- after the deploy and the tried commands, and then runs the old app.
+-- Returns { possible, why }: whether `moonclave rollback` could undo the deploy. `new` is the
+-- machine after the deploy and the tried commands, and then runs the old app.
 local function try_rollback(new, app, about, last)
   if about.level < 3 then
     return { possible = false, why = "the cluster keeps no previous app before level 3" }
