@@ -220,6 +220,25 @@ static int machine_get(lua_State *L)
     return push_value(L, state_get(check_table(L), key));
 }
 
+/* machine:fills(): the fills that have not finished, as from fsm_write_fills */
+static int machine_fills(lua_State *L)
+{
+    struct buffer out = {0};
+    fsm_write_fills(check_machine(L, 1)->fsm, &out);
+    push_data(L, buffer_slice(&out));
+    buffer_deinit(&out);
+    return 1;
+}
+
+/* machine:try_fill(entry, name): runs the next batch of one of them, and returns its code */
+static int machine_try_fill(lua_State *L)
+{
+    const struct machine_entry entry = check_entry(L, 2);
+    lua_pushstring(L,
+                   error_name(fsm_try_fill(check_machine(L, 1)->fsm, &entry, check_slice(L, 3))));
+    return 1;
+}
+
 /* machine:builds(): the indexes and references that are not ready, as from fsm_write_builds */
 static int machine_builds(lua_State *L)
 {
@@ -495,6 +514,8 @@ int luaopen_moonclave_fsm(lua_State *L)
         {"upgrade", machine_upgrade_whole},
         {"advance", machine_advance},
         {"try_timer", machine_try_timer},
+        {"fills", machine_fills},
+        {"try_fill", machine_try_fill},
         {"builds", machine_builds},
         {"health", machine_health},
         {"system_root", machine_system_root},

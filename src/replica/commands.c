@@ -47,8 +47,8 @@ enum error_code apply_session(struct replica *replica)
 /* ---- new indexes ---- */
 
 /* The machine keeps the stages of the indexes and references that a deploy has added
- * (script/fsm/sql/builds.c), and takes one step for each NOOP_BUILD. The entry does nothing if
- * another deploy has come first. */
+ * (script/fsm/sql/builds.c) and the cursors of its fills (fills.c), and takes one step for each
+ * NOOP_BUILD. The entry does nothing if another deploy has come first. */
 void ask_for_build(struct replica *replica, const struct noop *noop)
 {
     if (noop->number == replica->system.app_index && !entry_is_skipped(replica))

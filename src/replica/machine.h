@@ -67,11 +67,19 @@ struct machine_builds {
     bool may_be_repaired; /* Rows have changed since one of them has failed. */
 };
 
+/* Counts the fills of columns that have not finished. The fields are like those above. */
+struct machine_fills {
+    uint64_t running, failed;
+    uint64_t checked_rows;
+    bool may_be_repaired;
+};
+
 struct machine_pending {
     uint64_t timers, expiries;
     uint64_t last_id;  /* the highest id so far, of a timer or from ctx.new_id */
     uint64_t first_ms; /* when the first timer is due, if there are timers */
     struct machine_builds builds;
+    struct machine_fills fills;
 };
 
 /* The highest use of each budget by one successful command or query. */
@@ -201,8 +209,8 @@ struct machine {
      * they have created. Returns the size of the changes that it still keeps. Null if `reads` is.
      */
     size_t (*follow_rows)(void *context, const struct row_source *file);
-    /* Takes one short step for the indexes and references that `pending` counts, and regards all
-     * indexes as built. Run limits and INTERNAL are as for apply. Null if `reads` is. */
+    /* Takes one short step for the indexes, references and fills that `pending` counts, and regards
+     * all indexes as built. Run limits and INTERNAL are as for apply. Null if `reads` is. */
     enum error_code (*build)(void *context, const struct machine_entry *entry);
 
     /* Returns a hash of the whole state. This is cheap, because the hash is updated with every

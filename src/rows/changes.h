@@ -17,13 +17,14 @@
 enum rows_change {
     /* [kind, schema]: replaces the schema. Tables and columns get the names of their
      * counterparts (rows_match_table), and are dropped if they have none, as are indexes. New
-     * columns are optional or have a default, and other columns may become optional. A key or a
-     * type never changes. The first change of an app is always of this kind. */
+     * columns are optional or have a default, and other columns may become optional, or required
+     * once they are filled. A key or a type never changes. The first change of an app is always of
+     * this kind. */
     ROWS_SCHEMA = 0,
     /* [kind, table, _index, _number, value ...]: inserts a row, or replaces the row that has its
      * key. There is a value for each column, in the schema's order. `_index` is ctx.index, which
      * includes the fence offset, so it also grows across a restore. `_number` counts the rows of
-     * the entry from 1, over all tables. */
+     * the entry from 1, over all tables. Only a fill writes a row with the numbers that it had. */
     ROWS_PUT = 1,
     /* [kind, table, from, to, value ...]: deletes the rows whose key begins with these values,
      * which may be all of the key or none of it. Unless they are nil, `from` and `to` are the

@@ -157,6 +157,9 @@ static void add_table(struct buffer *tables, struct slice name, struct slice dec
         column->former_names = elements_of(item, "renamed_from");
         column->cleared_by = elements_of(item, "cleared_by");
         table.dormant_count += column->name.size > 0 && column->name.data[0] == '_';
+        column->is_filled = mp_is_true(item, "fill");
+        column->fill_from = elements_of(item, "fill_from");
+        table.has_fills |= column->is_filled;
         while (!slice_is(type, column->type->name))
             column->type++;
     }

@@ -3,8 +3,9 @@
  *
  * The schema is a map of the tables by name:
  *
- *   {TABLE: {"columns": [{"default"?, "name", "on_delete"?: "cascade", "optional",
- *                         "references"?: TABLE, "renamed_from"?, "type"} ...],
+ *   {TABLE: {"columns": [{"default"?, "fill"?: true, "fill_from"?: [COLUMN ...], "name",
+ *                         "on_delete"?: "cascade", "optional", "references"?: TABLE,
+ *                         "renamed_from"?, "type"} ...],
  *            "indexes": [[COLUMN ...] ...], "keep_ms"?, "key": [COLUMN ...],
  *            "named_indexes"?: [{"columns": [COLUMN ...], "ignore_case"?, "name", "unique"?,
  *                                "where"?: {COLUMN: [VALUE ...] or "null"}} ...],
@@ -27,6 +28,8 @@
  * (script/fsm/dormant.c). A dormant table has "dormant": true. A dormant column has
  * ROWS_DORMANT_PREFIX before its name, so it comes before the other columns, and its own name is
  * the first of its former names. If it was filled, "cleared_by" lists its inputs.
+ *
+ * `fill` needs LEVEL_REPAIRS, and matters only to the machine (script/fsm/sql/fills.c).
  *
  * `renamed_from` lists the former names of a table or a column. Among the tables of a schema, and
  * among the columns of a table, no name occurs twice, whether it is a present or a former one.
@@ -89,13 +92,14 @@ struct sql_table {
     /* The machine sets these: it has a unique index or a reference; a column refers to it. */
     bool has_rules, is_parent;
     bool is_dormant;
+    bool has_fills; /* A column is filled. */
     uint32_t column_count, key_count, named_count;
     uint32_t dormant_count; /* This many of the first columns are dormant. */
     struct sql_column {
         struct slice name;
-        struct mp_reader former_names, cleared_by;
+        struct mp_reader former_names, cleared_by, fill_from;
         const struct sql_type *type;
-        bool optional;
+        bool optional, is_filled;
         bool cascades;           /* The row is deleted with the row that it refers to. */
         struct slice references; /* the name of a table; empty: none */
         struct slice initial;    /* the default, as msgpack; empty: none */

@@ -41,7 +41,7 @@ local function inputs_of(column, was)
   if not column.fill or column.fill_from then return column.fill_from or column.cleared_by end
   local names = {}
   for _, other in ipairs(was.columns) do
-    if other ~= column and not is_dormant(other.name) then names[#names + 1] = other.name end
+    if not other.fill and not is_dormant(other.name) then names[#names + 1] = other.name end
   end
   return names
 end

@@ -2,10 +2,11 @@
 -- a query or a command (src/script/fsm/failures.c). guide/reference/http.md describes the arguments
 -- and the results.
 --
--- A *kind* of work is either "timer:" and the name of a command, or the name of a module. `modules`
--- has the `failures` of each module by name, with the module's `ctx` (../modules/app.lua).
+-- A *kind* of work is "timer:" and the name of a command, "fill:" and TABLE.COLUMN, or the name of
+-- a module. `modules` has the `failures` of each module by name, with the module's `ctx`
+-- (../modules/app.lua).
 -- luacheck: read globals count moonclave range
-local name, arguments, state, ctx, timers, share_of, modules = ...
+local name, arguments, state, ctx, timers, share_of, modules, fills = ...
 
 local LIMIT_DEFAULT, LIMIT_MAX = 50, 500
 local ERROR_BYTES_MAX = 2000
@@ -44,6 +45,20 @@ local function timer_kind(command, total)
   return kind
 end
 
+-- A fill stops at the first row that fails, so it has at most one item, whose id is `own_id`.
+local function fill_kind(column, own_id)
+  local kind = { count = own_id and 1 or 0, id_of = math.tointeger }
+  function kind.next(id) return own_id and own_id > (id or 0) and own_id or nil end
+  function kind.has(id) return id == own_id end
+  function kind.retry() fills.resume(column, false) end
+  function kind.dismiss() fills.resume(column, true) end
+  function kind.describe()
+    local times, failed, message, key = fills.describe(column)
+    return { arguments = key, error = message, count = times, failed = failed }
+  end
+  return kind
+end
+
 local function module_kind(module, own_state)
   local items = module.items(own_state) or {}
   local kind = { count = count(items) }
@@ -62,6 +77,9 @@ local function find_kind(kind_name)
   if total or command and timers.has_command(command) then
     return timer_kind(command, total or 0)
   end
+  local column = kind_name:match "^fill:(.*)"
+  local row_id = column and fills.list()[column]
+  if row_id ~= nil then return fill_kind(column, row_id) end
   if modules and modules[kind_name] then
     return module_kind(modules[kind_name], state[kind_name])
   end
@@ -119,6 +137,9 @@ local function list_kinds()
   end
   for command, total in pairs(timers.counts()) do
     add("timer:" .. command, timer_kind(command, total))
+  end
+  for column, row_id in pairs(fills.list()) do
+    add("fill:" .. column, fill_kind(column, row_id))
   end
   return { kinds = kinds }
 end

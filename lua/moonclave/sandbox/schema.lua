@@ -3,6 +3,7 @@
 -- order of a table. `moonclave deploy` uses it too. src/rows/schema.h describes a schema, and
 -- has the same limits.
 local declaration = require "moonclave.sandbox.declaration"
+local fills = require "moonclave.sandbox.fills"
 local index_changes = require "moonclave.sandbox.index_changes"
 local watch_of = require "moonclave.sandbox.watch"
 local indexes = require "moonclave.sandbox.indexes"
@@ -86,7 +87,7 @@ local function default_of(place, kind, value)
   )
 end
 
-local function columns_of(place, declared)
+local function columns_of(place, declared, level)
   local names, columns = names_of(declared) or {}, {}
   if not names[1] then
     fail(place, ' must be a table of names and types: { id = "integer", memo = "string?" }')
@@ -96,11 +97,7 @@ local function columns_of(place, declared)
     check_name(place .. "." .. name, name, name == "rowid" or name == "oid")
     local options = type(declared[name]) == "table" and declared[name]
       or { type = declared[name] }
-    check_options(
-      place .. "." .. name,
-      options,
-      "type, default, references, on_delete and renamed_from"
-    )
+    check_options(place .. "." .. name, options, fills.column_options(level))
     local kind, mark = (type(options.type) == "string" and options.type or ""):match "^(%l*)(%??)$"
     if not TYPES[kind] then
       fail(
@@ -129,9 +126,9 @@ function M.has_write_order(declared)
   return false
 end
 
-local function table_of(place, declared)
+local function table_of(place, declared, level)
   check_options(place, declared, "columns, key, indexes, search, keep_ms and renamed_from")
-  local columns = columns_of(place .. ".columns", declared.columns)
+  local columns = columns_of(place .. ".columns", declared.columns, level)
   local named, keep_ms = by_name(columns), declared.keep_ms
   local key = list_of(place .. ".key", declared.key, named)
   for _, name in ipairs(key) do
@@ -145,6 +142,7 @@ local function table_of(place, declared)
     end
   end
   local result = { columns = columns, key = key }
+  fills.declare(place, declared, result)
   indexes.declare(place, declared, result)
   if keep_ms ~= nil then
     keep_ms = math.type(keep_ms) and math.tointeger(keep_ms) or 0
@@ -178,7 +176,7 @@ end
 -- If any have `watch`, `dependencies` has the result of watch.lua by their names.
 -- The cluster's compatibility level is passed as a second argument. An option that only the newest
 -- level has must check it with declaration.check_level.
-function M.declare(declared)
+function M.declare(declared, level)
   check_options("sql", declared, "tables and queries")
   local names, tables = names_of(declared.tables) or {}, {}
   if not names[1] then
@@ -193,7 +191,7 @@ function M.declare(declared)
       name,
       name:find "^sqlite_" or name:find "^pragma_" or RESERVED[name]
     )
-    tables[name] = table_of("sql.tables." .. name, declared.tables[name])
+    tables[name] = table_of("sql.tables." .. name, declared.tables[name], level)
   end
   check_former_names("sql.tables", tables)
   indexes.check_references(tables)
@@ -296,6 +294,7 @@ local function renamed_table(old, old_name, names, table_names)
       old_default = column.default,
       type = column.type,
       optional = column.optional,
+      fill = column.fill,
       references = table_names[column.references] or column.references,
       on_delete = column.on_delete,
     }
@@ -343,7 +342,7 @@ local function compare_columns(name, old, new, note)
     elseif M.is_dormant_column(was.old_name) and was.optional and not column.optional then
       local text = 'rows written while the column %s was dormant lack it: declare it as "%s?"'
       note("rejected", text, path, column.type)
-    elseif was.type ~= column.type or was.optional and not column.optional then
+    elseif was.type ~= column.type or was.optional and not column.optional and not was.fill then
       note(
         "rejected",
         'the column %s cannot change from "%s" to "%s": add a column with another name',
@@ -353,8 +352,14 @@ local function compare_columns(name, old, new, note)
       )
     elseif column.optional and not was.optional and not M.is_dormant_column(column.name) then
       note("changes", "makes the column %s optional", path)
+    elseif was.optional and not column.optional then -- The machine checks that it is complete.
+      note("changes", "makes the column %s required", path)
     elseif column.default ~= was.old_default then
       note("changes", "changes the default of the column %s", path)
+    end
+    local is_dormant = new.dormant or M.is_dormant_column(column.name)
+    if was and was.fill ~= column.fill and not is_dormant then
+      note("changes", "%s the fill of the column %s", was.fill and "removes" or "adds", path)
     end
   end
   for _, column in ipairs(old.columns) do

@@ -36,7 +36,7 @@ static int machine_apply_bytes(lua_State *L)
     return push_reply(L, self->machine.apply(self->fsm, &entry, check_slice(L, 3), &reply), &reply);
 }
 
-/* machine:build(entry): takes a step for new indexes and references, and returns its code */
+/* machine:build(entry): takes a step for new indexes, references and fills, and returns its code */
 static int machine_build(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
@@ -123,6 +123,11 @@ static enum error_code retrying_fire(void *fsm, const struct machine_entry *entr
     RETRYING(fire(fsm, entry, skip, timer, reply));
 }
 
+static enum error_code retrying_build(void *fsm, const struct machine_entry *entry)
+{
+    RETRYING(build(fsm, entry));
+}
+
 static enum error_code retrying_upgrade(void *fsm, const struct machine_entry *entry,
                                         struct slice bundle, struct machine_versions *versions,
                                         struct error *error)
@@ -143,6 +148,7 @@ static int machine_set_run_limits(lua_State *L)
     unlimited.set_run_limits(self->fsm, foreground);
     self->machine.apply = retrying_apply;
     self->machine.query = retrying_query;
+    self->machine.build = retrying_build;
     self->machine.fire = retrying_fire;
     self->machine.upgrade = retrying_upgrade;
     lua_pushinteger(L, repeated);

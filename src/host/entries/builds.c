@@ -1,6 +1,6 @@
 /*
- * Paces the indexes and references that a deploy has added to large SQL tables. The machine takes
- * one step for each NOOP_BUILD entry (replica/commands.c).
+ * Paces the indexes and references that a deploy has added to large SQL tables, and the fills of
+ * columns. The machine takes one step for each NOOP_BUILD entry (replica/commands.c).
  *
  * The leader proposes a step only when its own file has that app's indexes, so that no command has
  * to wait for one. The step does nothing if another deploy has come first. After each step the
@@ -27,8 +27,11 @@ uint64_t builds_poll(struct host *host)
         return 0;
     if (builds->term == host->term && builds->proposed > host->replica.applied) return 0;
     const struct machine_builds left = machine_figures(host).pending.builds;
-    const bool is_active = left.building + left.validating > 0;
-    if (!is_active && !left.may_be_repaired) return 0;
+    /* A fill writes rows, so it waits while the disk is almost full. */
+    const struct machine_fills fills =
+        host->space.below ? (struct machine_fills){0} : machine_figures(host).pending.fills;
+    const bool is_active = left.building + left.validating + fills.running > 0;
+    if (!is_active && !left.may_be_repaired && !fills.may_be_repaired) return 0;
     const uint64_t due_us = builds->ended_us + duty_cycle_rest(BUILD_CYCLE, builds->took_us) +
                             (is_active ? 0 : RECHECK_US);
     if (host->now_us < due_us) return due_us;

@@ -119,6 +119,16 @@ static void write_builds(const struct host *host, struct mp_map *status)
     mp_put_u64(&map, "validating", builds.validating);
 }
 
+static void write_fills(const struct host *host, struct mp_map *status)
+{
+    const struct machine_fills fills = machine_figures(host).pending.fills;
+    if (fills.running + fills.failed == 0) return;
+    struct mp_map map = mp_put_map(status, "tables_fills");
+    mp_put_u64(&map, "checked_rows", fills.checked_rows);
+    mp_put_u64(&map, "failed", fills.failed);
+    mp_put_u64(&map, "running", fills.running);
+}
+
 /* `wal_reader` says what would keep a long WAL from being emptied. */
 void sql_write_status(const struct host *host, struct mp_map *status)
 {
@@ -152,6 +162,7 @@ void sql_write_status(const struct host *host, struct mp_map *status)
                 file->frozen.size > 0 ? "copy"
                 : file->wal.is_held   ? "program"
                                       : "select");
+    write_fills(host, status);
     write_builds(host, status);
     const char *wait = row_reads_wait(host);
     if (wait != NULL) mp_put_text(status, "tables_wait", wait);

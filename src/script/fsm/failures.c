@@ -77,7 +77,7 @@ static const uint8_t *find_text(struct slice in, const char *text)
 /* Appends a message without the parts that may differ between nodes, as modules/failures.lua does.
  * One is the note with which Lua 5.4.3 and later name a function that was called implicitly. The
  * other is the line at which a limit has stopped a function. */
-static void write_portable(struct buffer *out, struct slice message)
+void failures_write_portable(struct buffer *out, struct slice message)
 {
     static const char *const notes[] = {" (metamethod '", " (for iterator '"};
     char text[FAILURE_MESSAGE_MAX];
@@ -114,7 +114,7 @@ void failures_keep(struct fsm *fsm, const struct machine_timer *timer, uint64_t 
     mp_write_u64(bytes, read_failure(fsm, timer->command, id).count + 1);
     mp_write_u64(bytes, system_root_stored_ms(fsm, time_ms));
     mp_write_string(bytes, code);
-    write_portable(bytes, message);
+    failures_write_portable(bytes, message);
     mp_write_string(bytes, buffer_slice(&fsm->fired));
     state_begin(fsm->state);
     system_root_extend(fsm, PART_FAILURES);
@@ -285,7 +285,9 @@ int failures_run(lua_State *L)
     luaL_newlib(L, timers);
     lua_pushcfunction(L, share_of);
     lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->module_failures);
-    lua_call(L, 7, 1);
+    lua_newtable(L);
+    luaL_setfuncs(L, fills_functions, 0);
+    lua_call(L, 8, 1);
     fsm_resolve_links(L);
     fsm_encode_plain(L, lua_gettop(L), call->reply);
     return 0;

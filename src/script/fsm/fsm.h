@@ -123,6 +123,15 @@ void fsm_write_builds(const struct fsm *fsm, struct buffer *out);
 /* Makes them all ready, without checking the existing rows. Only for a tool's copy of the state. */
 void fsm_skip_builds(struct fsm *fsm);
 
+/* Appends a msgpack map of the fills that have not finished. One that has failed has an `error`,
+ * and the key of its `row` as text:
+ *
+ *   {"TABLE.COLUMN": {"checked_rows", "error"?, "row"?}} */
+void fsm_write_fills(const struct fsm *fsm, struct buffer *out);
+/* Runs the next batch of one of them. Fails like machine.build. Only for a tool's copy of the
+ * state. */
+enum error_code fsm_try_fill(struct fsm *fsm, const struct machine_entry *entry, struct slice name);
+
 /* Returns what was dormant after the last deploy or restore, or no bytes if nothing was:
  *
  *   {"columns": {TABLE: [COLUMN ...]}, "modules": {NAME: true}, "tables": {TABLE: true},
@@ -135,6 +144,7 @@ struct slice fsm_dormant(const struct fsm *fsm);
  *
  *   {"builds"?: as from fsm_write_builds,
  *    "failed_timers": {COMMAND: {"count", "due_ms", "failed_ms", "lost", "pending", "waits"}},
+ *    "fills"?: as from fsm_write_fills,
  *    "functions": {MODULE: {"result" or "error"}}, "kept_timers"?: {COMMAND: count}, "time_ms"}
  *
  * The MODULE "" is the app itself. Only a level that keeps failed timers has `kept_timers`.

@@ -154,6 +154,7 @@ void fsm_health(struct fsm *fsm, uint64_t time_ms, struct buffer *out)
     if (!fsm->loaded || fsm->successor) return;
     if (system_root_table(fsm, PART_BUILDS)) fsm_write_builds(fsm, mp_put(&map, "builds"));
     write_failed_timers(fsm, mp_put_map(&map, "failed_timers"));
+    if (system_root_table(fsm, PART_FILLS)) fsm_write_fills(fsm, mp_put(&map, "fills"));
     fsm->entry.time_ms = time_ms;
     fsm->checks_health = true;
     write_functions(fsm, mp_put_map(&map, "functions"));

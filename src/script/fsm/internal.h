@@ -160,6 +160,7 @@ struct fsm {
      * for the app itself, whose function may be nil. The others are the names of modules. */
     int health;
     int module_failures; /* A reference to the modules' `failures` by name, or to nil. */
+    int fills;           /* A reference to the columns' functions by "TABLE.COLUMN", or 0. */
     int rollback;        /* A reference to the app's table of that name, or to nil. */
     int lua51_slots[11]; /* enum lua51_slot */
     int64_t version;     /* The app's version, or 0. */
@@ -284,8 +285,19 @@ bool builds_follow_schema(struct fsm *fsm);
  * the second raises an error if their rows break a new rule. */
 int builds_begin_deploy(lua_State *L);
 int builds_end_deploy(lua_State *L);
-enum error_code builds_step(void *context, const struct machine_entry *entry); /* machine.build */
+enum error_code builds_step(void *context, const struct machine_entry *entry); /* for fills_step */
 struct machine_builds builds_count(const struct fsm *fsm);
+
+/* ---- sql/fills.c ---- */
+/* Replaces fsm.sql, on top, by a copy in which each `fill` is a boolean, which says whether it was
+ * a function. Sets fsm->fills. */
+void fills_strip(lua_State *L);
+/* Starts, continues and ends the fills after a deploy from fsm->old_tables, in the open
+ * transaction. Fails with SCRIPT if the new schema does not allow a fill to finish. */
+enum error_code fills_follow_schema(struct fsm *fsm, struct error *error);
+enum error_code fills_step(void *context, const struct machine_entry *entry); /* machine.build */
+struct machine_fills fills_count(const struct fsm *fsm);
+extern const luaL_Reg fills_functions[]; /* the table `fills` of failures.lua */
 
 /* ---- sql/selects.c ---- */
 /* Replaces fsm.sql, on top, by a copy that is plain data: each `check` becomes a boolean, which
@@ -329,6 +341,8 @@ struct reply;
 /* Returns true if a final reply of a timer's command is a failure. A rejection is the app's answer,
  * unless its code means that the app has made a mistake. */
 bool failures_is_failure(const struct reply *reply);
+/* Appends a message as a short msgpack string that is the same on all nodes. */
+void failures_write_portable(struct buffer *out, struct slice message);
 /* Keeps the timer in fsm->fired as failed, in a transaction of its own. */
 void failures_keep(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
                    struct slice code, struct slice message);
@@ -553,7 +567,8 @@ enum system_root_part {
     PART_MARKS,
     PART_BUILDS,
     PART_FAILURES,
-    PART_DORMANT
+    PART_DORMANT,
+    PART_FILLS
 };
 void system_root_prepare(struct fsm *fsm); /* Makes the system root, if there is none. */
 /* Works like system_root_prepare, and also adds the missing parts up to `last`. */

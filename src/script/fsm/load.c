@@ -103,6 +103,7 @@ void fsm_clear_names(struct fsm *fsm)
     mp_write_map(&fsm->dispatching, 0);
     buffer_clear(&fsm->places);
     buffer_clear(&fsm->arguments);
+    fsm->fills = 0;
     fsm->commands.count = fsm->queries.count = 0;
     fsm->heaviest = (struct fsm_heaviest){.name = slice_text("")};
     struct mp_map map = mp_map_begin(&fsm->names);
@@ -253,17 +254,18 @@ static void list_functions(lua_State *L, int table, const char *kind,
     functions->count = count;
 }
 
-/* Freezes all that the app can reach. Only commands and queries are certain to run later, so only
- * they are searched for assignments that would fail then. */
+/* Freezes all that the app can reach. Only commands, queries and fills are certain to run later, so
+ * only they are searched for assignments that would fail then. */
 static void freeze(lua_State *L, int module)
 {
     const struct fsm *fsm = fsm_of(L);
-    const int roots[] = {fsm->command_table, fsm->query_table,    fsm->migrate, fsm->rollback,
-                         fsm->modules,       fsm->context,        fsm->health,  fsm->on_deploy,
-                         LUA_RIDX_GLOBALS,   fsm->module_failures};
+    const int roots[] = {fsm->command_table, fsm->query_table,     fsm->migrate, fsm->rollback,
+                         fsm->modules,       fsm->context,         fsm->health,  fsm->on_deploy,
+                         LUA_RIDX_GLOBALS,   fsm->module_failures, fsm->fills};
     fsm_freeze_environment(L);
     frozen_reject_writers(L, fsm->command_table);
     frozen_reject_writers(L, fsm->query_table);
+    if (fsm->fills) frozen_reject_writers(L, fsm->fills);
     lua_newtable(L);
     lua_pushvalue(L, module);
     lua_rawseti(L, -2, 0);

@@ -14,6 +14,7 @@
  *   8  builds     the indexes and references that are not ready, if there are any (sql/builds.c)
  *   9  failures   command -> id -> a timer that has failed, if one ever has (failures.c)
  *  10  dormant    the data that the running app does not know, if there ever was any (dormant.c)
+ *  11  fills      the filled columns in which rows may lack a value, if there are any (sql/fills.c)
  *
  * A part that is missing before a later one is 0. Numbers in strings have 8 bytes, big-endian. A
  * state has no system root until a part is needed.

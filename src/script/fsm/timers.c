@@ -459,7 +459,9 @@ static struct machine_pending machine_pending(void *context)
     return (struct machine_pending){state_count(system_root_table(fsm, PART_TIMERS)),
                                     state_count(system_root_table(fsm, PART_EXPIRIES)),
                                     (uint64_t)system_root_integer(fsm, PART_LAST_ID),
-                                    first_timer(fsm).due_ms, builds_count(fsm)};
+                                    first_timer(fsm).due_ms,
+                                    builds_count(fsm),
+                                    fills_count(fsm)};
 }
 
 void fsm_machine_timers(struct machine *machine)

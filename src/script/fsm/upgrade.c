@@ -264,6 +264,7 @@ static enum error_code convert(struct fsm *fsm, struct fsm *next, struct error *
     /* Declaring the schema also gives the rows of a rollback their marks for keep_ms. */
     if (rows_schema_differs(fsm, next) || rows_are_pending(next)) rows_change_schema(next, fsm);
     next->old_tables = &fsm->tables;
+    if (code == ERROR_OK) code = fills_follow_schema(next, error);
     const bool builds = code == ERROR_OK && builds_follow_schema(next);
     if (builds) code = run_step(step, builds_begin_deploy, NULL, error);
     if (code == ERROR_OK && (next->entry.keeps_data || system_root_table(next, PART_DORMANT)))

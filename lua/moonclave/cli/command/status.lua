@@ -63,6 +63,13 @@ local function add_indexes(lines, status)
   lines[#lines + 1] = text:format(new.building, new.validating, new.failed, new.checked_rows)
 end
 
+local function add_fills(lines, status)
+  local fills = status.tables_fills
+  if not fills then return end
+  local text = "fills: %d running, %d failed; %d rows done (`moonclave health` has details)"
+  lines[#lines + 1] = text:format(fills.running, fills.failed, fills.checked_rows)
+end
+
 local function add_dormant(lines, status)
   if not status.dormant then return end
   lines[#lines + 1] = ("dormant: %s"):format(dormant.line(status.dormant))
@@ -178,6 +185,7 @@ releases of Moonclave, Lua and SQLite.
     add_timers(lines, status)
     lines[#lines + 1] = view.keys(status.sessions or {})
     add_indexes(lines, leader or status)
+    add_fills(lines, leader or status)
     add_dormant(lines, leader or status)
     add_tasks(lines, leader or status)
     add_warnings(lines, status)

@@ -294,13 +294,15 @@ function cluster:run(seconds)
 end
 
 ---Waits until there is a leader with the app, all running members have applied everything, no
----command or query is pending, and no index is being built or validated.
+---command or query is pending, no index is being built or validated, and no column is being filled.
 ---Raises if that takes longer than `max` virtual seconds (60).
 ---@param max? number
 function cluster:settle(max)
   local function settled()
     if not self.box:settled() then return false end
-    local indexes = self.box:status(self.box:leader()).tables_indexes
+    local status = self.box:status(self.box:leader())
+    local indexes, fills = status.tables_indexes, status.tables_fills
+    if fills and fills.running > 0 then return false end
     if indexes and indexes.building + indexes.validating > 0 then return false end
     self.has_app = self.has_app or self.box:state(self.box:leader()) ~= nil
     return self.has_app

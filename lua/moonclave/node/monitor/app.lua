@@ -152,7 +152,7 @@ function M.reported(app_health)
   return problems, zones
 end
 
--- ---- new indexes and references ----
+-- ---- new indexes, references and fills ----
 
 local function add_builds(problems, app_health)
   for _, name in ipairs(sorted_keys(app_health.builds)) do
@@ -168,6 +168,20 @@ local function add_builds(problems, app_health)
       local progress = build.stage == "building" and " is being built"
         or (" is being validated: %d rows are checked"):format(build.checked_rows)
       add(problems, "index_building", "note", 1, subject .. progress)
+    end
+  end
+end
+
+local function add_fills(problems, app_health)
+  for _, name in ipairs(sorted_keys(app_health.fills)) do
+    local fill = app_health.fills[name]
+    if fill.error then
+      local text = "the fill of %s has stopped at a row: `moonclave failures fill:%s` shows why. "
+        .. "Correct the row or the function, and the fill continues"
+      add(problems, "fill_failed", "warning", 1, text:format(name, name), "it is " .. fill.row)
+    else
+      local text = "the column %s is being filled: %d rows are done"
+      add(problems, "fill_running", "note", 1, text:format(name, fill.checked_rows))
     end
   end
 end
@@ -273,6 +287,7 @@ function M.problems(status)
   local problems, zones = M.reported(app_health)
   if status.ready then add_outdated_zones(problems, status, zones) end
   add_builds(problems, app_health)
+  add_fills(problems, app_health)
   add_kept_timers(problems, app_health)
   add_failed_timers(problems, app_health)
   add_late_timers(problems, status)

@@ -22,11 +22,16 @@ end
 local ONCE = { "add", { amount = 1 }, key = "Once", gives = 1 }
 
 return {
-  before_deploy = { { "note", { id = 1, body = "first" } } },
+  before_deploy = {
+    { "note", { id = 1, body = "first" } },
+    { "note", { id = 2, body = "odd" } },
+    { "note", { id = 3, body = "late" } },
+  },
 
   before_backup = {
     ONCE,
     { "rows", { id = 10, text = "second" } },
+    { query = "sizes", gives = { { id = 1, size = 5 }, { id = 10, size = 6 } } },
     { "tag", { id = 1, note = 10, name = "Ärger" }, gives = 10 },
     { "compute", { text = "The moon is kept", ms = DAY_MS }, user = { id = "Ann" } },
     { "timers", { name = "Late timer", ms = DAY_MS } },
@@ -81,6 +86,11 @@ return {
     { "add", { amount = 100 }, gives = 101 },
     { "$failures.retry", { kind = "timer:finish_if_large", all = true } },
     { query = "texts", gives = { { text = "first" }, { text = "second" } } },
+    { "$failures.dismiss", { kind = "fill:notes.size", id = 2 } },
+    {
+      query = "sizes",
+      gives = { { id = 1, size = 5 }, { id = 3, size = 4 }, { id = 10, size = 6 } },
+    },
     { "rows", { id = 30, text = "fourth" } },
     { "tag", { id = 4, note = 30, name = "ärger" }, rejects = "duplicate" },
     { query = "found", gives = { { id = 10 } } },

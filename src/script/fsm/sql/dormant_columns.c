@@ -21,6 +21,7 @@ static bool has_new_input(lua_State *L, const struct sql_table *table, struct mp
     for (struct slice name; mp_read_string(&inputs, &name);) {
         const uint32_t at = rows_find_column(table, name);
         const struct sql_column *input = &table->columns[at];
+        if (input->is_filled && values[at].type == MP_NIL) return true; /* It is computed later. */
         const struct slice value = stored_value(L, &temporary[0], input, values[at]);
         budget_charge(L, table->column_count);
         budget_charge_bytes(L, value.size);

@@ -1,10 +1,15 @@
 /* What the files of ctx.sql share: writes.c writes rows, reads.c reads them, rules.c enforces
- * unique indexes and references, and builds.c adds those to existing tables. */
+ * unique indexes and references, builds.c adds those to existing tables, and fills.c computes
+ * missing values. */
 #ifndef MOONCLAVE_SCRIPT_FSM_SQL_ROWS_H
 #define MOONCLAVE_SCRIPT_FSM_SQL_ROWS_H
 
 #include "rows/keys.h"
 #include "script/fsm/internal.h"
+
+/* This is far below SQLite's own limit, even for a row with an index. */
+#define ROW_BYTES_MAX (16 << 20)
+#define TOO_LARGE     "%s: a row has at most 16 MiB"
 
 /* ---- builds.c ---- */
 /* The stage of an index or a reference. These numbers are stored. From RULE_VALIDATING on, writes
@@ -22,6 +27,14 @@ enum rule_stage rows_index_stage(const struct fsm *fsm, const struct sql_table *
  * script can catch that, so none can mistake it for a final outcome: the whole call is retried. */
 void rows_require_index(lua_State *L, const struct sql_table *table, const struct sql_index *index,
                         bool as_unique);
+
+/* ---- fills.c ---- */
+/* Returns the values of a write: `given`, or `values` if it lacks a filled column. Those and *old
+ * then borrow from the Lua stack. It raises errors, and needs the name of the table as argument 1.
+ */
+const struct mp_item *fills_complete(lua_State *L, const struct sql_table *table,
+                                     const struct mp_item *given, struct mp_item *values,
+                                     struct slice *old);
 
 /* ---- tables.c ---- */
 /* Returns the schema, which is an empty map if there are no tables. */

@@ -44,6 +44,7 @@ void fsm_take_sql(lua_State *L, int module)
     struct fsm *fsm = fsm_of(L);
     struct slice name;
     if (lua_getfield(L, module, "sql") == LUA_TNIL) return;
+    fills_strip(L);
     fsm_strip_checks(L);
     fsm_encode_plain(L, lua_gettop(L), &fsm->sql);
     if (!fsm_convert(fsm, "moonclave/sandbox/schema.lua", "declare", &fsm->sql, &name))
@@ -272,7 +273,7 @@ void rows_expire(struct fsm *fsm, uint64_t index, struct machine_timer *timer)
 
 void fsm_machine_rows(struct machine *machine)
 {
-    machine->build = builds_step;
+    machine->build = fills_step;
     machine->changes = machine_changes;
     machine->replaced_schema = machine_replaced_schema;
     machine->reads = machine_reads;

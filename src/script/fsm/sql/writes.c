@@ -9,10 +9,6 @@
 #include <assert.h>
 #include <math.h>
 
-/* This is far below SQLite's own limit, even for a row with an index. */
-#define ROW_BYTES_MAX (16 << 20)
-#define TOO_LARGE     "%s: a row has at most 16 MiB"
-
 struct sql_table *rows_begin_call(lua_State *L, bool writes, int count, struct mp_reader *reader)
 {
     struct fsm *fsm = fsm_of(L);
@@ -118,6 +114,8 @@ void rows_write(lua_State *L, struct sql_table *table, enum rows_change kind,
                 const struct mp_item *values, struct slice old)
 {
     struct fsm *fsm = fsm_of(L);
+    struct mp_item filled[ROWS_COLUMNS_MAX];
+    if (table->has_fills) values = fills_complete(L, table, values, filled, &old);
     struct buffer *out = rows_begin_change(fsm, fsm->entry.index);
     const size_t start = out->size;
     assert(kind == ROWS_PUT || kind == ROWS_ADD);

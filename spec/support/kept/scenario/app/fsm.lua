@@ -31,6 +31,12 @@ fsm.sql = {
         done = "boolean?",
         share = "number?",
         raw = "bytes?",
+        -- The note 2 stops the fill, so the kept data has a cursor and a failure.
+        size = {
+          type = "integer?",
+          fill_from = { "text" },
+          fill = function(row) return row.id ~= 2 and #row.text or error "no size" end,
+        },
       },
       key = { "id" },
       indexes = { { "text" }, by_share = { "share" } },
@@ -51,12 +57,13 @@ fsm.sql = {
     visits = { columns = { page = "string" }, key = { "page" }, keep_ms = DAY_MS },
   },
   queries = {
-    texts = "SELECT text FROM notes WHERE id < 20 ORDER BY text",
+    texts = "SELECT text FROM notes WHERE id IN (1, 10) ORDER BY text",
     tags = {
       sql = "SELECT count(*) AS n FROM tags WHERE note = :note",
       watch = { tags = { note = ":note" } },
     },
     found = "SELECT id FROM notes_search(prefixes('SEC'))",
+    sizes = "SELECT id, size FROM notes WHERE id <= 10 AND size NOT NULL ORDER BY id",
     visits = "SELECT page FROM visits",
   },
 }

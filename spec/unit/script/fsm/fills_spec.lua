@@ -1,0 +1,325 @@
+-- Columns that declare a `fill`: writes, batches, failures, and the deploys that may follow.
+local fsm = require "native.machine"
+local pack = require "moonclave.channel".pack
+
+local APP = [[
+local t = { key = { "id" }, columns = { id = "integer", euros = "integer?", memo = "string?" } }
+local fsm = require "moonclave.app" { version = 1 }
+fsm.sql = { tables = { t = t } }
+local function run(_, code, ctx) return load("local sql = ... " .. code)(ctx.sql) end
+fsm.commands.run = run
+%s
+return fsm]]
+local ROWS = 1100
+
+local function filled(body, options)
+  local text = "t.columns.cents = { type = 'integer?', %s fill = function(row) %s end } "
+  return text:format(options or "", body)
+end
+
+local CENTS = filled("return row.euros * 100", "fill_from = { 'euros' },")
+local REQUIRED = "t.columns.cents = 'integer' "
+
+local machine, index
+
+local function app(text) return fsm.bundle { ["fsm.lua"] = APP:format(text) } end
+
+local function entry()
+  index = index + 1
+  return { index = index, time = index, may_drop = true }
+end
+
+-- Returns nothing, or why the deploy is rejected.
+local function try_deploy(text)
+  local code, why = machine:upgrade(app(text), entry())
+  if code ~= "ok" then return why end
+end
+
+local function deploy(text) assert.is_nil(try_deploy(text)) end
+local function call(name, arguments) return (select(2, machine:apply(entry(), name, arguments))) end
+local function run(code) return call("run", code) end
+local function cents(id) return run(("return sql.get('t', { id = %d }).cents"):format(id)) end
+local function step() assert.equal("ok", machine:build(entry())) end
+
+local function steps()
+  for _ = 1, 12 do
+    step()
+  end
+end
+
+local function missing()
+  return run [[local n = 0
+    for row in sql.range('t', 'all') do n = n + (row.cents and 0 or 1) end
+    return n]]
+end
+
+local function failures(kind) return (select(2, machine:query("$failures", { kind = kind }))) end
+
+local function begin(settings, level)
+  machine, index = fsm.new(settings, level), 0
+  assert.equal("ok", machine:load(app "", {}, entry()))
+  run(("for i = 1, %d do sql.put('t', { id = i, euros = i }) end"):format(ROWS))
+end
+
+describe("a column with a fill", function()
+  before_each(function() begin() end)
+
+  it("is filled in batches, which keep the values that commands have written", function()
+    deploy(CENTS)
+    run "sql.update('t', { id = 900 }, { cents = 7 })"
+    step()
+    assert.same({ ["t.cents"] = { checked_rows = 500 } }, machine:fills())
+    assert.equal(ROWS - 501, missing())
+    steps()
+    assert.same({}, machine:fills())
+    assert.same({ 0, 100, 7, ROWS * 100 }, { missing(), cents(1), cents(900), cents(ROWS) })
+  end)
+
+  it("gets its value at once in every kind of write, also behind the cursor", function()
+    deploy(CENTS)
+    step()
+    run [[sql.put('t', { id = -1, euros = 1.0 }) sql.insert('t', { id = -2, euros = 2 })
+      sql.update('t', { id = 1000 }, { memo = 'x' })
+      sql.update('t', { id = 3 }, { euros = 4, cents = null })]]
+    local write = { table = "t", row = { id = -3, euros = 3 } }
+    assert.equal("ok", (machine:apply_bytes(entry(), pack { ["$import"] = pack { write } })))
+    assert.same(
+      { 100, 200, 300, 100000, 400 },
+      { cents(-1), cents(-2), cents(-3), cents(1000), cents(3) }
+    )
+    assert.matches("arithmetic on a nil value", run("sql.put('t', { id = 0 })").message)
+    assert.is_true(
+      run "pcall(sql.put, 't', { id = 0 }) sql.delete('t', { id = 1 }) return true"
+    )
+  end)
+
+  it("keeps the position and the age of each row", function()
+    local kept = "t.keep_ms = 100000 "
+    deploy(kept)
+    local marks = machine:get(machine:system_root(), 7)
+    local function last_mark()
+      local last
+      for _, at in machine:scan(machine:get(marks, "t")) do
+        last = at
+      end
+      return last
+    end
+    deploy(kept .. CENTS)
+    local before = last_mark()
+    step()
+    assert.same({ 1, "t", 2, 5, 500, 5, 5 }, { table.unpack(machine:changes(index)[5], 1, 7) })
+    assert.equal(before, last_mark())
+  end)
+
+  it("waits while a disk is almost full", function()
+    deploy(CENTS)
+    assert.equal("ok", machine:build { index = entry().index, no_growth = true })
+    assert.equal(ROWS, missing())
+  end)
+
+  for what, case in pairs {
+    ["an error"] = { "error 'no'", "fsm.lua:6: no" },
+    ["a value of another type"] = {
+      "return 'x'",
+      "t.cents must be an integer, but it is a string",
+    },
+    ["a function as its value"] = { "return type", "must return an integer" },
+    ["an endless loop"] = { "while true do end", "too many steps" },
+    ["a huge string"] = { "return #('x'):rep(1 << 30)", "value_bytes_max" },
+    ["an unknown column"] = { "return row.pounds", "row.pounds, but the table has no such" },
+    ["a column outside fill_from"] = { "return row.memo", "add that column to its fill_from" },
+    ["a duplicate"] = { "return 1", "duplicate in the unique index by_cents" },
+  } do
+    it("stops at a row with " .. what .. ", and continues when the row is corrected", function()
+      local body = ("if row.euros == 600 then %s end return row.euros"):format(case[1])
+      deploy(
+        filled(body, "fill_from = { 'euros' },")
+          .. "t.indexes = { by_cents = { 'cents', unique = true } }"
+      )
+      for _ = 1, 3 do
+        steps()
+      end
+      local item = failures("fill:t.cents").items[1]
+      assert.same({ 600, 1, { id = 600 } }, { item.id, item.count, item.arguments })
+      assert.matches(case[2], item.error, 1, true)
+      assert.equal(ROWS - 599, missing())
+      run "sql.update('t', { id = 600 }, { euros = -1 })"
+      steps()
+      assert.same({ 0, {} }, { missing(), failures().kinds })
+    end)
+  end
+
+  it("is retried by an operator, and continues with a corrected function", function()
+    deploy(filled "assert(row.id ~= 2) return 1")
+    step()
+    assert.equal("fill:t.cents", failures().kinds[1].kind)
+    assert.equal(1, call("$failures.retry", { kind = "fill:t.cents", id = "2" }).count)
+    step()
+    assert.equal(2, failures("fill:t.cents").items[1].count)
+    deploy(CENTS)
+    steps()
+    assert.same({ 0, 1, 200 }, { missing(), cents(1), cents(2) })
+  end)
+
+  it("cannot lose an input or become required until it has finished", function()
+    deploy(CENTS)
+    step()
+    local refusal = "the fill of t.cents has not finished, and needs the column euros"
+    assert.matches(refusal, try_deploy "t.columns.cents, t.columns.euros = 'integer?', nil")
+    assert.matches(refusal, try_deploy(filled "return 1" .. "t.columns.euros = nil"))
+    assert.matches("required before its fill has finished", try_deploy(REQUIRED))
+    deploy(CENTS .. "t.columns.memo = nil")
+    steps()
+    deploy(REQUIRED .. "t.columns.euros, t.columns.memo = nil")
+    assert.equal(0, missing())
+  end)
+
+  it(
+    "needs all columns if it has no fill_from, and may be abandoned with its column",
+    function()
+      deploy(filled "return 1")
+      assert.matches(
+        "needs the column memo",
+        try_deploy(filled "return 1" .. "t.columns.memo = nil")
+      )
+      deploy "t.columns.memo = nil"
+      assert.same({}, machine:fills())
+    end
+  )
+
+  for how, leave in pairs {
+    ["a batch"] = function() deploy(filled "return row.id ~= 7 and 1 or nil") end,
+    ["a write"] = function()
+      deploy(filled "return row.euros")
+      steps()
+      run "sql.put('t', { id = 7 })"
+    end,
+    ["an operator"] = function()
+      deploy(filled "assert(row.id ~= 7) return 1")
+      step()
+      call("$failures.dismiss", { kind = "fill:t.cents", all = true })
+    end,
+  } do
+    it("cannot become required if " .. how .. " has left a row without a value", function()
+      leave()
+      steps()
+      assert.same({ 1, {} }, { missing(), machine:fills() })
+      assert.matches("without a value, first { id = 7 }", try_deploy(REQUIRED))
+      deploy "t.columns.cents = 'integer?'"
+      assert.matches("cannot change", try_deploy(REQUIRED))
+      deploy(filled "return 0")
+      steps()
+      deploy(REQUIRED)
+      assert.equal(0, missing())
+    end)
+  end
+
+  for _, inputs in ipairs { "fill_from = { 'euros' },", "" } do
+    it("has no stale or missing value after a rollback in the middle: " .. inputs, function()
+      local second = filled("return row.euros * 100", inputs)
+      deploy(second)
+      step()
+      run "sql.update('t', { id = 4 }, { cents = 7 })"
+      assert.equal(
+        "ok",
+        (machine:upgrade(app "", { index = entry().index, keeps_data = true }))
+      )
+      assert.same({}, machine:fills())
+      run [[sql.update('t', { id = 1 }, { euros = 11 }) sql.put('t', { id = 2, euros = 12 })
+        sql.put('t', { id = 4, euros = 4 }) sql.update('t', { id = 900 }, { euros = 13 })
+        sql.put('t', { id = 0, euros = 14 })]]
+      deploy(second)
+      assert.matches("before its fill has finished", try_deploy(REQUIRED))
+      steps()
+      assert.same(
+        { 0, 1100, 1200, 300, 7, 1300, 1400 },
+        { missing(), cents(1), cents(2), cents(3), cents(4), cents(900), cents(0) }
+      )
+    end)
+  end
+
+  it("cannot lose an input to dormancy either, until it has finished", function()
+    deploy(CENTS)
+    local without = app "t.columns.cents, t.columns.euros = 'integer?', nil"
+    local _, why = machine:upgrade(without, { index = entry().index, keeps_data = true })
+    assert.matches("needs the column euros", why)
+  end)
+
+  it("may be required, and an input of a dormant column", function()
+    local required = "t.columns.euros = { type = 'integer', fill = function() return 5 end } "
+    deploy(CENTS)
+    steps()
+    local optional = required:gsub("'integer'", "'integer?'")
+    assert.equal(
+      "ok",
+      (machine:upgrade(app(optional), { index = entry().index, keeps_data = true }))
+    )
+    steps()
+    deploy(required)
+    assert.same(
+      { id = 1, euros = 5 },
+      run "sql.put('t', { id = 1 }) return sql.get('t', { id = 1 })"
+    )
+  end)
+
+  it("keeps its cursor when its table and its column are renamed", function()
+    deploy(CENTS)
+    step()
+    deploy(CENTS .. [[t.renamed_from, t.columns.cents.renamed_from = 't', 'cents'
+      t.columns.price, t.columns.cents, fsm.sql.tables = t.columns.cents, nil, { u = t }]])
+    step()
+    assert.same({ ["u.price"] = { checked_rows = 1000 } }, machine:fills())
+  end)
+
+  it("gives the same state and rows if its batches are interrupted and repeated", function()
+    local function play(limits)
+      begin()
+      deploy(filled "assert(row.id ~= 700) return math.random(1000)")
+      if limits then machine:set_run_limits(limits) end
+      steps()
+      return { machine:hash(), cents(699) }
+    end
+    assert.same(play(), play(5000))
+    assert.is_true(machine:set_run_limits(0) >= 2)
+  end)
+
+  it("works in the table of a module", function()
+    local module = [[fsm.use("m", {
+      sql = { tables = { t = { key = { "id" }, columns = { id = "integer", %s } } } },
+      commands = {
+        put = function(_, id, ctx) ctx.sql.put("t", { id = id }) end,
+        get = function(_, id, ctx) return ctx.sql.get("t", { id = id }).twice end,
+      },
+    })]]
+    deploy(module:format "")
+    call("m.put", 4)
+    deploy(module:format "twice = { type = 'integer?', fill = function() return 8 end }")
+    step()
+    assert.equal(8, call("m.get", 4))
+  end)
+
+  it("is rejected with a clear error if its declaration is wrong", function()
+    for text, why in pairs {
+      ["t.columns.a = { type = 'integer?', fill = 1 }"] = "a.fill must be a function",
+      ["t.columns.a = { type = 'integer?', fill = true }"] = "a.fill must be a function",
+      ["t.columns.a = { type = 'integer?', fill_from = { 'id' } }"] = "a.fill must be a function",
+      ["t.columns.a = { type = 'integer', default = 1, fill = type }"] = "a default and a fill",
+      ["t.columns.a = { type = 'integer', fill = type }"] = "existing rows have no value",
+      ["t.columns.id = { type = 'integer', fill = type }"] = "`id` cannot have a fill",
+      [filled("", "fill_from = { 'x' },")] = "has no column `x`",
+      [filled("", "fill_from = { 'cents' },")] = "`cents` has a fill itself",
+      ["local n = 0 " .. filled "n = n + 1 return n"] = "'n'",
+    } do
+      assert.matches(why, try_deploy(text), 1, true)
+    end
+  end)
+
+  it("is unknown at level 2", function()
+    begin(nil, 2)
+    assert.matches("not plain data", try_deploy(CENTS))
+    assert.matches(
+      "no option `fill`",
+      try_deploy "t.columns.a = { type = 'integer?', fill = true }"
+    )
+  end)
+end)

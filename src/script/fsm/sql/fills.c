@@ -1,0 +1,765 @@
+/*
+ * Declared backfills: a column's `fill` computes its missing values from the rest of the row.
+ *
+ * A write that lacks the column gets the value at once. So one pass over the keys that existed at
+ * the deploy completes the column. The leader proposes its batches like the steps of builds.c.
+ *
+ *   RUNNING <-> FAILED     at a row, until that row, the function or an operator lets it continue
+ *           --> ENDED
+ *
+ * A batch keeps the `_index` and `_number` of each row, on which keep_ms and feeds depend.
+ *
+ * The system root (system_root.c) maps "TABLE.COLUMN" to the fields of a struct pass, as
+ * consecutive msgpack values. A filled column that is not listed has a value in every row, and only
+ * such a column may become required.
+ */
+#include "script/fsm/sql/rows.h"
+
+#include "script/values.h"
+
+#include <assert.h>
+#include <stdio.h>
+
+/* Changing one of these changes the outcome of entries. */
+#define BATCH_ROWS  500
+#define BATCH_BYTES (1u << 20)
+
+#define PAGE_ROWS   256
+#define NAME_LENGTH (2 * ROWS_NAME_MAX) /* of a fill, with the final zero */
+
+enum stage { RUNNING, FAILED, ENDED }; /* These numbers are stored. */
+
+struct fill {
+    const struct sql_table *table;
+    uint32_t column;
+};
+
+/* Its keys and bounds lack the table's name, which a deploy may change. */
+struct pass {
+    uint64_t stage;
+    uint64_t touched;             /* the ctx.index of the last batch */
+    uint64_t checked;             /* the number of rows that it has passed */
+    uint64_t failures, failed_ms; /* at the row `low`; the time is a stored one */
+    uint64_t rows_hash;           /* PART_ROWS_HASH after the last batch */
+    /* The bounds of the remaining keys, which are empty before the first batch. After a failure,
+     * `low` is the key of its row. */
+    struct slice low, high;
+    struct slice gap; /* the key of the first row that was left without a value, or empty */
+    struct slice error;
+};
+
+/* ---- fills and their inputs ---- */
+
+static const struct sql_column *column_of(struct fill fill)
+{
+    return &fill.table->columns[fill.column];
+}
+
+/* Moves *fill, which begins as zeros, to the next filled column. */
+static bool next_fill(const struct buffer *tables, struct fill *fill)
+{
+    const struct sql_table *first = rows_table_at(tables, 0), *table;
+    uint32_t column = fill->table ? fill->column + 1 : 0;
+    for (size_t i = fill->table ? (size_t)(fill->table - first) : 0;
+         (table = rows_table_at(tables, i)) != NULL; i++, column = 0) {
+        for (; table->has_fills && column < table->column_count; column++) {
+            *fill = (struct fill){table, column};
+            if (table->columns[column].is_filled) return true;
+        }
+    }
+    return false;
+}
+
+/* Returns "TABLE.COLUMN", which is kept in `name`. */
+static const char *name_of(struct fill fill, char name[NAME_LENGTH])
+{
+    snprintf(name, NAME_LENGTH, "%.*s.%.*s", SLICE_PRINTF(fill.table->name),
+             SLICE_PRINTF(column_of(fill)->name));
+    return name;
+}
+
+/* The table of the result is null if there is no such fill. */
+static struct fill find_fill(const struct fsm *fsm, struct slice wanted)
+{
+    char name[NAME_LENGTH];
+    for (struct fill fill = {0}; next_fill(&fsm->tables, &fill);) {
+        if (slice_is(wanted, name_of(fill, name))) return fill;
+    }
+    return (struct fill){0};
+}
+
+/* Returns false for a column that is missing or dormant. */
+static bool is_declared(const struct sql_table *table, uint32_t position)
+{
+    return position >= table->dormant_count && position < table->column_count;
+}
+
+/* A fill never gets another filled column, whose own pass may not have reached the row yet. */
+static bool is_input(struct fill fill, uint32_t position)
+{
+    const struct sql_column *column = &fill.table->columns[position];
+    struct mp_reader names = column_of(fill)->fill_from;
+    if (column->is_filled || !is_declared(fill.table, position)) return false;
+    if (mp_at_end(&names)) return true;
+    for (struct slice name; mp_read_string(&names, &name);) {
+        if (slice_equal(name, column->name)) return true;
+    }
+    for (uint32_t i = 0; i < fill.table->key_count; i++) {
+        if (fill.table->key[i] == position) return true;
+    }
+    return false;
+}
+
+/* ---- the stored passes ---- */
+
+static struct pass decode(struct slice bytes)
+{
+    struct mp_reader in = mp_reader_of(bytes);
+    struct pass pass = {0};
+    const bool is_whole = mp_read_u64(&in, &pass.stage) && mp_read_u64(&in, &pass.touched) &&
+                          mp_read_u64(&in, &pass.checked) && mp_read_u64(&in, &pass.failures) &&
+                          mp_read_u64(&in, &pass.failed_ms) && mp_read_u64(&in, &pass.rows_hash) &&
+                          mp_read_string(&in, &pass.low) && mp_read_string(&in, &pass.high) &&
+                          mp_read_string(&in, &pass.gap) && mp_read_string(&in, &pass.error);
+    assert(is_whole);
+    return pass;
+}
+
+/* The slices of the result are valid until a pass is saved. */
+static struct pass pass_of(const struct fsm *fsm, struct fill fill)
+{
+    const struct state_table *passes = system_root_table(fsm, PART_FILLS);
+    char name[NAME_LENGTH];
+    const struct state_value value =
+        passes ? state_get(passes, state_key_text(name_of(fill, name))) : state_nil();
+    return value.type == STATE_NIL ? (struct pass){.stage = ENDED} : decode(value.string);
+}
+
+static void put(struct state *state, struct state_table *passes, struct fill fill, struct pass pass)
+{
+    struct buffer bytes = {0};
+    char name[NAME_LENGTH];
+    if (pass.stage == ENDED) pass = (struct pass){.stage = ENDED, .gap = pass.gap};
+    mp_write_u64(&bytes, pass.stage);
+    mp_write_u64(&bytes, pass.touched);
+    mp_write_u64(&bytes, pass.checked);
+    mp_write_u64(&bytes, pass.failures);
+    mp_write_u64(&bytes, pass.failed_ms);
+    mp_write_u64(&bytes, pass.rows_hash);
+    mp_write_string(&bytes, pass.low);
+    mp_write_string(&bytes, pass.high);
+    mp_write_string(&bytes, pass.gap);
+    mp_write_string(&bytes, pass.error);
+    const bool is_complete = pass.stage == ENDED && pass.gap.size == 0;
+    state_put(state, passes, state_key_text(name_of(fill, name)),
+              is_complete ? state_nil() : state_string(buffer_slice(&bytes)));
+    buffer_deinit(&bytes);
+}
+
+static void save(struct fsm *fsm, struct fill fill, struct pass pass)
+{
+    assert(fsm->mode != FSM_QUERY); /* Only log entries change a pass. */
+    if (!system_root_table(fsm, PART_FILLS)) {
+        system_root_extend(fsm, PART_FILLS);
+        system_root_put(fsm, PART_FILLS, state_of_table(state_build(true)));
+    }
+    struct state_table *passes = system_root_table(fsm, PART_FILLS);
+    put(fsm->state, passes, fill, pass);
+    if (state_count(passes) == 0) system_root_remove(fsm, PART_FILLS);
+}
+
+/* Makes a key or a bound from its stored form, and returns it. */
+static struct slice with_name(struct buffer *key, struct fill fill, struct slice stored)
+{
+    key_begin(key, fill.table);
+    buffer_append_slice(key, stored);
+    return buffer_slice(key);
+}
+
+static struct slice without_name(const struct buffer *key, struct fill fill)
+{
+    return key->size > 0 ? buffer_from(key, fill.table->name.size + 1) : (struct slice){0};
+}
+
+static void describe_key(struct buffer *text, struct fill fill, struct slice stored)
+{
+    struct buffer key = {0};
+    rows_describe_key(text, fill.table, with_name(&key, fill, stored));
+    buffer_deinit(&key);
+}
+
+/* ---- the declaration ---- */
+
+/* If the value on top is a table, replaces it by a shallow copy and returns true. */
+static bool copy_table(lua_State *L)
+{
+    if (!lua_istable(L, -1)) return false;
+    lua_newtable(L);
+    for (lua_pushnil(L); lua_next(L, -3); lua_rawset(L, -4)) {
+        lua_pushvalue(L, -2);
+        lua_insert(L, -2);
+    }
+    if (lua_getmetatable(L, -2)) lua_setmetatable(L, -2);
+    lua_replace(L, -2);
+    return true;
+}
+
+/* Replaces the value on top by a copy without the functions at the end of `path`, in which "*"
+ * stands for any name. Puts them into the table at `functions`, under the names that have matched,
+ * which so far are `prefix`. */
+static void strip(lua_State *L, const char *const *path, const char *prefix, int functions)
+{
+    luaL_checkstack(L, 8, NULL);
+    if (*path == NULL) {
+        const bool is_function = lua_isfunction(L, -1);
+        is_function ? lua_setfield(L, functions, prefix + 1) : lua_pop(L, 1);
+        lua_pushboolean(L, is_function);
+        return;
+    }
+    if (!copy_table(L)) return;
+    const int copy = lua_gettop(L);
+    const bool is_any = strcmp(*path, "*") == 0;
+    for (lua_pushnil(L); lua_next(L, copy); lua_settop(L, copy + 1)) {
+        if (lua_type(L, -2) != LUA_TSTRING) continue;
+        const struct slice key = value_text(L, -2);
+        char name[1 + NAME_LENGTH];
+        if (is_any ? key.size >= ROWS_NAME_MAX : !slice_is(key, *path)) continue;
+        if (is_any) snprintf(name, sizeof name, "%s.%.*s", prefix, SLICE_PRINTF(key));
+        strip(L, path + 1, is_any ? name : prefix, functions);
+        lua_pushvalue(L, copy + 1);
+        lua_insert(L, -2);
+        lua_rawset(L, copy);
+    }
+}
+
+void fills_strip(lua_State *L)
+{
+    static const char *const path[] = {"tables", "*", "columns", "*", "fill", NULL};
+    if (fsm_of(L)->settings.level < LEVEL_REPAIRS) return;
+    lua_newtable(L);
+    lua_insert(L, -2);
+    strip(L, path, "", lua_gettop(L) - 1);
+    lua_insert(L, -2);
+    fsm_of(L)->fills = luaL_ref(L, LUA_REGISTRYINDEX);
+}
+
+/* ---- calling the function ---- */
+
+static void push_function(lua_State *L, struct fill fill)
+{
+    char name[NAME_LENGTH];
+    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm_of(L)->fills);
+    value_push_text(L, slice_text(name_of(fill, name)));
+    lua_rawget(L, -2);
+    lua_remove(L, -2);
+}
+
+/* Gets a row and a key that the row lacks. Its upvalues are the fields of a struct fill. */
+static int check_missing_input(lua_State *L)
+{
+    const struct fill fill = {lua_touserdata(L, lua_upvalueindex(1)),
+                              (uint32_t)lua_tointeger(L, lua_upvalueindex(2))};
+    char name[NAME_LENGTH];
+    if (lua_type(L, 2) != LUA_TSTRING) return 0;
+    budget_charge(L, fill.table->column_count);
+    const uint32_t position = rows_find_column(fill.table, value_text(L, 2));
+    if (position == fill.column || (is_declared(fill.table, position) && is_input(fill, position)))
+        return 0;
+    return luaL_error(L, "the fill of %s reads row.%s, %s", name_of(fill, name),
+                      value_push_text(L, utf8_for_message(value_text(L, 2), ROWS_NAME_MAX)),
+                      !is_declared(fill.table, position) ? "but the table has no such column"
+                      : fill.table->columns[position].is_filled
+                          ? "which has a fill too: compute the value from other columns"
+                          : "so add that column to its fill_from");
+}
+
+/* Pushes a table whose metatable rejects reads of other columns than the inputs. Otherwise a fill
+ * would read nil after a deploy has dropped or renamed a column, and would store wrong values. */
+static void push_model(lua_State *L, struct fill fill)
+{
+    lua_newtable(L);
+    lua_pushlightuserdata(L, (void *)(uintptr_t)fill.table);
+    lua_pushinteger(L, fill.column);
+    lua_pushcclosure(L, check_missing_input, 2);
+    value_check_missing_keys(L, -2);
+}
+
+/* Pushes the inputs of a row, with the metatable of the table at `model`. */
+static void push_inputs(lua_State *L, struct fill fill, struct slice row, int model)
+{
+    const struct sql_table *table = fill.table;
+    struct mp_reader reader = mp_reader_of(row);
+    budget_charge(L, 2 * (2 + table->column_count));
+    lua_createtable(L, 0, (int)table->column_count);
+    mp_skip(&reader, NULL); /* `_index` */
+    mp_skip(&reader, NULL); /* `_number` */
+    for (uint32_t i = 0; i < table->column_count; i++) {
+        if (!is_input(fill, i)) {
+            mp_skip(&reader, NULL);
+            continue;
+        }
+        value_push_text(L, table->columns[i].name);
+        value_push(L, &reader);
+        lua_rawset(L, -3);
+    }
+    lua_getmetatable(L, model);
+    lua_setmetatable(L, -2);
+}
+
+/* Calls the function at `function`, which the result of push_model follows. It can change nothing.
+ * Pushes its result, from which the returned value borrows. */
+static struct mp_item compute(lua_State *L, struct fill fill, struct slice row, int function)
+{
+    struct fsm *fsm = fsm_of(L);
+    const enum fsm_mode mode = fsm->mode;
+    char name[NAME_LENGTH];
+    lua_pushvalue(L, function);
+    push_inputs(L, fill, row, function + 1);
+    fsm->mode = FSM_QUERY;
+    const int status = lua_pcall(L, 1, 1, 0);
+    fsm->mode = mode;
+    budget_rethrow(L, status);
+    if (status != LUA_OK) lua_error(L);
+    if (lua_isinteger(L, -1))
+        return (struct mp_item){.type = MP_INTEGER, .integer = lua_tointeger(L, -1)};
+    switch (lua_type(L, -1)) {
+    case LUA_TBOOLEAN: return (struct mp_item){.type = MP_BOOLEAN, .boolean = lua_toboolean(L, -1)};
+    case LUA_TNUMBER: return (struct mp_item){.type = MP_FLOAT, .number = lua_tonumber(L, -1)};
+    case LUA_TSTRING: return (struct mp_item){.type = MP_STRING, .string = value_text(L, -1)};
+    }
+    if (!lua_isnil(L, -1) && !value_is_null(L, -1))
+        luaL_error(L, "the fill of %s must return %s, but it returned a %s", name_of(fill, name),
+                   column_of(fill)->type->wanted, luaL_typename(L, -1));
+    return (struct mp_item){.type = MP_NIL};
+}
+
+/* ---- writes ---- */
+
+/* Returns a copy that the stack keeps. A string could exceed value_bytes_max. */
+static struct slice push_copy(lua_State *L, struct slice bytes)
+{
+    if (bytes.size == 0) return bytes;
+    budget_charge_bytes(L, bytes.size);
+    return slice_of(memcpy(lua_newuserdatauv(L, bytes.size, 0), bytes.data, bytes.size),
+                    bytes.size);
+}
+
+static bool lacks_value(const struct sql_table *table, const struct mp_item *values, uint32_t i)
+{
+    return table->columns[i].is_filled && values[i].type == MP_NIL;
+}
+
+static void note_gap(struct fsm *fsm, struct fill fill, struct slice row)
+{
+    struct pass pass = pass_of(fsm, fill);
+    if (pass.gap.size > 0 || !column_of(fill)->optional) return;
+    key_of_row(&fsm->rows.temporary[0], fill.table, row);
+    pass.gap = without_name(&fsm->rows.temporary[0], fill);
+    save(fsm, fill, pass);
+}
+
+/* The functions get the values as the columns store them, with their defaults. They may overwrite
+ * the buffers from which the caller has borrowed. */
+const struct mp_item *fills_complete(lua_State *L, const struct sql_table *table,
+                                     const struct mp_item *given, struct mp_item *values,
+                                     struct slice *old)
+{
+    struct buffer *bytes = &fsm_of(L)->rows.temporary[0];
+    uint32_t first = 0;
+    while (first < table->column_count && !lacks_value(table, given, first))
+        first++;
+    if (first == table->column_count) return given;
+    buffer_clear(bytes);
+    mp_write_u64(bytes, 0); /* `_index` */
+    mp_write_u64(bytes, 0); /* `_number` */
+    for (uint32_t i = 0; i < table->column_count; i++)
+        lacks_value(table, given, i) ? mp_write_nil(bytes)
+                                     : rows_write_value(L, bytes, 0, &table->columns[i], given[i]);
+    const struct slice row = push_copy(L, buffer_slice(bytes));
+    *old = push_copy(L, *old);
+    row_values(table, row, values);
+    for (struct fill fill = {table, first}; fill.column < table->column_count; fill.column++) {
+        if (!lacks_value(table, values, fill.column)) continue;
+        luaL_checkstack(L, LUA_MINSTACK, NULL);
+        budget_charge(L, 4 * FSM_ITEM_STEPS);
+        push_function(L, fill);
+        push_model(L, fill);
+        values[fill.column] = compute(L, fill, row, lua_gettop(L) - 1);
+        if (values[fill.column].type == MP_NIL) note_gap(fsm_of(L), fill, row);
+    }
+    return values;
+}
+
+/* ---- batches ---- */
+
+struct batch {
+    struct fsm_call call; /* the first field, so that the protected function finds the rest */
+    struct fill fill;
+    uint64_t count, count_max; /* of the rows that it has passed */
+    bool is_in_row, has_ended;
+    /* While it is in a row, `low` is the key of that row. */
+    struct buffer low, high, gap, row;
+};
+
+/* Writes the row again if it lacks the value, and the function at `function` returns one. */
+static void fill_row(lua_State *L, struct batch *batch, int function)
+{
+    struct fsm *fsm = fsm_of(L);
+    const struct sql_table *table = batch->fill.table;
+    const struct slice row = buffer_slice(&batch->row);
+    struct mp_reader reader = mp_reader_of(row);
+    struct mp_item value;
+    for (uint32_t i = 0; i < 2 + batch->fill.column; i++)
+        mp_skip(&reader, NULL);
+    const struct slice before = slice_of(row.data, (size_t)(reader.at - row.data));
+    mp_read(&reader, &value);
+    if (value.type != MP_NIL) return;
+    value = compute(L, batch->fill, row, function);
+    if (value.type == MP_NIL) {
+        if (batch->gap.size == 0) key_set(&batch->gap, buffer_slice(&batch->low));
+        return;
+    }
+    struct buffer *out = rows_begin_change(fsm, fsm->entry.index);
+    const size_t start = out->size;
+    change_begin_row(out, ROWS_PUT, table->name, table->column_count);
+    buffer_append_slice(out, before);
+    rows_write_value(L, out, start, column_of(batch->fill), value);
+    buffer_append_slice(out, mp_rest(&reader));
+    if (out->size - start > ROW_BYTES_MAX) luaL_error(L, TOO_LARGE, lua_tostring(L, 1));
+    if (table->has_rules) rows_check_put(L, table, start, row);
+}
+
+static struct slice scan(lua_State *L, struct batch *batch, struct row_page *page, bool reverse)
+{
+    const struct key_range range = {buffer_slice(&batch->low), buffer_slice(&batch->high)};
+    budget_of(L)->steps_left = INT32_MAX;
+    return rows_scan(L, batch->fill.table, NULL, range, page, reverse);
+}
+
+static size_t bytes_used(const struct fsm *fsm)
+{
+    return fsm->rows.record.bytes.size + fsm->rows.overlay.changes.size;
+}
+
+/* Each row has the steps of a command, so the size of a batch does not depend on steps. */
+static int run_batch(lua_State *L)
+{
+    enum { TABLE_NAME = 1, FUNCTION, MODEL };
+    struct batch *batch = lua_touserdata(L, 1);
+    struct fsm *fsm = fsm_of(L);
+    const struct sql_table *table = batch->fill.table;
+    const struct pass pass = pass_of(fsm, batch->fill);
+    struct row_page page = {.size = PAGE_ROWS};
+    lua_settop(L, 0);
+    value_push_text(L, table->name);
+    push_function(L, batch->fill);
+    push_model(L, batch->fill);
+    with_name(&batch->low, batch->fill, pass.low);
+    with_name(&batch->high, batch->fill, pass.high);
+    if (pass.high.size == 0) { /* Otherwise the pass might never catch up with new rows. */
+        buffer_append_byte(&batch->high, KEY_ABOVE);
+        const struct slice last = scan(L, batch, &(struct row_page){.size = 2}, true);
+        if (last.size > 0) key_of_row(&batch->high, table, last);
+        if (last.size > 0) buffer_append_byte(&batch->high, KEY_ABOVE);
+    }
+    for (size_t bytes = 0; batch->count < batch->count_max && bytes < BATCH_BYTES; batch->count++) {
+        const struct slice row = scan(L, batch, &page, false);
+        batch->has_ended = row.size == 0;
+        if (batch->has_ended) break;
+        const size_t used = bytes_used(fsm); /* A value or a parent may be large. */
+        key_set(&batch->row, row);
+        key_of_row(&batch->low, table, row);
+        fsm->budget.steps_left = (int64_t)fsm->budget.steps_max;
+        batch->is_in_row = true;
+        fill_row(L, batch, FUNCTION);
+        budget_rethrow(L, LUA_OK);
+        batch->is_in_row = false;
+        lua_settop(L, MODEL);
+        buffer_append_byte(&batch->low, KEY_ABOVE);
+        bytes += batch->row.size + bytes_used(fsm) - used;
+    }
+    return 0;
+}
+
+/* Runs a batch in a transaction of its own. */
+static enum error_code try_batch(struct fsm *fsm, struct batch *batch, uint64_t count_max)
+{
+    batch->count = 0;
+    batch->count_max = count_max;
+    batch->is_in_row = batch->has_ended = false;
+    buffer_clear(&batch->gap);
+    random_init(&fsm->random, fsm->entry.seed);
+    state_begin(fsm->state);
+    const enum error_code code = fsm_run(fsm, run_batch, &batch->call, FSM_IDLE);
+    fsm_end_transaction(fsm, code == ERROR_OK);
+    return code;
+}
+
+/* `failed_key` and `error` are empty unless the row after the batch has failed. */
+static void save_batch(struct fsm *fsm, const struct batch *batch, struct slice failed_key,
+                       struct slice error)
+{
+    struct pass pass = pass_of(fsm, batch->fill);
+    const bool has_failed = failed_key.size > 0;
+    pass.stage = has_failed ? FAILED : batch->has_ended ? ENDED : RUNNING;
+    pass.touched = fsm->entry.index + fsm->entry.fence_offset;
+    pass.checked += batch->count;
+    pass.failures = has_failed + (slice_equal(failed_key, pass.low) ? pass.failures : 0);
+    pass.failed_ms = has_failed ? system_root_stored_ms(fsm, fsm->entry.time_ms) : 0;
+    pass.rows_hash = (uint64_t)system_root_integer(fsm, PART_ROWS_HASH);
+    pass.low = has_failed ? failed_key : without_name(&batch->low, batch->fill);
+    pass.high = without_name(&batch->high, batch->fill);
+    if (pass.gap.size == 0) pass.gap = without_name(&batch->gap, batch->fill);
+    pass.error = error;
+    state_begin(fsm->state);
+    save(fsm, batch->fill, pass);
+    state_commit(fsm->state);
+}
+
+/* Some errors cannot be caught. So a batch that has failed is run again, up to that row. */
+static enum error_code take_step(struct fsm *fsm, struct fill fill,
+                                 const struct machine_entry *entry)
+{
+    const struct machine_entry last = fsm->entry; /* Queries must see what snapshots keep. */
+    struct batch batch = {.call = {.fsm = fsm}, .fill = fill};
+    struct buffer failed_key = {0}, message = {0};
+    struct slice error = {0};
+    assert(!rows_are_pending(fsm));
+    fsm->entry = *entry;
+    budget_begin_work(&fsm->budget);
+    enum error_code code = try_batch(fsm, &batch, BATCH_ROWS);
+    while (code == ERROR_COMMAND_FAILED && batch.is_in_row) {
+        char text[FSM_MESSAGE_MAX];
+        key_set(&failed_key, buffer_slice(&batch.low));
+        buffer_clear(&message);
+        failures_write_portable(&message, slice_text(fsm_failure_text(fsm, text)));
+        mp_read_string(&(struct mp_reader){message.data, message.data + message.size}, &error);
+        code = try_batch(fsm, &batch, batch.count);
+    }
+    if (code == ERROR_OK) save_batch(fsm, &batch, without_name(&failed_key, fill), error);
+    record_end_call(&fsm->rows.record, code == ERROR_TIMEOUT);
+    fsm->entry = last;
+    buffer_deinit(&failed_key);
+    buffer_deinit(&message);
+    buffer_deinit(&batch.low);
+    buffer_deinit(&batch.high);
+    buffer_deinit(&batch.gap);
+    buffer_deinit(&batch.row);
+    return code;
+}
+
+/* ---- deploys ---- */
+
+/* Returns the same column in another schema. The table of the result is null if it has none. */
+static struct fill match(const struct buffer *own, struct fill fill, const struct buffer *other)
+{
+    const struct sql_table *table = rows_match_table(own, fill.table, other);
+    const uint32_t column = table ? rows_match_column(fill.table, fill.column, table) : 0;
+    return (struct fill){table && column < table->column_count ? table : NULL, column};
+}
+
+/* Removing the `fill` together with its input would lose the same values, so it does not help. */
+static enum error_code admit(const struct fsm *fsm, struct fill old, struct error *error)
+{
+    const struct fill next = match(fsm->old_tables, old, &fsm->tables);
+    const struct pass pass = pass_of(fsm, old);
+    char name[NAME_LENGTH];
+    if (!next.table || !is_declared(next.table, next.column)) return ERROR_OK;
+    if (pass.stage != ENDED && !column_of(next)->optional)
+        return error_set(error, ERROR_SCRIPT,
+                         "the column %s cannot become required before its fill has finished: "
+                         "`moonclave health` shows the progress",
+                         name_of(old, name));
+    for (uint32_t i = 0; pass.stage != ENDED && i < old.table->column_count; i++) {
+        if (is_input(old, i) &&
+            !is_declared(next.table, rows_match_column(old.table, i, next.table)))
+            return error_set(error, ERROR_SCRIPT,
+                             "the fill of %s has not finished, and needs the column %.*s: keep "
+                             "that column until `moonclave health` no longer lists the fill",
+                             name_of(old, name), SLICE_PRINTF(old.table->columns[i].name));
+    }
+    if (pass.gap.size == 0 || column_of(next)->optional) return ERROR_OK;
+    struct buffer key = {0};
+    describe_key(&key, old, pass.gap);
+    error_set(error, ERROR_SCRIPT,
+              "the column %s cannot become required, because its fill has left rows without a "
+              "value, first %.*s. To fill them, deploy once without the fill, and then with one "
+              "that always returns a value",
+              name_of(old, name), SLICE_PRINTF(key));
+    buffer_deinit(&key);
+    return ERROR_SCRIPT;
+}
+
+static struct pass inherit(const struct fsm *fsm, struct fill fill)
+{
+    const struct fill old = match(&fsm->tables, fill, fsm->old_tables);
+    const bool is_new_table = !rows_match_table(&fsm->tables, fill.table, fsm->old_tables);
+    if (is_new_table || (old.table && !column_of(old)->optional))
+        return (struct pass){.stage = ENDED};
+    if (!old.table || !column_of(old)->is_filled) return (struct pass){.stage = RUNNING};
+    struct pass pass = pass_of(fsm, old);
+    if (pass.stage == FAILED) pass.stage = RUNNING; /* The function may have been corrected. */
+    return pass;
+}
+
+enum error_code fills_follow_schema(struct fsm *fsm, struct error *error)
+{
+    assert(fsm->old_tables != NULL);
+    for (struct fill old = {0}; next_fill(fsm->old_tables, &old);) {
+        if (admit(fsm, old, error) != ERROR_OK) return ERROR_SCRIPT;
+    }
+    struct state_table *passes = state_build(true);
+    for (struct fill fill = {0}; next_fill(&fsm->tables, &fill);)
+        put(NULL, passes, fill, inherit(fsm, fill));
+    if (state_count(passes) > 0) {
+        system_root_extend(fsm, PART_FILLS);
+        system_root_put(fsm, PART_FILLS, state_of_table(passes));
+        return ERROR_OK;
+    }
+    state_discard(passes);
+    if (system_root_table(fsm, PART_FILLS)) system_root_remove(fsm, PART_FILLS);
+    return ERROR_OK;
+}
+
+/* ---- for the host ---- */
+
+static bool may_be_repaired(const struct fsm *fsm, struct pass pass)
+{
+    return pass.stage == FAILED &&
+           pass.rows_hash != (uint64_t)system_root_integer(fsm, PART_ROWS_HASH);
+}
+
+/* The step goes to the fill that has waited longest, or to the indexes. An interrupted step is
+ * repeated, so it cannot do both. A hash decides between them, which no regular traffic can bias.
+ */
+enum error_code fills_step(void *context, const struct machine_entry *entry)
+{
+    struct fsm *fsm = context;
+    struct fill chosen = {0};
+    uint64_t oldest = UINT64_MAX;
+    for (struct fill fill = {0}; !entry->no_growth && next_fill(&fsm->tables, &fill);) {
+        const struct pass pass = pass_of(fsm, fill);
+        if ((pass.stage != RUNNING && !may_be_repaired(fsm, pass)) || pass.touched >= oldest)
+            continue;
+        oldest = pass.touched;
+        chosen = fill;
+    }
+    const struct machine_builds builds = builds_count(fsm);
+    const bool has_builds = builds.building + builds.validating > 0 || builds.may_be_repaired;
+    uint8_t index[8];
+    put_u64(index, entry->index);
+    if (!chosen.table || (has_builds && hash_bytes(index, sizeof index) % 2 == 0))
+        return builds_step(context, entry);
+    return take_step(fsm, chosen, entry);
+}
+
+enum error_code fsm_try_fill(struct fsm *fsm, const struct machine_entry *entry, struct slice name)
+{
+    const struct fill fill = find_fill(fsm, name);
+    return fill.table && pass_of(fsm, fill).stage != ENDED ? take_step(fsm, fill, entry) : ERROR_OK;
+}
+
+struct machine_fills fills_count(const struct fsm *fsm)
+{
+    const struct state_table *passes = system_root_table(fsm, PART_FILLS);
+    struct machine_fills sum = {0};
+    for (uint64_t i = 0; passes && i < state_count(passes); i++) {
+        const struct pass pass = decode(state_get(passes, state_key_at(passes, i)).string);
+        sum.running += pass.stage == RUNNING;
+        sum.failed += pass.stage == FAILED;
+        sum.checked_rows += pass.checked;
+        sum.may_be_repaired |= may_be_repaired(fsm, pass);
+    }
+    return sum;
+}
+
+void fsm_write_fills(const struct fsm *fsm, struct buffer *out)
+{
+    struct mp_map all = mp_map_begin(out);
+    char name[NAME_LENGTH];
+    for (struct fill fill = {0}; next_fill(&fsm->tables, &fill);) {
+        const struct pass pass = pass_of(fsm, fill);
+        if (pass.stage == ENDED) continue;
+        mp_write_text(mp_put_pair(&all), name_of(fill, name));
+        struct mp_map map = mp_map_begin(out);
+        mp_put_u64(&map, "checked_rows", pass.checked);
+        if (pass.stage != FAILED) continue;
+        struct buffer row = {0};
+        describe_key(&row, fill, pass.low);
+        mp_write_string(mp_put(&map, "error"), pass.error);
+        mp_write_string(mp_put(&map, "row"), buffer_slice(&row));
+        buffer_deinit(&row);
+    }
+}
+
+/* ---- the table `fills` of failures.lua ---- */
+
+/* () -> the id of its one failure, which is the number of the row, by the name of each fill; the id
+ * is false if the fill has not failed */
+static int list_failures(lua_State *L)
+{
+    char name[NAME_LENGTH];
+    lua_newtable(L);
+    for (struct fill fill = {0}; next_fill(&fsm_of(L)->tables, &fill);) {
+        const struct pass pass = pass_of(fsm_of(L), fill);
+        budget_charge(L, FSM_ITEM_STEPS);
+        value_push_text(L, slice_text(name_of(fill, name)));
+        pass.stage == FAILED ? lua_pushinteger(L, (lua_Integer)pass.checked + 1)
+                             : lua_pushboolean(L, false);
+        lua_rawset(L, -3);
+    }
+    return 1;
+}
+
+static struct pass check_failed(lua_State *L, struct fill *fill)
+{
+    *fill = find_fill(fsm_of(L), sandbox_check_text(L, 1));
+    luaL_argcheck(L, fill->table && pass_of(fsm_of(L), *fill).stage == FAILED, 1,
+                  "the name of a failed fill expected");
+    return pass_of(fsm_of(L), *fill);
+}
+
+/* (name) -> count, time, message, the row's key */
+static int describe_failure(lua_State *L)
+{
+    struct fsm *fsm = fsm_of(L);
+    struct fill fill;
+    struct key_parts key;
+    const struct pass pass = check_failed(L, &fill);
+    lua_pushinteger(L, (lua_Integer)pass.failures);
+    lua_pushinteger(L, (lua_Integer)system_root_replicated_ms(fsm, pass.failed_ms));
+    value_push_text(L, pass.error);
+    key_decode(with_name(&fsm->rows.temporary[0], fill, pass.low), &key);
+    lua_newtable(L);
+    for (unsigned i = 0; i < key.count; i++) {
+        value_push_text(L, fill.table->columns[fill.table->key[i]].name);
+        if (key.values[i].type == MP_INTEGER)
+            lua_pushinteger(L, key.values[i].integer);
+        else
+            value_push_text(L, key.values[i].string);
+        lua_rawset(L, -3);
+    }
+    return 4;
+}
+
+/* (name, whether to leave the row without a value) */
+static int resume(lua_State *L)
+{
+    struct buffer *low = &fsm_of(L)->rows.temporary[0];
+    struct fill fill;
+    struct pass pass = check_failed(L, &fill);
+    pass.stage = RUNNING;
+    if (lua_toboolean(L, 2)) {
+        if (pass.gap.size == 0) pass.gap = pass.low;
+        key_set(low, pass.low);
+        buffer_append_byte(low, KEY_ABOVE);
+        pass.low = buffer_slice(low);
+        pass.checked++;
+        pass.failures = 0;
+    }
+    save(fsm_of(L), fill, pass);
+    return 0;
+}
+
+const luaL_Reg fills_functions[] = {
+    {"describe", describe_failure}, {"list", list_failures}, {"resume", resume}, {NULL, NULL}};
