@@ -65,6 +65,14 @@ end
 local UP, DOWN = scale("t", "price", 100), scale("t", "price", 0.01)
 local FILL_UP = 'ctx.after(0, "backfill", { factor = 100 })'
 local FILL_DOWN = 'ctx.after(0, "backfill", { factor = 0.01 })'
+local CONVERT = [[fsm.sql.tables.t.columns.vat = "integer?"
+  function fsm.commands.convert(_, a, ctx)
+    local row = ctx.sql.range("t", "all", { after = a.after })()
+    if not row then return end
+    row.vat = row.tax
+    ctx.sql.put("t", row)
+    ctx.after(0, "convert", { after = row.id })
+  end]]
 local TWICE = "the rollback does not undo the migration"
 local LIMIT_MS = 600000 -- The largest dry run takes over ten seconds on an idle machine.
 
@@ -210,25 +218,49 @@ describe("the dry run of a deploy", function()
   )
 
   cluster.it(
-    "accepts the rollback of the guide's backfill, which may run twice #extra",
+    "accepts the rollback of a backfill into a new column, which may run twice",
     function()
-      local node <close> = start "state"
-      local block = cluster.read_file "src/guide/howto/backfill.md":gmatch "```lua\n(.-)```"
-      local first, second = node.path "first.lua", node.path "second.lua"
-      cluster.write_file(first, block())
-      cluster.write_file(second, block():gsub("return fsm\n$", "") .. block() .. "return fsm")
-      node.deploy(0, first)
-      node.command("pay", '{"id":1,"cents":500}')
-      for _ = 1, 2 do
-        node.deploy(0, second)
-        cluster.eventually("the backfill ends", function()
-          local _, text = node.run("sql", "SELECT cents, kind FROM payments", "--json")
-          return text == '[{"cents":500,"kind":"credit"}]\n'
-        end)
-        assert.not_matches("warning", node.deploy(0, first, "--drop-data"))
+      local node <close> = start "rows"
+      for _, delay_ms in ipairs { 3000000, 0 } do
+        node.deploy(
+          0,
+          node.app(2, ('ctx.after(%d, "convert", {})'):format(delay_ms), "", CONVERT)
+        )
+        assert.not_matches("\nwarning", node.deploy(0, node.first, "--drop-data"))
       end
     end
   )
+
+  cluster.it("objects to dropping a column that a pending backfill still reads", function()
+    local node <close> = start "rows"
+    local migrate = 'ctx.after(3000000, "convert", {}) ctx.every(3000000, "tick")'
+    local function without(column)
+      local drop = " fsm.sql.tables.%s = nil function fsm.commands.fill() end"
+      return node.app(2, migrate, "", CONVERT .. drop:format(column))
+    end
+    node.deploy(0, node.app(2, migrate, "", CONVERT))
+    local text = node.deploy(1, without "t.columns.tax", "--drop-data")
+    has(text, "the pending timers of convert may be a backfill that needs the dropped data")
+    has(text, "(3 rows, first t[1].vat 1 -> nil)")
+    node.deploy(0, without "u.columns.tax", "--drop-data")
+  end)
+
+  for _, place in ipairs { "rows", "state" } do
+    cluster.it(
+      "objects to undoing a backfill that is not finished, in the " .. place,
+      function()
+        local node <close> = start(place)
+        local half = 'scale(state, ctx, "t", "price", 100, nil, 1) '
+        local rest = 'ctx.after(3000000, "backfill", { factor = 100, after = 1 })'
+        local cancel = "ctx.cancel(state.job) state.job = nil "
+        node.deploy(0, node.app(2, half .. "state.job = " .. rest, cancel .. DOWN))
+        assert.equal("500 5 5", node.prices())
+        local text = node.deploy(1, node.first)
+        has(text, "the migration's timers have not finished")
+        assert.matches("after the next upgrade: 2 %a+, first t%[2%]", text)
+      end
+    )
+  end
 
   cluster.it("objects to a backfill that would find a column dropped", function()
     local node <close> = start "rows"

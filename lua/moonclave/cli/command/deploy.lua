@@ -336,7 +336,8 @@ The deploy needs --force in these cases, and then lists them as `forced`:
   - api.lua does not load here, perhaps because it needs something that only the nodes have.
   - Only the new policy.lua fails for the cluster's members, or would if one joined or died.
   - A rollback leaves data that the next upgrade would migrate twice, or has too many rows to check.
-  - The deploy drops a column and starts timers, which may be a backfill that needs it.
+  - A rollback would damage data, because the timers of the migration have not finished.
+  - The deploy drops data that a hand-written backfill may need, in new or in pending timers.
   - A node lacks the disk space to add an index or to drop a column.
   - Built-in modules would change, and this program's release differs from the leader's.
 

@@ -84,6 +84,24 @@ function M.list(found)
       report.migrates_twice
     )
   end
+  if report.rollback_early then
+    add(
+      list,
+      "the migration's timers have not finished, and a rollback now would damage data that a later "
+        .. "one would not (after the next upgrade: %s): wait until they have finished, or correct "
+        .. "the running version's rollback",
+      report.rollback_early
+    )
+  end
+  if report.starves then
+    add(
+      list,
+      "the pending timers of %s may be a backfill that needs the dropped data, because they would "
+        .. "leave other values (%s): wait until they have finished",
+      report.starves.command,
+      report.starves.changes
+    )
+  end
   if report.rollback_unchecked then
     add(
       list,

@@ -107,6 +107,7 @@ local function add_round_trip(report, trip)
     if detail then table.insert(report.warnings, text .. detail) end
   end
   report.migrates_twice = trip.twice and summary(trip.twice, trip.doubled)
+  report.rollback_early = trip.early and summary(trip.early, {})
   report.rollback_unchecked = trip.unchecked
   warn("the running version could not be deployed again: ", trip.rejected)
   warn(
@@ -116,6 +117,22 @@ local function add_round_trip(report, trip)
   for _, command in ipairs(printer.sorted_keys(trip.skipped or {})) do
     warn("the test of the rollback leaves out the distant or endless timers of ", command)
   end
+end
+
+local function add_backfills(report, trial)
+  report.fills = trial.fills
+  for _, fill in ipairs(trial.fills or {}) do
+    fill.first = differences(fill)
+    if fill.error then
+      local text = "the fill of %s would stop at the row %s, until that is corrected: %s"
+      table.insert(report.warnings, text:format(fill.column, fill.row, fill.error))
+    end
+  end
+  report.starves = trial.starved
+    and {
+      command = trial.starved.command,
+      changes = summary({ state = { first = {} }, rows = { trial.starved.rows } }, {}),
+    }
 end
 
 -- Returns the release of tzdata in an app's files (../../node/tzdata.lua), or nil.
@@ -195,6 +212,7 @@ function M.complete(found)
     one.first = differences(one)
   end
   report.rows = trial.rows[1] and trial.rows
+  add_backfills(report, trial)
   if trial.round_trip then add_round_trip(report, trial.round_trip) end
   if trial.timers.before + trial.timers.after > 0 then report.timers = trial.timers end
   report.takes_ms, report.suspends = trial.took_ms, trial.unfit
@@ -367,6 +385,23 @@ local function add_rollback(lines, report)
   add(lines, "rollback  %s", text)
 end
 
+local function add_fills(lines, fills)
+  for _, fill in ipairs(fills) do
+    local rest = fill.error and ", and then it fails"
+      or fill.finishes and ", which is all"
+      or ""
+    add(
+      lines,
+      "fills     %s after the deploy; tried on %d row%s%s",
+      fill.column,
+      fill.rows,
+      fill.rows == 1 and "" or "s",
+      rest
+    )
+    add_differences(lines, fill.first)
+  end
+end
+
 local function add_access(lines, report)
   local all, opened =
     access.lines(report.access), access.opened_lines(report.opens, report.access)
@@ -439,6 +474,7 @@ function M.text(found)
   if report.drops_dormant then add_all(lines, "drops", report.drops_dormant) end
   if report.rollback then add_rollback(lines, report) end
   if report.builds then add_builds(lines, report.builds) end
+  if report.fills then add_fills(lines, report.fills) end
   if report.policy then add_policy(lines, report.policy) end
   for _, line in ipairs(report.logged or {}) do
     add(lines, "it logs   %s", line)

@@ -6,7 +6,9 @@
 --
 -- A migration may continue in timers, as a backfill does. So each machine first runs the timers of
 -- every command for which one of the two deploys, or such a timer, has set a timer. That includes
--- `present`, whose own backfill may be unfinished.
+-- `present`, whose own backfill may be unfinished. In that case the rollback may also convert
+-- values that the backfill has not reached. Those differ in `again`, but not after a round trip
+-- that begins when the backfill has finished.
 local changes = require "moonclave.cli.deploy.changes"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
@@ -123,6 +125,19 @@ local function rolled_back(trip)
   return run
 end
 
+local function finished(trip)
+  local run = begin_run(trip)
+  run_timers(trip, run)
+  return run
+end
+
+-- Returns the machine after a round trip from the end of the backfill, or nil if that is rejected.
+local function later_trip(trip)
+  local run = finished(trip)
+  local rejected = deploy(trip, run, trip.bundle) or deploy(trip, run, trip.running)
+  return not rejected and run.machine or nil
+end
+
 local function is_pending(trip, commands)
   return timers.due(trip.old, commands, trip.entry.time + DELAY_MS_MAX)[1] ~= nil
 end
@@ -155,16 +170,16 @@ local function attempt(trip)
   local back = next(trip.followed) and rolled_back(trip).machine or trip.new
   local rejected = deploy(trip, again, trip.running)
   if rejected then return { rejected = rejected } end
-  if not trip.unfinished and is_pending(trip, trip.followed) then
-    local run = begin_run(trip)
-    run_timers(trip, run)
-    present = run.machine
-  end
+  local is_early = not trip.unfinished and is_pending(trip, trip.followed)
+  if is_early then present = finished(trip).machine end
   if trip.unfinished then return nil end
   local differs = compare(trip, present, again.machine)
   local is_same = not differs.state.first[1] and not differs.rows[1]
+  local later = is_early and not is_same and later_trip(trip)
+  if trip.unfinished then return nil end
   return {
     differs = differs,
+    early = later and compare(trip, present, again.machine, later) or nil,
     twice = is_same and differs or compare(trip, present, again.machine, back),
     doubled = doubled_timers(trip, present, again.machine, back),
     skipped = trip.skipped,
@@ -181,6 +196,7 @@ end
 --   unchecked   the limit that has ended the test, as a text
 --   differs     { state, rows }: what the round trip changes, as in changes.lua and rows.lua
 --   twice       the part of `differs` that is migrated twice
+--   early       the part of `differs` that the rollback would spare after the running backfill
 --   doubled     the result of doubled_timers
 --   skipped     the set of the commands whose timers were not run
 function M.run(trip)

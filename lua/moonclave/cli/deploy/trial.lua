@@ -2,6 +2,7 @@
 -- code as on the nodes, and with the cluster's settings. Then it repeats the last commands of the
 -- log, since a version whose code does not fit the state may load without errors, and then fail in
 -- every write.
+local backfills = require "moonclave.cli.deploy.backfills"
 local changes = require "moonclave.cli.deploy.changes"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
@@ -256,6 +257,10 @@ local function run(reader, about, bundle, log, options, cache)
       cache = cache,
     }
   end
+  if trial.sql.drops[1] and not trial.round_trip then
+    trial.starved = backfills.find_starved(old, copy_old, bundle, entry, cache)
+  end
+  trial.fills = backfills.try_fills(old, new, entry, cache)
   trial.timers = timers.try(old, new, entry, channel.clock() + TRY_S)
   trial.commands = try_commands(old, new, trial.had_app and log or {}, entry)
   return trial
@@ -277,6 +282,7 @@ end
 --   unchecked                  the result of rows.unchecked
 --   builds                     the indexes and references that would not be ready, by name
 --   backfills                  if the deploy drops SQL data, the result of timers.started
+--   starved, fills             the results of backfills.find_starved and backfills.try_fills
 --   rows                       the differences between the rows, as in rows.lua
 --   round_trip                 for a rollback, the result of round_trip.run
 --   dormant                    the result of machine:dormant

@@ -1,0 +1,73 @@
+-- A declared backfill on a real cluster. A row that fails holds it in the middle.
+local cluster = require "support.cluster"
+local expect = require "support.expect"
+
+local APP = [[
+local fsm = require "moonclave.app" { version = 1 }
+local columns = { id = "integer", text = "string" }
+fsm.sql = { tables = { t = { key = { "id" }, columns = columns, keep_ms = 86400000 } } }
+function fsm.commands.add(_, _, ctx)
+  for id = 1, 3000 do
+    ctx.sql.put("t", { id = id, text = id == 1700 and "x" or tostring(id) })
+  end
+end
+function fsm.commands.repair(_, _, ctx) ctx.sql.delete("t", { id = 1700 }) end
+%s
+return fsm]]
+local FILLED = [[
+local function number_of(row) return assert(tonumber(row.text), "no number") end
+columns.n = { type = "integer?", fill = number_of }
+fsm.sql.tables.t.indexes = { by_n = { "n", unique = true } }]]
+local SWITCHED = "columns.n, columns.text, fsm.commands.add = 'integer', nil, nil"
+local POSITIONS = "SELECT max(_index), sum(_number) FROM t WHERE id != 1700"
+
+describe("a declared backfill", function()
+  cluster.it("reports the row that stops it, and ends after a crash and a restore", function()
+    local c <close> = cluster.new { nodes = 1 }
+    local function try(code, name, ...)
+      return (expect.exit(code, cluster.moonclave(name, "--addr=" .. c:address "n1", ...)))
+    end
+    local function run(...) return try(0, ...) end
+    local function call(code)
+      expect.exit(0, cluster.moonclave("repl", c:address "n1", "-e", code))
+    end
+    local function deploy(code, text)
+      cluster.write_file(c.app, APP:format(text))
+      return try(code, "deploy", c.app, "--yes", "--drop-data", "--force")
+    end
+    local function await_failure()
+      cluster.eventually("the row in the health report", function()
+        local _, text = cluster.moonclave("health", "--addr=" .. c:address "n1")
+        return text:find "the fill of t.n has stopped" and text:find "it is { id = 1700 }"
+      end)
+      assert.matches('"n":1699', run("sql", "SELECT count(n) AS n FROM t", "--json"))
+    end
+    c.app = c.folder .. "/fsm.lua"
+    cluster.write_file(c.app, APP:format "")
+    c:start()
+    call "command.add {}"
+    local positions = run("sql", POSITIONS, "--json")
+    local report = deploy(0, FILLED)
+    assert.matches("fills     t.n after the deploy; tried on 500 rows\n", report)
+    assert.matches("~ t[1].n  nil -> 1", report, 1, true)
+    await_failure()
+    assert.matches("fills: 0 running, 1 failed; 1699 rows done", run "status")
+    assert.matches("id = 1700.*no number", run("failures", "fill:t.n"))
+    assert.matches("before its fill has finished", deploy(1, SWITCHED))
+    c:kill "n1"
+    c:start()
+    await_failure()
+    run("backup", c.folder .. "/backup")
+    call "command.repair {}"
+    run("restore", c.folder .. "/backup", "--yes")
+    await_failure()
+    call "command.repair {}"
+    cluster.eventually("the fill to end", function()
+      local status = c:status "n1"
+      return status and not status:find "tables_fills"
+    end)
+    deploy(0, SWITCHED)
+    assert.matches('"n":2999', run("sql", "SELECT count(*) AS n FROM t WHERE n = id", "--json"))
+    assert.equal(positions, run("sql", POSITIONS, "--json"))
+  end)
+end)
