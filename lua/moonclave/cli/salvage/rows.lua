@@ -17,6 +17,7 @@
 -- If a table has an index on `_index` and `_number`, it names the rows on the damaged pages. These
 -- two numbers identify the write that made a row, so a row with the same key and numbers is the
 -- same row. It is taken from wherever it is found, even from a file that the log does not continue.
+-- Only a fill changes a row and keeps its numbers, so such a file must have the filled values.
 -- A row that is found nowhere gets a placeholder with a negative `_number`, which later entries
 -- replace or delete like any row. The placeholders that remain are exactly the lost rows.
 local channel = require "moonclave.channel"
@@ -188,6 +189,15 @@ local function adopt_orphans(job, file, name, declared, gaps)
   return ranges.intersect(remaining, ranges.outside(runs))
 end
 
+-- Returns true if a fill may have given this row of an old file a value since.
+local function may_precede_fill(declared, row)
+  for _, column in ipairs(declared.columns) do
+    local is_required = not column.optional and column.default == nil
+    if row[column.name] == nil and (column.fill or is_required) then return true end
+  end
+  return false
+end
+
 -- Looks for the missing rows, which are given by identity, and removes those that it finds.
 local function search(job, file, name, declared, missing)
   local function take(row)
@@ -206,7 +216,9 @@ local function search(job, file, name, declared, missing)
   end
   for _, old in ipairs(job.old_files) do
     if next(missing) and not old.is_suspect then
-      with_present_names(job, old):rows(name, take)
+      with_present_names(job, old):rows(name, function(row)
+        if row and not may_precede_fill(declared, row) then take(row) end
+      end)
     end
   end
 end

@@ -1,6 +1,7 @@
 -- A declared backfill on a real cluster. A row that fails holds it in the middle.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
+local pages = require "support.pages"
 
 local APP = [[
 local fsm = require "moonclave.app" { version = 1 }
@@ -18,6 +19,8 @@ local FILLED = [[
 local function number_of(row) return assert(tonumber(row.text), "no number") end
 columns.n = { type = "integer?", fill = number_of }
 fsm.sql.tables.t.indexes = { by_n = { "n", unique = true } }]]
+local MARKED = [[
+columns.mark = { type = "string?", fill = function(row) return "<" .. row.id .. ">" end }]]
 local SWITCHED = "columns.n, columns.text, fsm.commands.add = 'integer', nil, nil"
 local POSITIONS = "SELECT max(_index), sum(_number) FROM t WHERE id != 1700"
 
@@ -69,5 +72,35 @@ describe("a declared backfill", function()
     deploy(0, SWITCHED)
     assert.matches('"n":2999', run("sql", "SELECT count(*) AS n FROM t WHERE n = id", "--json"))
     assert.equal(positions, run("sql", POSITIONS, "--json"))
+  end)
+
+  cluster.it("is not undone by a salvage from a backup that precedes it", function()
+    local c <close> = cluster.new { nodes = 1, flags = { "--trailing-entries=0" } }
+    local function run(...) return (expect.exit(0, cluster.moonclave(...))) end
+    c.app = c.folder .. "/fsm.lua"
+    cluster.write_file(c.app, APP:format "")
+    c:start()
+    local data, address, backup =
+      c.nodes.n1.data, "--addr=" .. c:address "n1", c.folder .. "/old"
+    run("repl", c:address "n1", "-e", "command.add {}")
+    run("backup", backup, address)
+    cluster.write_file(c.app, APP:format(MARKED))
+    run("deploy", c.app, "--yes", address)
+    cluster.eventually("the fill to end", function()
+      local status = c:status "n1"
+      return status and not status:find "tables_fills"
+    end)
+    run("purge", address) -- The log must not have the entries of the fill.
+    c:stop "n1"
+    local bytes = cluster.read_file(data .. "/tables.db")
+    local page = bytes:find("<500>", 1, true) // pages.BYTES + 1
+    cluster.write_file(data .. "/tables.db", pages.with_stale(bytes, ("\0"):rep(#bytes), page))
+    local _, text = cluster.moonclave("repair", "salvage", data, "--yes", "--from", backup)
+    assert.matches("t: %d+ rows saved, %d+ lost", text)
+    c:start()
+    assert.matches(
+      '"n":0',
+      run("sql", "SELECT count(*) - count(mark) AS n FROM t", "--json", address)
+    )
   end)
 end)
