@@ -66,6 +66,14 @@ describe("the benchmarks #extra", function()
     end)
   end)
 
+  it("compare a declared backfill with a chain of timers", function()
+    cluster.in_folder(
+      function(folder)
+        assert.matches("| [%d,.]+ to [%d,.]+ ", (expect.exit(0, run("fills", folder, ""))))
+      end
+    )
+  end)
+
   it("measure the program that --program names", function()
     cluster.in_folder(function(folder)
       local text = expect.exit(1, run("peers", folder, "--only=failover --program=/bin/false"))
