@@ -390,8 +390,8 @@ local function compare_tables(name, old, new, note)
   end
 end
 
--- Compares two schemas. Returns { adds, renames, changes, dormant, revived, drops, rejected }, which
--- are lists of descriptions. `drops` lists the changes that lose data.
+-- Compares two schemas. Returns { adds, renames, changes, dormant, revived, drops, rejected },
+-- which are lists of descriptions. `drops` lists the changes that lose data.
 function M.compare(old, new)
   local found = { adds = {}, renames = {}, changes = {}, drops = {}, rejected = {} }
   found.dormant, found.revived = {}, {}

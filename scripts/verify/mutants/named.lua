@@ -115,7 +115,7 @@ return {
   {
     "timer_steps_differ",
     "a timer that runs out of steps within a walk costs each node a different part of the budget",
-    "if (`fsm->budget.stop == BUDGET_RUNS` || awaits_index)",
+    "if (`fsm->budget.stop == BUDGET_RUNS` ||",
     "ON || ...",
     killed_by = "charges the same on every node for a timer",
   },
