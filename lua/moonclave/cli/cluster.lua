@@ -27,6 +27,15 @@ local RESPONSE_S = 0.5 -- how long to wait for a first response from a node that
 local POLL_S = 0.1
 local APPLY_S = 5.0 -- how long to wait until all nodes have applied a revocation
 local MAJORITY_S = 3.0 -- how long a node may name a leader that has lost its majority
+local CURRENT_S = 2.0 -- how long a node may take to catch up with the leader
+-- The errors with which a node answers a query without having caught up.
+local NOT_CAUGHT_UP = {
+  not_leader = true,
+  overloaded = true,
+  shutting_down = true,
+  timeout = true,
+  unavailable = true,
+}
 -- The actions that may succeed without a majority.
 local WITHOUT_MAJORITY = { choose = true, config = true, skip = true, snapshot = true }
 
@@ -98,6 +107,28 @@ function cluster:ask_leader(method, always)
     if not address then break end
   end
   return self:rpc(method)
+end
+
+-- Returns a status that includes every change which was acknowledged before this call, and a
+-- cluster object for further calls to the same node. Any node may lag, even one that believes that
+-- it leads, so the node must first answer a linearizable query. If no node does, returns only the
+-- status of ask_leader, by which a caller must not reject anything.
+function cluster:current_status()
+  local options = { consistency = "linearizable", timeout = CURRENT_S }
+  for _ = 1, 2 do
+    local node = self
+    if not self.address and not self.target then
+      local address = self.client:members() and select(2, self.client:leader())
+      node = setmetatable({ address = address or self.addresses[1] }, { __index = self })
+    end
+    -- Every app has this query. Even a rejection by the machine shows that the node has caught up.
+    local where = node:where(CURRENT_S + LEADER_S)
+    local _, err = self.client:rpc("query/$failures", { {}, options }, where)
+    local status = not (err and NOT_CAUGHT_UP[err.code])
+      and self.client:rpc("status", nil, where)
+    if status then return status, node end
+  end
+  return (self:ask_leader "status")
 end
 
 -- Returns the ids of the voters that do not respond, if the remaining voters are not a majority.

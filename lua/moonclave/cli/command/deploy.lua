@@ -56,19 +56,25 @@ local function begin_report(options, cluster)
     warnings = {},
   }
   if not options.replaces then report.left_out = source.left_out(options[1]) end
+  local status, node = cluster:current_status()
   local found = {
     is_from_cluster = options.replaces ~= nil,
     is_rollback = options.rollback,
     report = report,
     bundle = options.bundle,
     contents = contents,
-    status = cluster:ask_leader "status",
+    status = status,
   }
   local runs = (found.status.app or {}).hash or ""
   if runs:find "^0*$" then
     fail("conflict", "the cluster has no app yet: its first one comes with the nodes' start")
   end
-  is_same(options, found, runs)
+  if (is_same(options, found, runs) or status.level < channel.level_max) and not node then
+    fail(
+      "unavailable",
+      "nothing was sent: no node can confirm the cluster's app and level: see `moonclave health`"
+    )
+  end
   if options.keep_data and found.status.level < 3 then
     fail(
       "version",
@@ -323,8 +329,8 @@ Before the switch, and in a dry run, each reachable node loads the new api.lua i
 process. If that fails on any node, nothing changes, even with --force.
 
 Every deploy begins with a dry run, which fetches a copy of the state and tests the new version on
-it, within the cluster's limits. The dry run shows what would change, how long the switch would
-take, and the findings of `moonclave check`. In its output, `access` lists who may call what in the
+it, within the cluster's limits. The dry run shows what would change, how long the switch takes
+here, and the findings of `moonclave check`. In its output, `access` lists who may call what in the
 new version, and `opens` lists everything that becomes available to more callers. You are then asked
 to confirm. If the cluster would reject the app, nothing is sent and the exit code is 1.
 

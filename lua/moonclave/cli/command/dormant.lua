@@ -33,13 +33,12 @@ need it, delete all of it with --drop. That deploys the running app again, and n
     end
   end,
   run = function(options, cluster)
-    local status = cluster:ask_leader("status", true)
+    local status, node = cluster:current_status()
     if not status.dormant then return fsm.object {}, "nothing is dormant" end
     if not options.drop then
       return status.dormant, table.concat(dormant.list(status.dormant), "\n")
     end
-    options[1], options.bundle =
-      "the running app", cluster:ask_leader("app/bundles", true).running
+    options[1], options.bundle = "the running app", (node or cluster):rpc("app/bundles").running
     options.drop_dormant, options.replaces = true, status.app.hash
     return deploy.run(options, cluster)
   end,

@@ -33,7 +33,8 @@ safely repeat the command after a timeout.
   },
   check = deploy.check_flags,
   run = function(options, cluster)
-    local bundles = cluster:ask_leader("app/bundles", true)
+    local _, node = cluster:current_status()
+    local bundles = (node or cluster):rpc "app/bundles"
     if not bundles.previous then fail("not_found", NO_PREVIOUS) end
     options[1], options.bundle = "the previous app", bundles.previous
     options.rollback, options.replaces = true, bundles.hash

@@ -55,7 +55,8 @@ local function new_batch() return { numbers = {}, ends = {}, counts = {}, writes
 -- Creates a plan, which must be closed. `options` has keys (the path of --table), from, mode,
 -- without_expiries and without_modules. Errors call the file `file_name`.
 function M.new(cluster, options, file_name)
-  local status, app = cluster:rpc "status", cluster:rpc "app"
+  local status, node = cluster:current_status()
+  local app = (node or cluster):rpc "app"
   local self = setmetatable({
     keys = options.keys,
     from = options.from,
