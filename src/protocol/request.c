@@ -95,7 +95,8 @@ void reply_write_logged(struct buffer *out, enum error_code code, const char *id
 struct slice reply_with_advice(const struct reply *reply, struct buffer *scratch)
 {
     struct slice field, message;
-    if ((reply->code != ERROR_COMMAND_FAILED && reply->code != ERROR_STATE_FULL) ||
+    if ((reply->code != ERROR_COMMAND_FAILED && reply->code != ERROR_STATE_FULL &&
+         reply->code != ERROR_NO_SUCH_COMMAND) ||
         !mp_map_get(reply->body, "message", &field) ||
         !mp_get_string(reply->body, "message", &message))
         return reply->body;

@@ -526,11 +526,6 @@ enum error_code connection_may_call(const struct connection *connection,
     const bool is_query = request->kind == REQUEST_QUERY;
     if (connection_may_name(connection, name, is_query ? ROLE_READ : ROLE_WRITE, error) != ERROR_OK)
         return error->code;
-    if (fsm_names_failures(name) && connection->server->app.loaded && !fsm_keeps_failures(fsm))
-        return error_set(error, ERROR_VERSION,
-                         "the list of failed work needs level %d: upgrade all nodes, and run "
-                         "`moonclave upgrade finalize`",
-                         LEVEL_REPAIRS);
     /* A deploy that this node has not applied yet may have added the name, with any rule. */
     if (access->role < ROLE_ADMIN && !(is_query ? fsm_has_query : fsm_has_command)(fsm, name) &&
         !is_built_in(name)) {

@@ -189,6 +189,7 @@ bool reads_admit(struct host *host, struct waiter *waiter, uint64_t min_ms)
 void reads_answer(struct host *host, struct waiter *waiter, enum error_code code, uint64_t min_ms)
 {
     struct select_query select;
+    const struct reply reply = {code, buffer_slice(&host->requests->reply)};
     bool old = host->replica.system.clock_ms < min_ms;
     if (code == ERROR_INTERNAL)
         machine_failed(host, host->replica.applied);
@@ -198,8 +199,10 @@ void reads_answer(struct host *host, struct waiter *waiter, enum error_code code
         await_time(host, waiter, min_ms);
     else if (code == ERROR_OK && select_find(host, waiter->body.bytes, &select))
         selects_queue(host, waiter, &select);
+    else if (code == ERROR_NO_SUCH_COMMAND) /* The machine adds the advice of other errors. */
+        answer(host, waiter, code, reply_with_advice(&reply, &host->scratch));
     else
-        answer(host, waiter, code, buffer_slice(&host->requests->reply));
+        answer(host, waiter, code, reply.body);
 }
 
 static void run_query(struct host *host, struct waiter *waiter, uint64_t min_ms)
