@@ -624,6 +624,8 @@ describe("backup and restore", function()
 end)
 
 describe("Ctrl-C", function()
+  local CHECKS = "members query/$failures status config members members status admin/deploy "
+
   -- Runs the command against a node that answers by `answers[method or step]`. The answer "silence"
   -- interrupts the command there, and any other answer to `at` comes after that. Returns the exit
   -- code and the output.
@@ -674,17 +676,17 @@ describe("Ctrl-C", function()
     local code, text, asked = restore "chunk"
     assert.equal(1, code)
     assert.matches("interrupted: the cluster is as it was", text)
-    assert.equal("members status config members members status begin chunk abort", asked)
+    assert.equal(CHECKS .. "begin chunk abort", asked)
     code, text, asked = restore "begin" -- a restore that has begun is aborted too
     assert.equal(1, code)
     assert.matches("interrupted: the cluster is as it was", text)
-    assert.equal("members status config members members status begin abort", asked)
+    assert.equal(CHECKS .. "begin abort", asked)
   end)
 
   it("during the commit of a restore does not abort it, and success is reported", function()
     local text, asked = expect.exit(0, restore "commit")
     assert.matches("restored at index 9", text)
-    assert.equal("members status config members members status begin chunk commit", asked)
+    assert.equal(CHECKS .. "begin chunk commit", asked)
   end)
 
   it("is not needed to end a restore whose --timeout is shorter than one attempt", function()

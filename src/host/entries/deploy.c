@@ -39,7 +39,12 @@ static bool read_asked(struct slice arguments, struct deploy_payload *deploy)
 bool await_app_check(struct host *host, struct waiter *waiter)
 {
     if (host->ports.check_app == NULL || waiter->checked) return false;
-    if (!host->replica.system.initialised || host->replica.applied_term != host->term) {
+    struct slice action, arguments = {0}, config;
+    (void)admin_request_read(waiter, &action, &arguments);
+    /* A backup's app is also tried by a cluster that has no app yet. */
+    const bool may_check =
+        host->replica.system.initialised || mp_get_string(arguments, "config", &config);
+    if (!may_check || host->replica.applied_term != host->term) {
         suspend(host, waiter, retry_at(host)); /* The level and the settings may be outdated. */
     } else {
         waiter_move(&host->waiters, waiter, WAITER_LONG);
@@ -56,6 +61,13 @@ void deploy_propose(struct host *host, struct waiter *waiter, struct slice argum
                      "`bundle` is the new version's files as bytes (`moonclave deploy` makes "
                      "them), and `replaces` the "
                      "hash of the one it follows, 16 hexadecimal digits as in the status");
+        return;
+    }
+    struct slice config;
+    if (mp_map_get(arguments, "config", &config) &&
+        !(mp_get_string(arguments, "config", &config) && mp_is_true(arguments, "trial_only"))) {
+        answer_error(host, waiter, ERROR_BAD_REQUEST,
+                     "`config` is the app's config as bytes of msgpack, and needs `trial_only`");
         return;
     }
     /* A repeated request must get the reply of the first, whatever a check would find now. */

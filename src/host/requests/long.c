@@ -96,6 +96,7 @@ static struct app_check check_of(const struct host *host, const struct waiter *w
     struct slice action, arguments = {0};
     struct app_check check = {.bundle = system_bundle(&host->replica.system),
                               .level = host->replica.system.level};
+    if (!host->replica.system.initialised) check.level = level_initial(host); /* as for a restore */
     (void)admin_request_read(waiter, &action, &arguments);
     check.is_deploy = mp_get_string(arguments, "bundle", &check.bundle);
     if (!check.is_deploy && check.level < host->platform.level_max) check.level++;

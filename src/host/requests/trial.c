@@ -166,9 +166,12 @@ static void start(struct host *host, struct waiter *waiter, struct slice bundle,
         .id = random_next(&host->random) >> 1 | 1,
         .interval_us = timeouts_us(host, 1),
     };
+    struct slice config; /* A restore tries its app with the backup's config. */
+    if (!mp_get_string(arguments_of(waiter), "config", &config))
+        config = system_config(&host->replica.system);
     struct mp_map app = mp_map_begin(&trial->app);
     mp_write_string(mp_put(&app, "bundle"), bundle);
-    mp_write_string(mp_put(&app, "config"), system_config(&host->replica.system));
+    mp_write_string(mp_put(&app, "config"), config);
     mp_write_string(mp_put(&app, "declared"), declared);
     waiter_move(&host->waiters, waiter, WAITER_TRIAL);
     ask_members(host);
@@ -184,9 +187,11 @@ void trial_begin(struct host *host, struct waiter *waiter, struct slice declared
 {
     struct slice bundle = {0};
     (void)mp_get_string(arguments_of(waiter), "bundle", &bundle);
+    const bool knows_config = host->replica.system.initialised ||
+                              mp_get_string(arguments_of(waiter), "config", &(struct slice){0});
     if (!may_lead_trial(host)) {
         arrive_again(host, waiter);
-    } else if (!host->replica.system.initialised || host->replica.is_loading) {
+    } else if (!knows_config || host->replica.is_loading) {
         suspend(host, waiter, retry_at(host)); /* the app's config is not known yet */
     } else if (host->requests->trial.id != 0) {
         suspend(host, waiter, waiter->deadline_us);

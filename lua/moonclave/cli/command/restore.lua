@@ -20,6 +20,7 @@ local terminal = require "moonclave.cli.shell.terminal"
 local process = require "moonclave.process"
 
 local ATTEMPT_S, PAUSE_S, CHECK_S = 10.0, 0.2, 3600
+local TRIAL_S = 20.0 -- well above the default of api_stall_ms
 local PIECE_BYTES, PIECE_BYTES_MIN = 131072, 512 -- a piece takes some milliseconds to apply
 
 -- A retry may succeed after these errors. The value is true if the step may have been applied.
@@ -274,6 +275,31 @@ local function check_secrets(cluster, app)
   )
 end
 
+-- Lets each member load the backup's app, as a deploy does. A cluster that needs a restore may be
+-- unable to run that trial, so only an objection stops the restore.
+local function try_on_members(cluster, app, timeout)
+  local response, err = cluster.client:admin("deploy", {
+    bundle = app.bundle,
+    config = app.config and channel.pack(app.config) or "",
+    trial_only = true,
+  }, { again = true, timeout = math.min(timeout, TRIAL_S) })
+  if err and err.code == "script_error" then
+    fail(err.code, "%s; --force restores it anyway", err.message)
+  elseif err then
+    -- A leader with release 0.4.0 cannot try an app with another config.
+    local why = err.message:find "no argument `config`" and "the leader's release is too old"
+    cluster:print(
+      "warning:  the nodes have not tried the backup's app: " .. (why or err.message)
+    )
+  elseif response.untried[1] then
+    cluster:print(
+      ("warning:  the backup's app was not tried on %s, which the leader cannot reach"):format(
+        table.concat(response.untried, ", ")
+      )
+    )
+  end
+end
+
 -- A node needs space for the state twice, because the whole state is still in its log when it
 -- writes the first snapshot.
 local function check_space(cluster, about, without_rows)
@@ -348,8 +374,9 @@ above the backup's values. All sessions end, so a command that is retried in a s
 with session_expired rather than applied twice.
 
 The command first verifies FILE, shows what will be replaced, and asks for confirmation. The cluster
-keeps working until the switch, and nothing changes if the restore fails before then. If a node
-lacks a secret that api.secrets lists literally, nothing is sent.
+keeps working until the switch, and nothing changes if the restore fails before then. As in a
+deploy, each node first loads the backup's api.lua in a temporary process, also in a dry run. If
+that fails, or a node lacks one of its api.secrets, the restore needs --force.
 
 Overdue timers, expiries and keep_ms take effect at once, unless the backup is over 30 days old.
 Workflows, jobs and schedules call outside services again, even in a test cluster. The
@@ -372,7 +399,7 @@ The exit code is 70 if a file is damaged.
   flags = {
     { "abort", "cancel the restore in progress, no matter who began it; takes no FILE" },
     { "dry-run", "only print what the restore would replace, and what is overdue" },
-    { "force", "even if a node lacks disk space, or a secret of the backup's app" },
+    { "force", "even if a node lacks disk space, or cannot load the backup's api.lua" },
     { "json", "print the result as JSON; needs --yes" },
     offline.TO,
     offline.IGNORE_HASHES,
@@ -448,20 +475,21 @@ The exit code is 70 if a file is damaged.
         )
       )
     end
-    local status = cluster:rpc "status"
-    check_level(status, about)
+    local status, node = cluster:current_status()
+    if node then check_level(status, about) end -- Otherwise the first step finds out.
     print_what_is_replaced(cluster, status, about)
     local settings = plan_settings(
-      cluster,
+      node or cluster,
       status,
       about,
       options.settings or status.cluster == about.cluster and "cluster" or "backup"
     )
     job.settings = next(settings.taken) and settings.taken
-    local preview = print_preview(cluster, options, about, status)
+    local preview = print_preview(node or cluster, options, about, status)
     if not options.force then
       check_secrets(cluster, options.reader:system())
       check_space(cluster, about, job.without_rows)
+      try_on_members(cluster, options.reader:system(), options.timeout)
     end
     local response = {
       from_index = about.index,

@@ -71,6 +71,50 @@ describe("the trial of an app on the members", function()
     assert.equal(before, served "n3")
   end)
 
+  cluster.it("rejects a restore that one member cannot load, unless it is forced", function()
+    local backup, config = folder .. "/backup", folder .. "/node.lua"
+    cluster.write_file(config, "return { app_config = { needs_url = true } }")
+    local other <close> = cluster.started {
+      nodes = 1,
+      app = app(
+        "function api.start(config) if config.needs_url then " .. NEEDS_URL .. " end end"
+      ),
+      flags = { "--config=" .. config },
+    }
+    assert.equal(0, (cluster.moonclave("backup", backup, "--addr", other:address "n1")))
+    local function restore(...)
+      return cluster.moonclave("restore", backup, "--addr", c:address "n1", ...)
+    end
+    local before = served "n3"
+    for _, flag in ipairs { "--dry-run", "--yes" } do
+      local code, text = restore(flag)
+      assert.matches(
+        "n3 cannot load it: api.lua:1: DB_URL is not set; %-%-force restores",
+        text
+      )
+      assert.equal(1, code)
+    end
+    assert.equal(before, served "n3")
+    assert.equal(0, (restore("--dry-run", "--force")))
+    assert.equal(400, post("n1", app "", ',"config":{}').status)
+
+    local empty <close> = cluster.new {
+      nodes = 1,
+      app = false,
+      wrap = function(_, _, program, arguments)
+        return "env", { "-uDB_URL", "NODE=n1", program, table.unpack(arguments) }
+      end,
+    }
+    empty:launch "n1"
+    empty:leader()
+    local _, text = cluster.moonclave("restore", backup, "--addr", empty:address "n1", "--yes")
+    assert.matches("n1 cannot load it: api.lua:1: DB_URL is not set", text)
+    assert.equal(
+      0,
+      (cluster.moonclave("restore", backup, "--addr", empty:address "n1", "-y", "--force"))
+    )
+  end)
+
   -- Returns an app whose workflow module has a version from a much later release.
   local function later_workflows()
     local path = app ""
