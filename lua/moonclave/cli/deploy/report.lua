@@ -18,6 +18,8 @@ local M = {}
 
 local SHOWN_MAX = 100
 local LONG_MS = 100 -- from this duration on, the report warns that requests will wait
+local NOT_MEASURED = "busy or slower nodes can take several times as long, and reading rows, "
+  .. "loading api.lua and the requests that pile up add to it"
 
 -- ---- the table ----
 
@@ -464,8 +466,10 @@ function M.text(found)
       lines,
       "takes     %.1f ms here%s",
       report.takes_ms,
-      report.takes_ms >= LONG_MS and ": commands and queries wait for about as long" or ""
+      report.takes_ms >= LONG_MS and ": commands and queries wait while each node does this"
+        or ""
     )
+    if report.takes_ms >= LONG_MS then add(lines, "          %s", NOT_MEASURED) end
     if version then add_commands(lines, found) end
     if report.timers then add_timers(lines, report.timers) end
     if report.suspends then add_suspended(lines, report.suspends) end
