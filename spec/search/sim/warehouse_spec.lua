@@ -31,11 +31,11 @@ local function key_of(row, columns)
 end
 
 local function compare(rows, indexed, primary, index)
-  local expected, seen, position, has_duplicate = {}, {}, 0, false
+  local expected, seen, position, duplicate = {}, {}, 0, false
   for _, row in ipairs(rows) do
     if not index.where or row.status == index.where.status[1] then
       local values = key_of(row, index)
-      if index.unique and seen[values] then has_duplicate = true end
+      if index.unique and seen[values] then duplicate = row end
       seen[values], expected[values .. key_of(row, primary)] = true, row
     end
   end
@@ -46,7 +46,7 @@ local function compare(rows, indexed, primary, index)
       if indexed[position][column] ~= value then return "differs from its table" end
     end
   end
-  return has_duplicate and "has a duplicate"
+  return duplicate and "has a duplicate", duplicate
 end
 
 function fsm.commands.audit(state, args, ctx)
@@ -59,10 +59,12 @@ function fsm.commands.audit(state, args, ctx)
   end)
   for own, index in pairs(declared.indexes or {}) do
     reading = args.table .. "." .. own
-    local why = compare(rows, rows_of(ctx, reading), declared.key, index)
+    local why, twin = compare(rows, rows_of(ctx, reading), declared.key, index)
     -- Duplicates from before the rule must keep the index from becoming ready, so that `get` ends
     -- the command. After one clean audit, on_rollback reports that as a problem too.
-    if why == "has a duplicate" and own == "by_name" then ctx.sql.get(reading, { name = "" }) end
+    if why == "has a duplicate" and own == "by_name" then
+      ctx.sql.get(reading, { name = twin and twin.name or "" })
+    end
     state.audited[reading], state.problem = true, why and reading .. " " .. why or state.problem
   end
   reading = nil

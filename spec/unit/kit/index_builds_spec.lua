@@ -98,12 +98,15 @@ describe("a new index or reference", function()
     assert.same(FAILED, stages())
     assert.equal("they begin with { id = 600 } like { id = 1100 }", c:health()[1].detail)
     assert.equal("duplicate", failure "sql.put('t', { id = 0, v = 1 })".code)
-    assert.matches("is not ready: try again", failure(GET).message)
+    local get_duplicate = GET:gsub("9", "600")
+    assert.matches("is not ready: try again", failure(get_duplicate).message)
+    assert.equal(9, run(GET))
     assert.equal(9, run(RANGE))
-    local live = c:live("ask", { code = GET })
+    local live = c:live("ask", { code = get_duplicate })
     assert.equal("index_not_ready", select(2, live()).code)
     run "sql.update('t', { id = 1100 }, { v = 0 })"
-    assert.equal(9, (live()))
+    assert.equal(600, (live()))
+    c:run(3)
     assert.is_nil(stages())
   end)
 
@@ -111,7 +114,7 @@ describe("a new index or reference", function()
     local modules = [[
       function fsm.commands.find(state, a, ctx)
         local name = a.name or "lease"
-        state.found[name] = (state.found[name] or 0) + ctx.sql.get("t.by_v", { v = 1 }).id
+        state.found[name] = (state.found[name] or 0) + ctx.sql.get("t.by_v", { v = 600 }).v // 600
       end
       function fsm.commands.undo(state, _, ctx) fsm.commands.find(state, { name = "undo" }, ctx) end
       local flows = fsm.use("flows", require "moonclave.workflows")
@@ -165,7 +168,7 @@ describe("a new index or reference", function()
       fsm.use("cron", require "moonclave.scheduler", { commands = { "note" } })
       function fsm.commands.now(_, _, ctx) return ctx.time end
       function fsm.commands.note(state, a, ctx)
-        ctx.sql.get("t.by_v", { v = 1 })
+        ctx.sql.get("t.by_v", { v = 600 })
         state.first = state.first or {}
         state.first[a.name] = state.first[a.name] or ctx.due
         state[a.name] = (state[a.name] or "") .. (ctx.due - state.first[a.name]) // 600000 .. " "

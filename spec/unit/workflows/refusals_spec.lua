@@ -19,7 +19,7 @@ function fsm.commands.repair(state, _, ctx)
   state.is_repaired = true
 end
 function fsm.commands.note(state, args) state.done[args.id] = (state.done[args.id] or 0) + 1 end
-function fsm.queries.look(_, _, ctx) return ctx.sql.get("t.by_v", { v = 1 }).id end
+function fsm.queries.look(_, _, ctx) return ctx.sql.get("t.by_v", { v = 1099 }).id end
 function fsm.commands.find(state, args, ctx)
   fsm.commands.note(state, args)
   return fsm.queries.look(state, args, ctx)

@@ -101,6 +101,21 @@ describe("a new rule on a large table", function()
     build_until("t.by_v", "ready")
   end)
 
+  it("finds each value that has no duplicate while it is validated, or has failed", function()
+    run "sql.put('t', { id = 2000, v = 600 })"
+    deploy(UNIQUE)
+    for _, stage in ipairs { "validating", "failed" } do
+      build_until("t.by_v", stage)
+      assert.equal(900, run "return sql.get('t.by_v', { v = 900 }).id")
+      assert.is_true(run "return sql.get('t.by_v', { v = -1 }) == nil")
+      assert.equal("index_not_ready", run("pcall(sql.get, 't.by_v', { v = 600 })").code)
+    end
+    assert.equal(
+      2000,
+      run "sql.delete('t', { id = 600 }) return sql.get('t.by_v', { v = 600 }).id"
+    )
+  end)
+
   for _, stage in ipairs { "building", "validating", "failed" } do
     it("is removed by a rollback in the stage " .. stage .. ", and then begins anew", function()
       local second = UNIQUE .. "fsm.version, fsm.rollback = 2, { [2] = fsm.migrate }"

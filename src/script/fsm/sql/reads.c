@@ -8,6 +8,7 @@
  */
 #include "script/fsm/sql/rows.h"
 
+#include "base/level.h"
 #include "script/values.h"
 #include "state/readers.h"
 
@@ -360,20 +361,34 @@ static struct iterator begin_read(lua_State *L, int count, struct mp_reader *rea
     return (struct iterator){.table = table, .index = index};
 }
 
+/* Returns the row, unless its index has not been validated, and another row has the same values.
+ * That ends the call. The stack may keep the result. */
+static struct slice require_unique(lua_State *L, const struct iterator *scan, struct slice row)
+{
+    const enum rule_stage stage = rows_index_stage(fsm_of(L), scan->table, scan->index);
+    if (stage != RULE_VALIDATING && stage != RULE_FAILED) return row;
+    value_push_text(L, row);
+    row = value_text(L, -1);
+    if (rows_find_duplicate(L, scan->table, scan->index, row).size > 0)
+        rows_require_index(L, scan->table, scan->index, true);
+    return row;
+}
+
 static struct slice read_by_index(lua_State *L, const struct iterator *scan,
                                   struct mp_reader *reader)
 {
     const struct sql_index *index = scan->index;
     struct mp_item values[ROWS_COLUMNS_MAX];
     if (!index->unique) luaL_error(L, "%s is not a unique index", lua_tostring(L, 1));
-    rows_require_index(L, scan->table, index, true);
+    if (fsm_of(L)->settings.level < LEVEL_REPAIRS) rows_require_index(L, scan->table, index, true);
     read_index_prefix(L, scan, reader, values, index->column_count);
     for (uint32_t i = 0; i < index->column_count; i++) {
         if (values[index->columns[i]].type == MP_NIL)
             luaL_error(L, "%s can have several rows with null", lua_tostring(L, 1));
     }
     buffer_append_byte(&fsm_of(L)->rows.high, KEY_ABOVE);
-    return read_row(L, &(struct iterator){scan->table, index, .page.size = 2});
+    const struct slice row = read_row(L, &(struct iterator){scan->table, index, .page.size = 2});
+    return row.size > 0 ? require_unique(L, scan, row) : row;
 }
 
 static int get(lua_State *L)
