@@ -123,6 +123,7 @@ static struct mp_reader elements_of(struct slice declared, const char *key)
 static struct sql_index index_of(const struct sql_table *table, struct slice declared)
 {
     struct sql_index index = {.unique = mp_is_true(declared, "unique"),
+                              .was_unique = mp_is_true(declared, "was_unique"),
                               .ignore_case = mp_is_true(declared, "ignore_case")};
     struct mp_reader list;
     struct slice name;

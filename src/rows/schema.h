@@ -16,6 +16,9 @@
  * index ["_index", "_number"] is the only one with these two columns, and a table
  * with `keep_ms` always has it. Otherwise `keep_ms` matters only to the machine.
  *
+ * An index that a deploy has replaced may stay in the stored schema, with a name such as `_1`. If
+ * it was unique, it has "was_unique": true instead (lua/moonclave/sandbox/retired.lua).
+ *
  * In `where`, the string "null" in place of a list means that the column must be NULL.
  *
  * Named indexes, references and `search` need LEVEL_INDEXES. Named indexes are sorted by name, and
@@ -78,7 +81,7 @@ struct sql_index {
     struct slice name;
     uint32_t column_count;
     uint16_t columns[ROWS_KEY_MAX]; /* positions in the table's `columns` */
-    bool unique;
+    bool unique, was_unique;
     bool ignore_case;   /* applies to its `string` columns, but not to `where` */
     struct slice where; /* the map, as msgpack; empty: the index has all rows */
 };

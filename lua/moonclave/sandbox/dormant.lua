@@ -5,6 +5,7 @@
 -- A column becomes dormant by a rename, so a SELECT of the app cannot confuse it with another
 -- column, and the rules of renames bring it back when a version declares it again.
 local declaration = require "moonclave.sandbox.declaration"
+local retired = require "moonclave.sandbox.retired"
 local schema = require "moonclave.sandbox.schema"
 
 local by_name, names_of, fail = declaration.by_name, declaration.names_of, declaration.fail
@@ -85,9 +86,9 @@ local function add_dormant_columns(name, declared, was, renamed, keeps)
   end
 end
 
--- `change` has the stored schema `old`, the new version's schema `declared`, and the flags
--- `keep_data` and `drop_dormant` of the deploy. Returns the next stored schema, which reuses
--- `declared`, or raises an error.
+-- `change` has the stored schema `old` with its unfinished `builds`, the new version's schema
+-- `declared`, and the flags `keep_data` and `drop_dormant` of the deploy. Returns the next stored
+-- schema, which reuses `declared`, or raises an error.
 function M.stored_schema(change)
   local old, stored = change.old, change.declared
   local function keeps(was_dormant)
@@ -98,6 +99,7 @@ function M.stored_schema(change)
   for _, name in ipairs(names_of(renamed)) do
     local was = old[renamed[name].old_name]
     if stored[name] then
+      retired.add(renamed[name], stored[name], change.builds)
       add_dormant_columns(name, stored[name], was, renamed[name], keeps)
     elseif keeps(was.dormant) then
       stored[name] = dormant_table(was)

@@ -22,6 +22,7 @@ local function renamed_index(index, names)
     name = index.name,
     columns = renamed_list(index.columns, names),
     unique = index.unique,
+    was_unique = index.was_unique,
     ignore_case = index.ignore_case,
     where = index.where and where,
   }
@@ -74,14 +75,28 @@ local function compare_unnamed(name, old, new, note)
   )
 end
 
+-- Returns true for an index that only the stored schema has (retired.lua).
+local function is_retired(index) return index.name:find "^_%d" ~= nil end
+
 local function compare_named(name, old, new, note)
   local function describe(index)
+    if is_retired(index) then
+      return ("the retired index on %s %s"):format(name, contents_of(index))
+    end
     local kind = index.unique and "unique index" or "index"
     return ("the %s %s.%s on %s"):format(kind, name, index.name, contents_of(index))
   end
   for _, index in ipairs(new.named_indexes or {}) do
     local was = M.counterpart(index, old)
-    if not was then note("adds", "%s", describe(index)) end
+    if is_retired(index) then
+      if was and not is_retired(was) then
+        note("changes", "retires %s: a later deploy drops it", describe(was))
+      end
+      was = nil
+    elseif not was or is_retired(was) then
+      note("adds", "%s", describe(index))
+      was = nil
+    end
     if was and was.name ~= index.name then
       note("renames", "the index %s.%s to %s", name, was.name, index.name)
     end

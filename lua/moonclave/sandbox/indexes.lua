@@ -12,6 +12,8 @@ local WHERE_COLUMNS_MAX, WHERE_VALUES_MAX = 8, 32
 local REFERRING_NAME_BYTES_MAX = 62 -- The name of its index has one more byte.
 local SEARCHED_NAME_BYTES_MAX = 48 -- FTS5 makes tables such as NAME_search_docsize.
 
+M.INDEXES_MAX = INDEXES_MAX
+
 -- Splits a table into its fields with names, and the others.
 local function split(mixed)
   local named, others = {}, {}

@@ -165,9 +165,10 @@ function kinds.dormant(level, code)
   )
 end
 
--- The command runs after the deploy, and after each step of the build.
+-- The command runs after the deploy, and after each step of the build. `before` is the first
+-- version's part of the declaration.
 function kinds.build(level, code)
-  local count, change, command = value_of(code)
+  local count, change, command, before = value_of(code)
   local app = [[local t = { key = { "n" }, columns = { n = "integer", v = "integer?" } } %s
     return { sql = { tables = { t = t } },
       init = function(_, ctx)
@@ -177,7 +178,7 @@ function kinds.build(level, code)
       end,
       commands = { run = function(_, _, ctx) %s end } }]]
   local machine = fsm.new({}, level)
-  assert(machine:load(bundle(app:format("", count, command))) == "ok")
+  assert(machine:load(bundle(app:format(before or "", count, command))) == "ok")
   local verdict = machine:upgrade(bundle(app:format(change, count, command)), ENTRY)
   if verdict ~= "ok" then return verdict end
   local codes, trace = {}, {}

@@ -230,6 +230,28 @@ describe("a new index or reference", function()
     assert.is_nil(stages())
   end)
 
+  it("keeps the rule that it replaces, also through snapshots and restarts", function()
+    start(1100, "t.indexes = { by_v = { 'v', unique = true, where = { p = null } } }", 3)
+    run "sql.put('t', { id = 1100, v = 600, p = 1 })"
+    local migrate = [[function fsm.migrate(state, _, ctx)
+      state.code = select(2, pcall(ctx.sql.put, "t", { id = 0, v = 1 })).code
+      state.found = ctx.sql.get("t.by_v", { v = 9 }).id
+      return state
+    end]]
+    deploy(UNIQUE .. migrate, 2)
+    c:settle()
+    assert.same({ code = "duplicate", found = 9 }, c:state "n1")
+    for _, node in ipairs { "n1", "n2", "n3" } do
+      c:snapshot(node)
+      c:crash(node)
+      c:restart(node)
+      c:settle()
+    end
+    assert.same(FAILED, stages())
+    assert.equal("duplicate", failure "sql.update('t', { id = 1100 }, { p = null })".code)
+    assert.equal(9, run(GET))
+  end)
+
   it("stays readable while it is made unique, and a new leader finishes the check", function()
     start(10000, PLAIN, 3)
     deploy(UNIQUE)
@@ -281,9 +303,18 @@ describe("a new index or reference", function()
     run "sql.put('parents', { id = 5 })"
     c:run(3)
     assert.is_nil(stages())
-    local replaced = [[t.indexes = { by_p = { "p", "v" } }
-      function fsm.migrate(_, _, ctx) ctx.sql.delete("parents", { id = 5 }) end]]
-    local _, err = c:deploy(app(REFERS .. replaced, 2))
-    assert.matches("the index t.by_p is not ready", err.message)
+    local function deploy_replaced(code)
+      local text =
+        [[t.indexes = { by_p = { "p", "v" } } function fsm.migrate(_, _, ctx) %s end]]
+      return select(2, c:deploy(app(REFERS .. text:format(code), 2))).message
+    end
+    assert.matches(
+      "the index t.by_p is not ready",
+      deploy_replaced "ctx.sql.range('t.by_p', 'all')"
+    )
+    assert.matches(
+      "would refer to a deleted row",
+      deploy_replaced "ctx.sql.delete('parents', { id = 5 })"
+    )
   end)
 end)

@@ -16,6 +16,7 @@
  */
 #include "script/fsm/sql/rows.h"
 
+#include "base/level.h"
 #include "base/msgpack/mp.h"
 #include "script/values.h"
 
@@ -83,11 +84,13 @@ static void use_schema(struct fsm *fsm, struct slice schema)
 
 enum error_code dormant_extend_schema(struct fsm *fsm, struct fsm *next, struct error *error)
 {
-    if (!fsm->has_stored_schema && !next->entry.keeps_data) return ERROR_OK;
+    const bool may_retire = fsm->settings.level >= LEVEL_REPAIRS && rows_schema_differs(fsm, next);
+    if (!fsm->has_stored_schema && !next->entry.keeps_data && !may_retire) return ERROR_OK;
     struct buffer change = {0};
     struct mp_map map = mp_map_begin(&change);
     struct slice why;
     uint32_t count = 0;
+    fsm_write_builds(fsm, mp_put(&map, "builds"));
     mp_write_raw(mp_put(&map, "declared"), rows_schema_map(next));
     mp_put_boolean(&map, "drop_dormant", next->entry.drops_dormant);
     mp_put_boolean(&map, "keep_data", next->entry.keeps_data);

@@ -51,5 +51,20 @@ describe("a new unique index on a large table", function()
       return status and not status:find "tables_indexes"
     end)
     assert.matches("77", (call "command.find {}"))
+
+    -- The dry run of the next change reads the cluster's rows through the retired index.
+    cluster.write_file(
+      c.app,
+      APP:format "{ by_v = { 'v', unique = true, where = { v = 77 } } }"
+    )
+    deployed = run("deploy", c.app, "--yes")
+    assert.matches(
+      "retires the unique index t.by_v on %(v%): a later deploy drops it",
+      deployed
+    )
+    assert.matches("77", (call "command.find {}"))
+    run("backup", c.folder .. "/retired")
+    run("restore", c.folder .. "/retired", "--yes")
+    assert.matches("77", (call "command.find {}"))
   end)
 end)

@@ -81,12 +81,11 @@ describe("a new rule on a large table", function()
     assert.is_true(run(DELETE))
   end)
 
-  it("postpones deleting a parent while the index of its children is replaced", function()
+  it("deletes a parent while the index of its children is replaced", function()
     deploy(REFERS)
     build_until("t(p)", "ready")
     deploy(REFERS .. "t.indexes = { by_p = { 'p', 'v' } }")
-    assert.equal("index_not_ready", run(DELETE).code)
-    build_until("t.by_p", "ready")
+    assert.equal("building", machine:builds()["t.by_p"].stage)
     assert.is_true(run(DELETE))
   end)
 
@@ -136,4 +135,128 @@ describe("a new rule on a large table", function()
       assert.equal("{ id = 1 } like { id = 2000 }", machine:builds()["t.by_v"].offenders)
     end)
   end
+end)
+
+describe("a unique index that a deploy replaces on a large table", function()
+  local COLUMNS = "t.columns.s = 'string?' "
+  local EXACT = "{ 's', unique = true }"
+  local FOLDED = "{ 's', unique = true, ignore_case = true }"
+  local PARTIAL = "{ 's', unique = true, where = { p = 1 } }"
+  local PAIR = "{ 's', 'p', unique = true }"
+
+  local function declare(name, text)
+    deploy(COLUMNS .. ("t.indexes = { %s = %s }"):format(name, text))
+  end
+
+  local function start(text)
+    machine, index = fsm.new(), 0
+    assert.equal(
+      "ok",
+      machine:load(app(COLUMNS .. "t.indexes = { old = " .. text .. " }"), {}, entry())
+    )
+    run "for i = 1, 1010 do sql.put('t', { id = i, s = 'a' .. i, p = 1 }) end"
+  end
+
+  -- Returns the code of the rejection, or true.
+  local function put(id, s, p)
+    local reply =
+      run(("sql.put('t', { id = %d, s = %q, p = %d }) return true"):format(id, s, p))
+    return reply == true or reply.code
+  end
+
+  -- Returns the id, false if there is no such row, or the code of the rejection.
+  local function get(values)
+    local reply = run(("return (sql.get('t.new', %s) or { id = false }).id"):format(values))
+    return type(reply) == "table" and reply.code or reply
+  end
+
+  for _, change in ipairs {
+    { EXACT, FOLDED },
+    { FOLDED, EXACT, allows = { "A7", 1 } },
+    { EXACT, PARTIAL, allows = { "a7", 2 } },
+    { PARTIAL, EXACT },
+    { EXACT, PAIR, allows = { "a7", 2 }, values = "{ s = 'a7', p = 1 }" },
+    { PAIR, EXACT },
+  } do
+    it(
+      ("rejects what both %s and %s forbid, and finds rows"):format(table.unpack(change)),
+      function()
+        start(change[1])
+        declare("new", change[2])
+        for _, stage in ipairs { "building", "validating", "ready" } do
+          build_until("t.new", stage)
+          assert.equal("duplicate", put(0, "a7", 1))
+          assert.is_true(put(7, "a7", 1))
+          if change.allows then assert.is_true(put(-1, table.unpack(change.allows))) end
+          assert.equal(7, get(change.values or "{ s = 'a7' }"))
+        end
+      end
+    )
+  end
+
+  it("reports a missing row only if the old index has all rows of the new one", function()
+    for _, case in ipairs {
+      { FOLDED, EXACT, false },
+      { EXACT, PARTIAL, false },
+      { EXACT, FOLDED, "index_not_ready" },
+      { PARTIAL, EXACT, "index_not_ready" },
+    } do
+      start(case[1])
+      declare("new", case[2])
+      assert.equal(case[3], get "{ s = 'A7' }")
+    end
+  end)
+
+  it("does not choose between two rows that only the old index tells apart", function()
+    start(PAIR)
+    assert.is_true(put(0, "a7", 2))
+    declare("new", EXACT)
+    assert.equal("index_not_ready", get "{ s = 'a7' }")
+  end)
+
+  it("rejects an update that breaks the old rule after the new one has failed", function()
+    start(EXACT)
+    assert.is_true(put(0, "A7", 1))
+    declare("new", FOLDED)
+    build_until("t.new", "failed")
+    assert.equal("duplicate", run("sql.update('t', { id = 0 }, { s = 'a7' })").code)
+    assert.is_true(run "sql.update('t', { id = 0 }, { v = 1 }) return true")
+    assert.equal(8, get "{ s = 'A8' }")
+  end)
+
+  it("holds through a second deploy, a rename of its column and a rollback", function()
+    start(EXACT)
+    declare("new", FOLDED)
+    declare("other", FOLDED)
+    assert.equal("duplicate", put(0, "a7", 1))
+    deploy [[t.columns.z = { type = 'string?', renamed_from = 's' }
+      t.indexes = { new = { 'z', 'p', unique = true } }]]
+    assert.equal("duplicate", run("sql.put('t', { id = 0, z = 'a7', p = 1 })").code)
+    declare("new", EXACT)
+    assert.equal("validating", machine:builds()["t.new"].stage)
+    assert.equal("duplicate", put(0, "a7", 2))
+    assert.equal(7, get "{ s = 'a7' }")
+  end)
+
+  it("holds if the old index stays without `unique`", function()
+    start(EXACT)
+    declare("old = { 's' }, new", FOLDED)
+    assert.equal("duplicate", put(0, "a7", 1))
+  end)
+
+  it(
+    "is dropped at once without a replacement, or else by the deploy after that is ready",
+    function()
+      local function count() return #machine:sql().tables.t.named_indexes end
+      start(EXACT)
+      declare("new", "{ 'v', unique = true }")
+      assert.equal(1, count())
+      start(EXACT)
+      declare("new", FOLDED)
+      build_until("t.new", "ready")
+      assert.equal(2, count())
+      declare("other", FOLDED)
+      assert.equal(1, count())
+    end
+  )
 end)

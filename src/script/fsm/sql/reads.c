@@ -357,7 +357,6 @@ static struct iterator begin_read(lua_State *L, int count, struct mp_reader *rea
         rows_encode_arguments(L, table, index->columns[0], count, reader);
     else
         luaL_error(L, "fsm.sql.tables has no index '%s'", lua_tostring(L, 1));
-    rows_require_index(L, table, index, false);
     return (struct iterator){.table = table, .index = index};
 }
 
@@ -374,18 +373,76 @@ static struct slice require_unique(lua_State *L, const struct iterator *scan, st
     return row;
 }
 
+/* Returns how many of the first columns of `via` the index has too. Returns 0 unless those are all
+ * columns of one of the two, because a search could then meet any number of rows. */
+static uint32_t count_shared(const struct sql_index *index, const struct sql_index *via)
+{
+    uint32_t count = 0;
+    for (bool is_shared = true; is_shared && count < via->column_count; count += is_shared) {
+        is_shared = false;
+        for (uint32_t i = 0; i < index->column_count; i++)
+            is_shared |= index->columns[i] == via->columns[count];
+    }
+    return count == via->column_count || count == index->column_count ? count : 0;
+}
+
+/* Returns true if a search of `via` finds every row that the index has for the same values. */
+static bool finds_all(const struct sql_index *index, const struct sql_index *via)
+{
+    return (via->ignore_case || !index->ignore_case) &&
+           (via->where.size == 0 || slice_equal(via->where, index->where));
+}
+
+/* Looks for the values in rows.low, whose index is being built, in the indexes that it replaces.
+ * Ends the call if they have two such rows, or cannot tell. The stack keeps the result. */
+static struct slice read_replaced(lua_State *L, const struct iterator *scan,
+                                  const struct mp_item *values)
+{
+    struct fsm *fsm = fsm_of(L);
+    const struct sql_table *table = scan->table;
+    if (state_reading) /* The built index may show a duplicate. */
+        state_read_key(state_system_root(fsm->state), state_key_integer(PART_BUILDS));
+    value_push_text(L, buffer_slice(&fsm->rows.low));
+    struct detour detour = {table, scan->index, .wanted = value_text(L, -1)};
+    for (uint32_t i = 0; i < table->named_count; i++) {
+        detour.via = &table->named[i];
+        const uint32_t count = detour.via->was_unique ? count_shared(scan->index, detour.via) : 0;
+        if (count == 0) continue;
+        write_bound(L, &(struct iterator){table, .index = detour.via}, values, count);
+        value_push_text(L, buffer_slice(&fsm->rows.low));
+        detour.via_prefix = value_text(L, -1);
+        const struct slice found = rows_find_by_detour(L, &detour);
+        if (found.size == 0 && finds_all(scan->index, detour.via)) return found;
+        if (found.size == 0) {
+            lua_pop(L, 1);
+            continue;
+        }
+        value_push_text(L, found);
+        key_of_row(&fsm->rows.low, table, value_text(L, -1));
+        value_push_text(L, buffer_slice(&fsm->rows.low));
+        detour.except = value_text(L, -1);
+        if (rows_find_by_detour(L, &detour).size == 0) return value_text(L, -2);
+        break;
+    }
+    rows_require_index(L, table, scan->index, true); /* This raises. */
+    return (struct slice){0};
+}
+
 static struct slice read_by_index(lua_State *L, const struct iterator *scan,
                                   struct mp_reader *reader)
 {
     const struct sql_index *index = scan->index;
     struct mp_item values[ROWS_COLUMNS_MAX];
+    if (!index->unique || fsm_of(L)->settings.level < LEVEL_REPAIRS)
+        rows_require_index(L, scan->table, index, index->unique);
     if (!index->unique) luaL_error(L, "%s is not a unique index", lua_tostring(L, 1));
-    if (fsm_of(L)->settings.level < LEVEL_REPAIRS) rows_require_index(L, scan->table, index, true);
     read_index_prefix(L, scan, reader, values, index->column_count);
     for (uint32_t i = 0; i < index->column_count; i++) {
         if (values[index->columns[i]].type == MP_NIL)
             luaL_error(L, "%s can have several rows with null", lua_tostring(L, 1));
     }
+    if (rows_index_stage(fsm_of(L), scan->table, index) == RULE_BUILDING)
+        return read_replaced(L, scan, values);
     buffer_append_byte(&fsm_of(L)->rows.high, KEY_ABOVE);
     const struct slice row = read_row(L, &(struct iterator){scan->table, index, .page.size = 2});
     return row.size > 0 ? require_unique(L, scan, row) : row;
@@ -540,6 +597,7 @@ static int range(lua_State *L)
     if (lua_isnil(L, 3)) lua_copy(L, -1, 3);
     const struct iterator order = begin_read(L, 2, &reader);
     const struct sql_table *table = order.table;
+    if (order.index) rows_require_index(L, table, order.index, false);
     const uint32_t count = order.index
                                ? read_index_prefix(L, &order, &reader, values, is_all ? 0 : 1)
                                : read_prefix(L, table, &reader, values, true);

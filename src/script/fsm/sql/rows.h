@@ -89,6 +89,17 @@ void rows_check_imported(lua_State *L);
 /* Returns another row that has the same values in the index, none of them NULL; or no bytes. */
 struct slice rows_find_duplicate(lua_State *L, const struct sql_table *table,
                                  const struct sql_index *index, struct slice row);
+/* A search for rows of an index by way of another, which may find them before the index is built.
+ * The keys are borrowed, and must not be in the buffers of fsm->rows. */
+struct detour {
+    const struct sql_table *table;
+    const struct sql_index *index, *via;
+    struct slice wanted;     /* the values of all columns, as a prefix of the keys of `index` */
+    struct slice via_prefix; /* the part of `via` that is searched */
+    struct slice except;     /* the primary key of a row that is left out, or empty */
+};
+/* Returns the first such row, or no bytes. */
+struct slice rows_find_by_detour(lua_State *L, const struct detour *detour);
 /* Returns true if the column is NULL, or refers to the row itself or to an existing row. */
 bool rows_has_parent(lua_State *L, const struct sql_table *table, const struct sql_column *column,
                      struct slice row);

@@ -10,6 +10,10 @@
  * change the outcome. Children are found by the range of the deleted keys. That range may also have
  * orphans, from before the reference was declared or from a salvage, and a delete ignores them.
  *
+ * A unique index that replaces another cannot be read while it is built. Duplicates are then looked
+ * for through the old index, which has `was_unique`. That rejects exactly the writes that both
+ * rules forbid, however the two differ.
+ *
  * An import checks references at the end of its command, so that it can write rows that refer to
  * each other. It never cascades, because it must not change tables that its file does not name.
  */
@@ -60,12 +64,6 @@ void rows_note_rules(struct buffer *tables)
             if (parent != NULL) table->has_rules = parent->is_parent = true;
         }
     }
-}
-
-/* Returns true if the index is unique, and that is already enforced (builds.c). */
-static bool is_unique(lua_State *L, const struct sql_table *table, const struct sql_index *index)
-{
-    return index->unique && rows_index_stage(fsm_of(L), table, index) >= RULE_VALIDATING;
 }
 
 /* Returns the index that begins with a referring column, or null if the primary key does.
@@ -182,6 +180,29 @@ struct slice rows_find_duplicate(lua_State *L, const struct sql_table *table,
     return rows_read_first(L, table, index, range);
 }
 
+struct slice rows_find_by_detour(lua_State *L, const struct detour *detour)
+{
+    struct buffer *temporary = fsm_of(L)->rows.temporary;
+    struct buffer *low = &temporary[0], *high = &temporary[1], *found = &temporary[2];
+    struct row_page page = {.size = 2};
+    key_set(low, detour->via_prefix);
+    key_set(high, detour->via_prefix);
+    buffer_append_byte(high, KEY_ABOVE);
+    for (;;) {
+        const struct key_range range = {buffer_slice(low), buffer_slice(high)};
+        budget_charge(L, detour->table->column_count);
+        budget_charge_bytes(L, range.low.size + range.high.size);
+        const struct slice row = rows_scan(L, detour->table, detour->via, range, &page, false);
+        if (row.size == 0) return row;
+        if (write_unique_prefix(found, detour->table, detour->index, row) &&
+            slice_equal(buffer_slice(found), detour->wanted) &&
+            !slice_equal(write_primary_key(found, detour->table, row), detour->except))
+            return row;
+        index_key_of_row(low, detour->table, detour->via, row);
+        buffer_append_byte(low, KEY_ABOVE);
+    }
+}
+
 /* Makes the key of the row's parent. Returns the parent's table, or null if the column is NULL. */
 static const struct sql_table *write_parent_key(const struct fsm *fsm, struct buffer *key,
                                                 const struct sql_table *table,
@@ -207,7 +228,7 @@ bool rows_has_parent(lua_State *L, const struct sql_table *table, const struct s
            rows_read_key(L, parent, buffer_slice(key)).size > 0;
 }
 
-/* In the next four functions, `old` is the row that an update replaces, or empty. */
+/* In the next six functions, `old` is the row that an update replaces, or empty. */
 static bool keeps_unique_values(struct fsm *fsm, const struct sql_table *table,
                                 const struct sql_index *index, struct slice row, struct slice old)
 {
@@ -226,16 +247,55 @@ static bool keeps_parent(struct fsm *fsm, const struct sql_table *table,
            slice_equal(buffer_slice(before), buffer_slice(after));
 }
 
+/* Returns true if the row is a duplicate both in `index` and in `via`. */
+static bool breaks_both(lua_State *L, const struct sql_table *table, const struct sql_index *index,
+                        const struct sql_index *via, struct slice row, struct slice old)
+{
+    struct fsm *fsm = fsm_of(L);
+    struct buffer *keys = fsm->rows.temporary;
+    budget_charge(L, table->column_count);
+    if (keeps_unique_values(fsm, table, index, row, old) &&
+        keeps_unique_values(fsm, table, via, row, old))
+        return false;
+    if (!write_unique_prefix(&keys[0], table, index, row) ||
+        !write_unique_prefix(&keys[1], table, via, row))
+        return false;
+    key_of_row(&keys[2], table, row);
+    for (int i = 0; i < 3; i++)
+        value_push_text(L, buffer_slice(&keys[i]));
+    const struct detour detour = {
+        table, index, via, value_text(L, -3), value_text(L, -2), value_text(L, -1)};
+    const bool is_found = rows_find_by_detour(L, &detour).size > 0;
+    lua_pop(L, 3);
+    return is_found;
+}
+
+/* An update may keep a duplicate that is older than the rule. But it must not make that duplicate
+ * break the previous rule too, so that one counts until the index is ready. */
+static bool is_duplicate(lua_State *L, const struct sql_table *table, const struct sql_index *index,
+                         struct slice row, struct slice old)
+{
+    const enum rule_stage stage = rows_index_stage(fsm_of(L), table, index);
+    if (stage >= RULE_VALIDATING) {
+        budget_charge(L, table->column_count);
+        if (!keeps_unique_values(fsm_of(L), table, index, row, old))
+            return rows_find_duplicate(L, table, index, row).size > 0;
+    }
+    if (stage == RULE_READY || stage == RULE_DEPLOYING) return false;
+    for (uint32_t i = 0; i < table->named_count; i++) {
+        const struct sql_index *via = &table->named[i];
+        if (via->was_unique && breaks_both(L, table, index, via, row, old)) return true;
+    }
+    return false;
+}
+
 static void check_unique(lua_State *L, const struct sql_table *table, struct slice row,
                          struct slice old)
 {
     struct fsm *fsm = fsm_of(L);
     for (uint32_t i = 0; i < table->named_count; i++) {
         const struct sql_index *index = &table->named[i];
-        if (!is_unique(L, table, index)) continue;
-        budget_charge(L, table->column_count);
-        if (keeps_unique_values(fsm, table, index, row, old)) continue;
-        if (rows_find_duplicate(L, table, index, row).size == 0) continue;
+        if (!index->unique || !is_duplicate(L, table, index, row, old)) continue;
         const struct slice key = write_primary_key(&fsm->rows.temporary[0], table, row);
         buffer_append_format(begin_message(fsm, table, key),
                              " would be a duplicate in the unique index %.*s",
