@@ -67,6 +67,14 @@ describe("a deploy with keep_data", function()
     }, c:query "all")
   end)
 
+  it("is accepted by a new leader that has not yet applied the cluster's level", function()
+    start(app(COLUMNS))
+    c:disk_latency("n1", 0.02)
+    c:crash "n1"
+    c:restart "n1"
+    keep()
+  end)
+
   it("does not let a dormant column make a SELECT of the app ambiguous", function()
     start(app [[tags.columns.name = "string?" fsm.sql.queries.names = nil]])
     run [[ctx.sql.put("items", { id = 1, name = "item" }) ctx.sql.put("tags", { id = 1, name = "tag" }) return 1]]
