@@ -75,6 +75,13 @@ describe("a deploy with keep_data", function()
     keep()
   end)
 
+  it("does not let the app write a dormant column under its stored name", function()
+    start(app(COLUMNS))
+    keep()
+    local _, err = c:command("run", 'ctx.sql.insert("items", { id = 1, _dormant_size = 1 })')
+    assert.matches("items has no column '_dormant_size'", err.message)
+  end)
+
   it("does not let a dormant column make a SELECT of the app ambiguous", function()
     start(app [[tags.columns.name = "string?" fsm.sql.queries.names = nil]])
     run [[ctx.sql.put("items", { id = 1, name = "item" }) ctx.sql.put("tags", { id = 1, name = "tag" }) return 1]]

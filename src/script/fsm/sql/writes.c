@@ -72,7 +72,7 @@ void rows_read_columns(lua_State *L, const struct sql_table *table, struct mp_re
         struct mp_item value;
         struct slice bytes, name = rows_read_field(L, reader, &value, &bytes);
         uint32_t position = rows_find_column(table, name);
-        if (position < table->column_count)
+        if (position >= table->dormant_count && position < table->column_count)
             values[position] = value;
         else
             luaL_error(L, "%s has no column '%s'", lua_tostring(L, 1),
