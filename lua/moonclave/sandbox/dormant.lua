@@ -28,15 +28,6 @@ local function without_rules(column)
   return copy
 end
 
-local function dormant_table(was)
-  local kept = copy_of(was)
-  kept.dormant, kept.columns = true, {}
-  for i, column in ipairs(was.columns) do
-    kept.columns[i] = without_rules(column)
-  end
-  return kept
-end
-
 -- Returns the names of the columns from which a column of the table `was` has been filled, or nil.
 local function inputs_of(column, was)
   if not column.fill or column.fill_from then return column.fill_from or column.cleared_by end
@@ -45,6 +36,16 @@ local function inputs_of(column, was)
     if not other.fill and not is_dormant(other.name) then names[#names + 1] = other.name end
   end
   return names
+end
+
+local function dormant_table(was)
+  local kept = copy_of(was)
+  kept.dormant, kept.columns = true, {}
+  for i, column in ipairs(was.columns) do
+    kept.columns[i] = without_rules(column)
+    kept.columns[i].cleared_by = inputs_of(column, was) -- The table may return without the column.
+  end
+  return kept
 end
 
 local function dormant_column(table_name, column, was)

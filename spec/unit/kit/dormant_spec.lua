@@ -82,6 +82,21 @@ describe("a deploy with keep_data", function()
     assert.matches("items has no column '_dormant_size'", err.message)
   end)
 
+  it("fills a value again that was dormant first with its table, and then alone", function()
+    local prices = [[local columns = { id = "integer", euros = "integer" }
+      fsm.sql.tables.prices = { key = { "id" }, columns = columns } ]]
+    local cents = [[columns.cents =
+      { type = "integer?", fill = function(row) return row.euros * 100 end }]]
+    start(app(prices .. cents))
+    run [[ctx.sql.put("prices", { id = 1, euros = 1 }) return 1]]
+    keep()
+    keep(prices)
+    run [[ctx.sql.put("prices", { id = 1, euros = 2 }) return 1]]
+    keep(prices .. cents)
+    c:settle()
+    assert.same({ { cents = 200 } }, c:sql "SELECT cents FROM prices")
+  end)
+
   it("does not let a dormant column make a SELECT of the app ambiguous", function()
     start(app [[tags.columns.name = "string?" fsm.sql.queries.names = nil]])
     run [[ctx.sql.put("items", { id = 1, name = "item" }) ctx.sql.put("tags", { id = 1, name = "tag" }) return 1]]
