@@ -195,6 +195,15 @@ describe("a deploy with keep_data", function()
     end
   )
 
+  it("does not mistake a plain app's own state._modules for the versions of modules", function()
+    local plain = [[return { commands = { f = function() end },
+      init = function() return { _modules = { a = "text" }, a = { 1 } } end }]]
+    start({ ["fsm.lua"] = plain }, 3)
+    assert(c:deploy({ ["fsm.lua"] = plain .. "\n" }, { keep_data = true }))
+    c:settle()
+    assert.same({ _modules = { a = "text" }, a = { 1 } }, c:state "n1")
+  end)
+
   it("does not let a module return over the app's own data", function()
     start(app(MODULES))
     keep()

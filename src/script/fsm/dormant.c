@@ -168,6 +168,7 @@ static void set_modules_aside(lua_State *L)
     for (uint64_t left = count_of(versions); left > 0; left--, lua_settop(L, 0)) {
         struct state_key name = state_key_at(versions, left - 1);
         if (!name.is_string || uses_module(fsm, name.string)) continue;
+        if (state_get(versions, name).type != STATE_INTEGER) continue; /* a plain app's own data */
         value_push_text(L, name.string);
         name.string = value_text(L, -1);
         set_module_aside(L, name, state_get(versions, name).integer);
