@@ -76,6 +76,10 @@ describe("moonclave rollback", function()
     must(old, "backup", folder.path .. "/backup")
     has(must(old, "sql", "SELECT count(*) AS n FROM stars", "--json"), '"n":1')
     has(must(old, "export", folder.path .. "/export"), "dormant data is not exported")
+    has(
+      must(old, "import", folder.path .. "/export", "--mode=replace", "--dry-run"),
+      "deletes: the values of the dormant column items.note"
+    )
 
     local c <close> = cluster.started { nodes = 3, app = file("first", FIRST) }
     must(c, "import", folder.path .. "/export", "--yes")

@@ -89,6 +89,9 @@ local function describe_replacements(plan, note, needs_mode)
     local rows = (is_emptied or written or is_left_out) and plan.existing:count_rows(name)
     if rows and is_emptied then
       needs_mode("replaces: the SQL table %s, which has %s, by %d", name, rows, written or 0)
+      for _, column in ipairs(plan.dormant_columns[name] or {}) do
+        needs_mode("deletes: the values of the dormant column %s.%s", name, column)
+      end
     elseif plan.collisions[name] then
       needs_mode(
         "overwrites: %s of the SQL table %s, first in line %d",
