@@ -295,6 +295,7 @@ local function renamed_table(old, old_name, names, table_names)
       type = column.type,
       optional = column.optional,
       fill = column.fill,
+      cleared_by = column.cleared_by,
       references = table_names[column.references] or column.references,
       on_delete = column.on_delete,
     }
@@ -329,6 +330,9 @@ local function compare_columns(name, old, new, note)
   local before, after = by_name(old.columns), by_name(new.columns)
   for _, column in ipairs(new.columns) do
     local was, path = before[column.name], name .. "." .. column.name
+    local returns = was
+      and M.is_dormant_column(was.old_name)
+      and not M.is_dormant_column(column.name)
     if not was and (column.optional or column.default ~= nil) then
       note("adds", "the column %s", path)
     elseif not was then
@@ -339,7 +343,15 @@ local function compare_columns(name, old, new, note)
         path,
         column.type
       )
-    elseif M.is_dormant_column(was.old_name) and was.optional and not column.optional then
+    elseif returns and was.type ~= column.type then
+      local text =
+        'the dormant column %s has the type "%s": choose another name, or drop it first'
+      note("rejected", text, path, was.type)
+    elseif returns and was.cleared_by and not (column.fill and column.optional) then
+      local text = "rows written while the column %s was dormant lack it: first deploy a version "
+        .. "in which it is optional and has its fill"
+      note("rejected", text, path)
+    elseif returns and was.optional and not column.optional then
       local text = 'rows written while the column %s was dormant lack it: declare it as "%s?"'
       note("rejected", text, path, column.type)
     elseif was.type ~= column.type or was.optional and not column.optional and not was.fill then

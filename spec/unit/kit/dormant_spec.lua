@@ -115,7 +115,10 @@ describe("a deploy with keep_data", function()
         "while the column items.note was dormant",
         rejection 'items.columns.note = "string"'
       )
-      assert.matches("cannot change", rejection 'items.columns.note = "integer?"')
+      assert.matches(
+        "dormant column items.note has the type",
+        rejection 'items.columns.note = "integer?"'
+      )
       assert(c:deploy(app 'items.columns.memo = { type = "string?", renamed_from = "note" }'))
       assert.same({ { id = 1, memo = "a" }, { id = 2 } }, c:query "all")
     end
@@ -136,13 +139,13 @@ describe("a deploy with keep_data", function()
       assert.matches("has no table 'stars", select(2, c:command("run", code)).message)
     end
     run [[ctx.sql.delete("items", { id = 1 }) return 1]]
-    assert.matches("rows without a parent", rejection(TABLE))
-    run [[ctx.sql.put("items", { id = 1 }) return 1]]
     keep "fsm.sql = nil"
     restart_from_snapshot()
-    assert.same({ { n = 2 } }, c:sql "SELECT count(*) AS n FROM items")
+    assert.same({ { n = 1 } }, c:sql "SELECT count(*) AS n FROM items")
     assert(c:deploy(app(TABLE)))
     assert.same({ id = 1, item = 1 }, run 'return ctx.sql.get("stars", { id = 1 })')
+    c:settle()
+    assert.equal("index_failed", c:health()[1].code) -- Only now can the app delete the orphan.
   end)
 
   it("still needs drop_data to keep rows for a shorter time", function()

@@ -33,6 +33,22 @@ end
 ---Returns the same texts on one line, or nil if nothing is dormant.
 function M.line(dormant) return dormant and table.concat(M.list(dormant), ", ") end
 
+---Returns a warning for each dormant column of a stored schema whose values a write can clear.
+function M.warnings(tables)
+  local texts = {}
+  local text = "a write that changes %s clears that row's dormant %s.%s, which is filled again "
+    .. "when it returns, even if a command had set it"
+  for _, name in ipairs(sorted_keys(tables)) do
+    for _, column in ipairs(tables[name].columns) do
+      if column.cleared_by and schema.is_dormant_column(column.name) then
+        local inputs = table.concat(column.cleared_by, " or ")
+        texts[#texts + 1] = text:format(inputs, name, column.renamed_from[1])
+      end
+    end
+  end
+  return texts
+end
+
 ---Returns a stored schema without its dormant tables and columns, and whether it had any.
 function M.declared(tables)
   local declared, had_any = {}, false

@@ -185,6 +185,9 @@ function M.complete(found)
   for _, text in ipairs(sql.revived) do
     table.insert(sql.adds, text .. ", with its dormant data")
   end
+  for _, text in ipairs(trial.cleared or {}) do
+    table.insert(report.warnings, text)
+  end
   report.dormant = trial.dormant and dormant.list(trial.dormant)
   if sql.adds[1] or sql.renames[1] or sql.changes[1] or sql.drops[1] then
     report.sql =

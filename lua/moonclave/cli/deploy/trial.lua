@@ -5,6 +5,7 @@
 local backfills = require "moonclave.cli.deploy.backfills"
 local changes = require "moonclave.cli.deploy.changes"
 local channel = require "moonclave.channel"
+local dormant = require "moonclave.cli.deploy.dormant"
 local fail = require "moonclave.cli.cluster".fail
 local failures = require "moonclave.modules.failures"
 local fsm = require "moonclave.fsm"
@@ -240,7 +241,7 @@ local function run(reader, about, bundle, log, options, cache)
   local written = {}
   rows.note_writes(written, new, entry.index, rows.schema(old))
   trial.rows = rows.between(written, cache, old, new)
-  trial.dormant = new:dormant()
+  trial.dormant, trial.cleared = new:dormant(), dormant.warnings(rows.schema(new))
   function trial.try_rollback()
     return trial.had_app and try_rollback(new, app, about, entry) or nil
   end
@@ -286,6 +287,7 @@ end
 --   rows                       the differences between the rows, as in rows.lua
 --   round_trip                 for a rollback, the result of round_trip.run
 --   dormant                    the result of machine:dormant
+--   cleared                    the result of dormant.warnings
 --   machine                    the new version's machine
 --   try_rollback()             returns the result of try_rollback, and spoils that machine
 function M.run(reader, about, bundle, log, options, select)

@@ -74,6 +74,24 @@ describe("a declared backfill", function()
     assert.equal(positions, run("sql", POSITIONS, "--json"))
   end)
 
+  cluster.it("fills imported rows, of which one that fails does not stop the import", function()
+    local c <close> = cluster.new { nodes = 1 }
+    local function run(name, ...)
+      return (expect.exit(0, cluster.moonclave(name, "--addr=" .. c:address "n1", ...)))
+    end
+    c.app = c.folder .. "/fsm.lua"
+    cluster.write_file(c.app, APP:format(FILLED))
+    c:start()
+    local line = '{"table":"t","row":{"id":%d,"text":"%s"}}\n'
+    cluster.write_file(c.folder .. "/rows", line:format(1, "1") .. line:format(2, "x"))
+    run("import", c.folder .. "/rows", "--yes")
+    cluster.eventually("the fill stops", function() return run("failures"):find "fill:t.n" end)
+    assert.matches(
+      '"n":1}\n?.*"id":2}',
+      run("sql", "SELECT id, n FROM t ORDER BY id", "--json")
+    )
+  end)
+
   cluster.it("is not undone by a salvage from a backup that precedes it", function()
     local c <close> = cluster.new { nodes = 1, flags = { "--trailing-entries=0" } }
     local function run(...) return (expect.exit(0, cluster.moonclave(...))) end

@@ -75,18 +75,13 @@ describe("a column with a fill", function()
     assert.same({ 0, 100, 7, ROWS * 100 }, { missing(), cents(1), cents(900), cents(ROWS) })
   end)
 
-  it("gets its value at once in every kind of write, also behind the cursor", function()
+  it("gets its value at once in every write of a command, also behind the cursor", function()
     deploy(CENTS)
     step()
     run [[sql.put('t', { id = -1, euros = 1.0 }) sql.insert('t', { id = -2, euros = 2 })
       sql.update('t', { id = 1000 }, { memo = 'x' })
       sql.update('t', { id = 3 }, { euros = 4, cents = null })]]
-    local write = { table = "t", row = { id = -3, euros = 3 } }
-    assert.equal("ok", (machine:apply_bytes(entry(), pack { ["$import"] = pack { write } })))
-    assert.same(
-      { 100, 200, 300, 100000, 400 },
-      { cents(-1), cents(-2), cents(-3), cents(1000), cents(3) }
-    )
+    assert.same({ 100, 200, 100000, 400 }, { cents(-1), cents(-2), cents(1000), cents(3) })
     assert.matches("arithmetic on a nil value", run("sql.put('t', { id = 0 })").message)
     assert.is_true(
       run "pcall(sql.put, 't', { id = 0 }) sql.delete('t', { id = 1 }) return true"
@@ -321,5 +316,35 @@ describe("a column with a fill", function()
       "no option `fill`",
       try_deploy "t.columns.a = { type = 'integer?', fill = true }"
     )
+  end)
+end)
+
+describe("a filled column", function()
+  before_each(function()
+    begin()
+    deploy(CENTS)
+    steps()
+  end)
+
+  it("follows a write that changes its input, unless a command has chosen its value", function()
+    run [[sql.update('t', { id = 1 }, { euros = 9 })
+      local row = sql.get('t', { id = 2 }) row.euros = 8 sql.put('t', row)
+      sql.update('t', { id = 3 }, { cents = 7 }) sql.update('t', { id = 3 }, { euros = 5 })]]
+    assert.same({ 900, 800, 7 }, { cents(1), cents(2), cents(3) })
+  end)
+
+  it("does not stop an import at a row for which its function fails", function()
+    local writes =
+      { { table = "t", row = { id = 1 } }, { table = "t", row = { id = 0, euros = 3 } } }
+    assert.equal("ok", (machine:apply_bytes(entry(), pack { ["$import"] = pack(writes) })))
+    steps()
+    assert.same({ 300, 1 }, { cents(0), failures("fill:t.cents").count })
+  end)
+
+  it("returns from being dormant only with its fill, which the newer rows need", function()
+    local kept = entry()
+    kept.keeps_data = true
+    assert.equal("ok", machine:upgrade(app "", kept))
+    assert.matches("optional and has its fill", try_deploy "t.columns.cents = 'integer?' ")
   end)
 end)

@@ -332,6 +332,15 @@ static bool is_small(lua_State *L, const struct sql_table *table)
     return false;
 }
 
+/* Returns true for a reference whose table or column was dormant. The running app cannot correct
+ * its rows, so they must not reject the deploy. */
+static bool was_dormant(const struct fsm *fsm, struct rule rule)
+{
+    const struct sql_table *old = rows_match_table(&fsm->tables, rule.table, fsm->old_tables);
+    if (!old || rule.index) return false;
+    return old->is_dormant || rows_match_column(rule.table, rule.column, old) < old->dormant_count;
+}
+
 int builds_begin_deploy(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
@@ -340,7 +349,7 @@ int builds_begin_deploy(lua_State *L)
     for (struct rule_cursor at = {0}; next_rule(fsm, &at, &rule);) {
         const struct build build = build_of(fsm, rule);
         if (build.stage != RULE_READY && build.touched == entry_number(fsm) &&
-            is_small(L, rule.table))
+            !was_dormant(fsm, rule) && is_small(L, rule.table))
             save(fsm, rule,
                  &(struct build){.stage = needs_validation(rule) ? RULE_DEPLOYING : RULE_READY});
     }

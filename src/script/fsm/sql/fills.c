@@ -2,7 +2,8 @@
  * Declared backfills: a column's `fill` computes its missing values from the rest of the row.
  *
  * A write that lacks the column gets the value at once. So one pass over the keys that existed at
- * the deploy completes the column. The leader proposes its batches like the steps of builds.c.
+ * the deploy completes the column. The leader proposes its batches like the steps of builds.c. An
+ * import must not stop halfway at the app's code, so its rows begin another pass instead.
  *
  *   RUNNING <-> FAILED     at a row, until that row, the function or an operator lets it continue
  *           --> ENDED
@@ -307,19 +308,23 @@ static void push_inputs(lua_State *L, struct fill fill, struct slice row, int mo
 }
 
 /* Calls the function at `function`, which the result of push_model follows. It can change nothing.
- * Pushes its result, from which the returned value borrows. */
-static struct mp_item compute(lua_State *L, struct fill fill, struct slice row, int function)
+ * Pushes its result and returns true, or pushes its error. */
+static bool call_function(lua_State *L, struct fill fill, struct slice row, int function)
 {
     struct fsm *fsm = fsm_of(L);
     const enum fsm_mode mode = fsm->mode;
-    char name[NAME_LENGTH];
     lua_pushvalue(L, function);
     push_inputs(L, fill, row, function + 1);
     fsm->mode = FSM_QUERY;
     const int status = lua_pcall(L, 1, 1, 0);
     fsm->mode = mode;
     budget_rethrow(L, status);
-    if (status != LUA_OK) lua_error(L);
+    return status == LUA_OK;
+}
+
+/* Returns the result on top of the stack, from which it borrows. Any other type becomes nil. */
+static struct mp_item result_of(lua_State *L)
+{
     if (lua_isinteger(L, -1))
         return (struct mp_item){.type = MP_INTEGER, .integer = lua_tointeger(L, -1)};
     switch (lua_type(L, -1)) {
@@ -327,10 +332,19 @@ static struct mp_item compute(lua_State *L, struct fill fill, struct slice row, 
     case LUA_TNUMBER: return (struct mp_item){.type = MP_FLOAT, .number = lua_tonumber(L, -1)};
     case LUA_TSTRING: return (struct mp_item){.type = MP_STRING, .string = value_text(L, -1)};
     }
-    if (!lua_isnil(L, -1) && !value_is_null(L, -1))
+    return (struct mp_item){.type = MP_NIL};
+}
+
+/* Works like call_function, but raises the error, and returns the result. */
+static struct mp_item compute(lua_State *L, struct fill fill, struct slice row, int function)
+{
+    char name[NAME_LENGTH];
+    if (!call_function(L, fill, row, function)) lua_error(L);
+    const struct mp_item value = result_of(L);
+    if (value.type == MP_NIL && !lua_isnil(L, -1) && !value_is_null(L, -1))
         luaL_error(L, "the fill of %s must return %s, but it returned a %s", name_of(fill, name),
                    column_of(fill)->type->wanted, luaL_typename(L, -1));
-    return (struct mp_item){.type = MP_NIL};
+    return value;
 }
 
 /* ---- writes ---- */
@@ -358,34 +372,78 @@ static void note_gap(struct fsm *fsm, struct fill fill, struct slice row)
     save(fsm, fill, pass);
 }
 
+static void begin_pass_again(struct fsm *fsm, struct fill fill)
+{
+    const struct pass pass = pass_of(fsm, fill);
+    if (pass.stage != RUNNING || pass.high.size > 0) save(fsm, fill, (struct pass){RUNNING});
+}
+
+/* Returns the bytes of a column in a row. */
+static struct slice bytes_of(struct slice row, uint32_t column)
+{
+    struct mp_reader reader = mp_reader_of(row);
+    struct slice bytes = {0};
+    for (uint32_t i = 0; i <= 2 + column; i++)
+        mp_skip(&reader, &bytes);
+    return bytes;
+}
+
+/* Returns true if a write changes an input, but leaves the value that the function has computed
+ * from the old inputs. A value that a command has chosen differs from that, and stays. */
+static bool is_outdated(lua_State *L, struct fill fill, struct slice row, struct slice old,
+                        int function)
+{
+    const struct slice value = bytes_of(row, fill.column);
+    if (old.size == 0 || !slice_equal(value, bytes_of(old, fill.column))) return false;
+    uint32_t at = 0;
+    while (at < fill.table->column_count &&
+           (!is_input(fill, at) || slice_equal(bytes_of(row, at), bytes_of(old, at))))
+        at++;
+    budget_charge(L, at * fill.table->column_count);
+    if (at == fill.table->column_count || !call_function(L, fill, old, function)) return false;
+    struct buffer *computed = &fsm_of(L)->rows.temporary[0];
+    buffer_clear(computed);
+    return column_of(fill)->type->write(computed, result_of(L)) &&
+           slice_equal(buffer_slice(computed), value);
+}
+
 /* The functions get the values as the columns store them, with their defaults. They may overwrite
  * the buffers from which the caller has borrowed. */
 const struct mp_item *fills_complete(lua_State *L, const struct sql_table *table,
                                      const struct mp_item *given, struct mp_item *values,
                                      struct slice *old)
 {
-    struct buffer *bytes = &fsm_of(L)->rows.temporary[0];
-    uint32_t first = 0;
-    while (first < table->column_count && !lacks_value(table, given, first))
-        first++;
-    if (first == table->column_count) return given;
+    struct fsm *fsm = fsm_of(L);
+    struct buffer *bytes = &fsm->rows.temporary[0];
+    bool has_value = false;
     buffer_clear(bytes);
     mp_write_u64(bytes, 0); /* `_index` */
     mp_write_u64(bytes, 0); /* `_number` */
-    for (uint32_t i = 0; i < table->column_count; i++)
+    for (uint32_t i = 0; i < table->column_count; i++) {
+        has_value |= table->columns[i].is_filled && given[i].type != MP_NIL;
         lacks_value(table, given, i) ? mp_write_nil(bytes)
                                      : rows_write_value(L, bytes, 0, &table->columns[i], given[i]);
+    }
     const struct slice row = push_copy(L, buffer_slice(bytes));
-    *old = push_copy(L, *old);
+    struct slice replaced = *old = push_copy(L, *old);
     row_values(table, row, values);
-    for (struct fill fill = {table, first}; fill.column < table->column_count; fill.column++) {
-        if (!lacks_value(table, values, fill.column)) continue;
+    if (has_value && replaced.size == 0 && !fsm->rows.is_importing)
+        replaced = push_copy(L, rows_read_row_of(L, table, values));
+    for (struct fill fill = {table, 0}; fill.column < table->column_count; fill.column++) {
+        if (!column_of(fill)->is_filled) continue;
+        const bool lacks = lacks_value(table, values, fill.column);
+        if (lacks && fsm->rows.is_importing && column_of(fill)->optional) {
+            begin_pass_again(fsm, fill);
+            continue;
+        }
         luaL_checkstack(L, LUA_MINSTACK, NULL);
         budget_charge(L, 4 * FSM_ITEM_STEPS);
         push_function(L, fill);
         push_model(L, fill);
-        values[fill.column] = compute(L, fill, row, lua_gettop(L) - 1);
-        if (values[fill.column].type == MP_NIL) note_gap(fsm_of(L), fill, row);
+        const int function = lua_gettop(L) - 1;
+        if (!lacks && !is_outdated(L, fill, row, replaced, function)) continue;
+        values[fill.column] = compute(L, fill, row, function);
+        if (values[fill.column].type == MP_NIL) note_gap(fsm, fill, row);
     }
     return values;
 }

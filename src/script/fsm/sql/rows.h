@@ -29,9 +29,9 @@ void rows_require_index(lua_State *L, const struct sql_table *table, const struc
                         bool as_unique);
 
 /* ---- fills.c ---- */
-/* Returns the values of a write: `given`, or `values` if it lacks a filled column. Those and *old
- * then borrow from the Lua stack. It raises errors, and needs the name of the table as argument 1.
- */
+/* Returns `values`: those `given` for a write, with the filled columns that are missing or
+ * outdated. They and *old then borrow from the Lua stack. It raises errors, and needs the name of
+ * the table as argument 1. */
 const struct mp_item *fills_complete(lua_State *L, const struct sql_table *table,
                                      const struct mp_item *given, struct mp_item *values,
                                      struct slice *old);
