@@ -82,7 +82,7 @@ describe("the command line", function()
       "start",
       "status",
       "export",
-      "bench",
+      "rollback",
       "member",
       "inspect",
       "repair",
@@ -95,6 +95,10 @@ describe("the command line", function()
       assert.are.same({ 0, help }, { flag_code, flag_help })
     end
     assert.matches("`snapshot`%s+takes%s+a%s+snapshot", text)
+    for _, name in ipairs { "bench", "dormant", "failures" } do
+      assert.matches("`" .. name .. "`", text, 1, true)
+      assert.matches("usage: moonclave " .. name, expect.exit(0, run("help", name)), 1, true)
+    end
     text = expect.exit(0, run "--version")
     assert.is_truthy(text:match "^moonclave %d+%.%d+%.%d+ %(commit [%w, ]+%)\n$", text)
   end)
