@@ -180,6 +180,10 @@ describe("moonclave check", function()
     for _, statement in ipairs { "SELECT unixepoch()", "SELECT date('now', '-1 day')" } do
       assert.matches("note: sql.queries.q: it reads the clock", select(2, findings(statement)))
     end
+    local UNITED = "SELECT %s FROM t WHERE k = 1 UNION ALL SELECT %s FROM t WHERE k = 2"
+    assert.same({ 0 }, { findings(UNITED:format("k", "count(*)")) })
+    local _, line = findings(UNITED:format("*", "t.*"))
+    assert.matches("note: sql.queries.q: it combines SELECT * with UNION ALL", line, 1, true)
   end)
 
   it("prints the access rules, and notes an open command with undeclared arguments", function()

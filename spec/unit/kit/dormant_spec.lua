@@ -67,6 +67,31 @@ describe("a deploy with keep_data", function()
     }, c:query "all")
   end)
 
+  it(
+    "fails a UNION ALL of SELECT * whose tables have their columns in another order",
+    function()
+      local UNITED =
+        [[fsm.sql.tables.old = { key = { "id" }, columns = { id = "integer", name = "string?" } }
+      fsm.sql.queries.both = "SELECT *, 1 AS kind FROM items UNION ALL SELECT *, 2 FROM old" ]]
+      local EXTRA = 'items.columns.a = "string?" fsm.sql.tables.old.columns.z = "string?"'
+      start(app(UNITED))
+      run [[ctx.sql.put("old", { id = 2, name = "b" }) return 1]]
+      assert.same({ { id = 2, name = "b", kind = 2 } }, c:query "both")
+      c:close()
+
+      start(app(UNITED .. EXTRA))
+      run [[ctx.sql.put("old", { id = 2, name = "b", z = "hidden" }) return 1]]
+      keep(UNITED)
+      local rows, err = c:query "both"
+      assert.is_nil(rows)
+      assert.matches("have the column name in different places: name the columns", err.message)
+      assert.same(
+        { { id = 2 } },
+        c:sql "SELECT * FROM (SELECT id FROM items) UNION ALL SELECT * FROM (SELECT id FROM old)"
+      )
+    end
+  )
+
   it("is accepted by a new leader that has not yet applied the cluster's level", function()
     start(app(COLUMNS))
     c:disk_latency("n1", 0.02)

@@ -95,8 +95,8 @@ int sql_find_watched(const struct sql_connection *writer, struct slice changes, 
 
 /* ---- syntax.c ---- */
 /* Returns a static text that says why a SELECT is not supported, or null. The statement has no zero
- * byte. */
-const char *sql_check_syntax(struct slice sql);
+ * byte. Sets *unites_star if it combines `SELECT *` with UNION ALL. */
+const char *sql_check_syntax(struct slice sql, bool *unites_star);
 bool sql_names_index(struct slice sql); /* Returns true if the statement has INDEXED BY. */
 
 /* ---- shrinking.c ---- */

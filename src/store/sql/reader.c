@@ -52,6 +52,9 @@ struct sql_reader {
     int64_t spare_bytes; /* that SQLite may still allocate for the statement */
     const char *denied;  /* why the authorizer has rejected the statement, or null */
     uint64_t epoch;      /* of the running SELECT */
+    bool unites_star;    /* the statement combines `SELECT *` with UNION ALL */
+    /* If not null, the authorizer appends the tables for which a `*` stands, each with a zero. */
+    struct buffer *starred;
 };
 
 struct column {
@@ -254,6 +257,8 @@ static int authorize(void *context, int action, const char *first, const char *s
     if (slice_is_listed(function, "json_patch, jsonb_patch"))
         denied =
             "json_patch could run for hours without a way to end it: use json_set and json_remove";
+    if (reader->starred != NULL && action == SQLITE_READ && strcmp(second, "_number") == 0)
+        buffer_append(reader->starred, first, strlen(first) + 1);
     if (reader->denied == NULL) reader->denied = denied;
     return denied != NULL ? SQLITE_DENY : SQLITE_OK;
 }
@@ -385,7 +390,7 @@ static enum error_code prepare(struct sql_reader *reader, struct slice sql, size
     reader->denied = NULL;
     if (sql.size == 0 || memchr(text, 0, sql.size) != NULL || !utf8_valid(sql))
         return error_set(error, ERROR_COMMAND_FAILED, "the statement is empty, or is not text");
-    const char *problem = sql_check_syntax(sql);
+    const char *problem = sql_check_syntax(sql, &reader->unites_star);
     if (problem != NULL) return error_set(error, ERROR_COMMAND_FAILED, "%s", problem);
     /* SQLite would create an empty WAL, and so hide the loss from the writer. */
     if (reader->path != NULL &&
@@ -507,6 +512,13 @@ static int compare_columns(const void *one, const void *other)
     return slice_compare(*(const struct slice *)one, *(const struct slice *)other);
 }
 
+static const char *column_name(sqlite3_stmt *statement, int number)
+{
+    const char *name = sqlite3_column_name(statement, number);
+    if (name == NULL) memory_fail(0);
+    return name;
+}
+
 /* Returns true for a column that the app has not declared, and that only a `*` can have selected.
  */
 static bool is_hidden(sqlite3_stmt *statement, const char *name)
@@ -530,12 +542,9 @@ static enum error_code list_columns(sqlite3_stmt *statement, bool for_map, struc
     struct column *all = columns->all;
     columns->count = 0;
     for (int i = 0; i < sqlite3_column_count(statement); i++) {
-        const char *name = sqlite3_column_name(statement, i),
-                   *type = sqlite3_column_decltype(statement, i);
+        const char *name = column_name(statement, i), *type = sqlite3_column_decltype(statement, i);
         const bool is_boolean = type != NULL && strcmp(type, "BOOLEAN") == 0;
-        if (name == NULL)
-            memory_fail(0);
-        else if (!is_hidden(statement, name))
+        if (!is_hidden(statement, name))
             all[columns->count++] = (struct column){slice_text(name), i, is_boolean};
     }
     if (for_map) qsort(all, (size_t)columns->count, sizeof *all, compare_columns);
@@ -546,6 +555,52 @@ static enum error_code list_columns(sqlite3_stmt *statement, bool for_map, struc
                          (const char *)all[i].name.data);
     }
     return ERROR_OK;
+}
+
+/* Fails if the two tables have a declared column of the same name in different places. */
+static enum error_code compare_tables(struct sql_reader *reader, const char *one, const char *other,
+                                      struct error *error)
+{
+    sqlite3_stmt *first = NULL, *second = NULL;
+    char sql[ROWS_NAME_MAX + 32];
+    sqlite3_snprintf(sizeof sql, sql, "SELECT * FROM \"%w\"", one);
+    int status = compile(reader, sql, strlen(sql), &first, NULL);
+    sqlite3_snprintf(sizeof sql, sql, "SELECT * FROM \"%w\"", other);
+    if (status == SQLITE_OK) status = compile(reader, sql, strlen(sql), &second, NULL);
+    enum error_code code = status == SQLITE_OK ? ERROR_OK : fail(reader, status, error);
+    for (int i = 0; code == ERROR_OK && i < sqlite3_column_count(first); i++) {
+        const char *name = column_name(first, i);
+        for (int j = 0; name[0] != '_' && j < sqlite3_column_count(second); j++) {
+            if (i != j && strcmp(name, column_name(second, j)) == 0)
+                code = error_set(error, ERROR_COMMAND_FAILED,
+                                 "SELECT * with UNION ALL would mix up the columns, because %s and "
+                                 "%s have the column %s in different places: name the columns",
+                                 one, other, name);
+        }
+    }
+    sqlite3_finalize(first);
+    sqlite3_finalize(second);
+    return code;
+}
+
+/* UNION ALL pairs the columns by their places, which depend on the deploys that have added, renamed
+ * or hidden columns. Call it after the first step, like list_columns. */
+static enum error_code check_united_tables(struct sql_reader *reader, const char *sql,
+                                           struct error *error)
+{
+    struct buffer tables = {0};
+    sqlite3_stmt *statement = NULL;
+    reader->starred = &tables;
+    const int status = compile(reader, sql, strlen(sql), &statement, NULL);
+    reader->starred = NULL;
+    enum error_code code = status == SQLITE_OK ? ERROR_OK : fail(reader, status, error);
+    const char *names = (const char *)tables.data;
+    for (size_t at = 0; code == ERROR_OK && at < tables.size; at += strlen(names + at) + 1) {
+        if (strcmp(names, names + at) != 0) code = compare_tables(reader, names, names + at, error);
+    }
+    sqlite3_finalize(statement);
+    buffer_deinit(&tables);
+    return code;
 }
 
 static void write_value(sqlite3_stmt *statement, const struct column *column, struct buffer *out)
@@ -591,6 +646,8 @@ static enum error_code write_result(struct sql_reader *reader, sqlite3_stmt *sta
     int status = step(reader, statement);
     if (status != SQLITE_ROW && status != SQLITE_DONE) return fail(reader, status, error);
     enum error_code code = list_columns(statement, as_maps, &columns, error);
+    if (code == ERROR_OK && reader->unites_star)
+        code = check_united_tables(reader, sqlite3_sql(statement), error);
     while (code == ERROR_OK && status == SQLITE_ROW) {
         write_row(statement, &columns, as_maps, bytes_max, &rows);
         if (++count > SELECT_ROWS_MAX || rows.size > bytes_max)

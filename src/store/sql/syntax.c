@@ -20,7 +20,7 @@ static const struct {
 };
 
 /* What has been seen in the statement, or within one pair of parentheses. */
-enum { HAS_STAR = 1, COMPARES_ROWS = 2, IS_AFTER_BY = 4, HAS_COLUMN_NUMBER = 8 };
+enum { HAS_STAR = 1, COMPARES_ROWS = 2, IS_AFTER_BY = 4, HAS_COLUMN_NUMBER = 8, HAS_UNION = 16 };
 
 /* Returns the offset after the next occurrence of `end`, or the size of the statement. */
 static size_t skip_past(struct slice sql, size_t at, const char *end)
@@ -84,7 +84,7 @@ static const char *check_token(const uint8_t *token, uint8_t *seen)
     if (token[0] == 'n' && token[1] == 'j')
         return "NATURAL JOIN is not supported: name the columns with USING or ON";
     if (token[0] == '*' && strchr("sa,.", token[-1]) != NULL) *seen |= HAS_STAR;
-    if (token[0] == 'u' && token[1] != 'a') *seen |= COMPARES_ROWS;
+    if (token[0] == 'u') *seen |= token[1] == 'a' ? HAS_UNION : COMPARES_ROWS;
     if (token[0] == 'b') *seen |= IS_AFTER_BY;
     if (token[0] == 'l' || token[0] == 'u') *seen &= (uint8_t)~IS_AFTER_BY;
     if (token[0] == '0' && (*seen & IS_AFTER_BY) && strchr("b,", token[-1]) != NULL &&
@@ -97,16 +97,19 @@ static const char *check_token(const uint8_t *token, uint8_t *seen)
     return NULL;
 }
 
-const char *sql_check_syntax(struct slice sql)
+const char *sql_check_syntax(struct slice sql, bool *unites_star)
 {
     struct buffer shape = {0}, scopes = {0};
     const char *problem = NULL;
+    *unites_star = false;
     write_shape(sql, &shape);
     buffer_append(&scopes, "", 1);
     for (size_t at = 1; at + 1 < shape.size && problem == NULL; at++) {
         if (shape.data[at] == '(') buffer_append(&scopes, "", 1);
         if (shape.data[at] == ')' && scopes.size > 1) scopes.size--;
-        problem = check_token(shape.data + at, scopes.data + scopes.size - 1);
+        uint8_t *seen = scopes.data + scopes.size - 1;
+        problem = check_token(shape.data + at, seen);
+        if ((*seen & HAS_STAR) && (*seen & HAS_UNION)) *unites_star = true;
     }
     buffer_deinit(&shape);
     buffer_deinit(&scopes);

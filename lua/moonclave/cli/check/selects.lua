@@ -13,6 +13,8 @@ local LACKS_INDEX = "it orders or filters by _index, for which %s has no index: 
   .. 'or add { "_index", "_number" } to the indexes of the table'
 local READS_CLOCK = "it reads the clock, but a live query does not run again as time passes: "
   .. "pass the time as an argument"
+local UNITES_STAR = "it combines SELECT * with UNION ALL, and so can fail after a deploy or a "
+  .. "rollback has changed the columns of a table: name the columns"
 local CLOCK_PATTERNS = {
   "[(,]%s*'now'",
   "%f[%w_]current_time",
@@ -34,6 +36,12 @@ end
 local function searches_raw_text(statement)
   local text = statement:lower()
   return text:find "_search%s*%(%s*:" or text:find "%smatch%s+:"
+end
+
+local function unites_star(statement)
+  local text = statement:lower():gsub("%b''", " ")
+  local has_star = text:find "%f[%w_]select%s*%*" or text:find "[,.]%s*%*"
+  return has_star and text:find "%f[%w_]union%s+all%f[^%w_]"
 end
 
 -- Returns the first table that a statement names, if it orders or filters by `_index`, and none of
@@ -88,7 +96,8 @@ local function scanned(plan, statement)
 end
 
 ---Returns a finding for each query that is not valid, and a note for each that scans a whole table,
----lacks the index on `_index`, passes a parameter to FTS5 as it is, or reads the clock.
+---lacks the index on `_index`, passes a parameter to FTS5 as it is, reads the clock, or combines
+---`SELECT *` with UNION ALL.
 ---@param machine table  one of moonclave.fsm that has loaded the app
 ---@param files table<string, string>
 ---@return { file: string, line: integer, rule: string, text: string, note?: true }[]
@@ -115,6 +124,7 @@ function M.check(machine, files)
     end
     if searches_raw_text(queries[name]) then add("search", RAW_SEARCH) end
     if reads_clock(queries[name]) then add("clock", READS_CLOCK) end
+    if unites_star(queries[name]) then add("union", UNITES_STAR) end
   end
   return findings
 end
