@@ -61,15 +61,43 @@ local function dormant_column(table_name, column, was)
   return kept
 end
 
+local CONFLICT = ": %s%s would get the data of both its old and its new name, of which one is "
+  .. "dormant or would become so: choose another name, or first run `moonclave dormant --drop`"
+
+-- Keeps each name of a stored schema unique, because renames are matched by the names. `aside` is
+-- an old table or column that is dormant or becomes so, and that none of the `declared` ones
+-- receives. `old` and `declared` are by name. A declared one that stays in place only loses the
+-- former name, as when a rollback undoes the reuse of that name.
+local function reserve_names(aside_name, aside, old, declared, place)
+  local is_reserved = { [aside_name] = true }
+  for _, name in ipairs(aside.renamed_from or {}) do
+    is_reserved[name] = true
+  end
+  for _, name in ipairs(names_of(declared)) do
+    local formers, free = declared[name].renamed_from or {}, {}
+    for _, former in ipairs(formers) do
+      if not is_reserved[former] then free[#free + 1] = former end
+    end
+    local stays = old[name] and not old[name].dormant
+    if is_reserved[name] or #free < #formers and not stays then
+      fail("sql", CONFLICT, place, name)
+    end
+    declared[name].renamed_from = free[1] and free
+  end
+end
+
 -- `renamed` is `was` with the names of the new version, and `keeps` says which data stays.
 local function add_dormant_columns(name, declared, was, renamed, keeps)
   local is_declared, names, added = by_name(declared.columns), {}, {}
   for i, column in ipairs(was.columns) do
     if is_declared[renamed.columns[i].name] then
       names[column.name] = renamed.columns[i].name
-    elseif keeps(is_dormant(column.name)) then
-      added[#added + 1] = dormant_column(name, column, was)
-      names[column.name] = added[#added].name
+    elseif is_dormant(column.name) or keeps(false) then
+      reserve_names(column.name, column, by_name(was.columns), is_declared, name .. ".")
+      if keeps(is_dormant(column.name)) then
+        added[#added + 1] = dormant_column(name, column, was)
+        names[column.name] = added[#added].name
+      end
     end
   end
   for _, column in ipairs(added) do
@@ -96,14 +124,15 @@ function M.stored_schema(change)
     if was_dormant then return not change.drop_dormant end
     return change.keep_data
   end
-  local renamed = schema.with_names_of(old, stored)
+  local renamed, declared = schema.with_names_of(old, stored), copy_of(stored)
   for _, name in ipairs(names_of(renamed)) do
     local was = old[renamed[name].old_name]
     if stored[name] then
       retired.add(renamed[name], stored[name], change.builds)
       add_dormant_columns(name, stored[name], was, renamed[name], keeps)
-    elseif keeps(was.dormant) then
-      stored[name] = dormant_table(was)
+    elseif was.dormant or change.keep_data then
+      reserve_names(name, was, old, declared, "")
+      if keeps(was.dormant) then stored[name] = dormant_table(was) end
     end
   end
   schema.check_stored(stored)

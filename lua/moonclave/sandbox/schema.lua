@@ -240,6 +240,8 @@ local function owners_of(items)
   for name, item in pairs(items) do
     owners[name] = name
     for _, former in ipairs(item.renamed_from or {}) do
+      -- Otherwise the result would depend on the order of `items`, which differs between nodes.
+      assert(not items[former] and not owners[former], "a name occurs twice in a schema")
       owners[former] = name
     end
   end

@@ -92,6 +92,44 @@ describe("a deploy with keep_data", function()
     end
   )
 
+  it("rolls back a version that has reused the former name of a column or a table", function()
+    local RENAMED = [[items.columns.mobile = { type = "string?", renamed_from = "phone" }
+      tags.renamed_from = "labels"]]
+    local REUSED = [[items.columns.mobile = "string?" items.columns.phone = "string?"
+      fsm.sql.tables.labels = { key = { "id" }, columns = { id = "integer" } }]]
+    start(app(RENAMED), 3)
+    assert(c:deploy(app(REUSED)))
+    run [[ctx.sql.put("items", { id = 1, mobile = "m", phone = "p" })
+      ctx.sql.put("tags", { id = 1 }) ctx.sql.put("labels", { id = 2 }) return 1]]
+    -- The outcome once depended on the order of a Lua table, so one round could pass by chance.
+    for _ = 1, 4 do
+      keep(RENAMED)
+      assert(c:deploy(app(RENAMED .. " local _ = 'Another version.'")))
+      assert.same({ { id = 1, mobile = "m" } }, c:query "all")
+      assert(c:deploy(app(REUSED)))
+      assert.same({ { id = 1, mobile = "m", phone = "p" } }, c:query "all")
+      assert.same({ { a = 1, b = 2 } }, c:sql "SELECT tags.id a, labels.id b FROM tags, labels")
+    end
+  end)
+
+  it("rejects a rename to the name of a dormant column or table", function()
+    start(
+      app [[items.columns.a = "string?" items.columns.z = "string?" fsm.sql.tables.old = tags]]
+    )
+    keep()
+    for _, name in ipairs { "a", "z" } do
+      local more =
+        "items.columns.name = nil items.columns.%s = { type = 'string?', renamed_from = 'name' }"
+      local message = rejection(more:format(name), { keep_data = true })
+      assert.matches(
+        "items%." .. name .. " would get the data of both .*dormant %-%-drop",
+        message
+      )
+    end
+    local more = "tags.renamed_from = 'tags' fsm.sql.tables = { items = items, old = tags }"
+    assert.matches("old would get the data of both", rejection(more, { keep_data = true }))
+  end)
+
   it("is accepted by a new leader that has not yet applied the cluster's level", function()
     start(app(COLUMNS))
     c:disk_latency("n1", 0.02)
