@@ -324,7 +324,8 @@ describe("a deploy with pending timers", function()
   it("is rejected if the command of a timer is gone, and no timer is lost", function()
     run "for i = 1, 50 do ctx.after(i, 'note', 'a') end ctx.after(1, 'run', '')"
     assert.matches(
-      "^50 of the pending timers would fail.* timer 1: the app has no command 'note'$",
+      "^50 of the pending timers would fail.* timer 1: the app has no command 'note'"
+        .. "%. `%-%-keep%-data` makes them dormant instead$",
       deploy(RENAMED)
     )
     assert.is_true(deploy "fsm.commands.memo = fsm.commands.note")
