@@ -28,8 +28,8 @@ uint64_t builds_poll(struct host *host)
     if (builds->term == host->term && builds->proposed > host->replica.applied) return 0;
     const struct machine_builds left = machine_figures(host).pending.builds;
     /* A fill writes rows, so it waits while the disk is almost full. */
-    const struct machine_fills fills =
-        host->space.below ? (struct machine_fills){0} : machine_figures(host).pending.fills;
+    struct machine_fills fills = {0};
+    if (!host->space.below) fills = machine_figures(host).pending.fills;
     const bool is_active = left.building + left.validating + fills.running > 0;
     if (!is_active && !left.may_be_repaired && !fills.may_be_repaired) return 0;
     const uint64_t due_us = builds->ended_us + duty_cycle_rest(BUILD_CYCLE, builds->took_us) +

@@ -196,7 +196,7 @@ size_t fair_queue_choose(struct host *host, size_t count_max)
     struct fair_queue *queue = &host->batch->queue;
     const struct waiter_list *commands = &host->waiters.lists[WAITER_COMMAND];
     size_t waiting[LANES] = {0}, counts[LANES], count = 0;
-    enum lane_id order[LANES];
+    enum lane_id order[LANES] = {0};
     forget_old_term(host);
     decay(host);
     for (const struct waiter *waiter = commands->first; waiter != NULL; waiter = waiter->next)

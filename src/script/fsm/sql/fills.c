@@ -133,7 +133,8 @@ static struct pass pass_of(const struct fsm *fsm, struct fill fill)
     char name[NAME_LENGTH];
     const struct state_value value =
         passes ? state_get(passes, state_key_text(name_of(fill, name))) : state_nil();
-    return value.type == STATE_NIL ? (struct pass){.stage = ENDED} : decode(value.string);
+    if (value.type == STATE_NIL) return (struct pass){.stage = ENDED};
+    return decode(value.string);
 }
 
 static void put(struct state *state, struct state_table *passes, struct fill fill, struct pass pass)
