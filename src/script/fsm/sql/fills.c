@@ -376,7 +376,8 @@ static void note_gap(struct fsm *fsm, struct fill fill, struct slice row)
 static void begin_pass_again(struct fsm *fsm, struct fill fill)
 {
     const struct pass pass = pass_of(fsm, fill);
-    if (pass.stage != RUNNING || pass.high.size > 0) save(fsm, fill, (struct pass){RUNNING});
+    if (pass.stage != RUNNING || pass.high.size > 0)
+        save(fsm, fill, (struct pass){.stage = RUNNING});
 }
 
 /* Returns the bytes of a column in a row. */
