@@ -138,6 +138,7 @@ static enum error_code begin_deploy(struct replica *replica, const struct deploy
     if (!replica->app_loaded) return ERROR_OK;
     call->stamps.may_drop = deploy->drop_data;
     call->stamps.keeps_data = deploy->keep_data || deploy->rollback;
+    call->stamps.is_rollback = deploy->rollback;
     call->stamps.drops_dormant = deploy->drop_dormant;
     replica_log(replica, LOG_LEVEL_INFO,
                 "switches to the app %016" PRIx64 " at index %" PRIu64

@@ -36,6 +36,7 @@ struct machine_entry {
     bool may_drop;
     /* for upgrade: tables, columns, modules and timers that it does not know become dormant */
     bool keeps_data;
+    bool is_rollback;   /* for upgrade: the new version is the previous app */
     bool drops_dormant; /* for upgrade: everything that is dormant is deleted */
 };
 

@@ -16,6 +16,7 @@ const struct field machine_entry_fields[] = {
     {"fence_offset", FIELD_PLAIN(struct machine_entry, fence_offset)},
     {"no_growth", FIELD_PLAIN(struct machine_entry, no_growth)},
     {"may_drop", FIELD_PLAIN(struct machine_entry, may_drop)},
+    {"is_rollback", FIELD_PLAIN(struct machine_entry, is_rollback)},
     {"keeps_data", FIELD_PLAIN(struct machine_entry, keeps_data)},
     {"drops_dormant", FIELD_PLAIN(struct machine_entry, drops_dormant)},
     {0},

@@ -79,9 +79,9 @@ describe("a column with a fill", function()
     deploy(CENTS)
     step()
     run [[sql.put('t', { id = -1, euros = 1.0 }) sql.insert('t', { id = -2, euros = 2 })
-      sql.update('t', { id = 1000 }, { memo = 'x' })
+      sql.update('t', { id = 1000 }, { euros = 3 })
       sql.update('t', { id = 3 }, { euros = 4, cents = null })]]
-    assert.same({ 100, 200, 100000, 400 }, { cents(-1), cents(-2), cents(1000), cents(3) })
+    assert.same({ 100, 200, 300, 400 }, { cents(-1), cents(-2), cents(1000), cents(3) })
     assert.matches("arithmetic on a nil value", run("sql.put('t', { id = 0 })").message)
     assert.is_true(
       run "pcall(sql.put, 't', { id = 0 }) sql.delete('t', { id = 1 }) return true"
@@ -143,6 +143,17 @@ describe("a column with a fill", function()
       assert.same({ 0, {} }, { missing(), failures().kinds })
     end)
   end
+
+  it("does not block other edits of a row for which its function fails", function()
+    deploy(filled "assert(row.euros ~= 2, 'two') return row.euros")
+    step()
+    assert.equal(
+      "y",
+      run [[sql.update('t', { id = 2 }, { memo = 'x' })
+      sql.put('t', { id = 2, euros = 2, memo = 'y' }) return sql.get('t', { id = 2 }).memo]]
+    )
+    assert.matches("two", run("sql.update('t', { id = 1 }, { euros = 2 })").message)
+  end)
 
   it("is retried by an operator, and continues with a corrected function", function()
     deploy(filled "assert(row.id ~= 2) return 1")
@@ -240,6 +251,29 @@ describe("a column with a fill", function()
     assert.matches("needs the column euros", why)
   end)
 
+  it("can be rolled back in the middle if the column is older than its input", function()
+    local first = "t.columns.cents = 'integer?' "
+    deploy(first)
+    deploy(filled "return row.rate" .. "t.columns.rate = { type = 'integer', default = 3 }")
+    step()
+    local rollback = { index = entry().index, keeps_data = true, is_rollback = true }
+    assert.equal("ok", machine:upgrade(app(first), rollback))
+    assert.same({ 3, {} }, { cents(1), machine:fills() })
+  end)
+
+  for old, new in pairs { memo = "'memo', 'cents'", euros = "'cents'" } do
+    it(("must finish before unique(%s) replaces unique(%s)"):format(new, old), function()
+      local before = ("t.indexes.old = { '%s', unique = true } "):format(old)
+      local after = ("t.indexes = { new = { %s, unique = true } } "):format(new)
+      deploy("t.indexes = {} " .. before)
+      assert.matches("keep the unique index old", try_deploy(CENTS .. after))
+      deploy(CENTS .. after .. before)
+      assert.matches("keep the unique index old", try_deploy(CENTS .. after))
+      steps()
+      deploy(CENTS .. after)
+    end)
+  end
+
   it("may be required, and an input of a dormant column", function()
     local required = "t.columns.euros = { type = 'integer', fill = function() return 5 end } "
     deploy(CENTS)
@@ -326,12 +360,51 @@ describe("a filled column", function()
     steps()
   end)
 
-  it("follows a write that changes its input, unless a command has chosen its value", function()
+  it("follows a write that changes its input, also if that passes the whole row", function()
     run [[sql.update('t', { id = 1 }, { euros = 9 })
       local row = sql.get('t', { id = 2 }) row.euros = 8 sql.put('t', row)
-      sql.update('t', { id = 3 }, { cents = 7 }) sql.update('t', { id = 3 }, { euros = 5 })]]
-    assert.same({ 900, 800, 7 }, { cents(1), cents(2), cents(3) })
+      row = sql.get('t', { id = 3 }) row.euros = 7 sql.update('t', { id = 3 }, row)]]
+    assert.same({ 900, 800, 700 }, { cents(1), cents(2), cents(3) })
   end)
+
+  it("still follows its input after a deploy has changed the function", function()
+    deploy(filled "return row.euros * 10")
+    run "sql.update('t', { id = 1 }, { euros = 9 }) sql.update('t', { id = 2 }, { memo = 'x' })"
+    assert.same({ 90, 200 }, { cents(1), cents(2) })
+  end)
+
+  it("gets the value that a write gives it together with a new input", function()
+    run [[sql.update('t', { id = 1 }, { euros = 9, cents = 100 })
+      sql.put('t', { id = 2, euros = 9, cents = 7 })]]
+    assert.same({ 100, 7 }, { cents(1), cents(2) })
+  end)
+
+  it("keeps a random value when another column changes", function()
+    deploy(filled "return math.random(1 << 40)")
+    run "sql.update('t', { id = 1 }, { memo = 'x' })"
+    assert.equal(100, cents(1))
+  end)
+
+  for how, change in pairs {
+    ["a write"] = function() run "sql.update('t', { id = 1 }, { memo = 'four' })" end,
+    ["a batch"] = steps,
+  } do
+    it("is cleared while it is dormant if " .. how .. " fills its input", function()
+      local euros = how == "a write" and "euros = 1" or "memo = 'four'"
+      run(("sql.put('t', { id = 1, cents = 5, %s })"):format(euros))
+      local text =
+        "t.columns.euros = { type = 'integer?', fill = function(r) return #(r.memo or '') end }"
+      assert.equal(
+        "ok",
+        machine:upgrade(app(text), { index = entry().index, keeps_data = true })
+      )
+      change()
+      steps()
+      deploy(CENTS)
+      steps()
+      assert.equal(400, cents(1))
+    end)
+  end
 
   it("does not stop an import at a row for which its function fails", function()
     local writes =

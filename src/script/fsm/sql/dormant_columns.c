@@ -21,7 +21,6 @@ static bool has_new_input(lua_State *L, const struct sql_table *table, struct mp
     for (struct slice name; mp_read_string(&inputs, &name);) {
         const uint32_t at = rows_find_column(table, name);
         const struct sql_column *input = &table->columns[at];
-        if (input->is_filled && values[at].type == MP_NIL) return true; /* It is computed later. */
         const struct slice value = stored_value(L, &temporary[0], input, values[at]);
         budget_charge(L, table->column_count);
         budget_charge_bytes(L, value.size);
@@ -34,12 +33,35 @@ void rows_keep_dormant(lua_State *L, const struct sql_table *table, struct mp_it
                        struct slice old)
 {
     struct mp_item old_values[ROWS_COLUMNS_MAX];
-    if (old.size == 0) old = rows_read_row_of(L, table, values);
-    if (old.size == 0) return;
     row_values(table, old, old_values);
     memcpy(values, old_values, table->dormant_count * sizeof *values);
     for (uint32_t i = 0; i < table->dormant_count; i++) {
         if (has_new_input(L, table, table->columns[i].cleared_by, values, old_values))
             values[i].type = MP_NIL;
     }
+}
+
+static bool is_cleared_by(const struct sql_column *column, struct slice input)
+{
+    struct mp_reader inputs = column->cleared_by;
+    for (struct slice name; mp_read_string(&inputs, &name);) {
+        if (slice_equal(name, input)) return true;
+    }
+    return false;
+}
+
+void rows_copy_without_dependents(struct buffer *out, const struct sql_table *table,
+                                  struct slice start, uint32_t input)
+{
+    struct mp_reader reader = mp_reader_of(start);
+    for (uint32_t i = 0; i < 2 + table->dormant_count;
+         i++) { /* `_index` and `_number` are first. */
+        struct slice value;
+        mp_skip(&reader, &value);
+        if (i >= 2 && is_cleared_by(&table->columns[i - 2], table->columns[input].name))
+            mp_write_nil(out);
+        else
+            mp_write_raw(out, value);
+    }
+    buffer_append_slice(out, mp_rest(&reader));
 }

@@ -1,7 +1,7 @@
 /*
  * Declared backfills: a column's `fill` computes its missing values from the rest of the row.
  *
- * A write that lacks the column gets the value at once. So one pass over the keys that existed at
+ * A new row that lacks the column gets the value at once. So one pass over the keys that existed at
  * the deploy completes the column. The leader proposes its batches like the steps of builds.c. An
  * import must not stop halfway at the app's code, so its rows begin another pass instead.
  *
@@ -390,46 +390,60 @@ static struct slice bytes_of(struct slice row, uint32_t column)
     return bytes;
 }
 
-/* Returns true if a write changes an input, but leaves the value that the function has computed
- * from the old inputs. A value that a command has chosen differs from that, and stays. */
-static bool is_outdated(lua_State *L, struct fill fill, struct slice row, struct slice old,
-                        int function)
+static bool has_new_input(lua_State *L, struct fill fill, struct slice row, struct slice old)
 {
-    const struct slice value = bytes_of(row, fill.column);
-    if (old.size == 0 || !slice_equal(value, bytes_of(old, fill.column))) return false;
     uint32_t at = 0;
     while (at < fill.table->column_count &&
            (!is_input(fill, at) || slice_equal(bytes_of(row, at), bytes_of(old, at))))
         at++;
     budget_charge(L, at * fill.table->column_count);
-    if (at == fill.table->column_count || !call_function(L, fill, old, function)) return false;
-    struct buffer *computed = &fsm_of(L)->rows.temporary[0];
-    buffer_clear(computed);
-    return column_of(fill)->type->write(computed, result_of(L)) &&
-           slice_equal(buffer_slice(computed), value);
+    return at < fill.table->column_count;
+}
+
+/* Returns false if the function gives the same result for both rows, or fails for both. The stored
+ * value cannot tell, because it may come from a command or from an earlier function. */
+static bool has_new_result(lua_State *L, struct fill fill, struct slice row, struct slice old,
+                           int function)
+{
+    const struct random random = fsm_of(L)->random; /* Both calls get the same random numbers. */
+    const bool had_result = call_function(L, fill, old, function);
+    fsm_of(L)->random = random;
+    if (call_function(L, fill, row, function) != had_result) return true;
+    return had_result && !lua_rawequal(L, -1, -2);
+}
+
+/* Decides about a column that a write leaves as it was in the row `old`. If the value was already
+ * missing, a failure of the function is left to the pass, so that the row can still be edited. */
+static bool is_outdated(lua_State *L, struct fill fill, struct slice row, struct slice old,
+                        bool lacks, int function)
+{
+    if (!has_new_input(L, fill, row, old)) return false;
+    return lacks ? call_function(L, fill, row, function)
+                 : has_new_result(L, fill, row, old, function);
 }
 
 /* The functions get the values as the columns store them, with their defaults. They may overwrite
  * the buffers from which the caller has borrowed. */
-const struct mp_item *fills_complete(lua_State *L, const struct sql_table *table,
-                                     const struct mp_item *given, struct mp_item *values,
-                                     struct slice *old)
+void fills_complete(lua_State *L, const struct sql_table *table, struct mp_item *values,
+                    const bool *is_set, struct slice *old)
 {
     struct fsm *fsm = fsm_of(L);
     struct buffer *bytes = &fsm->rows.temporary[0];
-    bool has_value = false;
+    /* The write may leave a filled column as it is: with a value, or without one during a pass. */
+    bool needs_old = system_root_table(fsm, PART_FILLS) != NULL;
     buffer_clear(bytes);
     mp_write_u64(bytes, 0); /* `_index` */
     mp_write_u64(bytes, 0); /* `_number` */
     for (uint32_t i = 0; i < table->column_count; i++) {
-        has_value |= table->columns[i].is_filled && given[i].type != MP_NIL;
-        lacks_value(table, given, i) ? mp_write_nil(bytes)
-                                     : rows_write_value(L, bytes, 0, &table->columns[i], given[i]);
+        needs_old |= table->columns[i].is_filled && values[i].type != MP_NIL;
+        lacks_value(table, values, i)
+            ? mp_write_nil(bytes)
+            : rows_write_value(L, bytes, 0, &table->columns[i], values[i]);
     }
     const struct slice row = push_copy(L, buffer_slice(bytes));
     struct slice replaced = *old = push_copy(L, *old);
     row_values(table, row, values);
-    if (has_value && replaced.size == 0 && !fsm->rows.is_importing)
+    if (needs_old && replaced.size == 0 && !fsm->rows.is_importing)
         replaced = push_copy(L, rows_read_row_of(L, table, values));
     for (struct fill fill = {table, 0}; fill.column < table->column_count; fill.column++) {
         if (!column_of(fill)->is_filled) continue;
@@ -443,11 +457,13 @@ const struct mp_item *fills_complete(lua_State *L, const struct sql_table *table
         push_function(L, fill);
         push_model(L, fill);
         const int function = lua_gettop(L) - 1;
-        if (!lacks && !is_outdated(L, fill, row, replaced, function)) continue;
+        const bool is_untouched =
+            replaced.size > 0 && !fsm->rows.is_importing && !(is_set && is_set[fill.column]) &&
+            slice_equal(bytes_of(row, fill.column), bytes_of(replaced, fill.column));
+        if (is_untouched ? !is_outdated(L, fill, row, replaced, lacks, function) : !lacks) continue;
         values[fill.column] = compute(L, fill, row, function);
         if (values[fill.column].type == MP_NIL) note_gap(fsm, fill, row);
     }
-    return values;
 }
 
 /* ---- batches ---- */
@@ -482,7 +498,7 @@ static void fill_row(lua_State *L, struct batch *batch, int function)
     struct buffer *out = rows_begin_change(fsm, fsm->entry.index);
     const size_t start = out->size;
     change_begin_row(out, ROWS_PUT, table->name, table->column_count);
-    buffer_append_slice(out, before);
+    rows_copy_without_dependents(out, table, before, batch->fill.column);
     rows_write_value(L, out, start, column_of(batch->fill), value);
     buffer_append_slice(out, mp_rest(&reader));
     if (out->size - start > ROW_BYTES_MAX) luaL_error(L, TOO_LARGE, lua_tostring(L, 1));
@@ -618,7 +634,8 @@ static struct fill match(const struct buffer *own, struct fill fill, const struc
     return (struct fill){table && column < table->column_count ? table : NULL, column};
 }
 
-/* Removing the `fill` together with its input would lose the same values, so it does not help. */
+/* Removing the `fill` together with its input would lose the same values, so it does not help. A
+ * rollback keeps the input as a dormant column, and its app has worked without those values. */
 static enum error_code admit(const struct fsm *fsm, struct fill old, struct error *error)
 {
     const struct fill next = match(fsm->old_tables, old, &fsm->tables);
@@ -630,7 +647,8 @@ static enum error_code admit(const struct fsm *fsm, struct fill old, struct erro
                          "the column %s cannot become required before its fill has finished: "
                          "`moonclave health` shows the progress",
                          name_of(old, name));
-    for (uint32_t i = 0; pass.stage != ENDED && i < old.table->column_count; i++) {
+    const bool needs_inputs = pass.stage != ENDED && !fsm->entry.is_rollback;
+    for (uint32_t i = 0; needs_inputs && i < old.table->column_count; i++) {
         if (is_input(old, i) &&
             !is_declared(next.table, rows_match_column(old.table, i, next.table)))
             return error_set(error, ERROR_SCRIPT,
@@ -662,11 +680,60 @@ static struct pass inherit(const struct fsm *fsm, struct fill fill)
     return pass;
 }
 
+static bool has_column(const struct sql_index *index, uint32_t column)
+{
+    for (uint32_t i = 0; i < index->column_count; i++) {
+        if (index->columns[i] == column) return true;
+    }
+    return false;
+}
+
+/* Returns true if the deploy replaces `rule`, a unique index of the table `old`, by `index`, and
+ * only the latter has the filled column. */
+static bool replaces_rule(struct fill fill, const struct sql_index *index,
+                          const struct sql_table *old, const struct sql_index *rule)
+{
+    const struct sql_index *kept = rows_match_index(old, rule, fill.table);
+    if (!rule->unique || (kept && kept->unique)) return false;
+    if (!index->unique || !has_column(index, fill.column)) return false;
+    bool is_related = false;
+    for (uint32_t i = 0; i < rule->column_count; i++) {
+        const uint32_t column = rows_match_column(old, rule->columns[i], fill.table);
+        if (column == fill.column) return false;
+        is_related |= is_declared(fill.table, column) &&
+                      (has_column(index, column) || is_input(fill, column));
+    }
+    return is_related;
+}
+
+/* A unique index ignores the rows that lack a value, so it cannot yet replace another one. */
+static enum error_code admit_rules(const struct fsm *fsm, struct fill fill, struct error *error)
+{
+    const struct sql_table *old = rows_match_table(&fsm->tables, fill.table, fsm->old_tables);
+    char name[NAME_LENGTH];
+    if (inherit(fsm, fill).stage == ENDED || old->is_dormant) return ERROR_OK;
+    for (uint32_t i = 0; i < fill.table->named_count; i++) {
+        for (uint32_t k = 0; k < old->named_count; k++) {
+            if (replaces_rule(fill, &fill.table->named[i], old, &old->named[k]))
+                return error_set(error, ERROR_SCRIPT,
+                                 "the index %.*s cannot reject all duplicates until the fill of %s "
+                                 "has finished: keep the unique index %.*s as it is beside the "
+                                 "new one, and remove it in a later deploy",
+                                 SLICE_PRINTF(fill.table->named[i].name), name_of(fill, name),
+                                 SLICE_PRINTF(old->named[k].name));
+        }
+    }
+    return ERROR_OK;
+}
+
 enum error_code fills_follow_schema(struct fsm *fsm, struct error *error)
 {
     assert(fsm->old_tables != NULL);
     for (struct fill old = {0}; next_fill(fsm->old_tables, &old);) {
         if (admit(fsm, old, error) != ERROR_OK) return ERROR_SCRIPT;
+    }
+    for (struct fill fill = {0}; next_fill(&fsm->tables, &fill);) {
+        if (admit_rules(fsm, fill, error) != ERROR_OK) return ERROR_SCRIPT;
     }
     struct state_table *passes = state_build(true);
     for (struct fill fill = {0}; next_fill(&fsm->tables, &fill);)

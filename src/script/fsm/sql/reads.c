@@ -464,7 +464,7 @@ static int insert(lua_State *L)
     struct sql_table *table = rows_begin_call(L, true, 1, &reader);
     rows_read_columns(L, table, &reader, values, false);
     if (rows_read_row_of(L, table, values).size == 0) {
-        rows_write(L, table, ROWS_PUT, values, (struct slice){0});
+        rows_write(L, table, ROWS_PUT, values, (struct slice){0}, NULL);
         return 0;
     }
     lua_createtable(L, 0, 2);
@@ -473,6 +473,20 @@ static int insert(lua_State *L)
     lua_pushfstring(L, "%s already has a row with this key", lua_tostring(L, 1));
     lua_setfield(L, -2, "message");
     return lua_error(L);
+}
+
+/* Marks the columns in the checked `changes` of an update, and returns `is_set`. Returns null if
+ * they include the key: the script has then passed a whole row that it has read, as for a put. */
+static const bool *find_set_columns(lua_State *L, const struct sql_table *table,
+                                    struct mp_reader changes, bool *is_set)
+{
+    memset(is_set, 0, table->column_count * sizeof *is_set);
+    for (uint32_t left = rows_open_fields(L, &changes); left > 0; left--) {
+        struct mp_item value;
+        struct slice bytes;
+        is_set[rows_find_column(table, rows_read_field(L, &changes, &value, &bytes))] = true;
+    }
+    return is_set[table->key[0]] ? NULL : is_set;
 }
 
 static int update(lua_State *L)
@@ -484,12 +498,14 @@ static int update(lua_State *L)
     const struct slice row = read_by_key(L, table, &reader);
     if (row.size == 0) luaL_error(L, "%s has no row with this key", lua_tostring(L, 1));
     row_values(table, row, values);
+    const struct mp_reader changes = reader;
+    bool is_set[ROWS_COLUMNS_MAX];
     rows_read_columns(L, table, &reader, values, true);
     write_key(L, &rows->high, table, values, table->key_count);
     if (!slice_equal(buffer_slice(&rows->low), buffer_slice(&rows->high)))
         luaL_error(L, "%s: an update cannot change the key", lua_tostring(L, 1));
-    if (table->dormant_count > 0) rows_keep_dormant(L, table, values, row);
-    rows_write(L, table, ROWS_PUT, values, row);
+    rows_write(L, table, ROWS_PUT, values, row,
+               table->has_fills ? find_set_columns(L, table, changes, is_set) : NULL);
     return 0;
 }
 

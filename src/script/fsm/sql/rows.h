@@ -29,12 +29,11 @@ void rows_require_index(lua_State *L, const struct sql_table *table, const struc
                         bool as_unique);
 
 /* ---- fills.c ---- */
-/* Returns `values`: those `given` for a write, with the filled columns that are missing or
- * outdated. They and *old then borrow from the Lua stack. It raises errors, and needs the name of
- * the table as argument 1. */
-const struct mp_item *fills_complete(lua_State *L, const struct sql_table *table,
-                                     const struct mp_item *given, struct mp_item *values,
-                                     struct slice *old);
+/* Computes the filled columns of a write that are missing or outdated. The arguments are those of
+ * rows_write. The values and *old then borrow from the Lua stack. It raises errors, and needs the
+ * name of the table as argument 1. */
+void fills_complete(lua_State *L, const struct sql_table *table, struct mp_item *values,
+                    const bool *is_set, struct slice *old);
 
 /* ---- tables.c ---- */
 /* Returns the schema, which is an empty map if there are no tables. */
@@ -70,9 +69,10 @@ uint32_t rows_check_key(lua_State *L, const struct sql_table *table, const struc
 void rows_write_value(lua_State *L, struct buffer *out, size_t start,
                       const struct sql_column *column, struct mp_item value);
 /* Adds a ROWS_PUT or ROWS_ADD to the open transaction. The values must not point into the changes.
- * `old` is the row that an update replaces, or empty. */
+ * It sets their filled and dormant columns. `old` is the replaced row if the caller has read it, or
+ * empty. `is_set` says which columns an update names, and is null for a whole row. */
 void rows_write(lua_State *L, struct sql_table *table, enum rows_change kind,
-                const struct mp_item *values, struct slice old);
+                struct mp_item *values, struct slice old, const bool *is_set);
 
 /* ---- rules.c: these need no argument 1, and their reads overwrite the last read's row ---- */
 /* Sets has_rules and is_parent in the tables of a schema. */
@@ -125,10 +125,13 @@ struct slice rows_read_row_of(lua_State *L, const struct sql_table *table,
                               const struct mp_item *values);
 
 /* ---- dormant_columns.c ---- */
-/* Sets the dormant columns among the values of a row that is about to be written. `old` is the row
- * that an update replaces. If it is empty, the row with that key is read. */
+/* Sets the dormant columns among the values of a row that is about to replace the row `old`. */
 void rows_keep_dormant(lua_State *L, const struct sql_table *table, struct mp_item *values,
                        struct slice old);
+/* Appends the start of a row, which includes all its dormant columns. Those that were filled from
+ * the column at the position `input` become nil. */
+void rows_copy_without_dependents(struct buffer *out, const struct sql_table *table,
+                                  struct slice start, uint32_t input);
 
 /* ---- old_names.c ---- */
 /* Raises the error for a table that the schema does not have. */

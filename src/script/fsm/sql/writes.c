@@ -111,11 +111,11 @@ void rows_write_value(lua_State *L, struct buffer *out, size_t start,
 }
 
 void rows_write(lua_State *L, struct sql_table *table, enum rows_change kind,
-                const struct mp_item *values, struct slice old)
+                struct mp_item *values, struct slice old, const bool *is_set)
 {
     struct fsm *fsm = fsm_of(L);
-    struct mp_item filled[ROWS_COLUMNS_MAX];
-    if (table->has_fills) values = fills_complete(L, table, values, filled, &old);
+    if (table->has_fills) fills_complete(L, table, values, is_set, &old);
+    if (table->dormant_count > 0 && old.size > 0) rows_keep_dormant(L, table, values, old);
     struct buffer *out = rows_begin_change(fsm, fsm->entry.index);
     const size_t start = out->size;
     assert(kind == ROWS_PUT || kind == ROWS_ADD);
@@ -140,9 +140,9 @@ static int write_row(lua_State *L, enum rows_change kind)
     struct mp_item values[ROWS_COLUMNS_MAX];
     struct sql_table *table = rows_begin_call(L, true, 1, &reader);
     rows_read_columns(L, table, &reader, values, false);
-    if (table->dormant_count > 0 && kind == ROWS_PUT)
-        rows_keep_dormant(L, table, values, (struct slice){0});
-    rows_write(L, table, kind, values, (struct slice){0});
+    struct slice old = {0};
+    if (table->dormant_count > 0 && kind == ROWS_PUT) old = rows_read_row_of(L, table, values);
+    rows_write(L, table, kind, values, old, NULL);
     return 0;
 }
 
