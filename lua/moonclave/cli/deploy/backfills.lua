@@ -1,8 +1,10 @@
 -- What a deploy means for backfills: tries the first rows of each declared fill, and finds the
 -- hand-written ones, which are pending timers, that still need data which the deploy drops.
+local by_name = require "moonclave.sandbox.declaration".by_name
 local fail = require "moonclave.cli.cluster".fail
 local printer = require "moonclave.cli.printer"
 local rows = require "moonclave.cli.deploy.rows"
+local schema = require "moonclave.sandbox.schema"
 local timers = require "moonclave.cli.deploy.timers"
 
 local M = {}
@@ -47,6 +49,29 @@ function M.try_fills(old, new, entry, cache)
     }
   end
   return list[1] and list
+end
+
+local ENDED = "%s.%s no longer has a fill: writes neither set it nor keep it up to date"
+local ABANDONED = "the fill of %s.%s is abandoned, and the remaining rows get no value: do not drop "
+  .. "its inputs unless you want to lose their data"
+
+-- Returns a warning for each optional column that loses its fill between the two machines.
+function M.warnings(old, new)
+  local texts, after_deploy, unfinished = {}, rows.schema(new), old:fills()
+  local before = schema.with_names_of(rows.schema(old), after_deploy)
+  for _, name in ipairs(printer.sorted_keys(before)) do
+    local kept = after_deploy[name]
+    local columns = by_name(kept and not kept.dormant and kept.columns or {})
+    for _, was in ipairs(before[name].columns) do
+      local column = not schema.is_dormant_column(was.name) and columns[was.name]
+      if was.fill and column and column.optional and not column.fill then
+        local text = unfinished[before[name].old_name .. "." .. was.old_name] and ABANDONED
+          or ENDED
+        texts[#texts + 1] = text:format(name, was.name)
+      end
+    end
+  end
+  return texts
 end
 
 -- Runs a timer on both machines, and then the timers that it sets for its own command. Returns the

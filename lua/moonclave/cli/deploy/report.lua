@@ -123,6 +123,9 @@ end
 
 local function add_backfills(report, trial)
   report.fills = trial.fills
+  for _, text in ipairs(trial.ended_fills or {}) do
+    table.insert(report.warnings, text)
+  end
   for _, fill in ipairs(trial.fills or {}) do
     fill.first = differences(fill)
     if fill.error then

@@ -178,6 +178,7 @@ local function try_rollback(new, app, about, last)
     fence_offset = last.fence_offset,
     time = last.time,
     keeps_data = true,
+    is_rollback = true,
   }
   local code, text = new:upgrade(app.bundle, entry)
   if code == "ok" or code == "script_error" then
@@ -216,6 +217,7 @@ local function run(reader, about, bundle, log, options, cache)
     seed = now_ms,
     may_drop = options.drop_data,
     keeps_data = options.keep_data or options.rollback,
+    is_rollback = options.rollback,
     drops_dormant = options.drop_dormant,
   }
   local code, text
@@ -261,6 +263,7 @@ local function run(reader, about, bundle, log, options, cache)
   if trial.sql.drops[1] and not trial.round_trip then
     trial.starved = backfills.find_starved(old, copy_old, bundle, entry, cache)
   end
+  trial.ended_fills = backfills.warnings(old, new)
   trial.fills = backfills.try_fills(old, new, entry, cache)
   trial.timers = timers.try(old, new, entry, channel.clock() + TRY_S)
   trial.commands = try_commands(old, new, trial.had_app and log or {}, entry)
@@ -284,6 +287,7 @@ end
 --   builds                     the indexes and references that would not be ready, by name
 --   backfills                  if the deploy drops SQL data, the result of timers.started
 --   starved, fills             the results of backfills.find_starved and backfills.try_fills
+--   ended_fills                the result of backfills.warnings
 --   rows                       the differences between the rows, as in rows.lua
 --   round_trip                 for a rollback, the result of round_trip.run
 --   dormant                    the result of machine:dormant

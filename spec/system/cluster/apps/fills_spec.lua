@@ -57,6 +57,11 @@ describe("a declared backfill", function()
     assert.matches("fills: 0 running, 1 failed; 1699 rows done", run "status")
     assert.matches("id = 1700.*no number", run("failures", "fill:t.n"))
     assert.matches("before its fill has finished", deploy(1, SWITCHED))
+    local function report_without_fill()
+      cluster.write_file(c.app, APP:format "columns.n = 'integer?'")
+      return run("deploy", c.app, "--dry-run", "--json")
+    end
+    assert.matches("the fill of t.n is abandoned", report_without_fill())
     c:kill "n1"
     c:start()
     await_failure()
@@ -69,6 +74,7 @@ describe("a declared backfill", function()
       local status = c:status "n1"
       return status and not status:find "tables_fills"
     end)
+    assert.matches("t.n no longer has a fill", report_without_fill())
     deploy(0, SWITCHED)
     assert.matches('"n":2999', run("sql", "SELECT count(*) AS n FROM t WHERE n = id", "--json"))
     assert.equal(positions, run("sql", POSITIONS, "--json"))
