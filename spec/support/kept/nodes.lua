@@ -72,7 +72,7 @@ local function run_steps(c, client, steps)
       }),
         ("%s unexpectedly gives %s"):format(request, found)
     end
-    if step.query then
+    if step.query or step.repeats then
       cluster.eventually("the scenario's work ends", attempt)
     else
       assert(attempt())

@@ -1,6 +1,7 @@
 -- The scenario's requests. A step is { COMMAND, ARGUMENTS } with the options of the RPC client,
 -- or names a `query` or the words of a `redis` command. `gives` is the result that the step must
--- have, and `rejects` its error code. A query is repeated until it gives its result.
+-- have, and `rejects` its error code. A query, or a step with `repeats`, is repeated until it gives
+-- its result.
 --
 -- Names that become keys of the state begin with a capital, which tells them from field names.
 local DAY_MS = 86400000
@@ -86,7 +87,8 @@ return {
     { "add", { amount = 100 }, gives = 101 },
     { "$failures.retry", { kind = "timer:finish_if_large", all = true } },
     { query = "texts", gives = { { text = "first" }, { text = "second" } } },
-    { "$failures.dismiss", { kind = "fill:notes.size", id = 2 } },
+    -- A deploy restarts the fill, which takes a moment to fail again.
+    { "$failures.dismiss", { kind = "fill:notes.size", id = 2 }, repeats = true },
     {
       query = "sizes",
       gives = { { id = 1, size = 5 }, { id = 3, size = 4 }, { id = 10, size = 6 } },
