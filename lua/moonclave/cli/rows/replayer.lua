@@ -5,7 +5,9 @@
 -- when a row of it is needed, or when the changes reach PENDING_BYTES.
 --
 -- Otherwise each entry gets its rows from its read record (src/rows/record.h), which suits
--- only the code that made it. Other reads raise an error.
+-- only the code that made it. Other reads raise an error. The records of a stopped node end at the
+-- position of its tables.db, which may be before the end of its log. From that position on, the
+-- replay uses a copy of that file.
 local channel = require "moonclave.channel"
 local databases = require "moonclave.cli.salvage.database"
 local fail = require "moonclave.cli.cluster".fail
@@ -97,16 +99,39 @@ local function own_tables(self)
   return folder_of(self)
 end
 
--- Copies the tables now. The debugger needs that, because it reads in short-lived child processes.
-function M:prepare()
-  if self.copy then own_tables(self) end
+-- Makes the replayer copy the tables before a call instead of during it. The debugger needs that,
+-- because it reads in short-lived child processes.
+function M:prepare() self.copies_early = true end
+
+-- Returns { index, hash } of a tables.db, or {} if it has the rows of no single index.
+local function position_of(path)
+  local file <close> = databases.open(path)
+  return file and not file.unfinished and { index = file.index, hash = file.hash } or {}
+end
+
+-- Makes the stopped node's tables the base, if they belong to the current state.
+local function adopt_tables(self)
+  local later = self.later
+  if self.has_tables or self.is_upgraded or not later.path then return end
+  later.position = later.position or position_of(later.path)
+  if later.position.index ~= self.index or later.position.hash ~= self:hash() then return end
+  function self.copy(write)
+    local file <close> = databases.open(later.path)
+    if not (file and file:copy(write)) then
+      fail("corrupt", "%s is damaged: see `%s repair doctor`", later.path, arg[0])
+    end
+  end
+  self:__close() -- There may be a copy from before a restore.
+  self.has_tables, self.has_adopted = true, true
+  move_base(self)
 end
 
 local function keep_changes(self, changes)
   if not self.has_tables then return move_base(self) end
   if changes == "" then return end
   self.pending[#self.pending + 1], self.pending_bytes = changes, self.pending_bytes + #changes
-  if self.pending_bytes < PENDING_BYTES then return end
+  -- A node's file may be huge or damaged, so only a read is a reason to copy it.
+  if self.pending_bytes < PENDING_BYTES or self.has_adopted and self.copy then return end
   self.replica:write_rows(own_tables(self), table.concat(self.pending))
   move_base(self)
 end
@@ -147,6 +172,8 @@ end
 
 local function call(self, method, bytes)
   self.method = method
+  adopt_tables(self)
+  if self.copies_early and self.copy then own_tables(self) end
   self.replica:follow_rows(self.read, self.base)
   local done, result, to, changes = pcall(self.replica[method], self.replica, bytes)
   if self.failure or not done then error(self.failure or result, 0) end

@@ -128,6 +128,17 @@ function M:verify()
   self.is_suspect = self.is_stale or self.is_rewritten
 end
 
+-- Calls write(bytes) with each page of an equivalent file that needs no WAL. Damaged pages become
+-- zeros, which a reader rejects. Returns false and writes nothing if the whole file is suspect.
+function M:copy(write)
+  self:verify()
+  if self.is_suspect then return false end
+  for number = 1, (">I4"):unpack(self:page(1), 29) do
+    write(number ~= LOCK_PAGE and self:page(number) or ("\0"):rep(PAGE_BYTES))
+  end
+  return true
+end
+
 -- ---- the WAL ----
 
 local function add_to_sums(order, bytes, first, second)
