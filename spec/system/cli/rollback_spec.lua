@@ -133,6 +133,21 @@ describe("moonclave rollback", function()
     has(run(c, "rollback", "--yes"), "timers of sync, 1 -> 2")
   end)
 
+  cluster.it("does not report a retired index that returns as unusable", function()
+    local unique = FIRST
+      .. [[items.indexes = { by_name = { "name", unique = true } }
+      function fsm.commands.load(_, _, ctx)
+        for id = 1, 1001 do ctx.sql.put("items", { id = id, name = "n" .. id }) end
+      end ]]
+    local c <close> = cluster.started { nodes = 1, app = file("first", unique) }
+    c:http("n1", "POST", "/v1/command/load", "{}")
+    local second = file("second", unique .. "items.indexes.by_name.ignore_case = true")
+    has(must(c, "deploy", second, "--yes"), "items.by_name will not be ready at once")
+    local output = must(c, "rollback", "--yes")
+    has(output, "the unique index items.by_name works at once")
+    assert.not_matches("can fail until then", output)
+  end)
+
   cluster.it("needs level 3", function()
     local c <close> =
       cluster.started { nodes = 1, app = file("first", FIRST), flags = { "--initial-level=2" } }

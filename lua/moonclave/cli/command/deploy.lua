@@ -28,8 +28,9 @@ local trials = require "moonclave.cli.deploy.trial"
 local workflows = require "moonclave.cli.deploy.workflows"
 
 local PAUSE_S = 0.2
-local INDEXES_NOTE = "\nnew indexes are being built or checked, and commands that read them can "
-  .. "fail until then: `moonclave health` shows the progress"
+local INDEXES_NOTE = "\nnew indexes are being built or checked%s: "
+  .. "`moonclave health` shows the progress"
+local MAY_FAIL = ", and commands that read them can fail until then"
 
 -- ---- the running app ----
 
@@ -420,6 +421,10 @@ is never applied twice.
     local unconfirmed, statuses = cluster:await_applied(response.index)
     local report, text = describe_result(found, response, unconfirmed)
     report.indexes = statuses[1] and statuses[1].tables_indexes
-    return add_load_errors(statuses, report, text .. (report.indexes and INDEXES_NOTE or ""))
+    if report.indexes then
+      local are_usable = report.indexes.building == 0 and found.status.level >= 3
+      text = text .. INDEXES_NOTE:format(are_usable and "" or MAY_FAIL)
+    end
+    return add_load_errors(statuses, report, text)
   end,
 }

@@ -20,6 +20,8 @@ local SHOWN_MAX = 100
 local LONG_MS = 100 -- from this duration on, the report warns that requests will wait
 local NOT_MEASURED = "busy or slower nodes can take several times as long, and reading rows, "
   .. "loading api.lua and the requests that pile up add to it"
+local UNIQUE_UNCHECKED = "the unique index %s works at once, except for a `get` of a value with "
+  .. "duplicates: the existing rows will be checked after the deploy"
 
 -- ---- the table ----
 
@@ -178,7 +180,9 @@ function M.complete(found)
     table.insert(report.warnings, text:format(name))
   end
   for _, name in ipairs(printer.sorted_keys(trial.builds or {})) do
+    local is_usable = trial.builds[name].stage ~= "building" and found.about.level >= 3
     local text = name:find "%(" and "the reference %s will be checked after the deploy"
+      or is_usable and UNIQUE_UNCHECKED
       or name:find "%._" and "until the index %s is built, deleting a parent is rejected"
       or "the index %s will not be ready at once, because its table is large: commands and "
         .. "queries that read it can fail until then, and were not tried here"
