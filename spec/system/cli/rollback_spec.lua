@@ -157,5 +157,11 @@ describe("moonclave rollback", function()
     )
     has(run(c, "rollback", "--yes"), "the cluster has no previous app")
     has(run(c, "deploy", file("first", FIRST), "--keep-data", "--yes"), "needs level 3")
+    for _, flag in ipairs { "--dry-run", "--skip-dry-run" } do
+      has(
+        run(c, "deploy", file("first", FIRST), "--yes", flag),
+        "But --keep-data needs level 3"
+      )
+    end
   end)
 end)

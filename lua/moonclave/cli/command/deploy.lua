@@ -28,6 +28,8 @@ local trials = require "moonclave.cli.deploy.trial"
 local workflows = require "moonclave.cli.deploy.workflows"
 
 local PAUSE_S = 0.2
+local KEEP_NEEDS_LEVEL =
+  "--keep-data needs level 3: upgrade all nodes, and run `moonclave upgrade finalize`"
 local INDEXES_NOTE = "\nnew indexes are being built or checked%s: "
   .. "`moonclave health` shows the progress"
 local MAY_FAIL = ", and commands that read them can fail until then"
@@ -76,12 +78,7 @@ local function begin_report(options, cluster)
       "nothing was sent: no node can confirm the cluster's app and level: see `moonclave health`"
     )
   end
-  if options.keep_data and found.status.level < 3 then
-    fail(
-      "version",
-      "--keep-data needs level 3: upgrade all nodes, and run `moonclave upgrade finalize`"
-    )
-  end
+  if options.keep_data and found.status.level < 3 then fail("version", KEEP_NEEDS_LEVEL) end
   if options.drop_dormant then report.drops_dormant = dormant.list(found.status.dormant) end
   return found
 end
@@ -166,6 +163,12 @@ local function check_without_state(options, cluster, found)
   check_source(found)
 end
 
+-- The state machine and the app's modules advise --keep-data at every level.
+local function with_level(found, rejection)
+  if found.status.level >= 3 or not rejection:find "%-%-keep%-data" then return rejection end
+  return rejection .. ". But " .. KEEP_NEEDS_LEVEL
+end
+
 -- Prints the report. Raises an error if the app must not be sent.
 local function review(options, found)
   local report = found.report
@@ -186,7 +189,7 @@ local function review(options, found)
   fail(
     "script_error",
     "the cluster would reject this app, nothing was sent: %s",
-    report.rejected
+    with_level(found, report.rejected)
   )
 end
 
@@ -206,7 +209,7 @@ local RETRYABLE = {
 
 -- Raises an error that explains why the app was not deployed, as far as that is known.
 local function explain(found, err, unsure)
-  local text = err.message
+  local text = with_level(found, err.message)
   if err.code == "conflict" then
     text = text
       .. ": nothing has changed; run `moonclave deploy` again to compare with the app that runs now"
