@@ -148,6 +148,24 @@ describe("moonclave rollback", function()
     assert.not_matches("can fail until then", output)
   end)
 
+  cluster.it("warns about a SELECT * with UNION ALL in the previous app", function()
+    local united = FIRST
+      .. [[
+      fsm.sql.tables.old = { key = { "id" }, columns = { id = "integer", name = "string?" } }
+      fsm.sql.queries.all = "SELECT * FROM items UNION ALL SELECT * FROM old" ]]
+    local c <close> = cluster.started { nodes = 1, app = file("first", united) }
+    local second = united
+      .. [[fsm.sql.queries.all = nil
+      items.columns.note, fsm.sql.tables.old.columns.age = "string?", "integer?"]]
+    must(c, "deploy", file("second", second), "--yes")
+    for _, flag in ipairs { "--dry-run", "--skip-dry-run" } do
+      has(
+        must(c, "rollback", "--yes", flag),
+        "queries.all: it combines SELECT * with UNION ALL"
+      )
+    end
+  end)
+
   cluster.it("needs level 3", function()
     local c <close> =
       cluster.started { nodes = 1, app = file("first", FIRST), flags = { "--initial-level=2" } }
