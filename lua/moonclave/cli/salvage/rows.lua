@@ -189,11 +189,16 @@ local function adopt_orphans(job, file, name, declared, gaps)
   return ranges.intersect(remaining, ranges.outside(runs))
 end
 
+-- A required column may have had a fill in an earlier version.
+local function is_unfilled(column, row)
+  local is_required = not column.optional and column.default == nil
+  return row[column.name] == nil and (column.fill or is_required)
+end
+
 -- Returns true if a fill may have given this row of an old file a value since.
 local function may_precede_fill(declared, row)
   for _, column in ipairs(declared.columns) do
-    local is_required = not column.optional and column.default == nil
-    if row[column.name] == nil and (column.fill or is_required) then return true end
+    if is_unfilled(column, row) then return true end
   end
   return false
 end
@@ -392,6 +397,8 @@ local function finish_table(job, name, declared)
   end
   result.unverified = job.unverified[name]
   result.outdated = job.outdated[name] and job.outdated[name].name
+  local doubted = (result.outdated or result.unverified) and declared.columns or {}
+  job.unfilled[name] = {}
   do
     local new <close> = assert(databases.open(job.path))
     new:rows(name, function(row)
@@ -400,6 +407,9 @@ local function finish_table(job, name, declared)
         result.lost[#result.lost + 1] = row
       else
         result.rows = result.rows + 1
+        for _, column in ipairs(doubted) do
+          if is_unfilled(column, row) then job.unfilled[name][column.name] = true end
+        end
       end
     end)
   end
@@ -424,6 +434,7 @@ end
 -- that further rows may be missing in `lost_ranges`, a list of { after, before }. `outdated` and
 -- `unverified` are nil, or the name of the file with such rows.
 -- Sets plan.lost_ranges, to which the next call restricts the rows of `outdated`.
+-- Sets plan.unfilled[TABLE][COLUMN] if outdated or unverified rows may precede a column's fill.
 -- Sets plan.uncertain to { index, table } of the first uncertain entry, or to nil. Raises
 -- { needs_base } if the replay must begin at that index or later.
 function M.build(plan, scratch)
@@ -439,6 +450,7 @@ function M.build(plan, scratch)
     has_expired = {}, -- the tables that an old file lists in `_expired`, or may have listed
     index = plan.base.index,
     records = {},
+    unfilled = {},
   }
   for index, record in pairs(plan.records) do
     job.records[index] = record
@@ -483,7 +495,7 @@ function M.build(plan, scratch)
     if schema[name].keep_ms or job.has_expired[name] then mark_expired(job, name) end
   end
   flush(job)
-  plan.lost_ranges = job.incomplete
+  plan.lost_ranges, plan.unfilled = job.incomplete, job.unfilled
   return job.replica, tables
 end
 

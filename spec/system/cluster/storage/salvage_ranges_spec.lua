@@ -37,6 +37,12 @@ function fsm.commands.read(_, _, ctx)
 end
 return fsm
 ]]
+local FILLED = [[
+fsm.sql.tables.named.columns = { n = "integer", part = "string", text = "string",
+  twice = { type = "%s", fill = function(row) return 2 * row.n end } }
+function fsm.commands.touch(_, n, ctx) ctx.sql.update("named", { n = n }, { twice = null }) end
+return fsm
+]]
 
 describe("repair salvage without an index of the keys", function()
   local c, data, intact, old_backup
@@ -100,7 +106,8 @@ describe("repair salvage without an index of the keys", function()
     end)
   end
 
-  -- The row 2500 is deleted after the backup. Only the command `read` remains in the log.
+  -- After the backup, the row 2500 is deleted, and a column of `named` is filled and made required.
+  -- Only the command `read` remains in the log.
   lazy_setup(function()
     cluster.run(function()
       c = cluster.new { nodes = 1, flags = { "--trailing-entries=0" } }
@@ -112,6 +119,14 @@ describe("repair salvage without an index of the keys", function()
       run("repl", address, "-e", "command.fill()")
       run("backup", old_backup, "--addr", address)
       run("repl", address, "-e", "command.remove()")
+      for _, kind in ipairs { "integer?", "integer" } do
+        cluster.write_file(c.app, (FSM:gsub("return fsm\n", FILLED:format(kind))))
+        run("deploy", c.app, "--yes", "--skip-dry-run", "--addr", address)
+        cluster.eventually(
+          "the fill ends",
+          function() return not json.decode(c:status "n1").tables_fills end
+        )
+      end
       local index = json.decode(c:status "n1").applied_index
       run("backup", c.folder .. "/unused", "--addr", address)
       cluster.eventually(
@@ -135,6 +150,17 @@ describe("repair salvage without an index of the keys", function()
     damage(page_with("single", 500))
     local statement = salvage(1):match "children may have lost their parents.-(SELECT[^\n]+)"
     assert.equal("500\n", query(data, ("SELECT up FROM (%s)"):format(statement)))
+  end)
+
+  it("reports outdated rows that lack a filled value, which a write then computes", function()
+    damage(page_with("named", 500))
+    local output = salvage(1, "--from", old_backup, "--outdated")
+    local statement = assert(output:match "lack a value for twice.-(SELECT[^\n]+)", output)
+    assert.equal("500\n", query(data, ("SELECT n FROM (%s) WHERE n = 500"):format(statement)))
+    c:start()
+    run("repl", c:address "n1", "-e", "command.touch(500)")
+    c:stop "n1"
+    assert.equal("1000\n", query(data, "SELECT twice FROM named WHERE n = 500"))
   end)
 
   for _, name in ipairs { "single", "compound" } do

@@ -25,6 +25,9 @@ local ORPHANS = "rows of $child may have lost their parents in $parent. They are
   .. 'AND "$column" NOT IN (SELECT "$key" FROM "$parent")'
 local DUPLICATES = "the unique index %s.%s may have duplicates, because rows may be outdated. "
   .. "They are kept: find them with GROUP BY, and change or delete them"
+local UNFILLED = "rows of $table lack a value for $column, perhaps because they are older than its "
+  .. "fill. Update the column to a value, or to null if it still has its fill. To list them: "
+  .. 'SELECT * FROM "$table" WHERE "$column" ISNULL'
 
 -- ---- the plan (see salvage/rows.lua) ----
 
@@ -384,6 +387,9 @@ local function note_broken_rules(plan, schema, tables)
           { child = name, column = column.name, parent = parent, key = schema[parent].key[1] }
         plan.note((ORPHANS:gsub("%$(%l+)", names)))
       end
+    end
+    for column in pairs(plan.unfilled[name]) do
+      plan.note((UNFILLED:gsub("%$(%l+)", { table = name, column = column })))
     end
     for _, index in ipairs(may_be_old and schema[name].named_indexes or {}) do
       if index.unique then plan.note(DUPLICATES:format(name, index.name)) end
