@@ -81,22 +81,44 @@ local function note_work_in_progress(run)
   if fills and fills.running > 0 then run.count "a rollback in a fill" end
 end
 
--- Existing rows may break a new rule. No other rejection is expected.
+-- Existing rows may break a new rule.
 local EXPECTED = { "duplicate", "without a parent" }
+
+-- A reused name is ambiguous while its former owner is dormant.
+local function is_ambiguous(message)
+  return message:find "_2 would get the data of both"
+    or message:find "_dormant_note_2 cannot be"
+end
+
+local function has_former_owners(running, version)
+  for _, own in ipairs { "items", "parts" } do
+    local was, has = running[own], version[own]
+    if has and not (was and (was.note or not has.note)) then return false end
+  end
+  return true
+end
 
 local function deploy(run, version)
   local keeps = run.mistake ~= "drop_data"
   local done, err =
     run.c:deploy(versions.files(version), { keep_data = keeps, drop_data = not keeps })
   if done then
+    if version.reuses and version.items and run.running.parts and not version.parts then
+      run.count "a reused name that becomes dormant"
+    end
     run.previous, run.running = run.running, version
     return run.count "a deploy"
   end
   if err.code ~= "script_error" then
+    run.is_unsure = run.is_unsure or err.outcome_unknown
     return run.count(err.outcome_unknown and "an unknown deploy" or err.code)
   end
   for _, text in ipairs(EXPECTED) do
     if err.message:find(text, 1, true) then return run.count "a rejected deploy" end
+  end
+  local may_be_dormant = run.is_unsure or not has_former_owners(run.running, version)
+  if version.reuses and may_be_dormant and is_ambiguous(err.message) then
+    return run.count "an ambiguous name"
   end
   if keeps then error("a deploy was rejected: " .. err.message, 0) end
 end
@@ -128,17 +150,23 @@ local function play_round(run)
   end
 end
 
-local function check(run)
-  local c, complete = run.c, versions.complete(#run.versions + 1)
-  run.versions[complete.number] = complete
-  repair(c)
-  c:settle()
-  local done, err
+local function deploy_until_done(run, version)
+  local c = run.c
+  run.versions[version.number] = version
   repeat -- A leader that was cut off may still have to step down.
-    done, err = c:deploy(versions.files(complete), { keep_data = true })
+    local done, err = c:deploy(versions.files(version), { keep_data = true })
     assert(done or err.code ~= "script_error", err)
     c:settle()
   until done
+end
+
+local function check(run)
+  local c, reuses = run.c, run.running.reuses
+  repair(c)
+  c:settle()
+  if reuses then deploy_until_done(run, versions.reviving(#run.versions + 1)) end
+  local complete = versions.complete(#run.versions + 1, reuses)
+  deploy_until_done(run, complete)
   c:run(DELAY_MS_MAX / 1000 + 0.2)
   c:settle()
   local state, model, has_run = c:state(c:leader()), models.new(run.count), {}
@@ -158,14 +186,14 @@ local function check(run)
     end
     if call.outcome == "unknown" then run.count "an unknown command" end
   end
-  model:compare(state, function(name) return assert(c:sql("SELECT * FROM " .. name)) end)
+  model:compare(state, function(name) return versions.rows(c, complete, name) end)
   assert.same({}, c:failures())
 end
 
 local function play(seed, counts, mistake)
   local run = { random = randoms.new(seed), ops = {}, calls = {}, mistake = mistake }
   function run.count(situation) counts[situation] = (counts[situation] or 0) + 1 end
-  run.versions, run.running = {}, { mistake = mistake }
+  run.versions, run.running = {}, { mistake = mistake, reuses = seed % 7 < 3 }
   run.running = new_version(run)
   local folder <close> = shell.folder()
   for name, text in pairs(versions.files(run.running)) do
@@ -194,6 +222,7 @@ describe("an operator who deploys and rolls back under faults", function()
     for _, situation in ipairs {
       "a deploy",
       "a duplicate after a deploy",
+      "a reused name that becomes dormant",
       "a rollback in a build",
       "a rollback in a fill",
       "an unknown command",

@@ -8,9 +8,13 @@ local version = require "version"
 
 local mistake = version.mistake
 
-local function table_name(own) return version[own].renamed and own .. "_2" or own end
+local function table_name(own)
+  if version.reuses and own == "parts" then return "items" end
+  return version[own].renamed and own .. "_2" or own
+end
 
 local function column_name(own, column)
+  if version.reuses and column == "size" then return "note" end
   local renamed = version[own][column] == "renamed"
   return renamed and column .. "_2" or column
 end
@@ -48,6 +52,9 @@ local function declare(own)
   end
   if has.note and has.search then declared.search = { column_name(own, "note") } end
   declared.renamed_from = has.renamed and own or nil
+  if version.reuses and version.parts then declared.renamed_from = nil end
+  local frees_name = version.reuses and has.note and (has.size or version.forgets)
+  if frees_name then declared.columns.note_2.renamed_from = nil end
   fsm.sql = fsm.sql or { tables = {}, queries = {} }
   fsm.sql.tables[table_name(own)] = declared
 end
@@ -67,6 +74,7 @@ end
 local function read(own, id, ctx)
   local found, row = ctx.sql.get(table_name(own), { id = id }), {}
   for column, value in pairs(found or {}) do
+    if version.reuses and column == "note" then column = "size" end
     row[column:match "^(.*)_2$" or column] = value
   end
   return found and row
