@@ -52,8 +52,8 @@ function M.try_fills(old, new, entry, cache)
 end
 
 local ENDED = "%s.%s no longer has a fill: writes neither set it nor keep it up to date"
-local ABANDONED = "the fill of %s.%s is abandoned, and the remaining rows get no value: do not drop "
-  .. "its inputs unless you want to lose their data"
+local ABANDONED = "the fill of %s.%s is abandoned, and the remaining rows get no value: "
+  .. "do not drop its inputs unless you want to lose their data"
 
 -- Returns a warning for each optional column that loses its fill between the two machines.
 function M.warnings(old, new)

@@ -417,6 +417,7 @@ static bool has_new_result(lua_State *L, struct fill fill, struct slice row, str
 static bool is_outdated(lua_State *L, struct fill fill, struct slice row, struct slice old,
                         bool lacks, int function)
 {
+    if (lacks && !column_of(fill)->optional) return true; /* A salvage can bring such a row. */
     if (!has_new_input(L, fill, row, old)) return false;
     return lacks ? call_function(L, fill, row, function)
                  : has_new_result(L, fill, row, old, function);
