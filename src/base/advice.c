@@ -17,6 +17,9 @@
 #define FAILURES_ADVICE \
     ": the list of failed work needs level 3: upgrade all nodes, and run " \
     "`moonclave upgrade finalize`"
+#define BATCHES_ADVICE \
+    "Make a large change in batches, with `moonclave exec --batches`: the code handles the items " \
+    "after `cursor`, and returns the last key. `moonclave help repair-data` has an example"
 
 /* The errors whose advice is the remedy of a limit. */
 static const struct limit_row {
@@ -50,6 +53,12 @@ static const struct row {
     {"the app has no query", " '$failures'", FAILURES_ADVICE},
     {"the app has no command", " '$failures.retry'", FAILURES_ADVICE},
     {"the app has no command", " '$failures.dismiss'", FAILURES_ADVICE},
+    /* One-off transactions. */
+    {"exec:", "(command_steps_max)", ENDLESS_LOOP BATCHES_ADVICE},
+    {"exec:", "changes too much at once", ". " BATCHES_ADVICE},
+    {"the app has no command", " '$exec'",
+     ": one-off transactions need level 3: upgrade all nodes, and run `moonclave upgrade "
+     "finalize`"},
     /* Globals and libraries. */
     {"", "os.time()" UNAVAILABLE, ": use ctx.time"},
     {"", "os.date without a time" UNAVAILABLE, ": use ctx.time"},
@@ -156,15 +165,15 @@ void advice_write(struct buffer *out, struct slice message)
     buffer_append_slice(out, message);
     while (message.size > 0 && isdigit(message.data[message.size - 1]))
         message.size--;
+    for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
+        if (!matches(message, rows[i].part, rows[i].ending)) continue;
+        buffer_append_text(out, rows[i].advice);
+        return;
+    }
     for (size_t i = 0; i < sizeof limit_rows / sizeof *limit_rows; i++) {
         const struct limit_row *row = &limit_rows[i];
         if (!matches(message, row->part, row->ending)) continue;
         buffer_append_format(out, "%s%s", row->separator, limit_way_out(row->limit));
-        return;
-    }
-    for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
-        if (!matches(message, rows[i].part, rows[i].ending)) continue;
-        buffer_append_text(out, rows[i].advice);
         return;
     }
 }

@@ -182,35 +182,15 @@ static void set_change(lua_State *L, const struct sql_table *table, const struct
     }
 }
 
-static void set_bound(lua_State *L, const char *name, const struct buffer *prefix,
-                      struct mp_item next, bool is_above)
-{
-    struct buffer bound = {0};
-    key_set(&bound, buffer_slice(prefix));
-    key_append(&bound, next);
-    if (is_above) buffer_append_byte(&bound, KEY_ABOVE);
-    push_buffer(L, &bound);
-    lua_setfield(L, -2, name);
-}
-
 static void set_bounds(lua_State *L, const struct sql_table *table, const struct row_change *change)
 {
-    struct mp_reader values = mp_reader_of(change->values);
-    struct mp_item from = {.type = MP_NIL}, to = from;
-    struct buffer prefix = {0};
-    key_begin(&prefix, table);
-    if (change->kind == ROWS_DELETE) {
-        mp_read(&values, &from);
-        mp_read(&values, &to);
-        for (struct mp_item value; mp_read(&values, &value);)
-            key_append(&prefix, value);
-    } else if (change->kind != ROWS_EXPIRE) {
-        key_of_row(&prefix, table, change->values);
-    }
+    struct buffer low = {0}, high = {0};
+    change_bounds(table, change, &low, &high);
     set_slice(L, "table", change->table);
-    set_bound(L, "low", &prefix, from, false);
-    set_bound(L, "high", &prefix, to, true);
-    buffer_deinit(&prefix);
+    push_buffer(L, &low);
+    lua_setfield(L, -2, "low");
+    push_buffer(L, &high);
+    lua_setfield(L, -2, "high");
 }
 
 static int list_changes(lua_State *L, void (*describe)(lua_State *L, const struct sql_table *table,

@@ -17,6 +17,7 @@
     X(READY,               "ready",               "the node has become ready for requests, or is no longer ready: {ready}") \
     X(DENIED,              "denied",              "a request was rejected because its client lacks a role: {address, asked, identity}") \
     X(AUDIT,               "audit",               "a request of the role operate or admin was accepted: {address, asked, identity}") \
+    X(EXEC,                "exec",                "a one-off transaction was accepted: {address, identity, reason}") \
     X(STOPPING,            "stopping",            "a graceful stop has begun: {}") \
     X(ROLE,                "role",                "this node's role has changed: {leader, role, term}") \
     X(TERM,                "term",                "a higher term is known: {leader, role, term}") \

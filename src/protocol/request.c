@@ -7,6 +7,7 @@
 #include "secure/digests.h"
 
 #include <inttypes.h>
+#include <assert.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -92,21 +93,28 @@ void reply_write_logged(struct buffer *out, enum error_code code, const char *id
     mp_put_text(&map, "message", message ? message : error_help(code));
 }
 
+void reply_with_message(struct slice body, struct slice message, struct buffer *out)
+{
+    struct slice field = {0};
+    const bool has_message = mp_map_get(body, "message", &field);
+    assert(has_message);
+    const size_t field_at = (size_t)(field.data - body.data);
+    buffer_clear(out);
+    buffer_append(out, body.data, field_at);
+    mp_write_string(out, message);
+    buffer_append_slice(out, slice_from(body, field_at + field.size));
+}
+
 struct slice reply_with_advice(const struct reply *reply, struct buffer *scratch)
 {
-    struct slice field, message;
+    struct slice message;
     if ((reply->code != ERROR_COMMAND_FAILED && reply->code != ERROR_STATE_FULL &&
          reply->code != ERROR_NO_SUCH_COMMAND) ||
-        !mp_map_get(reply->body, "message", &field) ||
         !mp_get_string(reply->body, "message", &message))
         return reply->body;
-    const size_t field_at = (size_t)(field.data - reply->body.data);
     struct buffer advised = {0};
     advice_write(&advised, message);
-    buffer_clear(scratch);
-    buffer_append(scratch, reply->body.data, field_at);
-    mp_write_string(scratch, buffer_slice(&advised));
-    buffer_append_slice(scratch, slice_from(reply->body, field_at + field.size));
+    reply_with_message(reply->body, buffer_slice(&advised), scratch);
     buffer_deinit(&advised);
     return buffer_slice(scratch);
 }

@@ -88,6 +88,9 @@ void reply_write_error(struct buffer *out, enum error_code code, const char *mes
 /* Like reply_write_error, but adds the `id` of a line in the node's log, unless that is empty. */
 void reply_write_logged(struct buffer *out, enum error_code code, const char *id,
                         const char *message);
+/* Replaces the contents of `out` with the body of an error, in which `message` replaces the old
+ * one. */
+void reply_with_message(struct slice body, struct slice message, struct buffer *out);
 /* Returns the body of a command's reply as its caller gets it: the message of a failure ends with
  * its advice (base/advice.h). The result borrows from the reply or from `scratch`. */
 struct slice reply_with_advice(const struct reply *reply, struct buffer *scratch);

@@ -1,6 +1,8 @@
 /* Reads and writes the changes of rows. changes.h describes their format. */
 #include "rows/changes.h"
 
+#include "rows/keys.h"
+
 #include <assert.h>
 
 bool change_read(struct mp_reader *changes, struct row_change *change)
@@ -18,6 +20,26 @@ bool change_read(struct mp_reader *changes, struct row_change *change)
     if (has_table && !mp_read_string(&elements, &change->table)) return false;
     change->values = mp_rest(&elements);
     return true;
+}
+
+void change_bounds(const struct sql_table *table, const struct row_change *change,
+                   struct buffer *low, struct buffer *high)
+{
+    struct mp_reader values = mp_reader_of(change->values);
+    struct mp_item from = {.type = MP_NIL}, to = from;
+    key_begin(low, table);
+    if (change->kind == ROWS_DELETE) {
+        mp_read(&values, &from);
+        mp_read(&values, &to);
+        for (struct mp_item value; mp_read(&values, &value);)
+            key_append(low, value);
+    } else if (change->kind != ROWS_EXPIRE) {
+        key_of_row(low, table, change->values);
+    }
+    key_set(high, buffer_slice(low));
+    key_append(low, from);
+    key_append(high, to);
+    buffer_append_byte(high, KEY_ABOVE);
 }
 
 /* Appends the head of a change that has `count` elements after the name of its table. */

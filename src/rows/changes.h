@@ -58,6 +58,11 @@ struct row_change {
 /* Reads the next change. Returns false at the end, and if the next value is not a change. */
 bool change_read(struct mp_reader *changes, struct row_change *change);
 
+/* Replaces the contents of the buffers with the bounds (keys.h) of the rows that a change of this
+ * table may affect: from `low` on, and below `high`. For one row, `low` is its key. */
+void change_bounds(const struct sql_table *table, const struct row_change *change,
+                   struct buffer *low, struct buffer *high);
+
 /* These append a whole change. */
 void change_write_schema(struct buffer *out, struct slice schema);
 void change_write_expire(struct buffer *out, struct slice table, uint64_t index);

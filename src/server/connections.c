@@ -480,7 +480,7 @@ enum error_code connection_check_listed(const struct connection *connection,
 /* Returns true for the commands and queries that Moonclave adds to every app, for its operators. */
 static bool is_built_in(struct slice name)
 {
-    return slice_is(name, SELECT_NAME) || fsm_names_failures(name);
+    return slice_is(name, SELECT_NAME) || fsm_names_repair(name);
 }
 
 /* An admin can replace the app, and so need not wait for its roles: the last ones that are known
@@ -499,7 +499,7 @@ enum error_code connection_may_name(const struct connection *connection, struct 
         rule = usual;
     /* Built-in names can read any data, as a backup does. The request of the machine's extension
      * can call any name. */
-    if (is_built_in(name)) rule = ROLE_OPERATE;
+    if (is_built_in(name)) rule = slice_is(name, FSM_EXEC_NAME) ? ROLE_ADMIN : ROLE_OPERATE;
     if (slice_equal(name, fsm_extension.request_name))
         rule = outline_access_max(outline) > ROLE_ADMIN ? ROLE_INTERNAL : ROLE_ADMIN;
     if (role < ROLE_ADMIN && connections_know_roles(connection->server, error) != ERROR_OK)
@@ -585,6 +585,9 @@ enum error_code connection_prepare_call(const struct connection *connection,
         caller.user = request->as_user;
         request->as_user = (struct slice){0};
     }
+    if (slice_is(name, FSM_EXEC_NAME) && api_is_command(request))
+        events_exec(connection->server, caller.name, request->body,
+                    net_stream_name(connection->stream));
     /* The request of the machine's extension names the callers of its calls itself. */
     if (!slice_equal(name, fsm_extension.request_name)) call_add_caller(body, 0, &caller);
     request->body = buffer_slice(body);

@@ -73,6 +73,27 @@ void events_audit(struct server *server, enum event_type type, const char *ident
     buffer_deinit(&data);
 }
 
+void events_exec(struct server *server, const char *identity, struct slice body,
+                 const char *address)
+{
+    struct mp_reader call = mp_reader_of(body);
+    struct slice request = {0}, reason = slice_text("");
+    struct buffer data = {0}, json = {0};
+    if (mp_read_array(&call, &(uint32_t){0}) && mp_skip(&call, NULL)) mp_skip(&call, &request);
+    if (mp_is_true(request, "dry_run")) return;
+    (void)mp_get_string(request, "reason", &reason);
+    struct mp_map map = mp_map_begin(&data);
+    mp_put_text(&map, "address", address);
+    mp_put_text(&map, "identity", identity);
+    mp_write_string(mp_put(&map, "reason"), utf8_for_message(reason, ASKED_MAX));
+    if (!log_as_json && json_from_value(buffer_slice(&data), &json, NULL) == ERROR_OK)
+        log_write(LOG_LEVEL_INFO, "node", "accepts a one-off transaction: %.*s",
+                  SLICE_PRINTF(json));
+    events_note(server, EVENT_EXEC, buffer_slice(&data));
+    buffer_deinit(&data);
+    buffer_deinit(&json);
+}
+
 void events_wake(struct server *server)
 {
     struct events *events = &server->events;

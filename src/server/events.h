@@ -15,6 +15,9 @@ void events_note(struct server *server, enum event_type type, struct slice data)
  * request. */
 void events_audit(struct server *server, enum event_type type, const char *identity,
                   struct slice asked, const char *address);
+/* Records the EXEC event for the body of a one-off transaction, unless that is a dry run. */
+void events_exec(struct server *server, const char *identity, struct slice body,
+                 const char *address);
 /* Serves the subscribers at the end of the event loop iteration. Call it when a worker may have
  * become able to take events. */
 void events_wake(struct server *server);

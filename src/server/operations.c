@@ -13,6 +13,7 @@
 /* Rows with the same path are next to each other; "admin/" and "/v1/admin/" accept every action
  * (guide/reference/http.md). */
 static const struct operation operations[] = {
+    {ROLE_ADMIN, "command/$exec", "POST", "/v1/exec", .kind = REQUEST_COMMAND},
     {ROLE_OPERATE, "command/$failures.retry", "POST", "/v1/failures/retry",
      .kind = REQUEST_COMMAND},
     {ROLE_OPERATE, "command/$failures.dismiss", "POST", "/v1/failures/dismiss",

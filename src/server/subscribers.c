@@ -26,6 +26,7 @@
 
 /* The keys of an event's data that need the role operate. */
 static const char *const private_keys[EVENT_TYPES] = {
+    [EVENT_EXEC] = "address, identity, reason",
     [EVENT_AUDIT] = "address, asked, identity",
     [EVENT_DENIED] = "address, asked, identity",
     [EVENT_TIMER_FAILED] = "message",

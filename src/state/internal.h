@@ -597,6 +597,8 @@ struct state {
     size_t undo_count, undo_capacity;
     size_t reordered; /* the number of the last PERMUTE or ROTATE record; 0: none */
     const struct state_observer *observer; /* null: none */
+    state_write_hook *hook;                /* null: none */
+    void *hook_context;
 };
 
 #endif

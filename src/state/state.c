@@ -319,10 +319,24 @@ static bool change_in_place(struct state_table *proxy, struct state_field field)
     return true;
 }
 
+void state_before_writes(struct state *state, state_write_hook *hook, void *context)
+{
+    state->hook = hook;
+    state->hook_context = context;
+}
+
+static void call_hook(const struct state *state, struct state_table *table,
+                      const struct state_key *key)
+{
+    if (table->status == TABLE_ATTACHED && state && state->hook)
+        state->hook(state->hook_context, table, key);
+}
+
 bool state_put(struct state *state, struct state_table *table, struct state_key key,
                struct state_value value)
 {
     assert(table->status <= TABLE_DELETED);
+    call_hook(state, table, &key);
     if (value.type == STATE_TABLE) {
         bool returns = state_table_may_return(value.table) && table->status == TABLE_ATTACHED;
         assert((value.table->status == TABLE_LOOSE && value.table != table) || returns);
@@ -470,6 +484,7 @@ static struct undo_record *add_reordering(struct state *state, enum undo_kind ki
                                           struct state_table *table)
 {
     assert(state->open && table->status <= TABLE_DELETED);
+    call_hook(state, table, NULL);
     const bool was_proxy = prepare_change(state, table);
     struct undo_record *record = undo_add(state, kind, table);
     record->of_proxy = was_proxy;
@@ -633,6 +648,8 @@ void state_savepoint_end(struct state *state, size_t savepoint, bool keeps)
     assert(savepoint <= state->undo_count);
     assert(state->undo_log[savepoint - 1].kind == UNDO_NONE);
     const uint64_t grown = state->grown;
+    state_write_hook *const hook = state->hook; /* It has seen the writes that are reversed. */
+    state->hook = NULL;
     for (size_t number = state->undo_count; !keeps && number > savepoint; number--) {
         const struct undo_record record = state->undo_log[number - 1];
         if (record.kind == UNDO_NONE && record.undone_from > 0) number = record.undone_from;
@@ -640,6 +657,7 @@ void state_savepoint_end(struct state *state, size_t savepoint, bool keeps)
     }
     if (!keeps) undo_add(state, UNDO_NONE, NULL)->undone_from = savepoint;
     state->grown = grown;
+    state->hook = hook;
     state->savepoints--;
 }
 

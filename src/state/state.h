@@ -338,6 +338,12 @@ struct state_observer {
 };
 /* Sets the observer, which is borrowed. Null removes it. */
 void state_observe(const struct state *state, const struct state_observer *observer);
+/* Makes state_put call `hook` before it writes a key of a table in the tree. Before a list is
+ * reordered, the key is null. The hook may read the tree. Unlike those of an observer, its calls
+ * depend only on the writes, and not on how the tree is stored. A null hook removes it. */
+typedef void state_write_hook(void *context, struct state_table *table,
+                              const struct state_key *key);
+void state_before_writes(struct state *state, state_write_hook *hook, void *context);
 /* Returns a hash of the keys that lead from the root to a table in the tree. */
 uint64_t state_table_path(const struct state_table *table);
 /* Returns the path hash of the table at `key` in the table with the path hash `parent`; for a null

@@ -11,6 +11,7 @@ local ROOTS = "src/replica src/script/fsm"
 -- Commands run these files, so each instruction is a step, and errors name their lines.
 local LUA = {
   "lua/moonclave/sandbox/dates.lua",
+  "lua/moonclave/sandbox/exec.lua",
   "lua/moonclave/sandbox/failures.lua",
   "lua/moonclave/sandbox/log.lua",
 }

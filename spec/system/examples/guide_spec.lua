@@ -45,6 +45,7 @@ describe("the commands of", function()
   end
   follows(reader.path "actions")
   follows(reader.path "backfill")
+  follows(reader.path "repair-data")
   follows(reader.path "add-an-index")
   follows(reader.path "change-a-workflow")
   for _, topic in ipairs {

@@ -138,13 +138,15 @@ static int submit(lua_State *L, struct request *request, const char *name)
 /* Writes [name, arguments], from the stack indexes 1 and 2, to the scratch buffer, and returns
  * that. A call of the app also gets the caller of the running handler. Handlers often pass on a
  * name that a client has chosen, so only cluster.sql may name the query for ad hoc statements,
- * and no handler may name the calls for failed work. */
+ * and no handler may name the calls for failed work or for one-off transactions. */
 static struct buffer *write_call(lua_State *L, const char *verb, bool for_app)
 {
     if (slice_is(value_text(L, 1), SELECT_NAME) && strcmp(verb, "sql") != 0)
         luaL_error(L, "cluster.%s cannot run an ad hoc statement: use cluster.sql", verb);
     if (fsm_names_failures(value_text(L, 1)))
         luaL_error(L, "cluster.%s cannot reach the failed work: only an operator can", verb);
+    if (slice_is(value_text(L, 1), FSM_EXEC_NAME))
+        luaL_error(L, "cluster.%s cannot run a one-off transaction: only an operator can", verb);
     const struct exchange *running = vm_of(L)->api->running;
     struct buffer *body = &vm_of(L)->api->scratch;
     buffer_clear(body);

@@ -547,9 +547,10 @@ static enum error_code run_transaction(struct fsm_call *call, uint64_t before)
         call->reply->size = reply_start;
         reply_write_error(call->reply, code, fsm_full_text(fsm, text));
     }
-    fsm_end_transaction(fsm, code == ERROR_OK);
+    const bool commits = code == ERROR_OK && !call->is_dry_run;
+    fsm_end_transaction(fsm, commits);
     fsm->overdraft_percent = 0;
-    if (fsm->published.size > 0) fsm_end_published(fsm, code == ERROR_OK);
+    if (fsm->published.size > 0) fsm_end_published(fsm, commits);
     return code;
 }
 
@@ -569,7 +570,7 @@ enum error_code fsm_call_command(struct fsm_call *call, uint64_t before)
     const uint64_t began_ns = budget_clock_ns(CLOCK_MONOTONIC);
     fsm->rollback_hooks = 0;
     enum error_code code = run_transaction(call, before);
-    if (fsm->rollback_hooks > 0 &&
+    if (fsm->rollback_hooks > 0 && !call->skips_rollback_hooks &&
         (code == ERROR_REJECTED || code == ERROR_COMMAND_FAILED || code == ERROR_STATE_FULL)) {
         const enum budget_stop stop = fsm->budget.stop;
         const int64_t steps_left = fsm->budget.steps_left;
@@ -598,7 +599,10 @@ enum error_code fsm_call_query(struct fsm_call *call)
 
 static enum error_code call_by_name(struct fsm_call *call, const uint64_t *before)
 {
-    if (failures_is_call(call->fsm, call->name, before == NULL)) call->run = failures_run;
+    if (fsm_names_repair(call->name)) {
+        if (before && exec_is_call(call->fsm, call->name)) return exec_call(call, *before);
+        if (failures_is_call(call->fsm, call->name, before == NULL)) call->run = failures_run;
+    }
     return before ? fsm_call_command(call, *before) : fsm_call_query(call);
 }
 

@@ -30,6 +30,13 @@ static inline bool fsm_names_failures(struct slice name)
            (slice_is(name, FSM_FAILURES_NAME) || slice_is(name, FSM_RETRY_NAME) ||
             slice_is(name, FSM_DISMISS_NAME));
 }
+/* The name of the command for one-off transactions, which needs the role admin. */
+#define FSM_EXEC_NAME "$exec"
+/* Returns true for all of these names, which an app can neither declare nor call. */
+static inline bool fsm_names_repair(struct slice name)
+{
+    return fsm_names_failures(name) || slice_is(name, FSM_EXEC_NAME);
+}
 /* Returns true if the compatibility level keeps failed timers. */
 bool fsm_keeps_failures(const struct fsm *fsm);
 

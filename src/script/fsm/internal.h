@@ -202,6 +202,8 @@ struct fsm_call {
     struct slice arguments;     /* one msgpack value, or empty */
     const struct slice *config; /* For loading; null: init is not called. */
     lua_CFunction run; /* If not null, this runs instead of the app's function of that name. */
+    bool is_dry_run;   /* The command is rolled back even if it succeeds. */
+    bool skips_rollback_hooks;
     bool has_database; /* In a batch, the function gets `database` as a fourth parameter. */
     int64_t database;
     struct slice denied; /* for ctx.denied: one msgpack value, or empty */
@@ -335,6 +337,11 @@ void dormant_add_timer(struct fsm *fsm, struct slice command, uint64_t id, uint6
 bool dormant_cancel_timer(lua_State *L, int64_t id); /* Returns false if it is not dormant. */
 uint64_t dormant_downtime_ms(const struct fsm *fsm, struct slice module);
 
+/* ---- exec.c ---- */
+bool exec_is_call(const struct fsm *fsm, struct slice name);
+/* Runs a command with such a name as a one-off transaction. Works like fsm_call_command. */
+enum error_code exec_call(const struct fsm_call *call, uint64_t before);
+
 /* ---- failures.c ---- */
 struct mp_map;
 struct reply;
@@ -409,6 +416,11 @@ void fsm_note_places(lua_State *L, int wrapped);
 void fsm_call_rollback_hooks(lua_State *L, int skipped);
 /* savepoint, limited, as_app, on_rollback, stoppable, stop and pure of `moonclave` */
 extern const luaL_Reg fsm_control_functions[];
+/* Works like xpcall, but the function can only do what a query can. */
+int fsm_call_read_only(lua_State *L);
+/* (is_query, name, arguments) -> the state, and the arguments as if a client had sent them; or nil,
+ * and what is wrong with them */
+int fsm_prepare_call(lua_State *L);
 /* Adds the functions that depend on the level to `moonclave`. Call it before the app loads. */
 void fsm_add_level_functions(lua_State *L);
 /* Pushes a new table, and returns its index. If lua/moonclave/modules/app.lua has built the app,

@@ -179,8 +179,7 @@ void fsm_add_level_functions(lua_State *L)
 
 /* ---- for lua/moonclave/modules/app.lua ---- */
 
-/* Works like xpcall, but the function can only do what a query can. */
-static int read_only(lua_State *L)
+int fsm_call_read_only(lua_State *L)
 {
     const enum fsm_mode mode = fsm_of(L)->mode;
     sandbox_xpcall_prepare(L);
@@ -190,9 +189,7 @@ static int read_only(lua_State *L)
     return sandbox_xpcall_results(L, status);
 }
 
-/* prepare(is_query, name, arguments) -> the state, and the arguments as if a client had sent them;
- * or nil, and what is wrong with them */
-static int prepare(lua_State *L)
+int fsm_prepare_call(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
     const struct fsm_function *function =
@@ -218,8 +215,8 @@ int fsm_assemble(lua_State *L, int app)
     if (luaL_getmetafield(L, app, "__assemble") == LUA_TNIL) return assembly;
     lua_pushvalue(L, assembly);
     fsm_push_context(L);
-    lua_pushcfunction(L, prepare);
-    lua_pushcfunction(L, read_only);
+    lua_pushcfunction(L, fsm_prepare_call);
+    lua_pushcfunction(L, fsm_call_read_only);
     lua_pushinteger(L, (lua_Integer)fsm_of(L)->settings.level);
     const bool has_dormant_data = fsm_of(L)->settings.level >= LEVEL_REPAIRS;
     if (has_dormant_data) lua_pushcfunction(L, fsm_module_context);

@@ -51,7 +51,8 @@ Prints a node's recent events, of which it keeps up to 1024, and then new events
 Ctrl-C. If the connection is lost, the command reconnects and reports whether it missed any events.
 The types of events are started, ready, stopping, role, term, leader, configuration, transfer,
 snapshot_taken, snapshot_installing, snapshot_installed, peer_lost, peer_regained, slow_disk,
-slow_apply, divergence, timer_failed, worker_failed, disk_full, disk_recovered, denied and audit.
+slow_apply, divergence, timer_failed, worker_failed, disk_full, disk_recovered, denied, audit and
+exec.
 
   moonclave events --type leader,configuration --json
 ]],

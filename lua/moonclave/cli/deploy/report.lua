@@ -7,6 +7,7 @@
 -- it is the previous one.
 local access = require "moonclave.cli.check.access"
 local backups = require "moonclave.cli.backups"
+local differences = require "moonclave.cli.differences"
 local dormant = require "moonclave.cli.deploy.dormant"
 local files = require "moonclave.cli.deploy.files"
 local fsm = require "moonclave.fsm"
@@ -14,9 +15,10 @@ local modules = require "moonclave.cli.deploy.modules"
 local printer = require "moonclave.cli.printer"
 local view = require "moonclave.cli.shell.view"
 
+local cut = differences.cut
+
 local M = {}
 
-local SHOWN_MAX = 100
 local LONG_MS = 100 -- from this duration on, the report warns that requests will wait
 local NOT_MEASURED = "busy or slower nodes can take several times as long, and reading rows, "
   .. "loading api.lua and the requests that pile up add to it"
@@ -24,37 +26,6 @@ local UNIQUE_UNCHECKED = "the unique index %s works at once, except for a `get` 
   .. "duplicates: the existing rows will be checked after the deploy"
 
 -- ---- the table ----
-
-local function cut(text)
-  if #text <= SHOWN_MAX then return text end
-  return text:sub(
-    1,
-    (utf8.len(text) and utf8.offset(text, 0, SHOWN_MAX + 1) or SHOWN_MAX + 1) - 1
-  ) .. " ..."
-end
-
--- Formats one value of a difference between two states (changes.lua). Returns nil if it is absent.
-local function shown(one, name)
-  local keys = one[name .. "_keys"]
-  if keys then return ("{ %d keys }"):format(keys) end
-  if one[name] ~= nil then return printer.line(one[name], true) end
-end
-
-local function differences(changes)
-  local list = {}
-  for i, one in ipairs(changes.first) do
-    local before, after = shown(one, "before"), shown(one, "after")
-    if one.becomes then
-      before, after =
-        one.becomes == "array" and "a JSON object" or "a JSON array", "a JSON " .. one.becomes
-    elseif before == after and one.before then -- The values differ only in a JSON type.
-      before, after = printer.json(one.before), printer.json(one.after)
-    end
-    list[i] =
-      { change = one.change, path = printer.path(one.path), before = before, after = after }
-  end
-  return list
-end
 
 local function missing(of, without)
   local there, list = {}, {}
@@ -83,7 +54,7 @@ local function count_of(changes) return changes.added + changes.removed + change
 local function summary(compared, timers)
   local texts = {}
   for _, changes in ipairs { compared.state, table.unpack(compared.rows) } do
-    local first = differences(changes)[1]
+    local first = differences.texts(changes)[1]
     texts[#texts + 1] = first
       and ("%s%d %s%s, first %s %s -> %s"):format(
         changes.incomplete and "at least " or "",
@@ -129,7 +100,7 @@ local function add_backfills(report, trial)
     table.insert(report.warnings, text)
   end
   for _, fill in ipairs(trial.fills or {}) do
-    fill.first = differences(fill)
+    fill.first = differences.texts(fill)
     if fill.error then
       local text = "the fill of %s would stop at the row %s, until that is corrected: %s"
       table.insert(report.warnings, text:format(fill.column, fill.row, fill.error))
@@ -208,7 +179,7 @@ function M.complete(found)
     index = found.about.index,
     bytes_before = trial.bytes_before,
     bytes_after = trial.bytes_after,
-    first = differences(changes),
+    first = differences.texts(changes),
     more = changes.more or false,
   }
   if changes.expiries_after < changes.expiries_before then
@@ -221,7 +192,7 @@ function M.complete(found)
     )
   end
   for _, one in ipairs(trial.rows) do
-    one.first = differences(one)
+    one.first = differences.texts(one)
   end
   report.rows = trial.rows[1] and trial.rows
   add_backfills(report, trial)
@@ -238,8 +209,6 @@ end
 
 -- ---- the lines ----
 
-local SIGNS = { added = "+", removed = "-", changed = "~" }
-
 local function add(lines, text, ...) lines[#lines + 1] = text:format(...) end
 
 -- Adds texts under a label, which is shown only once.
@@ -253,7 +222,7 @@ local function add_files(lines, report)
   local texts = {}
   for i, file in ipairs(report.files) do
     texts[i] = ("%s %s %s%s"):format(
-      SIGNS[file.change],
+      differences.SIGNS[file.change],
       file.path,
       file.change ~= "removed" and " +" .. file.lines_added or "",
       file.change ~= "added" and " -" .. file.lines_removed or ""
@@ -277,15 +246,6 @@ local function add_names(lines, label, names)
     texts[#texts + 1] = "- " .. name
   end
   add_all(lines, label, texts)
-end
-
-local function add_differences(lines, list)
-  for _, one in ipairs(list) do
-    local values = one.change == "changed"
-        and cut(one.before or "nil") .. " -> " .. cut(one.after or "nil")
-      or cut(one.before or one.after)
-    add(lines, "          %s %s  %s", SIGNS[one.change], cut(one.path), values)
-  end
 end
 
 -- Returns the text for an element of report.rows.
@@ -320,7 +280,7 @@ local function add_state(lines, found)
     backups.bytes(state.bytes_after),
     state.index
   )
-  add_differences(lines, state.first)
+  differences.add_lines(lines, state.first)
   if state.more then add(lines, "            ... and more") end
   if found.trial.dormant and next(found.trial.dormant.modules) then
     add(lines, "          the data of a dormant module leaves the state, but is kept")
@@ -410,7 +370,7 @@ local function add_fills(lines, fills)
       fill.rows == 1 and "" or "s",
       rest
     )
-    add_differences(lines, fill.first)
+    differences.add_lines(lines, fill.first)
   end
 end
 
@@ -470,7 +430,7 @@ function M.text(found)
     add_state(lines, found)
     for _, one in ipairs(report.rows or {}) do
       add(lines, "rows      %s", M.row_counts(one))
-      add_differences(lines, one.first)
+      differences.add_lines(lines, one.first)
     end
     add(
       lines,

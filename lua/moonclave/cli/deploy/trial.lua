@@ -114,8 +114,8 @@ local function apply_each(machine, log, last, note)
         local has_name = type(call) == "table" and call[1] and call[1] ~= channel.null
         if has_name and apply(entry, name, { arguments[1], call }, call) then return end
       end
-    elseif not command["$import"] and apply(entry, name, arguments, nil, user, caller) then
-      return
+    elseif not command["$import"] and name ~= "$exec" then
+      if apply(entry, name, arguments, nil, user, caller) then return end
     end
   end
 end

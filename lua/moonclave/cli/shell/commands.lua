@@ -69,6 +69,7 @@ M.UNLISTED = {
   "snapshot",
   "purge",
   "sql",
+  "exec",
   "failures",
   "dormant",
   "bench",

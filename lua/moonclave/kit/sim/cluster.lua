@@ -460,6 +460,20 @@ function cluster:sql(statement, arguments, options)
   )
 end
 
+---Runs Lua as a [one-off transaction](http.md#one-off-transactions), and returns its report. The
+---options are the other fields of that request, such as `dry_run`.
+---@param code string
+---@param options? table
+---@return table? report
+---@return moonclave.error? err
+function cluster:exec(code, options)
+  local request = { code = code }
+  for name, value in pairs(options or {}) do
+    request[name] = value
+  end
+  return self:command("$exec", request, { caller = { role = "admin", name = "test" } })
+end
+
 ---Returns the background work that has failed, as `moonclave failures` does: its kinds, or the
 ---first page of up to 500 items of one kind.
 ---@param kind? string

@@ -144,8 +144,7 @@ static void depend_on_prefix(struct fsm *fsm, const struct sql_table *table)
                      &(struct state_range){.prefix = buffer_slice(&fsm->rows.low)});
 }
 
-/* Pushes a table of the row's declared columns, or nil. */
-static int push_row(lua_State *L, const struct sql_table *table, struct slice row)
+int rows_push_row(lua_State *L, const struct sql_table *table, struct slice row)
 {
     struct mp_reader reader = mp_reader_of(row);
     if (row.size == 0) {
@@ -454,7 +453,7 @@ static int get(lua_State *L)
     const struct iterator scan = begin_read(L, 1, &reader);
     const struct slice row =
         scan.index ? read_by_index(L, &scan, &reader) : read_by_key(L, scan.table, &reader);
-    return push_row(L, scan.table, row);
+    return rows_push_row(L, scan.table, row);
 }
 
 static int insert(lua_State *L)
@@ -566,7 +565,7 @@ static int next_row(lua_State *L)
     while (row.size > 0 && !note_row(L, scan, row))
         row = take_row(L, scan);
     scan->left = row.size > 0 ? scan->left - 1 : 0;
-    return push_row(L, scan->table, row);
+    return rows_push_row(L, scan->table, row);
 }
 
 /* Reads the options of a range into the iterator and the bounds. `count` columns of the key are

@@ -124,6 +124,9 @@ struct slice rows_read_key(lua_State *L, const struct sql_table *table, struct s
 struct slice rows_read_row_of(lua_State *L, const struct sql_table *table,
                               const struct mp_item *values);
 
+/* Pushes a table of the row's declared columns, or nil for no bytes. Returns 1. */
+int rows_push_row(lua_State *L, const struct sql_table *table, struct slice row);
+
 /* ---- dormant_columns.c ---- */
 /* Sets the dormant columns among the values of a row that is about to replace the row `old`. */
 void rows_keep_dormant(lua_State *L, const struct sql_table *table, struct mp_item *values,

@@ -1,0 +1,147 @@
+-- Runs one-off transactions for `moonclave exec` and the REPL: shows their effect, asks for
+-- confirmation, and applies them.
+local differences = require "moonclave.cli.differences"
+local errors = require "moonclave.cli.client.errors"
+local printer = require "moonclave.cli.printer"
+
+local M = {}
+
+local UNKNOWN = { timeout = true, commit_unknown = true, internal = true }
+
+-- ---- the report ----
+
+local function counts_of(effects)
+  local parts = {}
+  for _, change in ipairs { "added", "removed", "changed" } do
+    if effects[change] > 0 then
+      parts[#parts + 1] = ("%d %s"):format(effects[change], change)
+    end
+  end
+  return parts[1] and table.concat(parts, ", ")
+end
+
+local function add(lines, label, text) lines[#lines + 1] = ("%-9s %s"):format(label, text) end
+
+local function add_effects(lines, label, prefix, effects)
+  if not counts_of(effects) then return end
+  add(lines, label, prefix .. counts_of(effects))
+  if effects.first then differences.add_lines(lines, differences.texts(effects)) end
+  if effects.more then add(lines, "", "...") end
+end
+
+-- Returns the lines for the output and the result of the code. Both may contain users' data, so
+-- control characters must not reach the terminal.
+local function lines_of_code(report)
+  local lines = {}
+  for line in report.output:gmatch "[^\n]+" do
+    local is_plain = utf8.len(line) and not line:find "[^\t%C]"
+    add(lines, lines[1] and "" or "output", is_plain and line or printer.quote(line))
+  end
+  if report.result ~= nil then add(lines, "result", printer.line(report.result, true)) end
+  return lines
+end
+
+local function preview_text(report)
+  local lines = lines_of_code(report)
+  for i, name in ipairs(printer.sorted_keys(report.rows)) do
+    add_effects(lines, i == 1 and "rows" or "", name .. ": ", report.rows[name])
+  end
+  for _, name in ipairs { "keys", "timers", "expiries" } do
+    add_effects(lines, name, "", report[name])
+  end
+  if report.total_rows + report.total_keys == 0 then add(lines, "changes", "none") end
+  return table.concat(lines, "\n")
+end
+
+local function totals_text(report)
+  local function count(n, noun) return ("%d %s%s"):format(n, noun, n == 1 and "" or "s") end
+  return count(report.total_rows, "row") .. " and " .. count(report.total_keys, "key")
+end
+
+-- ---- running ----
+
+-- Returns the report, or nil and an error. The session lets the client send a real run again after
+-- a failover. A dry run needs none, and its reply has old values, which no session should keep.
+local function send(cluster, request, seconds)
+  local how = { timeout = seconds, session = not request.dry_run }
+  local report, err = cluster.client:command("$exec", request, how)
+  if report then return report end
+  if err.code == "too_many_changes" and not request.dry_run then
+    err.message = err.message
+      .. ". Run it again for a new preview, or allow more with --max-rows or --max-keys"
+  elseif UNKNOWN[err.code] and request.dry_run then
+    err = errors.new(
+      "unavailable",
+      "the preview got no response, and nothing was changed: try again"
+    )
+  elseif UNKNOWN[err.code] then
+    err.message = err.message .. ". Look at the data before you run the transaction again"
+  end
+  return nil, errors.of(err)
+end
+
+local function must(report, err) return report or error(err, 0) end
+
+local function run_batches(cluster, request, seconds)
+  local sum = { applied = true, batches = 0, total_rows = 0, total_keys = 0 }
+  repeat
+    local cursor = request.cursor ~= nil and printer.json(request.cursor) or nil
+    local report, err = send(cluster, request, seconds)
+    if err and cursor then
+      local text = "%s. The earlier batches stay applied: continue with --cursor '%s'"
+      err.message, err.cursor =
+        text:format(err.message, (cursor:gsub("'", "\\u0027"))), request.cursor
+    end
+    request.cursor = must(report, err).result
+    sum.batches, sum.index = sum.batches + 1, report.index
+    sum.total_rows = sum.total_rows + report.total_rows
+    sum.total_keys = sum.total_keys + report.total_keys
+    local reached = report.result and printer.json(report.result)
+    report.result = nil
+    local lines = lines_of_code(report)
+    add(
+      lines,
+      "batch " .. sum.batches,
+      totals_text(report) .. (reached and ", cursor " .. reached or "")
+    )
+    cluster:print(table.concat(lines, "\n"))
+    if reached and reached == cursor then
+      cluster.fail(
+        "bad_request",
+        "batch %d has returned its own cursor, so it would repeat for ever: "
+          .. "return the last key, or nil at the end",
+        sum.batches
+      )
+    end
+  until not reached
+  return sum, "applied: " .. totals_text(sum)
+end
+
+---Previews a transaction, and applies it if the user agrees. Returns the result of POST /v1/exec,
+---or the totals of the batches, and the text that remains to be printed. Raises any error.
+---@param cluster table  as in cluster.lua. Each request gets the time that it has left now
+---@param code string
+---@param options { dry_run: boolean?, reason: string?, max_rows: integer?, max_keys: integer?,
+---  batches: boolean?, cursor: any }
+function M.run(cluster, code, options)
+  local seconds = cluster:left()
+  local request = { code = code, dry_run = true, cursor = options.cursor }
+  request.max_rows, request.max_keys = options.max_rows, options.max_keys
+  local preview = must(send(cluster, request, seconds))
+  if options.dry_run then return preview, preview_text(preview) end
+  cluster:print(preview_text(preview))
+  request.dry_run, request.reason = nil, options.reason
+  request.max_rows = options.max_rows or preview.total_rows
+  request.max_keys = options.max_keys or preview.total_keys
+  local limits = totals_text { total_rows = request.max_rows, total_keys = request.max_keys }
+  local subject = options.batches and "this and each further batch" or "the transaction"
+  cluster:confirm(("%s may change up to %s"):format(subject, limits))
+  if options.batches then return run_batches(cluster, request, seconds) end
+  local report = must(send(cluster, request, seconds))
+  local lines = lines_of_code(report)
+  if table.concat(lines) == table.concat(lines_of_code(preview)) then lines = {} end
+  lines[#lines + 1] = ("applied at index %d: %s"):format(report.index, totals_text(report))
+  return report, table.concat(lines, "\n")
+end
+
+return M

@@ -1,0 +1,176 @@
+-- One-off transactions in the test kit: their effects, their reports, and their errors.
+local shell = require "support.shell"
+local sim = require "moonclave.sim"
+
+local APP = [[
+local fsm = require "moonclave.app" { version = 1 }
+APP = fsm
+fsm.use("jobs", require "moonclave.queue")
+fsm.sql = { tables = {
+  orders = { key = { "id" }, columns = { id = "integer", ref = "string" },
+    indexes = { by_ref = { "ref", unique = true } } },
+  lines = { key = { "id" }, columns = { id = "integer",
+    owner = { type = "integer", references = "orders", on_delete = "cascade" } } },
+} }
+function fsm.init() return { n = 0, list = { "a", "b" }, users = { ann = { age = 1, tags = { "x" } } } } end
+fsm.arguments.add = { n = "integer" }
+function fsm.commands.add(state, args) state.n = state.n + args.n return state.n end
+function fsm.commands.refuse(state)
+  moonclave.on_rollback(function(root) root.attempts = 1 end)
+  state.n = -1
+  return nil, { code = "refused", message = "never" }
+end
+function fsm.commands.later(_, args, ctx) ctx.after(0, args.name, args.arguments) end
+function fsm.queries.all(state, _, ctx) return { state, ctx.sql.get("orders", { id = 1 }) } end
+function fsm.queries.writes(state) state.n = 1 end
+return fsm
+]]
+
+describe("a one-off transaction", function()
+  local folder, c
+  before_each(function()
+    folder = shell.folder()
+    shell.write(folder.path .. "/fsm.lua", APP)
+    c = sim.cluster { app = folder.path, nodes = 1 }
+    assert(c:exec [[for id = 1, 30 do
+      ctx.sql.put("orders", { id = id, ref = "A" .. id })
+      ctx.sql.put("lines", { id = id, owner = id })
+    end]])
+  end)
+  after_each(function()
+    c:close()
+    folder.remove()
+  end)
+
+  local function preview(code) return assert(c:exec(code, { dry_run = true })) end
+
+  it("changes nothing in a dry run, which shows the old and the new values", function()
+    local code = [[ctx.sql.update("orders", { id = 1 }, { ref = "B" })
+      print("n is", command.add { n = 2 }) ctx.after(9000, "add", { n = 1 }) return state.list]]
+    local before, report = c:query "all", preview(code)
+    assert.same(before, c:query "all")
+    assert.same(
+      { { change = "changed", path = { "orders", 1, "ref" }, before = "A1", after = "B" } },
+      report.rows.orders.first
+    )
+    assert.same(
+      { { change = "changed", path = { "n" }, before = 0, after = 2 } },
+      report.keys.first
+    )
+    assert.same(
+      { false, 1, { "a", "b" } },
+      { report.applied, report.timers.added, report.result }
+    )
+    assert.matches("^n is%s2\n$", report.output)
+    report = assert(c:exec(code, { max_rows = 1, max_keys = 2 }))
+    assert.same({ added = 0, removed = 0, changed = 1 }, report.rows.orders)
+    assert.same({ 2, "B" }, { c:query("all")[1].n, c:query("all")[2].ref })
+  end)
+
+  it("counts the rows of a range and of a cascade, each once", function()
+    local report = preview [[ctx.sql.put("orders", { id = 40, ref = "gone" })
+      ctx.sql.put("orders", { id = 12, ref = "twice" })
+      ctx.sql.delete("orders", {}, { id = { from = 11, to = 99 } })]]
+    assert.same(
+      { 40, 20, 20 },
+      { report.total_rows, report.rows.orders.removed, report.rows.lines.removed }
+    )
+    assert.same({ 10, true }, { #report.rows.orders.first, report.rows.orders.more })
+    assert.equal("A12", report.rows.orders.first[1].before.ref)
+  end)
+
+  it("reports only the net effect on the state", function()
+    for code, wanted in pairs {
+      ["state.n = 5 state.n = 0"] = { 0, 0, 0 },
+      ["state.users.ann.x = 2 state.users = nil"] = { 0, 2, 0 },
+      ["state.users.ann.age = 2 state.users = copy(state.users)"] = { 0, 0, 1 },
+      ["state.people = state.users state.users = nil"] = { 2, 2, 0 },
+      ["local u = state.users state.users = nil u.ann.age = 3 state.users = u"] = { 0, 0, 1 },
+      ["table.insert(state.list, 1, 'z')"] = { 1, 0, 2 },
+      ["table.sort(state.list, function(a, b) return a > b end)"] = { 0, 0, 2 },
+      ["pcall(command.refuse) state.attempts = nil"] = { 0, 0, 0 },
+      ["state.n = null state.m = false"] = { 1, 0, 1 },
+    } do
+      local keys = preview(code).keys
+      assert.same(wanted, { keys.added, keys.removed, keys.changed }, code)
+    end
+    assert.equal(1, preview("expire(state, 'n', ctx.time + 5)").expiries.added)
+  end)
+
+  it("is rejected if it would change more rows or keys than allowed", function()
+    local before = c:query "all"
+    for _, limits in ipairs { { max_rows = 59 }, { max_keys = 1 } } do
+      local _, err =
+        c:exec("state.list = nil ctx.sql.delete('orders', {}, { id = 'all' })", limits)
+      assert.equal("too_many_changes", err.code)
+    end
+    assert.same(before, c:query "all")
+  end)
+
+  it("calls the commands of a module", function()
+    assert(c:exec "command.jobs.push { body = 1 } command('jobs.push', { body = 2 })")
+    assert.equal(1, c:command("jobs.take", {}).body)
+    assert.equal(2, c:command("jobs.take", {}).body)
+  end)
+
+  it("changes nothing after a mistake, and names the line", function()
+    local before = c:query "all"
+    for code, wanted in pairs {
+      ["local x = = 1"] = "unexpected symbol",
+      ["state.none.x = 1"] = "attempt to index",
+      ["while true do end"] = "endless loop.*%-%-batches",
+      ["x = 1"] = "the global 'x' cannot be set",
+      ["os.time()"] = "not available",
+      ["APP.commands.add = nil"] = "cannot",
+      ["ctx.sql.put('orders', { id = 2, ref = 'A3' })"] = "by_ref",
+      ["ctx.sql.put('lines', { id = 2, owner = 99 })"] = "orders",
+      ["command.refuse()"] = "never",
+      ["return command.refuse()"] = "never",
+      ["command.add { n = 'x' }"] = "integer",
+      ["command.none()"] = "no command 'none'",
+      ["query.writes()"] = "query",
+    } do
+      local _, err = c:exec("state.n = 7 ctx.sql.delete('orders', { id = 1 })\n" .. code)
+      assert.matches("^exec:2: .*" .. wanted, err.message)
+    end
+    assert.same(before, c:query "all")
+  end)
+
+  it("advises batches if its changes are too large to compare", function()
+    for i = 1, 2 do
+      assert(
+        c:exec(
+          (
+            "state.users[%d] = {} local text = ('x'):rep(1 << 20) "
+            .. "for n = 1, 33 do state.users[%d][n] = text end"
+          ):format(i, i)
+        )
+      )
+    end
+    assert.matches(
+      "too much at once.*%-%-batches",
+      select(2, c:exec "state.users = nil").message
+    )
+  end)
+
+  it(
+    "rejects a misspelt argument, which might have been meant to prevent the change",
+    function()
+      local _, err = c:command(
+        "$exec",
+        { code = "", dryrun = true },
+        { caller = { role = "admin" } }
+      )
+      assert.matches("no argument `dryrun`", err.message)
+    end
+  )
+
+  it("cannot be started by a lower role, or by a timer", function()
+    local request = { code = "state.n = 1" }
+    assert.equal(
+      "forbidden",
+      select(2, c:command("$exec", request, { caller = { role = "operate" } })).code
+    )
+    assert.is_nil(c:command("later", { name = "$exec", arguments = request }))
+  end)
+end)

@@ -1,0 +1,342 @@
+/*
+ * One-off transactions: a command whose argument is the Lua code to run. The code has the sandbox,
+ * the limits and the transaction of any command. lua/moonclave/sandbox/exec.lua prepares it, and
+ * describes its effects, for which this file finds the old and the new values.
+ *
+ * A dry run is a log entry too, whose transaction is rolled back. So a preview and the real run
+ * count in the same way, and neither needs a copy of the state.
+ *
+ * The undo log of the state depends on how records are packed, which differs between nodes. So the
+ * old values are saved here instead, before the first write to each key.
+ */
+#include "script/fsm/sql/rows.h"
+
+#include "base/level.h"
+#include "protocol/request.h"
+#include "script/library.h"
+#include "script/tree.h"
+
+/* Changing one of these changes the outcome of entries. */
+#define SAVED_BYTES_MAX (64u << 20) /* of the old values, and of the path of each write */
+#define REPORT_STEPS    50000000    /* for comparing the old and the new values */
+
+#define PAGE_ROWS 256
+#define POSITION  "exec:" /* A line number of the code follows this. */
+#define TOO_MUCH  POSITION " the transaction changes too much at once"
+
+struct exec {
+    struct fsm_call call; /* the first field, so that the protected function finds the rest */
+    /* Maps paths to the old values as msgpack, which are empty for a new key. A path is msgpack
+     * too: true for the app's root or false for the system root, and then the keys. A path that
+     * extends another one was saved before it. */
+    struct state_table *saved;
+    size_t saved_bytes;
+    bool is_reporting;
+    struct buffer path, value, changes, low, high;
+};
+
+/* ---- the keys of the state ---- */
+
+static bool is_saved(const struct exec *exec)
+{
+    return state_get(exec->saved, state_key_string(buffer_slice(&exec->path))).type != STATE_NIL;
+}
+
+/* Appends the path of a table. Returns false if that table, or one above it, is saved already. */
+static bool write_unsaved_path(struct exec *exec, const struct state_table *table)
+{
+    struct state_key key;
+    const struct state_table *parent = state_parent(table, &key);
+    if (parent && !write_unsaved_path(exec, parent)) return false;
+    if (parent)
+        tree_write_key(key, &exec->path);
+    else
+        mp_write_boolean(&exec->path, table == state_root(exec->call.fsm->state));
+    return !is_saved(exec);
+}
+
+/* Returns the value as msgpack, and adds its size to exec->saved_bytes. The bytes are incomplete if
+ * that passes the limit. */
+static struct slice encode(struct exec *exec, struct state_value value)
+{
+    buffer_clear(&exec->value);
+    if (value.type == STATE_TABLE)
+        (void)state_encode_within(value.table, &exec->value, SAVED_BYTES_MAX);
+    else if (value.type != STATE_NIL)
+        state_encode_value(value, &exec->value);
+    exec->saved_bytes += exec->value.size;
+    return buffer_slice(&exec->value);
+}
+
+static void save_old_value(void *context, struct state_table *table, const struct state_key *key)
+{
+    struct exec *exec = context;
+    if (exec->saved_bytes > SAVED_BYTES_MAX) return;
+    buffer_clear(&exec->path);
+    const bool is_unsaved = write_unsaved_path(exec, table);
+    if (is_unsaved && key) tree_write_key(*key, &exec->path);
+    exec->saved_bytes += exec->path.size;
+    if (!is_unsaved || is_saved(exec)) return;
+    const struct slice old = encode(exec, key ? state_get(table, *key) : state_of_table(table));
+    state_put(NULL, exec->saved, state_key_string(buffer_slice(&exec->path)), state_string(old));
+}
+
+/* Pushes the result of `encode` as plain data. */
+static void push_encoded(lua_State *L, const struct exec *exec, struct slice bytes)
+{
+    if (exec->saved_bytes > SAVED_BYTES_MAX) budget_end(L, BUDGET_STEPS);
+    if (bytes.size == 0) {
+        lua_pushnil(L);
+    } else if (slice_is(bytes, "\xc0")) {
+        value_push_null(L);
+    } else {
+        fsm_charge_unpacked(L, bytes);
+        if (!fsm_push_arguments(L, bytes, true)) budget_end(L, BUDGET_STEPS);
+    }
+}
+
+/* Pushes whether a path is in the app's state, and the list of its keys. Returns its value. */
+static struct state_value push_path(lua_State *L, struct slice path)
+{
+    const struct state *state = fsm_of(L)->state;
+    struct mp_reader keys = mp_reader_of(path);
+    struct mp_item root;
+    mp_read(&keys, &root);
+    struct state_value value =
+        state_of_table(root.boolean ? state_root(state) : state_system_root(state));
+    lua_pushboolean(L, root.boolean);
+    lua_newtable(L);
+    for (lua_Integer i = 1; !mp_at_end(&keys); i++) {
+        const struct state_key key = tree_read_key(&keys);
+        budget_charge(L, FSM_ITEM_STEPS);
+        tree_push_key(L, key);
+        lua_rawseti(L, -2, i);
+        value = value.type == STATE_TABLE ? state_get(value.table, key) : state_nil();
+    }
+    return value;
+}
+
+/* (visit): calls visit(is_in_app, keys, old value, new value) for each saved path. A path comes
+ * right before those that extend it. */
+static int each_written_key(lua_State *L)
+{
+    struct exec *exec = lua_touserdata(L, lua_upvalueindex(1));
+    struct state_cursor cursor;
+    struct state_key path;
+    struct state_value old;
+    for (state_scan(&cursor, exec->saved, NULL); state_scan_next(&cursor, &path, &old);) {
+        lua_pushvalue(L, 1);
+        const struct slice now = encode(exec, push_path(L, path.string));
+        push_encoded(L, exec, old.string);
+        push_encoded(L, exec, now);
+        lua_call(L, 4, 0);
+    }
+    return 0;
+}
+
+/* ---- rows ---- */
+
+enum { VISIT = 1, KEYS, OLD_ROWS }; /* the stack of each_written_row */
+
+/* Notes the old row of the key in exec->low, unless that key is known already. */
+static void note_old_row(lua_State *L, const struct exec *exec, struct slice row)
+{
+    value_push_text(L, buffer_slice(&exec->low));
+    lua_pushvalue(L, -1);
+    if (lua_rawget(L, OLD_ROWS) == LUA_TNIL) {
+        lua_copy(L, -2, -1);
+        lua_rawseti(L, KEYS, (lua_Integer)lua_rawlen(L, KEYS) + 1);
+        value_push_text(L, row);
+        lua_rawset(L, OLD_ROWS);
+    }
+    lua_settop(L, OLD_ROWS);
+}
+
+static void note_old_rows(lua_State *L, struct exec *exec, const struct row_change *change)
+{
+    const struct sql_table *table = rows_find_table(&fsm_of(L)->tables, change->table);
+    change_bounds(table, change, &exec->low, &exec->high);
+    if (change->kind == ROWS_PUT) {
+        note_old_row(L, exec, rows_read_key(L, table, buffer_slice(&exec->low)));
+        return;
+    }
+    for (struct row_page page = {.size = PAGE_ROWS};; buffer_append_byte(&exec->low, KEY_ABOVE)) {
+        const struct key_range rest = {buffer_slice(&exec->low), buffer_slice(&exec->high)};
+        const struct slice row = rows_scan(L, table, NULL, rest, &page, false);
+        if (row.size == 0) return;
+        key_of_row(&exec->low, table, row);
+        note_old_row(L, exec, row);
+    }
+}
+
+/* Pushes the name of the table and the values of the key as a list, and returns that table. */
+static const struct sql_table *push_row_path(lua_State *L, struct slice key)
+{
+    struct key_parts parts;
+    key_decode(key, &parts);
+    lua_newtable(L);
+    value_push_text(L, parts.table);
+    lua_rawseti(L, -2, 1);
+    for (unsigned i = 0; i < parts.count; i++) {
+        if (parts.values[i].type == MP_INTEGER)
+            lua_pushinteger(L, parts.values[i].integer);
+        else
+            value_push_text(L, parts.values[i].string);
+        lua_rawseti(L, -2, 2 + i);
+    }
+    return rows_find_table(&fsm_of(L)->tables, parts.table);
+}
+
+/* (visit): calls visit(path, old row, new row) once for each row that was put or deleted. To read
+ * the old rows, the changes are taken back for a moment. */
+static int each_written_row(lua_State *L)
+{
+    struct exec *exec = lua_touserdata(L, lua_upvalueindex(1));
+    struct fsm_rows *rows = &fsm_of(L)->rows;
+    if (!rows_are_pending(fsm_of(L))) return 0;
+    lua_newtable(L);
+    lua_newtable(L);
+    buffer_append_slice(&exec->changes,
+                        buffer_from(&rows->overlay.changes, rows->overlay.committed_size));
+    rows_truncate(rows, rows->overlay.committed_size);
+    struct mp_reader changes = mp_reader_of(buffer_slice(&exec->changes));
+    for (struct row_change change; change_read(&changes, &change);)
+        note_old_rows(L, exec, &change);
+    buffer_append_slice(&rows->overlay.changes, buffer_slice(&exec->changes));
+    for (lua_Integer i = 1; lua_rawgeti(L, KEYS, i) != LUA_TNIL; i++, lua_settop(L, OLD_ROWS)) {
+        const struct slice key = value_text(L, -1);
+        lua_rawget(L, OLD_ROWS);
+        const struct slice old = value_text(L, -1);
+        lua_pushvalue(L, VISIT);
+        const struct sql_table *table = push_row_path(L, key);
+        rows_push_row(L, table, old);
+        rows_push_row(L, table, rows_read_key(L, table, key));
+        lua_call(L, 3, 0);
+    }
+    return 0;
+}
+
+/* ---- the command ---- */
+
+/* (is_query, name) -> the app's function of that name, or nothing */
+static int find_function(lua_State *L)
+{
+    const struct fsm *fsm = fsm_of(L);
+    const struct fsm_function *function =
+        fsm_find(lua_toboolean(L, 1) ? &fsm->queries : &fsm->commands, sandbox_check_text(L, 2));
+    if (!function || function->is_check) return 0;
+    lua_rawgeti(L, LUA_REGISTRYINDEX, function->reference);
+    return 1;
+}
+
+/* (value ...) -> the text that `log` would write */
+static int log_text(lua_State *L)
+{
+    value_push_text(L, slice_text(library_log_text(L)));
+    return 1;
+}
+
+/* (result, is_dry_run) -> a plain copy of the result. Call it when the code has returned. The
+ * report has its own limits, so that the code can use all of a command's. */
+static int begin_report(lua_State *L)
+{
+    struct exec *exec = lua_touserdata(L, lua_upvalueindex(1));
+    struct fsm *fsm = fsm_of(L);
+    exec->call.is_dry_run = lua_toboolean(L, 2);
+    fsm_resolve_links(L);
+    buffer_clear(&exec->value);
+    if (!lua_isnil(L, 1)) fsm_encode_plain(L, 1, &exec->value);
+    exec->is_reporting = true;
+    fsm->budget.steps_left = REPORT_STEPS;
+    fsm->budget.block_max = INT32_MAX;
+    push_encoded(L, exec, buffer_slice(&exec->value));
+    return 1;
+}
+
+/* The file is loaded again for each call, so that it leaves nothing in the VM. */
+static int run(lua_State *L)
+{
+    static const luaL_Reg functions[] = {{"find", find_function},
+                                         {"prepare", fsm_prepare_call},
+                                         {"read_only", fsm_call_read_only},
+                                         {"log_text", log_text},
+                                         {"begin_report", begin_report},
+                                         {"each_written_key", each_written_key},
+                                         {"each_written_row", each_written_row},
+                                         {NULL, NULL}};
+    struct exec *exec = lua_touserdata(L, 1);
+    struct fsm *fsm = fsm_of(L);
+    fsm->caller = exec->call.caller;
+    fsm_push_library(L, "moonclave/sandbox/exec.lua");
+    fsm_charge_unpacked(L, exec->call.arguments);
+    if (!fsm_push_arguments(L, exec->call.arguments, false)) lua_pushnil(L);
+    fsm_push_table(fsm, state_root(fsm->state));
+    fsm_push_context(L);
+    lua_newtable(L);
+    lua_pushvalue(L, 1);
+    luaL_setfuncs(L, functions, 1);
+    state_before_writes(fsm->state, save_old_value, exec);
+    lua_call(L, 4, 1);
+    state_before_writes(fsm->state, NULL, NULL);
+    fsm_set_limits(fsm, &fsm->settings);
+    fsm_encode_plain(L, lua_gettop(L), exec->call.reply);
+    /* `health` warns about commands that come near the limit, but this one never runs again. */
+    fsm->budget.steps_left = (int64_t)fsm->budget.steps_max;
+    return 0;
+}
+
+/* A rejection, or an error in one of the app's functions, does not name the line of the code. So
+ * this takes the line from the traceback, and puts it before the message of the reply. */
+static void add_position(struct exec *exec, size_t reply_start)
+{
+    const struct slice trace = buffer_slice(&exec->call.fsm->traceback);
+    const struct slice reply = buffer_from(exec->call.reply, reply_start);
+    struct slice message;
+    const uint8_t *newline =
+        trace.size > 0 ? memmem(trace.data, trace.size, "\n" POSITION, sizeof POSITION) : NULL;
+    if (!newline || !mp_get_string(reply, "message", &message)) return;
+    if (slice_take_prefix(&message, POSITION)) return;
+    struct slice frames = slice_from(trace, (size_t)(newline + 1 - trace.data));
+    const struct slice position = slice_split(&frames, ' ');
+    buffer_clear(&exec->path);
+    buffer_append_format(&exec->path, "%.*s ", SLICE_PRINTF(position));
+    buffer_append_slice(&exec->path, message);
+    reply_with_message(reply, buffer_slice(&exec->path), &exec->value);
+    exec->call.reply->size = reply_start;
+    buffer_append_slice(exec->call.reply, buffer_slice(&exec->value));
+}
+
+bool exec_is_call(const struct fsm *fsm, struct slice name)
+{
+    return slice_is(name, FSM_EXEC_NAME) && fsm->loaded && fsm->settings.level >= LEVEL_REPAIRS;
+}
+
+/* Saving an old value may take long and cannot be interrupted, so there is no attempt in the
+ * foreground. */
+enum error_code exec_call(const struct fsm_call *call, uint64_t before)
+{
+    struct fsm *fsm = call->fsm;
+    if (fsm_in_foreground(fsm)) return ERROR_TIMEOUT;
+    const size_t reply_start = call->reply->size;
+    struct exec exec = {.call = *call, .saved = state_build(true)};
+    exec.call.run = run;
+    exec.call.skips_rollback_hooks = true;
+    const enum error_code code = fsm_call_command(&exec.call, before);
+    state_before_writes(fsm->state, NULL, NULL);
+    fsm_set_limits(fsm, &fsm->settings);
+    if (code != ERROR_OK) rows_end(fsm, false); /* The changes may have been taken back. */
+    if (code == ERROR_COMMAND_FAILED && exec.is_reporting && fsm->budget.stop == BUDGET_STEPS) {
+        call->reply->size = reply_start;
+        reply_write_error(call->reply, code, TOO_MUCH);
+    } else if ((code == ERROR_COMMAND_FAILED || code == ERROR_REJECTED) &&
+               fsm->budget.stop <= BUDGET_STACK) {
+        add_position(&exec, reply_start);
+    }
+    state_discard(exec.saved);
+    buffer_deinit(&exec.path);
+    buffer_deinit(&exec.value);
+    buffer_deinit(&exec.changes);
+    buffer_deinit(&exec.low);
+    buffer_deinit(&exec.high);
+    return code;
+}
