@@ -173,7 +173,7 @@ describe("moonclave deploy", function()
     assert.matches("^keys that will expire: 1 now, 0 after migrate", found.report.warnings[1])
   end)
 
-  it("shows the access rules, and what more callers may call than before", function()
+  it("shows only the access rules that change", function()
     local function printed(rules, ...)
       local next_version = app(
         1,
@@ -184,10 +184,15 @@ describe("moonclave deploy", function()
     end
     for _, flag in ipairs { "--dry-run", "--skip-dry-run" } do -- Without --yes, nothing is sent.
       local text = printed('{ put = "public" }', flag)
-      assert.matches("\naccess    public    put\n", text)
+      assert.not_matches("\naccess ", text)
+      assert.not_matches("\ncloses ", text)
       assert.matches("\nopens     write %-> public: put\n +nobody %-> write: fresh\n%S", text)
       assert.matches("\nwarning   anybody may call `put` with any arguments", text)
     end
+    assert.matches(
+      "\ncloses    write %-> admin: put\n%S",
+      printed('{ put = "admin" }', "--dry-run")
+    )
     assert.matches(
       '"opens":%[%]',
       printed('{ put = "admin", fresh = "internal" }', "--dry-run", "--json")

@@ -81,12 +81,26 @@ function M.opened(before, after)
   return opened
 end
 
----Returns lines that list the whole result of M.opened. `rules` are the new rules.
-function M.opened_lines(opened, rules)
+---Returns what fewer callers may call under `after` than before, in the form of M.opened. A
+---name that also gains callers is left to M.opened.
+function M.closed(before, after)
+  local closed = {}
+  for _, entry in ipairs(entries_of(before)) do
+    entry.was, entry.rule = entry.rule, after[entry.kind][entry.name] or "internal"
+    if Rule.includes(entry.was, entry.rule) and not Rule.includes(entry.rule, entry.was) then
+      table.insert(closed, entry)
+    end
+  end
+  return closed
+end
+
+local function who(rule) return rule and rule ~= "internal" and Rule.text(rule) or "nobody" end
+
+---Returns lines that list the whole result of M.opened or M.closed. `rules` are the new rules.
+function M.change_lines(label, changes, rules)
   local lines = {}
-  for _, group in ipairs(groups_of(opened, rules)) do
-    local was = group.was and Rule.text(group.was) or "nobody"
-    add_wrapped(lines, "opens", ("%s -> %s:"):format(was, Rule.text(group.rule)), group)
+  for _, group in ipairs(groups_of(changes, rules)) do
+    add_wrapped(lines, label, ("%s -> %s:"):format(who(group.was), who(group.rule)), group)
   end
   return lines
 end

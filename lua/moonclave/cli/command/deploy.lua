@@ -334,8 +334,8 @@ process. If that fails on any node, nothing changes, even with --force.
 
 Every deploy begins with a dry run, which fetches a copy of the state and tests the new version on
 it, within the cluster's limits. The dry run shows what would change, how long the switch takes
-here, and the findings of `moonclave check`. In its output, `access` lists who may call what in the
-new version, and `opens` lists everything that becomes available to more callers. You are then asked
+here, and the findings of `moonclave check`. In its output, `opens` lists everything that becomes
+available to more callers, and `closes` everything that fewer callers may use. You are then asked
 to confirm. If the cluster would reject the app, nothing is sent and the exit code is 1.
 
 The deploy needs --force in these cases, and then lists them as `forced`:

@@ -375,10 +375,10 @@ local function add_fills(lines, fills)
 end
 
 local function add_access(lines, report)
-  local all, opened =
-    access.lines(report.access), access.opened_lines(report.opens, report.access)
-  table.move(all, 1, #all, #lines + 1, lines)
-  table.move(opened, 1, #opened, #lines + 1, lines)
+  for _, label in ipairs { "opens", "closes" } do
+    local changes = access.change_lines(label, report[label], report.access)
+    table.move(changes, 1, #changes, #lines + 1, lines)
+  end
 end
 
 local function add_policy(lines, policy)

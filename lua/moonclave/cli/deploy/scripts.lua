@@ -52,8 +52,9 @@ local function running_rules(cluster)
 end
 
 -- Checks that the scripts of found.bundle load, and adds the reason for each failure to `list`.
--- Adds to found.report.warnings, and sets the report's `access` and `opens`. Sets its `rejected` if
--- a node lacks a secret, because the trial would fail there. `machine` has loaded the new version.
+-- Adds to found.report.warnings, and sets the report's `access`, `opens` and `closes`. Sets its
+-- `rejected` if a node lacks a secret, because the trial would fail there. `machine` has loaded the
+-- new version.
 function M.check(found, cluster, config, machine, list)
   local function packed(method)
     return function() return channel.pack(cluster:rpc(method)) end
@@ -70,7 +71,10 @@ function M.check(found, cluster, config, machine, list)
   M.check_secrets({ problems = missing, warnings = found.report.warnings }, cluster, secrets)
   if missing[1] then found.report.rejected = table.concat(missing, ";\n") end
   if not rules then return end
-  found.report.access, found.report.opens = rules, access.opened(running_rules(cluster), rules)
+  local running = running_rules(cluster)
+  found.report.access = rules
+  found.report.opens = access.opened(running, rules)
+  found.report.closes = access.closed(running, rules)
   for _, warning in ipairs(access.undeclared(rules, machine:types())) do
     table.insert(found.report.warnings, warning)
   end
