@@ -4,6 +4,7 @@ local remedies = require "moonclave.node.monitor.remedies"
 local view = require "moonclave.cli.shell.view"
 
 local RESPONSE_S = 2.0
+local HELP = "`moonclave help troubleshoot`"
 local STATUS = { healthy = 0, degraded = 1, unavailable = 3, app_degraded = 4 }
 
 local function ask(cluster, address)
@@ -117,15 +118,43 @@ local function add_answers(report, responses)
   })
 end
 
-local function describe_remedy(name)
+local function describe_remedy(name, help)
   local advice = remedies.advice(name)
-  return ("remedy: %s. %sSee `moonclave help troubleshoot`."):format(
-    name,
-    advice and advice .. " " or ""
-  )
+  return ("remedy: %s. %sSee %s."):format(name, advice and advice .. " " or "", help)
+end
+
+-- Returns the leader's health report, with the problems that the other members report.
+local function examine(cluster)
+  local first = cluster:rpc "health"
+  local responses = ask_members(cluster, first)
+  -- The leader is asked last: by then it has noticed a member that hangs.
+  local report =
+    ask_leader(cluster, cluster.client:rpc("health", nil, cluster:where(RESPONSE_S)) or first)
+  add_answers(report, responses)
+  health.evaluate(report, channel.null)
+  return report
+end
+
+-- Returns the lines that follow a report's summary. `help` says how to open the guide.
+local function problem_lines(report, help)
+  local lines = {}
+  for _, problem in ipairs(report.problems) do
+    if report.problems[2] then
+      lines[#lines + 1] = "  "
+        .. (problem.remedy and "[" .. problem.remedy .. "] " or "")
+        .. (problem.id ~= "" and problem.id .. " " or "")
+        .. problem.text
+    end
+    if problem.detail then lines[#lines + 1] = "    " .. problem.detail end
+  end
+  if report.remedy ~= "" then lines[#lines + 1] = describe_remedy(report.remedy, help) end
+  return lines
 end
 
 return {
+  -- The REPL's health() uses these two functions.
+  examine = examine,
+  problem_lines = problem_lines,
   summary = "check whether the cluster would survive losing a node",
   usage = "[--addr HOST:PORT,HOST:PORT] [--json]",
   help = [[
@@ -155,27 +184,11 @@ The exit code describes the result. During a rolling restart, it is safe to stop
     local text = "unavailable: no node responds: " .. err.failures
     local report = { state = "unavailable", text = text, problems = channel.array {} }
     report.remedy = remedies.of "no_answer"
-    return report, text .. "\n" .. describe_remedy(report.remedy), STATUS.unavailable
+    return report, text .. "\n" .. describe_remedy(report.remedy, HELP), STATUS.unavailable
   end,
   run = function(_, cluster)
-    local first = cluster:rpc "health"
-    local responses = ask_members(cluster, first)
-    -- The leader is asked last: by then it has noticed a member that hangs.
-    local report =
-      ask_leader(cluster, cluster.client:rpc("health", nil, cluster:where(RESPONSE_S)) or first)
-    add_answers(report, responses)
-    health.evaluate(report, channel.null)
-    local lines = { report.text }
-    for _, problem in ipairs(report.problems) do
-      if report.problems[2] then
-        lines[#lines + 1] = "  "
-          .. (problem.remedy and "[" .. problem.remedy .. "] " or "")
-          .. (problem.id ~= "" and problem.id .. " " or "")
-          .. problem.text
-      end
-      if problem.detail then lines[#lines + 1] = "    " .. problem.detail end
-    end
-    if report.remedy ~= "" then lines[#lines + 1] = describe_remedy(report.remedy) end
+    local report = examine(cluster)
+    local lines = { report.text, table.unpack(problem_lines(report, HELP)) }
     local releases = view.releases(report.servers)
     if releases[2] then table.move(releases, 1, #releases, #lines + 1, lines) end
     lines[#lines + 1] = view.keys(report)

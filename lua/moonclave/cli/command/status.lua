@@ -149,7 +149,29 @@ local function add_warnings(lines, status)
   warn(status.stopping, " is stopping")
 end
 
+-- Returns the text for a node's status. `leader` is the leader's status, or else the same one.
+local function describe(status, members, leader)
+  local lines = { about_cluster(status) }
+  add_latency(lines, status, leader)
+  add_snapshot(lines, status)
+  add_timers(lines, status)
+  lines[#lines + 1] = view.keys(status.sessions or {})
+  add_indexes(lines, leader)
+  add_fills(lines, leader)
+  add_dormant(lines, leader)
+  add_tasks(lines, leader)
+  add_warnings(lines, status)
+  lines[#lines + 1] = view.members(members)
+  local releases = view.releases(health.servers(leader))
+  if (status.level or 0) > 0 then
+    lines[#lines + 1] = "the cluster runs level " .. status.level
+  end
+  table.move(releases, 1, #releases, #lines + 1, lines)
+  return table.concat(lines, "\n")
+end
+
 return {
+  describe = describe, -- The REPL shows status() in the same way.
   summary = "show the leader, the members and their progress",
   usage = "[--addr HOST:PORT] [--json]",
   help = [[
@@ -179,22 +201,6 @@ releases of Moonclave, Lua and SQLite.
       local richer = cluster.client:rpc("members", nil, there)
       members, leader = richer or members, richer and cluster.client:rpc("status", nil, there)
     end
-    local lines = { about_cluster(status) }
-    add_latency(lines, status, leader or status)
-    add_snapshot(lines, status)
-    add_timers(lines, status)
-    lines[#lines + 1] = view.keys(status.sessions or {})
-    add_indexes(lines, leader or status)
-    add_fills(lines, leader or status)
-    add_dormant(lines, leader or status)
-    add_tasks(lines, leader or status)
-    add_warnings(lines, status)
-    lines[#lines + 1] = view.members(members)
-    local releases = view.releases(health.servers(leader or status))
-    if (status.level or 0) > 0 then
-      lines[#lines + 1] = "the cluster runs level " .. status.level
-    end
-    table.move(releases, 1, #releases, #lines + 1, lines)
-    return { status = status, members = members }, table.concat(lines, "\n")
+    return { status = status, members = members }, describe(status, members, leader or status)
   end,
 }

@@ -41,10 +41,9 @@ local function add_problems(says, health)
   end
 end
 
--- Asks every member. Returns a row for each, and the leader's summary, problems and remedy if a
--- leader answers.
-function M.health(session, members)
-  local rows, says, furthest, addresses, note, leader_health = {}, {}, 0, {}, nil, {}
+-- Asks every member, and returns a row for each.
+local function health_rows(session, members)
+  local rows, says, furthest, addresses = {}, {}, 0, {}
   for i, member in ipairs(members) do
     addresses[i] = member.address
   end
@@ -62,18 +61,14 @@ function M.health(session, members)
       -- "127.0.0.1:5004: Connection refused"
       says[member.id] = { responses[i].err.message:sub(#member.address + 3) }
     end
-    if status and health then
-      add_problems(says, health)
-      note = health.leads and health.text or note
-      leader_health = health.leads and health or leader_health
-    end
+    if status and health then add_problems(says, health) end
     rows[i] = row
   end
   for _, row in ipairs(rows) do
     row.behind = row.applied and furthest - row.applied
     row.says = says[row.id] and table.concat(says[row.id], "; ") or nil
   end
-  return rows, note, leader_health.problems or {}, leader_health.remedy
+  return rows
 end
 
 -- ---- settings ----
@@ -188,7 +183,16 @@ end
 
 -- Puts the functions into `env`. session.lua describes `session`.
 function M.install(session, env)
-  function env.status() return session:ask_leader "status" end
+  local function status_text(status)
+    local describe = require "moonclave.cli.command.status".describe
+    return describe(status, session:ask_leader "members", status)
+  end
+
+  function env.status()
+    local status = session:ask_leader "status"
+    session:hint(status, { text = status_text })
+    return status
+  end
 
   function env.members()
     local list = session:ask_leader "members"
@@ -204,20 +208,17 @@ function M.install(session, env)
   end
 
   function env.health()
-    local rows, note, problems, remedy = M.health(session, session:rpc "members")
-    local remarks = {}
+    local health = require "moonclave.cli.command.health"
+    local rows, remarks = health_rows(session, session:rpc "members"), {}
     for _, row in ipairs(rows) do
-      if row.says then remarks[#remarks + 1] = ("%s: %s"):format(row.id, row.says) end
-    end
-    for _, problem in ipairs(problems) do
-      if problem.severity and problem.id == "" then
-        remarks[#remarks + 1] = problem.text .. (problem.detail and " " .. problem.detail or "")
+      if row.state == "gone" then
+        remarks[#remarks + 1] = ("%s: %s"):format(row.id, row.says)
       end
     end
-    if remedy and remedy ~= "" then
-      remarks[#remarks + 1] = ('remedy: %s. See help "troubleshoot".'):format(remedy)
-    end
-    session:hint(rows, { columns = HEALTH_COLUMNS, note = note, remarks = remarks })
+    local report = health.examine(session)
+    local problems = health.problem_lines(report, 'help "troubleshoot"')
+    table.move(problems, 1, #problems, #remarks + 1, remarks)
+    session:hint(rows, { columns = HEALTH_COLUMNS, note = report.text, remarks = remarks })
     return rows
   end
 

@@ -10,8 +10,8 @@ M.functions = {
     "status",
     "status()",
     "show the status of the leader, or of the node chosen with `\\use`",
-    "The status includes the node's role, term, log indexes, snapshot and app. "
-      .. "`moonclave help status` explains the fields.",
+    "The REPL prints a summary, as `moonclave status` does. The value has many more fields, "
+      .. "such as the node's role, log indexes and app. `\\format lua` shows them all.",
     { "status().term", 'on("n2", status).applied_index' },
   },
   {

@@ -218,10 +218,12 @@ function session:command(name, arguments, options)
     result, err = self.client:command(name, arguments, given)
   end
   if err then raise(err) end
+  self.lacks_result = result == nil
   return result
 end
 
 function session:query(name, arguments, options)
+  self.lacks_result = false
   local given = { node = self.target, user = self.user }
   for key, value in pairs(options or {}) do
     given[key] = value
@@ -388,7 +390,7 @@ end
 -- Runs an input. Returns true and the packed results, or false and { err, input, line }; the last
 -- two may be nil.
 function session:evaluate(text)
-  self.was_cut = false
+  self.was_cut, self.lacks_result = false, false
   self.inputs = self.inputs + 1
   local number = self.inputs
   self.sources[number], self.sources[number - SOURCES_KEPT] = text, nil
@@ -403,6 +405,9 @@ function session:evaluate(text)
   end
   local results = table.pack(xpcall(f, handler, inside and self or nil, inside and text or nil))
   if not results[1] then return false, results[2] end
+  -- A command without a result shows nothing, except in JSON, where scripts expect a line for it.
+  local is_nil = results.n == 2 and results[2] == nil
+  if is_nil and self.lacks_result and self.style.format ~= "json" then results.n = 1 end
   if results.n > 1 and results[2] ~= nil then remember(self, results[2]) end
   return true, table.pack(table.unpack(results, 2, results.n))
 end
@@ -414,7 +419,8 @@ local function framed(text, hint, width)
   local lines = { text }
   if hint.note then table.insert(lines, 1, help.wrap(hint.note, width)) end
   for _, remark in ipairs(hint.remarks or {}) do
-    lines[#lines + 1] = help.wrap(remark, width, "  ")
+    local indent = remark:match "^ *"
+    lines[#lines + 1] = indent .. help.wrap(remark, width - #indent - 2, indent .. "  ")
   end
   return table.concat(lines, "\n")
 end

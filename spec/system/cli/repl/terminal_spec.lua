@@ -268,7 +268,8 @@ n2  127.0.0.1:25002  voter  leader    true      3       10       0
 n3  127.0.0.1:25003  voter  follower  true      3       10       0
 n4  127.0.0.1:25004  voter  gone      false     -        -       -
 n4: Connection refused
-remedy: check_machine. See help "troubleshoot".
+remedy: check_machine. Check that the process runs, and check its machine's
+  network, disk and clock. See help "troubleshoot".
 -- 20.3 ms
 n2 leader t3 #10>]]
 
