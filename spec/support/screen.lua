@@ -78,7 +78,8 @@ end
 
 function screen:type(text)
   for line, ending in text:gmatch "([^\n]*)(\n?)" do
-    if line ~= "" then self:tmux("send-keys", "-t", "main", "-l", line) end
+    local escaped = line:gsub(";$", "\\;") -- For tmux, a final semicolon ends the command.
+    if line ~= "" then self:tmux("send-keys", "-t", "main", "-l", escaped) end
     if ending ~= "" then self:tmux("send-keys", "-t", "main", "Enter") end
   end
 end

@@ -323,14 +323,32 @@ local function fit(widths, width)
   end
 end
 
+-- Returns a list of records with one line for each field. Nothing is shortened.
+local function expanded(list, columns, paint)
+  local lines, widest = {}, 0
+  for _, name in ipairs(columns) do
+    widest = math.max(widest, width_of(name))
+  end
+  for r, record in ipairs(list) do
+    lines[#lines + 1] = paint(("-[ row %d ]-"):format(r), "head")
+    for _, name in ipairs(columns) do
+      lines[#lines + 1] = name
+        .. (" "):rep(widest - width_of(name) + 2)
+        .. cell(record[name], true)
+    end
+  end
+  return table.concat(lines, "\n")
+end
+
 -- Returns a list of records with aligned columns, or nil for any other value. `style` may have
--- `colours`, `width`, and `columns` (their names, in order). Cells are shortened only if there is a
--- width.
+-- `colours`, `width`, `columns` (their names, in order), and `expanded` for one line per field.
+-- Cells are shortened only if there is a width.
 function M.columns(list, style)
   style = style or {}
   local columns = style.columns or columns_of(list)
   if not columns or type(list) ~= "table" or #list == 0 then return nil end
   local paint = M.painter(style.colours)
+  if style.expanded then return expanded(list, columns, paint) end
   local rows, widths, right = {}, {}, {}
   for c, name in ipairs(columns) do
     widths[c], right[c] = width_of(name), true

@@ -57,8 +57,20 @@ function M.describe(schema)
   return list
 end
 
+-- Returns the schema of the app's tables. With `name`, raises an error unless it has that table.
+function M.schema(cluster, name)
+  local schema = (cluster:rpc "app".sql or {}).tables or {}
+  if not name or schema[name] then return schema end
+  local names = next(schema) and table.concat(printer.sorted_keys(schema), ", ")
+    or "no SQL tables"
+  error(
+    errors.new("not_found", ("there is no table %s: the app has %s"):format(name, names)),
+    0
+  )
+end
+
 -- Returns the result of M.describe for the app's tables.
-function M.tables(cluster) return M.describe((cluster:rpc "app".sql or {}).tables or {}) end
+function M.tables(cluster) return M.describe(M.schema(cluster)) end
 
 -- Converts a result with `columns` and `rows`. Returns its rows as records, and the names of its
 -- columns in order. A name that several columns have is numbered, as in n, n:2.
@@ -92,6 +104,9 @@ function M.run(cluster, statement, arguments, options)
   if err then error(errors.of(err), 0) end
   return result
 end
+
+-- Returns a text such as "3 rows".
+function M.count(rows) return ("%d row%s"):format(#rows, #rows == 1 and "" or "s") end
 
 -- Like M.run, but returns the results of M.records.
 function M.select(...) return M.records(M.run(...)) end

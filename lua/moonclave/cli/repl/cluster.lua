@@ -326,7 +326,11 @@ function M.install(session, env)
       rows, columns = sql.select(session, statement, state.plain(arguments), options or {})
     end
     rows = rows or sql.tables(session)
-    if rows[1] then session:hint(rows, { columns = columns }) end
+    local count = statement and not session.style.whole and sql.count(rows) or nil
+    session:hint(
+      rows,
+      rows[1] and { columns = columns, remarks = { count } } or { text = sql.count }
+    )
     return rows
   end
 

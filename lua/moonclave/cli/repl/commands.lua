@@ -1,8 +1,10 @@
 -- The commands that begin with a backslash. Each gets the console (of terminal.lua or batch.lua)
 -- and the rest of its line, and raises { code = "usage", message } if that is wrong.
+local describe = require "moonclave.cli.repl.sql".describe
 local errors = require "moonclave.cli.client.errors"
 local help = require "moonclave.cli.repl.help"
 local printer = require "moonclave.cli.printer"
+local sql = require "moonclave.cli.sql"
 
 local M = {}
 
@@ -19,6 +21,40 @@ function commands.help(console, rest)
   local text = help.topic(rest, app, width)
   if not text then usage('there is no help about "%s": see \\help and \\help repl', rest) end
   console.print(text)
+end
+
+commands["?"] = function(console) console.print(help.backslashes(console.session.style.width)) end
+
+-- Returns a table's name as it may be written in SQL, without quotes and a final semicolon.
+local function table_name(rest) return (rest:lower():gsub('[";]', "")) end
+
+function commands.dt(console, rest)
+  local session, wanted, rows = console.session, table_name(rest), {}
+  local pattern = "^" .. wanted:gsub("[^%w*]", "%%%0"):gsub("%*", ".*") .. "$"
+  for _, row in ipairs(sql.tables(session)) do
+    if wanted == "" or row.table:find(pattern) then rows[#rows + 1] = row end
+  end
+  if not rows[1] then usage("no table matches %s: \\dt lists them all", wanted) end
+  session:hint(rows, { columns = sql.TABLE_COLUMNS })
+  console.print(session:render(rows))
+end
+
+function commands.d(console, rest)
+  local session, name = console.session, table_name(rest)
+  if name == "" or name:find "%*" then return commands.dt(console, rest) end
+  local schema = sql.schema(session, name)
+  local as_text = session.style.format == "table"
+  console.print(as_text and describe(schema, name) or session:render(schema[name]))
+end
+
+function commands.x(console, rest)
+  local style = console.session.style
+  local expanded = ({ on = true, off = false, [""] = not style.expanded })[rest]
+  if expanded == nil then usage("\\x takes on, off or nothing, not %q", rest) end
+  style.expanded = expanded
+  if not style.whole then
+    console.print("expanded display is " .. (expanded and "on" or "off"))
+  end
 end
 
 function commands.quit(console) console.over = true end

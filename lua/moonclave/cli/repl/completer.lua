@@ -1,5 +1,6 @@
 -- Completion with Tab. It reads tables directly and never calls a function, not even a metamethod.
 local keywords = require "moonclave.cli.printer".keywords
+local sql = require "moonclave.cli.repl.sql"
 
 local M = {}
 
@@ -215,6 +216,9 @@ local function offer_command(context, text)
   end
   local word = rest:match "%s([^%s]*)$" or ""
   if name == "use" then return word, matching(context.ids(), word) end
+  if name == "d" or name == "dt" then
+    return word, matching(names_in(context.schema()), word)
+  end
   if name == "format" then return word, matching({ "table", "lua", "json" }, word) end
 end
 
@@ -232,11 +236,16 @@ local function offer_arguments(context, inner, word)
   return word, matching(rest, word), function() return " = " end
 end
 
-local function offer(context, text)
+-- `text` is the input before the cursor, and `after` is the rest.
+local function offer(context, text, after)
   if text:find "^%s*\\" then
     local prefix, list, ending = offer_command(context, text)
     if prefix then return prefix, list, ending end
     text = text:gsub("^%s*\\%a*%s*%d*%.?%d*", "")
+  end
+  if text:find "%S%s" and sql.is_select(text) then
+    local word, names = sql.candidates(context.schema(), text .. after, #text)
+    return word, matching(names, word)
   end
   local stack, within, quoted, callee = scan(text)
   local inner = stack[#stack]
@@ -310,12 +319,13 @@ end
 --   takes_table            the set of the other functions that take one table
 --   commands               the list of backslash commands
 --   ids(), topics()        return the ids of the members, and the topics of the help
+--   schema()               returns the app's SQL tables by name
 --   keys_of(path, prefix)  optional; returns the keys below a path that begins with `state`
 --   values_of(name, argument, prefix)
 --                          optional; returns the possible values of an argument of an app function
 function M.complete(context, text, cursor)
   local before = text:sub(1, cursor)
-  local prefix, list, ending = offer(context, before)
+  local prefix, list, ending = offer(context, before, text:sub(cursor + 1))
   if #list == 0 then return 0, "", nil end
   if #list == 1 then
     local name = list[1]

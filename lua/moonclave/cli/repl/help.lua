@@ -126,7 +126,8 @@ M.functions = {
     'sql "SELECT ..."',
     "run a SELECT on the app's SQL tables; sql() lists them",
     "The result is a list of rows. Pass the values of the statement's parameters in a"
-      .. " table. This needs the role `operate`.",
+      .. " table. This needs the role `operate`. You can also type a statement directly, and "
+      .. "end it with a semicolon.",
     {
       'sql "SELECT count(*) FROM entries"',
       'sql("SELECT * FROM entries WHERE account = ?", { "ann" })',
@@ -290,6 +291,7 @@ M.functions = {
 }
 
 M.commands = {
+  { "?", "\\?", "list the commands that begin with a backslash" },
   {
     "all",
     "\\all [EXPR]",
@@ -304,7 +306,9 @@ M.commands = {
     nil,
     { "\\attach 127.0.0.1:5001", "\\attach data/n1" },
   },
+  { "d", "\\d [TABLE]", "show an SQL table's columns, key, indexes and references" },
   { "detach", "\\detach", "stop running Lua on the node" },
+  { "dt", "\\dt [PATTERN]", "list the SQL tables", nil, { "\\dt order*" } },
   {
     "format",
     "\\format table|lua|json",
@@ -330,6 +334,7 @@ M.commands = {
     nil,
     { "\\watch 1 members()" },
   },
+  { "x", "\\x [on|off]", "show each column of a row on its own line, in full" },
 }
 
 -- These are the globals of Lua on a node (lua/moonclave/node/console.lua).
@@ -452,9 +457,19 @@ function M.overview(app, width)
   for _, name in ipairs(BASICS) do
     rows[#rows + 1] = M.row(M.functions, name)
   end
+  if app and app.sql then
+    rows[#rows + 1] = { "sql", "SELECT ...;", "read the SQL tables, which \\dt lists" }
+  end
   rows[#rows + 1] = { "repl", 'help "repl"', "list all functions of the REPL" }
   list(lines, rows, width)
   lines[#lines + 1] = "\nTab completes names, Ctrl-C cancels, and Ctrl-D exits."
+  return table.concat(lines, "\n")
+end
+
+-- Returns the text of `\?`.
+function M.backslashes(width)
+  local lines = {}
+  list(lines, M.commands, width or 100)
   return table.concat(lines, "\n")
 end
 

@@ -4,6 +4,8 @@
 local errors = require "moonclave.cli.client.errors"
 local help = require "moonclave.cli.repl.help"
 local reader = require "moonclave.cli.repl.reader"
+local schema_of = require "moonclave.cli.sql".schema
+local sql = require "moonclave.cli.repl.sql"
 
 local M = {}
 
@@ -32,11 +34,29 @@ end
 
 local function needs_nothing(row) return row[2] == row[1] .. "()" or row[1] == "help" end
 
+-- Returns a Lua expression that runs each statement of an SQL input.
+local function calls_of(text)
+  local calls = {}
+  for i, statement in ipairs((sql.statements(text))) do
+    calls[i] = ("repl.sql(%q)"):format(statement)
+  end
+  return table.concat(calls, ", ")
+end
+
 -- Returns the Lua text to run. If that cannot be guessed, raises an error that says how to write
 -- it.
 function M.meant(session, text)
   local environment, asked = session.environment, text:match "^%s*%?%s*(.-)%s*$"
   if asked then return asked == "" and "help()" or ("help(%q)"):format(asked) end
+  if sql.is_select(text) then return calls_of(text) end
+  local verb, written = sql.write_of(text)
+  if verb then
+    usage(
+      "SQL can only read. To %s rows, write a transaction:\n%s",
+      verb,
+      sql.transaction_for(text, schema_of(session, written)[written])
+    )
+  end
   local name, rest = text:match "^%s*([%a_][%w_.]*)%s*(.-)%s*$"
   if not name or session.is_inside then return text end
   local row = help.row(help.functions, name)
@@ -47,10 +67,6 @@ function M.meant(session, text)
   end
   if rest == "" and known and session.shell[name] == lookup(environment, name) then
     return ("help(%q)"):format(name)
-  end
-  local is_sql = name:lower() == "select" and rest:lower():find "%sfrom%s"
-  if is_sql and not reader.compile(text, environment) then
-    usage("write sql %q", name .. " " .. rest)
   end
   if not rest:find "^[%w%?]" or reader.compile(text, environment) then return text end
   local query, arguments = rest:match "^([%a_][%w_.]*)%s*(.*)$"

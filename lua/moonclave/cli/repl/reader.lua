@@ -1,10 +1,12 @@
 -- Reads inputs: says whether one is complete, and compiles it. An expression needs no `return`.
+local sql = require "moonclave.cli.repl.sql"
+
 local M = {}
 
 -- Returns the name and the rest of a backslash command (`\watch 1 members()`), or nil if the line
 -- is Lua.
 function M.command(text)
-  local name, rest = text:match "^%s*\\(%a*)%s*(.-)%s*$"
+  local name, rest = text:match "^%s*\\([%a?]*)%+?%s*(.-)%s*$"
   return name, rest
 end
 
@@ -20,6 +22,7 @@ function M.finished(text, from_file)
   if text:find "^%s*$" or M.command(text) or (not from_file and text:find "\n%s*$") then
     return true
   end
+  if sql.is_select(text) then return (select(2, sql.statements(text))) end
   local as_expression, expression_problem = load("return " .. text, "=input", "t")
   if as_expression then return true end
   local as_statement, problem = load(text, "=input", "t")

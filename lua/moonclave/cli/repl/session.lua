@@ -18,6 +18,7 @@ local printer = require "moonclave.cli.printer"
 local program = require "moonclave.program"
 local reader = require "moonclave.cli.repl.reader"
 local shell = require "moonclave.cli.repl.shell"
+local sql = require "moonclave.cli.repl.sql"
 local state = require "moonclave.cli.repl.state"
 
 local session = setmetatable({}, { __index = cluster })
@@ -387,6 +388,11 @@ local function handler(err)
   return { err = err }
 end
 
+-- Returns true if the input runs in this process even when a control socket is attached.
+local function is_always_local(text)
+  return text:find "^%s*at%s*%(%s*%d" or sql.is_select(text) or sql.write_of(text)
+end
+
 -- Runs an input. Returns true and the packed results, or false and { err, input, line }; the last
 -- two may be nil.
 function session:evaluate(text)
@@ -394,8 +400,7 @@ function session:evaluate(text)
   self.inputs = self.inputs + 1
   local number = self.inputs
   self.sources[number], self.sources[number - SOURCES_KEPT] = text, nil
-  -- at(INDEX) always runs in this process.
-  local f, inside = self.inside, self.is_inside and not text:find "^%s*at%s*%(%s*%d"
+  local f, inside = self.inside, self.is_inside and not is_always_local(text)
   if not inside then
     self:app()
     local whole, problem = pcall(hints.meant, self, text)
@@ -433,7 +438,12 @@ function session:render(value, style)
     if hint then
       local text = printer.columns(
         hint.rows and hint.rows(value) or value,
-        { columns = hint.columns, colours = used.colours, width = used.width }
+        {
+          columns = hint.columns,
+          colours = used.colours,
+          width = used.width,
+          expanded = used.expanded,
+        }
       )
       if text then return framed(text, hint, used.width or math.huge) end
     end
@@ -465,7 +475,7 @@ function session:explain(problem)
   local message, input, number = locate(problem)
   local source = self.sources[input]
   local line = source and number and reader.line(source, number)
-  if not line then return message end
+  if not line or sql.is_select(source) then return message end
   return message,
     { input = input, number = number, text = line, current = input == self.inputs }
 end

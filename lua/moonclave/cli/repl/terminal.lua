@@ -10,6 +10,7 @@ local history = require "moonclave.cli.repl.history"
 local hints = require "moonclave.cli.repl.hints"
 local printer = require "moonclave.cli.printer"
 local reader = require "moonclave.cli.repl.reader"
+local sql = require "moonclave.cli.repl.sql"
 local state = require "moonclave.cli.repl.state"
 local tty = require "moonclave.tty"
 local workflows = require "moonclave.cli.repl.workflows"
@@ -149,7 +150,9 @@ end
 -- Repeats an expression, and shows it from the top of the screen each time.
 local function watch(console, seconds, text)
   local session = console.session
-  if not reader.compile(text, session.environment) then return run_lua(console, text) end
+  if not sql.is_select(text) and not reader.compile(text, session.environment) then
+    return run_lua(console, text)
+  end
   repeat
     local columns, rows = tty.size()
     session.style.width = columns
@@ -196,6 +199,8 @@ end
 
 -- ---- the editor ----
 
+local function schema_of(app) return app and app.sql and app.sql.tables or {} end
+
 local function inside_context(session)
   local environment = {}
   for _, name in ipairs(help.INSIDE) do
@@ -209,6 +214,7 @@ local function inside_context(session)
     commands = commands.names,
     width = session.style.width,
     ids = function() return {} end,
+    schema = function() return schema_of(session:app()) end,
     topics = function() return {} end,
     keys_of = function(path, prefix)
       local list = {}
@@ -245,6 +251,7 @@ local function context_of(console)
     takes_table = takes_table,
     commands = commands.names,
     width = session.style.width,
+    schema = function() return schema_of(app) end,
     topics = function() return help.topics(app) end,
     keys_of = function(path, prefix) return state.names_at(session, path, prefix) end,
     values_of = function(name, argument, prefix)

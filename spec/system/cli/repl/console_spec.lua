@@ -1,6 +1,7 @@
 -- The REPL as an operator's console for an app with SQL tables, in scripts and in a terminal.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
+local screens = require "support.screen"
 local shell = require "support.shell"
 
 local FSM = [[
@@ -30,6 +31,17 @@ describe("the REPL", function()
 
   local function run(...) return shell.moonclave { "repl", c:address "n1", ... } end
   local function printed(...) return (expect.exit(0, run(...))) end
+  local function complaint(...) return (select(2, expect.exit(1, run(...)))) end
+
+  local function open(environment)
+    environment.MOONCLAVE_REPL_HISTORY = ""
+    local screen = screens.open(
+      { cluster.program, "repl", c:address "n1" },
+      { environment = environment }
+    )
+    screen:expect "#%d+>$"
+    return screen
+  end
 
   lazy_setup(function()
     folder = shell.folder()
@@ -59,5 +71,78 @@ describe("the REPL", function()
       local text = printed("-e", "health()")
       return text:find "%[fix_app%][^\n]*late\n.*%[fix_app%][^\n]*odd\nremedy: %S+ .+ See", text
     end)
+  end)
+
+  it("runs SQL, and shows the columns in the order of the SELECT", function()
+    local statement = "SELECT month, id, cents FROM invoices WHERE id = 1"
+    local rows = "month  id  cents\nm1      1      5\n"
+    assert.equal(rows, printed("-e", statement))
+    assert.equal(
+      rows .. "1 row\n",
+      (expect.exit(0, shell.moonclave { "sql", statement, "--addr", c:address "n1" }))
+    )
+    assert.equal(
+      "-[ row 1 ]-\nmonth  m1\nid     1\ncents  5\n",
+      printed("-e", "\\x", "-e", statement)
+    )
+    assert.equal("a\n;\n0 rows\n", printed("-e", "select ';' a; select 1 where 0; -- two"))
+    assert.equal(
+      '[{"n":1}]\n',
+      printed("--json", "-e", "with t as (select 1 n) select * from t;")
+    )
+    assert.matches("SEARCH invoices", printed("-e", "explain query plan " .. statement))
+    assert.matches("no such column: nope", complaint("-e", "SELECT nope FROM invoices"))
+  end)
+
+  it(
+    "still runs Lua that begins with a keyword of SQL",
+    function()
+      assert.equal(
+        "1\n2\n3\n",
+        printed(
+          "-e",
+          "select ('#', 5)",
+          "-e",
+          "explain{ what = 2 }",
+          "-e",
+          "with = 2",
+          "-e",
+          "with + 1"
+        )
+      )
+    end
+  )
+
+  it("shows the transaction to write instead of UPDATE, INSERT and DELETE", function()
+    for statement, call in pairs {
+      ["UPDATE invoices SET cents = 1 WHERE month = 'm1';"] = 'update("invoices", { id = ... }, { cents = ... })',
+      ["insert into plans values (1, 'a')"] = 'insert("plans", { monthly = ..., name = ... })',
+      ["DELETE FROM plans"] = 'delete("plans", { name = ... })',
+    } do
+      assert.matches(
+        "transaction\n  ctx.sql." .. call .. "\nend",
+        complaint("-e", statement),
+        1,
+        true
+      )
+    end
+  end)
+
+  it("lists and describes tables", function()
+    assert.matches("\ninvoices +id .*\nplans +name ", printed("-e", "\\dt"))
+    assert.not_matches("invoices", printed("-e", "\\dt pl*"))
+    assert.matches(
+      "\ncents +integer +no +5\n.*\nkey: %(id%)\n.*by_month: unique %(month%)",
+      printed("-e", "\\d invoices")
+    )
+    assert.matches("invoices.plan %-> plans", printed("-e", "\\d+ plans;"))
+    assert.matches("no table plan: the app has invoices, plans", complaint("-e", "\\d plan"))
+    assert.matches("\\dt ", printed("-e", "\\?"))
+  end)
+
+  cluster.it("completes tables, and the columns of the tables in a statement", function()
+    local screen <close> = open {}
+    screen:type "SELECT ce\t FROM i\t i\nWHERE mo\t = 'm2' AND i.p\t IS NULL;\n"
+    screen:expect "cents FROM invoices i\nWHERE month = 'm2' AND i.plan IS NULL;\ncents\n +5\n1 row\n"
   end)
 end)

@@ -48,6 +48,14 @@ describe("REPL input", function()
     { "\\watch 1 members()", true },
     { "\\use", true },
     { "put{\n", true },
+    { "SELECT 1", false },
+    { "SELECT 1\n", true },
+    { "select 1; -- it's done", true },
+    { "SELECT 1 -- not yet;", false },
+    { "SELECT 'it''s;", false },
+    { "-- a report\nwith t as (select 1)", false },
+    { "select('#', 1)", true },
+    { "with = 1", true },
   } do
     it(
       ("%q is %s"):format(row[1], row[2] and "complete" or "incomplete"),
@@ -590,7 +598,7 @@ describe("moonclave repl", function()
         { { 'rpc "no/such"' }, "this node does not know `no/such`" },
         { { "inside '1'" }, "no control socket is attached" },
         { { "\\watch 1 members()" }, "\\watch needs a terminal" },
-        { { "\\nothing" }, "there is no command \\nothing: there are \\all, " },
+        { { "\\nothing" }, "there is no command \\nothing: there are \\?, \\all, " },
         { { "\\use n9" }, "there is no node n9; the members are n1, n2, n3" },
       } do
         local words = { address }
@@ -954,14 +962,6 @@ error "not reached"
         )
         assert.matches("stdout cannot be written", text)
       end
-    end)
-
-    it("says how to run a SELECT that is typed without quotes", function()
-      for _, input in ipairs { "select * from events", "SELECT id FROM events" } do
-        local _, complaint = expect.exit(1, run { address, "-e", input })
-        assert.is_truthy(complaint:find('write sql "' .. input .. '"', 1, true), complaint)
-      end
-      assert.same({ 0, "1\n", "" }, { run { address, "-e", "select ('#', 5)" } })
     end)
 
     it("runs Lua on a node as a query, which cannot write and has limits", function()

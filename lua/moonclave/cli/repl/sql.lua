@@ -1,0 +1,173 @@
+-- SQL that is typed at the prompt: tells it from Lua, finds its end, completes its names, and
+-- describes tables. A `schema` is a map of tables by name (src/rows/schema.h).
+local contents_of = require "moonclave.sandbox.indexes".contents_of
+local printer = require "moonclave.cli.printer"
+
+local M = {}
+
+-- Maps the beginning of each kind of quote and comment to its end.
+local CLOSERS = { ["'"] = "'", ['"'] = '"', ["`"] = "`", ["--"] = "\n", ["/*"] = "*/" }
+
+-- Returns a text of the same length, in which comments are spaces and quoted parts are question
+-- marks. The second result is true if the text ends inside quotes or a block comment.
+local function masked(text)
+  local parts, at = {}, 1
+  while at <= #text do
+    local opener = CLOSERS[text:sub(at, at + 1)] and text:sub(at, at + 1) or text:sub(at, at)
+    local part = opener
+    if CLOSERS[opener] then
+      local _, last = text:find(CLOSERS[opener], at + #opener, true)
+      part = (#opener == 1 and "?" or " "):rep((last or #text) - at + 1)
+      if not last then return table.concat(parts) .. part, opener ~= "--" end
+    end
+    parts[#parts + 1], at = part, at + #part
+  end
+  return table.concat(parts), false
+end
+
+-- Returns the text after any lines of comments, which Lua and SQL write in the same way.
+local function after_comments(text)
+  local rest = not text:find "^%s*%-%-%[=*%[" and text:match "^%s*%-%-[^\n]*\n(.*)"
+  return rest and after_comments(rest) or text
+end
+
+-- Returns true if the input begins with the SQL keyword SELECT, WITH or EXPLAIN. These words may
+-- also be names in Lua, as in select("#", 1), `with = 1` and explain{ id = 1 }.
+function M.is_select(text)
+  local word, rest = after_comments(text):match "^%s*([%w_]+)%s*(.*)"
+  local keyword = word and word:upper()
+  if keyword ~= "SELECT" and keyword ~= "WITH" and keyword ~= "EXPLAIN" then return false end
+  if rest:find "^[={,]" then return false end
+  if word == keyword or keyword == "SELECT" and not rest:find "^%(" then return true end
+  local is_lua, problem = load("return " .. text)
+  return not (is_lua or load(text) or problem:find "<eof>$")
+end
+
+-- Returns the statements of an input, and whether the last one ends with a semicolon.
+function M.statements(text)
+  local mask, is_open = masked(text)
+  local list = {}
+  for first, after in mask:gmatch "()[^;%s][^;]*()" do
+    list[#list + 1] = text:sub(first, after - 1)
+  end
+  return list, not is_open and mask:find ";%s*$" ~= nil
+end
+
+-- ---- statements that write ----
+
+local WRITES = {
+  update = '^%s*update%s+"?([%w_]+)"?%s+set%f[%W]',
+  insert = '^%s*insert%s[%a%s]-into%s+"?([%w_]+)',
+  delete = '^%s*delete%s+from%s+"?([%w_]+)',
+}
+
+-- Returns "update", "insert" or "delete" and the table's name, if the input is such a statement.
+function M.write_of(text)
+  text = after_comments(text)
+  for verb, pattern in pairs(WRITES) do
+    local name = text:lower():match(pattern)
+    if name then return verb, name end
+  end
+  local name = text:match "^%s*UPDATE%s+([%w_]+)" -- SET may be meant for the next line.
+  if name then return "update", name:lower() end
+end
+
+local function placeholders(names)
+  local fields = {}
+  for i, name in ipairs(names) do
+    fields[i] = printer.path { name } .. " = ..."
+  end
+  return "{ " .. table.concat(fields, ", ") .. " }"
+end
+
+-- Returns the transaction to write instead of a statement for which M.write_of has a result.
+-- `declared` is the schema of its table.
+function M.transaction_for(text, declared)
+  local verb, name = M.write_of(text)
+  local assignments = masked(text):lower():gsub("%swhere%s.*", "")
+  local columns = {}
+  for _, column in ipairs(declared.columns) do
+    if verb == "insert" or assignments:find("[%s,]" .. column.name .. "%s*=") then
+      columns[#columns + 1] = column.name
+    end
+  end
+  local key, row =
+    placeholders(declared.key), placeholders(columns[1] and columns or { "COLUMN" })
+  local arguments = { update = key .. ", " .. row, insert = row, delete = key }
+  return ("transaction\n  ctx.sql.%s(%q, %s)\nend"):format(verb, name, arguments[verb])
+end
+
+-- ---- tables and columns ----
+
+-- Returns the word before the cursor, and the names that could stand there. These are the tables
+-- after FROM and JOIN, and otherwise the columns of the tables that the statement mentions.
+function M.candidates(schema, text, cursor)
+  local before, is_open = masked(text:sub(1, cursor))
+  local head, word = before:lower():match "^(.-)([%w_]*)$"
+  if is_open then return "", {} end
+  local tables = printer.sorted_keys(schema)
+  if head:find "%sfrom%s+$" or head:find "%sjoin%s+$" then return word, tables end
+  local statement = masked(text):lower():gsub("%sas%s", " ")
+  local qualifier, mentioned = head:match "([%w_]+)%.$", {}
+  for _, name in ipairs(tables) do
+    local alias = qualifier and qualifier ~= name and "%s+" .. qualifier or ""
+    if statement:find("%f[%w_]" .. name .. alias .. "%f[^%w_]") then
+      mentioned[#mentioned + 1] = name
+    end
+  end
+  local names = {}
+  for _, name in ipairs(mentioned[1] and mentioned or tables) do
+    if not qualifier then names[#names + 1] = name end
+    for _, column in ipairs(schema[name].columns) do
+      names[#names + 1] = column.name
+    end
+  end
+  return word, names
+end
+
+local function add_references(lines, schema, name)
+  for _, from in ipairs(printer.sorted_keys(schema)) do
+    for _, column in ipairs(schema[from].columns) do
+      if column.references and (from == name or column.references == name) then
+        lines[#lines + 1] = ("reference: %s.%s -> %s%s"):format(
+          from,
+          column.name,
+          column.references,
+          column.on_delete and " (cascade)" or ""
+        )
+      end
+    end
+  end
+end
+
+-- Returns the text of `\d TABLE`: the columns, the key, the indexes, and the references from and to
+-- the table.
+function M.describe(schema, name)
+  local declared, rows = schema[name], {}
+  for i, column in ipairs(declared.columns) do
+    rows[i] = {
+      column = column.name,
+      type = column.type,
+      nullable = column.optional and "yes" or "no",
+      default = column.default ~= nil and printer.line(column.default) or nil,
+    }
+  end
+  local lines = {
+    printer.columns(rows, { columns = { "column", "type", "nullable", "default" } }),
+    ("key: (%s)"):format(table.concat(declared.key, ", ")),
+  }
+  for _, index in ipairs(declared.indexes) do
+    lines[#lines + 1] = ("index: (%s)"):format(table.concat(index, ", "))
+  end
+  for _, index in ipairs(declared.named_indexes or {}) do
+    local unique = index.unique and "unique " or ""
+    lines[#lines + 1] = ("index %s: %s%s"):format(index.name, unique, contents_of(index))
+  end
+  if declared.search then
+    lines[#lines + 1] = ("search: (%s)"):format(table.concat(declared.search, ", "))
+  end
+  add_references(lines, schema, name)
+  return table.concat(lines, "\n")
+end
+
+return M
