@@ -48,7 +48,7 @@ function M.open(command, options)
   }, screen)
   -- Keep the pane after the program exits, so that its last output can be read.
   cluster.write_file(self.configuration, "set-option -g remain-on-exit on\n")
-  local words = { "env", "-u", "NO_COLOR", "TERM=screen-256color", "LC_ALL=C.UTF-8" }
+  local words = { "env", "-u", "NO_COLOR", "TERM=screen-256color", "LC_ALL=C.UTF-8", "PAGER=" }
   for name, value in pairs(options.environment or {}) do
     words[#words + 1] = name .. "=" .. value
   end

@@ -1,24 +1,10 @@
 local commands = require "moonclave.cli.shell.commands"
 local guide = require "moonclave.cli.docs.guide"
 local help = require "moonclave.cli.shell.help"
+local paged = require "moonclave.cli.shell.pager".paged
 local tty = require "moonclave.tty"
 
 local WIDTH_MAX = 100
-
--- Text that is longer than the screen goes to the pager. Returns the text that is still to be
--- printed.
-local function paged(text)
-  local pager = os.getenv "PAGER" or "less"
-  local _, lines = text:gsub("\n", "")
-  if not tty.isatty(0) or not tty.isatty(1) or lines < select(2, tty.size()) then
-    return text
-  end
-  if pager == "" or not os.execute(("command -v %s >/dev/null"):format(pager:match "%S*")) then
-    return text
-  end
-  local pipe <close> = assert(io.popen('LESS="${LESS-FX} -R" ' .. pager, "w"))
-  pipe:write(text, "\n")
-end
 
 -- Returns a topic, a section, or the result of a search; nil if nothing is found.
 local function from_guide(words)

@@ -54,6 +54,7 @@ local function new_console(session)
   end
   function console.detach() session.is_inside = false end
   console.watch, console.attach = terminal_only "\\watch", terminal_only "\\attach"
+  console.edit = terminal_only "\\e"
   return console
 end
 

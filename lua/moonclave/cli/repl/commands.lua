@@ -4,6 +4,7 @@ local describe = require "moonclave.cli.repl.sql".describe
 local errors = require "moonclave.cli.client.errors"
 local help = require "moonclave.cli.repl.help"
 local printer = require "moonclave.cli.printer"
+local reader = require "moonclave.cli.repl.reader"
 local sql = require "moonclave.cli.sql"
 
 local M = {}
@@ -45,6 +46,14 @@ function commands.d(console, rest)
   local schema = sql.schema(session, name)
   local as_text = session.style.format == "table"
   console.print(as_text and describe(schema, name) or session:render(schema[name]))
+end
+
+function commands.e(console, rest)
+  if rest ~= "" then usage "\\e takes no argument: it edits the last input" end
+  for i = #console.inputs, 1, -1 do
+    if not reader.command(console.inputs[i]) then return console.edit(console.inputs[i]) end
+  end
+  console.edit ""
 end
 
 function commands.x(console, rest)

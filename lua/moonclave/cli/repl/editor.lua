@@ -3,7 +3,7 @@
 -- before the cursor.
 --
 --   editor.new(handlers, history) -> editor
---   editor:read() -> text
+--   editor:read(draft) -> text    `draft` is an optional text to begin with
 --
 -- `history` is a list of inputs, newest last, to which the caller appends. If no input is entered,
 -- `read` returns nil, the reason, and whether the input was empty. The reason is "end" (Ctrl-D),
@@ -361,13 +361,14 @@ end
 
 local restored = setmetatable({}, { __close = return_terminal })
 
-function editor:read()
+function editor:read(draft)
   take_terminal()
   local _ <close> = restored
   -- Earlier output may have ended in the middle of a line. A full row of spaces then wraps to the
   -- next line, and otherwise stays on the same line.
   io.stdout:write((" "):rep((tty.size())), "\r")
   self.text, self.at, self.row, self.recalled, self.prompt = "", 0, 0, #self.history + 1, nil
+  self:insert(draft or "")
   while true do
     local key, why = self:key()
     if key == "\18" or key == "\19" then

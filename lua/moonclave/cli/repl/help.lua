@@ -309,6 +309,7 @@ M.commands = {
   { "d", "\\d [TABLE]", "show an SQL table's columns, key, indexes and references" },
   { "detach", "\\detach", "stop running Lua on the node" },
   { "dt", "\\dt [PATTERN]", "list the SQL tables", nil, { "\\dt order*" } },
+  { "e", "\\e", "edit the unfinished or the last input in $EDITOR" },
   {
     "format",
     "\\format table|lua|json",

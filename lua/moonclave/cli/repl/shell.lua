@@ -81,15 +81,16 @@ local function words_of(session, name, ...)
   return words, wants_value
 end
 
-local function quoted(word) return "'" .. word:gsub("'", "'\\''") .. "'" end
+-- Quotes a word for the system's shell.
+function M.quoted(word) return "'" .. word:gsub("'", "'\\''") .. "'" end
 
 local function run(session, name, ...)
   local words, wants_value = words_of(session, name, ...)
   for i, word in ipairs(words) do
-    words[i] = quoted(word)
+    words[i] = M.quoted(word)
   end
   local line = ("exec %s %s %s%s"):format(
-    quoted(program.path()),
+    M.quoted(program.path()),
     name,
     table.concat(words, " "),
     session.ask_person and "" or " </dev/null"

@@ -8,7 +8,10 @@ local errors = require "moonclave.cli.client.errors"
 local help = require "moonclave.cli.repl.help"
 local history = require "moonclave.cli.repl.history"
 local hints = require "moonclave.cli.repl.hints"
+local pager = require "moonclave.cli.shell.pager"
 local printer = require "moonclave.cli.printer"
+local program = require "moonclave.program"
+local quoted = require "moonclave.cli.repl.shell".quoted
 local reader = require "moonclave.cli.repl.reader"
 local sql = require "moonclave.cli.repl.sql"
 local state = require "moonclave.cli.repl.state"
@@ -24,6 +27,10 @@ local IDS_S = 0.5
 local TIME_COLUMN = 66 -- the column of the time after a result of one line
 
 local function write(text) io.stdout:write(text, "\n") end
+
+local function page(text)
+  if pager.paged(text) then write(text) end
+end
 
 -- ---- the prompt ----
 
@@ -71,7 +78,7 @@ local function show(console, results, seconds)
   end
   local text = table.concat(texts, "\n")
   if not console.shows_time then
-    if results.n > 0 then write(text) end
+    if results.n > 0 then page(text) end
     if session.was_cut then write "-- cut" end
     return
   end
@@ -80,7 +87,7 @@ local function show(console, results, seconds)
   if results.n == 1 and not text:find "\n" and padding >= 2 then
     write(text .. (" "):rep(padding) .. timing(console, seconds))
   else
-    if results.n > 0 then write(text) end
+    if results.n > 0 then page(text) end
     if results.n > 0 or seconds > 0.1 or session.was_cut then
       write(timing(console, seconds))
     end
@@ -272,10 +279,44 @@ local function context_of(console)
   }
 end
 
+local function editor_command()
+  for _, name in ipairs { "EDITOR", "VISUAL" } do
+    if (os.getenv(name) or "") ~= "" then return os.getenv(name) end
+  end
+  return "vi"
+end
+
+-- Opens a text in the user's editor, and returns the text that was saved.
+local function edit(text)
+  local folder =
+    assert(program.temporary_folder((os.getenv "TMPDIR" or "/tmp") .. "/moonclave-XXXXXX"))
+  local path = folder .. (sql.is_select(text) and "/input.sql" or "/input.lua")
+  local _ <close> = setmetatable({}, {
+    __close = function()
+      for _, name in ipairs(program.folder(folder) or {}) do -- Editors leave backups.
+        os.remove(folder .. "/" .. name)
+      end
+      os.remove(folder)
+    end,
+  })
+  assert(assert(io.open(path, "w")):write(text, "\n")):close()
+  if not os.execute(("%s %s"):format(editor_command(), quoted(path))) then
+    error(
+      errors.new("command_failed", "the editor has failed: set EDITOR to choose another"),
+      0
+    )
+  end
+  local saved <close> = assert(io.open(path))
+  return (saved:read "a":gsub("%s+$", ""))
+end
+
+-- If the last line of an input is `\e`, returns the lines before it.
+local function before_edit(text) return ("\n" .. text):match "^%s*(.-)\n *\\e%s*$" end
+
 local function open_editor(console)
   return editors.new({
     prompt = function() return prompt(console) end,
-    finished = function(text) return reader.finished(text) end,
+    finished = function(text) return before_edit(text) ~= nil or reader.finished(text) end,
     complete = function(text, cursor)
       return completer.complete(context_of(console), text, cursor)
     end,
@@ -310,7 +351,7 @@ function M.run(connection, options)
   local console = {
     session = connection.session,
     follower = connection.follower,
-    print = write,
+    print = page,
     inputs = {},
     shows_time = true,
     colours = options.colours,
@@ -320,6 +361,7 @@ function M.run(connection, options)
   function console.run(text) return run_lua(console, text) end
   function console.follow(id) console.follower:follow(id) end
   function console.watch(seconds, text) return watch(console, seconds, text) end
+  function console.edit(text) console.draft = edit(text) end
   function console.reconnect() connection.reconnect() end
   function console.attach(where)
     local made, err = connection.connect(where)
@@ -342,16 +384,19 @@ function M.run(connection, options)
   tty.survive_interrupts()
   while not console.over do
     console.session.style.width = tty.size()
-    local text, why, was_empty = editor:read()
+    local text, why, was_empty = editor:read(console.draft)
+    console.draft = nil
     if text then
       if text:find "%S" then
         text = text:gsub("%s+$", "")
         console.session.style.width = tty.size() -- the window may have been resized meanwhile
-        if console.inputs[#console.inputs] ~= text then
-          console.inputs[#console.inputs + 1] = text
-          history.append(file, text)
+        local edited = before_edit(text)
+        local kept = edited or text
+        if kept ~= "" and console.inputs[#console.inputs] ~= kept then
+          console.inputs[#console.inputs + 1] = kept
+          history.append(file, kept)
         end
-        run(console, text)
+        run(console, edited and "\\e" or text)
         io.stdout:flush()
         console.follower:refresh(AFTER_S)
       end

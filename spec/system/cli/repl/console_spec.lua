@@ -145,4 +145,25 @@ describe("the REPL", function()
     screen:type "SELECT ce\t FROM i\t i\nWHERE mo\t = 'm2' AND i.p\t IS NULL;\n"
     screen:expect "cents FROM invoices i\nWHERE month = 'm2' AND i.plan IS NULL;\ncents\n +5\n1 row\n"
   end)
+
+  cluster.it("opens the unfinished or the last input in the editor", function()
+    local screen <close> = open { EDITOR = "sed -i s/1/11/" }
+    screen:type "SELECT 1 AS n\n\\e\n"
+    screen:expect "> SELECT 11 AS n$"
+    screen:type ";\n"
+    screen:expect "\n11\n1 row\n.*>$"
+    screen:type "\\e\n"
+    screen:expect "> SELECT 111 AS n;$"
+  end)
+
+  cluster.it(
+    "sends only long results to the pager, which need not read them to the end",
+    function()
+      local screen <close> = open { PAGER = "sed 's/^/paged /;q'" }
+      screen:type "t = {} for i = 1, 3000 do t[i] = { a = ('x'):rep(50) } end return t\n"
+      screen:expect "\npaged a\n.*>$"
+      screen:type "6 * 7\n"
+      screen:expect "\n42 "
+    end
+  )
 end)
