@@ -54,6 +54,16 @@ describe("the page on stability", function()
     assert.same(commands, listed "Commands")
   end)
 
+  it("lists the stable names of the REPL, which all exist", function()
+    local session = require "moonclave.cli.repl.session".new {}
+    local promised = {}
+    for _, name in ipairs { "command", "member", "query", "sql", "state" } do
+      assert.is_true(rawget(session.environment, name) ~= nil, name)
+      promised[name] = "stable"
+    end
+    assert.same(promised, listed "Names in the REPL")
+  end)
+
   it(
     "lists each exit code",
     function() assert.same(set_of(help "", "\n  (%d+) "), set_of(PAGE, "\n| (%d+) |")) end

@@ -2,7 +2,6 @@ local flags = require "moonclave.cli.shell.flags"
 
 return {
   summary = "call the app and manage the cluster in a Lua REPL",
-  unstable = true,
   usage = "[ADDR | DATA_FOLDER] [-e EXPR ...] [-y] [flags]",
   help = [[
 Opens a Lua REPL that is connected to a cluster. Each command and query of the app is a function, as
@@ -22,6 +21,9 @@ success, 1 if an expression failed or no node responds, and 2 for an invalid com
   moonclave repl -e 'put{ key = "a", value = "1" }' -e 'get{ key = "a" }'
   moonclave repl --json -e 'members()' | jq '.[].id'
   moonclave repl data/n1 -e 'count(state.items)'
+
+Scripts can rely on -e, -y, --json, the exit codes, calls of the app, `state`, `sql` and `member`.
+Text output and the other functions may change: see `moonclave help stability`.
 
 The history is kept in ~/.moonclave_history. Set MOONCLAVE_REPL_HISTORY to use another file, or to
 an empty value to keep no history. Set NO_COLOR to turn colours off.
