@@ -231,6 +231,11 @@ function session:query(name, arguments, options)
   end
   local result, err = self.client:query(name, state.plain(arguments), given)
   if err then raise(err) end
+  local declared = self.app_known and self.app_known.sql
+  local statement = declared and declared.queries and declared.queries[name]
+  if statement and type(result) == "table" then
+    self:hint(result, { columns = sql.columns_of(statement, result) })
+  end
   return result
 end
 
@@ -436,15 +441,12 @@ function session:render(value, style)
     local hint = self.table_styles[value]
     if hint and hint.text then return hint.text(value, used) end
     if hint then
-      local text = printer.columns(
-        hint.rows and hint.rows(value) or value,
-        {
-          columns = hint.columns,
-          colours = used.colours,
-          width = used.width,
-          expanded = used.expanded,
-        }
-      )
+      local text = printer.columns(hint.rows and hint.rows(value) or value, {
+        columns = hint.columns,
+        colours = used.colours,
+        width = used.width,
+        expanded = used.expanded,
+      })
       if text then return framed(text, hint, used.width or math.huge) end
     end
   end

@@ -99,6 +99,31 @@ end
 
 -- ---- tables and columns ----
 
+-- Returns the columns of a declared SELECT's `rows` in the order of its statement, since a node
+-- sends each row as a map. Columns that the statement does not name, as with `*`, come last.
+function M.columns_of(statement, rows)
+  local present, columns = {}, {}
+  for _, row in ipairs(rows) do
+    for name in pairs(row) do
+      present[name] = true
+    end
+  end
+  local outer = masked(statement)
+    :lower()
+    :gsub("%b()", function(part) return ("?"):rep(#part) end)
+  local start = outer:match "%f[%w_]select%f[^%w_]()" or 1
+  local stop = outer:find("%f[%w_]from%f[^%w_]", start) or #outer + 1
+  for first, after in outer:sub(1, stop - 1):gmatch("()[^,]*[^,%s]()", start) do
+    local item = statement:sub(first, after - 1):gsub("^%s+", "")
+    local name = present[item] and item or item:match '"([^"]*)"$' or item:match "[%w_]*$"
+    if present[name] then
+      columns[#columns + 1], present[name] = name, nil
+    end
+  end
+  local rest = printer.sorted_keys(present)
+  return table.move(rest, 1, #rest, #columns + 1, columns)
+end
+
 -- Returns the word before the cursor, and the names that could stand there. These are the tables
 -- after FROM and JOIN, and otherwise the columns of the tables that the statement mentions.
 function M.candidates(schema, text, cursor)

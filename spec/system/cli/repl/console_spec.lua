@@ -17,6 +17,9 @@ fsm.sql = { tables = {
     indexes = { by_month = { "month", unique = true } },
   },
 } }
+fsm.sql.queries = { report = [=[
+  WITH t AS (SELECT cents, month FROM invoices)
+  SELECT t.month, max(1, count(*)) AS invoices, sum(cents), 0 "a b" FROM t GROUP BY month]=] }
 function fsm.commands.fill(_, _, ctx)
   for id = 1, 2 do ctx.sql.put("invoices", { id = id, month = "m" .. id }) end
 end
@@ -126,6 +129,11 @@ describe("the REPL", function()
         true
       )
     end
+  end)
+
+  it("shows the columns of a declared SELECT in the order of its statement", function()
+    local text = printed("-e", "report{}")
+    assert.matches("^month  invoices  sum%(cents%)  a b\nm1 ", text)
   end)
 
   it("lists and describes tables", function()
