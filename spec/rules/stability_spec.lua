@@ -57,7 +57,7 @@ describe("the page on stability", function()
   it("lists the stable names of the REPL, which all exist", function()
     local session = require "moonclave.cli.repl.session".new {}
     local promised = {}
-    for _, name in ipairs { "command", "member", "query", "sql", "state" } do
+    for _, name in ipairs { "command", "exec", "member", "query", "sql", "state" } do
       assert.is_true(rawget(session.environment, name) ~= nil, name)
       promised[name] = "stable"
     end

@@ -73,7 +73,9 @@ function M.run(console, text)
     console.over = true
     return true
   end
-  if session.every then text = "all(" .. require "moonclave.cli.printer".quote(text) .. ")" end
+  if session.every and not reader.transaction(text) then
+    text = "all(" .. require "moonclave.cli.printer".quote(text) .. ")"
+  end
   local ok, results = session:evaluate(text)
   local problem = results
   if ok then

@@ -3,6 +3,7 @@
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
+local exec = require "moonclave.cli.exec"
 local help = require "moonclave.cli.repl.help"
 local history = require "moonclave.cli.history"
 local check_options = require("moonclave.kit.sim.names").check
@@ -17,6 +18,7 @@ local M = {}
 local RESPONSE_S = 1.0
 local HEALTH_COLUMNS =
   { "id", "address", "role", "state", "ready", "term", "applied", "behind" }
+local EXEC_OPTIONS = { "dry_run", "reason", "max_rows", "max_keys", "batches", "cursor" }
 
 local fail = cluster.fail
 
@@ -332,6 +334,20 @@ function M.install(session, env)
       rows[1] and { columns = columns, remarks = { count } } or { text = sql.count }
     )
     return rows
+  end
+
+  function env.exec(code, options)
+    if type(code) ~= "string" then
+      fail("usage", 'exec takes Lua code, as in exec "state.count = 0"')
+    end
+    if session.user then fail("usage", "a transaction cannot run as a user of the app") end
+    check_options("exec", options, EXEC_OPTIONS, 0)
+    -- A script that reads JSON must not get the text of the preview.
+    local is_quiet = session.style.format == "json" and not session.ask_person
+    local caller = is_quiet and setmetatable({ print = function() end }, { __index = session })
+    local report, text = exec.run(caller or session, code, state.plain(options or {}))
+    session:hint(report, { text = function() return text end })
+    return report
   end
 
   function env.deploy(app, options)

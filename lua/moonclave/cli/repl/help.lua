@@ -134,6 +134,22 @@ M.functions = {
     },
   },
   {
+    "transaction",
+    'transaction ["REASON"] ... end',
+    "change data with Lua that runs as one command, after confirmation",
+    "The block runs on the cluster, with state, ctx, command and query, and without the "
+      .. "REPL's variables. Its effect is shown first. This "
+      .. 'needs the role `admin`. See help "repair-data".',
+  },
+  {
+    "exec",
+    'exec "CODE"',
+    "run a text as a transaction, and return the report",
+    "The options are dry_run, reason, max_rows, max_keys, batches and cursor. "
+      .. "See `moonclave help exec`.",
+    { 'exec("state.count = 0", { dry_run = true }).total_keys' },
+  },
+  {
     "deploy",
     'deploy "APP"',
     "deploy a new version of the app, after confirmation",

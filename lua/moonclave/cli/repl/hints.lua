@@ -48,6 +48,12 @@ end
 function M.meant(session, text)
   local environment, asked = session.environment, text:match "^%s*%?%s*(.-)%s*$"
   if asked then return asked == "" and "help()" or ("help(%q)"):format(asked) end
+  local body, reason = reader.transaction(text)
+  if body and (body ~= "" or not lookup(environment, "transaction")) then
+    local code = body:match "^(.*)%f[%w_]end[%s;]*$"
+    if not code then usage "the last word of a transaction must be `end`" end
+    return ("repl.exec(%q, { reason = %q })"):format(code, reason)
+  end
   if sql.is_select(text) then return calls_of(text) end
   local verb, written = sql.write_of(text)
   if verb then

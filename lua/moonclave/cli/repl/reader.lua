@@ -16,9 +16,29 @@ local function is_cut_off(problem)
     and not problem:find "unfinished string"
 end
 
--- Returns true if the input is complete. At a terminal an empty line always ends the input, so that
--- the user can leave an input that cannot be completed.
+-- If the input begins a block `transaction ["REASON"] ... end`, returns the text after that
+-- beginning, and the reason if there is one. Otherwise `transaction` is a name like any other.
+function M.transaction(text)
+  local rest = sql.after_comments(text):match "^%s*transaction%f[^%w_] *(.*)"
+  if not rest then return nil end
+  local _, reason, body = rest:match "^([\"'])([^\n]-)%1(.*)"
+  if body then return body, reason end
+  if rest == "" or rest:find "^[\n%a_]" or rest:find "^%-%-" then return rest end
+end
+
+-- A block goes on after an empty line or a syntax error. Otherwise its remaining lines would run by
+-- themselves, outside the transaction.
+local function is_block_finished(body)
+  local chunk, problem = load("do " .. body, "=input", "t")
+  if chunk or is_cut_off(problem) then return chunk ~= nil end
+  return (body:find "\nend%s*$" or body:find "^[^\n]* end%s*$") ~= nil
+end
+
+-- Returns true if the input is complete. At a terminal an empty line ends any input but a
+-- transaction, so that the user can leave an input that cannot be completed.
 function M.finished(text, from_file)
+  local body = M.transaction(text)
+  if body then return is_block_finished(body) end
   if text:find "^%s*$" or M.command(text) or (not from_file and text:find "\n%s*$") then
     return true
   end

@@ -98,7 +98,7 @@ local function advice(name, known)
   end
   return meant and ("did you mean %s?"):format(meant)
     or ('assign it first, or write "%s" if it is a text. '):format(name)
-      .. "The REPL cannot call internal commands and queries"
+      .. "Only a transaction can call internal commands and queries"
 end
 
 -- Gives the environment its `fallbacks`, which are the globals that the app's own names replace.
@@ -395,7 +395,10 @@ end
 
 -- Returns true if the input runs in this process even when a control socket is attached.
 local function is_always_local(text)
-  return text:find "^%s*at%s*%(%s*%d" or sql.is_select(text) or sql.write_of(text)
+  return text:find "^%s*at%s*%(%s*%d"
+    or sql.is_select(text)
+    or sql.write_of(text)
+    or reader.transaction(text)
 end
 
 -- Runs an input. Returns true and the packed results, or false and { err, input, line }; the last
@@ -477,7 +480,7 @@ function session:explain(problem)
   local message, input, number = locate(problem)
   local source = self.sources[input]
   local line = source and number and reader.line(source, number)
-  if not line or sql.is_select(source) then return message end
+  if not line or sql.is_select(source) or reader.transaction(source) then return message end
   return message,
     { input = input, number = number, text = line, current = input == self.inputs }
 end

@@ -26,15 +26,15 @@ local function masked(text)
 end
 
 -- Returns the text after any lines of comments, which Lua and SQL write in the same way.
-local function after_comments(text)
+function M.after_comments(text)
   local rest = not text:find "^%s*%-%-%[=*%[" and text:match "^%s*%-%-[^\n]*\n(.*)"
-  return rest and after_comments(rest) or text
+  return rest and M.after_comments(rest) or text
 end
 
 -- Returns true if the input begins with the SQL keyword SELECT, WITH or EXPLAIN. These words may
 -- also be names in Lua, as in select("#", 1), `with = 1` and explain{ id = 1 }.
 function M.is_select(text)
-  local word, rest = after_comments(text):match "^%s*([%w_]+)%s*(.*)"
+  local word, rest = M.after_comments(text):match "^%s*([%w_]+)%s*(.*)"
   local keyword = word and word:upper()
   if keyword ~= "SELECT" and keyword ~= "WITH" and keyword ~= "EXPLAIN" then return false end
   if rest:find "^[={,]" then return false end
@@ -63,7 +63,7 @@ local WRITES = {
 
 -- Returns "update", "insert" or "delete" and the table's name, if the input is such a statement.
 function M.write_of(text)
-  text = after_comments(text)
+  text = M.after_comments(text)
   for verb, pattern in pairs(WRITES) do
     local name = text:lower():match(pattern)
     if name then return verb, name end

@@ -150,7 +150,9 @@ local function run(console, text)
     console.over = true
     return
   end
-  if console.session.every then text = "all(" .. printer.quote(text) .. ")" end
+  if console.session.every and not reader.transaction(text) then
+    text = "all(" .. printer.quote(text) .. ")"
+  end
   run_lua(console, text)
 end
 

@@ -136,6 +136,17 @@ describe("the REPL", function()
     assert.matches("^month  invoices  sum%(cents%)  a b\nm1 ", text)
   end)
 
+  it("applies a transaction only if it is confirmed and has no error", function()
+    local block = "transaction\n  state.n = 1\nend"
+    assert.matches("add %-y to confirm", complaint("-e", block))
+    assert.matches(":3: no", complaint("-y", "-e", "transaction\nstate.n = 2\nerror 'no'\nend"))
+    assert.equal("1\n", printed("-e", "exec('state.n = 3', { dry_run = true }).total_keys"))
+    assert.equal("nil\n", printed("-e", "state.n"))
+    assert.matches("^keys +1 added\n.*\napplied at index", printed("-y", "-e", block))
+    local code = "exec('state.n = state.n + 1 return state.n').result"
+    assert.equal("2\n2\n", printed("-y", "--json", "-e", code, "-e", "state.n"))
+  end)
+
   it("lists and describes tables", function()
     assert.matches("\ninvoices +id .*\nplans +name ", printed("-e", "\\dt"))
     assert.not_matches("invoices", printed("-e", "\\dt pl*"))

@@ -56,6 +56,13 @@ describe("REPL input", function()
     { "-- a report\nwith t as (select 1)", false },
     { "select('#', 1)", true },
     { "with = 1", true },
+    { "transaction", false },
+    { "transaction 'why'\n  x = 1\n", false },
+    { "transaction\nif x then\nend", false },
+    { "transaction\n  x = = 1", false },
+    { "transaction\n  x = = 1\nend", true },
+    { "transaction return 1 end", true },
+    { "transaction{ id = 1 }", true },
   } do
     it(
       ("%q is %s"):format(row[1], row[2] and "complete" or "incomplete"),
@@ -557,7 +564,7 @@ describe("moonclave repl", function()
       assert.equal("1\n", text)
       assert.equal(
         'moonclave: repl: there is no name foo: assign it first, or write "foo" if it is a text. '
-          .. "The REPL cannot call internal commands and queries\n"
+          .. "Only a transaction can call internal commands and queries\n"
           .. "  1 | foo()\n",
         complaint
       )
@@ -719,7 +726,7 @@ error "not reached"
         '{"error":{"code":"lua_error","line":1,"message":"there is no name foo: '
           .. "assign it first, or "
           .. 'write \\"foo\\" if it is a text. '
-          .. 'The REPL cannot call internal commands and queries"}}\n',
+          .. 'Only a transaction can call internal commands and queries"}}\n',
         complaint
       )
       complaint = select(3, run { address, "--json", "-e", 'delete{ key = "none" }' })
