@@ -28,7 +28,7 @@ local function inside(request, debug, state, ctx)
   while debug.getinfo(level + request.depth, "") do
     level = level + 1
   end
-  local info, names, values, varargs = debug.getinfo(level, "fr"), {}, {}, { n = 0 }
+  local info, names, values, varargs = debug.getinfo(level, "frS"), {}, {}, { n = 0 }
   local scope, copies_left = { state = { state }, ctx = { ctx } }, 5000
 
   local function copy(value, depth)
@@ -76,15 +76,21 @@ local function inside(request, debug, state, ctx)
     if not name then break end
     scope[name] = { value }
   end
+  -- The first line of a one-off transaction takes its variables from `...` (sandbox/exec.lua), but
+  -- the debugger stops before that.
+  local is_exec = info.source == "@exec" and info.what == "main"
+  for i, name in ipairs(is_exec and { "state", "ctx", "command", "query", "cursor" } or {}) do
+    scope[name] = { (select(2, debug.getlocal(level, -i))) }
+  end
   for i = 1, math.huge do
     local name, value = debug.getlocal(level, i)
     if not name or name == "(temporary)" then break end
-    if name ~= "(for state)" then
+    if name ~= "(for state)" and not (is_exec and name == "_exec") then
       names[#names + 1], scope[name] = name, { value }
+      if not request.text then answer(value) end
     end
-    if name ~= "(for state)" and not request.text then answer(value) end
   end
-  while debug.getlocal(level, -varargs.n - 1) do
+  while not is_exec and debug.getlocal(level, -varargs.n - 1) do
     varargs.n = varargs.n + 1
     varargs[varargs.n] = select(2, debug.getlocal(level, -varargs.n))
   end

@@ -20,6 +20,11 @@ local M = {}
 ---@field leave? fun(self, frame: moonclave.observe.frame, returns: boolean)
 ---  `returns` is false if the function is left by an error or a tail call
 ---@field error? fun(self, frame: moonclave.observe.frame?, message: string)
+---@field exec_code? string  the code of the one-off transaction that is about to run
+
+-- Listeners do not see the functions that run a one-off transaction. Like those of a C function,
+-- their steps belong to the calling line.
+local HIDDEN = "moonclave/sandbox/exec.lua"
 
 local function ignore() end
 
@@ -31,11 +36,14 @@ function M.observe(listener, body)
     listener.spend or ignore, listener.enter or ignore, listener.line or ignore
   local leave, on_error = listener.leave or ignore, listener.error or ignore
   local events, files_of, files, frame = {}, {}, nil, nil
+  local stack = {} -- has the hidden frames too, whereas `frame` is the innermost visible one
 
   local function unwind(depth, returns)
-    while frame and frame.depth >= depth do
-      leave(listener, frame, returns and frame.depth == depth)
-      frame = frame.caller
+    while stack[1] and stack[#stack].depth >= depth do
+      if table.remove(stack) == frame then
+        leave(listener, frame, returns and frame.depth == depth)
+        frame = frame.caller
+      end
     end
   end
 
@@ -44,15 +52,19 @@ function M.observe(listener, body)
       files_of[vm], name = sources.of(name), ""
     end
     files = files_of[vm] or {}
+    if listener.exec_code then files = sources.with(files, "exec", listener.exec_code) end
     return listener:begin(kind, name, files)
   end
   function events.call(depth, path, defined)
     unwind(depth, false)
     local fn = (files[path] or sources.unknown(path)):function_at(defined)
-    frame = { fn = fn, line = defined, depth = depth, caller = frame }
+    stack[#stack + 1] = { fn = fn, line = defined, depth = depth, caller = frame }
+    if path == HIDDEN then return end
+    frame = stack[#stack]
     enter(listener, frame)
   end
   function events.line(number)
+    if stack[#stack] ~= frame then return end
     frame.line = number
     line(listener, frame)
   end

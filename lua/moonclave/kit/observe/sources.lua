@@ -39,6 +39,15 @@ function M.of(bundle)
   return apps[bundle]
 end
 
+-- Returns a copy of a result of M.of that has one more file.
+function M.with(app, path, text)
+  local all = { [path] = file_of(path, text) }
+  for other, file in pairs(app) do
+    all[other] = file
+  end
+  return all
+end
+
 -- Returns a file without lines.
 function M.unknown(path) return file_of(path) end
 

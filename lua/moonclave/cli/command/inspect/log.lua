@@ -9,6 +9,7 @@ local tty = require "moonclave.tty"
 
 local TYPES = "noop, configuration, init, deploy, command, session, settings, skip, restore, "
   .. "rewind, purge, level"
+local LISTED_MAX = 20 -- lines of a one-off transaction at a terminal
 
 local function time_of(ms)
   return os.date("!%Y-%m-%d %H:%M:%S", ms // 1000) .. (".%03d"):format(ms % 1000)
@@ -31,6 +32,37 @@ local function open_import(entry)
   if not bytes then return end
   local fine, writes = pcall(core.unpack, bytes)
   entry.payload = { command = "$import", arguments = fine and writes or bytes }
+end
+
+-- Returns the code of a one-off transaction and its other arguments, or nil for any other entry.
+local function open_exec(entry)
+  local payload = entry.type == "command" and entry.payload
+  local arguments = type(payload) == "table"
+    and payload.command == "$exec"
+    and payload.arguments
+  if type(arguments) ~= "table" or type(arguments.code) ~= "string" then return nil end
+  local others = {}
+  for name, value in pairs(arguments) do
+    if name ~= "code" then others[name] = value end
+  end
+  return arguments.code, others
+end
+
+-- Returns the numbered lines of a one-off transaction, each after a newline, or "" for any other
+-- entry. A line with control characters is quoted, so that it cannot hide code from the reader.
+local function listing_of(entry, all)
+  local code, lines = open_exec(entry), {}
+  if not code then return "" end
+  for line in code:gsub("\r\n?", "\n"):gsub("[^\n]$", "%0\n"):gmatch "(.-)\n" do
+    local is_plain = utf8.len(line) and not line:find "[^\t%C]"
+    lines[#lines + 1] = ("\n%6d | %s"):format(
+      #lines + 1,
+      is_plain and line or printer.quote(line)
+    )
+  end
+  if all or #lines <= LISTED_MAX then return table.concat(lines) end
+  return table.concat(lines, "", 1, LISTED_MAX)
+    .. ("\n    and %d more (--all)"):format(#lines - LISTED_MAX)
 end
 
 local function json_of(entry)
@@ -89,7 +121,7 @@ local function text_of_payload(entry, all)
   if entry.type == "command" and payload.command then
     return payload.command
       .. " "
-      .. printer.line(payload.arguments, all)
+      .. printer.line(select(2, open_exec(entry)) or payload.arguments, all)
       .. (payload.user and " as " .. printer.line(payload.user, all) or "")
       .. text_of_caller(payload.caller)
   end
@@ -122,11 +154,10 @@ local function is_wanted(entry, options)
   return entry.damaged
     or (not options.type or entry.type == options.type)
       and (not options.term or entry.term == options.term)
-      and (not options.grep or (entry.type .. " " .. text_of(entry, true)):find(
-        options.grep,
-        1,
+      and (not options.grep or (entry.type .. " " .. text_of(entry, true) .. listing_of(
+        entry,
         true
-      ) ~= nil)
+      )):find(options.grep, 1, true) ~= nil)
 end
 
 local function print_head(about)
@@ -166,6 +197,7 @@ DATA can also be an archive of `moonclave backup --follow`, which has only commi
 
 After a command, `as` shows the user who sent it, and `by` shows the role and name of the token. An
 unnamed administrator, such as any client of a cluster without a secret, appears only with --json.
+The code of a one-off transaction follows its entry, with line numbers.
 
   moonclave inspect log data/n1 --last 20
   moonclave inspect log data/n1 --type command --grep '"greeting"' --json
@@ -207,6 +239,8 @@ unnamed administrator, such as any client of a cluster without a secret, appears
     files.VIA,
   },
   line_of = line_of,
+  listing_of = listing_of,
+  open_exec = open_exec,
   open_import = open_import, -- replay.lua uses them, too
   run = function(options)
     if options.last and options.first < math.maxinteger then
@@ -236,7 +270,8 @@ unnamed administrator, such as any client of a cluster without a secret, appears
       if not is_wanted(entry, options) then return false end
       shown, damaged = shown + 1, damaged + (entry.damaged and 1 or 0)
       io.write(
-        options.json and json_of(entry) or line_of(entry, #tostring(about.last_entry), all),
+        options.json and json_of(entry)
+          or line_of(entry, #tostring(about.last_entry), all) .. listing_of(entry, all),
         "\n"
       )
       return shown == options.first

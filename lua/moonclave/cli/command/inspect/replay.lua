@@ -429,7 +429,12 @@ function Run:write_entry(entry, outcome, changes, other)
     )
   end
   local took = self.debugger and "" or ("  [%.3f ms]"):format(outcome.took_us / 1000)
-  self:write(log.line_of(entry, 0, self.options.all), took, "\n")
+  self:write(
+    log.line_of(entry, 0, self.options.all),
+    took,
+    log.listing_of(entry, self.options.all),
+    "\n"
+  )
   for i, one in ipairs(outcome.timers) do
     if i > SHOWN and not self.options.all then
       self:write("    and ", #outcome.timers - SHOWN, " more timers (--all)\n")
@@ -534,6 +539,7 @@ function Run:step(entry)
     self.copy = not self.profile and mirror.new(self.real)
     if self.next then self:migrate(entry.index - 1) end
   end
+  self.listener.exec_code = log.open_exec(entry)
   local outcome = self:call(self.real, "apply", entry.bytes, entry.index)
   local other = self.next and self:call(self.next, "apply", entry.bytes, entry.index)
   if not self.copy then

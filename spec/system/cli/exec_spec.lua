@@ -1,0 +1,238 @@
+-- `moonclave exec` on real nodes, and its entries in the other tools. cluster/security/rules_spec.lua
+-- covers who may call it, and its event.
+local cluster = require "support.cluster"
+local expect = require "support.expect"
+local json = require "moonclave.json"
+local screens = require "support.screen"
+local shell = require "support.shell"
+local streams = require "support.streams"
+
+local FSM = [[
+local fsm = { commands = {}, queries = {} }
+fsm.sql = { tables = { orders = { key = { "id" }, columns = { id = "integer", ref = "string" } } } }
+function fsm.init(_, ctx)
+  for id = 1, 3 do ctx.sql.put("orders", { id = id, ref = "A" }) end
+  return { n = 0 }
+end
+function fsm.commands.add(state, args)
+  state.n = state.n + args.n
+end
+function fsm.queries.all(state, _, ctx)
+  local text = tostring(state.n)
+  for row in ctx.sql.range("orders", "all") do text = text .. row.ref end
+  return text
+end
+return fsm]]
+local REPAIR = [[
+local ref = "B"
+command.add { n = 2 }
+ctx.sql.update("orders", { id = 1 }, { ref = ref })]]
+
+local folder, c
+
+local function has(text, ...)
+  for _, part in ipairs { ... } do
+    assert.matches(part, text, 1, true)
+  end
+end
+
+local function path(name) return folder.path .. "/" .. name end
+local function address() return "--addr=" .. c:address "n1" end
+local function must(...) return expect.exit(0, cluster.moonclave(...)) end
+local function exec(code, ...) return cluster.moonclave("exec", address(), "-e", code, ...) end
+local function apply(code, ...)
+  return json.decode(expect.exit(0, exec(code, "--yes", "--json", ...)))
+end
+local function all() return json.decode(c:http("n1", "GET", "/v1/query/all").body) end
+
+local function start(nodes, ...)
+  c = cluster.started { nodes = nodes, app = path "app", flags = { ... } }
+end
+
+before_each(function()
+  folder = shell.folder()
+  shell.write_files(
+    path "app",
+    { ["fsm.lua"] = FSM, ["api.lua"] = 'return { access = { add = "internal" } }' }
+  )
+end)
+
+after_each(function()
+  cluster.run(function() c:close() end)
+  folder.remove()
+end)
+
+describe("moonclave exec", function()
+  cluster.it("previews a change, runs an internal command, and wakes live queries", function()
+    start(1)
+    assert.equal(403, c:http("n1", "POST", "/v1/command/add", '{"n":1}').status)
+    local live <close> = streams.open(c, "n1", "/v1/query/all?live")
+    live:sees 'data: "0AAA"'
+    local preview = expect.exit(0, exec(REPAIR:gsub('"B"', '"dry"'), "--dry-run"))
+    has(
+      preview,
+      "rows      orders: 1 changed\n",
+      'orders[1].ref  "A" -> "dry"',
+      "keys      1 changed"
+    )
+    has(select(2, exec(REPAIR)), "add --yes")
+    assert.equal("0AAA", all())
+    shell.write(path "repair.lua", REPAIR)
+    has(
+      must("exec", path "repair.lua", address(), "--yes", "--reason=ticket 7"),
+      "applied at index"
+    )
+    assert.not_matches("dry", live:sees '.*data: "2BAA"')
+    has(must("events", address(), "--once", "--type=exec"), "ticket 7")
+    local report = apply 'ctx.sql.delete("orders", { id = 3 }) return state.n'
+    assert.same({ true, 2, 1 }, { report.applied, report.result, report.rows.orders.removed })
+    live:sees 'data: "2BA"'
+  end)
+
+  cluster.it("changes nothing if more rows match than in the preview", function()
+    start(1)
+    shell.write(path "wipe.lua", 'ctx.sql.delete("orders", {}, { id = "all" })')
+    local screen <close> = screens.open(
+      { cluster.program, "exec", path "wipe.lua", address() },
+      { columns = 250 }
+    )
+    screen:expect "orders: 3 removed.*y/N"
+    apply 'ctx.sql.put("orders", { id = 4, ref = "C" })'
+    screen:type "y\n"
+    screen:expect "would be 4, but at most 3.*%-%-max%-rows"
+    assert.equal(1, screen:ended())
+    assert.equal("0AAAC", all())
+  end)
+
+  cluster.it("continues after a failed batch at the cursor that it has printed", function()
+    start(1)
+    local code = [[local row = ctx.sql.get("orders", { id = (cursor or 0) + 1 })
+      if not row then return end
+      ctx.sql.put("orders", { id = row.id, ref = row.ref .. "x" })
+      assert(row.id < 3 or state.n > 0, "too early")
+      return row.id]]
+    has(
+      expect.exit(1, exec(code, "--batches", "--yes")),
+      "exec:4: ",
+      "too early",
+      "--cursor '2'"
+    )
+    assert.equal("0AxAxA", all())
+    apply "state.n = 1"
+    local totals = apply(code, "--batches", "--cursor=2")
+    assert.same({ 2, 1, "1AxAxAx" }, { totals.batches, totals.total_rows, all() })
+    has(select(2, exec("return 1", "--batches", "--yes")), "its own cursor")
+  end)
+
+  cluster.it("asks for `upgrade finalize` at level 2", function()
+    start(1, "--initial-level=2")
+    has(expect.exit(1, exec(REPAIR, "--yes")), "need level 3", "moonclave upgrade finalize")
+    must("upgrade", "finalize", address(), "--yes")
+    apply(REPAIR)
+    assert.equal("2BAA", all())
+  end)
+end)
+
+describe("the entry of a one-off transaction", function()
+  cluster.it("is left out of the dry run of a deploy", function()
+    start(1)
+    apply(REPAIR)
+    shell.write(path "app/fsm.lua", (FSM:gsub("%+ args.n", "+ args.missing")))
+    assert.not_matches("$exec", must("deploy", path "app", address(), "--dry-run"), 1, true)
+  end)
+
+  cluster.it("gives the same state after a crash, in a replay, and from the archive", function()
+    start(1)
+    local archiver = cluster.process(
+      cluster.program,
+      { "backup", "--follow", path "archive", address() },
+      { log = path "log" }
+    )
+    local stopper = { __close = function() cluster.signal(archiver, "sigkill") end }
+    local _ <close> = setmetatable({}, stopper)
+    local function archived(...) return cluster.moonclave("restore", path "archive", ...) end
+    cluster.eventually(
+      "the archive has a snapshot",
+      function() return archived "--verify" == 0 end
+    )
+    apply(REPAIR)
+    expect.exit(1, exec(REPAIR, "--yes", "--max-rows=0"))
+    local index =
+      apply('state.random = math.random(1 << 40) ctx.sql.delete("orders", { id = 2 })').index
+    local function hash()
+      return assert(
+        must("inspect", "replay", address()):match "matches the node's state.*state hash (%x+)"
+      )
+    end
+    local wanted = hash()
+    cluster.eventually("the archive has the entries", function()
+      local code, text = archived("--to=" .. index, "--output", path "backup")
+      return code == 0, text
+    end)
+    has(must("restore", "--verify", path "backup", "--json"), wanted)
+    has(must("inspect", "replay", path "archive"), "$exec", wanted)
+    c:kill "n1"
+    c:start()
+    assert.same({ "2BA", wanted }, { all(), hash() })
+    apply 'state.n = 9 ctx.sql.delete("orders", { id = 1 })'
+    must("restore", path "backup", address(), "--yes")
+    assert.equal("2BA", all())
+  end)
+
+  cluster.it("is erased by a purge, with the values that its preview has shown", function()
+    start(3)
+    local function markers()
+      local paths = {}
+      for i, name in ipairs(c.names) do
+        paths[i] = shell.quote(c.nodes[name].data)
+      end
+      return shell.output(
+        ("grep -rahoE 'MARK_(CODE|KEY|ROW|WHY)' %s | sort -u"):format(table.concat(paths, " "))
+      )
+    end
+    apply 'state.name = "MARK_KEY" ctx.sql.put("orders", { id = 1, ref = "MARK_ROW" })'
+    local code = 'state.name = nil ctx.sql.delete("orders", { id = 1 }) -- MARK_CODE'
+    has(expect.exit(0, exec(code, "--yes", "--reason=MARK_WHY")), "MARK_KEY", "MARK_ROW")
+    assert.equal("MARK_CODE\nMARK_KEY\nMARK_ROW\nMARK_WHY\n", markers())
+    must("purge", address())
+    assert.equal("", markers())
+  end)
+
+  cluster.it("shows its code in the log, the profiler and the debugger", function()
+    start(1)
+    local function debug(index, input)
+      shell.write(path "input", input)
+      return (
+        expect.exit(
+          0,
+          shell.moonclave(
+            { "inspect", "replay", address(), "--debug=" .. index },
+            shell.quote(path "input")
+          )
+        )
+      )
+    end
+    local index = apply(REPAIR, "--cursor=41").index
+    local session = debug(index, "cursor + 1\nn\nlocals\ns\nbt\nbreak exec:3\nc\nstate.n\nc\n")
+    local profile = must("inspect", "replay", address(), "--profile", "--json")
+    has(
+      session,
+      'exec:1 in main chunk: local ref = "B"\ndebug> cursor + 1\n42\n',
+      '\nref = "B"\ndebug> s\n',
+      "* 0  fsm.lua:8 in fsm.commands.add\n  1  exec:2 in main chunk\ndebug>",
+      "-- breakpoint 1\nexec:3 in main chunk: ctx.sql.update",
+      "debug> state.n\n2\n"
+    )
+    assert.not_matches("_exec", session)
+    has(profile, '"place":"exec:2","source":"command.add { n = 2 }"')
+    assert.not_matches("sandbox", profile)
+    expect.exit(1, exec("-- \27[2K\ncommand.none()", "--dry-run"))
+    assert.matches("%-%- error: [^\n]*\nexec:2 in main chunk", debug("last", "c\n"))
+    c:http("n1", "POST", "/v1/exec", '{"code":7}')
+    c:stop "n1"
+    local log = must("inspect", "log", c.nodes.n1.data)
+    has(log, '\n     1 | local ref = "B"\n     2 | command.add', "$exec { code = 7 }")
+    assert.not_matches("\27", log)
+    has(must("inspect", "log", c.nodes.n1.data, '--grep=ref = "B"'), "$exec { cursor = 41")
+  end)
+end)
