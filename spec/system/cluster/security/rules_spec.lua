@@ -54,6 +54,7 @@ fsm.commands.who, fsm.queries.me = who, who
 function fsm.commands.note(state, _, ctx) state.noted = who(state, _, ctx) end
 function fsm.commands.note_soon(_, _, ctx) ctx.after(0, "note") end
 function fsm.queries.noted(state) return state.noted end
+function fsm.queries.runs(state) return state.runs or 0 end
 function fsm.commands.fail() error "private words" end
 function fsm.queries.broken() error "private words" end
 return fsm]]
@@ -81,6 +82,9 @@ for _, route in ipairs { "POST /search", "GET /below/public/staff/a", "GET /belo
 end
 api.access.who, api.access.me = "public", "public"
 api.routes["PUT /who"] = function() return 200, { assert(require("moonclave.cluster").command "who") } end
+api.routes["PUT /exec"] = function()
+  return 200, { pcall(require("moonclave.cluster").command, "$exec", { code = "state.runs = -1" }) }
+end
 return api]]
 
 local c
@@ -90,16 +94,16 @@ local function token(caller)
   return assert(secret.token(c.folder .. "/secret", caller, "the-" .. caller, 4102444800))
 end
 
-local function http(caller, request, headers)
+local function http(caller, request, headers, body)
   local method, path = request:match "(%u+) (.*)"
   headers = headers or {}
   headers["x-user"] = caller == "user" and "ann" or nil
   headers.authorization = token(caller) and "Bearer " .. token(caller)
-  return assert(c:http("n1", method, path, nil, { headers = headers }))
+  return assert(c:http("n1", method, path, body, { headers = headers }))
 end
 
 -- Returns the error and the result of one call.
-local function rpc(caller, method, options)
+local function rpc(caller, method, options, arguments)
   local socket = uv.new_tcp()
   local function call(...)
     socket:write(base.pack { 0, 1, ... })
@@ -111,15 +115,15 @@ local function rpc(caller, method, options)
     cluster.await(function(resume) socket:connect("127.0.0.1", c.nodes.n1.port, resume) end)
   )
   if token(caller) then call("auth", { token(caller) }) end
-  local answer = call(method, { {}, options })
+  local answer = call(method, { arguments or {}, options })
   socket:close()
   return type(answer[3]) == "table" and answer[3].code, answer[4]
 end
 
-local function redis(caller, name)
+local function redis(caller, ...)
   local client = assert(resp.connect(c.redis_port))
   if token(caller) then client:call("AUTH", token(caller)) end
-  local reply = client:call(name)
+  local reply = client:call(...)
   client:close()
   return reply
 end
@@ -287,6 +291,85 @@ describe("api.access", function()
     local before = select(2, rpc("read", "status")).commit_index
     assert.equal("no_such_command", (rpc("write", "command/later.set")))
     assert.equal(assert(before), select(2, rpc("read", "status")).commit_index)
+  end)
+end)
+
+describe("a one-off transaction", function()
+  local REQUEST = { code = "state.runs = (state.runs or 0) + 1 return 6 * 7 .. ' ran'" }
+  local JSON = ('{"code":"%s"}'):format(REQUEST.code)
+
+  local function post(path, body, user)
+    return function(caller)
+      return http(caller, "POST " .. path, { ["moonclave-user"] = user }, body or JSON).body
+    end
+  end
+  local function call(method, options)
+    return function(caller)
+      local code, report = rpc(caller, method, options, REQUEST)
+      return code or report.result
+    end
+  end
+  local function runs() return http("read", "GET /v1/query/runs").body end
+
+  -- An entry point, a function that returns its response, and a pattern for an admin's response.
+  for _, row in ipairs {
+    { "/v1/exec", post "/v1/exec", "42 ran" },
+    { "/v1/command", post "/v1/command/$exec", "42 ran" },
+    { "an escaped path", post "/v1/command/%24exec", "42 ran" },
+    { "RPC", call "command/$exec", "42 ran" },
+    { "RPC without a kind", call "$exec", "no_such" },
+    { "a query", post "/v1/query/$exec", "no_such_command" },
+    { "a long poll", post "/v1/query/$exec?wait=1s", "no_such_command" },
+    { "a live query", call "live/$exec", "no_such_command" },
+    { "HTTP as a user", post("/v1/exec", JSON, '{"id":"bob"}'), "forbidden" },
+    { "RPC as a user", call("command/$exec", { user = { id = "bob" } }), "forbidden" },
+    {
+      "the Redis port",
+      function(caller) return redis(caller, "$exec", JSON).err end,
+      "unknown command",
+    },
+    {
+      "a Redis batch",
+      post("/v1/command/$redis", ('[0,["$exec",false,0,%s]]'):format(JSON)),
+      "forbidden",
+    },
+    {
+      "a handler",
+      function(caller) return http(caller, "PUT /exec").body end,
+      "only an operator",
+    },
+  } do
+    local name, send, wanted = table.unpack(row)
+    local is_open = wanted == "42 ran"
+    cluster.it(
+      ("runs for %s through %s"):format(is_open and "admins only" or "nobody", name),
+      function()
+        for _, caller in ipairs(CALLERS) do
+          local before, response = runs(), send(caller)
+          if caller == "admin" then
+            assert.matches(wanted, response)
+          else
+            assert.not_matches("42 ran", response)
+            assert.not_matches("a transaction needs", response) -- It has not reached the log.
+          end
+          assert.equal(is_open and caller == "admin" and 1 or 0, runs() - before, caller)
+        end
+      end
+    )
+  end
+
+  cluster.it("is an event, whose caller and reason are hidden from the role read", function()
+    rpc("admin", "command/$exec", nil, { code = "", reason = "ticket 7" })
+    rpc("admin", "command/$exec", nil, { code = "", reason = "a preview", dry_run = true })
+    rpc("operate", "command/$exec", nil, { code = "", reason = "forbidden" })
+    local function newest(caller)
+      local _, page = rpc(caller, "events", nil, { after = 0, wait_ms = 0, types = { "exec" } })
+      return page.events[#page.events].data
+    end
+    assert.equal("ticket 7", newest("operate").reason)
+    assert.equal("the-admin", newest("operate").identity)
+    local hidden = "(needs the role operate)"
+    assert.same({ address = hidden, identity = hidden, reason = hidden }, newest "read")
   end)
 end)
 

@@ -18,6 +18,7 @@ local RANK = { anybody = 0, read = 1, write = 2, operate = 3, admin = 4 }
 -- `name` is appended to a method or path that ends in "/". These requests are harmless even when
 -- the role is sufficient.
 local OPERATIONS = {
+  { "admin", "command/$exec", "POST", "/v1/exec" },
   { "operate", "command/$failures.retry", "POST", "/v1/failures/retry" },
   { "operate", "command/$failures.dismiss", "POST", "/v1/failures/dismiss" },
   { "operate", "query/$failures", "GET, HEAD", "/v1/failures" },
@@ -307,7 +308,7 @@ describe("a cluster with a secret", function()
         for verb in (row[3] or ""):gmatch "%u+" do
           local wanted = row[1] == "anybody" and 200
             or row.name == "none" and RANK[row[1]] <= RANK.write and 403
-            or (row[4] == "/v1/sql" or row[4]:find "^/v1/failures") and 403
+            or (row[4] == "/v1/sql" or row[4] == "/v1/exec" or row[4]:find "^/v1/failures") and 403
             or row[4] == "/v1/live" and 400
             or 401
           assert.equal(
