@@ -47,4 +47,12 @@ function support.failure(body, options)
   return reply.message, reply, machine
 end
 
+-- Runs a one-off transaction as an admin. Returns the same as machine:apply.
+function support.exec(machine, request, entry)
+  return machine:apply_bytes(
+    entry or { index = 2, term = 1 },
+    fsm.body("$exec", request, nil, "admin.")
+  )
+end
+
 return support

@@ -1,6 +1,6 @@
 -- The limits of a call: steps, the size of a string, and the stack. Also what happens when the
 -- system runs out of memory.
-local support = require "support.fsm"
+local support = require "unit.script.sandbox.twice_support"
 local fsm = require "native.machine"
 
 local small = {
@@ -34,6 +34,10 @@ local function spent(body, settings)
     replies[i] = bytes
     if i == 2 then
       assert.equal(replies[1], replies[2])
+      if settings ~= many_steps then -- Those take long.
+        assert.equal("command_failed", (support.exec(machine, { code = body })))
+        assert.same({}, machine:state())
+      end
       return reply.message
     end
   end

@@ -3,6 +3,7 @@
 -- strings.
 local fsm = require "native.machine"
 local merged = require "support.merged"
+local support = require "support.fsm"
 
 local MIB = 1 << 20
 local SMALL = { value_bytes_max = MIB }
@@ -116,6 +117,14 @@ function WAYS.batch(machine, arguments)
   local call, before = { "run", false, 0, arguments }, machine:state().done
   local _, result = machine:apply({}, "$redis", { 0, call, call })
   return machine:state().done == before + 2 and "ok" or "the batch ends", result
+end
+
+function WAYS.exec(machine, arguments)
+  local request = { code = "command.run(cursor)", cursor = arguments, dry_run = true }
+  local preview = select(3, support.exec(machine, request))
+  request.dry_run = false
+  local code, reply, bytes = support.exec(machine, request)
+  return code == "ok" and "ok" or reply.message, preview, bytes
 end
 
 function WAYS.migrate(machine, arguments, body)
@@ -339,6 +348,16 @@ describe("a call has the same outcome on every node at the step limit", function
   } do
     it("for " .. case[1], function() sweep_steps(case[2] .. " linger()") end)
   end
+
+  it(
+    "for a one-off transaction, with the same report",
+    function()
+      sweep_steps(
+        "state.rows[7].id = n table.insert(state.rows, 290, table.remove(state.rows)) linger()",
+        "exec"
+      )
+    end
+  )
 
   it("for migrate", function() sweep_steps("linger()", "migrate", "migrate_steps_max") end)
 

@@ -1,6 +1,6 @@
 -- The globals and libraries of the sandbox: what is removed, what is frozen, and what is changed to
 -- be deterministic.
-local support = require "support.fsm"
+local support = require "unit.script.sandbox.twice_support"
 local value, failure = support.value, support.failure
 
 describe("the sandbox", function()

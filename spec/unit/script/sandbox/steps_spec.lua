@@ -1,6 +1,6 @@
 -- How steps are counted: by Lua's hook, and by charges before the instructions that can take much
 -- memory.
-local support = require "support.fsm"
+local support = require "unit.script.sandbox.twice_support"
 
 local function options(steps) return { settings = { command_steps_max = steps } } end
 

@@ -1,6 +1,6 @@
 -- Compares the string functions that the sandbox reimplements with those of the Lua that runs this
 -- spec.
-local support = require "support.fsm"
+local support = require "unit.script.sandbox.twice_support"
 
 -- One machine evaluates expressions on values that it is given.
 local machine = support.machine [[

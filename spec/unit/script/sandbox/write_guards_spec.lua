@@ -1,7 +1,7 @@
 -- An app can keep no data outside the state (frozen.c), and compiled code stays correct when it is
 -- rewritten (bytecode.c).
 local fsm = require "native.machine"
-local support = require "support.fsm"
+local support = require "unit.script.sandbox.twice_support"
 
 describe("a value that an app creates while it loads", function()
   local BEFORE = "local list, empty, class = { 3, 1, 2 }, {}, { n = 7 } class.__index "
