@@ -111,6 +111,26 @@ function kinds.timer(level, code)
   )
 end
 
+-- A dry run, and then the real one. A transaction that succeeds reports no steps, so this also
+-- finds the lowest limit with which it does.
+function kinds.exec(level, code)
+  code = "for _ = 1, 30000 do end " .. code -- It must need more steps than loading the app does.
+  local function body(is_dry_run)
+    local request = { code = code, dry_run = is_dry_run, max_rows = 20, max_keys = 400 }
+    return fsm.body("$exec", request, nil, "admin.")
+  end
+  local app = app_with "state.n = command.n"
+  local steps = lowest_limit(function(limit)
+    local machine = fsm.new({ command_steps_max = limit }, level)
+    return machine:load(bundle(app)) == "ok" and machine:apply_bytes(ENTRY, body(true)) == "ok"
+  end)
+  return ("%s; %s; %s"):format(
+    outcome(level, app, body(true)),
+    outcome(level, app, body(false)),
+    steps
+  )
+end
+
 function kinds.require(level, code)
   local app = bundle("require 'm' return { commands = {} }", code)
   return lowest_limit(

@@ -20,6 +20,11 @@ local function schedule(name, command, arguments)
   return { "cron.set", set }
 end
 
+local REPAIR = [[
+print(command.add { amount = 0 })
+state.counter = state.counter + cursor
+ctx.sql.update("tags", { id = 2 }, { name = "Repaired" })]]
+
 local ONCE = { "add", { amount = 1 }, key = "Once", gives = 1 }
 
 return {
@@ -66,6 +71,10 @@ return {
     { "rows", { id = 20, text = "twice" }, rejects = "duplicate" },
     { "tag", { id = 2, note = 20, name = "Later" }, gives = 20 },
     { "tag", { id = 3, note = 99, name = "Orphan" }, rejects = "missing_parent" },
+    { "$exec", { code = REPAIR, cursor = 5, dry_run = true } },
+    { "$exec", { code = REPAIR, cursor = 5, max_rows = 0 }, rejects = "too_many_changes" },
+    { "$exec", { code = REPAIR, cursor = 5, max_rows = 1, max_keys = 1, reason = "kept" } },
+    { redis = { "INCRBY", 1 }, gives = 16 },
     { "compute", { text = "Soon gone", ms = 1 } },
     { "timers", { name = "Early timer", ms = 1 } },
     { "leases.grant", { ttl_ms = 1, values = { Brief = "here" } } },
