@@ -6,6 +6,7 @@ local request, state, ctx, host = ...
 
 local SHOWN_MAX = 10 -- differences in the state, and in each SQL table
 local SHOWN_BYTES_MAX, SHOWN_KEYS_MAX = 200, 20 -- of one value in a difference
+local SAME_BYTES_MAX, CONTEXT_BYTES = 60, 20 -- before the first difference between two strings
 local OUTPUT_BYTES_MAX = 16 << 10
 -- The names of the parts of the system root that a report has (src/script/fsm/system_root.c).
 local SYSTEM_PARTS = { [2] = "timers", [3] = "expiries", [9] = "timers", [10] = "timers" }
@@ -76,12 +77,17 @@ local function calls_of(kind, name)
   })
 end
 
+-- Reduces the size of a proper prefix so that it does not end within a UTF-8 character.
+local function whole_characters(text, bytes)
+  for size = bytes, bytes - 3, -1 do
+    if text:byte(size + 1) & 0xc0 ~= 0x80 then return size end
+  end
+  return bytes
+end
+
 local function cut(text, bytes_max)
   if #text <= bytes_max then return text end
-  while bytes_max > 0 and text:byte(bytes_max + 1) & 0xc0 == 0x80 do -- within a character
-    bytes_max = bytes_max - 1
-  end
-  return text:sub(1, bytes_max) .. " ..."
+  return text:sub(1, whole_characters(text, bytes_max)) .. " ..."
 end
 
 local output, output_bytes = {}, 0
@@ -132,25 +138,65 @@ local function show_value(difference, side, value)
   if value ~= nil and difference[side] == nil then difference[side .. "_keys"] = values end
 end
 
+-- Leaves out a long common prefix of two strings, which would look equal once they are cut.
+local function from_first_difference(old, new)
+  local same, limit = 0, math.min(#old, #new)
+  while same < limit do
+    local middle = (same + limit + 1) // 2
+    if old:sub(same + 1, middle) == new:sub(same + 1, middle) then
+      same = middle
+    else
+      limit = middle - 1
+    end
+  end
+  if same <= SAME_BYTES_MAX then return old, new end
+  local first = whole_characters(old, same - CONTEXT_BYTES) + 1
+  return "... " .. old:sub(first), "... " .. new:sub(first)
+end
+
 -- Only a dry run has a list of differences. The reply of a real run is kept for retries, and must
 -- not preserve the values that the transaction has erased.
-local function show(effects, change, path, old, new)
+local function show(effects, change, path, old, new, becomes)
   if not effects.first then return end
   effects.more = #effects.first == SHOWN_MAX
   if effects.more then return end
-  local difference = { change = change, path = shorten(path, 1) }
+  local difference = { change = change, path = shorten(path, 1), becomes = becomes }
+  if type(old) == "string" and type(new) == "string" then
+    old, new = from_first_difference(old, new)
+  end
   show_value(difference, "before", old)
   show_value(difference, "after", new)
   table.insert(effects.first, difference)
 end
 
--- Calls visit(old, new) for each difference between two values, while `path` has its keys.
+-- The tag of an old table that was saved after a write to it, which may have changed its type.
+local UNKNOWN_TYPE = { __jsontype = "unknown" }
+
+-- A decoded table has a tag unless its keys reveal its type.
+local function json_type(value)
+  local tag = host.tag_of(value)
+  if tag then return tag end
+  if value[1] == nil then return "object" end
+  for key in pairs(value) do
+    if type(key) == "string" then return "object" end
+  end
+  return "array"
+end
+
+local function is_same(old, new)
+  if old ~= new then return old ~= old and new ~= new end
+  return math.type(old) == math.type(new) and (old ~= 0 or 1 / old == 1 / new)
+end
+
+-- Calls visit(old, new) for each difference between two values, while `path` has its keys. For a
+-- table that changes its JSON type, it also calls visit(nil, nil, the new type).
 local function each_difference(path, old, new, visit)
   if type(old) ~= "table" or type(new) ~= "table" then
-    local is_same = old == new and math.type(old) == math.type(new) or old ~= old and new ~= new
-    if not is_same then visit(old, new) end
+    if not is_same(old, new) then visit(old, new) end
     return
   end
+  local was, becomes = json_type(old), json_type(new)
+  if was ~= becomes and was ~= "unknown" then visit(nil, nil, becomes) end
   local depth = #path + 1
   for key, value in pairs(old) do
     path[depth] = key
@@ -175,6 +221,7 @@ local function restore_within(outer, path, old)
     parent = parent[path[i]]
   end
   parent[path[#path]] = old
+  setmetatable(parent, UNKNOWN_TYPE)
   return true
 end
 
@@ -193,10 +240,10 @@ local function add_keys(report)
   end)
   for _, write in ipairs(writes) do
     local effects = report[write.name]
-    each_difference(write.path, write.old, write.new, function(old, new)
-      local change = change_of(old, new)
+    each_difference(write.path, write.old, write.new, function(old, new, becomes)
+      local change = becomes and "changed" or change_of(old, new)
       effects[change] = effects[change] + math.max(count_values(old), count_values(new))
-      show(effects, change, write.path, old, new)
+      show(effects, change, write.path, old, new, becomes)
     end)
   end
   return total_of(report.keys) + total_of(report.timers) + total_of(report.expiries)

@@ -97,6 +97,20 @@ describe("a one-off transaction", function()
     assert.equal(1, preview("expire(state, 'n', ctx.time + 5)").expiries.added)
   end)
 
+  it("shows a new JSON type, the sign of a zero, and a change late in a string", function()
+    assert(c:exec "state.empty, state.zero, state.text = {}, 0.0, ('é'):rep(500)")
+    assert.same(
+      { { change = "changed", path = { "empty" }, becomes = "array" } },
+      preview("state.empty = moonclave.array {}").keys.first
+    )
+    assert.equal(1, preview("state.list = moonclave.object { 'a', 'b' }").total_keys)
+    assert.equal(0, preview("state.list[1] = nil state.list = { 'a', 'b' }").total_keys)
+    assert.equal(1, preview("state.zero = -0.0").total_keys)
+    local text = preview("state.text = state.text:sub(1, -3) .. 'è'").keys.first[1]
+    local same = "... " .. ("é"):rep(10)
+    assert.same({ same .. "é", same .. "è" }, { text.before, text.after })
+  end)
+
   it("is rejected if it would change more rows or keys than allowed", function()
     local before = c:query "all"
     for _, limits in ipairs { { max_rows = 59 }, { max_keys = 1 } } do

@@ -236,6 +236,12 @@ static int log_text(lua_State *L)
     return 1;
 }
 
+/* (table) -> the name of its tag, which getmetatable hides, or nothing */
+static int tag_of(lua_State *L)
+{
+    return luaL_getmetafield(L, 1, "__jsontype") != LUA_TNIL;
+}
+
 /* (result, is_dry_run) -> a plain copy of the result. Call it when the code has returned. The
  * report has its own limits, so that the code can use all of a command's. */
 static int begin_report(lua_State *L)
@@ -260,6 +266,7 @@ static int run(lua_State *L)
                                          {"prepare", fsm_prepare_call},
                                          {"read_only", fsm_call_read_only},
                                          {"log_text", log_text},
+                                         {"tag_of", tag_of},
                                          {"begin_report", begin_report},
                                          {"each_written_key", each_written_key},
                                          {"each_written_row", each_written_row},
