@@ -1,6 +1,8 @@
 -- One-off transactions in the test kit: their effects, their reports, and their errors.
+local native = require "native.machine"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
+local support = require "support.fsm"
 
 local APP = [[
 local fsm = require "moonclave.app" { version = 1 }
@@ -186,5 +188,15 @@ describe("a one-off transaction", function()
       select(2, c:command("$exec", request, { caller = { role = "operate" } })).code
     )
     assert.is_nil(c:command("later", { name = "$exec", arguments = request }))
+  end)
+end)
+
+describe("the entry of a one-off transaction", function()
+  local function body_of(request) return native.body("$exec", request, nil, "admin.test") end
+
+  it("is not charged for the text of the library, whose comments may change", function()
+    local machine = support.machine(support.app "", { settings = { command_steps_max = 1000 } })
+    local code, reply = machine:apply_bytes({ index = 2 }, body_of { code = "" })
+    assert.equal("ok", code, reply.message)
   end)
 end)

@@ -277,7 +277,10 @@ void fsm_open_environment(lua_State *L)
 
 void fsm_push_library(lua_State *L, const char *file)
 {
+    /* The text costs no steps, because its comments may differ between releases of one level. */
+    budget_of(L)->compiling = true;
     const bool is_found = library_push(L, file);
+    budget_of(L)->compiling = false;
     assert(is_found);
     lua_getfield(L, LUA_REGISTRYINDEX, ORIGINAL_GLOBALS);
     lua_setupvalue(L, -2, 1);
