@@ -2,7 +2,7 @@
 -- src/script/fsm/exec.c provides `host`, and guide/reference/http.md describes the request and the
 -- result.
 -- luacheck: read globals copy moonclave
-local request, state, ctx, host = ...
+local request, state, ctx, host, is_dry_run = ...
 
 local SHOWN_MAX = 10 -- differences in the state, and in each SQL table
 local SHOWN_BYTES_MAX, SHOWN_KEYS_MAX = 200, 20 -- of one value in a difference
@@ -228,7 +228,7 @@ end
 -- Adds `keys`, `timers` and `expiries` to the report, and returns their sum.
 local function add_keys(report)
   report.keys, report.timers, report.expiries = new_effects(), new_effects(), new_effects()
-  report.keys.first = request.dry_run and moonclave.array {} or nil
+  report.keys.first = is_dry_run and moonclave.array {} or nil
   local writes = {}
   host.each_written_key(function(is_in_app, path, old, new)
     local name, last =
@@ -259,8 +259,7 @@ local function add_rows(report)
     local effects, change = report.rows[path[1]], change_of(old, new)
     if not effects then
       effects = new_effects()
-      report.rows[path[1]], effects.first =
-        effects, request.dry_run and moonclave.array {} or nil
+      report.rows[path[1]], effects.first = effects, is_dry_run and moonclave.array {} or nil
     end
     effects[change], total = effects[change] + 1, total + 1
     if effects.first and not effects.more then
@@ -289,8 +288,7 @@ local result = result_of(
   request.cursor,
   print_to_output
 )
-local report =
-  { result = host.begin_report(result, request.dry_run), applied = not request.dry_run }
+local report = { result = host.begin_report(result), applied = not is_dry_run }
 report.output = cut(table.concat(output), OUTPUT_BYTES_MAX)
 report.index = ctx.index - ctx.epoch
 report.total_rows, report.total_keys = add_rows(report), add_keys(report)

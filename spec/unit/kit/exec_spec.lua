@@ -199,4 +199,12 @@ describe("the entry of a one-off transaction", function()
     local code, reply = machine:apply_bytes({ index = 2 }, body_of { code = "" })
     assert.equal("ok", code, reply.message)
   end)
+
+  it("is not applied if the server takes it for a dry run, and records no event", function()
+    local body = body_of { code = "state.n = 1", dry_run = true, dry_rux = false }
+    local machine = support.machine(support.app "")
+    local _, reply = machine:apply_bytes({ index = 2 }, (body:gsub("dry_rux", "dry_run")))
+    assert.is_false(reply.applied)
+    assert.equal(support.machine(support.app ""):hash(), machine:hash())
+  end)
 end)

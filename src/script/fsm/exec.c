@@ -242,13 +242,12 @@ static int tag_of(lua_State *L)
     return luaL_getmetafield(L, 1, "__jsontype") != LUA_TNIL;
 }
 
-/* (result, is_dry_run) -> a plain copy of the result. Call it when the code has returned. The
+/* (result) -> a plain copy of the result. Call it when the code has returned. The
  * report has its own limits, so that the code can use all of a command's. */
 static int begin_report(lua_State *L)
 {
     struct exec *exec = lua_touserdata(L, lua_upvalueindex(1));
     struct fsm *fsm = fsm_of(L);
-    exec->call.is_dry_run = lua_toboolean(L, 2);
     fsm_resolve_links(L);
     buffer_clear(&exec->value);
     if (!lua_isnil(L, 1)) fsm_encode_plain(L, 1, &exec->value);
@@ -282,8 +281,9 @@ static int run(lua_State *L)
     lua_newtable(L);
     lua_pushvalue(L, 1);
     luaL_setfuncs(L, functions, 1);
+    lua_pushboolean(L, exec->call.is_dry_run);
     state_before_writes(fsm->state, save_old_value, exec);
-    lua_call(L, 4, 1);
+    lua_call(L, 5, 1);
     state_before_writes(fsm->state, NULL, NULL);
     fsm_set_limits(fsm, &fsm->settings);
     fsm_encode_plain(L, lua_gettop(L), exec->call.reply);
@@ -327,6 +327,8 @@ enum error_code exec_call(const struct fsm_call *call, uint64_t before)
     const size_t reply_start = call->reply->size;
     struct exec exec = {.call = *call, .saved = state_build(true)};
     exec.call.run = run;
+    /* This must agree with events_exec, even if the map has the key twice. */
+    exec.call.is_dry_run = mp_is_true(call->arguments, "dry_run");
     exec.call.skips_rollback_hooks = true;
     const enum error_code code = fsm_call_command(&exec.call, before);
     state_before_writes(fsm->state, NULL, NULL);
