@@ -55,6 +55,10 @@ function M.meant(session, text)
     return ("repl.exec(%q, { reason = %q })"):format(code, reason)
   end
   if sql.is_select(text) then return calls_of(text) end
+  local word = text:lower():match "^%s*(%a+)%s*;%s*$"
+  if word == "begin" or word == "commit" or word == "rollback" then
+    usage 'write a block `transaction ... end`, which asks before it is applied: see help "exec"'
+  end
   local verb, written = sql.write_of(text)
   if verb then
     usage(

@@ -312,13 +312,14 @@ local function edit(text)
   return (saved:read "a":gsub("%s+$", ""))
 end
 
--- If the last line of an input is `\e`, returns the lines before it.
-local function before_edit(text) return ("\n" .. text):match "^%s*(.-)\n *\\e%s*$" end
+-- As in psql, the last line of an input may be `\e` to edit the lines before it, `\g` to run them,
+-- `\r` to discard them, or `\q` to quit. Returns those lines and the letter, or nil.
+local function split_ending(text) return ("\n" .. text):match "^%s*(.-)\n *\\([egqr])%s*$" end
 
 local function open_editor(console)
   return editors.new({
     prompt = function() return prompt(console) end,
-    finished = function(text) return before_edit(text) ~= nil or reader.finished(text) end,
+    finished = function(text) return split_ending(text) ~= nil or reader.finished(text) end,
     complete = function(text, cursor)
       return completer.complete(context_of(console), text, cursor)
     end,
@@ -392,13 +393,17 @@ function M.run(connection, options)
       if text:find "%S" then
         text = text:gsub("%s+$", "")
         console.session.style.width = tty.size() -- the window may have been resized meanwhile
-        local edited = before_edit(text)
-        local kept = edited or text
+        local lines, ending = split_ending(text)
+        local kept = lines or text
         if kept ~= "" and console.inputs[#console.inputs] ~= kept then
           console.inputs[#console.inputs + 1] = kept
           history.append(file, kept)
         end
-        run(console, edited and "\\e" or text)
+        if ending == "e" or ending == "q" then
+          run(console, "\\" .. ending)
+        elseif ending ~= "r" then
+          run(console, kept)
+        end
         io.stdout:flush()
         console.follower:refresh(AFTER_S)
       end

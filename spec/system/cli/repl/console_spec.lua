@@ -162,8 +162,22 @@ describe("the REPL", function()
   cluster.it("completes tables, and the columns of the tables in a statement", function()
     local screen <close> = open {}
     screen:type "SELECT ce\t FROM i\t i\nWHERE mo\t = 'm2' AND i.p\t IS NULL;\n"
-    screen:expect "cents FROM invoices i\nWHERE month = 'm2' AND i.plan IS NULL;\ncents\n +5\n1 row\n"
+    screen:expect(
+      "cents FROM invoices i\nWHERE month = 'm2' " .. "AND i.plan IS NULL;\ncents\n +5\n1 row\n"
+    )
   end)
+
+  cluster.it(
+    "runs or discards an unfinished statement as psql does, and explains BEGIN",
+    function()
+      local screen <close> = open {}
+      screen:type "SELECT nothing\n\\r\n"
+      screen:expect "\\r\n[^\n]*>$"
+      screen:type "SELECT 6 * 7 AS n\n\\g\n"
+      screen:expect "\n42\n1 row\n.*>$"
+      assert.matches("transaction ... end", complaint("-e", "BEGIN;"), 1, true)
+    end
+  )
 
   cluster.it("opens the unfinished or the last input in the editor", function()
     local screen <close> = open { EDITOR = "sed -i s/1/11/" }
