@@ -52,10 +52,12 @@ function M.try_fills(old, new, entry, cache)
 end
 
 local ENDED = "%s.%s no longer has a fill: writes neither set it nor keep it up to date"
+local CONTINUED = "the fill of %s.%s continues: if you have changed its function, "
+  .. "the rows that are done keep their earlier values"
 local ABANDONED = "the fill of %s.%s is abandoned, and the remaining rows get no value: "
   .. "do not drop its inputs unless you want to lose their data"
 
--- Returns a warning for each optional column that loses its fill between the two machines.
+-- Returns a warning for each optional column whose fill the deploy removes, or meets unfinished.
 function M.warnings(old, new)
   local texts, after_deploy, unfinished = {}, rows.schema(new), old:fills()
   local before = schema.with_names_of(rows.schema(old), after_deploy)
@@ -64,10 +66,12 @@ function M.warnings(old, new)
     local columns = by_name(kept and not kept.dormant and kept.columns or {})
     for _, was in ipairs(before[name].columns) do
       local column = not schema.is_dormant_column(was.name) and columns[was.name]
-      if was.fill and column and column.optional and not column.fill then
-        local text = unfinished[before[name].old_name .. "." .. was.old_name] and ABANDONED
-          or ENDED
-        texts[#texts + 1] = text:format(name, was.name)
+      if was.fill and column and column.optional then
+        local text = not column.fill and ENDED
+        if unfinished[before[name].old_name .. "." .. was.old_name] then
+          text = column.fill and CONTINUED or ABANDONED
+        end
+        if text then texts[#texts + 1] = text:format(name, was.name) end
       end
     end
   end

@@ -96,7 +96,7 @@ end
 
 local function add_backfills(report, trial)
   report.fills = trial.fills
-  for _, text in ipairs(trial.ended_fills or {}) do
+  for _, text in ipairs(trial.fill_warnings or {}) do
     table.insert(report.warnings, text)
   end
   for _, fill in ipairs(trial.fills or {}) do

@@ -263,7 +263,7 @@ local function run(reader, about, bundle, log, options, cache)
   if trial.sql.drops[1] and not trial.round_trip then
     trial.starved = backfills.find_starved(old, copy_old, bundle, entry, cache)
   end
-  trial.ended_fills = backfills.warnings(old, new)
+  trial.fill_warnings = backfills.warnings(old, new)
   trial.fills = backfills.try_fills(old, new, entry, cache)
   trial.timers = timers.try(old, new, entry, channel.clock() + TRY_S)
   trial.commands = try_commands(old, new, trial.had_app and log or {}, entry)
@@ -287,7 +287,7 @@ end
 --   builds                     the indexes and references that would not be ready, by name
 --   backfills                  if the deploy drops SQL data, the result of timers.started
 --   starved, fills             the results of backfills.find_starved and backfills.try_fills
---   ended_fills                the result of backfills.warnings
+--   fill_warnings              the result of backfills.warnings
 --   rows                       the differences between the rows, as in rows.lua
 --   round_trip                 for a rollback, the result of round_trip.run
 --   dormant                    the result of machine:dormant

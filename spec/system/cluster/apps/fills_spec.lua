@@ -62,6 +62,7 @@ describe("a declared backfill", function()
       return run("deploy", c.app, "--dry-run", "--json")
     end
     assert.matches("the fill of t.n is abandoned", report_without_fill())
+    assert.matches("the fill of t.n continues", deploy(0, FILLED .. " -- edited"))
     c:kill "n1"
     c:start()
     await_failure()
