@@ -6,6 +6,7 @@ local printer = require "moonclave.cli.printer"
 
 local M = {}
 
+local SQL_VERBS = { SELECT = true, INSERT = true, UPDATE = true, DELETE = true }
 local UNKNOWN = { timeout = true, commit_unknown = true, internal = true }
 
 -- ---- the report ----
@@ -69,29 +70,44 @@ local function send(cluster, request, seconds)
   if err.code == "too_many_changes" and not request.dry_run then
     err.message = err.message
       .. ". Run it again for a new preview, or allow more with --max-rows or --max-keys"
+  elseif
+    err.message:find "^exec:1: " and SQL_VERBS[request.code:match("^%s*(%a*)"):upper()]
+  then
+    err.message = err.message
+      .. ". A transaction is Lua, not SQL: see `moonclave help repair-data`"
   elseif UNKNOWN[err.code] and request.dry_run then
     err = errors.new(
       "unavailable",
       "the preview got no response, and nothing was changed: try again"
     )
   elseif UNKNOWN[err.code] then
-    err.message = err.message .. ". Look at the data before you run the transaction again"
+    err.message = err.message:gsub("%$exec", "the transaction")
+      .. ". Look at the data before you run the transaction again"
   end
   return nil, errors.of(err)
 end
 
 local function must(report, err) return report or error(err, 0) end
 
+-- Adds how to go on to the error of the batch that has got `cursor`.
+local function advise_on_batches(err, cursor)
+  local flag = ("--cursor '%s'"):format(printer.json(cursor):gsub("'", "\\u0027"))
+  local advice = "The earlier batches stay applied: continue with " .. flag
+  if err.code == "data_replaced" then
+    advice = "The earlier batches may be undone: look at the data before you start again"
+  elseif UNKNOWN[err.code] then
+    advice = "The earlier batches stay applied. Only if this one was not, continue with "
+      .. flag
+  end
+  err.message, err.cursor = err.message .. ". " .. advice, cursor
+end
+
 local function run_batches(cluster, request, seconds)
   local sum = { applied = true, batches = 0, total_rows = 0, total_keys = 0 }
   repeat
     local cursor = request.cursor ~= nil and printer.json(request.cursor) or nil
     local report, err = send(cluster, request, seconds)
-    if err and cursor then
-      local text = "%s. The earlier batches stay applied: continue with --cursor '%s'"
-      err.message, err.cursor =
-        text:format(err.message, (cursor:gsub("'", "\\u0027"))), request.cursor
-    end
+    if err and cursor then advise_on_batches(err, request.cursor) end
     request.cursor = must(report, err).result
     sum.batches, sum.index = sum.batches + 1, report.index
     sum.total_rows = sum.total_rows + report.total_rows
@@ -130,7 +146,7 @@ function M.run(cluster, code, options)
   local preview = must(send(cluster, request, seconds))
   if options.dry_run then return preview, preview_text(preview) end
   cluster:print(preview_text(preview))
-  request.dry_run, request.reason = nil, options.reason
+  request.dry_run, request.reason, request.epoch = nil, options.reason, preview.epoch
   request.max_rows = options.max_rows or preview.total_rows
   request.max_keys = options.max_keys or preview.total_keys
   local limits = totals_text { total_rows = request.max_rows, total_keys = request.max_keys }

@@ -18,6 +18,7 @@ local FIELDS = {
   code = "string",
   cursor = "any",
   dry_run = "boolean",
+  epoch = "integer",
   max_keys = "integer",
   max_rows = "integer",
   reason = "string",
@@ -276,7 +277,23 @@ local function check_total(what, total, max)
   reject("too_many_changes", text, what, total, max)
 end
 
+-- Returns a text that changes if a module loses its table or its version (../modules/app.lua).
+local function outline_of_modules()
+  local parts = {}
+  for name, version in pairs(type(state._modules) == "table" and state._modules or {}) do
+    parts[#parts + 1] = ("%q %s %s"):format(name, tostring(version), type(state[name]))
+  end
+  return table.concat(parts)
+end
+
 check_request()
+if request.epoch and request.epoch ~= ctx.epoch then
+  reject(
+    "data_replaced",
+    "a restore or an import has come after the preview: nothing was changed"
+  )
+end
+local modules = outline_of_modules()
 local code, problem = load(LOCALS .. request.code, "@exec")
 if not code then reject("bad_request", "%s", problem) end
 local result = result_of(
@@ -290,7 +307,13 @@ local result = result_of(
 )
 local report = { result = host.begin_report(result), applied = not is_dry_run }
 report.output = cut(table.concat(output), OUTPUT_BYTES_MAX)
-report.index = ctx.index - ctx.epoch
+report.index, report.epoch = ctx.index - ctx.epoch, ctx.epoch
+if outline_of_modules() ~= modules then
+  reject(
+    "bad_request",
+    "a transaction cannot remove a module or change its version: use a deploy"
+  )
+end
 report.total_rows, report.total_keys = add_rows(report), add_keys(report)
 check_total("rows", report.total_rows, request.max_rows)
 check_total("keys", report.total_keys, request.max_keys)

@@ -1,5 +1,5 @@
--- `moonclave exec` on real nodes, and its entries in the other tools. cluster/security/rules_spec.lua
--- covers who may call it, and its event.
+-- `moonclave exec` on real nodes, and its entries in the other tools.
+-- cluster/security/rules_spec.lua covers who may call it, and its event.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local json = require "moonclave.json"
@@ -122,6 +122,22 @@ describe("moonclave exec", function()
     local totals = apply(code, "--batches", "--cursor=2")
     assert.same({ 2, 1, "1AxAxAx" }, { totals.batches, totals.total_rows, all() })
     has(select(2, exec("return 1", "--batches", "--yes")), "its own cursor")
+  end)
+
+  cluster.it("stops its batches at a restore", function()
+    start(1)
+    must("backup", path "backup", address())
+    local code = "state.n = 1 return (cursor or 0) + 1"
+    local words = { "exec", address(), "-e", code, "--batches", "--yes" }
+    local batches = cluster.process(cluster.program, words, { log = path "log" })
+    local _ <close> = setmetatable(
+      {},
+      { __close = function() cluster.signal(batches, "sigkill") end }
+    )
+    cluster.eventually("a batch is applied", function() return all() == "1AAA" end)
+    must("restore", path "backup", address(), "--yes")
+    cluster.wait(batches)
+    assert.equal("0AAA", all())
   end)
 
   cluster.it("asks for `upgrade finalize` at level 2", function()

@@ -123,6 +123,22 @@ describe("a one-off transaction", function()
     assert.same(before, c:query "all")
   end)
 
+  it("is rejected if the data has been replaced since its preview", function()
+    local epoch = preview("").epoch
+    assert.equal("data_replaced", select(2, c:exec("", { epoch = epoch + 1 })).code)
+    assert(c:exec("", { epoch = epoch }))
+  end)
+
+  it("cannot remove a module", function()
+    for _, code in ipairs {
+      "state.jobs = nil",
+      "state._modules = nil",
+      "state._modules.jobs = 0",
+    } do
+      assert.matches("use a deploy", select(2, c:exec(code)).message)
+    end
+  end)
+
   it("calls the commands of a module", function()
     assert(c:exec "command.jobs.push { body = 1 } command('jobs.push', { body = 2 })")
     assert.equal(1, c:command("jobs.take", {}).body)
