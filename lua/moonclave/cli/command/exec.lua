@@ -10,6 +10,9 @@ local function read_code(path)
   return code or flags.usage("%s: %s", path, problem)
 end
 
+-- Skips a byte order mark and a shebang, as Lua does in a file. The line numbers stay the same.
+local function without_header(code) return (code:gsub("^\u{FEFF}", ""):gsub("^#![^\n]*", "")) end
+
 return {
   summary = "run Lua as one transaction, to repair data without a deploy",
   usage = "FILE | -e CODE [--dry-run] [--reason TEXT] [flags]",
@@ -56,7 +59,7 @@ own, and gets the result of the previous one as `cursor`. Only the first is prev
     if (options[1] == nil) == (options.eval == nil) then
       flags.usage "give either a FILE, or -e CODE"
     end
-    options.eval = options.eval or read_code(options[1])
+    options.eval = options.eval or without_header(read_code(options[1]))
     if not options.cursor then return end
     local cursor, why = json.decode(options.cursor)
     options.cursor = cursor or flags.usage("--cursor must be JSON: %s", why)

@@ -1,0 +1,15 @@
+-- How `moonclave exec` reads the file with its code.
+local command = require "moonclave.cli.command.exec"
+
+describe("moonclave exec FILE", function()
+  it("skips a byte order mark and a shebang, and keeps the line numbers", function()
+    local path = os.tmpname()
+    finally(function() os.remove(path) end)
+    for _, start in ipairs { "", "\u{FEFF}", "#!/bin/lua", "\u{FEFF}#!/bin/lua" } do
+      assert(io.open(path, "wb")):write(start, "\nreturn #state"):close()
+      local options = { path }
+      command.check(options)
+      assert.equal("\nreturn #state", options.eval)
+    end
+  end)
+end)
