@@ -2,6 +2,7 @@
 -- confirmation, and applies them.
 local differences = require "moonclave.cli.differences"
 local errors = require "moonclave.cli.client.errors"
+local json = require "moonclave.json"
 local printer = require "moonclave.cli.printer"
 
 local M = {}
@@ -30,13 +31,16 @@ local function add_effects(lines, label, prefix, effects)
   if effects.more then add(lines, "", "...") end
 end
 
--- Returns the lines for the output and the result of the code. Both may contain users' data, so
--- control characters must not reach the terminal.
+-- Output and errors may contain users' data, whose control characters must not reach the terminal.
+local function printable(line)
+  return utf8.len(line) and not line:find "[^\t%C]" and line or printer.quote(line)
+end
+
+-- Returns the lines for the output and the result of the code.
 local function lines_of_code(report)
   local lines = {}
   for line in report.output:gmatch "[^\n]+" do
-    local is_plain = utf8.len(line) and not line:find "[^\t%C]"
-    add(lines, lines[1] and "" or "output", is_plain and line or printer.quote(line))
+    add(lines, lines[1] and "" or "output", printable(line))
   end
   if report.result ~= nil then add(lines, "result", printer.line(report.result, true)) end
   return lines
@@ -67,6 +71,7 @@ local function send(cluster, request, seconds)
   local how = { timeout = seconds, session = not request.dry_run }
   local report, err = cluster.client:command("$exec", request, how)
   if report then return report end
+  err.message = tostring(err.message):gsub("[^\n]+", printable)
   if err.code == "too_many_changes" and not request.dry_run then
     err.message = err.message
       .. ". Run it again for a new preview, or allow more with --max-rows or --max-keys"
@@ -108,19 +113,21 @@ local function run_batches(cluster, request, seconds)
     local cursor = request.cursor ~= nil and printer.json(request.cursor) or nil
     local report, err = send(cluster, request, seconds)
     if err and cursor then advise_on_batches(err, request.cursor) end
-    request.cursor = must(report, err).result
+    must(report, err)
     sum.batches, sum.index = sum.batches + 1, report.index
     sum.total_rows = sum.total_rows + report.total_rows
     sum.total_keys = sum.total_keys + report.total_keys
     local reached = report.result and printer.json(report.result)
-    report.result = nil
+    -- The next batch gets exactly what --cursor would give it.
+    request.cursor, report.result = reached and json.decode(reached), nil
     local lines = lines_of_code(report)
     add(
       lines,
       "batch " .. sum.batches,
       totals_text(report) .. (reached and ", cursor " .. reached or "")
     )
-    cluster:print(table.concat(lines, "\n"))
+    -- This is shown with --json too, because an interrupted run continues from the last cursor.
+    io.stderr:write(table.concat(lines, "\n"), "\n")
     if reached and reached == cursor then
       cluster.fail(
         "bad_request",

@@ -41,7 +41,8 @@ local function address() return "--addr=" .. c:address "n1" end
 local function must(...) return expect.exit(0, cluster.moonclave(...)) end
 local function exec(code, ...) return cluster.moonclave("exec", address(), "-e", code, ...) end
 local function apply(code, ...)
-  return json.decode(expect.exit(0, exec(code, "--yes", "--json", ...)))
+  local words = { "exec", address(), "-e", code, "--yes", "--json", ... }
+  return json.decode((expect.exit(0, shell.moonclave(words))))
 end
 local function all() return json.decode(c:http("n1", "GET", "/v1/query/all").body) end
 
@@ -121,6 +122,7 @@ describe("moonclave exec", function()
     apply "state.n = 1"
     local totals = apply(code, "--batches", "--cursor=2")
     assert.same({ 2, 1, "1AxAxAx" }, { totals.batches, totals.total_rows, all() })
+    has(select(2, exec "error '\\27[2J'"), "\\27[2J")
     has(select(2, exec("return 1", "--batches", "--yes")), "its own cursor")
   end)
 

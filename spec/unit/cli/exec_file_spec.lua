@@ -9,7 +9,14 @@ describe("moonclave exec FILE", function()
       assert(io.open(path, "wb")):write(start, "\nreturn #state"):close()
       local options = { path }
       command.check(options)
-      assert.equal("\nreturn #state", options.eval)
+      assert.equal("\nreturn #state", options.code)
     end
+  end)
+
+  it("may be replaced by several -e, but not by empty code", function()
+    local options = { eval = { "local a = 1", "return a" } }
+    command.check(options)
+    assert.equal("local a = 1\nreturn a", options.code)
+    assert.matches("empty", select(2, pcall(command.check, { eval = { " " } })).message)
   end)
 end)

@@ -34,7 +34,7 @@ own, and gets the result of the previous one as `cursor`. Only the first is prev
   connects = true,
   arguments = { "FILE" },
   flags = {
-    { "eval", "the code to run, instead of a file", value = "CODE", short = "e" },
+    { "eval", "the code to run, instead of a file", value = "CODE", short = "e", list = true },
     { "dry-run", "show the effect, and change nothing" },
     { "reason", "why you make this change, for the event and the log", value = "TEXT" },
     {
@@ -59,10 +59,12 @@ own, and gets the result of the previous one as `cursor`. Only the first is prev
     if (options[1] == nil) == (options.eval == nil) then
       flags.usage "give either a FILE, or -e CODE"
     end
-    options.eval = options.eval or without_header(read_code(options[1]))
+    options.code = options.eval and table.concat(options.eval, "\n")
+      or without_header(read_code(options[1]))
+    if not options.code:find "%S" then flags.usage "the code is empty" end
     if not options.cursor then return end
     local cursor, why = json.decode(options.cursor)
-    options.cursor = cursor or flags.usage("--cursor must be JSON: %s", why)
+    options.cursor = cursor or flags.usage("--cursor must be JSON: %s", why or "but not false")
   end,
-  run = function(options, cluster) return exec.run(cluster, options.eval, options) end,
+  run = function(options, cluster) return exec.run(cluster, options.code, options) end,
 }
