@@ -19,10 +19,12 @@ function M.problem(text, ...) problems[#problems + 1] = text:format(...) end
 
 -- ---- options ----
 
+-- Reports a mistake in the command line, and exits.
 local function reject(text, ...)
   M.say(text, ...)
   os.exit(2)
 end
+M.reject = reject
 
 -- Reads the command line. A row is { name, default, help }; a value has the type of its default.
 function M.options(own)

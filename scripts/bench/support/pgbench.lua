@@ -150,7 +150,7 @@ unix_socket_directories = ''
 shared_buffers = %dMB
 max_wal_size = 16GB
 checkpoint_timeout = 1h
-synchronous_standby_names = 'ANY 1 (*)'
+synchronous_standby_names = '%s'
 ssl = %s
 ]]
 
@@ -171,10 +171,10 @@ local SCRIPT = [[
 CALL transact(:account, :teller, :branch, :delta, NULL);
 ]]
 
--- The folder of the newest programs of Debian's packages, or nil.
-M.programs = shell
-  .output "ls -dv /usr/lib/postgresql/*/bin/postgres 2>/dev/null"
-  :match "([^\n]+/)postgres\n$"
+-- The folder of the programs from conda-forge, or else of Debian's newest ones, or nil.
+local servers = systems.current "postgres"
+  or shell.output "ls -dv /usr/lib/postgresql/*/bin/postgres 2>/dev/null"
+M.programs = servers:match "([^\n]+/)postgres\n?$"
 
 -- Returns the program and the arguments that run a program of Postgres. The server does not run
 -- as root.
@@ -193,11 +193,15 @@ end
 
 local function run(...) return kit.output(spawn(...)) end
 
--- n1 is the primary, and the other two nodes are its standbys. With options.tls, all connections
--- use TLS.
+-- n1 is the primary, and the other nodes are its standbys. options: nodes (default 3), and tls for
+-- all connections. For other work than pgbench's, the result also has:
+--   create()           starts the nodes without any table
+--   sql(text, node)    returns what psql prints, or raises an error. The default node is n1
+--   use_script(text)   sets the script that `transact` runs
 function M.postgres(scale, options)
   local tls = options and options.tls
   local c = cluster.new {
+    nodes = options and options.nodes,
     wrap = function(c, name)
       return command("postgres", "-D", c.nodes[name].data, "-p", tostring(c.nodes[name].port))
     end,
@@ -211,13 +215,13 @@ function M.postgres(scale, options)
   local function sql(text, name) return run("psql", "-XAtc", text, address(name or "n1")) end
   local function wait_for_standbys()
     kit.time_until(
-      "both standbys have caught up",
+      "the standbys have caught up",
       kit.now(),
       function()
         return sql(
           "SELECT count(*) FROM pg_stat_replication WHERE replay_lsn >= "
             .. "pg_current_wal_flush_lsn()"
-        ) == "2\n"
+        ) == #c.names - 1 .. "\n"
       end
     )
     kit.settle(c)
@@ -229,7 +233,12 @@ function M.postgres(scale, options)
     assert(not self.nodes[name].process.exited, self:log(name))
     return self:log(name):find "ready to accept"
   end
-  function c.load()
+  c.sql = sql
+  function c.use_script(text)
+    cluster.write_file(script, text)
+    shell.must("chmod a+r %s", shell.quote(script))
+  end
+  function c.create()
     if uv.getuid() == 0 then
       shell.must("chown nobody %s", shell.quote(c.folder))
       assert(
@@ -243,14 +252,16 @@ function M.postgres(scale, options)
     run("initdb", "--username=postgres", "--auth=trust", "--locale=C", "--no-sync", data)
     cluster.write_file(
       data .. "/postgresql.auto.conf",
-      SETTINGS:format(128 + 20 * scale, tls and "on" or "off")
+      SETTINGS:format(
+        128 + 20 * scale,
+        #c.names > 1 and "ANY 1 (*)" or "",
+        tls and "on" or "off"
+      )
     )
     if tls then
       systems.certificate(data)
       shell.must("cd %s && chown --reference=. server.*", shell.quote(data))
     end
-    cluster.write_file(script, SCRIPT)
-    shell.must("chmod a+r %s", shell.quote(script))
     c:start "n1"
     for _, name in ipairs(c:others "n1") do
       run(
@@ -267,6 +278,10 @@ function M.postgres(scale, options)
       )
       c:start(name)
     end
+  end
+  function c.load()
+    c.create()
+    c.use_script(SCRIPT)
     run("pgbench", "--initialize", "--quiet", "--scale=" .. scale, address "n1")
     sql(PROCEDURE)
     sql(
@@ -312,10 +327,9 @@ function M.postgres(scale, options)
   function c.transact(clients, seconds)
     local text = kit.output(pgbench(clients, seconds))
     wait_for_standbys()
-    return {
-      count = tonumber(text:match "actually processed: (%d+)"),
-      rate = tonumber(text:match "tps = ([%d.]+)"),
-    }
+    local count = tonumber(text:match "actually processed: (%d+)")
+    assert(count > 0, "pgbench's time ended while its clients connected: raise --seconds")
+    return { count = count, rate = tonumber(text:match "tps = ([%d.]+)") }
   end
   function c.sum(name, column) -- pgbench calls the balances abalance, tbalance and bbalance
     local prefix = column == "balance" and name:sub(1, 1) or ""

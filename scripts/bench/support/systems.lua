@@ -14,6 +14,23 @@ local uv = require "luv"
 
 local M = {}
 
+-- Returns the path of a program that `make bench` has installed from conda-forge, or nil.
+function M.current(name)
+  local folder = os.getenv "BENCH_PEERS"
+  return folder and uv.fs_realpath(folder .. "/bin/" .. name)
+end
+
+-- Returns the version of the program that `env` runs with these arguments, or nil if it fails.
+function M.version(...)
+  local words = {}
+  for i, word in ipairs { ... } do
+    words[i] = shell.quote(word)
+  end
+  -- Postgres hangs if the sanitizers of the specs are preloaded.
+  local code, text = shell.run("env -u LD_PRELOAD %s --version", table.concat(words, " "))
+  return code == 0 and text:match "%d[%d.]+" or nil
+end
+
 local function rpc(method, arguments)
   return "\x94\0\xce\0\0\0\0" .. channel.pack(method) .. channel.pack { arguments }
 end
@@ -213,7 +230,7 @@ tls-replication yes
 tls-ciphersuites TLS_AES_128_GCM_SHA256
 ]]
 
--- options: tls, and replica, which adds n2 as an asynchronous replica of n1.
+-- options: program, tls, and replica, which adds n2 as an asynchronous replica of n1.
 function M.redis(options)
   options = options or {}
   local c, tls = cluster.new { nodes = options.replica and 2 or 1 }, ""
@@ -232,13 +249,14 @@ function M.redis(options)
         name == "n2" and "replicaof 127.0.0.1 " .. c.nodes.n1.port or "",
       }, "\n")
     )
-    return "redis-server", { node.data .. ".conf" }
+    return options.program or "redis-server", { node.data .. ".conf" }
   end
   c.protocol, c.requests, c.success = native.resp, set_and_get, ":%-?%d+\r\n"
   function c:ready(name)
     if name == "n1" then return self:log(name):find "Ready to accept connections" end
-    -- A replica rewrites its AOF after the first synchronization.
-    return self:log(name):find "AOF rewrite finished successfully"
+    -- A replica rewrites its AOF after the first synchronization. Valkey reuses the snapshot.
+    local log = self:log(name)
+    return (log:find "AOF rewrite finished successfully" or log:find "Reused RDB file")
       and self:log("n1"):find "Synchronization with replica %S+ succeeded"
   end
   function c.leader() return "n1" end

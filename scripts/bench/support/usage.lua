@@ -26,11 +26,16 @@ local function add_process(used, pid)
   end
 end
 
+-- Returns the processor time of the descendants of a process, or of "self", that have ended and
+-- were waited for (cutime and cstime), such as Postgres' autovacuum workers.
+function M.ended_children_seconds(pid)
+  local user, system = proc("%s/stat", pid):match("^.*%)" .. (" %S+"):rep(13) .. " (%d+) (%d+)")
+  return (user + system) / TICKS_PER_SECOND
+end
+
 local function read(c, name)
   local pid = c.nodes[name].process.pid
-  -- cutime and cstime: the children that have ended, such as Postgres' autovacuum workers
-  local user, system = proc("%d/stat", pid):match("^.*%)" .. (" %S+"):rep(13) .. " (%d+) (%d+)")
-  local seconds = kit.processor_seconds(c, { name }) + (user + system) / TICKS_PER_SECOND
+  local seconds = kit.processor_seconds(c, { name }) + M.ended_children_seconds(pid)
   local used = { us = seconds * 1e6, disk_bytes = 0, call_bytes = 0, switches = {} }
   add_process(used, pid)
   for child in proc("%d/task/%d/children", pid, pid):gmatch "%d+" do

@@ -74,6 +74,20 @@ describe("the benchmarks #extra", function()
     )
   end)
 
+  it("compare work on whole tables, and notice an import that loses a line", function()
+    cluster.in_folder(function(folder)
+      local lossy = folder .. "/lossy"
+      local script =
+        '#!/bin/sh\n[ "$1" != import ] || sed -i "100{/path/d}" "$3"\nexec %s "$@"\n'
+      shell.write(lossy, script:format(shell.quote(cluster.program)))
+      shell.must("chmod +x %s", shell.quote(lossy))
+      local flags = "--only=plain,state --without=postgres --against=" .. shell.quote(lossy)
+      local text = expect.exit(1, run("bulk", folder, flags))
+      assert.matches("\n| add rules +| processor s[^|]*| [%d.]+ +| %d", text)
+      assert.matches("section state failed: [^\n]*99 of 100 users were exported", text)
+    end)
+  end)
+
   it("measure the program that --program names", function()
     cluster.in_folder(function(folder)
       local text = expect.exit(1, run("peers", folder, "--only=failover --program=/bin/false"))

@@ -1,0 +1,186 @@
+-- `make bench WHAT=bulk`: imports, exports, new rules and reads of a large table, against an
+-- earlier program and beside Postgres (README.md).
+local cluster = require "support.cluster"
+local datasets = require "scripts.bench.support.datasets"
+local kit = require "scripts.bench.support.kit"
+local pgbench = require "scripts.bench.support.pgbench"
+local programs = require "support.upgrades.programs"
+local releases = require "support.releases"
+local systems = require "scripts.bench.support.systems"
+local usage = require "scripts.bench.support.usage"
+local uv = require "luv"
+
+local BASELINE, built = releases.first_with(2), uv.fs_realpath(cluster.program)
+local options = kit.options {
+  { "rows", 500000, "the number of rows or records" },
+  { "rounds", 5, "how often each read is measured; all other work is measured once" },
+  { "against", "", "the program to compare with, instead of release " .. BASELINE.version },
+  { "without", "", "postgres: do not measure it" },
+}
+local VISIT_INTERVAL_MS = 20
+local COUNT = math.max(kit.shrunk(options.rows), datasets.PAGE)
+local OTHER = options.against == "" and BASELINE.version or "the other"
+
+if options.against == "" then
+  if cluster.program ~= built then
+    kit.reject "--program needs --against, with a program that was built in the same way"
+  end
+  kit.say("building release %s, unless an earlier run has done so ...", BASELINE.version)
+  options.against = programs.of_commit(BASELINE.commit, { optimized = true })
+end
+
+local report = { { "work", "figure", "this program", OTHER, "ratio", "Postgres", "ratio" } }
+local FIGURES = {
+  { "command_s", "processor s, the command" },
+  { "node_s", "processor s, the busiest node" },
+  { "nodes_s", "processor s, all nodes" },
+  { "total_s", "processor s, the command and all nodes" },
+  { "written_mb", "MB in write calls, most of any node" },
+  { "seconds", "elapsed s" },
+  { "p99_ms", "another client: p99 ms" },
+  { "max_ms", "another client: longest ms" },
+  { "visits", "another client: commands" },
+}
+
+local function add_row(work, title, results, field)
+  local cells = { work, title, (kit.median(results.this, field)) }
+  for _, name in ipairs { "other", "postgres" } do
+    local theirs = results[name]
+    local value = theirs and theirs[1][field] and kit.median(theirs, field)
+    table.insert(cells, value or "")
+    table.insert(cells, value and value > 0 and kit.median(results.this, field, theirs) or "")
+  end
+  table.insert(report, cells)
+end
+
+-- ---- measuring ----
+
+-- Runs `body` while a client inserts rows into another table. Returns its sorted latencies in ms.
+-- No command waits for the one before, because a long stall would then count only once.
+local function with_visits(c, body)
+  local leader, times, sent, failure = c:leader(), {}, 0, nil
+  local idle <close>, before = kit.group(), c.count(leader, "visits")
+  local function visit()
+    sent = sent + 1
+    local connection, began = table.remove(idle) or c:client(leader), kit.now()
+    local answer, why =
+      connection:request("POST", "/v1/command/visit", ('{"id":%d}'):format(c.visits + sent))
+    if not answer or answer.status ~= 200 then failure = why or answer.body end
+    table.insert(times, (kit.now() - began) * 1000)
+    table.insert(idle, connection)
+  end
+  cluster.with_clients(1, function(_, going)
+    while going() do
+      cluster.spawn(visit)
+      cluster.sleep(VISIT_INTERVAL_MS)
+    end
+    cluster.eventually("each command is answered", function() return #times == sent end)
+  end, body)
+  c.visits = c.visits + sent
+  if failure or c.count(leader, "visits") ~= before + sent then
+    kit.problem("%s: a command of another client failed: %s", c.title, failure or "it is lost")
+  end
+  table.sort(times)
+  return times
+end
+
+-- Returns the FIGURES of one of the functions of datasets.lua.
+local function measure(c, action)
+  c.wait_until_written()
+  kit.settle(c)
+  local meter, result = usage.meter(c), {}
+  local function run()
+    local began, before = kit.now(), usage.ended_children_seconds "self"
+    c[action]()
+    result.seconds = kit.now() - began
+    result.command_s = usage.ended_children_seconds "self" - before
+    c.wait_until_written()
+  end
+  if c.name == "postgres" then
+    run()
+  else
+    local times = with_visits(c, run)
+    result.p99_ms, result.max_ms = times[math.ceil(#times * 0.99)], times[#times]
+    result.visits = #times
+  end
+  kit.settle(c)
+  local used = meter()
+  result.node_s, result.nodes_s = used.node_us / 1e6, used.us / 1e6
+  result.total_s, result.written_mb = result.command_s + result.nodes_s, used.call_bytes / 1e6
+  kit.say("  %s, %s: %.1f s", action, c.title, result.seconds)
+  return result
+end
+
+-- Measures an action on each system, and then calls the functions that `checks` names.
+local function compare(group, work, action, checks)
+  local results = kit.alternate(group, function(c) return measure(c, action) end, 1)
+  for _, c in ipairs(group) do
+    for _, check in ipairs(checks) do
+      c[check]()
+    end
+  end
+  for i, figure in ipairs(FIGURES) do
+    add_row(i == 1 and work or "", figure[2], results, figure[1])
+  end
+end
+
+local function compare_reads(group, work, query)
+  local results = kit.alternate(group, function(c) return c.read(query, options.seconds) end)
+  add_row(work, "processor µs, the asked node", results, "us")
+end
+
+-- ---- sections ----
+
+-- Starts the systems, and adds them to the group. setup: { rules, in_state }.
+local function start(group, setup)
+  local function add(name, title, c)
+    c.name, c.title, c.visits = name, title, 0
+    table.insert(group, c)
+    c.prepare()
+  end
+  local function moonclave(program, flags)
+    return datasets.moonclave(
+      COUNT,
+      { program = program, flags = flags, rules = setup.rules, in_state = setup.in_state }
+    )
+  end
+  add("this", "this program", moonclave(cluster.program, kit.split(options.flags)))
+  add("other", OTHER, moonclave(options.against, {}))
+  if options.without ~= "postgres" and not setup.in_state then
+    add("postgres", "Postgres", datasets.postgres(COUNT, { nodes = 1, rules = setup.rules }))
+  end
+end
+
+local function plain()
+  local group <close> = kit.group()
+  start(group, {})
+  compare(group, "import, plain", "import", { "verify_count" })
+  compare(group, "export", "export", { "verify_export" })
+  compare_reads(group, "a declared SELECT by key", "user")
+  compare_reads(group, "a Lua query of 20 rows", "page")
+  compare(group, "add rules", "add_rules", { "verify_rules", "verify_count" })
+end
+
+local function rules()
+  local group <close> = kit.group()
+  start(group, { rules = true })
+  local checks = { "verify_rules", "verify_count", "export", "verify_export" }
+  compare(group, "import, with rules", "import", checks)
+end
+
+local function state()
+  local group <close> = kit.group()
+  start(group, { in_state = true })
+  compare(group, "import into the state", "import", { "export", "verify_export" })
+end
+
+kit.main({ { "plain", plain }, { "rules", rules }, { "state", state } }, function()
+  print(("%s. %s rows, on three nodes."):format(kit.machine(), kit.number(COUNT)))
+  if options.without ~= "postgres" and pgbench.programs then
+    print(
+      ("Postgres %s is one server."):format(systems.version(pgbench.programs .. "postgres"))
+    )
+  end
+  print "Each ratio is this program's figure, divided by the one to the left of the ratio."
+  kit.markdown(report)
+end)
