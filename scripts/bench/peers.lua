@@ -1,31 +1,36 @@
 -- `make bench`: what a request costs the leader and a follower, and what clients get, beside Redis,
 -- Tarantool, etcd and Postgres. README.md describes the conditions.
+local accounts = require "scripts.bench.support.accounts"
 local callgrind = require "support.callgrind"
 local cluster = require "support.cluster"
 local connect = require "scripts.bench.support.batches"
+local datasets = require "scripts.bench.support.datasets"
 local kit = require "scripts.bench.support.kit"
 local pgbench = require "scripts.bench.support.pgbench"
 local renewals = require "scripts.bench.support.renewals"
-local shell = require "support.shell"
+local summary = require "scripts.bench.support.summary"
 local systems = require "scripts.bench.support.systems"
 local workloads = require "scripts.bench.support.workloads"
 
 local options = kit.options {
   { "rounds", 5, "how often each time and each rate is measured" },
   { "scale", 10, "the scale of the section pgbench" },
+  { "branches", 100, "the scale of the section accounts" },
+  { "rows", 500000, "the rows of the section import" },
   { "without", "", "leave these out: redis,tarantool,etcd,postgres" },
 }
 options.leader = true -- Redis, Tarantool and Postgres accept writes nowhere else
 
 local BATCH, CLIENTS = 32, 64
+local VALKEY = systems.current "valkey-server"
 local TITLES = {
   moonclave = "Moonclave",
-  redis = "Redis",
+  redis = VALKEY and "Valkey" or "Redis",
   tarantool = "Tarantool",
   etcd = "etcd",
   postgres = "Postgres",
 }
-local absent, tables = {}, {}
+local absent, tables, measured = {}, {}, {}
 for _, name in ipairs(kit.split(options.without)) do
   assert(TITLES[name] and name ~= "moonclave", name .. " cannot be left out: see --help")
   absent[name] = true
@@ -51,7 +56,7 @@ end
 local function new(name, tls, app)
   local c = name == "moonclave"
       and systems.moonclave { app = app, secret = tls, flags = kit.split(options.flags) }
-    or systems[name] { tls = tls, replica = true }
+    or systems[name] { tls = tls, replica = true, program = name == "redis" and VALKEY }
   c.name, c.title = name, TITLES[name]
   return c
 end
@@ -142,7 +147,7 @@ local function costs(caption, method)
   for i, name in ipairs(names) do
     head[i + 2] = TITLES[name]
   end
-  head[#head + 1] = "leader against Redis"
+  head[#head + 1] = "leader against " .. TITLES.redis
   local rows = new_table(caption, head)
   for _, tls in ipairs { true, false } do
     for _, suite in ipairs(SUITES) do
@@ -263,7 +268,7 @@ local function with_script(redis)
   local put = workloads.redis_put(connection)
   return setmetatable({
     name = "script",
-    title = "Redis, equal script",
+    title = TITLES.redis .. ", equal script",
     requests = function(key, value) return put("h" .. key:sub(2), value) end,
   }, { __index = redis })
 end
@@ -276,7 +281,7 @@ local function rates()
       group[i] = new(name, tls)
       group[i]:start()
       if name == "redis" then
-        group[i].title = "Redis, plain command"
+        group[i].title = TITLES.redis .. ", plain command"
         table.insert(writers, with_script(group[i]))
       end
       table.insert(writers, group[i])
@@ -286,9 +291,16 @@ local function rates()
     for _, c in ipairs(writers) do
       kit.fill(c, work.keys, work.size)
     end
-    add_rates(puts, tls, writers, kit.alternate(writers, measure))
+    local written = kit.alternate(writers, measure)
+    add_rates(puts, tls, writers, written)
     work.gets, work.seconds = true, options.seconds / 2
-    add_rates(gets, tls, group, kit.alternate(group, measure))
+    local read = kit.alternate(group, measure)
+    add_rates(gets, tls, group, read)
+    if tls then
+      measured.puts, measured.gets = written, read
+    else
+      measured.plain_puts = written
+    end
   end
 end
 
@@ -308,6 +320,41 @@ local function transactions()
     pgbench.verify(c, scale, counts[c.name])
   end
   add_rates(new_rates("pgbench's transaction at scale " .. scale), true, group, results)
+  measured.pgbench = results
+end
+
+-- ---- SQL tables ----
+
+local function sql_transactions()
+  local rows = new_table("pgbench with SQL tables, without TLS.", { "what", "measured" })
+  local function row(title, value, unit)
+    table.insert(rows, { title, kit.number(value) .. unit })
+  end
+  local setup = {
+    flags = options.flags,
+    branches = options.branches,
+    against = "",
+    without = absent.postgres and "postgres",
+  }
+  measured.accounts = accounts(setup, row, 5 * options.seconds).accounts()
+end
+
+local function import()
+  local subjects, count = {}, kit.shrunk(options.rows)
+  for i, name in ipairs(present "moonclave,postgres") do
+    subjects[i] = { name = name }
+  end
+  measured.import = kit.alternate(subjects, function(subject)
+    local c <close> = datasets[subject.name](count, { flags = kit.split(options.flags) })
+    c.prepare()
+    c.wait_until_written()
+    local began = kit.now()
+    c.import()
+    local seconds = kit.now() - began
+    c.wait_until_written()
+    c.verify_count()
+    return { seconds = seconds }
+  end)
 end
 
 -- ---- leases ----
@@ -379,6 +426,7 @@ local function failover()
     group[i]:start()
   end
   local results = kit.alternate(group, kill_leader)
+  measured.failover = results
   local rows = new_table(
     "From `kill -9` of the leader until another node acknowledges a write.",
     { "", "median ms", "min", "max" }
@@ -390,20 +438,23 @@ end
 
 -- ---- the report ----
 
+-- Returns the peers with their versions: as one text, and by name without the patch level.
 local function versions()
-  local list, programs =
-    {}, {
-      redis = "redis-server",
-      tarantool = shell.quote(systems.TARANTOOL[1]) .. " " .. shell.quote(systems.TARANTOOL[2]),
-      etcd = "etcd",
-      postgres = (pgbench.programs or "") .. "postgres",
-    }
+  local list, titles = {}, {}
+  local programs = {
+    redis = { VALKEY or "redis-server" },
+    tarantool = systems.TARANTOOL,
+    etcd = { "etcd" },
+    postgres = { (pgbench.programs or "") .. "postgres" },
+  }
   for _, name in ipairs(present "redis,tarantool,etcd,postgres") do
-    -- Postgres hangs if the sanitizers of the specs are preloaded.
-    local code, text = shell.run("env -u LD_PRELOAD %s --version", programs[name])
-    if code == 0 then list[#list + 1] = TITLES[name] .. " " .. text:match "%d[%d.]+" end
+    local version = systems.version(table.unpack(programs[name]))
+    if version then
+      list[#list + 1] = TITLES[name] .. " " .. version
+      titles[name] = list[#list]:gsub("%.%d+$", "")
+    end
   end
-  return table.concat(list, ", ")
+  return table.concat(list, ", "), titles
 end
 
 kit.main({
@@ -412,18 +463,29 @@ kit.main({
   { "loops", loops },
   { "rates", rates },
   { "pgbench", transactions },
+  { "accounts", sql_transactions },
+  { "import", import },
   { "renewals", renewal_costs },
   { "failover", failover },
 }, function()
-  print(("%s. %s"):format(kit.machine(), versions()))
+  local peers, titles = versions()
+  print(("%s. %s"):format(kit.machine(), peers))
   print(
     ("All nodes and clients share these cores. Times and rates are medians of %d rounds."):format(
       options.rounds
     )
   )
-  print "Redis and Tarantool do not wait for their replica. Debian's Tarantool has no TLS."
+  print(
+    TITLES.redis
+      .. " and Tarantool do not wait for their replica. Debian's Tarantool has no TLS."
+  )
   for _, rows in ipairs(tables) do
     print("\n" .. rows.caption)
     kit.markdown(rows)
   end
+  summary(measured, titles, {
+    scale = kit.shrunk(options.scale),
+    branches = kit.shrunk(options.branches),
+    rows = kit.shrunk(options.rows),
+  })
 end)

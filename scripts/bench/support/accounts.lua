@@ -116,6 +116,7 @@ local function warm(c)
   row("bytes in write calls during the warm-up: " .. c.name, used.call_bytes, "")
 end
 
+-- Returns the rounds of this program and of Postgres, each with the FIGURES.
 function M.accounts()
   local group <close>, scale = kit.group(), kit.shrunk(options.branches)
   for i, program in ipairs(programs()) do
@@ -150,6 +151,7 @@ function M.accounts()
     end
     pgbench.verify(c, scale, count)
   end
+  return { moonclave = results[group[1].name], postgres = results.Postgres }
 end
 
 -- Runs in turn differ by more than the index costs. So one load drives two single nodes at the same

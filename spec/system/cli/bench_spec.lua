@@ -41,7 +41,8 @@ describe("the benchmarks #extra", function()
           run(
             "peers",
             folder,
-            "--only=time,rates,pgbench,renewals,failover --without=tarantool,etcd,postgres"
+            "--only=time,rates,pgbench,import,renewals,failover "
+              .. "--without=tarantool,etcd,postgres"
           )
         )
         for _, title in ipairs { "put", "insert", "pgbench" } do
@@ -53,6 +54,8 @@ describe("the benchmarks #extra", function()
         assert.matches("\n| Redis, equal script +| yes | %d", text)
         assert.matches("\n| all at once +| Moonclave | %d", text)
         assert.matches("\n| together, from one client | Moonclave | %d", text)
+        assert.matches("\n| Writes of 256 bytes per second +| [%d,.]+ +| Redis %d", text)
+        assert.matches("\n| Import of 100 rows[^|]*| [%d.]+ s ", text)
         assert.equal(6, select(2, text:gsub("\n| Moonclave ", "")), text)
         assert.equal("", shell.output("ls " .. shell.quote(folder)))
       end)
