@@ -4,16 +4,13 @@
 
 #include "base/msgpack/mp.h"
 #include "rows/changes.h"
+#include "rows/sql_text.h"
 #include "store/sql/file_sum.h"
 #include "store/sql/search.h"
 #include "store/sql/statistics.h"
 #include "store/sql/tables.h"
 
 #include <sqlite3.h>
-
-#define NAME \
-    "\"%.*s\"" /* the format of a table's or a column's name, which has no quotes in it \
-                */
 
 /* A prepared statement for a table. */
 struct sql_prepared {
