@@ -63,6 +63,7 @@ static void arm_timer(struct host *host)
     if (host_runs(host)) at_us = sooner(at_us, compare_states_wakes_us(host->divergence));
     at_us = sooner(at_us, sooner(host->snapshots->check_us, host->apply->timers.wake_us));
     at_us = sooner(at_us, host->apply->builds.wake_us);
+    at_us = sooner(at_us, host->requests->validation.wake_us);
     at_us = sooner(at_us, sooner(live_wakes_us(host), long_wakes_us(host)));
     at_us = sooner(at_us, sooner(space_wakes_us(host), sql_wakes_us(host)));
     at_us = sooner(at_us, host->requests->trial.repeat_us);
@@ -181,6 +182,7 @@ void host_background_done(struct host *host)
 {
     if (!enter(host)) return;
     background_done(host);
+    validation_choose(host);
     live_catch_up(host);
     selects_recheck(host);
     leave(host);
@@ -517,6 +519,7 @@ void host_free(struct host *host)
     host->dead = true;
     background_abandon(host);
     live_close(host);
+    validation_stop(host);
     selects_deinit(host);
     reads_deinit(host);
     waiters_deinit(&host->waiters);
@@ -620,6 +623,7 @@ bool host_iterate(struct host *host)
     submit_route(host);
     bool more = apply_poll(host, until_us);
     host->apply->builds.wake_us = builds_poll(host);
+    validation_poll(host);
     more |= run_queries(host, until_us);
     more = maintain(host, more);
     finish(host);

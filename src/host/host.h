@@ -133,7 +133,7 @@ struct host_select {
     uint64_t client;    /* request.client */
     struct slice bytes; /* see rows/select.h */
     size_t bytes_max;   /* of its result */
-    uint64_t ms_max;    /* its time limit */
+    uint64_t ms_max;    /* its time limit; 0: none */
 };
 
 /* A node's newest state, which the replay of the next process must reproduce. */

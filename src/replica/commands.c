@@ -48,7 +48,8 @@ enum error_code apply_session(struct replica *replica)
 
 /* The machine keeps the stages of the indexes and references that a deploy has added
  * (script/fsm/sql/builds.c) and the cursors of its fills (fills.c), and takes one step for each
- * NOOP_BUILD. The entry does nothing if another deploy has come first. */
+ * NOOP_BUILD. With "offenders" and "rule", the entry is a struct machine_verdict instead. It does
+ * nothing if another deploy or a restore has come first. */
 void ask_for_build(struct replica *replica, const struct noop *noop)
 {
     if (noop->number == replica->system.app_index && !entry_is_skipped(replica))
@@ -57,5 +58,10 @@ void ask_for_build(struct replica *replica, const struct noop *noop)
 
 enum error_code call_build(struct replica *replica)
 {
-    return replica->machine.build(replica->machine.context, &replica->call.stamps);
+    const struct slice payload = replica->entry.payload.bytes;
+    struct machine_verdict verdict;
+    const bool has_verdict = mp_get_string(payload, "offenders", &verdict.offenders) &&
+                             mp_get_string(payload, "rule", &verdict.rule);
+    return replica->machine.build(replica->machine.context, &replica->call.stamps,
+                                  has_verdict ? &verdict : NULL);
 }

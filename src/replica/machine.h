@@ -13,6 +13,7 @@
 #include "base/error.h"
 #include "base/settings/settings.h"
 #include "rows/lookup.h"
+#include "rows/offenders.h"
 #include "rows/select.h"
 
 #include <stdatomic.h>
@@ -64,8 +65,16 @@ struct machine_timer {
 /* Counts the indexes and references of SQL tables that are not ready, by their stage. */
 struct machine_builds {
     uint64_t building, validating, failed;
+    bool needs_step; /* One that has not failed waits for a step of machine.build. */
+    /* These two are for the batches below LEVEL_REPAIRS. */
     uint64_t checked_rows;
     bool may_be_repaired; /* Rows have changed since one of them has failed. */
+};
+
+/* What the leader has found when it checked all rows for a struct unproven_rule. */
+struct machine_verdict {
+    struct slice rule;      /* its name */
+    struct slice offenders; /* a text with keys of rows; empty: all rows obey the rule */
 };
 
 /* Counts the fills of columns that have not finished. The fields are like those above. */
@@ -211,8 +220,15 @@ struct machine {
      */
     size_t (*follow_rows)(void *context, const struct row_source *file);
     /* Takes one short step for the indexes, references and fills that `pending` counts, and regards
-     * all indexes as built. Run limits and INTERNAL are as for apply. Null if `reads` is. */
-    enum error_code (*build)(void *context, const struct machine_entry *entry);
+     * all indexes as built. From LEVEL_REPAIRS on, a step validates nothing. A call with a
+     * `verdict`, which may be null, then only makes that rule ready or failed, if it is unproven.
+     * Run limits and INTERNAL are as for apply. Null if `reads` is. */
+    enum error_code (*build)(void *context, const struct machine_entry *entry,
+                             const struct machine_verdict *verdict);
+    /* Finds the next rule that needs a verdict, or returns false. *position begins at 0, and is
+     * valid until a deploy or a restore. *rule is valid until the machine next changes. Null if
+     * `reads` is. */
+    bool (*next_unproven)(void *context, size_t *position, struct unproven_rule *rule);
 
     /* Returns a hash of the whole state. This is cheap, because the hash is updated with every
      * change. */

@@ -94,6 +94,14 @@ void noop_encode_hash(raft_index index, uint64_t hash, struct buffer *out)
     mp_put_u64(&map, "index", index);
 }
 
+void noop_encode_verdict(raft_index app_index, struct machine_verdict verdict, struct buffer *out)
+{
+    struct mp_map map = mp_map_begin(out);
+    mp_put_u64(&map, noop_rows[NOOP_BUILD].key, app_index);
+    mp_write_string(mp_put(&map, "offenders"), verdict.offenders);
+    mp_write_string(mp_put(&map, "rule"), verdict.rule);
+}
+
 /* Returns the row of a payload that is not empty, or null if this program does not know it. */
 static const struct noop_row *noop_decode(struct slice payload, struct noop *noop)
 {

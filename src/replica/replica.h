@@ -220,6 +220,8 @@ enum noop_kind {
 /* Appends the payload of a NOOP of any kind but NOOP_HASH. */
 void noop_encode(enum noop_kind kind, uint64_t number, struct buffer *out);
 void noop_encode_hash(raft_index index, uint64_t hash, struct buffer *out);
+/* Appends a NOOP_BUILD with a verdict for the app that was installed at this index. */
+void noop_encode_verdict(raft_index app_index, struct machine_verdict verdict, struct buffer *out);
 
 /* ---- the replicated time (clock.c) ---- */
 

@@ -8,6 +8,7 @@
  *   epoch       ctx.epoch, which a feed reads with _epoch(). Missing: 0
  *   user        the value of `:user`. Missing: NULL
  *   name        the name of the app's query. Missing: the statement is ad hoc
+ *   internal    true: the host has written the statement, so a simulator does not limit its steps
  *   columns     true: the result is {"columns": [NAME ...], "rows": [[VALUE ...] ...]}. Otherwise
  *               it is a list of maps, which leave out NULL
  */

@@ -201,14 +201,21 @@ function kinds.build(level, code)
   assert(machine:load(bundle(app:format(before or "", count, command))) == "ok")
   local verdict = machine:upgrade(bundle(app:format(change, count, command)), ENTRY)
   if verdict ~= "ok" then return verdict end
+  -- The leader first reports offending rows, and then none. Level 2 takes these as plain steps.
+  local function verdict_at(step)
+    local offenders = ({ [5] = "{ n = 1 }", [7] = "" })[step]
+    local rule = change:find "references" and "t(v)" or change:find "unique" and "t.i"
+    if offenders and rule then return rule, offenders end
+  end
   local codes, trace = {}, {}
   for i = 1, 8 do
     local entry = { index = 1 + 2 * i, term = 1, time = 1000 * i }
     machine:advance(entry)
     local result, _, bytes = machine:apply(entry, "run")
     entry.index = entry.index + 1
-    codes[i], trace[i] =
-      result, bytes .. machine:steps() .. machine:build(entry) .. machine:hash()
+    local steps = machine:steps()
+    local built = machine:build(entry, verdict_at(i))
+    codes[i], trace[i] = result, bytes .. steps .. built .. machine:hash()
   end
   return table.concat(codes, " ") .. ", " .. source.digest(table.concat(trace))
 end

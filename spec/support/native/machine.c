@@ -36,12 +36,17 @@ static int machine_apply_bytes(lua_State *L)
     return push_reply(L, self->machine.apply(self->fsm, &entry, check_slice(L, 3), &reply), &reply);
 }
 
-/* machine:build(entry): takes a step for new indexes, references and fills, and returns its code */
+/* machine:build(entry, rule, offenders): takes a step for new indexes, references and fills, or
+ * with `rule` a verdict. Returns its code. */
 static int machine_build(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
     struct machine_entry entry = check_entry(L, 2);
-    lua_pushstring(L, error_name(self->machine.build(self->fsm, &entry)));
+    const struct machine_verdict verdict = {slice_text(luaL_optstring(L, 3, "")),
+                                            slice_text(luaL_optstring(L, 4, ""))};
+    const enum error_code code =
+        self->machine.build(self->fsm, &entry, verdict.rule.size > 0 ? &verdict : NULL);
+    lua_pushstring(L, error_name(code));
     return 1;
 }
 
@@ -123,9 +128,10 @@ static enum error_code retrying_fire(void *fsm, const struct machine_entry *entr
     RETRYING(fire(fsm, entry, skip, timer, reply));
 }
 
-static enum error_code retrying_build(void *fsm, const struct machine_entry *entry)
+static enum error_code retrying_build(void *fsm, const struct machine_entry *entry,
+                                      const struct machine_verdict *verdict)
 {
-    RETRYING(build(fsm, entry));
+    RETRYING(build(fsm, entry, verdict));
 }
 
 static enum error_code retrying_upgrade(void *fsm, const struct machine_entry *entry,

@@ -264,6 +264,14 @@ describe("the health rules", function()
     assert.matches("needs 61 MiB of free disk space .* has 40", problems(status))
   end)
 
+  it("report a leader that cannot validate a new index", function()
+    local status = healthy()
+    status.tables_indexes = { building = 0, validating = 1, failed = 0, checked_rows = 0 }
+    assert.equal("", problems(status))
+    status.tables_indexes.error = "cannot validate t.i"
+    assert.equal("tables n1: cannot validate t.i", problems(status))
+  end)
+
   it("choose the remedy for the SQL tables by the cause", function()
     local status = healthy()
     for tables, remedy in pairs { full = "add_capacity", locked = "check_machine" } do

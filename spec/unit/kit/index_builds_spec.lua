@@ -52,7 +52,7 @@ describe("a new index or reference", function()
     deploy(UNIQUE)
     c:settle()
   end
-  local FAILED = { building = 0, validating = 0, failed = 1, checked_rows = 599 }
+  local FAILED = { building = 0, validating = 0, failed = 1, checked_rows = 0 }
 
   it(
     "rejects the deploy for a small table's duplicates, unless migrate repairs them",
@@ -205,7 +205,7 @@ describe("a new index or reference", function()
       c:crash(c:leader())
       assert(c:join "n4")
       c:settle()
-      assert.equal(2899, stages("n4").checked_rows)
+      assert.equal("they begin with { id = 2900 } like { id = 3000 }", c:health("n4")[1].detail)
       run "sql.delete('t', { id = 3000 })"
       c:run(3)
       assert.is_nil(stages "n4")
@@ -253,16 +253,65 @@ describe("a new index or reference", function()
   end)
 
   it("stays readable while it is made unique, and a new leader finishes the check", function()
-    start(10000, PLAIN, 3)
-    deploy(UNIQUE)
-    assert.equal(9, run(RANGE))
+    start(1100, PLAIN, 3)
+    local migrate = [[function fsm.migrate(state, _, ctx)
+      return { found = run(state, { code = %q }, ctx) }
+    end]]
+    deploy(UNIQUE .. migrate:format(RANGE), 2)
+    assert.same({ found = 9 }, c:state(c:leader()))
     assert.equal(1, stages().validating)
-    assert.matches("t.by_v is being validated: %d+ rows are checked", c:health()[1].text)
+    assert.matches("t.by_v is being validated$", c:health()[1].text)
     c:crash(c:leader())
     c:settle()
     assert.equal(9, run(GET))
-    deploy(UNIQUE .. "t.columns.more = 'string?'")
+    deploy(UNIQUE .. "t.columns.more = 'string?'", 2)
     assert.is_nil(stages())
+  end)
+
+  it("proposes nothing for a failed rule while its offending rows stay the same", function()
+    start_failed()
+    local before = c:status("n1").commit_index
+    for id = 2001, 2010 do
+      run(("sql.put('t', { id = %d, v = %d })"):format(id, id))
+      c:run(2.5)
+    end
+    local others = c:status("n1").commit_index - before - 10
+    assert(others < 10, others .. " further entries")
+  end)
+
+  it("finds a duplicate that the file lacks when the rule begins to be enforced", function()
+    start(1100)
+    c:disk_latency("n1", 0.02)
+    -- Each run moves the duplicate, until the rule rejects that.
+    local text = [[function fsm.migrate(_, _, ctx)
+      ctx.after(1, "move", 1)
+      return {}
+    end
+    function fsm.commands.move(state, v, ctx)
+      if not pcall(ctx.sql.put, "t", { id = 1100, v = v }) then return end
+      state.v = v
+      ctx.after(1, "move", v + 1)
+    end]]
+    deploy(UNIQUE .. text, 2)
+    c:settle()
+    local detail = ("they begin with { id = %d } like { id = 1100 }"):format(c:state("n1").v)
+    assert.equal(detail, c:health()[1].detail)
+  end)
+
+  it("ignores a verdict that a deploy has overtaken", function()
+    start(1100, "", 3)
+    run "for id = 1, 2 do sql.put('t', { id = id, v = 1, p = 1 }) end"
+    deploy "t.indexes = { i = { 'v', unique = true }, other = { 'p' } }"
+    c:settle()
+    local recheck_at = c:now() + 2
+    run "sql.update('t', { id = 2 }, { v = 2 })"
+    c:run(recheck_at - 0.1 - c:now())
+    for _, node in ipairs(c.names) do
+      if node ~= c:leader() then c:disk_latency(node, 0.2) end
+    end
+    deploy "t.indexes = { i = { 'p', unique = true }, other = { 'v' } }"
+    c:settle()
+    assert.same(FAILED, stages())
   end)
 
   it("cascades to children in many pages of the file", function()

@@ -212,7 +212,9 @@ struct host {
     /* Until this time the same snapshot is offered, because a follower is fetching the SQL file for
      * it; 0: no follower is. */
     uint64_t offer_until_us;
-    uint64_t sql_changed; /* a sql_bit for each changed table; live queries reset the set */
+    uint64_t sql_changed;   /* a sql_bit for each changed table; live queries reset the set */
+    uint64_t sql_unchecked; /* the same, but requests/validation.c resets it */
+    struct error validation_error; /* why this leader cannot check a new rule, or OK */
 
     /* The state of each topic. Its internal.h defines the struct, so other topics cannot use it. */
     struct apply *apply; /* entries/ */

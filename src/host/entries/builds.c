@@ -1,6 +1,7 @@
 /*
  * Paces the indexes and references that a deploy has added to large SQL tables, and the fills of
- * columns. The machine takes one step for each NOOP_BUILD entry (replica/commands.c).
+ * columns. The machine takes one step for each NOOP_BUILD entry (replica/commands.c). From
+ * LEVEL_REPAIRS on, requests/validation.c checks the existing rows, which takes no steps.
  *
  * The leader proposes a step only when its own file has that app's indexes, so that no command has
  * to wait for one. The step does nothing if another deploy has come first. After each step the
@@ -19,6 +20,17 @@ void builds_on_step(struct host *host, uint64_t took_us)
     host->apply->builds.took_us = took_us;
 }
 
+raft_index builds_propose_verdict(struct host *host, raft_index app_index,
+                                  struct machine_verdict verdict)
+{
+    if (!host_runs(host) || propose_is_stuck(host)) return 0;
+    struct buffer payload = {0};
+    noop_encode_verdict(app_index, verdict, &payload);
+    const enum error_code code = propose_one(host, RAFT_NOOP, buffer_slice(&payload));
+    buffer_deinit(&payload);
+    return code == ERROR_OK ? host->batch->last : 0;
+}
+
 uint64_t builds_poll(struct host *host)
 {
     struct builds *builds = &host->apply->builds;
@@ -30,7 +42,7 @@ uint64_t builds_poll(struct host *host)
     /* A fill writes rows, so it waits while the disk is almost full. */
     struct machine_fills fills = {0};
     if (!host->space.below) fills = machine_figures(host).pending.fills;
-    const bool is_active = left.building + left.validating + fills.running > 0;
+    const bool is_active = left.needs_step || fills.running > 0;
     if (!is_active && !left.may_be_repaired && !fills.may_be_repaired) return 0;
     const uint64_t due_us = builds->ended_us + duty_cycle_rest(BUILD_CYCLE, builds->took_us) +
                             (is_active ? 0 : RECHECK_US);

@@ -47,6 +47,12 @@ enum error_code propose_one(struct host *host, enum raft_entry_type type, struct
 void propose_for(struct host *host, struct waiter *waiter, enum raft_entry_type type,
                  struct slice payload);
 
+/* ---- builds.c ---- */
+/* Proposes a verdict on a rule of the app that was installed at `app_index`. Returns the entry's
+ * index, or 0 if nothing can be proposed now. */
+raft_index builds_propose_verdict(struct host *host, raft_index app_index,
+                                  struct machine_verdict verdict);
+
 /* ---- clock.c ---- */
 uint64_t clock_ms(const struct host *host); /* Returns the timestamp for the next entry. */
 /* Returns clock_ms on a leader that knows the clocks of a majority, and otherwise 0. */

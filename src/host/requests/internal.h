@@ -71,6 +71,31 @@ struct verdict {
     char objection[360]; /* empty: none */
 };
 
+/* The leader's check of new rules (validation.c). */
+struct validation {
+    enum {
+        VALIDATION_OFF,       /* all other fields are zero */
+        VALIDATION_RESTING,   /* between two rounds */
+        VALIDATION_CHOOSING,  /* waits until the machine can name the next rule */
+        VALIDATION_SELECTING, /* waits for `token` */
+        VALIDATION_PROPOSING, /* has a verdict that is not in the log yet */
+    } stage;
+    raft_term term; /* These two say for which leader and app the other fields hold. */
+    raft_index app_index;
+    raft_index proposed; /* the last verdict */
+    uint64_t due_us;     /* the earliest start of the next round */
+    uint64_t wake_us;    /* when to call validation_poll again, or 0 */
+    struct validation_round {
+        size_t position;  /* for machine.next_unproven */
+        uint64_t tables;  /* the sql_bit of each table that has changed before the round */
+        uint64_t took_us; /* the sum of its SELECTs */
+        bool has_error;
+    } round;
+    uint64_t token;
+    char rule[RULE_NAME_MAX];
+    struct buffer offenders; /* those that the state has for the rule, and then the new ones */
+};
+
 struct requests {
     struct peaks peaks;
     size_t apply_slice_us;
@@ -80,6 +105,7 @@ struct requests {
     struct reads reads;
     struct long_queries long_queries;
     struct selects selects;
+    struct validation validation;
     struct trial trial;
     struct verdict verdict;
     struct live *live; /* null: there are no live queries */
@@ -221,6 +247,18 @@ bool selects_recheck(struct host *host);
 /* Returns the time at which the check in the background must end, or 0 if none is running. */
 uint64_t selects_recheck_ends_us(const struct host *host);
 void selects_deinit(struct host *host);
+/* Starts a SELECT of the host's own, which sees all applied entries and has no time limit. Copies
+ * `sql`, and returns a token. Unless it is cancelled, `done` later borrows the outcome, and must
+ * neither start nor cancel a SELECT. */
+typedef void select_callback(struct host *host, const struct select_outcome *outcome);
+uint64_t selects_start_internal(struct host *host, struct slice sql, select_callback *done);
+
+/* ---- validation.c ---- */
+void validation_poll(struct host *host);
+/* Starts the next SELECT if that waits only for the machine. Call it when a background call has
+ * ended, because the next one may begin before validation_poll. */
+void validation_choose(struct host *host);
+void validation_stop(struct host *host); /* Cancels the work, and frees its memory. */
 
 /* ---- submit.c ---- */
 /* Creates a waiter with a copy of the request. `from` is the node that forwarded it, or null for a

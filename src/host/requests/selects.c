@@ -31,6 +31,8 @@
 #define CLIENT_LEFT_US   1000000
 #define RECHECKS_US      10000  /* the time for repeated checks in one event loop iteration */
 #define LONG_RECHECKS_US 250000 /* the time for those in the background, at one index */
+/* Rows may be larger than the present value_bytes_max, and the host must still read them. */
+#define INTERNAL_BYTES_MAX (1u << 28)
 
 struct select {
     struct select *next, **back;
@@ -43,6 +45,7 @@ struct select {
     uint64_t started_us;
     /* the live result that waits for it; null: a waiter does, whose number is the token */
     struct live_result *result;
+    select_callback *done; /* not null: the host itself waits for it instead */
     bool started;
     bool is_refused;  /* a repeated check has not passed */
     bool has_outcome; /* it has finished, and `outcome` waits for the check that is due */
@@ -109,33 +112,50 @@ static void count(struct host *host, const struct select *select,
         host->machine.count_select(host->machine.context, name, outcome);
 }
 
+/* Queues the SELECT that is in host->scratch. */
+static struct select *select_new(struct host *host)
+{
+    struct selects *selects = &host->requests->selects;
+    size_t size = host->scratch.size;
+    struct select *select = memory_zero(1, sizeof *select + size);
+    select->job.token = ++selects->token;
+    select->job.bytes = slice_of(memcpy(select + 1, host->scratch.data, size), size);
+    select->invalidations = host->replica.invalidations;
+    select->back = selects->first != NULL ? selects->end : &selects->first;
+    *select->back = select;
+    selects->end = &select->next;
+    return select;
+}
+
 uint64_t selects_start(struct host *host, const struct select_query *query, uint64_t client,
                        struct live_result *result)
 {
     assert(!half_applied(host));
-    struct selects *selects = &host->requests->selects;
     write_select(host, query);
-    size_t size = host->scratch.size;
-    struct select *select = memory_zero(1, sizeof *select + size);
-    select->job = (struct host_select){
-        .tag = query->tag,
-        .token = ++selects->token,
-        .client = client,
-        .bytes = slice_of(memcpy(select + 1, host->scratch.data, size), size),
-        .bytes_max = host->settings.value_bytes_max,
-        .ms_max = result != NULL ? host->settings.request_timeout_ms : SELECT_MS_MAX,
-    };
+    struct select *select = select_new(host);
+    select->job.tag = query->tag;
+    select->job.client = client;
+    select->job.bytes_max = host->settings.value_bytes_max;
+    select->job.ms_max = result != NULL ? host->settings.request_timeout_ms : SELECT_MS_MAX;
     struct slice sql = {0};
     (void)mp_get_string(select->job.bytes, "sql", &sql);
     select->index = sql_needed_index(host, sql);
     select->checked = query->has_check ? host->replica.applied : 0;
-    select->invalidations = host->replica.invalidations;
     select->result = result;
-    select->back = selects->first != NULL ? selects->end : &selects->first;
-    *select->back = select;
-    selects->end = &select->next;
     /* If the arguments are declared, the machine has already counted the call. */
     if (!query->declared) count(host, select, NULL);
+    return select->job.token;
+}
+
+uint64_t selects_start_internal(struct host *host, struct slice sql, select_callback *done)
+{
+    struct mp_map map = scratch_map(host);
+    mp_put_boolean(&map, "internal", true);
+    mp_write_string(mp_put(&map, "sql"), sql);
+    struct select *select = select_new(host);
+    select->job.bytes_max = INTERNAL_BYTES_MAX;
+    select->index = host->replica.applied;
+    select->done = done;
     return select->job.token;
 }
 
@@ -241,7 +261,9 @@ static void send_elsewhere(struct host *host, struct select *select)
     struct select_outcome outcome = {.code = ERROR_UNAVAILABLE};
     reply_write_error(&outcome.body, outcome.code,
                       "this node is waiting for a copy of the tables: ask another node");
-    if (select->result != NULL)
+    if (select->done != NULL)
+        select->done(host, &outcome);
+    else if (select->result != NULL)
         live_selected(host, select->result, &outcome);
     else if (waiter != NULL && host->role != RAFT_LEADER && !waiter->remote &&
              waiter->consistency != CONSISTENCY_STALE)
@@ -428,7 +450,9 @@ void selects_done(struct host *host, uint64_t token, const struct select_outcome
         return;
     }
     count(host, select, outcome);
-    if (select->result != NULL)
+    if (select->done != NULL)
+        select->done(host, outcome);
+    else if (select->result != NULL)
         live_selected(host, select->result, outcome);
     else if (waiter != NULL && !reads_wait_for_peer(host, waiter))
         answer(host, waiter, outcome->code, buffer_slice(&outcome->body));

@@ -115,6 +115,8 @@ static void write_builds(const struct host *host, struct mp_map *status)
     struct mp_map map = mp_put_map(status, "tables_indexes");
     mp_put_u64(&map, "building", builds.building);
     mp_put_u64(&map, "checked_rows", builds.checked_rows);
+    if (host->validation_error.code != ERROR_OK)
+        mp_put_text(&map, "error", host->validation_error.text);
     mp_put_u64(&map, "failed", builds.failed);
     mp_put_u64(&map, "validating", builds.validating);
 }

@@ -108,8 +108,10 @@ static void note_changed_tables(struct host *host, struct slice changes)
     struct slice replaced = {0};
     if (machine->replaced_schema != NULL) replaced = machine->replaced_schema(machine->context);
     unwritten_forget(&host->sql->unwritten, host->sql->file.base);
-    host->sql_changed |=
+    const uint64_t changed =
         unwritten_add(&host->sql->unwritten, host->replica.applied, changes, replaced);
+    host->sql_changed |= changed;
+    host->sql_unchecked |= changed;
 }
 
 void sql_applied(struct host *host)

@@ -173,8 +173,8 @@ static void check_run_time(struct select_threads *all, const struct thread *thre
         if (!job->yields) begin_long(all, job);
     }
     if (job->is_guest && all->long_running == all->guests) job->yields = true;
-    if (job->cancelled || job->yields || ran_us >= job->select.ms_max * 1000)
-        sql_reader_interrupt(thread->reader);
+    const bool is_late = job->select.ms_max != 0 && ran_us >= job->select.ms_max * 1000;
+    if (job->cancelled || job->yields || is_late) sql_reader_interrupt(thread->reader);
 }
 
 static void tick(uv_timer_t *timer)

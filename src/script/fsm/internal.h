@@ -288,6 +288,10 @@ bool builds_follow_schema(struct fsm *fsm);
 int builds_begin_deploy(lua_State *L);
 int builds_end_deploy(lua_State *L);
 enum error_code builds_step(void *context, const struct machine_entry *entry); /* for fills_step */
+/* Also for fills_step. It makes a transaction of its own. */
+void builds_take_verdict(struct fsm *fsm, const struct machine_verdict *verdict);
+/* machine.next_unproven */
+bool builds_next_unproven(void *context, size_t *position, struct unproven_rule *found);
 struct machine_builds builds_count(const struct fsm *fsm);
 
 /* ---- sql/fills.c ---- */
@@ -297,7 +301,9 @@ void fills_strip(lua_State *L);
 /* Starts, continues and ends the fills after a deploy from fsm->old_tables, in the open
  * transaction. Fails with SCRIPT if the new schema does not allow a fill to finish. */
 enum error_code fills_follow_schema(struct fsm *fsm, struct error *error);
-enum error_code fills_step(void *context, const struct machine_entry *entry); /* machine.build */
+/* machine.build */
+enum error_code fills_step(void *context, const struct machine_entry *entry,
+                           const struct machine_verdict *verdict);
 struct machine_fills fills_count(const struct fsm *fsm);
 extern const luaL_Reg fills_functions[]; /* the table `fills` of failures.lua */
 

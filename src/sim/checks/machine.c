@@ -197,10 +197,17 @@ static bool checked_saw(void *context, enum machine_seen field)
     return machine->inner.saw(machine->inner.context, field);
 }
 
-static enum error_code checked_build(void *context, const struct machine_entry *entry)
+static enum error_code checked_build(void *context, const struct machine_entry *entry,
+                                     const struct machine_verdict *verdict)
 {
     struct sim_machine *machine = context;
-    return machine->inner.build(machine->inner.context, entry);
+    return machine->inner.build(machine->inner.context, entry, verdict);
+}
+
+static bool checked_next_unproven(void *context, size_t *position, struct unproven_rule *rule)
+{
+    struct sim_machine *machine = context;
+    return machine->inner.next_unproven(machine->inner.context, position, rule);
 }
 
 static struct machine_pending checked_pending(void *context)
@@ -332,6 +339,7 @@ const struct machine machine_checker = {
     .find_select = checked_find_select,
     .pending = checked_pending,
     .build = checked_build,
+    .next_unproven = checked_next_unproven,
     .changes = checked_changes,
     .replaced_schema = checked_replaced_schema,
     .reads = checked_reads,

@@ -725,7 +725,8 @@ void sql_select_on(sqlite3 *db, struct slice select, size_t bytes_max,
                    struct select_outcome *outcome)
 {
     const int length_max = sqlite3_limit(db, SQLITE_LIMIT_LENGTH, -1);
-    sqlite3_progress_handler(db, SIMULATED_STEPS_MAX, end_now, NULL);
+    if (!mp_is_true(select, "internal"))
+        sqlite3_progress_handler(db, SIMULATED_STEPS_MAX, end_now, NULL);
     sql_reader_select(&(struct sql_reader){.db = db}, select, bytes_max, outcome);
     sqlite3_progress_handler(db, 0, NULL, NULL);
     sqlite3_set_authorizer(db, NULL, NULL);

@@ -58,9 +58,10 @@ end
 local function add_indexes(lines, status)
   local new = status.tables_indexes
   if not new then return end
-  local text = "new indexes: %d building, %d validating, %d failed; %d rows checked "
+  local text = "new indexes: %d building, %d validating, %d failed%s "
     .. "(`moonclave health` has details)"
-  lines[#lines + 1] = text:format(new.building, new.validating, new.failed, new.checked_rows)
+  local checked = new.checked_rows > 0 and ("; %d rows checked"):format(new.checked_rows) or ""
+  lines[#lines + 1] = text:format(new.building, new.validating, new.failed, checked)
 end
 
 local function add_fills(lines, status)

@@ -165,8 +165,10 @@ local function add_builds(problems, app_health)
       local detail = "they begin with " .. build.offenders
       add(problems, "index_failed", "warning", 1, text:format(subject, cause), detail)
     else
-      local progress = build.stage == "building" and " is being built"
-        or (" is being validated: %d rows are checked"):format(build.checked_rows)
+      local progress = build.stage == "building" and " is being built" or " is being validated"
+      if build.checked_rows > 0 then -- Only level 2 counts them.
+        progress = ("%s: %d rows are checked"):format(progress, build.checked_rows)
+      end
       add(problems, "index_building", "note", 1, subject .. progress)
     end
   end

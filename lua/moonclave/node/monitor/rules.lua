@@ -324,6 +324,9 @@ return {
     return when(waiting[1], "%s: SELECTs of %s wait meanwhile", work, table.concat(waiting, ", "))
       or work, "wait"
   end },
+  { "tables", "node", "degrades", function(s)
+    return s.tables_indexes and s.tables_indexes.error
+  end },
   { "rows_differ", "node", "degrades", rows.difference },
   { "rows_uncompared", "node", "degrades", rows.stall },
   { "tables_damage", "node", "note", function(s)

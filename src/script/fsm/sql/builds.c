@@ -7,15 +7,21 @@
  *   large table   BUILDING -> VALIDATING -> READY, in steps that the leader proposes
  *                                 <-> FAILED
  *
- * Writes obey a rule from VALIDATING on. So one pass over the keys that existed then proves it, and
- * a pass that has stopped at an offending row can continue from that row. A reference has nothing
- * to build, so it begins at VALIDATING, and deleting a parent needs the index of its children.
+ * Writes obey a rule from VALIDATING on. So once the rows obey it, they always will. The leader
+ * checks a large table with a SELECT, and proposes its verdict (host/requests/validation.c). A
+ * reference has nothing to build, so it begins at VALIDATING, and deleting a parent needs the index
+ * of its children.
+ *
+ * Below LEVEL_REPAIRS, each step checks a batch of rows instead, as a deploy does for a small
+ * table. One pass over the keys that existed at its start proves the rule, and a pass that has
+ * stopped at an offending row continues from that row.
  *
  * The system root (system_root.c) maps the name of each rule that is not ready to the fields of
  * its struct build, as consecutive msgpack values.
  */
 #include "script/fsm/sql/rows.h"
 
+#include "base/level.h"
 #include "script/values.h"
 #include "state/readers.h"
 
@@ -380,12 +386,60 @@ int builds_end_deploy(lua_State *L)
 
 /* ---- for the host ---- */
 
-static bool may_be_repaired(const struct fsm *fsm, const struct build *build)
+static bool uses_batches(const struct fsm *fsm)
 {
-    return build->stage == RULE_FAILED && build->rows_hash != rows_hash(fsm);
+    return fsm->settings.level < LEVEL_REPAIRS;
 }
 
-/* Ends the building of all rules, and checks a batch for the rule that has waited longest. */
+static bool is_unproven(struct build build)
+{
+    return build.stage == RULE_VALIDATING || build.stage == RULE_FAILED;
+}
+
+bool builds_next_unproven(void *context, size_t *position, struct unproven_rule *found)
+{
+    const struct fsm *fsm = context;
+    struct rule rule;
+    size_t count = 0;
+    for (struct rule_cursor at = {0}; next_rule(fsm, &at, &rule);) {
+        if (++count <= *position) continue;
+        const struct build build = build_of(fsm, rule);
+        if (!is_unproven(build)) continue;
+        *position = count;
+        *found = (struct unproven_rule){
+            .table = rule.table, .index = rule.index, .offenders = build.offenders};
+        static_assert(sizeof found->name == NAME_LENGTH, "the name fits");
+        name_of(rule, found->name);
+        if (!rule.index) {
+            found->column = &rule.table->columns[rule.column];
+            found->parent = rows_find_table(&fsm->tables, found->column->references);
+        }
+        return true;
+    }
+    return false;
+}
+
+void builds_take_verdict(struct fsm *fsm, const struct machine_verdict *verdict)
+{
+    const struct build build = {verdict->offenders.size > 0 ? RULE_FAILED : RULE_READY,
+                                .offenders = verdict->offenders};
+    struct rule rule;
+    char name[NAME_LENGTH];
+    assert(!uses_batches(fsm));
+    state_begin(fsm->state);
+    for (struct rule_cursor at = {0}; next_rule(fsm, &at, &rule);) {
+        if (slice_is(verdict->rule, name_of(rule, name)) && is_unproven(build_of(fsm, rule)))
+            save(fsm, rule, &build);
+    }
+    fsm_end_transaction(fsm, true);
+}
+
+static bool may_be_repaired(const struct fsm *fsm, const struct build *build)
+{
+    return uses_batches(fsm) && build->stage == RULE_FAILED && build->rows_hash != rows_hash(fsm);
+}
+
+/* Ends the building of all rules. A batch, if any, goes to the rule that has waited longest. */
 static int step(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
@@ -402,7 +456,7 @@ static int step(lua_State *L)
             chosen = rule;
         }
     }
-    if (!chosen.table) return 0;
+    if (!chosen.table || !uses_batches(fsm)) return 0;
     struct build build = build_of(fsm, chosen);
     check_batch(L, chosen, &build);
     build.touched = entry_number(fsm);
@@ -443,6 +497,7 @@ struct machine_builds builds_count(const struct fsm *fsm)
         sum.checked_rows += build.checked;
         sum.may_be_repaired |= may_be_repaired(fsm, &build);
     }
+    sum.needs_step = sum.building > 0 || (sum.validating > 0 && uses_batches(fsm));
     return sum;
 }
 

@@ -757,12 +757,16 @@ static bool may_be_repaired(const struct fsm *fsm, struct pass pass)
            pass.rows_hash != (uint64_t)system_root_integer(fsm, PART_ROWS_HASH);
 }
 
-/* The step goes to the fill that has waited longest, or to the indexes. An interrupted step is
- * repeated, so it cannot do both. A hash decides between them, which no regular traffic can bias.
- */
-enum error_code fills_step(void *context, const struct machine_entry *entry)
+/* The step goes to the indexes, which need only one after a deploy, or else to the fill that has
+ * waited longest. An interrupted step is repeated, so it cannot do both. */
+enum error_code fills_step(void *context, const struct machine_entry *entry,
+                           const struct machine_verdict *verdict)
 {
     struct fsm *fsm = context;
+    if (verdict && fsm->settings.level >= LEVEL_REPAIRS) {
+        builds_take_verdict(fsm, verdict);
+        return ERROR_OK;
+    }
     struct fill chosen = {0};
     uint64_t oldest = UINT64_MAX;
     for (struct fill fill = {0}; !entry->no_growth && next_fill(&fsm->tables, &fill);) {
@@ -772,12 +776,7 @@ enum error_code fills_step(void *context, const struct machine_entry *entry)
         oldest = pass.touched;
         chosen = fill;
     }
-    const struct machine_builds builds = builds_count(fsm);
-    const bool has_builds = builds.building + builds.validating > 0 || builds.may_be_repaired;
-    uint8_t index[8];
-    put_u64(index, entry->index);
-    if (!chosen.table || (has_builds && hash_bytes(index, sizeof index) % 2 == 0))
-        return builds_step(context, entry);
+    if (!chosen.table || builds_count(fsm).needs_step) return builds_step(context, entry);
     return take_step(fsm, chosen, entry);
 }
 

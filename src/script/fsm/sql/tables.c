@@ -274,6 +274,7 @@ void rows_expire(struct fsm *fsm, uint64_t index, struct machine_timer *timer)
 void fsm_machine_rows(struct machine *machine)
 {
     machine->build = fills_step;
+    machine->next_unproven = builds_next_unproven;
     machine->changes = machine_changes;
     machine->replaced_schema = machine_replaced_schema;
     machine->reads = machine_reads;
