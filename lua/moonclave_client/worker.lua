@@ -16,7 +16,8 @@ local VALUE_BYTES_MAX = 256 * 1024
 local FATAL =
   { unauthorized = true, forbidden = true, no_such_command = true, bad_response = true }
 local UNACCEPTABLE = { bad_request = true, too_large = true, command_failed = true }
-local SEND_APART = { state_full = true, disk_full = true, index_not_ready = true }
+local SEND_APART =
+  { state_full = true, disk_full = true, index_not_ready = true, importing = true }
 local TEMPORARY = { [408] = true, [409] = true, [425] = true, [429] = true }
 
 ---@class moonclave_client.worker

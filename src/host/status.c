@@ -317,6 +317,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "memory_needed_bytes", settings_memory_needed(&host->settings));
     write_peers(host, &status, mp_put(&map, "peers"));
     policy_write_status(host, mp_put(&map, "policy"));
+    mp_put_u64(&map, "epoch", host->replica.system.fence_offset);
     mp_put_u64(&map, "purge_index", host->replica.system.purge_index);
     mp_put_u64(&map, "purged_index", host->purged);
     mp_put_boolean(&map, "ready", host_ready(host));

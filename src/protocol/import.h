@@ -12,6 +12,7 @@
  *                            `fence` is 0, the fence offset (replica/offsets.h) rises above
  *                            it. New ids are above `last_id`. The reply is {index, last_id}: the
  *                            log index of the command, and the number above which ids continue.
+ *                            It also has `unfinished` if script/fsm/unfinished.c has records.
  *   {since}                  continues the import that began at the log index `since`.
  */
 #ifndef MOONCLAVE_PROTOCOL_IMPORT_H

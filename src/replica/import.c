@@ -6,7 +6,8 @@
  * after a purge they could bring back erased data. Each of these events therefore ends the import:
  * its next command is rejected, so that it cannot report success.
  *
- * The newest import wins. There is thus no lock that a killed import could leave behind.
+ * The newest import wins. The machine remembers those that have not ended, and locks the tables
+ * that they replace (script/fsm/unfinished.c).
  */
 #include "replica/internal.h"
 

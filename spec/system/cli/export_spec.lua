@@ -198,9 +198,7 @@ describe("a cluster's state", function()
     local lines = must(run "export")
     eval("wipe{}", "fill{ count = 3 }")
     assert.equal(
-      "replaces: state.items, which has 3 keys\n"
-        .. "may revoke: all leases and feed cursors, "
-        .. "if ids have to jump ahead as after a restore\n",
+      "replaces: state.items, which has 3 keys\n",
       complaint(0, import(lines, "--table=items"))
     )
     assert.equal('{"items":{"k00001":{"n":1},"k00002":{"n":2}}}', eval "json(state)")

@@ -35,6 +35,7 @@ function fsm.commands.hire(_, _, ctx)
 end
 function fsm.commands.write(_, a, ctx) ctx.sql[a.how](a.table, a.row) end
 function flows.define.nap(flow) flow:sleep(86400000) end
+function flows.define.adding(flow) flow:command("add", {}) end
 function fsm.init() return { items = {} } end
 function fsm.commands.add(state, _, ctx)
   local id = ctx.new_id()
@@ -460,5 +461,85 @@ describe("an import into SQL tables with rules", function()
       import(rows(1) .. twin:format(21))
     )
     says(1, "does not cascade", import('{"table":"teams","rows":[]}\n', "--mode=replace"))
+  end)
+end)
+
+describe("an import beside the app's clients", function()
+  with_new_node()
+
+  local function epoch() return must("export", "--table=t"):match '"fence_offset":(%d+)' end
+  local function health() return c:http("n1", "GET", "/v1/health").body end
+  local function add() return c:http("n1", "POST", "/v1/command/add", "{}").status end
+  local REPLACEMENT = '{"table":"t","rows":[]}\n' .. rows(1, 2001)
+
+  -- Leaves the import of these lines unfinished after its first batch.
+  local function kill_import(lines)
+    shell.write(path "lines", lines)
+    expect.exit(9, intercept("import", "state/import", "if nth == 3 then os.exit(9) end"))
+  end
+
+  cluster.it(
+    "keeps ids and leases if the cluster has counted further than the export",
+    function()
+      local id = post "command/add"
+      local own = must("export", "--table=t"):match "{.*}\n"
+      local foreign = own:gsub('"cluster":"', "%0other")
+      says(0, "imported 0 lines", import(foreign, "--mode=missing"))
+      post "command/clear"
+      says(0, "imported 1 line", import(own, "--mode=missing"))
+      says(0, "imported 2 lines", import(own, "--mode=replace"))
+      assert.same({ id + 1 }, { post "command/add", epoch() })
+      says(0, "may revoke", import(foreign, "--mode=replace"))
+      local jumped = assert(epoch())
+      expect.exit(0, import(foreign, "--mode=replace"))
+      assert.equal(jumped, epoch())
+    end
+  )
+
+  cluster.it("skips and lists the missing rows that conflict, and their children", function()
+    local person = '{"table":"people","row":{"id":%d,"badge":"%s"}}\n'
+    local desk = '{"table":"desks","row":{"owner":%d}}\n'
+    post("command/write", { how = "put", table = "people", row = { id = 3, badge = "a" } })
+    local lines = (person:rep(2) .. desk:rep(3)):format(1, "a", 2, "b", 1, 2, 77)
+    local text = expect.exit(1, import(lines, "--mode=missing"))
+    assert.matches("skipped line 1: .*by_badge\nskipped line 3: .*\nskipped line 5: ", text)
+    assert.matches("imported 2 of 5 lines", text)
+    assert.same({ { owner = 2 } }, post("sql", { sql = "SELECT owner FROM desks" }))
+    assert.not_matches("import", health())
+  end)
+
+  cluster.it("stays locked and reported after it is killed, until it is resumed", function()
+    kill_import(REPLACEMENT)
+    assert.matches("an import has [^}]* 2001", health())
+    says(0, "an import was unfinished", online("export", path "partial"))
+    says(0, "unfinished: the import of", import '{"path":["other"],"value":1}')
+    assert.equal(503, add())
+    post("command/flows.start", { id = "waits", name = "adding" })
+    assert.equal(1999, count())
+    expect.exit(0, import(REPLACEMENT, "--from=2001"))
+    cluster.eventually("the workflow adds its row", function() return count() == 2002 end)
+    assert.equal(200, add())
+    assert.not_matches("import", health())
+  end)
+
+  cluster.it("can be abandoned or repeated, and is unfinished in its backup #extra", function()
+    kill_import('{"path":["items"],"value":{}}\n' .. rows(1, 2001))
+    must("backup", path "backup")
+    says(
+      0,
+      'abandoned the import of "lines", before line 2001',
+      online("import", "--abandon", "-y")
+    )
+    assert.equal(200, add())
+    must("restore", path "backup", "--yes")
+    assert.equal(503, add())
+    must("import", path "lines", "--mode=replace", "--yes")
+    assert.equal(200, add())
+  end)
+
+  cluster.it("leaves no lock if its first line is rejected", function()
+    post "command/hire"
+    says(1, "Nothing was imported", import('{"table":"teams","rows":[]}', "--mode=replace"))
+    post "command/hire"
   end)
 end)

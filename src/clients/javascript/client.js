@@ -876,7 +876,7 @@ const ABANDON_MS = 5000; // how long a worker waits for an action that it has ca
 const VALUE_BYTES_MAX = 256 << 10, BATCH_BYTES = 512 << 10;
 const FATAL = ["unauthorized", "forbidden", "no_such_command", "bad_response"];
 const UNACCEPTABLE = ["bad_request", "too_large", "command_failed"]; // one answer of a batch may cause these
-const SEND_APART = ["state_full", "disk_full", "index_not_ready"];
+const SEND_APART = ["state_full", "disk_full", "index_not_ready", "importing"];
 
 // An action that has returned or rejected its call must not run again.
 const unsendable = ({ failure, release, final = !failure && !release }, error) =>

@@ -145,7 +145,10 @@ char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX])
         break;
     case BUDGET_STATE: fsm_full_text(fsm, text); break;
     case BUDGET_INDEX:
-        snprintf(text, FSM_MESSAGE_MAX, "the index %s is not ready", fsm->rows.missed_index);
+        if (fsm->rows.missed_index[0])
+            snprintf(text, FSM_MESSAGE_MAX, "the index %s is not ready", fsm->rows.missed_index);
+        else
+            snprintf(text, FSM_MESSAGE_MAX, "an import is replacing a table that this call needs");
         break;
     case BUDGET_INTERRUPTED: snprintf(text, FSM_MESSAGE_MAX, "it was interrupted"); break;
     case BUDGET_EXHAUSTED:
@@ -191,7 +194,7 @@ void fsm_write_missed_index(struct fsm *fsm, struct buffer *reply)
     buffer_clear(&fsm->scratch);
     buffer_append_format(&fsm->scratch, "%s: try again later", fsm_failure_text(fsm, text));
     struct mp_map map = mp_map_begin(reply);
-    mp_put_text(&map, "code", "index_not_ready");
+    mp_put_text(&map, "code", fsm->rows.missed_index[0] ? "index_not_ready" : "importing");
     mp_write_string(mp_put(&map, "message"), buffer_slice(&fsm->scratch));
     mp_put_u64(&map, "retry_after_ms", 1000);
     mp_put_u64(&map, "status", 503);

@@ -305,6 +305,7 @@ int fsm_expire(lua_State *L)
     luaL_argcheck(L, !is_plain, 1, "store this table, or a copy(t), in the state first");
     struct state_table *table = fsm_check_writable(L, 1);
     struct state_key key = check_key(L);
+    if (fsm->obeys_locks) unfinished_check_whole(L, table, &key);
     luaL_argexpected(L, !lua_isnone(L, 3), 3, "a time in milliseconds since 1970, or nil,");
     struct state_value time =
         lua_isnil(L, 3) ? state_nil() : state_integer((int64_t)timers_check_ms(L, 3));

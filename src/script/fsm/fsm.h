@@ -151,7 +151,7 @@ struct slice fsm_dormant(const struct fsm *fsm);
  *
  *   {"builds"?: as from fsm_write_builds,
  *    "failed_timers": {COMMAND: {"count", "due_ms", "failed_ms", "lost", "pending", "waits"}},
- *    "fills"?: as from fsm_write_fills,
+ *    "fills"?: as from fsm_write_fills, "imports"?: the records of unfinished.c,
  *    "functions": {MODULE: {"result" or "error"}}, "kept_timers"?: {COMMAND: count}, "time_ms"}
  *
  * The MODULE "" is the app itself. Only a level that keeps failed timers has `kept_timers`.

@@ -160,6 +160,7 @@ void fsm_health(struct fsm *fsm, uint64_t time_ms, struct buffer *out)
     write_functions(fsm, mp_put_map(&map, "functions"));
     fsm->checks_health = false;
     fsm->entry.time_ms = applied_ms;
+    if (system_root_table(fsm, PART_IMPORTS)) unfinished_write(fsm, mp_put(&map, "imports"));
     if (fsm_keeps_failures(fsm)) failures_write_counts(fsm, mp_put_map(&map, "kept_timers"));
     mp_put_u64(&map, "time_ms", time_ms);
 }

@@ -12,11 +12,18 @@
  *   {cancel}          cancels the timers of the commands whose names begin with this string
  *   {since, ...}      the header; with `last_id`, it moves the counter of ctx.new_id
  *
+ * From level 3 on, these writes keep the record of an import (unfinished.c):
+ *
+ *   {unfinished}      adds this record
+ *   {since, line}     a header that also notes the line at which the import can be resumed
+ *   {finished}        removes the record with this id
+ *
  * Most values are records, which go from these bytes into the tree. Any other value is unpacked,
  * and assigned as a script would assign it.
  */
 #include "script/fsm/sql/rows.h"
 
+#include "base/level.h"
 #include "base/msgpack/inline.h"
 #include "protocol/import.h"
 #include "script/tree.h"
@@ -24,10 +31,11 @@
 #define WRITE_STEPS 24 /* The price of a write, in addition to the bytes that it stores. */
 
 /* A write is an array of these fields, each as msgpack. A field that it lacks has no bytes. */
-enum { PATH, VALUE, EXPIRES, ABSENT, ROW, TABLE, RANGE, CANCEL, SINCE, FENCE, LAST_ID, FIELDS };
-static const char *const field_names[FIELDS] = {"path",  "value", "expires", "absent",
-                                                "row",   "table", "range",   "cancel",
-                                                "since", "fence", "last_id"};
+enum { PATH, VALUE, EXPIRES, ABSENT, ROW, TABLE, RANGE, CANCEL, SINCE, FENCE, LAST_ID };
+enum { UNFINISHED = LAST_ID + 1, LINE, FINISHED, FIELDS }; /* from level 3 on */
+static const char *const field_names[FIELDS] = {
+    "path",   "value", "expires", "absent",  "row",        "table", "range",
+    "cancel", "since", "fence",   "last_id", "unfinished", "line",  "finished"};
 
 /* The table that holds the key of a write. Consecutive records usually go to the same table. */
 struct parent {
@@ -42,16 +50,17 @@ static void check_form(lua_State *L, bool is_valid)
 
 static void read_write(lua_State *L, struct mp_reader *reader, struct slice *write)
 {
+    const uint32_t fields = fsm_of(L)->settings.level >= LEVEL_REPAIRS ? FIELDS : UNFINISHED;
     uint32_t count = 0;
     bool is_map;
-    check_form(L, mp_try_container(reader, &is_map, &count) && is_map && count <= FIELDS);
+    check_form(L, mp_try_container(reader, &is_map, &count) && is_map && count <= fields);
     while (count-- > 0) {
         struct slice name;
-        int field = 0;
+        uint32_t field = 0;
         check_form(L, mp_try_string(reader, &name));
-        while (field < FIELDS && !slice_equal(name, slice_text(field_names[field])))
+        while (field < fields && !slice_equal(name, slice_text(field_names[field])))
             field++;
-        check_form(L, field < FIELDS && mp_skip(reader, &write[field]));
+        check_form(L, field < fields && mp_skip(reader, &write[field]));
     }
 }
 
@@ -155,6 +164,29 @@ static uint64_t pass_id(lua_State *L, struct mp_reader field)
     return (uint64_t)id;
 }
 
+static int64_t read_number(lua_State *L, struct slice field)
+{
+    struct mp_reader reader = mp_reader_of(field);
+    int64_t number = 0;
+    check_form(L, field.size > 0 && mp_read_integer(&reader, &number));
+    return number;
+}
+
+static void add_record(lua_State *L, struct slice record)
+{
+    check_form(L, mp_get_string(record, "name", &(struct slice){0}) &&
+                      mp_get_u64(record, "line", &(uint64_t){0}));
+    push_field(L, record);
+    unfinished_add(L, lua_gettop(L));
+    lua_pop(L, 1);
+}
+
+static void note_progress(lua_State *L, const struct slice *header)
+{
+    const uint64_t id = (uint64_t)read_number(L, header[SINCE]) + fsm_of(L)->entry.fence_offset;
+    unfinished_advance(fsm_of(L), (int64_t)id, read_number(L, header[LINE]));
+}
+
 static int import_lines(lua_State *L)
 {
     const struct fsm_call *call = lua_touserdata(L, 1);
@@ -164,14 +196,22 @@ static int import_lines(lua_State *L)
     struct mp_reader reader = mp_reader_of(lines);
     struct parent parent = {0};
     uint64_t last_id = 0;
+    bool lists_records = false;
     uint32_t count = 0;
     check_form(L, mp_read_array(&reader, &count));
     while (count-- > 0) {
         struct slice write[FIELDS] = {0};
         read_write(L, &reader, write);
         budget_charge(L, WRITE_STEPS);
+        lists_records |= write[FENCE].size > 0;
         if (write[LAST_ID].size)
             last_id = pass_id(L, mp_reader_of(write[LAST_ID]));
+        else if (write[UNFINISHED].size)
+            add_record(L, write[UNFINISHED]);
+        else if (write[LINE].size)
+            note_progress(L, write);
+        else if (write[FINISHED].size)
+            unfinished_remove(fsm_of(L), read_number(L, write[FINISHED]));
         else if (write[CANCEL].size)
             cancel_timers(L, mp_reader_of(write[CANCEL]));
         else if (write[PATH].size)
@@ -184,6 +224,8 @@ static int import_lines(lua_State *L)
     struct mp_map reply = mp_map_begin(call->reply);
     mp_put_u64(&reply, "index", fsm_of(L)->entry.index);
     mp_put_u64(&reply, "last_id", last_id);
+    if (lists_records && system_root_table(fsm_of(L), PART_IMPORTS))
+        unfinished_write(fsm_of(L), mp_put(&reply, "unfinished"));
     return 0;
 }
 

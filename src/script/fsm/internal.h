@@ -45,7 +45,8 @@ struct fsm_rows {
     struct read_record record;
     bool has_live_readers; /* A live query has read a row. */
     bool is_importing;
-    char missed_index[2 * ROWS_NAME_MAX + 1]; /* "TABLE.INDEX", after BUDGET_INDEX */
+    /* After BUDGET_INDEX: "TABLE.INDEX", or "" if an import has locked a table. */
+    char missed_index[2 * ROWS_NAME_MAX + 1];
 
     /* The remaining fields stand in for local buffers, which a Lua error would leak, and which each
      * row would have to allocate. These four are private to sql/reads.c. */
@@ -101,6 +102,7 @@ struct fsm {
     bool is_deploying;  /* A step of a deploy is running. */
     bool has_modules;   /* The app has modules. Its `migrate` then runs in each upgrade. */
     bool checks_health; /* A health function is running. */
+    bool obeys_locks;   /* A command is running while an import has locked tables. */
     bool is_pure;       /* moonclave.pure is on. */
     struct state *replaced_state; /* An old state that is being freed piece by piece, or null. */
     enum fsm_mode mode;
@@ -379,6 +381,24 @@ void fsm_note_timer(struct fsm *fsm, const struct machine_timer *timer, uint64_t
 /* Gives a VM of the same app at another level the failures that are `lost`. */
 void fsm_carry_lost_timers(const struct fsm *fsm, struct fsm *next);
 
+/* ---- unfinished.c ---- */
+/* These three change the record of an import in the open transaction. unfinished_add makes it from
+ * the Lua table at `at`, and may raise. The others ignore an unknown id. */
+void unfinished_add(lua_State *L, int at);
+void unfinished_advance(struct fsm *fsm, int64_t id, int64_t line);
+void unfinished_remove(struct fsm *fsm, int64_t id);
+/* Appends the list of the records, oldest first. PART_IMPORTS must exist. */
+void unfinished_write(const struct fsm *fsm, struct buffer *out);
+bool unfinished_has_locks(const struct fsm *fsm);
+/* Ends a command with BUDGET_INDEX if the SQL table of this name is locked. */
+void unfinished_check_rows(lua_State *L, struct slice name);
+/* These two do the same for the state. Call them only if fsm->obeys_locks. The first refuses a
+ * table within a locked one. The second is for changing or copying the value of a key (null: of
+ * every key), and also refuses a value that contains a locked table. */
+void unfinished_check_use(lua_State *L, const struct state_table *table);
+void unfinished_check_whole(lua_State *L, const struct state_table *table,
+                            const struct state_key *key);
+
 /* ---- import.c ---- */
 /* Runs a body for which import_is is true as a command. Works like fsm_call_command. */
 enum error_code fsm_import(struct fsm *fsm, struct slice body, uint64_t before,
@@ -586,7 +606,8 @@ enum system_root_part {
     PART_BUILDS,
     PART_FAILURES,
     PART_DORMANT,
-    PART_FILLS
+    PART_FILLS,
+    PART_IMPORTS
 };
 void system_root_prepare(struct fsm *fsm); /* Makes the system root, if there is none. */
 /* Works like system_root_prepare, and also adds the missing parts up to `last`. */
@@ -597,6 +618,8 @@ int64_t system_root_integer(const struct fsm *fsm, enum system_root_part part);
 /* Replaces a part in the open transaction, as state_put does. The system root must exist. */
 void system_root_put(struct fsm *fsm, enum system_root_part part, struct state_value value);
 void system_root_remove(struct fsm *fsm, enum system_root_part part); /* likewise */
+/* Removes the unused parts that system_root_extend has left at the end. */
+void system_root_trim(struct fsm *fsm);
 /* These two convert between the replicated time and the times in the system root. */
 uint64_t system_root_stored_ms(const struct fsm *fsm, uint64_t time_ms);
 uint64_t system_root_replicated_ms(const struct fsm *fsm, uint64_t stored_ms);

@@ -23,6 +23,7 @@ struct state_table *fsm_table_of(lua_State *L, int at)
 struct state_table *fsm_check_table(lua_State *L, int at)
 {
     struct state_table *table = fsm_table_of(L, at);
+    if (fsm_of(L)->obeys_locks) unfinished_check_whole(L, table, NULL);
     if (state_reading) state_read_range(table, NULL);
     return table;
 }
@@ -39,7 +40,9 @@ struct state_table *fsm_check_writable(lua_State *L, int at)
 static void push_value(struct fsm *fsm, struct state_value value)
 {
     fsm->reads++;
-    if (!tree_push_plain(fsm->L, value)) fsm_push_table(fsm, value.table);
+    if (tree_push_plain(fsm->L, value)) return;
+    if (fsm->obeys_locks) unfinished_check_use(fsm->L, value.table);
+    fsm_push_table(fsm, value.table);
 }
 
 static void check_depth(lua_State *L, int depth)
@@ -360,10 +363,18 @@ static void rotate(lua_State *L, struct state_table *table, lua_Integer first, l
     expiry_rotate(L, table, rotation);
 }
 
+/* Returns the list at 1, whose elements are about to move. */
+static struct state_table *check_movable(lua_State *L)
+{
+    struct state_table *table = fsm_check_writable(L, 1);
+    if (fsm_of(L)->obeys_locks) unfinished_check_whole(L, table, NULL);
+    return table;
+}
+
 /* The new element is on top. For nil, a placeholder moves to the position and is deleted there. */
 static void insert_element(lua_State *L, lua_Integer length, lua_Integer at)
 {
-    struct state_table *table = fsm_check_writable(L, 1);
+    struct state_table *table = check_movable(L);
     bool hole = lua_isnil(L, -1);
     if (hole) lua_pushboolean(L, false);
     fsm_assign(L, table, state_key_integer(length + 1), lua_gettop(L));
@@ -373,7 +384,7 @@ static void insert_element(lua_State *L, lua_Integer length, lua_Integer at)
 
 static int remove_element(lua_State *L, lua_Integer length, lua_Integer at)
 {
-    struct state_table *table = fsm_check_writable(L, 1);
+    struct state_table *table = check_movable(L);
     struct state_value value = state_get(table, state_key_integer(at));
     push_value(fsm_of(L), value);
     if (value.type == STATE_NIL) return 1;
@@ -388,7 +399,7 @@ static int remove_element(lua_State *L, lua_Integer length, lua_Integer at)
 /* Without an order, this only checks that the list may be changed. */
 static void permute_elements(lua_State *L, const uint32_t *order, uint32_t count)
 {
-    struct state_table *table = fsm_check_writable(L, 1);
+    struct state_table *table = check_movable(L);
     if (!order) return;
     if (state_length(table) != count) luaL_error(L, "the list changed while it was sorted");
     fsm_expect_table(L, table);
@@ -402,7 +413,7 @@ static void permute_elements(lua_State *L, const uint32_t *order, uint32_t count
  * elements, which an assignment does not, so this returns false for a list with expiries. */
 static bool shift_elements(lua_State *L, lua_Integer first, lua_Integer count, lua_Integer to)
 {
-    struct state_table *table = fsm_check_writable(L, 1);
+    struct state_table *table = check_movable(L);
     lua_Integer low = first < to ? first : to, high = first < to ? to : first,
                 distance = high - low;
     if (distance == 0 || distance >= count || expiry_is_within(fsm_of(L), table)) return false;

@@ -15,6 +15,7 @@
  *   9  failures   command -> id -> a timer that has failed, if one ever has (failures.c)
  *  10  dormant    the data that the running app does not know, if there ever was any (dormant.c)
  *  11  fills      the filled columns in which rows may lack a value, if there are any (sql/fills.c)
+ *  12  imports    the imports that have not ended, if there are any (unfinished.c)
  *
  * A part that is missing before a later one is 0. Numbers in strings have 8 bytes, big-endian. A
  * state has no system root until a part is needed.
@@ -64,6 +65,21 @@ void system_root_remove(struct fsm *fsm, enum system_root_part part)
 {
     const bool is_last = state_length(state_system_root(fsm->state)) <= part;
     system_root_put(fsm, part, is_last ? state_nil() : state_integer(0));
+}
+
+static bool is_filler(const struct fsm *fsm, enum system_root_part part)
+{
+    const struct state_table *table = system_root_table(fsm, part);
+    if (part == PART_MARKS) return system_root_integer(fsm, PART_ROWS_HASH) == 0;
+    if (part == PART_FAILURES) return state_count(table) == 0;
+    return !table && system_root_integer(fsm, part) == 0;
+}
+
+void system_root_trim(struct fsm *fsm)
+{
+    enum system_root_part last = (enum system_root_part)state_length(state_system_root(fsm->state));
+    for (; last > PART_LAST_ID && is_filler(fsm, last); last--)
+        system_root_put(fsm, last, state_nil());
 }
 
 uint64_t system_root_stored_ms(const struct fsm *fsm, uint64_t time_ms)

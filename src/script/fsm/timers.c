@@ -342,7 +342,7 @@ static void settle(struct fsm *fsm, const struct machine_timer *timer, uint64_t 
         mp_get_string(reply->body, "code", &code);
         failures_keep(fsm, timer, time_ms, code, message);
     }
-    /* The health report names the index instead of the timers that wait for it. */
+    /* The health report names the index or the import instead of the timers that wait for it. */
     if (!awaits_index) fsm_note_timer(fsm, timer, time_ms, is_kept ? ERROR_OK : reply->code, waits);
 }
 

@@ -48,7 +48,8 @@
 #define RESULTS_MAX     100000 /* A C function may return this many values. */
 
 /* Why a call was ended. BUDGET_MEMORY: a query exceeds memory_max. BUDGET_STATE: a command adds
- * more to the state than state_bytes_max allows. BUDGET_INDEX: an SQL index is not ready. */
+ * more to the state than state_bytes_max allows. BUDGET_INDEX: an SQL index is not ready, or an
+ * import has locked a table. */
 enum budget_stop {
     BUDGET_RUNS,
     BUDGET_STEPS,

@@ -205,6 +205,9 @@ then compares the two. That needs the role `admin`. `moonclave help migrating` d
     local lacking = timers > 0 and { timers = timers, modules = next(modules) and modules }
     write(printer.json { ["end"] = lacking or true } .. "\n")
     file:keep()
+    if (counts.imports or 0) > 0 then
+      io.stderr:write "warning: an import was unfinished, so the exported data may be incomplete\n"
+    end
     local text = ("%s: index %d, %s, %s, %s%s"):format(
       path == "-" and "export" or path,
       first.index,

@@ -14,12 +14,17 @@ local rules = require "moonclave.cli.export.rules"
 local sleep = require "moonclave.cli.cluster".sleep
 local summary = require "moonclave.cli.export.summary"
 local tty = require "moonclave.tty"
+local unfinished = require "moonclave.cli.export.unfinished"
 local process = require "moonclave.process"
 
 local FILE_MODES = { replace = true, missing = true }
 
 -- After these errors the batch was not applied, and a smaller batch may succeed.
 local DIVISIBLE = { too_large = true, command_failed = true, state_full = true }
+
+-- With the mode "missing", a row that is rejected with one of these codes is skipped.
+local CONFLICTS = { duplicate = true, missing_parent = true }
+local KEY_CONFLICT = "a command has written this key" -- from src/script/fsm/import.c
 
 -- ---- checking ----
 
@@ -70,6 +75,45 @@ end
 
 -- ---- sending ----
 
+local function new_job(cluster, options)
+  return {
+    cluster = cluster,
+    timeout = options.timeout,
+    sent = 0, -- the bytes of the writes that were applied
+    passed = 0, -- the same, including those that were skipped
+    skipped = {},
+    skipped_count = 0, -- of lines
+    commands = 0,
+    tag = ("import-%x-"):format(math.floor(channel.random() * 2 ^ 53)),
+  }
+end
+
+-- Sends one command, whose writes are a msgpack list. Returns its reply, or nil and an error.
+local function submit(job, writes)
+  job.commands = job.commands + 1
+  return job.cluster.client:rpc(
+    "state/import",
+    { writes, { key = job.tag .. job.commands } },
+    { again = true, timeout = job.timeout }
+  )
+end
+
+-- Removes records of unfinished imports, and so their locks. Returns an error if that fails.
+local function remove_records(job, records)
+  local writes = {}
+  for i, record in ipairs(records) do
+    writes[i] = { finished = record.id }
+  end
+  return writes[1] and select(2, submit(job, channel.pack(writes)))
+end
+
+-- Ends an import that has begun but written nothing, and raises an error.
+local function withdraw(job, code, why)
+  local err = remove_records(job, { job.record })
+  local advice = err and ". Run `moonclave import --abandon` to unlock its tables" or ""
+  fail(code, "%s. Nothing was imported%s", why, advice)
+end
+
 -- Raises an error that says which lines were imported. `first` is the first line that is not known
 -- to be imported. If `unsure` is given, the lines from `first` to `unsure` may have been imported.
 local function stop(job, code, why, first, unsure)
@@ -83,13 +127,8 @@ local function stop(job, code, why, first, unsure)
   elseif done then
     done = done .. ", and no others"
   end
-  fail(
-    code,
-    "%s. %s",
-    why,
-    done and ("%s. To continue, add --from %d%s"):format(done, first, job.warning)
-      or "Nothing was imported"
-  )
+  if not done then withdraw(job, code, why) end
+  fail(code, "%s. %s. To continue, add --from %d%s", why, done, first, job.warning)
 end
 
 local function report_wait(job, number)
@@ -98,6 +137,28 @@ local function report_wait(job, number)
   job.cluster:wait_text(nil)
   local text = "waiting at line %d for an index that is being built: see `moonclave health`"
   job.cluster:print(text:format(number))
+end
+
+-- A key whose value has further lines cannot be skipped: they would mix with the client's value.
+local function may_skip(plan, number, err)
+  if plan.mode ~= "missing" then return false end
+  return CONFLICTS[err.code]
+    or err.message:find(KEY_CONFLICT) and not plan.opening_lines[number]
+end
+
+-- Lists the line or group at a position of the batch as skipped.
+local function skip(job, batch, position, err)
+  local line, last, is_row = batch.numbers[position], batch.ends[position], CONFLICTS[err.code]
+  local code = is_row and err.code or "conflict"
+  table.insert(
+    job.skipped,
+    { line = line, last_line = last, code = code, message = err.message }
+  )
+  local count = is_row and batch.counts[position] or 1 + #(job.plan.attached[line] or {})
+  job.skipped_count = job.skipped_count + count
+  local where = last > line and ("lines %d to %d"):format(line, last) or "line " .. line
+  job.cluster:wait_text(nil)
+  job.cluster:print(("skipped %s: %s"):format(where, err.message))
 end
 
 -- Sends the lines from `first` to `last` of a batch. If they are rejected, sends each half
@@ -111,14 +172,15 @@ local function send(job, batch, first, last)
     count = count + batch.counts[i]
   end
   local writes = table.concat(batch.writes, "", first, last)
-  job.commands = job.commands + 1
-  local _, err = job.cluster.client:rpc("state/import", {
-    string.pack(">BI4", 0xdd, 1 + count) .. job.header .. writes,
-    { key = job.tag .. job.commands },
-  }, { again = true, timeout = job.timeout })
+  local header, passed = { since = job.since }, job.passed + #writes
+  if job.record and passed < job.plan.bytes then -- --from must leave something to import
+    header.line = math.min(batch.ends[last] + 1, job.plan.number)
+  end
+  local _, err =
+    submit(job, string.pack(">BI4", 0xdd, 1 + count) .. channel.pack(header) .. writes)
   if not err then
-    job.sent = job.sent + #writes
-    return job.progress(job.sent)
+    job.sent, job.passed = job.sent + #writes, passed
+    return job.progress(passed)
   end
   local number = batch.numbers[first]
   if err.code == "index_not_ready" then -- A delete needs the index of a new reference.
@@ -130,9 +192,10 @@ local function send(job, batch, first, last)
     fail(
       "conflict",
       "%s. It has stopped before line %d, and the earlier lines may have been changed or "
-        .. "discarded since. Check the data, and import the whole file again",
+        .. "discarded since. Check the data, and import the whole file again%s",
       err.message,
-      number
+      number,
+      job.warning
     )
   end
   -- A purge erases the stored reply, so that a retry cannot learn the outcome.
@@ -141,7 +204,10 @@ local function send(job, batch, first, last)
   end
   local advice = rules.ADVICE[err.code] -- A batch that breaks a rule is divided too.
   if not (DIVISIBLE[err.code] or advice) then stop(job, err.code, err.message, number) end
-  if first == last then
+  if first == last and may_skip(job.plan, number, err) then
+    job.passed = passed
+    return skip(job, batch, first, err)
+  elseif first == last then
     local why = ("%s: line %d: %s%s"):format(job.name, number, err.message, advice or "")
     stop(job, err.code, why, number)
   end
@@ -151,29 +217,65 @@ end
 
 -- Begins the import (src/protocol/import.h), and returns the number above which ids continue. The
 -- ids move before any line is written, so no command gets an id that a later line overwrites.
-local function begin(job, plan)
+-- `record` is from unfinished.lua, or nil below level 3.
+local function begin(job, plan, record)
   local header = {
     fence = plan.fence,
     last_id = plan.key_check.largest,
     since = plan.status.applied_index,
   }
-  local reply, err = job.cluster.client:rpc(
-    "state/import",
-    { channel.pack { header }, { key = job.tag } },
-    { again = true, timeout = job.timeout }
-  )
+  local reply, err = submit(job, channel.pack { header, record and { unfinished = record } })
   if err then fail(err.code, "%s. Nothing was imported", err.message) end
+  job.since, job.earlier = reply.index, reply.unfinished or {}
+  job.record = record and table.remove(job.earlier)
   local filled = not plan.mode and plan.existing:find_filled()
   if filled then
-    fail(
-      "conflict",
-      "a client has written to %s, which was empty when the file was checked: repeat the command. "
-        .. "Nothing was imported",
-      filled
-    )
+    local why = "a client has written to %s, which was empty when the file was checked"
+    withdraw(job, "conflict", why:format(filled) .. ": repeat the command")
   end
-  job.header = channel.pack { since = reply.index } -- the first write of each command
   return reply.last_id
+end
+
+-- Ends the import, and the earlier ones that it has completed.
+local function finish(job)
+  local records = { job.record }
+  for _, old in ipairs(job.earlier) do
+    if job.record and unfinished.completes(job.record, old) then
+      table.insert(records, old)
+    else
+      job.cluster:print(
+        ("unfinished: %s. See `moonclave health`"):format(unfinished.describe(old))
+      )
+    end
+  end
+  local err = remove_records(job, records)
+  if not err then return end
+  local text = "%s. All lines were sent: run `moonclave import --abandon` to end the import"
+  fail(err.code, text, err.message)
+end
+
+-- An empty import ends any that still runs, and lists the records.
+local function abandon(options, cluster)
+  if not options.yes then
+    cluster:confirm "this ends all unfinished imports, and lets commands use their partial data"
+  end
+  local job, since = new_job(cluster, options), cluster:current_status().applied_index
+  local reply, err = submit(job, channel.pack { { fence = 0, since = since } })
+  local records, lines = reply and reply.unfinished or {}, {}
+  err = err or remove_records(job, records)
+  if err then fail(err.code, "%s. Repeat the command", err.message) end
+  for i, record in ipairs(records) do
+    lines[i] = "abandoned " .. unfinished.describe(record)
+  end
+  return { abandoned = #records },
+    lines[1] and table.concat(lines, "\n") or "no import is unfinished"
+end
+
+local function warning_of(plan, record)
+  if not plan:replaces() then return "" end
+  local text = ". Until then, the replaced tables may be incomplete"
+  if not (record and (record.keys or record.tables)) then return text end
+  return text .. ", and commands cannot use them. `moonclave import --abandon` unlocks them"
 end
 
 return {
@@ -189,13 +291,15 @@ Afterwards, ctx.new_id() continues above the integers in the imported keys.
 Importing an export replaces the tables that the file contains. If an import would delete or
 overwrite rows, repeat a module's work, or mix the imported state with newer data or timers, you
 must choose a mode. `--mode replace` resets the state and the SQL tables to the export.
-`--mode missing` adds only the keys and rows that the cluster lacks.
+`--mode missing` adds only the keys and rows that the cluster lacks. It skips and lists the rows that
+conflict with the cluster's or lack a parent, and then exits with 1.
 
 The whole file is checked first, and nothing changes if a line is invalid, duplicates another in a
 unique index, or refers to a missing row. The command then prints what it will do, and asks for
-confirmation. The lines are applied in batches while the cluster keeps serving, so clients can see a
-partly imported table. If the import is interrupted, or a line conflicts with a row that stays in
-the cluster, it reports which lines were imported and how to continue.
+confirmation. The lines are applied in batches while the cluster keeps serving, so queries can see a
+partly imported table. Commands that use a table which is being replaced are told to try again. If
+the import stops early, it reports which lines were imported. Its tables stay locked, and
+`moonclave health` reports it, until you continue with --from or give up with --abandon.
 
   moonclave import state.jsonl
   moonclave import lost.jsonl --mode missing --without-expiries
@@ -212,7 +316,6 @@ This needs the role `admin`.
 ]],
   connects = true,
   arguments = { "FILE" },
-  needs = 1,
   flags = {
     { "table", "only the lines of this table: items, or dbs[1].keys", value = "PATH" },
     {
@@ -237,6 +340,7 @@ This needs the role `admin`.
       value = "WORD",
       one_of = { "replace", "missing", "merge", "compare" },
     },
+    { "abandon", "instead of a FILE: end all unfinished imports, and unlock their tables" },
     { "dry-run", "only check FILE, and print what the import would do" },
     redis.DB,
     { "json", "print the result as JSON; needs --yes" },
@@ -251,6 +355,13 @@ This needs the role `admin`.
     { "yes", "do not ask for confirmation" },
   },
   check = function(options)
+    if options.abandon then
+      if options[1] or options.table or options.dry_run then
+        flags.usage "--abandon ends all unfinished imports: it takes no FILE, --table or --dry-run"
+      end
+      return
+    end
+    if not options[1] then flags.usage "FILE is missing" end
     if redis.check(options, FILE_MODES) then return end
     options.keys = parse_path(options.table)
     if options.dry_run then return end
@@ -259,6 +370,7 @@ This needs the role `admin`.
     end
   end,
   run = function(options, cluster)
+    if options.abandon then return abandon(options, cluster) end
     if options.redis then return redis.run(options, cluster, true) end
     local name = options[1] == "-" and "stdin" or options[1]
     local plan <close> = plans.new(cluster, options, name)
@@ -280,22 +392,28 @@ This needs the role `admin`.
     end
     if not options.yes then cluster:confirm(("this writes %s into the state"):format(lines)) end
     local progress <close> = backups.progress(cluster, "import", plan.bytes)
-    local job = {
-      cluster = cluster,
-      name = name,
-      timeout = options.timeout,
-      progress = progress,
-      sent = 0,
-      commands = 0,
-      tag = ("import-%x-"):format(math.floor(channel.random() * 2 ^ 53)),
-      warning = plan:replaces() and ". Until then, the replaced tables may be incomplete" or "",
-    }
-    response.last_id = begin(job, plan)
+    local job = new_job(cluster, options)
+    local record = plan.status.level >= 3 and unfinished.record(plan, name, options.table)
+      or nil
+    job.plan, job.name, job.progress, job.warning =
+      plan, name, progress, warning_of(plan, record)
+    response.last_id = begin(job, plan, record)
     for batch in plan:batches() do
       send(job, batch, 1, #batch.numbers)
     end
+    finish(job)
     local text = ("imported %s from %s"):format(lines, name)
-    if plan.key_check.largest == 0 and plan.fence == 0 then return response, text end
-    return response, ("%s\nctx.new_id() continues above %d"):format(text, response.last_id)
+    if job.skipped[1] then
+      response.lines, response.skipped = plan.lines - job.skipped_count, job.skipped
+      text = ("imported %d of %s from %s, and skipped the rest"):format(
+        response.lines,
+        lines,
+        name
+      )
+    end
+    if plan.key_check.largest > 0 or plan.fence > 0 then
+      text = ("%s\nctx.new_id() continues above %d"):format(text, response.last_id)
+    end
+    return response, text, job.skipped[1] and 1 or 0
   end,
 }

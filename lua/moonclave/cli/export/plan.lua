@@ -26,6 +26,7 @@ local BATCH_BYTES, BATCH_LINES = 131072, 2000 -- a batch takes some milliseconds
 local COMMAND_BYTES = 50 -- the overhead of a command, in addition to the writes of its lines
 local TABLES_SHOWN, KEYS_SHOWN = 10, 3
 local LOOKUP_VALUES = 400 -- one SELECT looks up about this many values of primary keys
+local FENCE_MARGIN = 1 << 32 -- as in src/replica/offsets.c
 local MODULES = "_modules" -- lua/moonclave/modules/app.lua lists the app's modules in this table
 
 local M = { TABLES_SHOWN = TABLES_SHOWN }
@@ -58,6 +59,7 @@ function M.new(cluster, options, file_name)
   local status, node = cluster:current_status()
   local app = (node or cluster):rpc "app"
   local self = setmetatable({
+    cluster = cluster,
     keys = options.keys,
     from = options.from,
     mode = options.mode,
@@ -68,7 +70,8 @@ function M.new(cluster, options, file_name)
     existing = existing.new(cluster),
     key_check = key_checks.new(),
     status = status,
-    fence = 0, -- the highest ctx.index at which an export in the file was made
+    fence = 0, -- the highest ctx.index at which an export in the file was made; 0: no jump
+    is_ahead = false, -- whether an export may have numbers that the cluster has not passed
     omitted_timers = 0, -- the app's own timers that were pending in the export
     needed_timers = 0, -- those of them that belong to the imported data
     version = app.version,
@@ -92,6 +95,7 @@ function M.new(cluster, options, file_name)
     written_modules = {}, -- the modules whose state or rows are written, as a set
     top_keys = {}, -- the keys at the top of the state for which the file has lines, as a set
     replaced = {}, -- the paths of the first roots that are assigned
+    refilled = {}, -- the paths of all roots that have an opening line
     not_shown = 0, -- the number of further roots
     overwritten = {}, -- by root: the number of lines that write into tables which have keys
     emptied = {}, -- the SQL tables that have an opening line, as a set
@@ -105,6 +109,7 @@ function M.new(cluster, options, file_name)
     -- The remaining fields are for the mode "missing".
     added = {}, -- for each written path, by its id: the number of the last line at or below it
     opened = {}, -- the ids of the written paths that have an opening line, as a set
+    opening_lines = {}, -- the numbers of those lines, as a set
     attached = {}, -- by the number of a line: the expiries that are written together with it
     additions = {}, -- a list of { name, count, first keys } by table, also indexed by the name
     lists = {}, -- the names of the roots that are lists in the file and exist, as a set
@@ -121,6 +126,7 @@ function M.new(cluster, options, file_name)
     existing = self.existing,
     batch_lines = BATCH_LINES,
     keeps_first = self.mode == "missing",
+    skips_orphans = self.mode == "missing",
   }
   self.spool = spooled(io.tmpfile())
   return self
@@ -260,6 +266,7 @@ local function add_assignment(self, line, writes, count)
   if
     line.value ~= nil and (#path <= self.root_depth or self.lines == 0 and is_opening(line))
   then
+    if is_opening(line) then table.insert(self.refilled, path) end
     if #self.replaced < TABLES_SHOWN then
       table.insert(self.replaced, path)
     else
@@ -336,6 +343,7 @@ local function add_if_missing(self, line, writes, count)
   end
   local id = id_of(path)
   self.added[id], self.opened[id] = self.number, is_opening(line) or nil
+  self.opening_lines[self.number] = self.opened[id]
   note_expiry(self, line)
   write(self, self.number, channel.pack { absent = true, path = path } .. writes, count + 1)
 end
@@ -383,11 +391,32 @@ local function add_last_line(self, ending)
   self.last_line, self.is_open, self.is_fenced = self.number, false, false
 end
 
+-- Returns true if the cluster has counted further than an export: the export is from its own past,
+-- or its numbers have jumped over the export's before. A node of release 0.4.0 reports no epoch.
+local function has_passed(status, about, fence)
+  if not status.epoch then return false end
+  return fence + FENCE_MARGIN <= status.epoch
+    or about.cluster == status.cluster
+      and fence - about.index == status.epoch
+      and about.index <= status.applied_index
+end
+
+-- Setting back the whole state or a module may revive leases that have ended, so it needs a new
+-- epoch even if the cluster has counted further.
+local function needs_jump(self)
+  if self.bytes == 0 then return false end
+  return self.is_ahead or self.is_whole and self.mode ~= "missing" or next(self.written_modules)
+end
+
 local function add_first_line(self, about)
   if self.is_open then error("an export begins before the previous one has ended", 0) end
   self.exported = type(about) == "table" and about or {}
   local fence = reader.fence(about)
   self.fence, self.is_fenced = math.max(fence or 0, self.fence), fence ~= nil
+  -- An export that comes through a pipe may be newer than self.status.
+  if fence and not has_passed(self.cluster:current_status(), about, fence) then
+    self.is_ahead = true
+  end
   if
     fence
     and about.cluster == self.status.cluster
@@ -524,6 +553,7 @@ function M:finish()
   end
   end_batch(self)
   spooled(self.spool:flush())
+  if not needs_jump(self) then self.fence = 0 end
 end
 
 -- Returns true if the plan replaces a table, which is incomplete until the import has ended.

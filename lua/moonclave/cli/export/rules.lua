@@ -27,7 +27,8 @@ M.ADVICE = {
 
 -- `options` has name (of the file), schema, existing (existing.lua), batch_lines, and keeps_first
 -- if a row never replaces another. The result has `unchecked`, the set of the tables whose rows in
--- the cluster could conflict with the file.
+-- the cluster could conflict with the file. With the option skips_orphans, a missing parent is no
+-- error, and the result has the line of one such child as `orphan_line`.
 function M.new(options)
   local self = setmetatable({
     options = options,
@@ -166,7 +167,9 @@ end
 local function check_reference(self, reference)
   find_parents(self, reference)
   local parent, orphan = reference.parent, reference.waiting[1]
-  if orphan then
+  if orphan and self.options.skips_orphans then
+    self.orphan_line, reference.waiting = self.orphan_line or orphan.number, {}
+  elseif orphan then
     local text, what = "%s refers to a missing row of %s", describe_child(reference, orphan)
     reject(self, "missing_parent", orphan.number, text, what, parent.name)
   end

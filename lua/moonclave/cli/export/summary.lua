@@ -129,15 +129,20 @@ local function describe_replacements(plan, note, needs_mode)
 end
 
 local function describe_rules(plan, note)
+  if plan.rules.orphan_line then
+    note("skips: the rows whose parents are missing, as in line %d", plan.rules.orphan_line)
+  end
   local names = {}
   for _, name in ipairs(printer.sorted_keys(plan.rules.unchecked)) do
     if plan.existing:count_rows(name) then names[#names + 1] = name end
   end
   if not names[1] then return end
   note(
-    "unchecked: conflicts with the rows that stay in %s. The import stops at the first line that "
-      .. "duplicates one in a unique index or deletes its parent, and keeps the earlier lines",
-    table.concat(names, ", ")
+    "unchecked: conflicts with the rows that stay in %s. The import %s",
+    table.concat(names, ", "),
+    plan.mode == "missing" and "skips and lists such rows, and those that refer to them"
+      or "stops at the first line that duplicates one in a unique index or deletes its parent, "
+        .. "and keeps the earlier lines"
   )
 end
 

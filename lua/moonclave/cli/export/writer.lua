@@ -16,7 +16,7 @@ local LINE_LEVELS = 6
 local HEAD_BYTES = 9 -- the longest head of a msgpack value
 local LINES_HELD = 1024
 -- The positions of the parts of the system root (src/script/fsm/system_root.c).
-local QUEUE, TIMERS, EXPIRIES, SHIFT, FAILURES = 1, 2, 3, 5, 9
+local QUEUE, TIMERS, EXPIRIES, SHIFT, FAILURES, IMPORTS = 1, 2, 3, 5, 9, 12
 -- The offset of a timer's command name, which follows two times and the head of a list.
 local TIMER_COMMAND_AT = 18
 
@@ -246,6 +246,7 @@ function writer:system_root()
     local kind, count = self:next()
     if part == TIMERS then self.counts.timers = count end
     if part == SHIFT then shift = count end
+    if part == IMPORTS then self.counts.imports = count end
     if part == FAILURES then
       self:failed_timers(count)
     elseif part ~= QUEUE and part ~= EXPIRIES and kind == "map" then
@@ -308,6 +309,7 @@ function M.before_state(fence_offset) return pack { fence_offset = fence_offset 
 --   value, expires  the number of lines of each kind
 --   timers          the number of timers
 --   module_timers   the number of timers of each module, by name
+--   imports         the number of unfinished imports, or nil
 --   fence_offset    ctx.index minus the log's index; this is known before the first line
 function M.new(keys, write)
   local self = setmetatable({

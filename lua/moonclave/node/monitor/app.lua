@@ -20,6 +20,7 @@ local TIMERS_LATE_MS, TIMERS_CRITICAL_MS = 10000, 300000
 local TASK_FAILURE_MS = 60000 -- the failure of a task is reported for this long
 local TASK_FAILURES_IN_ROW = 3 -- from this many on, a task counts as failing even while it runs
 local DELAYED_MS = 10000 -- results of health functions that are older get a note
+local IMPORT_IDLE_MS = 10000 -- an import without progress for this long counts as stopped
 local ZONES_SHOWN = 5
 
 local FIELDS = { code = true, count = true, detail = true, message = true, severity = true }
@@ -188,6 +189,35 @@ local function add_fills(problems, app_health)
   end
 end
 
+-- ---- imports ----
+
+-- Only the newest import can be running, and it stands for the earlier attempts with its file.
+local function add_imports(problems, app_health)
+  local imports, newest, has_locks = app_health.imports or {}, {}, {}
+  for _, import in ipairs(imports) do
+    newest[import.name] = import
+    has_locks[import.name] = has_locks[import.name] or import.keys or import.tables
+  end
+  for _, name in ipairs(sorted_keys(newest)) do
+    local import = newest[name]
+    local effect = has_locks[name] and ", and commands cannot use the tables that it replaces"
+      or ""
+    local detail = "its file is " .. name
+    if
+      import == imports[#imports]
+      and math.abs(app_health.time_ms - import.time_ms) < IMPORT_IDLE_MS
+    then
+      local text = ("an import has reached line %d%s"):format(import.line, effect)
+      add(problems, "importing", "note", 1, text, detail)
+    else
+      local text = "an import has stopped%s: repeat its command with --from %d, or run "
+        .. "`moonclave import --abandon`"
+      local severity = has_locks[name] and "critical" or "warning"
+      add(problems, "import_stopped", severity, 1, text:format(effect, import.line), detail)
+    end
+  end
+end
+
 -- ---- timers and tasks ----
 
 -- A module needs its timers, so an operator should not dismiss those.
@@ -290,6 +320,7 @@ function M.problems(status)
   if status.ready then add_outdated_zones(problems, status, zones) end
   add_builds(problems, app_health)
   add_fills(problems, app_health)
+  add_imports(problems, app_health)
   add_kept_timers(problems, app_health)
   add_failed_timers(problems, app_health)
   add_late_timers(problems, status)

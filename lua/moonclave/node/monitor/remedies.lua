@@ -11,8 +11,8 @@ M.LIST = {
   {
     name = "wait",
     advice = "This should pass by itself, so act only if it lasts.",
-    codes = [[archive_gap behind deploying fill_running health_delayed index_building installing
-      joint lag moved purge restoring snapshot stopping]],
+    codes = [[archive_gap behind deploying fill_running health_delayed importing index_building
+      installing joint lag moved purge restoring snapshot stopping]],
     module_codes = "refused slow",
   },
   {
@@ -40,8 +40,8 @@ M.LIST = {
   {
     name = "fix_app",
     advice = "Correct the app, its data or a service that it uses.",
-    codes = [[app fill_failed health_failed index_failed no_api policy slow_apply task timer_failed
-      timers_late tzdata worker]],
+    codes = [[app fill_failed health_failed import_stopped index_failed no_api policy slow_apply
+      task timer_failed timers_late tzdata worker]],
     module_codes = [[dead_letters failed failing not_started on_end_failed runs_failed
       schedule_failed schedule_late suspended unchecked]],
   },

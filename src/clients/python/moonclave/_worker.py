@@ -24,7 +24,7 @@ ABANDON_S = 5  # how long the worker waits for an action that it has cancelled
 VALUE_BYTES_MAX, BATCH_BYTES = 256 << 10, 512 << 10
 FATAL = {"unauthorized", "forbidden", "no_such_command", "bad_response"}
 UNACCEPTABLE = {"bad_request", "too_large", "command_failed"}  # one answer may cause these
-SEND_APART = {"state_full", "disk_full", "index_not_ready"}
+SEND_APART = {"state_full", "disk_full", "index_not_ready", "importing"}
 RELEASE = {"release": True}
 
 

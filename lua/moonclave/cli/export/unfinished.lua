@@ -1,0 +1,54 @@
+-- Makes and compares the records that a cluster keeps of its unfinished imports, from level 3 on.
+-- src/script/fsm/unfinished.c describes their fields, and enforces their locks.
+local printer = require "moonclave.cli.printer"
+
+local PATHS_MAX = 1000 -- an import that replaces more tables of the state locks the whole state
+local DEPTH_MAX = 8 -- a deeper table is locked together with its neighbours
+
+local M = {}
+
+-- Returns the tree `locks` with a path added, from its key at `depth` on.
+local function with_path(locks, path, depth)
+  if locks == true or depth > math.min(#path, DEPTH_MAX) then return true end
+  locks = locks or {}
+  locks[path[depth]] = with_path(locks[path[depth]], path, depth + 1)
+  return locks
+end
+
+-- Returns the record for a finished plan (plan.lua) of the file `file_name`. `only` is the value of
+-- --table, or nil.
+function M.record(plan, file_name, only)
+  local name = file_name:match "[^/]*$" .. (only and " --table " .. only or "")
+  local record = { name = name, line = plan.from, keys = #plan.refilled > PATHS_MAX or nil }
+  for _, path in ipairs(plan.refilled) do
+    record.keys = with_path(record.keys, path, 1)
+  end
+  for table_name, is_emptied in pairs(plan.emptied) do
+    if is_emptied then record.tables = with_path(record.tables, { table_name }, 1) end
+  end
+  return record
+end
+
+local function covers(locks, others)
+  if locks == true or not others then return true end
+  if not locks or others == true then return false end
+  for key, inner in pairs(others) do
+    if not covers(locks[key], inner) then return false end
+  end
+  return true
+end
+
+-- Returns true if nothing remains to be done for the record `old` after the import with the record
+-- `new` has ended: that import has resumed it, repeated it, or replaced all its tables again.
+function M.completes(new, old)
+  if new.line > 1 and new.name == old.name then return true end
+  if not (old.keys or old.tables) then return new.name == old.name end
+  return covers(new.keys, old.keys) and covers(new.tables, old.tables)
+end
+
+-- Describes a record in one line.
+function M.describe(record)
+  return ("the import of %s, before line %d"):format(printer.line(record.name), record.line)
+end
+
+return M

@@ -1,0 +1,138 @@
+/*
+ * The imports that have begun and not ended, and the locks on the tables that they replace.
+ *
+ * The system root has a record for each, under the ctx.index of its first command. A backup with a
+ * half imported table therefore has the record too. The fields of a record are:
+ *
+ *   id, name       that index, and the file, for the operator
+ *   line, time_ms  the line at which it can be resumed, and the time of its last progress
+ *   tables         the locked SQL tables, as a set
+ *   keys           the locked parts of the state: true, or a map from keys to such values
+ *
+ * A command that reads or writes a locked table is refused like one that needs an unfinished index,
+ * so clients, timers and workflows try again. A read counts, because a command that misses a row
+ * for the moment would make a lasting decision. Queries, deploys, fills and imports are not locked
+ * out. Only `moonclave import` removes a record (lua/moonclave/cli/export/unfinished.lua).
+ */
+#include "script/fsm/internal.h"
+
+#include "base/msgpack/mp.h"
+
+#define IMPORT_RECORD_DEPTH      3  /* in the system root */
+#define IMPORT_OVERDRAFT_PERCENT 10 /* An import may be the way to shrink a full state. */
+
+/* Returns the record at a position from 0, or null after the last one. */
+static const struct state_table *record_at(const struct fsm *fsm, uint64_t position)
+{
+    const struct state_table *records = system_root_table(fsm, PART_IMPORTS);
+    if (!records || position >= state_count(records)) return NULL;
+    return state_get_table(records, state_key_at(records, position));
+}
+
+/* ---- records ---- */
+
+void unfinished_add(lua_State *L, int at)
+{
+    struct fsm *fsm = fsm_of(L);
+    const int64_t id = (int64_t)(fsm->entry.index + fsm->entry.fence_offset);
+    lua_pushinteger(L, id);
+    lua_setfield(L, at, "id");
+    lua_pushinteger(L, (lua_Integer)fsm->entry.time_ms);
+    lua_setfield(L, at, "time_ms");
+    system_root_extend(fsm, PART_IMPORTS);
+    if (!system_root_table(fsm, PART_IMPORTS))
+        system_root_put(fsm, PART_IMPORTS, state_of_table(state_build(true)));
+    struct state_table *record = fsm_build(L, at, IMPORT_RECORD_DEPTH);
+    state_put(fsm->state, system_root_table(fsm, PART_IMPORTS), state_key_integer(id),
+              state_of_table(record));
+    fsm->overdraft_percent = IMPORT_OVERDRAFT_PERCENT;
+}
+
+void unfinished_advance(struct fsm *fsm, int64_t id, int64_t line)
+{
+    struct state_table *records = system_root_table(fsm, PART_IMPORTS);
+    struct state_table *record = records ? state_get_table(records, state_key_integer(id)) : NULL;
+    if (!record) return;
+    state_put(fsm->state, record, state_key_text("line"), state_integer(line));
+    state_put(fsm->state, record, state_key_text("time_ms"),
+              state_integer((int64_t)fsm->entry.time_ms));
+}
+
+void unfinished_remove(struct fsm *fsm, int64_t id)
+{
+    struct state_table *records = system_root_table(fsm, PART_IMPORTS);
+    if (!records) return;
+    state_put(fsm->state, records, state_key_integer(id), state_nil());
+    if (state_count(records) > 0) return;
+    system_root_remove(fsm, PART_IMPORTS);
+    system_root_trim(fsm); /* Importing a state again gives it the same hash. */
+}
+
+void unfinished_write(const struct fsm *fsm, struct buffer *out)
+{
+    const struct state_table *record;
+    mp_write_array(out, (uint32_t)state_count(system_root_table(fsm, PART_IMPORTS)));
+    for (uint64_t i = 0; (record = record_at(fsm, i)) != NULL; i++)
+        state_encode(record, out);
+}
+
+/* ---- locks ---- */
+
+bool unfinished_has_locks(const struct fsm *fsm)
+{
+    const struct state_table *record;
+    for (uint64_t i = 0; (record = record_at(fsm, i)) != NULL; i++) {
+        if (state_get(record, state_key_text("tables")).type != STATE_NIL ||
+            state_get(record, state_key_text("keys")).type != STATE_NIL)
+            return true;
+    }
+    return false;
+}
+
+static void refuse(lua_State *L)
+{
+    fsm_of(L)->rows.missed_index[0] = '\0';
+    budget_end(L, BUDGET_INDEX);
+}
+
+static struct state_value locks_below(struct state_value locks, struct state_key key)
+{
+    return locks.type == STATE_TABLE ? state_get(locks.table, key) : locks;
+}
+
+/* Returns the part of a record's `keys` that applies to a table of the state. */
+static struct state_value locks_of(const struct state_table *record,
+                                   const struct state_table *table)
+{
+    struct state_key key;
+    const struct state_table *parent = state_parent(table, &key);
+    if (parent) return locks_below(locks_of(record, parent), key);
+    return state_table_alive(table) ? state_get(record, state_key_text("keys")) : state_nil();
+}
+
+void unfinished_check_rows(lua_State *L, struct slice name)
+{
+    const struct state_table *record;
+    if (!fsm_of(L)->obeys_locks) return;
+    for (uint64_t i = 0; (record = record_at(fsm_of(L), i)) != NULL; i++) {
+        const struct state_value tables = state_get(record, state_key_text("tables"));
+        if (locks_below(tables, state_key_string(name)).type != STATE_NIL) refuse(L);
+    }
+}
+
+void unfinished_check_use(lua_State *L, const struct state_table *table)
+{
+    const struct state_table *record;
+    for (uint64_t i = 0; (record = record_at(fsm_of(L), i)) != NULL; i++)
+        if (locks_of(record, table).type == STATE_BOOLEAN) refuse(L);
+}
+
+void unfinished_check_whole(lua_State *L, const struct state_table *table,
+                            const struct state_key *key)
+{
+    const struct state_table *record;
+    for (uint64_t i = 0; (record = record_at(fsm_of(L), i)) != NULL; i++) {
+        const struct state_value locks = locks_of(record, table);
+        if ((key ? locks_below(locks, *key) : locks).type != STATE_NIL) refuse(L);
+    }
+}
