@@ -13,6 +13,7 @@
  * Returns nothing if the lookup needs `may_block`. select(folder, map) -> map  Runs a SELECT. Both
  * are msgpack (rows/select.h). index_key(schema, row)      Returns a row's key in the first named
  * index of the first table, or nothing. Both arguments have the formats of rows/schema.h.
+ *   reader(folder) -> reader    Can replace the folder in `select`, and keeps its connection.
  *   inspect(folder) -> rows     Checks the file as `doctor` does.
  *
  * A failure returns nil, the error's name and its text, which for a SELECT is inside msgpack.
@@ -23,6 +24,7 @@
 #include <lauxlib.h>
 
 #define WRITER "native.sql_file"
+#define READER "native.sql_file.reader"
 
 static int push_error(lua_State *L, enum error_code code, struct slice text)
 {
@@ -128,14 +130,34 @@ static int new_writer(lua_State *L)
     return 1;
 }
 
+static int close_reader(lua_State *L)
+{
+    struct sql_reader **reader = luaL_checkudata(L, 1, READER);
+    if (*reader != NULL) sql_reader_free(*reader);
+    *reader = NULL;
+    return 0;
+}
+
+static int new_reader(lua_State *L)
+{
+    static const luaL_Reg methods[] = {
+        {"__close", close_reader}, {"__gc", close_reader}, {NULL, NULL}};
+    struct sql_reader **reader = lua_newuserdatauv(L, sizeof *reader, 0);
+    *reader = sql_reader_new(luaL_checkstring(L, 1));
+    if (luaL_newmetatable(L, READER)) luaL_setfuncs(L, methods, 0);
+    lua_setmetatable(L, -2);
+    return 1;
+}
+
 static int select_rows(lua_State *L)
 {
     struct slice select;
     struct select_outcome outcome;
     select.data = (const uint8_t *)luaL_checklstring(L, 2, &select.size);
-    struct sql_reader *reader = sql_reader_new(luaL_checkstring(L, 1));
+    struct sql_reader **kept = luaL_testudata(L, 1, READER);
+    struct sql_reader *reader = kept ? *kept : sql_reader_new(luaL_checkstring(L, 1));
     sql_reader_select(reader, select, 1 << 24, &outcome);
-    sql_reader_free(reader);
+    if (!kept) sql_reader_free(reader);
     lua_pushlstring(L, (const char *)outcome.body.data, outcome.body.size);
     int count =
         outcome.code == ERROR_OK ? 1 : push_error(L, outcome.code, buffer_slice(&outcome.body));
@@ -161,11 +183,9 @@ int luaopen_native_sql_file(lua_State *L)
                                        {"__close", close_writer},
                                        {"__gc", close_writer},
                                        {NULL, NULL}};
-    static const luaL_Reg functions[] = {{"new", new_writer},
-                                         {"select", select_rows},
-                                         {"index_key", index_key},
-                                         {"inspect", inspect},
-                                         {NULL, NULL}};
+    static const luaL_Reg functions[] = {{"new", new_writer},    {"select", select_rows},
+                                         {"reader", new_reader}, {"index_key", index_key},
+                                         {"inspect", inspect},   {NULL, NULL}};
     luaL_newmetatable(L, WRITER);
     luaL_setfuncs(L, methods, 0);
     lua_pushvalue(L, -1);

@@ -13,6 +13,7 @@
 #include "store/file.h"
 #include "store/sql/expired.h"
 #include "store/sql/internal.h"
+#include "store/sql/select_cache.h"
 
 #include <assert.h>
 #include <ctype.h>
@@ -55,6 +56,7 @@ struct sql_reader {
     bool unites_star;    /* the statement combines `SELECT *` with UNION ALL */
     /* If not null, the authorizer appends the tables for which a `*` stands, each with a zero. */
     struct buffer *starred;
+    struct select_cache cache;
 };
 
 struct column {
@@ -318,6 +320,7 @@ struct sql_reader *sql_reader_new(const char *folder)
 
 void sql_reader_close(struct sql_reader *reader)
 {
+    select_cache_clear(&reader->cache);
     set_connection(reader, NULL);
     sqlite3_close(reader->plain);
     reader->plain = NULL;
@@ -379,19 +382,13 @@ static enum error_code fail(const struct sql_reader *reader, int status, struct 
     }
 }
 
-/* The caller finalizes *statement, also after an error. */
-static enum error_code prepare(struct sql_reader *reader, struct slice sql, size_t bytes_max,
-                               sqlite3_stmt **statement, struct error *error)
+/* Opens the connection if necessary, and sets the limits for one statement. */
+static enum error_code begin_statement(struct sql_reader *reader, size_t bytes_max,
+                                       struct error *error)
 {
-    const char *text = (const char *)sql.data, *rest = NULL;
-    sqlite3_stmt *second = NULL;
     reader->spare_bytes = (int64_t)memory_fraction(
         MEMORY_DIVISOR, MEMORY_BYTES + MEMORY_VALUES * (uint64_t)bytes_max);
     reader->denied = NULL;
-    if (sql.size == 0 || memchr(text, 0, sql.size) != NULL || !utf8_valid(sql))
-        return error_set(error, ERROR_COMMAND_FAILED, "the statement is empty, or is not text");
-    const char *problem = sql_check_syntax(sql, &reader->unites_star);
-    if (problem != NULL) return error_set(error, ERROR_COMMAND_FAILED, "%s", problem);
     /* SQLite would create an empty WAL, and so hide the loss from the writer. */
     if (reader->path != NULL &&
         (access(reader->path, F_OK) || access(sqlite3_filename_wal(reader->path), F_OK)) &&
@@ -402,7 +399,21 @@ static enum error_code prepare(struct sql_reader *reader, struct slice sql, size
     if (status == SQLITE_OK && !reader->is_restricted) status = restrict_connection(reader);
     if (status != SQLITE_OK) return fail(reader, status, error);
     sqlite3_limit(reader->db, SQLITE_LIMIT_LENGTH, (int)bytes_max);
-    status = compile(reader, text, sql.size, statement, &rest);
+    return ERROR_OK;
+}
+
+/* The caller finalizes *statement, also after an error. */
+static enum error_code prepare(struct sql_reader *reader, struct slice sql, size_t bytes_max,
+                               sqlite3_stmt **statement, struct error *error)
+{
+    const char *text = (const char *)sql.data, *rest = NULL;
+    sqlite3_stmt *second = NULL;
+    if (sql.size == 0 || memchr(text, 0, sql.size) != NULL || !utf8_valid(sql))
+        return error_set(error, ERROR_COMMAND_FAILED, "the statement is empty, or is not text");
+    const char *problem = sql_check_syntax(sql, &reader->unites_star);
+    if (problem != NULL) return error_set(error, ERROR_COMMAND_FAILED, "%s", problem);
+    if (begin_statement(reader, bytes_max, error) != ERROR_OK) return error->code;
+    int status = compile(reader, text, sql.size, statement, &rest);
     /* EXPLAIN reads nothing, so by itself it would not notice new indexes or statistics. */
     if (status == SQLITE_OK && sqlite3_stmt_isexplain(*statement)) {
         sqlite3_finalize(*statement);
@@ -684,27 +695,48 @@ static void write_cursor_invalid(struct buffer *out, const char *message)
     mp_put_u64(&map, "status", 409);
 }
 
+/* Sets outcome->tables, and after a success outcome->body. With `may_keep`, a statement that has
+ * succeeded stays prepared. */
+static enum error_code run(struct sql_reader *reader, struct slice select, bool may_keep,
+                           size_t bytes_max, struct select_outcome *outcome, struct error *error)
+{
+    struct slice sql;
+    struct prepared_select prepared = {0};
+    if (!mp_get_string(select, "sql", &sql))
+        return error_set(error, ERROR_BAD_REQUEST, AD_HOC_USAGE);
+    const bool was_kept = may_keep && select_cache_take(&reader->cache, sql, &prepared);
+    reader->unites_star = prepared.unites_star;
+    enum error_code code = was_kept ? begin_statement(reader, bytes_max, error)
+                                    : prepare(reader, sql, bytes_max, &prepared.statement, error);
+    sqlite3_stmt *statement = prepared.statement;
+    if (statement == NULL) return code;
+    prepared.unites_star = reader->unites_star;
+    for (int i = 1; code == ERROR_OK && i <= sqlite3_bind_parameter_count(statement); i++)
+        code = bind(reader, statement, i, select, error);
+    if (code == ERROR_OK)
+        code = write_result(reader, statement, !mp_is_true(select, "columns"), bytes_max,
+                            &outcome->body, error);
+    if (code == ERROR_COMMAND_FAILED) code = sql_blame_arguments(statement, error);
+    if (sqlite3_stmt_status(statement, SQLITE_STMTSTATUS_REPREPARE, true) > 0 || !was_kept)
+        prepared.tables = named_tables(reader->db, sql);
+    outcome->tables = prepared.tables;
+    if (may_keep && code == ERROR_OK)
+        select_cache_keep(&reader->cache, sql, prepared);
+    else
+        prepared_select_deinit(&prepared);
+    return code;
+}
+
 void sql_reader_select(struct sql_reader *reader, struct slice select, size_t bytes_max,
                        struct select_outcome *outcome)
 {
-    struct slice sql = {0}, name = {0};
+    struct slice name = {0};
     struct error error;
-    sqlite3_stmt *statement = NULL;
     *outcome = (struct select_outcome){0};
     (void)mp_get_string(select, "name", &name);
     if (!mp_get_u64(select, "epoch", &reader->epoch)) reader->epoch = 0;
-    enum error_code code = mp_get_string(select, "sql", &sql)
-                               ? prepare(reader, sql, bytes_max, &statement, &error)
-                               : error_set(&error, ERROR_BAD_REQUEST, AD_HOC_USAGE);
-    for (int i = 1; code == ERROR_OK && i <= sqlite3_bind_parameter_count(statement); i++)
-        code = bind(reader, statement, i, select, &error);
-    if (code == ERROR_OK)
-        code = write_result(reader, statement, !mp_is_true(select, "columns"), bytes_max,
-                            &outcome->body, &error);
-    if (code == ERROR_COMMAND_FAILED && statement != NULL)
-        code = sql_blame_arguments(statement, &error);
-    if (statement != NULL) outcome->tables = named_tables(reader->db, sql);
-    sqlite3_finalize(statement);
+    const bool may_keep = name.size > 0 && reader->path != NULL;
+    const enum error_code code = run(reader, select, may_keep, bytes_max, outcome, &error);
     outcome->code = code == ERROR_COMMAND_FAILED && name.size == 0 ? ERROR_BAD_REQUEST : code;
     if (code == ERROR_OK) return;
     struct error shown = error;
