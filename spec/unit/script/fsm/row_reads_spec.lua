@@ -213,6 +213,15 @@ describe("ctx.sql", function()
         end, index)
       end)
 
+      for limit, wanted in pairs { [0] = 0, [1] = 2, [5] = 5, [20] = 20, [100] = 100 } do
+        it(("loads %d rows for a limit of %d"):format(wanted, limit), function()
+          local code = "local n = 0 for _ in sql.range('m_t', 'all', { reverse = %s, limit = %d }) "
+            .. "do n = n + 1 end return n"
+          assert.equal(limit, run(code:format(reverse, limit)))
+          assert.equal(wanted, loaded)
+        end)
+      end
+
       local TAKE = "for _ = 1, 100 do sql.delete('m_t', { n = first() }) end "
 
       it("does not load the rows again that were taken from a queue", function()

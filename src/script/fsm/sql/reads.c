@@ -18,6 +18,7 @@
 #define RECORD_BYTES_MAX (256u << 20) /* far below SQLite's limit for a value */
 #define READ_STEPS       50
 #define FIRST_PAGE_ROWS  16
+#define ONE_PAGE_LIMIT   64 /* A range with a limit of up to so many rows fetches them at once. */
 
 struct iterator {
     const struct sql_table *table;
@@ -561,6 +562,8 @@ static int next_row(lua_State *L)
     struct iterator *scan = lua_touserdata(L, lua_upvalueindex(ITERATOR));
     assert(scan->left >= 0);
     if (scan->left == 0) return 0;
+    /* No page goes beyond the limit, except that the smallest page of a range has two rows. */
+    if (scan->page.size > scan->left) scan->page.size = scan->left > 2 ? (uint32_t)scan->left : 2;
     struct slice row = take_row(L, scan);
     while (row.size > 0 && !note_row(L, scan, row))
         row = take_row(L, scan);
@@ -623,6 +626,7 @@ static int range(lua_State *L)
     struct iterator *scan = lua_newuserdatauv(L, sizeof *scan, 0);
     *scan = (struct iterator){table, order.index, .page.size = FIRST_PAGE_ROWS, .left = INT64_MAX};
     struct mp_reader after = mp_reader_of(read_options(L, &reader, scan, count)), head = after;
+    if (scan->left <= ONE_PAGE_LIMIT) scan->page.size = ONE_PAGE_LIMIT;
     buffer_append_byte(&rows->high, KEY_ABOVE);
     value_push_text(L, buffer_slice(&rows->low));
     value_push_text(L, buffer_slice(&rows->high));
