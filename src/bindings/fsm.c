@@ -220,6 +220,12 @@ static int machine_get(lua_State *L)
     return push_value(L, state_get(check_table(L), key));
 }
 
+/* machine:table_hash(table): as from state_table_hash */
+static int machine_table_hash(lua_State *L)
+{
+    return push_u64(L, state_table_hash(check_table(L)));
+}
+
 /* machine:fills(): the fills that have not finished, as from fsm_write_fills */
 static int machine_fills(lua_State *L)
 {
@@ -505,6 +511,7 @@ int luaopen_moonclave_fsm(lua_State *L)
         {"traceback", machine_traceback},
         {"scan", machine_scan},
         {"get", machine_get},
+        {"table_hash", machine_table_hash},
         {"snapshot_begin", machine_snapshot_begin},
         {"snapshot_step", machine_snapshot_step},
         {"snapshot_end", machine_snapshot_end},

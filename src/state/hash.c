@@ -149,6 +149,11 @@ uint64_t slot_digest(const struct state_slot *slot, unsigned depth)
     return plain_digest(&value);
 }
 
+uint64_t state_table_hash(const struct state_table *table)
+{
+    return table->is_proxy ? packed_digest(table->packed, table->depth) : table->digest;
+}
+
 /* ---- changes ---- */
 
 INLINE_CALLS void term_add(struct state_table *table, struct state_key key,

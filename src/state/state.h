@@ -137,6 +137,9 @@ struct state *state_new(void); /* with an empty object as its root */
 void state_free(struct state *state);
 struct state_table *state_root(const struct state *state); /* changes with state_put_root */
 uint64_t state_hash(const struct state *state); /* of the whole tree; updated with every change */
+/* Returns the hash of the content of a table in the tree, in constant time. It can be compared with
+ * that of a table at the same depth, also in another state. */
+uint64_t state_table_hash(const struct state_table *table);
 
 void state_begin(struct state *state);
 void state_commit(struct state *state);

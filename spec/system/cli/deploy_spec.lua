@@ -137,6 +137,26 @@ describe("moonclave deploy", function()
     assert.is_nil(text("2031a", "2031a"):find "tzdata")
   end)
 
+  it("does not walk through the tables that are unchanged", function()
+    local scans = 0
+    local function machine(number)
+      local made =
+        require("support.fsm").machine [[return { commands = { run = function(state, n)
+        state.same, state.other = { a = { { 1 } } }, { a = { n = n }, b = { n = 0 } }
+      end } }]]
+      made:apply({ index = 2 }, "run", number)
+      return setmetatable({}, {
+        __index = function(_, name)
+          if name == "scan" then scans = scans + 1 end
+          return function(_, ...) return made[name](made, ...) end
+        end,
+      })
+    end
+    local changes = require "moonclave.cli.deploy.changes".between(machine(1), machine(2))
+    assert.same({ 1, { "other", "a" } }, { changes.changed, changes.first[1].path })
+    assert.equal(4, scans) -- the root and `other`, in both states
+  end)
+
   it("shows a table whose JSON type changes, and warns of lost expiries", function()
     local fsm, report = require "moonclave.fsm", require "moonclave.cli.deploy.report"
     local function machine(body)

@@ -1,6 +1,6 @@
 -- The differences between the states of two machines. Both trees are walked side by side in the
--- order of their keys. This takes linear time, and memory only for the differences that will be
--- shown.
+-- order of their keys. Tables with equal hashes are skipped, so the time depends only on the sizes
+-- of the tables that differ.
 --
 -- Items are counted and shown. An item is a value that is not a table, an empty table, or a record:
 -- a table of at most RECORD_MAX plain values, two or more levels below the root. So `items.k1` is
@@ -53,7 +53,9 @@ local function are_equal(old, new)
   if old.count ~= new.count or math.type(old.value) ~= math.type(new.value) then
     return false
   end
-  if old.count then return old.machine:encode(old.value) == new.machine:encode(new.value) end
+  if old.count then
+    return old.machine:table_hash(old.value) == new.machine:table_hash(new.value)
+  end
   if math.type(old.value) == "float" then
     return ("d"):pack(old.value) == ("d"):pack(new.value)
   end
@@ -121,12 +123,13 @@ local compare_tables
 -- Two tables are compared as items only if both are items: one may have just become too large for a
 -- record.
 local function compare_values(found, path, old, new)
+  if are_equal(old, new) then return end
   if old.count and new.count and not (is_item(old, #path) and is_item(new, #path)) then
     -- Clients notice when an object becomes an array, even if its items stay the same.
     local difference = old.is_object ~= new.is_object and note(found, path, "changed")
     if difference then difference.becomes = new.is_object and "object" or "array" end
     compare_tables(found, path, begin(old.machine, old.value), begin(new.machine, new.value))
-  elseif not are_equal(old, new) then
+  else
     note(found, path, "changed", old, new)
   end
 end
