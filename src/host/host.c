@@ -268,13 +268,12 @@ void host_rejected(struct host *host, const struct raft_id *by, enum error_code 
     leave(host);
 }
 
-void host_receive(struct host *host, const struct identity *from,
-                  const struct raft_message *message)
+static void receive(struct host *host, const struct identity *from,
+                    const struct raft_message *message)
 {
-    if (!enter(host)) return;
     bool for_us = is_self(host, message->to.text) && strcmp(message->from.text, from->id) == 0;
     if (for_us && host_runs(host) && member_may_send(host, from, message->type) &&
-        loss_admit(host, message) && copies_admit(host, message)) {
+        loss_admit(host, message) && copies_admit(host, from, message)) {
         contact_heard(host, from->id);
         if (message->type == RAFT_READ_INDEX_RESULT)
             host->requests->reads.leader_time_ms = message->read_index_result.time_ms;
@@ -285,6 +284,13 @@ void host_receive(struct host *host, const struct identity *from,
         backlog_on_message(host, message);
         if (message->type == RAFT_RECEIVING) forward_slow(host, from->id);
     }
+}
+
+void host_receive(struct host *host, const struct identity *from,
+                  const struct raft_message *message)
+{
+    if (!enter(host)) return;
+    receive(host, from, message);
     leave(host);
 }
 
@@ -535,6 +541,7 @@ void host_free(struct host *host)
     memory_free(host->members);
     memory_free(host->roster->contacts);
     rows_file_deinit(&host->sql->file);
+    buffer_deinit(&host->sql->deferred.configuration);
     unwritten_deinit(&host->sql->unwritten);
     buffer_deinit(&host->requests->trial.app);
     buffer_deinit(&host->requests->reply);
@@ -586,6 +593,13 @@ static bool run_queries(struct host *host, uint64_t until_us)
     return live_poll(host, until_us) || more;
 }
 
+static bool receive_deferred_offer(struct host *host)
+{
+    const struct deferred_offer *offer = host->dead ? NULL : copies_release_offer(host);
+    if (offer != NULL) receive(host, &offer->from, &offer->message);
+    return offer != NULL;
+}
+
 /* Long calls come last, because the machine is unavailable once one has started. `more` is true if
  * earlier phases have work left. */
 static bool maintain(struct host *host, bool more)
@@ -595,6 +609,7 @@ static bool maintain(struct host *host, bool more)
     more |= snapshot_poll(host);
     if (host->requests->selects.first != NULL) more |= selects_poll(host);
     more |= sql_poll(host);
+    more |= receive_deferred_offer(host);
     more |= selects_recheck(host);
     return long_poll(host, more) || more;
 }

@@ -79,7 +79,7 @@ return {
   ["host/requests/forward.c forward_or_suspend remove: is_self(host, leader->id.text)"] = "who is its own leader leads: what comes to it does not come here",
 
   ["host/host.c host_iterate remove: !host->dead"] = "one turn more, which a dead host ends at once",
-  ["host/host.c host_receive remove: is_self(host, message->to.text)"] = "the core asks the same",
+  ["host/host.c receive remove: is_self(host, message->to.text)"] = "the core asks the same",
   ["host/core/core.c host_fatal never: host->dead"] = "a dead host ignores all calls, "
     .. "and its loops end",
   ["host/host.c update_ready remove: host_runs(host)"] = "host_ready asks whether it stops or is dead; "

@@ -32,6 +32,7 @@
 #define PIECE_BYTES_MIN 4096
 #define COPY_TIMEOUTS   10 /* election timeouts of silence after which both nodes abandon a copy */
 #define FIRST_TIMEOUTS  4  /* election timeouts that a source has for its first response */
+#define OFFER_TIMEOUTS  2  /* election timeouts within which a leader repeats its offer */
 /* election timeouts after which a node without space for a copy asks the same members again */
 #define SHORTAGE_TIMEOUTS 30
 
@@ -120,15 +121,43 @@ static void send_piece(struct host *host, const struct sql_job *job,
 
 /* ---- the node that fetches ---- */
 
+/* The leader repeats an unanswered offer less and less often, so the last one is kept until the
+ * rows have arrived. To the Raft core it is then a message that the network has delayed. */
+static void defer_offer(struct host *host, const struct identity *from,
+                        const struct raft_message *message)
+{
+    struct deferred_offer *offer = &host->sql->deferred;
+    assert(message != &offer->message);
+    offer->until_us = host_now(host) + timeouts_us(host, OFFER_TIMEOUTS);
+    offer->from = *from;
+    offer->message = *message;
+    buffer_clear(&offer->configuration);
+    buffer_append_slice(&offer->configuration, message->install_snapshot.meta.configuration);
+    offer->message.install_snapshot.meta.configuration = buffer_slice(&offer->configuration);
+    offer->message.install_snapshot.chunk = (struct raft_payload){0};
+}
+
+const struct deferred_offer *copies_release_offer(struct host *host)
+{
+    struct deferred_offer *offer = &host->sql->deferred;
+    if (host->now_us >= offer->until_us ||
+        host->sql->file.synced < offer->message.install_snapshot.meta.index)
+        return NULL;
+    offer->until_us = 0;
+    return offer;
+}
+
 /* A node that installs a snapshot discards its log. It fetches the rows first, so that it never
  * holds less than it has acknowledged. The leader repeats its offer meanwhile. */
-bool copies_admit(struct host *host, const struct raft_message *message)
+bool copies_admit(struct host *host, const struct identity *from,
+                  const struct raft_message *message)
 {
     struct sql *tables = host->sql;
     const struct raft_snapshot_meta *meta = &message->install_snapshot.meta;
     if (message->type != RAFT_INSTALL_SNAPSHOT || !meta->has_sql_tables ||
         host->ports.tables == NULL)
         return true;
+    tables->deferred.until_us = 0;
     if (message->term < host->term || meta->index <= host->committed ||
         tables->file.synced >= meta->index)
         return true;
@@ -137,6 +166,7 @@ bool copies_admit(struct host *host, const struct raft_message *message)
     sql_step(host, (struct rows_event){.type = ROWS_EVENT_NEEDED});
     tables->fetch.offered = meta->index;
     tables->fetch.offered_us = host_now(host);
+    if (message->install_snapshot.chunk.bytes.size == 0) defer_offer(host, from, message);
     return false;
 }
 

@@ -58,6 +58,14 @@ struct sql {
         struct raft_id witness; /* the member that offered it; none: a second one has done so too */
     } fetch;
 
+    /* The leader's last offer of a snapshot, which waits for that copy. */
+    struct deferred_offer {
+        uint64_t until_us; /* when it is too old to be answered; 0: there is none */
+        struct identity from;
+        struct raft_message message;
+        struct buffer configuration; /* The message points to it. */
+    } deferred;
+
     /* The file of a backup that an operator sends before a restore. */
     struct upload {
         uint64_t id, size;
@@ -74,9 +82,12 @@ static inline bool sql_is_used(const struct host *host)
 }
 
 /* ---- copies.c ---- */
-/* Returns false if the message must be dropped, because it offers a snapshot and the SQL rows must
- * be fetched first. */
-bool copies_admit(struct host *host, const struct raft_message *message);
+/* Returns false if the message must wait, because it offers a snapshot and the SQL rows must be
+ * fetched first. */
+bool copies_admit(struct host *host, const struct identity *from,
+                  const struct raft_message *message);
+/* Returns such an offer once, when the rows have arrived, and otherwise null. It is borrowed. */
+const struct deferred_offer *copies_release_offer(struct host *host);
 /* Called while a slow link is delivering data from that node. */
 void copies_arriving(struct host *host, const char *from);
 void copies_reported(struct host *host, const struct sql_job *job, const struct sql_report *report);

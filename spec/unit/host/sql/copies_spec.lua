@@ -202,8 +202,10 @@ describe("a node whose disk has no space for a copy of the SQL tables", function
 end)
 
 describe("a leader whose follower fetches the SQL tables for a snapshot", function()
-  it("keeps the log after that snapshot until the follower stops asking for it", function()
-    local w <close> = world.cluster { settings = { compare_states = 0, trailing_entries = 0 } }
+  -- Returns a cluster in which n2 is cut off, the set of the kinds of notes that are dropped, and a
+  -- function that lets n1 take a snapshot and returns its index.
+  local function started()
+    local w = world.cluster { settings = { compare_states = 0, trailing_entries = 0 } }
     w.n1:request "x"
     w:advance(500)
     for _, node in ipairs(w.nodes) do
@@ -234,6 +236,24 @@ describe("a leader whose follower fetches the SQL tables for a snapshot", functi
     end
 
     w:isolate "n2"
+    return w, dropped, take_snapshot
+  end
+
+  it("need not offer the snapshot again once the follower has the tables", function()
+    local w <close>, dropped, take_snapshot = started()
+    local offered = take_snapshot()
+    w:heal "n2"
+    w:advance(5000) -- The offers are two seconds apart by now.
+    dropped.piece = nil
+    for _ = 1, 1000 do
+      if w.n2:logged "has a copy of the SQL tables" == 0 then w:advance(10) end
+    end
+    w:advance(20)
+    assert.equal(offered, w.n2.disk.snapshot.index)
+  end)
+
+  it("keeps the log after that snapshot until the follower stops asking for it", function()
+    local w <close>, dropped, take_snapshot = started()
     local offered = take_snapshot()
     w:heal "n2"
     local newest = take_snapshot()
