@@ -32,6 +32,13 @@ describe("the benchmarks #extra", function()
     end)
   end)
 
+  it("measure a deploy and a new member", function()
+    cluster.in_folder(function(folder)
+      local text = expect.exit(0, run("operations", folder, "--only=deploy,join"))
+      assert.equal(5, select(2, text:gsub("\n| %a+: [%a ]+| %d", "")), text)
+    end)
+  end)
+
   it(
     "report the leader and a follower separately, with and without TLS, and leave no data",
     function()
