@@ -130,8 +130,11 @@ static uint64_t count_values(const struct state_table *table)
     struct state_value value;
     uint64_t count = 0;
     state_scan(&cursor, table, &(struct state_range){0});
-    while (state_scan_next(&cursor, &key, &value))
+    while (state_scan_next(&cursor, &key, &value)) {
         count += value.type == STATE_TABLE ? count_values(value.table) : 1;
+        /* A record that was read takes several times its memory until it is packed again. */
+        if (value.type == STATE_TABLE) state_table_release(value.table);
+    }
     return count;
 }
 
