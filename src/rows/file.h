@@ -43,6 +43,7 @@ struct rows_writes {
     uint64_t counted; /* unwritten bytes before `pending` that count towards delaying commands */
     uint64_t wanted, to_sync; /* the indexes that a reader and a snapshot are waiting for */
     uint64_t next_us;         /* writes that can wait do not begin before this time */
+    uint64_t begun_us;        /* when the last write began */
     uint64_t long_us;         /* when the pending write counts as long; 0: there is none */
     unsigned long_count;      /* long writes since the writer last kept up */
     uint64_t recorded;        /* the last entry with a read record */

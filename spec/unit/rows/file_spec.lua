@@ -101,6 +101,23 @@ describe("the SQL file", function()
     expect("write", { bytes = "bc", index = 13 })
   end)
 
+  it("collects large entries for 2 seconds, but small ones for 100 ms", function()
+    owner.behind_bytes = 1 << 20
+    start(10)
+    compare(true)
+    apply "a"
+    wait(SECOND)
+    finish(expect "write")
+    apply(("b"):rep(32768))
+    wait(2 * SECOND - 1)
+    expect(nil)
+    wait(1)
+    finish(expect "write")
+    apply "c"
+    wait(SECOND // 10)
+    expect("write", { bytes = "c" })
+  end)
+
   it("is created only when an entry has rows", function()
     expect(nil)
     assert_status { state = "unused", lets_apply = true }

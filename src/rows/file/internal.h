@@ -21,7 +21,8 @@ void rows_emit(const struct rows_step *step, struct sql_job job);
 void rows_check_invariants(const struct rows_file *file);
 
 /* ---- writes.c ---- */
-/* Appends the changes and the read record of an APPLIED event. */
+/* Appends the changes and the read record of an APPLIED event. Many changes delay the next write.
+ */
 void writes_append_entry(const struct rows_step *step, struct buffer *out);
 /* Drops the unwritten changes. If the file has not reached `base`, the node then needs a copy. */
 void writes_forget(struct rows_file *file, uint64_t base);

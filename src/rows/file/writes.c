@@ -21,16 +21,24 @@
 #define WRITE_INTERVAL_US 100000
 #define STALL_FACTOR      4  /* a node applies nothing at this multiple of behind_bytes */
 #define LONG_DOUBLINGS    16 /* the most times that the limit for a long write is doubled */
+/* Each commit writes every page that it has changed, and scattered rows change a page of an index
+ * each. So an entry with this many bytes of changes, as in an import, lengthens the interval. */
+#define BULK_BYTES       (32u << 10)
+#define BULK_INTERVAL_US 2000000
 
 /* ---- unwritten changes ---- */
 
 void writes_append_entry(const struct rows_step *step, struct buffer *out)
 {
+    struct rows_writes *writes = &step->file->writes;
     const struct slice record = step->event->record;
     buffer_append_slice(out, step->event->changes);
+    if (step->event->changes.size >= BULK_BYTES &&
+        writes->next_us < writes->begun_us + BULK_INTERVAL_US)
+        writes->next_us = writes->begun_us + BULK_INTERVAL_US;
     if (record.size == 0) return;
     change_write_record(out, step->owner->applied, record);
-    step->file->writes.recorded = step->owner->applied;
+    writes->recorded = step->owner->applied;
     step->effects->record_bytes = record.size;
 }
 
@@ -172,6 +180,7 @@ void writes_start(const struct rows_step *step, uint64_t copy)
         memcpy(&job, writes->queue.data, sizeof job);
     job.sync = writes->to_sync > step->file->synced;
     job.copy = copy;
+    writes->begun_us = owner->now_us;
     writes->next_us = owner->now_us + WRITE_INTERVAL_US;
     writes->long_us = owner->now_us + (owner->timeout_us / 2 << writes->long_count);
     rows_emit(step, job);
