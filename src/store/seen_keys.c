@@ -3,13 +3,14 @@
 
 #include <sqlite3.h>
 
+/* Once keys in random order outgrow the cache, each of them costs a read and a write of a page. */
+#define SETUP \
+    "PRAGMA cache_size = -32768; BEGIN; CREATE TABLE seen (key PRIMARY KEY, line) WITHOUT ROWID"
+
 static int open_database(struct seen_keys *keys)
 {
     int result = sqlite3_open_v2("", &keys->db, SQLITE_OPEN_READWRITE | SQLITE_OPEN_NOMUTEX, NULL);
-    if (result == SQLITE_OK)
-        result =
-            sqlite3_exec(keys->db, "BEGIN; CREATE TABLE seen (key PRIMARY KEY, line) WITHOUT ROWID",
-                         NULL, NULL, NULL);
+    if (result == SQLITE_OK) result = sqlite3_exec(keys->db, SETUP, NULL, NULL, NULL);
     if (result == SQLITE_OK)
         result =
             sqlite3_prepare_v2(keys->db, "INSERT INTO seen VALUES (?, ?)", -1, &keys->insert, NULL);

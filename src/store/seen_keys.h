@@ -1,6 +1,7 @@
 /*
  * Finds duplicates among more keys than fit in memory, for imports. The keys are in a temporary
- * database of SQLite, which is in $TMPDIR, and is deleted even if the process is killed.
+ * database of SQLite, which is in $TMPDIR, and is deleted even if the process is killed. Up to
+ * 32 MiB of it are in memory.
  */
 #ifndef MOONCLAVE_STORE_SEEN_KEYS_H
 #define MOONCLAVE_STORE_SEEN_KEYS_H
