@@ -31,7 +31,7 @@
  *       may have it open. Assign the result to a to-be-closed variable.
  *   packed:read(offset, size) -> bytes, size of the whole packed form
  *       Read each byte once, in order. The last read verifies the file's checksum.
- *   select(folder, select) -> rows
+ *   select(folder, select, as_msgpack) -> rows
  *       Runs a SELECT (rows/select.h) on the tables.db in a folder.
  *   from_json(text) -> bytes, rounded
  *       Parses JSON as a node does (protocol/http/json.h). The bytes are its msgpack. `rounded`
@@ -259,6 +259,7 @@ static int check_format(lua_State *L)
 static int select_rows(lua_State *L)
 {
     const char *folder = luaL_checkstring(L, 1);
+    const bool as_msgpack = lua_toboolean(L, 3);
     struct slice select = push_encoded(L, 2), why = {0};
     struct sql_reader *reader = sql_reader_new(folder);
     struct select_outcome outcome;
@@ -266,7 +267,7 @@ static int select_rows(lua_State *L)
     sql_reader_select(reader, select, RESULT_BYTES, &outcome);
     sql_reader_free(reader);
     push_buffer(L, &outcome.body);
-    if (outcome.code == ERROR_OK) return push_data(L, check_slice(L, -1));
+    if (outcome.code == ERROR_OK) return as_msgpack ? 1 : push_data(L, check_slice(L, -1));
     (void)mp_get_string(check_slice(L, -1), "message", &why);
     error_set(&error, outcome.code, "%.*s", SLICE_PRINTF(why));
     return push_failure(L, &error);

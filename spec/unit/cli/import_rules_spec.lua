@@ -1,4 +1,5 @@
 -- The check of unique indexes and references before an import.
+local channel = require "moonclave.channel"
 local rules = require "moonclave.cli.export.rules"
 
 local SCHEMA = {
@@ -56,7 +57,7 @@ local function outcome(lines)
       if line == NEXT_BATCH then
         check:end_batch()
       else
-        check:add(number, table.unpack(line))
+        check:add(number, line[1], line[2] and channel.pack { row = line[2] })
       end
     end
     check:end_batch()

@@ -202,6 +202,10 @@ local function send(job, batch, first, last)
   if errors.meaning(err) == "unknown" or err.code == "sequence_too_old" then
     stop(job, err.code, err.message, number, batch.ends[last])
   end
+  if next(batch.runs) then -- The batch is still whole.
+    batch = plans.split_runs(batch)
+    last = #batch.numbers
+  end
   local advice = rules.ADVICE[err.code] -- A batch that breaks a rule is divided too.
   if not (DIVISIBLE[err.code] or advice) then stop(job, err.code, err.message, number) end
   if first == last and may_skip(job.plan, number, err) then

@@ -58,19 +58,35 @@ function M:add_value(number, line, may_repeat)
   note_inner_keys(self, line.value)
 end
 
--- Adds the line with this number, which has a valid row. `columns` lists the columns of the primary
--- key. Raises an error message if an earlier line has the same key.
-function M:add_row(number, line, columns)
+-- Adds the line with this number, which has a valid row with this id. `columns` lists the columns
+-- of the primary key. Raises an error message if an earlier line has the same key.
+function M:add_row(number, line, id, columns)
   local key = {}
   for i, column in ipairs(columns) do
     local value = line.row[column]
     key[i] = math.type(value) and math.tointeger(value) or value
     note_key(self, key[i])
   end
-  local earlier = find_earlier(self, line.table .. channel.pack(key), number)
+  local earlier = find_earlier(self, id, number)
   if earlier then
     reject_duplicate(("the key %s of %s"):format(printer.line(key), line.table), earlier)
   end
+end
+
+-- Adds a run (moonclave.lines) that begins at the line `first`, up to its first duplicate. Returns
+-- the number of lines that were added.
+function M:add_run(first, ids, numbers)
+  for i = #numbers, 1, -1 do
+    note_key(self, numbers[i])
+  end
+  for i = 1, #ids do
+    local earlier = find_earlier(self, ids[i], first + i - 1)
+    if earlier then
+      find_earlier(self, ids[i], earlier) -- restores the number for the error message
+      return i - 1
+    end
+  end
+  return #ids
 end
 
 return M

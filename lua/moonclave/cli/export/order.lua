@@ -15,6 +15,12 @@ local function flush(job)
   job.lines, job.bytes = {}, 0
 end
 
+local function write_text(job, text, rows)
+  job.lines[#job.lines + 1], job.bytes = text, job.bytes + #text
+  job.count = job.count + rows
+  if job.bytes >= BUFFER_BYTES then flush(job) end
+end
+
 -- Without a row, the line empties the table.
 local function write_line(job, name, row, with_next)
   local line = ('{"table":"%s",%s%s}\n'):format(
@@ -22,9 +28,7 @@ local function write_line(job, name, row, with_next)
     row and '"row":' .. archive.to_json(channel.pack(row), 1, math.maxinteger) or '"rows":[]',
     with_next and ',"with_next":true' or ""
   )
-  job.lines[#job.lines + 1], job.bytes = line, job.bytes + #line
-  job.count = job.count + (row and 1 or 0)
-  if job.bytes >= BUFFER_BYTES then flush(job) end
+  write_text(job, line, row and 1 or 0)
 end
 
 -- Returns { name, declared, references, is_related, is_cyclic, visited } for each table, parents
@@ -87,6 +91,18 @@ local function write_with_parents(job, first_table, first_row)
   end
 end
 
+local function write_rows(job, source)
+  local name, declared = source.name, source.declared
+  if not source.is_cyclic and not next(source.visited) then
+    return job.file:each_text(name, declared, function(...) write_text(job, ...) end)
+  end
+  job.file:each(name, declared, function(row)
+    if source.visited[row[declared.key[1]]] then return end
+    if source.is_cyclic then return write_with_parents(job, source, row) end
+    write_line(job, name, row)
+  end)
+end
+
 -- Calls write(text) with the lines of the tables in `selected`, a list of { name, declared }, from
 -- a complete `file` of rows.lua. Returns the number of rows.
 function M.write(file, selected, write)
@@ -100,11 +116,7 @@ function M.write(file, selected, write)
   end
   for _, source in ipairs(sorted) do
     if not source.is_related then write_line(job, source.name) end
-    file:each(source.name, source.declared, function(row)
-      if source.visited[row[source.declared.key[1]]] then return end
-      if source.is_cyclic then return write_with_parents(job, source, row) end
-      write_line(job, source.name, row)
-    end)
+    write_rows(job, source)
     source.is_written, source.visited = true, nil
   end
   flush(job)

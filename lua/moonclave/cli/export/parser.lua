@@ -2,14 +2,15 @@
 -- and converts its lines to msgpack, while this process adds the earlier lines to the plan. The
 -- child waits when the pipe between them is full. Its messages are:
 --
---   { lines, first, tagged }  the msgpack of the lines from the number `first` on, with "" for a
---                             blank line, and the set of the positions of lines that may have tags
+--   { lines, first, tagged }  the lines from the number `first` on, as from_json in
+--                             moonclave.lines returns them
 --   { progress }              a text for the progress bar
 --   { number, why }           the error that has stopped the child at that line
 local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
+local line_formats = require "moonclave.lines"
 local process = require "moonclave.process"
 
 local LINE_BYTES_MAX = 1 << 27 -- a longer line cannot fit into a command
@@ -26,30 +27,24 @@ local function find_large_integer(text)
   end
 end
 
--- Returns the msgpack of a line, or "" if the line is blank. Raises an error message.
-local function convert(text)
-  local bytes, rounded, why = archive.from_json(text)
-  if bytes and not rounded then return bytes end
-  if not text:find "%S" then return "" end
+-- Raises the error message for a line that cannot be converted.
+local function reject(text)
+  local bytes, _, why = archive.from_json(text)
   if not bytes then error("this is not JSON: " .. why:gsub("^line 1 ", ""), 0) end
   local advice = "write it as a string, or add .0 for a float"
   error(("the integer %s does not fit 64 bits: %s"):format(find_large_integer(text), advice), 0)
 end
 
-local function each_line(display, path, take)
+-- Calls take(text) with a text that has whole lines. It returns the rest after the last of them.
+local function each_text(display, path, take)
   local begun, begun_bytes = {}, 0 -- the pieces of a line whose end has not been read
   backups.each_piece(display, "checking", path, function(bytes)
     bytes = bytes or "\n"
-    local at, last = 1, bytes:find("\n", 1, true)
-    while last do
-      local text = bytes:sub(at, last - 1)
-      if begun[1] then
-        text, begun, begun_bytes = table.concat(begun) .. text, {}, 0
-      end
-      take(text)
-      at, last = last + 1, bytes:find("\n", last + 1, true)
+    begun[#begun + 1], begun_bytes = bytes, begun_bytes + #bytes
+    if bytes:find("\n", 1, true) then
+      local rest = take(table.concat(begun))
+      begun, begun_bytes = { rest }, #rest
     end
-    begun[#begun + 1], begun_bytes = bytes:sub(at), begun_bytes + #bytes - at + 1
     if begun_bytes > LINE_BYTES_MAX then
       error("it is too long: write each record on a line of its own", 0)
     end
@@ -58,18 +53,18 @@ local function each_line(display, path, take)
 end
 
 local function send_file(path, send)
-  local first, lines, tagged, size = 1, {}, {}, 0
-  local function flush()
-    send(channel.pack { first = first, lines = lines, tagged = tagged })
-    first, lines, tagged, size = first + #lines, {}, {}, 0
-  end
+  local first = 1
   local display = { wait_text = function(_, text) send(channel.pack { progress = text }) end }
-  local fine, why = pcall(each_line, display, path, function(text)
-    lines[#lines + 1], size = convert(text), size + #text + 1
-    if text:find("$", 1, true) or text:find("\\u0024", 1, true) then tagged[#lines] = true end
-    if size >= MESSAGE_BYTES then flush() end
+  local fine, why = pcall(each_text, display, path, function(text)
+    local at = 1
+    while text:find("\n", at, true) do
+      local lines, count, tagged, after = line_formats.from_json(text, at, MESSAGE_BYTES)
+      if count == 0 then reject(text:match("[^\n]*", at)) end
+      send(channel.pack { first = first, lines = lines, tagged = tagged })
+      first, at = first + count, after
+    end
+    return text:sub(at)
   end)
-  flush()
   if not fine then send(channel.pack { number = first, why = why }) end
 end
 
@@ -95,17 +90,18 @@ local function receive(child)
 end
 
 local function add_lines(plan, message)
-  local lines, tagged, before = message.lines, message.tagged, message.first - 1
-  local values, count = channel.unpack(table.concat(lines)), 0
-  for i = 1, #lines do
+  local lines, tagged, before = channel.unpack(message.lines), message.tagged, message.first - 1
+  local i = 1
+  while lines[i] do
     if lines[i] ~= "" then
-      count = count + 1
-      plan:add(before + i, values[count], lines[i], tagged[i])
+      plan:add(before + i, channel.unpack(lines[i])[1], lines[i], tagged[i])
+      i = i + plan:add_run(lines, i + 1)
     end
+    i = i + 1
   end
 end
 
--- Calls plan:add(number, value, msgpack, may_have_tags) for each line of a file that is not blank.
+-- Gives each line of a file that is not blank to plan:add or plan:add_run.
 -- The path "-" is stdin. Stops at the first invalid line, and returns its number and a message.
 -- Raises an error if the file cannot be read.
 function M.read(cluster, path, plan)

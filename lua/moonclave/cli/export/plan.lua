@@ -11,11 +11,16 @@
 --
 -- Lines that "with_next" joins are a *group*. A group is one element of a batch, so it is applied
 -- by one command.
+--
+-- Most lines are like the one before them: the next row or record of the same table. Such a *run*
+-- is checked in C, and shares the decisions that were made for the line before it, its *model*. Any
+-- other line, and so each invalid one, is added alone.
 local channel = require "moonclave.channel"
 local dormant = require "moonclave.cli.deploy.dormant"
 local existing = require "moonclave.cli.export.existing"
 local fail = require "moonclave.cli.cluster".fail
 local key_checks = require "moonclave.cli.export.keys"
+local line_formats = require "moonclave.lines"
 local printer = require "moonclave.cli.printer"
 local reader = require "moonclave.cli.export.reader"
 local rules = require "moonclave.cli.export.rules"
@@ -51,7 +56,9 @@ end
 
 local function is_opening(line) return type(line.value) == "table" and next(line.value) == nil end
 
-local function new_batch() return { numbers = {}, ends = {}, counts = {}, writes = {} } end
+local function new_batch()
+  return { numbers = {}, ends = {}, counts = {}, writes = {}, runs = {} }
+end
 
 -- Creates a plan, which must be closed. `options` has keys (the path of --table), from, mode,
 -- without_expiries and without_modules. Errors call the file `file_name`.
@@ -89,6 +96,7 @@ function M.new(cluster, options, file_name)
     bytes = 0,
     batch = new_batch(),
     batch_bytes = 0,
+    batch_lines = 0, -- a group counts as one line
     groups = {}, -- by the number of a line that is not spooled yet: its group, as { bytes }
     modules = {}, -- the names of the cluster's modules, as a set
     module_lines = {}, -- the modules for whose tables the file has lines, as a set
@@ -119,6 +127,10 @@ function M.new(cluster, options, file_name)
   for _, name in ipairs(self.existing:keys { MODULES }) do
     self.modules[name] = true
   end
+  self.checkers = {}
+  for name, declared in pairs(self.sql_tables) do
+    self.checkers[name] = line_formats.checker { [name] = declared }
+  end
   self.shape = shapes.new(self.existing)
   self.rules = rules.new {
     name = file_name,
@@ -141,15 +153,22 @@ local function end_batch(self)
   if self.batch.numbers[1] then
     spooled(self.spool:write(string.pack("<s4", channel.pack(self.batch))))
   end
-  self.batch, self.batch_bytes = new_batch(), 0
+  self.batch, self.batch_bytes, self.batch_lines = new_batch(), 0, 0
+end
+
+-- Ends the batch if it is full. Returns the number of bytes and of lines that will fill the batch.
+local function make_space(self)
+  local bytes_max = math.min(BATCH_BYTES, self.bytes_max // 2)
+  if self.batch_bytes >= bytes_max or self.batch_lines == BATCH_LINES then end_batch(self) end
+  return bytes_max - self.batch_bytes, BATCH_LINES - self.batch_lines
 end
 
 local function spool(self, number, writes, count)
   local group = self.groups[number]
   if not group or group ~= self.spooled_group then
-    local is_full = self.batch_bytes >= BATCH_BYTES or self.batch_bytes >= self.bytes_max // 2
-    if is_full or #self.batch.numbers == BATCH_LINES then end_batch(self) end
+    make_space(self)
     table.insert(self.batch.numbers, number)
+    self.batch_lines = self.batch_lines + 1
   end
   self.spooled_group, self.groups[number] = group, nil
   self.bytes, self.batch_bytes = self.bytes + #writes, self.batch_bytes + #writes
@@ -165,7 +184,8 @@ local function write(self, number, writes, count)
 end
 
 -- Iterates over the batches of a finished plan. A batch has the lists `numbers`, `ends`, `counts`
--- and `writes`, with an element for each line or group. `ends` has the number of its last line.
+-- and `writes`, with an element for each line, group or run. `ends` has the number of its last
+-- line. `runs` maps the position of a run to the sizes of its lines.
 function M:batches()
   self.spool:seek "set"
   return function()
@@ -183,12 +203,30 @@ function M:batches()
   end
 end
 
+-- Returns a copy of a batch in which each line of a run is an element of its own.
+function M.split_runs(batch)
+  local split = new_batch()
+  local function add(...)
+    local i = #split.numbers + 1
+    split.numbers[i], split.ends[i], split.counts[i], split.writes[i] = ...
+  end
+  for i, first in ipairs(batch.numbers) do
+    local sizes, writes, at = batch.runs[i], batch.writes[i], 1
+    if not sizes then add(first, batch.ends[i], batch.counts[i], writes) end
+    for j, size in ipairs(sizes or {}) do
+      add(first + j - 1, first + j - 1, 1, writes:sub(at, at + size - 1))
+      at = at + size
+    end
+  end
+  return split
+end
+
 -- ---- rows ----
 
 local function write_row(self, line, number, writes)
   self.rows[line.table] = (self.rows[line.table] or 0) + 1
   write(self, number, writes, 1)
-  self.rules:add(number, line.table, line.row)
+  self.rules:add(number, line.table, writes)
 end
 
 -- Looks up the rows that wait in `unchecked`, and writes them. The mode "missing" writes only those
@@ -239,6 +277,7 @@ end
 local function add_sql_line(self, line, writes)
   if not must_look_up(self, line) then
     check_rows(self) -- keeps the writes in the order of their lines
+    self.model = line.row and not self.open_group and line
     if line.row then return write_row(self, line, self.number, writes) end
     self.emptied[line.table] = true
     return empty_sql_table(self, line.table)
@@ -275,6 +314,7 @@ local function add_assignment(self, line, writes, count)
   elseif may_overwrite then
     self.overwritten[path[1]] = (self.overwritten[path[1]] or 0) + 1
   end
+  self.model = line.value ~= nil and #path > self.root_depth and line
   note_expiry(self, line)
   write(self, self.number, writes, count)
 end
@@ -480,7 +520,7 @@ end
 
 -- Adds the next line, as parser.lua yields it. Raises an error message if the line is invalid.
 function M:add(number, value, bytes, may_have_tags)
-  self.number = number
+  self.number, self.model = number, nil
   local line, writes, count =
     reader.read(value, bytes, may_have_tags, self.keys, drops_expiry(self, value))
   local group = self.open_group or line.with_next and { bytes = 0 }
@@ -505,9 +545,9 @@ function M:add(number, value, bytes, may_have_tags)
       check_version(self, module)
       self.written_modules[module] = true
     end
-    reader.check_columns(line, self.sql_tables)
+    local id = reader.check_columns(line, writes, self.checkers)
     if line.row and not self.is_fenced then
-      self.key_check:add_row(number, line, self.sql_tables[line.table].key)
+      self.key_check:add_row(number, line, id, self.sql_tables[line.table].key)
     end
     return add_sql_line(self, line, writes)
   end
@@ -528,6 +568,51 @@ function M:add(number, value, bytes, may_have_tags)
   end
   if self.mode ~= "missing" then return add_assignment(self, line, writes, count) end
   add_if_missing(self, line, writes, count)
+end
+
+-- Writes the elements `first` to `last` of the list `lines`. `name` is their SQL table, or nil.
+local function write_run(self, lines, first, last, name)
+  if first > last then return end
+  local free_bytes, free_lines = make_space(self)
+  local sizes, count, bytes = {}, 0, 0
+  while first + count <= last and count < free_lines and bytes < free_bytes do
+    local size = #lines[first + count]
+    count, bytes = count + 1, bytes + size
+    sizes[count] = size
+  end
+  for i = 1, name and self.rules:concern(name) and count or 0 do
+    self.rules:add(self.number + i, name, lines[first + i - 1])
+  end
+  local batch, i = self.batch, #self.batch.numbers + 1
+  batch.numbers[i], batch.ends[i], batch.counts[i] = self.number + 1, self.number + count, count
+  batch.writes[i], batch.runs[i] = table.concat(lines, "", first, first + count - 1), sizes
+  self.bytes, self.batch_bytes = self.bytes + bytes, self.batch_bytes + bytes
+  self.lines, self.batch_lines = self.lines + count, self.batch_lines + count
+  self.number, self.matched = self.number + count, self.matched + count
+  return write_run(self, lines, first + count, last, name)
+end
+
+-- Adds the run that follows the last added line. `lines` is a list of msgpack, in which the next
+-- line is at the position `first`. Returns the number of lines in the run, which may be 0.
+function M:add_run(lines, first)
+  if not self.model then return 0 end
+  local name, path, bytes_max =
+    self.model.table, self.model.path, self.bytes_max - COMMAND_BYTES
+  local ids, numbers, keys, value_shapes
+  if name then
+    ids, numbers = self.checkers[name]:scan_rows(lines, first, bytes_max)
+  else
+    ids, numbers, keys, value_shapes = line_formats.scan_records(path, lines, first, bytes_max)
+  end
+  if not ids[1] then return 0 end
+  local count = self.is_fenced and #ids or self.key_check:add_run(self.number + 1, ids, numbers)
+  if name then
+    self.rows[name] = self.rows[name] + count
+  elseif self.shape:assign_run(path, keys, value_shapes) then
+    self.overwritten[path[1]] = (self.overwritten[path[1]] or 0) + count
+  end
+  write_run(self, lines, first, first + count - 1, name)
+  return count
 end
 
 -- Ends the plan after the last line. Raises an error if it would delete the table of a module.

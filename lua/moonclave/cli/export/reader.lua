@@ -117,55 +117,24 @@ local function check_row(line)
   end
 end
 
--- For each column type: a description of its values, and a function that checks a value. The nodes
--- apply the same rules, in script/fsm/sql/writes.c.
-local TYPES = {
-  boolean = { "true or false", function(value) return type(value) == "boolean" end },
-  bytes = { "a string", function(value) return type(value) == "string" end },
-  integer = {
-    "an integer",
-    function(value) return math.type(value) and math.tointeger(value) end,
-  },
-  number = {
-    "a finite number that a float holds exactly",
-    function(value)
-      if math.type(value) == "integer" then return -(1 << 53) <= value and value <= 1 << 53 end
-      return math.type(value) and math.abs(value) < math.huge
-    end,
-  },
-  string = {
-    "a string of UTF-8 without a zero byte",
-    function(value)
-      return type(value) == "string" and utf8.len(value) and not value:find("\0", 1, true)
-    end,
-  },
-}
-
--- Raises an error message if the row of a line does not fit its table. `tables` has the app's SQL
--- tables, as /v1/app lists them.
-function M.check_columns(line, tables)
-  local declared, known =
-    tables[line.table] or reject("the app has no SQL table %s", printer.line(line.table)), {}
-  if line.rows then return end
-  for _, column in ipairs(declared.columns) do
-    known[column.name] = true
-  end
-  for name in pairs(line.row) do
-    if not known[name] then reject("%s has no column %s", line.table, printer.line(name)) end
-  end
-  for _, column in ipairs(declared.columns) do
-    local value, wanted, fits = line.row[column.name], table.unpack(TYPES[column.type])
-    local is_missing = value == nil or value == channel.null
-    if not (is_missing and (column.optional or column.default ~= nil) or fits(value)) then
-      reject(
-        "%s.%s must be %s, but it is %s",
-        line.table,
-        column.name,
-        wanted,
-        is_missing and "missing" or type(value) == "number" and value or "a " .. type(value)
-      )
-    end
-  end
+-- Raises an error message if the row of a line does not fit its table. `checkers` has a checker
+-- (moonclave.lines) for each SQL table of the app. Returns the id of the row, if there is one.
+function M.check_columns(line, bytes, checkers)
+  local checker = checkers[line.table]
+    or reject("the app has no SQL table %s", printer.line(line.table))
+  if line.rows then return nil end
+  local id, column, wanted = checker:check(bytes)
+  if id then return id end
+  if not wanted then reject("%s has no column %s", line.table, printer.line(column)) end
+  local value = line.row[column]
+  local is_missing = value == nil or value == channel.null
+  reject(
+    "%s.%s must be %s, but it is %s",
+    line.table,
+    column,
+    wanted,
+    is_missing and "missing" or type(value) == "number" and value or "a " .. type(value)
+  )
 end
 
 -- Returns the ctx.index at which an export was made, or nil if its first line has no index.

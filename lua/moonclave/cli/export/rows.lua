@@ -2,7 +2,9 @@
 -- temporary folder, and read in pages.
 -- `backup --verify` also checks the file in such a folder.
 local archive = require "moonclave.archive"
+local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
+local lines = require "moonclave.lines"
 local program = require "moonclave.program"
 local schema = require "moonclave.sandbox.schema"
 
@@ -81,7 +83,8 @@ local function order_of(declared)
   return schema.has_write_order(declared) and { "_index", "_number" } or declared.key
 end
 
--- `after` has the previous row's values of the columns `order`, or is empty for the first page.
+-- Returns the msgpack of a list of rows. `after` has the previous row's values of the columns
+-- `order`, or is empty for the first page.
 local function select_page(self, name, order, after, limit)
   local columns = '"' .. table.concat(order, '", "') .. '"'
   local filter = after[1] and ("(%s) > (%s)"):format(columns, ("?"):rep(#order, ", ")) or "1"
@@ -93,7 +96,7 @@ local function select_page(self, name, order, after, limit)
       limit
     ),
     arguments = after[1] and after,
-  })
+  }, true)
 end
 
 local function without_position(row)
@@ -111,8 +114,8 @@ function rows:find(name, declared, key)
   return found[1] and without_position(found[1])
 end
 
--- Calls visit(row) for each row of a table, when the file is complete.
-function rows:each(name, declared, visit)
+-- Calls take(msgpack) for each page of a table. It returns the number of rows, and the last row.
+local function each_page(self, name, declared, take)
   local order, after, limit = order_of(declared), {}, PAGE_ROWS
   while true do
     local page, code, text = select_page(self, name, order, after, limit)
@@ -121,15 +124,37 @@ function rows:each(name, declared, visit)
     elseif not page then
       fail(code, "the rows of %s cannot be read: %s", name, text)
     else
-      for i, column in ipairs(page[1] and order or {}) do
-        after[i] = page[#page][column]
+      local count, last = take(page)
+      if count < limit then return end
+      for i, column in ipairs(order) do
+        after[i] = last[column]
       end
-      for _, row in ipairs(page) do
-        visit(without_position(row))
-      end
-      if #page < limit then return end
     end
   end
+end
+
+-- Calls visit(row) for each row of a table, when the file is complete.
+function rows:each(name, declared, visit)
+  each_page(self, name, declared, function(bytes)
+    local page, last = channel.unpack(bytes)[1], {}
+    for column, value in pairs(page[#page] or {}) do
+      last[column] = value
+    end
+    for _, row in ipairs(page) do
+      visit(without_position(row))
+    end
+    return #page, last
+  end)
+end
+
+-- Like `each`, but calls write(text, count) with the lines of many rows at a time.
+function rows:each_text(name, declared, write)
+  local before = ('{"table":"%s","row":'):format(name)
+  each_page(self, name, declared, function(bytes)
+    local text, count, last = lines.rows_to_json(bytes, before, "}\n")
+    write(text, count)
+    return count, last
+  end)
 end
 
 -- `path` is the export's file, or "-". The temporary folder is beside it, where there is space for

@@ -6,9 +6,9 @@
 -- Parents are also looked up in the cluster, but its rows are not searched for duplicates or
 -- children.
 local archive = require "moonclave.archive"
-local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
 local formats = require "moonclave.rows"
+local line_formats = require "moonclave.lines"
 local printer = require "moonclave.cli.printer"
 
 local LOOKUP_ROWS = 400 -- one SELECT looks up this many parents
@@ -35,26 +35,30 @@ function M.new(options)
     seen = archive.seen_keys(),
     tables = {},
     references = {},
-    lines = {}, -- of the batch, as { target, number, row, position in target.rows }
+    lines = {}, -- of the batch, as { target, number, keys }; see checker:rule_keys
     unchecked = {},
   }, M)
   for name, declared in pairs(options.schema) do
-    -- `rows` are those of the batch. `emptied` is the last line that has emptied the table.
-    local target = { name = name, declared = declared, unique = {}, rows = {}, emptied = 0 }
+    -- `emptied` is the last line that has emptied the table.
+    local target = { name = name, declared = declared, unique = {}, emptied = 0 }
+    target.checker = line_formats.checker { [name] = declared }
     for _, index in ipairs(declared.named_indexes or {}) do
       if index.unique then table.insert(target.unique, index) end
     end
     self.tables[name], target.has_rules = target, target.unique[1] ~= nil
   end
   for _, name in ipairs(printer.sorted_keys(options.schema)) do
+    local position = 1 + #self.tables[name].unique
     for _, column in ipairs(options.schema[name].columns) do
       local child, parent = self.tables[name], self.tables[column.references]
+      if column.references then position = position + 1 end
       if parent then
         child.has_rules, parent.has_rules = true, true
         table.insert(self.references, {
           child = child,
           parent = parent,
           column = column.name,
+          position = position, -- of its value in the keys of a line
           waiting = {}, -- the children whose parents have not been found, as { number, value }
           sample = {}, -- the first children with different parents, in the same form
           sampled = {}, -- their values, as a set
@@ -77,45 +81,6 @@ end
 -- Returns true if the row of this line is still in its table. The line 0 has no row.
 local function is_present(self, target, number)
   return number > target.emptied and stored(self.seen:find("replaced " .. number)) == 0
-end
-
--- ---- keys ----
-
--- Returns the values of a valid row as its table stores them, by name and as in rows/schema.h.
-local function normalize(declared, given)
-  local row, values = {}, { 0, 0 }
-  for i, column in ipairs(declared.columns) do
-    local value = given[column.name]
-    if value == nil or value == channel.null then
-      value = column.optional and channel.null or column.default
-    elseif column.type == "integer" then
-      value = math.tointeger(value)
-    elseif column.type == "number" then
-      value = value + 0.0
-    end
-    row[column.name], values[2 + i] = value, value
-  end
-  return row, values
-end
-
--- Returns the values of these columns as a list, or nil if one is NULL.
-local function values_of(row, columns)
-  local values = {}
-  for i, column in ipairs(columns) do
-    if row[column] == channel.null then return nil end
-    values[i] = row[column]
-  end
-  return values
-end
-
--- Returns, for each unique index of a table, the index keys of its rows in the batch.
-local function encode_index_keys(target)
-  local schema, bytes = { [target.name] = target.declared }, formats.lookup_answer(target.rows)
-  local keys = {}
-  for i, index in ipairs(target.unique) do
-    keys[i] = formats.index_keys(schema, { table = target.name, index = index.name }, bytes)
-  end
-  return keys
 end
 
 -- ---- references ----
@@ -198,15 +163,12 @@ local function empty_table(self, line)
   line.target.emptied = line.number
 end
 
--- `key` is the row's encoded primary key, whose columns also end each of its index keys.
-local function check_unique(self, line, key)
+local function check_unique(self, line)
   local target, number = line.target, line.number
-  local suffix_bytes = #key - #target.name - 1
   for i, index in ipairs(target.unique) do
-    local index_key = target.index_keys[i][line.position]
-    local values = index_key ~= "" and values_of(line.row, index.columns)
-    if values then
-      local earlier = stored(self.seen:add(index_key:sub(1, -1 - suffix_bytes), number))
+    local key = line.keys[1 + i]
+    if key then
+      local earlier = stored(self.seen:add(key, number))
       if is_present(self, target, earlier) then
         local text = "the row is a duplicate of line %d in the unique index %s.%s"
         reject(self, "duplicate", number, text, earlier, target.name, index.name)
@@ -218,42 +180,37 @@ end
 
 local function put_row(self, line)
   local target = line.target
-  local key = formats.key(target.name, values_of(line.row, target.declared.key))
-  local replaced = stored(self.seen:add(key, line.number))
+  local replaced = stored(self.seen:add(line.keys[1], line.number))
   if replaced > target.emptied then
     if self.options.keeps_first then return end
     stored(self.seen:add("replaced " .. replaced, line.number))
   end
-  check_unique(self, line, key)
+  check_unique(self, line)
   for _, reference in ipairs(self.references) do
-    local value = line.row[reference.column]
-    if reference.child == target and value ~= channel.null then
+    local value = line.keys[reference.position]
+    if reference.child == target and value then
       add_child(self, reference, { number = line.number, value = value })
     end
   end
 end
 
--- Adds a line to the batch. It puts a valid row into the table `name`, or, without a row, empties
--- that table.
-function M:add(number, name, row)
+-- Returns true if the table has a rule, or if a reference leads to it.
+function M:concern(name) return self.tables[name].has_rules end
+
+-- Adds a line to the batch. `bytes` is the msgpack of a line that puts a valid row into the table
+-- `name`, or nil if the line empties that table.
+function M:add(number, name, bytes)
   local target = self.tables[name]
   if not target.has_rules then return end
-  local line = { target = target, number = number }
-  table.insert(self.lines, line)
-  if not row then return end
-  line.position = #target.rows + 1
-  line.row, target.rows[line.position] = normalize(target.declared, row)
+  local keys = bytes and target.checker:rule_keys(bytes)
+  table.insert(self.lines, { target = target, number = number, keys = keys })
 end
 
 -- Checks the lines of the batch. Raises an error with a code of ADVICE if one breaks a rule.
 function M:end_batch()
   if not self.lines[1] then return end
-  for _, target in pairs(self.tables) do
-    target.index_keys = target.rows[1] and target.unique[1] and encode_index_keys(target)
-    target.rows = {}
-  end
   for _, line in ipairs(self.lines) do
-    local apply = line.row and put_row or empty_table
+    local apply = line.keys and put_row or empty_table
     apply(self, line)
   end
   for _, reference in ipairs(self.references) do

@@ -29,9 +29,8 @@ local function shape_of(value)
   return shape or true
 end
 
--- Notes that a line assigns a value. Returns true if the key is in a table of the cluster that is
--- not empty. Raises an error message if the key's table will not exist.
-function M:assign(path, value)
+-- Returns the shape of the table that holds the key at `path`.
+local function find_parent(self, path)
   local shape = self.root
   for depth = 1, #path - 1 do
     local key = path[depth]
@@ -50,7 +49,23 @@ function M:assign(path, value)
       )
     end
   end
+  return shape
+end
+
+-- Notes that a line assigns a value. Returns true if the key is in a table of the cluster that is
+-- not empty. Raises an error message if the key's table will not exist.
+function M:assign(path, value)
+  local shape = find_parent(self, path)
   shape[path[#path]] = shape_of(value)
+  return shape[HAS_KEYS]
+end
+
+-- Like `assign`, for the lists `keys` and `shapes` of a run beside the key at `path`.
+function M:assign_run(path, keys, shapes)
+  local shape = find_parent(self, path)
+  for i = 1, #keys do
+    shape[keys[i]] = shapes[i]
+  end
   return shape[HAS_KEYS]
 end
 
