@@ -26,6 +26,9 @@ local DIVISIBLE = { too_large = true, command_failed = true, state_full = true }
 local CONFLICTS = { duplicate = true, missing_parent = true }
 local KEY_CONFLICT = "a command has written this key" -- from src/script/fsm/import.c
 
+-- A node collects somewhat more changes than this before it writes them (src/rows/file/writes.c).
+local UNWRITTEN_BYTES, WRITE_WAIT_S = 3 << 19, 2
+
 -- ---- checking ----
 
 local function read_file(plan, cluster, path, name)
@@ -219,6 +222,30 @@ local function send(job, batch, first, last)
   send(job, batch, (first + last) // 2 + 1, last)
 end
 
+-- Lets the node write the rows of tables with rules, which a SELECT of them waits for. After each
+-- write, a node must index the rows that have arrived meanwhile again, and all commands would wait
+-- for that. This only paces the import, so errors do not matter.
+local function await_written(cluster, plan)
+  for name in pairs(plan.rows) do
+    if plan.rules:concern(name) then
+      local sql = ('SELECT 1 FROM "%s" LIMIT 0'):format(name)
+      local _, err = cluster.client:query("$sql", { sql = sql }, { timeout = WRITE_WAIT_S })
+      if err then return end
+    end
+  end
+end
+
+local function send_all(job, plan)
+  local written = 0
+  for batch in plan:batches() do
+    if job.sent - written >= UNWRITTEN_BYTES then
+      await_written(job.cluster, plan)
+      written = job.sent
+    end
+    send(job, batch, 1, #batch.numbers)
+  end
+end
+
 -- Begins the import (src/protocol/import.h), and returns the number above which ids continue. The
 -- ids move before any line is written, so no command gets an id that a later line overwrites.
 -- `record` is from unfinished.lua, or nil below level 3.
@@ -402,9 +429,7 @@ This needs the role `admin`.
     job.plan, job.name, job.progress, job.warning =
       plan, name, progress, warning_of(plan, record)
     response.last_id = begin(job, plan, record)
-    for batch in plan:batches() do
-      send(job, batch, 1, #batch.numbers)
-    end
+    send_all(job, plan)
     finish(job)
     local text = ("imported %s from %s"):format(lines, name)
     if job.skipped[1] then
