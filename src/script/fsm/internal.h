@@ -390,6 +390,9 @@ void unfinished_remove(struct fsm *fsm, int64_t id);
 /* Appends the list of the records, oldest first. PART_IMPORTS must exist. */
 void unfinished_write(const struct fsm *fsm, struct buffer *out);
 bool unfinished_has_locks(const struct fsm *fsm);
+/* Fails with SCRIPT if deploying `next` could convert partial data, or rename a locked table. */
+enum error_code unfinished_admit_deploy(const struct fsm *fsm, const struct fsm *next,
+                                        struct error *error);
 /* Ends a command with BUDGET_INDEX if the SQL table of this name is locked. */
 void unfinished_check_rows(lua_State *L, struct slice name);
 /* These two do the same for the state. Call them only if fsm->obeys_locks. The first refuses a

@@ -110,14 +110,19 @@ static struct state_value locks_of(const struct state_table *record,
     return state_table_alive(table) ? state_get(record, state_key_text("keys")) : state_nil();
 }
 
-void unfinished_check_rows(lua_State *L, struct slice name)
+static bool are_rows_locked(const struct fsm *fsm, struct slice name)
 {
     const struct state_table *record;
-    if (!fsm_of(L)->obeys_locks) return;
-    for (uint64_t i = 0; (record = record_at(fsm_of(L), i)) != NULL; i++) {
+    for (uint64_t i = 0; (record = record_at(fsm, i)) != NULL; i++) {
         const struct state_value tables = state_get(record, state_key_text("tables"));
-        if (locks_below(tables, state_key_string(name)).type != STATE_NIL) refuse(L);
+        if (locks_below(tables, state_key_string(name)).type != STATE_NIL) return true;
     }
+    return false;
+}
+
+void unfinished_check_rows(lua_State *L, struct slice name)
+{
+    if (fsm_of(L)->obeys_locks && are_rows_locked(fsm_of(L), name)) refuse(L);
 }
 
 void unfinished_check_use(lua_State *L, const struct state_table *table)
@@ -135,4 +140,50 @@ void unfinished_check_whole(lua_State *L, const struct state_table *table,
         const struct state_value locks = locks_of(record, table);
         if ((key ? locks_below(locks, *key) : locks).type != STATE_NIL) refuse(L);
     }
+}
+
+/* ---- deploys ---- */
+
+/* Finds a module of `next` whose data has another version, and would therefore be converted. */
+static bool find_converted_module(const struct fsm *fsm, const struct fsm *next, struct slice *name)
+{
+    const struct state_table *versions =
+        state_get_table(state_root(fsm->state), state_key_text("_modules"));
+    struct slice modules, module;
+    struct mp_reader list;
+    if (!versions || !mp_map_get(fsm_names(next), "modules", &modules)) return false;
+    for (uint32_t left = mp_get_array(modules, "list", &list); left > 0; left--) {
+        uint64_t version;
+        if (!mp_skip(&list, &module) || !mp_get_string(module, "name", name) ||
+            !mp_get_u64(module, "version", &version))
+            continue;
+        const struct state_value stored = state_get(versions, state_key_string(*name));
+        if (stored.type == STATE_INTEGER && (uint64_t)stored.integer != version) return true;
+    }
+    return false;
+}
+
+static enum error_code reject_change(struct error *error, const char *what, struct slice name)
+{
+    return error_set(error, ERROR_SCRIPT,
+                     "%s%.*s cannot change while an import has replaced only a part of its "
+                     "tables: finish it first, or run `moonclave import --abandon`",
+                     what, SLICE_PRINTF(name));
+}
+
+enum error_code unfinished_admit_deploy(const struct fsm *fsm, const struct fsm *next,
+                                        struct error *error)
+{
+    struct slice module;
+    const struct sql_table *table;
+    if (!unfinished_has_locks(fsm)) return ERROR_OK;
+    if (next->version != fsm->version) return reject_change(error, "the version", slice_text(""));
+    if (find_converted_module(fsm, next, &module))
+        return reject_change(error, "the version of the module ", module);
+    for (size_t i = 0; (table = rows_table_at(&fsm->tables, i)) != NULL; i++) {
+        const struct sql_table *match = rows_match_table(&fsm->tables, table, &next->tables);
+        if (match && !slice_equal(match->name, table->name) && are_rows_locked(fsm, table->name))
+            return reject_change(error, "the name of the table ", table->name);
+    }
+    return ERROR_OK;
 }

@@ -299,11 +299,8 @@ static enum error_code machine_upgrade(void *context, const struct machine_entry
     struct fsm *next = new_vm(fsm, fsm->settings.level);
     enum error_code code = fsm_load(next, entry, bundle, NULL, error);
     *versions = (struct machine_versions){.from = fsm->version, .to = next->version};
-    if (code == ERROR_OK && next->version != fsm->version && unfinished_has_locks(fsm))
-        code = error_set(error, ERROR_SCRIPT,
-                         "the version cannot change while an import has replaced only a part of "
-                         "its tables: finish it first, or run `moonclave import --abandon`");
     if (code == ERROR_OK) code = dormant_extend_schema(fsm, next, error);
+    if (code == ERROR_OK) code = unfinished_admit_deploy(fsm, next, error);
     if (code == ERROR_OK && rows_schema_differs(fsm, next))
         code = rows_admit_schema(fsm, next, error);
     if (code == ERROR_OK) code = convert(fsm, next, error);
