@@ -246,6 +246,16 @@ local function send_all(job, plan)
   end
 end
 
+-- This is no error, because --from may skip a rejected line on purpose. The mode "missing" sends
+-- only some of the lines, so a gap means nothing there.
+local function warn_of_gap(job, plan)
+  local line = job.record and unfinished.stopped_at(job.earlier, job.record.name)
+  if not line or line > plan.last_passed or plan.mode == "missing" then return end
+  local text = "warning: --from leaves out lines %d to %d, which the earlier import had not "
+    .. "reached. To add them, run the import again with --from %d"
+  job.cluster:print(text:format(line, plan.last_passed, line))
+end
+
 -- Begins the import (src/protocol/import.h), and returns the number above which ids continue. The
 -- ids move before any line is written, so no command gets an id that a later line overwrites.
 -- `record` is from unfinished.lua, or nil below level 3.
@@ -429,6 +439,7 @@ This needs the role `admin`.
     job.plan, job.name, job.progress, job.warning =
       plan, name, progress, warning_of(plan, record)
     response.last_id = begin(job, plan, record)
+    warn_of_gap(job, plan)
     send_all(job, plan)
     finish(job)
     local text = ("imported %s from %s"):format(lines, name)

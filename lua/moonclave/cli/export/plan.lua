@@ -69,6 +69,7 @@ function M.new(cluster, options, file_name)
     cluster = cluster,
     keys = options.keys,
     from = options.from,
+    last_passed = 0, -- the last line with data that --from leaves out
     mode = options.mode,
     without_expiries = options.without_expiries,
     -- Adding the missing data of a module would bring back the jobs and calls that it has finished.
@@ -529,7 +530,10 @@ function M:add(number, value, bytes, may_have_tags)
   if not writes then return add_last_line(self, line["end"]) end
   if not is_within(line.path or { line.table }, self.keys) then return end
   if line.path then self.top_keys[line.path[1]] = true end
-  if self.number < self.from then return pass_over(self, line) end
+  if self.number < self.from then
+    self.last_passed = self.number
+    return pass_over(self, line)
+  end
   self.matched = self.matched + 1
   check_size(self, writes, group)
   self.groups[number] = not line.path and group or nil

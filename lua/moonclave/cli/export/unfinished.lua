@@ -46,6 +46,13 @@ function M.completes(new, old)
   return covers(new.keys, old.keys) and covers(new.tables, old.tables)
 end
 
+-- Returns the line at which the import `name` has last stopped, or nil. `records` are oldest first.
+function M.stopped_at(records, name)
+  for i = #records, 1, -1 do
+    if records[i].name == name then return records[i].line end
+  end
+end
+
 -- Describes a record in one line.
 function M.describe(record)
   return ("the import of %s, before line %d"):format(printer.line(record.name), record.line)
