@@ -300,13 +300,17 @@ local function abandon(options, cluster)
   if not options.yes then
     cluster:confirm "this ends all unfinished imports, and lets commands use their partial data"
   end
-  local job, since = new_job(cluster, options), cluster:current_status().applied_index
-  local reply, err = submit(job, channel.pack { { fence = 0, since = since } })
+  local job, status = new_job(cluster, options), cluster:current_status()
+  local reply, err = submit(job, channel.pack { { fence = 0, since = status.applied_index } })
   local records, lines = reply and reply.unfinished or {}, {}
   err = err or remove_records(job, records)
   if err then fail(err.code, "%s. Repeat the command", err.message) end
   for i, record in ipairs(records) do
     lines[i] = "abandoned " .. unfinished.describe(record)
+  end
+  if status.level < 3 then
+    lines[1] = "any running import has ended. Below level 3, a cluster does not remember "
+      .. "unfinished imports and locks nothing, so check the data yourself"
   end
   return { abandoned = #records },
     lines[1] and table.concat(lines, "\n") or "no import is unfinished"

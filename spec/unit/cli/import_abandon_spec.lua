@@ -1,0 +1,17 @@
+-- What `moonclave import --abandon` says if the cluster lists no unfinished import.
+local import = require "moonclave.cli.command.import"
+
+local function abandon_at(level)
+  local cluster = {
+    client = { rpc = function() return { index = 2 } end },
+    current_status = function() return { level = level, applied_index = 1 } end,
+  }
+  return (select(2, import.run({ abandon = true, yes = true }, cluster)))
+end
+
+describe("import --abandon", function()
+  it("says that no import is unfinished only if the cluster can know", function()
+    assert.equal("no import is unfinished", abandon_at(3))
+    assert.matches("does not remember unfinished imports", abandon_at(2))
+  end)
+end)
