@@ -158,7 +158,10 @@ INLINE_CALLS int fsm_handle_index(lua_State *L)
     struct state_key key;
     if (!tree_to_key(L, 2, &key)) return 0;
     if (state_reading) state_read_key(table, key);
-    push_value(fsm_of(L), state_get(table, key));
+    const struct state_value value = state_get(table, key);
+    /* An import may not have created its table yet. */
+    if (fsm_of(L)->obeys_locks && value.type != STATE_TABLE) unfinished_check_whole(L, table, &key);
+    push_value(fsm_of(L), value);
     return 1;
 }
 

@@ -79,6 +79,12 @@ describe("an import that has locked tables", function()
     end)
   end
 
+  it("refuses to show that a locked table does not exist yet", function()
+    import { unfinished = { name = "g", line = 1, keys = { banned = true } } }
+    assert.equal("importing", run "state.admitted = not (state.banned and state.banned.eve)")
+    assert.equal("ok", run "state.admitted = not state.other")
+  end)
+
   it("allows queries, and commands on other tables", function()
     assert.equal("ok", run "sql.put('users', { id = 2 }) sql.put('notes', { id = 1 })")
     assert.equal("ok", run "state.dbs[2].keys.a, state.dbs[1].n = 1, 1")
