@@ -543,6 +543,21 @@ describe("an import beside the app's clients", function()
     assert.equal(200, add())
   end)
 
+  cluster.it("keeps the locks of a backup that is restored after its last line", function()
+    kill_import '{"table":"t","rows":[]}'
+    must("backup", path "half")
+    local restore = "restore half --yes --addr %s"
+    says(1, "a restore has replaced", import_with('{"table":"t","rows":[]}', 3, restore))
+    assert.equal(503, add())
+    must("import", "--abandon", "--yes")
+  end)
+
+  cluster.it("mentions its locks if it cannot tell whether it has begun", function()
+    shell.write(path "lines", '{"table":"t","rows":[]}')
+    local lose = 'if nth == 1 then return nil, { code = "timeout", message = "late" } end'
+    says(1, "import --abandon", intercept("import", "state/import", lose))
+  end)
+
   cluster.it("leaves no lock if its first line is rejected", function()
     post "command/hire"
     says(1, "Nothing was imported", import('{"table":"teams","rows":[]}', "--mode=replace"))

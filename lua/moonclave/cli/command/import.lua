@@ -102,12 +102,13 @@ local function submit(job, writes)
 end
 
 -- Removes records of unfinished imports, and so their locks. Returns an error if that fails.
-local function remove_records(job, records)
-  local writes = {}
-  for i, record in ipairs(records) do
-    writes[i] = { finished = record.id }
+-- With a `header` (src/protocol/import.h), it fails if an event has ended that import.
+local function remove_records(job, records, header)
+  local writes = { header }
+  for _, record in ipairs(records) do
+    table.insert(writes, { finished = record.id })
   end
-  return writes[1] and select(2, submit(job, channel.pack(writes)))
+  return records[1] and select(2, submit(job, channel.pack(writes)))
 end
 
 -- Ends an import that has begun but written nothing, and raises an error.
@@ -266,6 +267,11 @@ local function begin(job, plan, record)
     since = plan.status.applied_index,
   }
   local reply, err = submit(job, channel.pack { header, record and { unfinished = record } })
+  if err and record and errors.meaning(err) == "unknown" then
+    local text = "%s. Nothing was imported, but the import may have begun and locked its tables: "
+      .. "repeat the command, or run `moonclave import --abandon`"
+    fail(err.code, text, err.message)
+  end
   if err then fail(err.code, "%s. Nothing was imported", err.message) end
   job.since, job.earlier = reply.index, reply.unfinished or {}
   job.record = record and table.remove(job.earlier)
@@ -289,8 +295,13 @@ local function finish(job)
       )
     end
   end
-  local err = remove_records(job, records)
+  local err = remove_records(job, records, { since = job.since })
   if not err then return end
+  if err.code == "conflict" then
+    local text = "%s. All lines were sent, but may have been changed or discarded since. "
+      .. "Check the data, and import the whole file again%s"
+    fail(err.code, text, err.message, job.warning)
+  end
   local text = "%s. All lines were sent: run `moonclave import --abandon` to end the import"
   fail(err.code, text, err.message)
 end
