@@ -10,7 +10,7 @@ local printer = require "moonclave.cli.printer"
 local M = {}
 
 -- The positions of the parts of the system root (src/script/fsm/system_root.c).
-local QUEUE, SHIFT, MARKS = 1, 5, 7
+local QUEUE, SHIFT, MARKS, IMPORTS = 1, 5, 7, 12
 -- In the queue, the key of a timer begins with its time, and the key of an expiry has a letter and
 -- a time before its path. A stored timer has two times before the list of its command and argument.
 local PATH_AT, CALL_AT = 10, 17
@@ -150,6 +150,7 @@ end
 --   overdue   the result of find_overdue
 --   old       true if the backup is so old that overdue work makes the cluster hold its time
 --   repeats   the result of find_open_work
+--   importing true if an import was unfinished when the backup was made
 --   revoked   the names of the tokens that the backup has revoked
 --   tasks     true if the backup's api.lua mentions tasks
 function M.make(reader, about, status, app, without_rows)
@@ -167,6 +168,7 @@ function M.make(reader, about, status, app, without_rows)
       workflows = find_workflow_modules(machine, state),
     } or nil,
     erased = status.cluster == about.cluster and status.purge_index > about.index,
+    importing = select(2, find(machine, timers, IMPORTS)) and true,
     old = now_ms > about.time_ms + JUMP_MS_MAX or nil,
     overdue = find_overdue(machine, timers, sql_tables, now_ms),
     repeats = fsm.array(find_open_work(machine, state)),
@@ -239,6 +241,9 @@ end
 function M.lines(preview)
   local lines, code, overdue = {}, preview.code, preview.overdue
   local function note(text, ...) lines[#lines + 1] = text:format(...) end
+  if preview.importing then
+    note "warning:  the backup was made during an import: its data may be incomplete, and locked"
+  end
   if code then
     note(
       "code:     the backup's app (version %d, %s) replaces the running one (version %d, %s)",
