@@ -522,9 +522,17 @@ describe("an import beside the app's clients", function()
     assert.not_matches("import", health())
   end)
 
-  cluster.it("warns if it is resumed after the line at which it has stopped", function()
+  cluster.it("may skip only one line when it is resumed", function()
     expect.exit(0, import('{"table":"t","rows":[]}', "--mode=replace"))
     kill_import(REPLACEMENT)
+    local address = "--addr=" .. c:address "n1"
+    expect.exit(0, cluster.moonclave("backup", path "halfway", address))
+    says(
+      0,
+      "during an import",
+      cluster.moonclave("restore", path "halfway", address, "--dry-run")
+    )
+    says(1, "use --from 2001", import(REPLACEMENT .. "\n" .. rows(3000, 3001), "--from=2004"))
     says(0, "leaves out lines 2001 to 2001", import(REPLACEMENT, "--from=2002"))
   end)
 

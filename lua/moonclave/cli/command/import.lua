@@ -247,14 +247,26 @@ local function send_all(job, plan)
   end
 end
 
--- This is no error, because --from may skip a rejected line on purpose. The mode "missing" sends
--- only some of the lines, so a gap means nothing there.
-local function warn_of_gap(job, plan)
-  local line = job.record and unfinished.stopped_at(job.earlier, job.record.name)
-  if not line or line > plan.last_passed or plan.mode == "missing" then return end
-  local text = "warning: --from leaves out lines %d to %d, which the earlier import had not "
-    .. "reached. To add them, run the import again with --from %d"
-  job.cluster:print(text:format(line, plan.last_passed, line))
+-- With --from, an import may skip one rejected line on purpose. A larger gap would unlock tables
+-- that lack data. The mode "missing" sends only some of the lines, so a gap means nothing there.
+local function check_gap(job, plan)
+  if not job.record or plan.from == 1 then return end
+  local line, has_locks = unfinished.stopped_at(job.earlier, job.record.name)
+  if not line then
+    local text =
+      "warning: no import of this file is unfinished, and the lines before %d are left out"
+    return job.cluster:print(text:format(plan.from))
+  end
+  if line > plan.last_passed or plan.mode == "missing" and not has_locks then return end
+  local text = "--from leaves out lines %d to %d, which the earlier import had not reached"
+  text = text:format(line, plan.last_passed)
+  if has_locks and line < plan.last_passed then
+    local advice = "%s: use --from %d, or first run `moonclave import --abandon`"
+    withdraw(job, "conflict", advice:format(text, line))
+  end
+  job.cluster:print(
+    ("warning: %s. To add them, import again with --from %d"):format(text, line)
+  )
 end
 
 -- Begins the import (src/protocol/import.h), and returns the number above which ids continue. The
@@ -454,7 +466,7 @@ This needs the role `admin`.
     job.plan, job.name, job.progress, job.warning =
       plan, name, progress, warning_of(plan, record)
     response.last_id = begin(job, plan, record)
-    warn_of_gap(job, plan)
+    check_gap(job, plan)
     send_all(job, plan)
     finish(job)
     local text = ("imported %s from %s"):format(lines, name)

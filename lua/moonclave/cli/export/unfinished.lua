@@ -46,16 +46,27 @@ function M.completes(new, old)
   return covers(new.keys, old.keys) and covers(new.tables, old.tables)
 end
 
--- Returns the line at which the import `name` has last stopped, or nil. `records` are oldest first.
+-- Returns the line at which the import `name` has last stopped, or nil, and whether it has locks.
+-- `records` are oldest first.
 function M.stopped_at(records, name)
-  for i = #records, 1, -1 do
-    if records[i].name == name then return records[i].line end
+  local line, has_locks
+  for _, record in ipairs(records) do
+    if record.name == name then
+      line, has_locks = record.line, has_locks or (record.keys or record.tables) ~= nil
+    end
   end
+  return line, has_locks
 end
 
 -- Describes a record in one line.
 function M.describe(record)
-  return ("the import of %s, before line %d"):format(printer.line(record.name), record.line)
+  local text = ("the import of %s, before line %d"):format(
+    printer.line(record.name),
+    record.line
+  )
+  local parts = printer.sorted_keys(record.tables or {})
+  if record.keys then table.insert(parts, "the state") end
+  return parts[1] and ("%s (incomplete: %s)"):format(text, table.concat(parts, ", ")) or text
 end
 
 return M
