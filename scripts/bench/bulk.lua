@@ -87,6 +87,7 @@ end
 -- Returns the FIGURES of one of the functions of datasets.lua.
 local function measure(c, action)
   c.wait_until_written()
+  os.execute "sync" -- Writing back the previous system's files would stall this one's commands.
   kit.settle(c)
   local meter, result = usage.meter(c), {}
   local function run()
