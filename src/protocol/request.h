@@ -44,7 +44,8 @@ struct request {
     struct provenance provenance; /* logged only for SESSION, KEYED, and a command in a session */
     /* the client against whose shares the request counts (base/shares.h), or 0 */
     uint64_t client;
-    bool immediate; /* LIVE: its minimum interval applies only after a slow run */
+    bool immediate;     /* LIVE: its minimum interval applies only after a slow run */
+    bool interruptible; /* LIVE, from a handler: see pending_set_wait in server/pending.h */
     /* A stale QUERY by which an operator inspects this node. It runs even if the node has no app,
      * or if its state has diverged or is disputed. */
     bool inspects;

@@ -3,6 +3,7 @@
 #include "server/pending.h"
 
 #include "base/memory.h"
+#include "base/msgpack/mp.h"
 #include "server/internal.h"
 
 #include <assert.h>
@@ -13,6 +14,8 @@ struct pending_slot {
     LIST_ENTRY(pending_slot) link; /* in that list, or among the free slots */
     uint64_t request_id;           /* the upper half is odd, so the id is never 0 */
     uint64_t delegated_id;         /* see pending_delegate; 0: none */
+    uint64_t wait_id;              /* see pending_set_wait; 0: none */
+    bool interrupted;              /* see pending_interrupt */
     bool kept;                     /* see pending_keep */
 };
 
@@ -76,6 +79,32 @@ void pending_delegate(struct server *server, uint64_t request_id, uint64_t deleg
     if (slot->list->ended) host_client_ended(server->host, delegated_id);
 }
 
+static void end_wait(struct server *server, uint64_t wait_id)
+{
+    if (pending_find(server, wait_id) == NULL) return;
+    struct buffer body = {0};
+    struct mp_map map = mp_map_begin(&body);
+    mp_put_boolean(&map, "interrupted", true);
+    host_cancel(server->host, wait_id);
+    pending_reply(server, wait_id, &(struct reply){.body = buffer_slice(&body)});
+    buffer_deinit(&body);
+}
+
+void pending_set_wait(struct server *server, uint64_t request_id, uint64_t wait_id)
+{
+    struct pending_slot *slot = waiting_slot(server, request_id);
+    slot->wait_id = wait_id;
+    if (slot->interrupted || slot->list->ended) end_wait(server, wait_id);
+}
+
+void pending_interrupt(struct server *server, uint64_t request_id)
+{
+    if (pending_find(server, request_id) == NULL) return;
+    struct pending_slot *slot = waiting_slot(server, request_id);
+    slot->interrupted = true;
+    end_wait(server, slot->wait_id);
+}
+
 void pending_keep(struct server *server, uint64_t request_id)
 {
     struct pending_slot *slot = waiting_slot(server, request_id);
@@ -122,14 +151,16 @@ void pending_cancel_all(struct server *server, struct pending_list *list)
             slot->list = &server->orphans;
             LIST_INSERT_HEAD(&slot->list->slots, slot, link);
             slot->list->count++;
+            pending_interrupt(server, slot->request_id);
             slot->pending.cancel(slot->pending.owner);
             continue;
         }
-        uint64_t request_id = slot->request_id;
+        const uint64_t request_id = slot->request_id, wait_id = slot->wait_id;
         host_client_ended(server->host, slot->delegated_id);
         const struct pending pending = pending_remove(server, request_id);
         if (pending.cancel != NULL) pending.cancel(pending.owner);
         host_cancel(server->host, request_id);
+        end_wait(server, wait_id);
     }
     assert(list->count == 0);
     assert(list->bytes == 0);
@@ -139,9 +170,11 @@ void pending_client_ended(struct server *server, struct pending_list *list)
 {
     list->ended = true;
     for (const struct pending_slot *slot = LIST_FIRST(&list->slots); slot != NULL;
-         slot = LIST_NEXT(slot, link))
+         slot = LIST_NEXT(slot, link)) {
         host_client_ended(server->host,
                           slot->delegated_id != 0 ? slot->delegated_id : slot->request_id);
+        pending_interrupt(server, slot->request_id);
+    }
 }
 
 const struct reply *server_error(struct server *server, enum error_code code, const char *message)

@@ -39,6 +39,13 @@ uint64_t pending_submit(struct server *server, struct pending_list *list, struct
  * `request_id`. If the client of the waiting request stops sending or disconnects, the host is told
  * so for `delegated_id`. */
 void pending_delegate(struct server *server, uint64_t request_id, uint64_t delegated_id);
+/* Records that the handler of the waiting request `request_id` waits for the live query `wait_id`,
+ * and lets pending_interrupt end that wait. If the request was interrupted before, it ends now. */
+void pending_set_wait(struct server *server, uint64_t request_id, uint64_t wait_id);
+/* Cancels the request's current and future waits (pending_set_wait), and replies to them with
+ * {"interrupted": true}. The same happens when its client stops sending or disconnects. Does
+ * nothing if the request no longer waits. Must not be called from within the host. */
+void pending_interrupt(struct server *server, uint64_t request_id);
 /* Lets a waiting request outlast its list. pending_cancel_all then calls its `cancel`, but the
  * request keeps waiting under its id. Only server_close removes it, and calls `cancel` again. */
 void pending_keep(struct server *server, uint64_t request_id);
@@ -52,7 +59,8 @@ void pending_reply(struct server *server, uint64_t request_id, const struct repl
 struct pending pending_remove(struct server *server, uint64_t request_id);
 /* Removes all requests of the list, also from the host, and calls their `cancel`. */
 void pending_cancel_all(struct server *server, struct pending_list *list);
-/* Tells the host that the client of these requests sends no more (host_client_ended). */
+/* Tells the host that the client of these requests sends no more (host_client_ended), and
+ * interrupts them. */
 void pending_client_ended(struct server *server, struct pending_list *list);
 
 /* Returns a reply with this error, which is valid until the next call. `message` may be null. */

@@ -175,6 +175,12 @@ void dispatch_recall(struct worker *worker)
     }
 }
 
+void dispatch_interrupt(const struct worker *worker)
+{
+    for (struct job *job = TAILQ_FIRST(&worker->jobs.all); job != NULL; job = TAILQ_NEXT(job, link))
+        pending_interrupt(worker->pool->server, job->exchange);
+}
+
 void dispatch_tick(struct worker *worker, unsigned ticks_max)
 {
     struct error error;
@@ -286,6 +292,7 @@ void dispatch_serve(void *context, struct web_connection *connection,
     shares_add(&pool->job_count, client, 1);
     shares_add(&pool->job_bytes, client, job->size);
     job_list(job, worker != NULL ? &worker->jobs : &pool->waiting);
+    if (pool->draining) pending_interrupt(pool->server, job->exchange);
     if (worker == NULL) return;
     job->number = ++worker->jobs_sent;
     const enum link_type type = authenticates ? LINK_AUTHENTICATE : LINK_SERVE;
@@ -400,6 +407,8 @@ bool dispatch_request(struct worker *worker, const struct link_head *head, struc
     const struct pending pending = {answered, worker, .id = head->number};
     if (check_request(pool, job, &request, name, &error) == ERROR_OK) {
         const uint64_t asked = pending_submit(pool->server, &worker->pending, pending, &request);
+        if (job != NULL && request.interruptible)
+            pending_set_wait(pool->server, job->exchange, asked);
         if (job == NULL || job->must_finish) return true;
         pending_delegate(pool->server, job->exchange, asked);
         if (api_is_command(&request) && !job->authenticates && job->write_id == 0) {

@@ -147,6 +147,8 @@ void dispatch_waiting(struct workers *pool, enum error_code rejection, const cha
 /* Stops the worker from beginning more jobs, and lets those that it has not begun wait for another
  * worker. Ends its streams, whose clients connect again. */
 void dispatch_recall(struct worker *worker);
+/* Ends the interruptible live queries of the worker's handlers, so that they can respond. */
+void dispatch_interrupt(const struct worker *worker);
 /* Answers the job with this exchange id, if there is one, with the worker's fault. */
 void dispatch_fail(struct worker *worker, uint64_t exchange);
 void dispatch_fail_all(struct worker *worker); /* answers all jobs of the worker with its fault */

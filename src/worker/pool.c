@@ -65,6 +65,7 @@ static void retire(struct worker *worker)
     worker->state = WORKER_RETIRED;
     isolated_drain(worker, worker->pool->settings->stop_timeout_ms);
     dispatch_recall(worker);
+    dispatch_interrupt(worker);
     maintain_later(worker->pool);
 }
 
@@ -497,6 +498,7 @@ void workers_drain(struct workers *pool, uint64_t ms)
     pool->draining = true;
     for (struct worker *at = pool->all; at != NULL; at = at->next) {
         if (at->holds) isolated_drain(at, ms);
+        dispatch_interrupt(at);
     }
 }
 

@@ -36,10 +36,11 @@ bool link_next(struct slice *bytes, struct link_head *head, struct slice *body)
 
 /* All numbers of a request. Its other bytes are padding and the pointer to its body. */
 static const struct field request_fields[] = {
-    {FIELD_AT(struct request, kind)},       {FIELD_AT(struct request, consistency)},
-    {FIELD_AT(struct request, session)},    {FIELD_AT(struct request, sequence)},
-    {FIELD_AT(struct request, timeout_ms)}, {FIELD_AT(struct request, term)},
-    {FIELD_AT(struct request, provenance)}, {FIELD_AT(struct request, immediate)},
+    {FIELD_AT(struct request, kind)},          {FIELD_AT(struct request, consistency)},
+    {FIELD_AT(struct request, session)},       {FIELD_AT(struct request, sequence)},
+    {FIELD_AT(struct request, timeout_ms)},    {FIELD_AT(struct request, term)},
+    {FIELD_AT(struct request, provenance)},    {FIELD_AT(struct request, immediate)},
+    {FIELD_AT(struct request, interruptible)},
 };
 
 void link_write_submit(struct buffer *out, const struct request *request)
@@ -60,6 +61,7 @@ bool link_read_submit(struct slice body, struct request *request, struct slice *
             return false;
     }
     request->immediate = *(const unsigned char *)&request->immediate != 0; /* it may be any byte */
+    request->interruptible = *(const unsigned char *)&request->interruptible != 0;
     request->body = body;
     if (request->kind == REQUEST_LIVE &&
         live_body_read(&body, &(struct live_tag){0}, &(uint64_t){0}))

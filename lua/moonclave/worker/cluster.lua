@@ -38,7 +38,7 @@ local live_queries = setmetatable({}, { __mode = "k" })
 library "moonclave/worker/live.lua"(
   cluster,
   library "moonclave/worker/live_iterator.lua"(),
-  native.poll,
+  native,
   ERROR,
   REJECTION,
   live_queries

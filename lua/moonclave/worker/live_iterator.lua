@@ -4,7 +4,7 @@ local ATTEMPTS = 3 -- the loop fails after this many polls in a row without a re
 
 -- `poll(tag, seconds)` sends one request, and returns its response, or nil and an error. `typed`
 -- converts a rejection by the query to an error object. The loop ends after `timeout` seconds
--- without a new result, or never if `timeout` is nil.
+-- without a new result, or never if `timeout` is nil. It also ends if a response has `interrupted`.
 return function(poll, null, typed, timeout)
   local tag
   return function()
@@ -12,6 +12,7 @@ return function(poll, null, typed, timeout)
     while left > 0 do
       local answer, err = poll(tag, math.min(left, WAIT_S))
       if answer then
+        if answer.interrupted then return nil end
         tag, left, failures = answer.tag, left - WAIT_S, 0
         if answer.error then
           err = typed(answer.error)

@@ -14,9 +14,9 @@ function native.now_ms() return report "clock".ms end
 
 -- The kit must not skip idle time while a live query waits with a timeout (sim/front.lua).
 local poll = native.poll
-function native.poll(name, arguments, tag, wait_ms, is_immediate, timeout)
-  if timeout then report("waits/" .. wait_ms) end
-  return poll(name, arguments, tag, wait_ms, is_immediate)
+function native.poll(name, arguments, tag, wait_ms, is_immediate, is_interruptible, is_timed)
+  if is_timed then report("waits/" .. wait_ms) end
+  return poll(name, arguments, tag, wait_ms, is_immediate, is_interruptible)
 end
 
 -- A simulated node has no worker processes, so attempts run in this Lua state.

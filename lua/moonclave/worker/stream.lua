@@ -36,8 +36,12 @@ return function(status, body, headers, is_head)
   if is_head then return 200, nil, { ["content-type"] = "text/event-stream" } end
   local query = live_queries[body]
   if query then
-    if query.timeout then
-      error("a live query that a handler returns has no timeout_ms: leave it out", 0)
+    if query.is_timed then
+      error(
+        "a live query that a handler returns has no timeout_ms or total_timeout_ms: "
+          .. "leave it out",
+        0
+      )
     end
     native.relay_live(query.name, query.arguments)
   else

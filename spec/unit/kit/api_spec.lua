@@ -100,6 +100,55 @@ describe("api.lua in the test kit", function()
     return response.status .. " " .. response:json().error.code
   end
 
+  describe("a long poll", function()
+    local POLL = [[
+      local cluster = require "moonclave.cluster"
+      return { routes = { ["POST /poll"] = function(request)
+        local count = 0
+        for _ in cluster.live("total", {}, request:json()) do
+          count = count + 1
+          if count < tonumber(request.query.results) then
+            sleep(1000)
+            assert(cluster.command("add", { by = 1 }))
+          end
+        end
+        return 200, count
+      end } }]]
+
+    it("ends after total_timeout_ms, however many results it had", function()
+      local c <close> = start(POLL)
+      local function poll(results, ms)
+        return answer(
+          c,
+          { path = "/poll?results=" .. results, json = { total_timeout_ms = ms } }
+        )
+      end
+      assert.same({ 200, 1 }, poll(1, 0.001))
+      assert.same({ 200, 3 }, poll(100, 2800))
+      local began = c:now()
+      assert.same({ 200, 3 }, poll(3, 8000))
+      assert.near(8, c:now() - began, 0.2)
+    end)
+
+    it("ends at a deploy only if it is interruptible", function()
+      local c <close> = start(POLL)
+      local function poll(interruptible)
+        return c:start_request {
+          path = "/poll?results=1",
+          json = { interruptible = interruptible },
+        }
+      end
+      local ending, staying = poll(true), poll(false)
+      c:run(1)
+      assert.is_false(ending.done)
+      local app = folder.path .. "/" .. apps
+      shell.write_files(app, { ["api.lua"] = POLL .. " -- changed" })
+      assert(c:deploy(app))
+      c:run(1)
+      assert.same({ 1, false }, { ending.response:json(), staying.done })
+    end)
+  end)
+
   it("computes the same signature as sim.crypto does in the test", function()
     local crypto = sim.crypto
     local c <close> = start [[

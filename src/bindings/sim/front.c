@@ -37,6 +37,7 @@ struct front {
     struct net *net;
     struct server *server;
     struct api *api;
+    LIST_HEAD(, job) jobs;
     struct pending_list pending; /* the requests of api.lua to the host */
     uint64_t term, running;      /* the term of the tasks, and the exchange that is running */
     bool has_work;               /* The event loop needs to run. */
@@ -44,6 +45,7 @@ struct front {
 
 /* An HTTP request that waits for api.lua. */
 struct job {
+    LIST_ENTRY(job) link;
     struct front *front;
     uint64_t exchange, write_id;
     bool authenticates;
@@ -90,7 +92,9 @@ static void resume(struct front *front, uint64_t number, const struct blob *repl
 
 static void job_free(struct job *job)
 {
-    if (job != NULL) buffer_deinit(&job->bytes);
+    if (job == NULL) return;
+    LIST_REMOVE(job, link);
+    buffer_deinit(&job->bytes);
     memory_free(job);
 }
 
@@ -120,6 +124,7 @@ static void serve(void *front, struct web_connection *connection, const struct h
 {
     struct job *job = memory_alloc(sizeof *job);
     *job = (struct job){.front = front, .connection = connection, .authenticates = authenticates};
+    LIST_INSERT_HEAD(&job->front->jobs, job, link);
     job->exchange = web_hold(connection, (struct pending){.owner = job, .cancel = job_cancelled});
     link_write_request(&job->bytes, http);
     buffer_append_slice(&job->bytes, http->body);
@@ -192,11 +197,15 @@ static void submit(void *context, uint64_t request_id, const struct request *req
             return; /* It is being cancelled. */
         pending_keep(front->server, front->running);
     }
-    if (request->kind == REQUEST_ADMIN)
+    if (request->kind == REQUEST_ADMIN) {
         tell(front, "admin", 0, request->body, NULL);
-    else
+        return;
+    }
+    const uint64_t asked =
         pending_submit(front->server, &front->pending,
                        (struct pending){answered, front, .id = request_id}, request);
+    if (request->interruptible && pending_find(front->server, front->running) != NULL)
+        pending_set_wait(front->server, front->running, asked);
 }
 
 /* As in a worker, sleep(0) takes a millisecond, so that time passes in every loop. */
@@ -354,6 +363,8 @@ static void load(struct front *front, const struct server_app *app)
         buffer_deinit(&outline);
         return;
     }
+    for (struct job *job = LIST_FIRST(&front->jobs); job != NULL; job = LIST_NEXT(job, link))
+        pending_interrupt(front->server, job->exchange);
     if (api_is_needed(buffer_slice(&app->bundle), fsm_names(front->node->machine.fsm)))
         api_outline(front->api, &outline);
     server_api_loaded(front->server, outline_new(buffer_slice(&outline)));

@@ -276,7 +276,7 @@ static int write_log(lua_State *L)
 
 /* ---- what cluster.live needs of the host (lua/moonclave/worker/live.lua) ---- */
 
-/* poll(name, arguments, tag, wait_ms, immediate) -> the host's reply; or nil, err */
+/* poll(name, arguments, tag, wait_ms, immediate, interruptible) -> the host's reply; or nil, err */
 static int poll_live(lua_State *L)
 {
     struct buffer *body = write_call(L, "live", true);
@@ -284,6 +284,7 @@ static int poll_live(lua_State *L)
     struct request request = {
         .kind = REQUEST_LIVE, .body = buffer_slice(body), .provenance.owner = OWNER_APP};
     request.immediate = lua_toboolean(L, 5);
+    request.interruptible = lua_toboolean(L, 6);
     return submit(L, &request, "live");
 }
 

@@ -72,6 +72,16 @@ function cluster.query(query, arguments, options) end
 ---@return moonclave.error? err The error, if the statement could not be run.
 function cluster.sql(statement, arguments, options) end
 
+---The options of `cluster.live`.
+---@class moonclave.live_options
+---@field timeout_ms? number Ends the loop after this many milliseconds without a new result.
+---@field total_timeout_ms? number Ends the loop this many milliseconds after the call of
+---  `cluster.live`, however many results there were.
+---@field interruptible? boolean Ends the loop of a [long poll](routes.md#long-polling) when the
+---  client closes its side of the connection, at a deploy, and at a shutdown. It has no effect
+---  outside a handler.
+---@field immediate? boolean Lets a fast query run again without a delay.
+
 ---Follows a [live query](apps.md#live-queries). The iterator returns the current result first, and
 ---then waits for each change. A handler can also return the iterator to
 ---[stream the results](routes.md#streaming-responses) to its client.
@@ -88,9 +98,7 @@ function cluster.sql(statement, arguments, options) end
 ---@async
 ---@param query string The name of the query.
 ---@param arguments? any The query's arguments, as plain data.
----@param options? { timeout_ms?: number, immediate?: boolean } With `timeout_ms`, the loop ends
----  after that many milliseconds without a new result. With `immediate`, fast queries run again
----  without a delay.
+---@param options? moonclave.live_options When the loop ends, and how soon the query runs again.
 ---@return fun(): any, moonclave.error? iterator An iterator over the query's results.
 function cluster.live(query, arguments, options) end
 
