@@ -181,6 +181,15 @@ enum http_body {
     HTTP_BODY_VALUE /* one msgpack value, sent as JSON */
 };
 
+enum http_caching {
+    HTTP_CACHE_ANY,
+    /* The response is for one user, so caches may not reuse it, unless it has a Cache-Control. */
+    HTTP_CACHE_USER,
+    /* The request had a token in a header that caches do not know. As with Authorization (RFC 9111,
+     * section 3.5), shared caches may store the response only if it allows that explicitly. */
+    HTTP_CACHE_TOKEN,
+};
+
 struct http_response {
     int status;
     const struct http_header *headers;
@@ -189,8 +198,7 @@ struct http_response {
     struct slice body;
     /* whole lines of headers that let a page of another origin read the response, or null */
     const char *cors;
-    /* the response is for one user, so caches may not reuse it, unless a header allows that */
-    bool is_private;
+    enum http_caching caching;
 };
 
 #endif

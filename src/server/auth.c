@@ -384,12 +384,18 @@ static enum error_code check_page(const struct server *server, struct principal 
 
 /* ---- requests over HTTP ---- */
 
-/* Returns true if the Authorization header has a token of the cluster, or by mistake its secret.
- * Neither may be passed to the app. */
+/* Returns true for a token of the cluster, or its secret, which a client may send by mistake.
+ * Neither may be passed to api.authenticate. */
+static bool is_token(struct slice text)
+{
+    return slice_is_listed(slice_split(&text, '.'), "mct1, mcs1");
+}
+
+/* Like is_token, for a header that begins with a scheme such as "Bearer". */
 static bool is_ours(struct slice header)
 {
     slice_split(&header, ' ');
-    return slice_is_listed(slice_split(&header, '.'), "mct1, mcs1");
+    return is_token(header);
 }
 
 bool auth_may_be_user(const struct server *server, const struct http_request *http)
@@ -397,11 +403,15 @@ bool auth_may_be_user(const struct server *server, const struct http_request *ht
     const struct server_app *app = &server->app;
     bool authenticates = outline_authenticates(app->outline), has_credentials = false;
     if (!authenticates && server->caught_up && !app->api_loading && !app->api_failed) return false;
+    const char *token_header = outline_token_header(app->outline);
     for (const struct http_header *at = http->headers; at < http->headers + http->header_count;
          at++) {
         bool is_authorization = slice_is(at->name, "authorization");
         if (is_authorization && is_ours(at->value)) return false;
-        has_credentials |= is_authorization || slice_is(at->name, "cookie");
+        bool is_token_header = token_header != NULL && slice_is(at->name, token_header);
+        if (is_token_header && (is_token(at->value) || is_ours(at->value))) return false;
+        /* Any header may be the token_header of an app that has not loaded yet. */
+        has_credentials |= is_authorization || slice_is(at->name, "cookie") || is_token(at->value);
     }
     return authenticates || has_credentials;
 }
@@ -423,7 +433,8 @@ enum error_code auth_identify_http(struct server *server, struct principal *prin
                                    struct error *error)
 {
     const struct outline *outline = server->app.outline;
-    struct slice header = {0};
+    const char *token_header = outline_token_header(outline);
+    struct slice header = {0}, token = {0};
     principal->invalid_since_ms = 0;
     if (!auth_required(server)) {
         bool is_guest =
@@ -436,8 +447,16 @@ enum error_code auth_identify_http(struct server *server, struct principal *prin
     principal->access = anonymous;
     if (check_page(server, principal, http, error) != ERROR_OK) return error->code;
     if (http_single_header(http, "authorization", &header, error) != ERROR_OK) return error->code;
-    if (header.size == 0 ||
-        (!is_ours(header) && (outline_authenticates(outline) || outline_is_public(outline)))) {
+    if (token_header != NULL && !is_ours(header) &&
+        http_single_header(http, token_header, &token, error) != ERROR_OK)
+        return error->code;
+    principal->by_token_header = token.size > 0;
+    const bool has_guests = outline_authenticates(outline) || outline_is_public(outline);
+    if (is_ours(token))
+        return error_set(error, ERROR_UNAUTHORIZED, "the header must be `%s: TOKEN`", token_header);
+    if (token.size > 0 && (is_token(token) || !has_guests))
+        return auth_identify_token(server, principal, token, error);
+    if (header.size == 0 || (!is_ours(header) && has_guests)) {
         /* an earlier request may have had a token */
         principal->credential = (struct credential){0};
         return ERROR_OK;

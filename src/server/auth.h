@@ -52,7 +52,8 @@ struct principal {
     /* the counter of its user's streams, to which this client has added stream_count; or null */
     struct user_streams *streams;
     size_t stream_count;
-    bool local; /* the client uses the unix socket, and has full access */
+    bool by_token_header; /* its last HTTP request had the header api.token_header */
+    bool local;           /* the client uses the unix socket, and has full access */
 };
 
 /* Reads the secret file and the certificate. */

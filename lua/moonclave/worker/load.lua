@@ -13,6 +13,7 @@ local authenticator = require "moonclave.worker.authenticate"
 local cors_of = require "moonclave.worker.cors"
 local globals = require "moonclave.worker.globals"
 local SEGMENTS_MAX = 16
+local TOKEN_HEADER_BYTES_MAX = 64 -- as in src/script/api/routes.c
 
 local function fail(format, ...) error(format:format(...), 0) end
 
@@ -31,6 +32,7 @@ local fields = { -- name, type, how many characters may be mistyped
   { "authenticate", "function", 3 },
   { "require_key", "table", 3 },
   { "require_key", "boolean", 3 },
+  { "token_header", "string", 2 },
 }
 
 -- Rejects an unknown field, which would have no effect until a later release gave it one. Unless
@@ -54,7 +56,7 @@ local function check_field(name, value, knows_modules)
   end
   fail(
     "api.lua: nothing reads `%s`: make it a local. An api has routes, tasks, start, stop, "
-      .. "on_event, globals, access, authenticate, require_key, cors and secrets",
+      .. "on_event, globals, access, authenticate, token_header, require_key, cors and secrets",
     name
   )
 end
@@ -211,6 +213,32 @@ local function access_report(api, names, owners)
   return report
 end
 
+-- Patterns for the headers that mean something else to HTTP, to proxies or to the node.
+local RESERVED_HEADERS = [[
+  accept.* authorization connection content%-.* cookie expect forwarded host idempotency%-key
+  last%-event%-id moonclave%-.* origin referer sec%-.* transfer%-encoding user%-agent
+  x%-forwarded%-.*]]
+
+-- Validates api.token_header, and returns it in lower case.
+local function token_header_of(name)
+  if name == nil then return nil end
+  if type(name) ~= "string" or not name:find "^[%w_-]+$" or #name > TOKEN_HEADER_BYTES_MAX then
+    fail(
+      'api.lua: api.token_header must be a header name of at most %d bytes, like "x-token"',
+      TOKEN_HEADER_BYTES_MAX
+    )
+  end
+  for pattern in RESERVED_HEADERS:gmatch "%S+" do
+    if name:lower():find("^" .. pattern .. "$") then
+      fail(
+        'api.lua: api.token_header: "%s" has another purpose: use a name like "x-token"',
+        name
+      )
+    end
+  end
+  return name:lower()
+end
+
 -- Returns api.access, or a part of it, as text, in order to detect a change.
 local function access_text(part)
   if type(part) ~= "table" then return tostring(part) end
@@ -252,6 +280,7 @@ return function(config, names)
   report.routes = definitions_of(api.routes or {})
   report.cors = cors_of(api.cors)
   report.keyed = keyed
+  report.token_header = token_header_of(api.token_header)
   declare_secrets(api.secrets or {})
   local stop, on_event = api.stop, api.on_event
   local authenticate = api.authenticate
@@ -261,6 +290,9 @@ return function(config, names)
   if api.start then api.start(config) end
   if api.authenticate ~= authenticate then
     fail "api.lua: start() changes api.authenticate: set it outside start()"
+  end
+  if token_header_of(api.token_header) ~= report.token_header then
+    fail "api.lua: start() changes api.token_header: set it outside start()"
   end
   if api.require_key ~= require_key then
     fail "api.lua: start() changes api.require_key: set it outside start()"

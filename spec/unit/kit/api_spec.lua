@@ -149,6 +149,46 @@ describe("api.lua in the test kit", function()
     end)
   end)
 
+  it("treats api.token_header like Authorization", function()
+    local api = [[
+      local cluster = require "moonclave.cluster"
+      return { token_header = "x-token", cors = { origins = { "*" } },
+        authenticate = function(r) return r.headers["x-token"] and { id = "ann" } end,
+        access = { ["POST /who"] = "public" },
+        routes = { ["POST /who"] = function(r)
+          assert(cluster.command("add", { by = math.random(1 << 30) }))
+          return 200, r.caller.name, { ["cache-control"] = r.query.cache }
+        end } }]]
+    local c <close> = start(api, { secret = true })
+    local token = c:token("write", "shop")
+    local function post(value, headers, cache)
+      headers = headers or {}
+      headers["x-token"] = value
+      return c:request {
+        method = "POST",
+        path = "/who",
+        headers = headers,
+        query = { cache = cache },
+      }
+    end
+    assert.equal("shop", post(token, { authorization = "Basic YTpi" }).body)
+    assert.equal("b", post(token, { authorization = "Bearer " .. c:token("write", "b") }).body)
+    -- api.authenticate sees only the values that are not the cluster's.
+    assert.equal("ann", post("other").body)
+    assert.equal(401, post((token:gsub("shop", "shoq"))).status)
+    assert.equal(401, post("Bearer " .. token).status)
+    for _, renewed in ipairs { token, c:token("operate", "shop") } do
+      assert.equal("shop", post(renewed, { ["idempotency-key"] = "k" }).body)
+    end
+    local function caching(own) return post(token, {}, own).headers["cache-control"] end
+    assert.equal("private", caching())
+    assert.equal("max-age=9, private", caching "max-age=9")
+    assert.equal("max-age=9, public", caching "max-age=9, public")
+    local headers = { origin = "https://a.example", ["access-control-request-method"] = "POST" }
+    local preflight = c:request { method = "OPTIONS", path = "/who", headers = headers }
+    assert.matches("x%-token", preflight.headers["access-control-allow-headers"])
+  end)
+
   it("computes the same signature as sim.crypto does in the test", function()
     local crypto = sim.crypto
     local c <close> = start [[

@@ -19,7 +19,8 @@ void http_write_error(struct buffer *out, enum error_code code, int status, cons
     /* A 415 names the encodings that are accepted (RFC 9110, section 12.5.3) */
     const struct http_header accepted = {slice_text("accept-encoding"), slice_text("gzip")};
     const struct http_response response = {
-        status, &accepted, status == 415, HTTP_BODY_VALUE, buffer_slice(&value), cors, false};
+        status, &accepted,     status == 415, HTTP_BODY_VALUE, buffer_slice(&value),
+        cors,   HTTP_CACHE_ANY};
     http_write_response(out, &response, keep_alive, head_only);
     buffer_deinit(&value);
 }
@@ -97,10 +98,24 @@ static void write_retry_after(struct buffer *out, struct slice body)
     buffer_append_text(out, "\r\n");
 }
 
+/* Returns true if this header of a response replaces the Cache-Control that `caching` implies. */
+static bool overrides_caching(enum http_caching caching, const struct http_header *header)
+{
+    if (!slice_is_word(header->name, "cache-control")) return false;
+    if (caching == HTTP_CACHE_USER) return true;
+    for (struct slice rest = header->value; rest.size > 0;) {
+        struct slice directive = slice_split(&rest, ',');
+        while (directive.size > 0 && directive.data[0] == ' ')
+            directive = slice_from(directive, 1);
+        if (slice_is_listed(slice_split(&directive, '='), "public, s-maxage")) return true;
+    }
+    return false;
+}
+
 static void write_headers(struct buffer *out, const struct http_response *response)
 {
     bool has_type = response->kind == HTTP_BODY_NONE, adds_cors = response->cors != NULL;
-    bool is_private = response->is_private;
+    bool is_private = response->caching != HTTP_CACHE_ANY;
     bool adds_retry = response->status >= 400 && response->kind == HTTP_BODY_VALUE;
     for (size_t i = 0; i < response->header_count; i++) {
         const struct http_header *header = &response->headers[i];
@@ -108,7 +123,7 @@ static void write_headers(struct buffer *out, const struct http_response *respon
         has_type = has_type || slice_is_word(header->name, "content-type");
         /* A second access-control-allow-origin header would make the response invalid. */
         adds_cors = adds_cors && !slice_is_word(header->name, "access-control-allow-origin");
-        is_private = is_private && !slice_is_word(header->name, "cache-control");
+        is_private = is_private && !overrides_caching(response->caching, header);
         adds_retry = adds_retry && !slice_is_word(header->name, "retry-after");
         buffer_append_slice(out, header->name);
         buffer_append_text(out, ": ");
@@ -117,7 +132,10 @@ static void write_headers(struct buffer *out, const struct http_response *respon
     }
     if (adds_retry) write_retry_after(out, response->body);
     if (adds_cors) buffer_append_text(out, response->cors);
-    if (is_private) buffer_append_text(out, "cache-control: private, no-cache\r\n");
+    if (is_private)
+        buffer_append_text(out, response->caching == HTTP_CACHE_USER
+                                    ? "cache-control: private, no-cache\r\n"
+                                    : "cache-control: private\r\n");
     if (has_type) return;
     buffer_append_text(out, "content-type: ");
     buffer_append_text(out, response->kind == HTTP_BODY_VALUE ? "application/json"

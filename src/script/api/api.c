@@ -350,7 +350,8 @@ static void begin(struct api *api, uint64_t id, const struct route *route,
     exchange->client = request->client;
     exchange->is_head = slice_is(request->method, "HEAD");
     if (request_push(exchange->thread.L, route, request, params) ||
-        (route != api->vm->authenticate.list && retries_init(&exchange->retries, request, &error)))
+        (route != api->vm->authenticate.list &&
+         retries_init(&exchange->retries, request, buffer_slice(&api->vm->access), &error)))
         respond_error(api, abandon(api, exchange, false), ERROR_BAD_REQUEST, "", error.text);
     else
         run(api, exchange, 2);

@@ -184,6 +184,8 @@ bool outline_is_public(const struct outline *outline);
 bool outline_authenticates(const struct outline *outline);
 /* Returns true if the app has api.on_event. */
 bool outline_hears_events(const struct outline *outline);
+/* Returns api.token_header in lower case, which the outline owns, or null if there is none. */
+const char *outline_token_header(const struct outline *outline);
 /* Returns the map from worker/cors.lua, or no bytes. */
 struct slice outline_cors(const struct outline *outline);
 /* Returns what worker/load.lua has reported, as one msgpack value: nil for an app without api.lua.

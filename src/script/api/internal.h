@@ -210,9 +210,10 @@ const struct route *routes_match(const struct routes *routes, struct slice metho
                                  struct slice params[ROUTE_SEGMENTS_MAX], bool *path_known);
 
 /* ---- retries.c ---- */
-/* `retries` must be zero. Fails with BAD_REQUEST if the request's Idempotency-Key is not valid. */
+/* `retries` must be zero. `report` is vm->access. Fails with BAD_REQUEST if the request's
+ * Idempotency-Key is not valid. */
 enum error_code retries_init(struct retries *retries, const struct http_request *request,
-                             struct error *error);
+                             struct slice report, struct error *error);
 /* Assigns the request's idempotency key and the next number to a command, whose body must be set.
  * The request must have a key. */
 void retries_number(struct retries *retries, struct slice name, struct request *command);

@@ -19,6 +19,7 @@
 #include "script/api/internal.h"
 
 #include "base/hash.h"
+#include "base/msgpack/mp.h"
 
 #include <string.h>
 
@@ -40,14 +41,17 @@ static uint64_t mix(uint64_t hash, struct slice bytes)
 
 /* The order of the headers does not matter. Credentials are left out, because renewed ones have the
  * same owner. */
-static uint64_t hash_headers(const struct http_request *request, uint64_t seed)
+static uint64_t hash_headers(const struct http_request *request, struct slice report, uint64_t seed)
 {
+    struct slice token_header = {0};
+    (void)mp_get_string(report, "token_header", &token_header);
     bool has_token = request->access != NULL && request->access->name[0] != 0;
     bool has_user = request->access != NULL && request->access->role == ROLE_USER;
     uint64_t sum = 0;
     for (size_t i = 0; i < request->header_count; i++) {
         const struct http_header *header = &request->headers[i];
-        bool is_token = (has_token || has_user) && slice_is(header->name, "authorization");
+        bool is_token = (has_token || has_user) && (slice_is(header->name, "authorization") ||
+                                                    slice_equal(header->name, token_header));
         bool is_cookie = has_user && slice_is(header->name, "cookie");
         if (!is_token && !is_cookie && !slice_is_listed(header->name, varying_headers))
             sum += mix(mix(seed, header->name), header->value);
@@ -56,7 +60,7 @@ static uint64_t hash_headers(const struct http_request *request, uint64_t seed)
 }
 
 enum error_code retries_init(struct retries *retries, const struct http_request *request,
-                             struct error *error)
+                             struct slice report, struct error *error)
 {
     struct slice key;
     retries->owner = request->access != NULL ? access_owner(request->access) : OWNER_OPERATOR;
@@ -69,7 +73,7 @@ enum error_code retries_init(struct retries *retries, const struct http_request 
     uint64_t hash = mix(mix(mix(mix(mix(0, key), request->method), request->path), request->query),
                         request->body);
     retries->request_hash = hash;
-    retries->inputs_hash = hash_pair(hash, hash_headers(request, hash));
+    retries->inputs_hash = hash_pair(hash, hash_headers(request, report, hash));
     return ERROR_OK;
 }
 

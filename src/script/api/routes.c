@@ -111,6 +111,8 @@ const struct route *routes_match(const struct routes *routes, struct slice metho
 /* ---- outlines: their bytes are vm->access, a boolean for on_event, and the patterns in their
  * order ---- */
 
+#define TOKEN_HEADER_BYTES_MAX 64 /* as in lua/moonclave/worker/load.lua */
+
 struct named_rule {
     struct slice name; /* within outline->access */
     struct outline_rule rule;
@@ -122,6 +124,7 @@ struct outline {
     size_t name_count, name_capacity;
     enum role rule_max; /* the role that passes every rule in `names` */
     bool hears_events, authenticates, is_public;
+    char token_header[TOKEN_HEADER_BYTES_MAX + 1]; /* empty: none */
     struct routes routes;
     struct outline_route *served; /* one for each route */
 };
@@ -190,6 +193,8 @@ static void read_rules(struct outline *outline, struct slice report)
     struct slice map = {0}, name, value;
     outline->authenticates = mp_is_true(report, "authenticates");
     outline->is_public = mp_is_true(report, "public");
+    if (mp_get_string(report, "token_header", &name))
+        (void)slice_to_text(name, outline->token_header, sizeof outline->token_header);
     struct mp_reader pairs = mp_get_pairs(report, "declared");
     while (mp_read_string(&pairs, &name) && mp_skip(&pairs, &value)) {
         const struct outline_rule rule = rule_of(value);
@@ -296,6 +301,11 @@ bool outline_requires_key(const struct outline *outline, struct slice name)
 bool outline_is_public(const struct outline *outline)
 {
     return outline != NULL && outline->is_public;
+}
+
+const char *outline_token_header(const struct outline *outline)
+{
+    return outline != NULL && outline->token_header[0] != 0 ? outline->token_header : NULL;
 }
 
 struct slice outline_cors(const struct outline *outline)

@@ -361,7 +361,8 @@ void web_send(struct web_connection *connection, const struct http_response *res
     bool keep_alive = keeps_alive(connection);
     struct http_response sent = *response;
     sent.cors = connection->cors;
-    sent.is_private = connection->base.principal.access.role == ROLE_USER;
+    if (connection->base.principal.by_token_header) sent.caching = HTTP_CACHE_TOKEN;
+    if (connection->base.principal.access.role == ROLE_USER) sent.caching = HTTP_CACHE_USER;
     bool head_only = http_head_only(connection->parser);
     enum answer_format format = sent.kind == HTTP_BODY_VALUE ? ANSWER_JSON : ANSWER_BYTES;
     struct net_shared *body = sent.kind != HTTP_BODY_NONE
@@ -510,6 +511,8 @@ void web_begin_body(struct web_connection *connection, const char *headers, uint
     assert(connection->busy);
     buffer_append_format(out, "HTTP/1.1 200 OK\r\n%s", headers);
     if (connection->cors != NULL) buffer_append_text(out, connection->cors);
+    if (connection->base.principal.by_token_header)
+        buffer_append_text(out, "cache-control: private\r\n");
     if (size == WEB_ENDLESS || !keeps_alive(connection))
         buffer_append_text(out, "connection: close\r\n");
     if (size != WEB_ENDLESS) buffer_append_format(out, "content-length: %" PRIu64 "\r\n", size);

@@ -210,9 +210,13 @@ static void report(const struct call *call)
     const enum role role = call->http->access->role;
     int status =
         operation_write_report(call->server, call->operation->report, role, &out) ? 200 : 503;
-    const struct http_response response = {
-        status, &type, is_text, is_text ? HTTP_BODY_BYTES : HTTP_BODY_VALUE, buffer_slice(&out),
-        NULL,   false};
+    const struct http_response response = {status,
+                                           &type,
+                                           is_text,
+                                           is_text ? HTTP_BODY_BYTES : HTTP_BODY_VALUE,
+                                           buffer_slice(&out),
+                                           NULL,
+                                           HTTP_CACHE_ANY};
     web_send(call->connection, &response);
     buffer_deinit(&out);
 }
@@ -304,13 +308,16 @@ static void reject_verb(struct web_connection *connection, const struct operatio
 /* Answers a preflight of a page that may use this node. */
 static void answer_preflight(struct web_connection *connection)
 {
+    const struct outline *outline = connection->base.server->app.outline;
     struct buffer names = {0};
     struct slice own;
     buffer_append_text(
         &names,
         "authorization, content-type, idempotency-key, moonclave-session, moonclave-sequence, "
         "last-event-id");
-    if (mp_get_string(outline_cors(connection->base.server->app.outline), "headers", &own))
+    if (outline_token_header(outline) != NULL)
+        buffer_append_format(&names, ", %s", outline_token_header(outline));
+    if (mp_get_string(outline_cors(outline), "headers", &own))
         buffer_append_format(&names, ", %.*s", SLICE_PRINTF(own));
     const struct http_header headers[] = {
         {slice_text("access-control-allow-methods"),

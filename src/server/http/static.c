@@ -98,7 +98,7 @@ static void send_text(struct web_connection *connection, const char *type, struc
         {slice_text("cache-control"), slice_text("no-cache")},
     };
     web_send(connection,
-             &(struct http_response){200, headers, 4, HTTP_BODY_BYTES, text, NULL, false});
+             &(struct http_response){200, headers, 4, HTTP_BODY_BYTES, text, NULL, HTTP_CACHE_ANY});
 }
 
 /* ---- topics of the guide ---- */
@@ -177,9 +177,10 @@ static void send_public(struct web_connection *connection, const struct http_req
         {slice_text("x-content-type-options"), slice_text("nosniff")},
         {slice_text("content-type"), slice_text(type != NULL ? type : "")},
     };
-    web_send(connection, &(struct http_response){
-                             unchanged ? 304 : 200, headers, type != NULL ? 4 : 3,
-                             unchanged ? HTTP_BODY_NONE : HTTP_BODY_BYTES, contents, NULL, false});
+    web_send(connection,
+             &(struct http_response){unchanged ? 304 : 200, headers, type != NULL ? 4 : 3,
+                                     unchanged ? HTTP_BODY_NONE : HTTP_BODY_BYTES, contents, NULL,
+                                     HTTP_CACHE_ANY});
 }
 
 /* Finds the file whose name is the decoded path followed by `ending`. Leaves that name in
@@ -280,7 +281,7 @@ static bool send_client(struct web_connection *connection, struct slice path)
                  &text);
     size_t count = connection->cors == NULL ? 3 : 2; /* browsers reject two origins */
     web_send(connection, &(struct http_response){200, headers, count, HTTP_BODY_BYTES,
-                                                 buffer_slice(&text), NULL, false});
+                                                 buffer_slice(&text), NULL, HTTP_CACHE_ANY});
     buffer_deinit(&text);
     return true;
 }

@@ -36,6 +36,8 @@ the node.
 ---  command, a query, a route, "GET /prefix/*", "MODULE.*", "*" for all of the app's own commands
 ---  and queries, or "SUBSCRIBE" for Redis subscriptions. A key that matches nothing is an error.
 ---  The rules do not apply to the app's own handlers, tasks and timers.
+---@field token_header? string The name of [another header](security.md#tokens) in which clients may
+---  send a cluster token, such as "x-token".
 ---@field cors? { origins: string[], credentials?: boolean, headers?: string[], expose?: string[] }
 ---  Allows web pages from [other origins](routes.md#cross-origin-requests-cors) to use the app.
 ---@field require_key? true|string[] The commands and routes for which HTTP clients must send an

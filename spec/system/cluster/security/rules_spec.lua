@@ -65,6 +65,7 @@ local api = { routes = {}, access = { fail = "public", broken = "public", ["read
   ["mixed.*"] = "admin", ["mixed.get"] = "public", ["PUT /*"] = "public", ["POST /search"] = "read",
   ["GET /below/public/staff/*"] = "operate", ["GET /below/admin/open"] = "public" } }
 function api.authenticate(request) return request.headers["x-user"] and { id = "ann" } end
+api.token_header = "X-Token"
 local function run() return 200 end
 local lists = { named = { callers = { "ann", "the-write" } },
   prefixed = { callers = { "a*", "the-r*", "the-write*", "the-o*" } },
@@ -98,7 +99,9 @@ local function http(caller, request, headers, body)
   local method, path = request:match "(%u+) (.*)"
   headers = headers or {}
   headers["x-user"] = caller == "user" and "ann" or nil
-  headers.authorization = token(caller) and "Bearer " .. token(caller)
+  if not headers["x-token"] then
+    headers.authorization = token(caller) and "Bearer " .. token(caller)
+  end
   return assert(c:http("n1", method, path, body, { headers = headers }))
 end
 
@@ -131,10 +134,14 @@ end
 -- Each of these returns true if the call ran, and fails unless a rejection has the right code.
 local ADMITS = {}
 
-function ADMITS.HTTP(caller, request)
-  local answer = http(caller, request)
+function ADMITS.HTTP(caller, request, headers)
+  local answer = http(caller, request, headers)
   if answer.status == 200 then return true end
   assert.equal(caller == "anonymous" and 401 or 403, answer.status, answer.body)
+end
+
+ADMITS["HTTP with api.token_header"] = function(caller, request)
+  return ADMITS.HTTP(caller, request, { ["x-token"] = token(caller) })
 end
 
 function ADMITS.RPC(caller, method)
@@ -172,6 +179,10 @@ local ENTRY_POINTS = { -- @ stands for the rule
   { "HTTP", WRITES, "POST /v1/command/@.set", in_module = true },
   { "HTTP", READS, "GET /v1/query/@.get", in_module = true },
   { "HTTP", WRITES, "PUT /hooks/@", in_module = true },
+  { "HTTP with api.token_header", WRITES, "POST /v1/command/set_@" },
+  { "HTTP with api.token_header", READS, "GET /v1/query/get_@" },
+  { "HTTP with api.token_header", READS, "GET /@/1" },
+  { "HTTP with api.token_header", WRITES, "POST /@/1" },
   { "RPC", WRITES, "set_@" },
   { "RPC", WRITES, "command/set_@" },
   { "RPC", READS, "get_@" },
@@ -214,7 +225,7 @@ describe("api.access", function()
         for rule in pairs(ADMITTED) do
           local expected =
             ADMITTED[row.in_module and rule == "none" and "operate" or rule][kind]
-          if protocol ~= "HTTP" then expected = expected:gsub("^.*user ", "") end
+          if not protocol:find "^HTTP" then expected = expected:gsub("^.*user ", "") end
           assert.equal(expected, admitted(protocol, (request:gsub("@", rule))), rule)
         end
       end

@@ -76,6 +76,21 @@ describe("api.cors", function()
   end)
 end)
 
+describe("api.token_header", function()
+  it(
+    "must name a header that has no other purpose",
+    function()
+      rejects("return { %s }", {
+        ["token_header = true"] = "must be a header name",
+        ['token_header = "x-token: "'] = "must be a header name",
+        ['token_header = ("x"):rep(65)'] = "at most 64 bytes",
+        ['token_header = "Cookie"'] = "has another purpose",
+        ['tokenheader = "x-token"'] = "it has `token_header`",
+      })
+    end
+  )
+end)
+
 describe("api.secrets", function()
   it("provides the node's secrets, and placeholders if there is no node", function()
     local api = 'print(moonclave.secret "%s") return { secrets = { "KEY", "ELSEWHERE" } }'
