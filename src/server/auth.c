@@ -333,7 +333,7 @@ struct web_page auth_page(const struct server *server, const struct http_request
     for (size_t i = 0; i < server->options.origin_count; i++)
         page.by_node |= !strcmp(text, server->options.origins[i]);
     struct slice cors = outline_cors(server->app.outline);
-    const struct operation *asked = operation_of_path(http->path, &(struct slice){0});
+    const struct operation *asked = operation_of_request(server, http, &(struct slice){0});
     /* The client library in a page also asks for /readyz, which needs no role. */
     page.by_app = mp_map_get(cors, "origins", &origins) &&
                   (mp_is_true(origins, text) || mp_is_true(origins, "*")) &&

@@ -2,6 +2,7 @@
 #include "server/operations.h"
 
 #include "base/msgpack/mp.h"
+#include "script/api/api.h"
 #include "script/library.h"
 #include "server/internal.h"
 
@@ -11,7 +12,8 @@
 #define SECRET_BYTES_MAX 65536
 
 /* Rows with the same path are next to each other; "admin/" and "/v1/admin/" accept every action
- * (guide/reference/http.md). */
+ * (guide/reference/http.md). An app may already serve the path of a new row, so that row must not
+ * answer before api.lua has loaded (guide/reference/stability.md). */
 static const struct operation operations[] = {
     {ROLE_ADMIN, "command/$exec", "POST", "/v1/exec", .kind = REQUEST_COMMAND},
     {ROLE_OPERATE, "command/$failures.retry", "POST", "/v1/failures/retry",
@@ -107,6 +109,26 @@ const struct operation *operation_of_path(struct slice path, struct slice *rest)
         if (matches(path, operations[i].path, rest)) return &operations[i];
     }
     return NULL;
+}
+
+const struct operation *operation_of_request(const struct server *server,
+                                             const struct http_request *http, struct slice *rest)
+{
+    const struct operation *operation = operation_of_path(http->path, rest);
+    bool path_known = false;
+    if (operation == NULL || !matches(http->path, "/v1/", &(struct slice){0})) return operation;
+    if (outline_serves(server->app.outline, http, operation_segments(operation), &path_known))
+        return NULL;
+    /* No row has this method, which browsers use for the preflight of the app's route. */
+    return path_known && slice_is(http->method, "OPTIONS") ? NULL : operation;
+}
+
+size_t operation_segments(const struct operation *operation)
+{
+    size_t count = 0;
+    for (const char *at = operation != NULL ? operation->path : ""; *at != 0; at++)
+        count += *at == '/' && at[1] != 0;
+    return count;
 }
 
 const struct operation *operation_with_verb(const struct operation *operation, struct slice verb)

@@ -61,6 +61,13 @@ const struct operation *operation_of_method(struct slice method, struct slice *r
 /* Returns the first row with this path, or null. *rest is the part of the path that follows the
  * row's. */
 const struct operation *operation_of_path(struct slice path, struct slice *rest);
+/* Like operation_of_path, but returns null if a route of the app replaces a row under /v1/. So a
+ * new row does not change how that route treats users, other origins and limits. */
+const struct operation *operation_of_request(const struct server *server,
+                                             const struct http_request *http, struct slice *rest);
+/* Counts the segments of the row's path, or returns 0 for null. A route of the app must have as
+ * many fixed segments to take precedence. */
+size_t operation_segments(const struct operation *operation);
 /* Returns the next row with the same path, which has other verbs, or null. */
 const struct operation *operation_next(const struct operation *operation);
 /* Returns this row or a later one with the same path that has the verb, or null. Accepts null. */

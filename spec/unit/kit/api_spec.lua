@@ -189,6 +189,22 @@ describe("api.lua in the test kit", function()
     assert.matches("x%-token", preflight.headers["access-control-allow-headers"])
   end)
 
+  it("serves users and other origins on a route that replaces a built-in path", function()
+    local api = [[
+      return { cors = { origins = { "*" } }, access = { ["GET /v1/members"] = "user" },
+        authenticate = function() return { id = "ann" } end,
+        routes = { ["GET /v1/members"] = function(r) return 200, r.user.id end } }]]
+    local c <close> = start(api, { secret = true })
+    local headers = { origin = "https://a.example" }
+    local response = c:request { path = "/v1/members", headers = headers }
+    assert.equal("ann", response.body)
+    assert.equal(headers.origin, response.headers["access-control-allow-origin"])
+    assert.equal(401, c:request({ path = "/v1/config" }).status)
+    headers["access-control-request-method"] = "GET"
+    response = c:request { method = "OPTIONS", path = "/v1/members", headers = headers }
+    assert.equal(204, response.status)
+  end)
+
   it("computes the same signature as sim.crypto does in the test", function()
     local crypto = sim.crypto
     local c <close> = start [[

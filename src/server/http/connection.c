@@ -149,8 +149,8 @@ static size_t user_bytes_max(void *context, const struct http_request *head, siz
     struct connection *base = context;
     size_t max = base->server->settings->user_body_bytes_max;
     if (size <= max) return max;
-    bool for_app =
-        operation_access(operation_of_path(head->path, &(struct slice){0})) == ACCESS_CLIENTS;
+    bool for_app = operation_access(operation_of_request(base->server, head, &(struct slice){0})) ==
+                   ACCESS_CLIENTS;
     (void)auth_identify_http(base->server, &base->principal, head, for_app, &(struct error){0});
     return connection_is_anonymous(base) ? max : SIZE_MAX;
 }

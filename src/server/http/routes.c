@@ -282,16 +282,6 @@ static enum error_code serve(const struct call *call, struct error *error)
 
 /* ---- dispatch ---- */
 
-/* Counts the segments of the row's path. A route of the app must have as many fixed segments to
- * take precedence. */
-static size_t segments_of(const struct operation *operation)
-{
-    size_t count = 0;
-    for (const char *at = operation != NULL ? operation->path : ""; *at != 0; at++)
-        count += *at == '/' && at[1] != 0;
-    return count;
-}
-
 /* Answers 405 for a path that exists with other verbs, and names those. */
 static void reject_verb(struct web_connection *connection, const struct operation *operation)
 {
@@ -330,7 +320,7 @@ static void answer_preflight(struct web_connection *connection)
     buffer_deinit(&names);
 }
 
-/* `operation` and `rest` are what operation_of_path has returned. */
+/* `operation` and `rest` are what operation_of_request has returned. */
 static void route(struct web_connection *connection, const struct http_request *http,
                   const struct operation *operation, struct slice rest)
 {
@@ -345,7 +335,7 @@ static void route(struct web_connection *connection, const struct http_request *
         (asked->does == OPERATION_OPENAPI ||
          (http->access->role < ROLE_ADMIN && operation_access(asked) == ACCESS_CLIENTS));
     struct outline_route *served =
-        outline_serves(server->app.outline, http, segments_of(operation), &path_known);
+        outline_serves(server->app.outline, http, operation_segments(operation), &path_known);
     connection->stats = served != NULL ? &served->stats : NULL;
     connection->stats_outline = server->app.outlines;
     if (served != NULL &&
@@ -354,7 +344,8 @@ static void route(struct web_connection *connection, const struct http_request *
                  "the header Moonclave-User applies to commands and queries, not to routes: sign "
                  "in as the user");
     } else if (needs_roles || served != NULL) {
-        server->api.serve(server->api.context, connection, http, segments_of(operation), false);
+        server->api.serve(server->api.context, connection, http, operation_segments(operation),
+                          false);
     } else if (asked != NULL) {
         const struct call call = {server, connection, http, asked, rest};
         if (serve(&call, &error) != ERROR_OK) web_reject(connection, http, error.code, error.text);
@@ -380,7 +371,7 @@ static struct outline_rule rule_of_route(const struct server *server,
                                          const struct operation *operation)
 {
     const struct outline_route *route =
-        outline_serves(server->app.outline, http, segments_of(operation), &(bool){false});
+        outline_serves(server->app.outline, http, operation_segments(operation), &(bool){false});
     return route != NULL ? route->rule : (struct outline_rule){.role = ROLE_UNSET};
 }
 
@@ -447,7 +438,7 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
     struct http_request http = *request;
     struct slice rest;
     struct error error;
-    const struct operation *operation = operation_of_path(http.path, &rest);
+    const struct operation *operation = operation_of_request(server, &http, &rest);
     assert(connection->busy);
     http.address = address_find(&connection->base, &http);
     http.access = &connection->base.principal.access;
