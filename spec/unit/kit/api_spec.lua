@@ -205,6 +205,15 @@ describe("api.lua in the test kit", function()
     assert.equal(204, response.status)
   end)
 
+  it("accepts an empty body only if request:json has a default", function()
+    local c <close> = start [[return { routes = {
+      ["POST /json"] = function(r) return 200, { (assert(r:json(r.query.default))) } end } }]]
+    assert.same({ 200, { "a" } }, answer(c, { path = "/json?default=a", body = "" }))
+    assert.same({ 200, { 1 } }, answer(c, { path = "/json?default=a", body = "1" }))
+    assert.equal("400 bad_request", rejection(c, { path = "/json?default=a", body = "{" }))
+    assert.equal("400 bad_request", rejection(c, { path = "/json", body = "" }))
+  end)
+
   it("computes the same signature as sim.crypto does in the test", function()
     local crypto = sim.crypto
     local c <close> = start [[

@@ -159,14 +159,19 @@ void response_read(lua_State *L, const struct buffer *body,
 
 /* ---- the request as a handler sees it ---- */
 
-/* request:json() -> value; or nil, err */
+/* request:json([default]) -> value; or nil, err */
 int request_json(lua_State *L)
 {
     struct api *api = vm_of(L)->api;
     luaL_checktype(L, 1, LUA_TTABLE);
+    const bool has_default = !lua_isnoneornil(L, 2);
     if (lua_getfield(L, 1, "body") != LUA_TSTRING)
         return luaL_error(L, "request.body is not a string");
     struct slice body = value_text(L, -1);
+    if (body.size == 0 && has_default) {
+        lua_pushvalue(L, 2);
+        return 1;
+    }
     struct error error = {.text = "null"};
     struct slice type = {0};
     if (lua_getfield(L, 1, "headers") == LUA_TTABLE &&

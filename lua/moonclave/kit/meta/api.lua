@@ -149,10 +149,11 @@ local request = {}
 
 ---Parses the request body as JSON. An object of the form `{"$bytes": BASE64}` is decoded to a
 ---binary string.
----@return any value The decoded body, or nil if it is absent, null or invalid.
----@return moonclave.error? err An error if the body is not valid JSON. Raising it responds with
----  status 400.
-function request:json() end
+---@param default? any The value to return for an empty body, as in `request:json({})`.
+---@return any value The decoded body, or nil if there is an error.
+---@return moonclave.error? err An error if the body is invalid, is null, or is empty and there is
+---  no default. Raising it responds with status 400.
+function request:json(default) end
 
 ---Pauses the calling function in `api.lua`. Other handlers keep running in the meantime.
 ---@param ms number The minimum time to wait, in milliseconds.
