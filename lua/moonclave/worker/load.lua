@@ -6,7 +6,8 @@
 --   search_app                        the package searcher for the app's modules
 --   declare_secrets                   from secrets.lua
 --   has_file(module)                  returns true if the module is among the app's files
-local distance, add, add_tasks, search_app, declare_secrets, has_file = ...
+--   results_of                        from results.lua
+local distance, add, add_tasks, search_app, declare_secrets, has_file, results_of = ...
 local access = require "moonclave.worker.access"
 local add_modules = require "moonclave.worker.modules"
 local authenticator = require "moonclave.worker.authenticate"
@@ -29,6 +30,7 @@ local fields = { -- name, type, how many characters may be mistyped
   { "tasks", "table", 0 },
   { "cors", "table", 0 },
   { "secrets", "table", 1 },
+  { "results", "table", 1 },
   { "authenticate", "function", 3 },
   { "require_key", "table", 3 },
   { "require_key", "boolean", 3 },
@@ -56,7 +58,8 @@ local function check_field(name, value, knows_modules)
   end
   fail(
     "api.lua: nothing reads `%s`: make it a local. An api has routes, tasks, start, stop, "
-      .. "on_event, globals, access, authenticate, token_header, require_key, cors and secrets",
+      .. "on_event, globals, access, authenticate, token_header, require_key, cors, results "
+      .. "and secrets",
     name
   )
 end
@@ -281,6 +284,10 @@ return function(config, names)
   report.cors = cors_of(api.cors)
   report.keyed = keyed
   report.token_header = token_header_of(api.token_header)
+  -- If one of the app's modules reads a field of this name, the field belongs to that module.
+  if api.results ~= nil and not read.results then
+    report.results = results_of(api.results, names)
+  end
   declare_secrets(api.secrets or {})
   local stop, on_event = api.stop, api.on_event
   local authenticate = api.authenticate

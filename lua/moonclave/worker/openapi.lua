@@ -65,6 +65,22 @@ local function schema_of(declared)
   return schema
 end
 
+-- Returns the schema for an entry of api.results, or a part of one. A value that is not required
+-- may be null, and a table may have more fields than it declares.
+local function result_schema(declared, is_item)
+  local schema = schema_of(declared)
+  if declared.items then schema.items = result_schema(declared.items, true) end
+  if declared.fields then schema.additionalProperties = nil end
+  for name, field in pairs(declared.fields or {}) do
+    schema.properties[name] = result_schema(field)
+  end
+  if is_item or declared.required then return schema end
+  -- In OpenAPI 3.0, `nullable` needs a `type`, and an `enum` would still exclude null.
+  if not schema.type then return ANY end
+  schema.nullable, schema.enum = true, nil
+  return schema
+end
+
 local function parameter(location, name, description, schema)
   return {
     ["in"] = location,
@@ -160,6 +176,7 @@ local function add_call(kind, tag, name, role, parameters)
   if role == "internal" then return end
   local path = ("/v1/%s/%s"):format(kind, escaped(name))
   local result = app.sql and app.sql.queries[name] and ROWS or ANY
+  if api.results and api.results[name] then result = result_schema(api.results[name]) end
   local operation = add("post", path, tag, name, app.about[kind][name], role, json(result))
   local schema = declared and schema_of { fields = declared }
     or next(properties) and {

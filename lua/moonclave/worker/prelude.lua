@@ -155,6 +155,7 @@ return load_api(
   add_tasks,
   search_app,
   secrets.declare,
-  native.find
+  native.find,
+  library "moonclave/worker/results.lua"(library)
 ),
   run_callbacks

@@ -343,6 +343,40 @@ describe("api.lua in the test kit", function()
     end
   )
 
+  it("describes api.results in OpenAPI, and says where a declaration is wrong", function()
+    local c <close> = start [[
+      local count = { type = "integer", required = true }
+      local list = { type = "list", items = count }
+      return { results = { total = count, add = { type = "table", fields = { all = list } } } }]]
+    local paths = c:request { path = "/v1/openapi.json" }:json().paths
+    local function schema(path)
+      return paths[path].post.responses["200"].content["application/json"].schema
+    end
+    local count = { type = "integer", format = "int64" }
+    local all = { type = "array", items = count, nullable = true }
+    assert.same(count, schema "/v1/query/total")
+    assert.same(
+      { type = "object", nullable = true, properties = { all = all } },
+      schema "/v1/command/add"
+    )
+    assert.same({}, schema "/v1/command/reset")
+    for results, message in pairs {
+      ["true"] = " must be a table",
+      ['{ totl = "integer" }'] = " names `totl`, but",
+      ['{ total = { type = "list", items = "int" } }'] = ".total.items: a type is",
+      ['{ total = { type = "integer", default = 1 } }'] = ".total: a result has no default",
+      ["{ total = loop }"] = " is nested too deeply, or contains itself",
+    } do
+      local api = "local loop = {}; loop.items = loop; return { results = " .. results .. " }"
+      assert.error_matches(
+        function() start(api) end,
+        "api.lua: api.results" .. message,
+        1,
+        true
+      )
+    end
+  end)
+
   it("sends a comment every 15 seconds on an idle live query", function()
     local c <close> = start(nil)
     local stream = c:request { path = "/v1/query/total?live" }
