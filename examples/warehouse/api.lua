@@ -9,4 +9,23 @@ function api.actions.book_parcel(parcel, call)
   assert(reply.status // 100 == 2, "the carrier answered " .. reply.status)
 end
 
+-- The results, from which `moonclave types` makes types for clients.
+local TEXT, INTEGER =
+  { type = "string", required = true }, { type = "integer", required = true }
+local STATUS = { type = "string", required = true, one_of = { "new", "picked", "shipped" } }
+local ORDER = { id = INTEGER, customer = INTEGER, ref = TEXT, status = STATUS, due = INTEGER }
+
+local function rows(fields)
+  return { type = "list", required = true, items = { type = "table", fields = fields } }
+end
+
+api.results = {
+  place = { type = "table", required = true, fields = ORDER },
+  order = { type = "table", required = true, fields = ORDER },
+  pick = { type = "table", fields = ORDER },
+  shelf = rows { sku = TEXT, count = INTEGER },
+  packing_list = rows { location = TEXT, sku = TEXT, name = TEXT, count = INTEGER },
+  search = rows { sku = TEXT, name = TEXT },
+}
+
 return api

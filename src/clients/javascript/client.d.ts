@@ -167,4 +167,35 @@ export interface Client {
   close(): void;
 }
 
-export function connect(options?: Options): Client;
+/** The form of the interface App, which `moonclave types` generates. */
+export interface AppTypes {
+  commands: Record<string, { args?: unknown; result: unknown }>;
+  queries: Record<string, { args?: unknown; result: unknown }>;
+  feeds: Record<string, { args?: unknown; row: unknown }>;
+}
+
+/** The parameters after the name. The arguments may be omitted if none of them is required. */
+type Rest<Declared extends { args?: unknown }, Method extends "command" | "query" | "feed"> =
+  undefined extends Declared["args"]
+    ? [args?: Declared["args"], options?: Parameters<Client[Method]>[2]]
+    : [args: Declared["args"], options?: Parameters<Client[Method]>[2]];
+
+/** A client that accepts only the names and arguments of one app. */
+export interface TypedClient<App extends AppTypes> extends Omit<Client, "command" | "query" | "live" | "feed"> {
+  /** See {@link Client.command}. */
+  command<Name extends keyof App["commands"]>(name: Name,
+    ...rest: Rest<App["commands"][Name], "command">): Promise<App["commands"][Name]["result"]>;
+  /** See {@link Client.query}. */
+  query<Name extends keyof App["queries"]>(name: Name,
+    ...rest: Rest<App["queries"][Name], "query">): Promise<App["queries"][Name]["result"]>;
+  /** See {@link Client.live}. */
+  live<Name extends keyof App["queries"]>(name: Name, args: App["queries"][Name]["args"],
+    onResult: (result: App["queries"][Name]["result"]) => void, onError?: (error: MoonclaveError) => void): () => void;
+  /** See {@link Client.feed}. */
+  feed<Name extends keyof App["feeds"]>(name: Name, ...rest: Rest<App["feeds"][Name], "feed">):
+    AsyncGenerator<{ row: App["feeds"][Name]["row"]; cursor: string }, void>;
+}
+
+/** Creates a client. With the App that `moonclave types` generates, names, arguments and results have types. */
+export function connect<App = unknown>(options?: Options):
+  unknown extends App ? Client : App extends AppTypes ? TypedClient<App> : never;

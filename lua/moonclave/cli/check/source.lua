@@ -289,6 +289,7 @@ end
 ---@param problem fun(file: string, why: string)  called for a file that does not load
 ---@return string[] secrets  the names of the secrets that api.lua needs; it received placeholders
 ---@return table? rules  the effective access rules; nil without `served`, or if api.lua fails
+---@return table? results  api.results in the long form, by name; nil if `rules` is
 function M.load_scripts(bundle, config, served, ports, problem)
   local secrets = {}
   local function node(what, text)
@@ -301,12 +302,12 @@ function M.load_scripts(bundle, config, served, ports, problem)
   local fine, _, reason = scripts.check_policy(bundle)
   if not fine then problem("policy.lua", reason) end
   if not outline or not served then return secrets end
-  local effective = outline == "" and access.resolve({}, served)
-    or channel.unpack(outline)[1].rules
+  local report = outline == "" and {} or channel.unpack(outline)[1]
+  local effective = report.rules or access.resolve({}, served)
   for kind, by_name in pairs(effective) do
     effective[kind] = channel.object(by_name) -- a JSON object even if it is empty
   end
-  return secrets, effective
+  return secrets, effective, report.results or {}
 end
 
 return M

@@ -72,6 +72,7 @@ M.UNLISTED = {
   "exec",
   "failures",
   "dormant",
+  "types",
   "bench",
 }
 

@@ -1,0 +1,30 @@
+return {
+  summary = "print an app's types for TypeScript or Python",
+  usage = "APP [--language NAME]",
+  help = [[
+Prints the types of an app's commands, queries and feeds for a client library. A type checker then
+rejects a misspelled name or a wrong argument. The types come from fsm.arguments and api.results.
+Names that api.access makes internal are left out. The command loads the app as `moonclave check`
+does, and needs no cluster.
+
+  moonclave types examples/warehouse >warehouse.d.ts
+  moonclave types examples/warehouse --language python >warehouse.py
+]],
+  unstable = true,
+  topic = "use-a-client",
+  arguments = { "APP" },
+  needs = 1,
+  flags = {
+    {
+      "language",
+      "typescript (the default) or python",
+      value = "NAME",
+      one_of = { "typescript", "python" },
+      default = "typescript",
+    },
+  },
+  run = function(options)
+    local calls = require "moonclave.cli.types.calls".of(options[1])
+    return nil, require("moonclave.cli.types." .. options.language).source(calls)
+  end,
+}

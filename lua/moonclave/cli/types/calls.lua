@@ -1,0 +1,66 @@
+-- Lists what clients can call in an app, with the declared arguments and results.
+local errors = require "moonclave.cli.client.errors"
+local fsm = require "moonclave.fsm"
+local names = require "moonclave.kit.sim.names"
+local source = require "moonclave.cli.check.source"
+
+local M = {}
+
+local EMPTY_MAP = "\x80"
+local ANY = { type = "any" }
+-- fsm.feed adds these arguments to its SELECT, and the client libraries supply them.
+local CURSOR = { epoch = true, index = true, number = true, checked = true, limit = true }
+
+local function fail(message) error(errors.new("script", message), 0) end
+
+-- Declares all arguments as one table, which a caller may omit unless a field is required.
+local function arguments_of(fields)
+  if not fields then return ANY end
+  local declared = { type = "table", fields = fields }
+  for _, field in pairs(fields) do
+    declared.required = declared.required or field.required
+  end
+  return declared
+end
+
+-- Returns the feed that a SELECT serves, or nil if it takes no cursor.
+local function feed_of(query)
+  local fields, own = query.args.fields or {}, {}
+  for name in pairs(CURSOR) do
+    if not fields[name] then return nil end
+  end
+  for name, field in pairs(fields) do
+    if not CURSOR[name] then own[name] = field end
+  end
+  return { name = query.name, args = arguments_of(own), row = query.result.items or ANY }
+end
+
+---Loads the app at `path`, and returns { commands, queries, feeds }. Each is a list of
+---{ name, args, result }, sorted by name; a feed has `row` instead of `result`. The declarations
+---are in their long form (sandbox/arguments.lua), and have the type "any" if the app has none.
+---Raises { code, message } if the app does not load.
+function M.of(path)
+  local bundle, _, problem = fsm.bundle(path)
+  if not bundle then fail(problem) end
+  local machine = fsm.new()
+  local code, text = machine:load(bundle, {}, { index = 1, term = 1 })
+  if code ~= "ok" then fail(text) end
+  local function reject(_, why) fail(why) end
+  local _, rules, results = source.load_scripts(bundle, EMPTY_MAP, machine:names(), {}, reject)
+  local types, selects = machine:types(), (machine:sql() or {}).queries or {}
+  local calls = { commands = {}, queries = {}, feeds = {} }
+  for _, kind in ipairs { "commands", "queries" } do
+    for _, name in ipairs(names.of(rules[kind])) do
+      if rules[kind][name] ~= "internal" then
+        local args, result = arguments_of(types[name]), results[name] or ANY
+        table.insert(calls[kind], { name = name, args = args, result = result })
+      end
+    end
+  end
+  for _, query in ipairs(calls.queries) do
+    calls.feeds[#calls.feeds + 1] = selects[query.name] and feed_of(query)
+  end
+  return calls
+end
+
+return M
