@@ -76,6 +76,13 @@ describe("the benchmarks #extra", function()
     end)
   end)
 
+  it("compare the client libraries with bare requests", function()
+    cluster.in_folder(function(folder)
+      local text = expect.exit(0, run("clients", folder, ""))
+      assert.equal(2, select(2, text:gsub("| client +| %d", "")), text)
+    end)
+  end)
+
   it("compare a declared backfill with a chain of timers", function()
     cluster.in_folder(
       function(folder)
