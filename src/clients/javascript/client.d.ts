@@ -33,6 +33,8 @@ export interface Options {
   onStatus?: (connected: boolean, error?: Error) => void;
   /** Receives the problems that the client handles by itself. The default is console.error. */
   log?: (message: string) => void;
+  /** Sends all requests, for example through a proxy. By default Node.js uses node:http, and others the global fetch. */
+  fetch?: (url: string, options: RequestInit) => Promise<Response>;
 }
 
 export interface CallOptions {

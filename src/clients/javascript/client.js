@@ -59,7 +59,8 @@ const networkError = cause =>
   new MoonclaveError({ code: "network", message: `no response: ${cause.cause?.message || cause.message}`, cause });
 const NOT_READY = new Error("the node is silent or not ready");
 const pathOf = (kind, name) => `/v1/${kind}/${encodeURIComponent(name)}`;
-const randomText = () => crypto.getRandomValues(new Uint32Array(4)).join("-");
+// randomUUID is faster, but a page without HTTPS does not have it.
+const randomText = () => crypto.randomUUID?.() ?? crypto.getRandomValues(new Uint32Array(4)).join("-");
 
 // Returns the options. A misspelled `key` or `onLost` would otherwise go unnoticed until a failure.
 function checked(options, ...known) {
@@ -69,7 +70,7 @@ function checked(options, ...known) {
 }
 
 // Numbers beyond 2^53 pass JSON's functions as strings with this prefix. A BigInt is an integer, and a Number a float.
-const BIG = randomText() + ":";
+const BIG = randomText() + ":", BIG_STRINGS = new RegExp(`"${BIG}([-+.\\de]+)"`, "g");
 
 function toBase64(binary) {
   const bytes = new Uint8Array(binary.buffer ?? binary, binary.byteOffset, binary.byteLength);
@@ -84,7 +85,9 @@ const PLAIN = ["Object", "Array", "String", "Boolean", "Null", "Undefined"];
 
 // JSON.stringify would turn NaN into null, a Map or a Blob into {}, and the float 1e16 into an integer.
 function exactly(key, item) {
-  const given = this[key], kind = kindOf(item); // `item` is the result of toJSON, which a Buffer and a Date have
+  const given = this[key]; // `item` is the result of toJSON, which a Buffer and a Date have
+  if (typeof given === "string") return item;
+  const kind = kindOf(item);
   if (BINARY.includes(kindOf(given))) return { $bytes: toBase64(given) };
   if (item === null && kindOf(given) === "Date") throw new RangeError("an invalid Date cannot be sent");
   if (PLAIN.includes(kind)) return item;
@@ -97,7 +100,7 @@ function exactly(key, item) {
   return BIG + item;
 }
 
-const stringify = value => JSON.stringify(value, exactly).replace(new RegExp(`"${BIG}([-+.\\de]+)"`, "g"), "$1");
+const stringify = value => JSON.stringify(value, exactly).replace(BIG_STRINGS, "$1");
 
 function parse(text) {
   if (!/\d{16}/.test(text)) return JSON.parse(text);
@@ -118,16 +121,36 @@ async function errorOf(response) {
   return new MoonclaveError(isRejected ? { code: "bad_response", message, status } : { code: "network", message });
 }
 
-// Calls `listener` when a signal is aborted, and returns a function that cancels this. Each signal gets one event
+// An AbortController and its signal in one, for use inside the client. A request needs two, and in Node.js the
+// standard ones are costly to create and to abort.
+class Signal {
+  aborted = false;
+  reason;
+  listeners = new Set();
+
+  abort(reason = undefined) {
+    if (this.aborted) return;
+    this.aborted = true;
+    this.reason = reason;
+    for (const listener of this.listeners) listener();
+  }
+
+  throwIfAborted() {
+    if (this.aborted) throw this.reason;
+  }
+}
+
+// Calls `listener` when a signal is aborted, and returns a function that cancels this. An AbortSignal gets one event
 // listener, because Node.js warns about more than ten. Its AbortSignal.any would leak a kilobyte for each request.
 const listenersOf = new WeakMap();
 function onAbort(signal, listener) {
-  if (!listenersOf.has(signal)) {
-    listenersOf.set(signal, new Set());
-    signal.addEventListener("abort", () => listenersOf.get(signal).forEach(one => one()));
+  let listeners = signal instanceof Signal ? signal.listeners : listenersOf.get(signal);
+  if (!listeners) {
+    listenersOf.set(signal, listeners = new Set());
+    signal.addEventListener("abort", () => listeners.forEach(one => one()));
   }
-  listenersOf.get(signal).add(listener);
-  return () => listenersOf.get(signal).delete(listener);
+  listeners.add(listener);
+  return () => listeners.delete(listener);
 }
 
 // Waits for `ms`, or until the signal is aborted. setTimeout takes at most 2^31 - 1 ms.
@@ -156,16 +179,16 @@ function stopwatch() {
 // Makes a signal that is aborted after `ms`, or with one of `others`. Timers stand still while a computer sleeps, so
 // isOver() also reads the clocks. Otherwise a command could be sent again after the cluster has forgotten its key.
 function timeLimit(ms, others) {
-  const own = new AbortController(), { signal } = own, elapsed = stopwatch();
+  const signal = new Signal(), elapsed = stopwatch();
   const links = others.filter(Boolean).map(other => {
-    if (other.aborted) own.abort(other.reason);
-    return onAbort(other, () => own.abort(other.reason));
+    if (other.aborted) signal.abort(other.reason);
+    return onAbort(other, () => signal.abort(other.reason));
   });
-  const end = () => own.abort(new DOMException("the request's time has run out", "TimeoutError"));
+  const end = () => signal.abort(new DOMException("the request's time has run out", "TimeoutError"));
   const timer = setTimeout(end, ms);
   return {
     signal,
-    aborted: new Promise(resume => signal.aborted ? resume(undefined) : signal.addEventListener("abort", resume)),
+    aborted: new Promise(resume => signal.aborted ? resume(undefined) : onAbort(signal, resume)),
     leftMs: () => ms - elapsed(),
     isOver() {
       if (elapsed() >= ms) end();
@@ -174,7 +197,7 @@ function timeLimit(ms, others) {
     close() {
       clearTimeout(timer);
       for (const forget of links) forget();
-      own.abort();
+      signal.abort();
     },
   };
 }
@@ -197,28 +220,77 @@ async function* eventsOf(body, onBytes) {
 // ---- nodes ----
 
 const builtin = name => globalThis.process?.getBuiltinModule?.(name); // a module of Node.js, or undefined elsewhere
+const http = builtin("http"), buffer = builtin("buffer");
 
-// Works like fetch, which cannot be told to which of a host's addresses it should connect.
-const fetchAt = (address, url, { method, headers, body, signal }) => new Promise((resolve, reject) => {
-  const { protocol, host } = new URL(url);
-  // The certificate is checked against the name in the header `host`.
-  const options = { hostname: address, method, headers: { ...Object.fromEntries(headers ?? []), host } };
-  signal.throwIfAborted();
-  const request = builtin(protocol.slice(0, -1)).request(url, options, response => {
-    const body = builtin("stream/web").ReadableStream.from(response);
-    resolve({ status: response.statusCode, body, text: () => new Response(body).text() });
+// Other runtimes imitate the modules of Node.js, but fetch is their native interface. Node.js 20 has no navigator.
+const IS_NODE = (globalThis.navigator?.userAgent ?? "Node.js").startsWith("Node.js") && !!http;
+const ORIGINAL_FETCH = globalThis.fetch;
+
+function sendWithFetch(fetch, url, { signal, headers, ...options }) {
+  const control = new AbortController();
+  onAbort(signal, () => control.abort(signal.reason));
+  // After a redirect, fetch would send a GET without the arguments.
+  return fetch(url, { ...options, headers: new Headers(headers), signal: control.signal, redirect: "manual" });
+}
+
+// The parts of fetch's Response that the client uses, for a response of node:http.
+class HttpResponse {
+  #message; #signal;
+
+  constructor(message, signal) {
+    this.status = message.statusCode;
+    this.#message = message;
+    this.#signal = signal;
+  }
+
+  get body() {
+    return builtin("stream/web").ReadableStream.from(this.#message);
+  }
+
+  text() {
+    return new Promise((resolve, reject) => {
+      // An abort discards the unread data, after which the message may still end normally.
+      this.#signal.throwIfAborted();
+      onAbort(this.#signal, () => reject(this.#signal.reason));
+      let text = "";
+      this.#message.setEncoding("utf8").on("data", piece => text += piece);
+      this.#message.on("end", () => resolve(text)).on("error", reject);
+    });
+  }
+}
+
+// node:http needs far less processor time than fetch, and can connect to a chosen address of a host. Its global agent
+// reuses connections, closes them after five idle seconds, and lets the process exit meanwhile.
+const sendWithHttp = (url, hostname, path, { method, headers, body, signal }) => new Promise((resolve, reject) => {
+  const request = (url.protocol === "https:" ? builtin("https") : http).request({
+    method, hostname, port: url.port, path: url.pathname.replace(/\/$/, "") + path,
+    // The certificate is checked against the name in `host`. Some firewalls reject requests without a user agent.
+    headers: { host: url.host, "user-agent": "node", ...headers },
+  }, message => resolve(new HttpResponse(message, signal)));
+  onAbort(signal, () => {
+    reject(signal.reason);
+    request.destroy(); // an error as its argument could be emitted on a socket that has no listener any more
   });
-  request.on("close", onAbort(signal, () => request.destroy(signal.reason)));
-  request.on("error", cause => reject(new Error("the request has failed", { cause }))).end(body);
+  request.on("error", cause => reject(new Error("the request has failed", { cause })));
+  request.end(body && buffer.Buffer.from(body)); // a string could change the encoding of the headers
 });
+
+// Treats the value of a header as fetch does, which for example accepts a token that was read with its line end.
+function headerValue(value) {
+  const text = String(value).replace(/^[ \t\r\n]+|[ \t\r\n]+$/g, "");
+  if (/[^\t -~\x80-\xff]/.test(text)) throw new TypeError("a key or token must be one line of Latin-1 text");
+  return text;
+}
 
 // One address of a URL's host. `nodes` is the list of all the client's nodes, which only grows.
 class ClusterNode {
-  #url; #nodes; #lookup; #check;
+  #url; #parts; #name; #nodes; #fetch; #lookup; #check;
+  #isResolved = false;
   #address; // undefined unless the host is known to have several
 
-  constructor(url, nodes) {
-    [this.#url, this.#nodes] = [url, nodes];
+  constructor(url, nodes, fetch) {
+    [this.#url, this.#parts, this.#nodes, this.#fetch] = [url, new URL(url), nodes, fetch];
+    this.#name = this.#parts.hostname.replace(/^\[|\]$/g, "");
   }
 
   // Returns the other nodes, in the order in which they are tried after this one.
@@ -229,8 +301,8 @@ class ClusterNode {
 
   // Takes an address that no other node of the URL has, and adds nodes for the rest.
   async #resolve() {
-    const name = new URL(this.#url).hostname.replace(/^\[|\]$/g, "");
-    const found = await builtin("dns/promises")?.lookup(name, { all: true }).catch(() => undefined);
+    if (this.#fetch) return; // the program's own function chooses the address
+    const found = await builtin("dns/promises")?.lookup(this.#name, { all: true }).catch(() => undefined);
     if (!found) return;
     const addresses = [...new Set(found.map(({ address }) => address))];
     const taken = this.others().filter(node => node.#url === this.#url).map(node => node.#address);
@@ -242,18 +314,21 @@ class ClusterNode {
   // Waits until the host name is resolved, or the signal is aborted. Later lookups run in the background.
   resolved(signal) {
     if (!this.#lookup || this.#lookup.age() > ADDRESS_MS) {
-      const done = this.#resolve();
+      const done = this.#resolve().then(() => this.#isResolved = true);
       this.#lookup = { first: this.#lookup?.first ?? done, age: stopwatch() };
     }
+    if (this.#isResolved) return;
     return new Promise(resume => this.#lookup.first.then(resume).finally(onAbort(signal, resume)));
   }
 
   async fetch(path, options) {
     await this.resolved(options.signal);
     try {
-      // After a redirect, fetch would send a GET without the arguments.
-      if (!this.#address) return await fetch(this.#url + path, { ...options, redirect: "manual" });
-      return await fetchAt(this.#address, this.#url + path, options);
+      options.signal.throwIfAborted();
+      // A program that replaces the global fetch, as tests do, expects to see the requests.
+      const usesHttp = this.#address || IS_NODE && !this.#fetch && globalThis.fetch === ORIGINAL_FETCH;
+      if (usesHttp) return await sendWithHttp(this.#parts, this.#address ?? this.#name, path, options);
+      return await sendWithFetch(this.#fetch ?? fetch, this.#url + path, options);
     } catch (error) {
       this.#lookup.age = () => Infinity;
       throw error;
@@ -285,15 +360,16 @@ class ClusterNode {
 
 /** @type {typeof import("./client.js").connect} */
 export function connect(settings = {}) {
-  checked(settings, "addresses", "token", "cookies", "timeout", "onStatus", "log");
+  checked(settings, "addresses", "token", "cookies", "timeout", "onStatus", "log", "fetch");
   const { addresses, cookies = false, timeout = 30, onStatus, log = console.error } = settings;
+  if (settings.fetch && typeof settings.fetch !== "function") throw new TypeError("fetch must be a function");
   const token = settings.token ?? globalThis.process?.env?.MOONCLAVE_TOKEN;
   if (!addresses && !globalThis.origin) throw new TypeError("outside a browser, connect needs addresses");
   const urls = [addresses ?? (import.meta.url.startsWith("http") ? new URL("..", import.meta.url).href : origin)].flat()
     .map(address => new URL(address.includes("://") ? address : "http://" + address).href.replace(/\/$/, ""));
   if (urls.length === 0) throw new TypeError("connect needs at least one address");
   const closing = new AbortController(), nodes = [];
-  for (const url of urls) nodes.push(new ClusterNode(url, nodes));
+  for (const url of urls) nodes.push(new ClusterNode(url, nodes, settings.fetch));
   let current = nodes[0]; // the node to ask next
   let signedIn; // a promise of the current token
 
@@ -309,13 +385,13 @@ export function connect(settings = {}) {
   // The request ends after `ms`. After `patienceMs`, it ends if the node is not ready while another is. `read` can
   // restart both times with allow(ms).
   async function send({ path, body, once = {}, bearer, signal, patienceMs, ms = ATTEMPT_MS_MAX }, read) {
-    const node = current, headers = new Headers({ "content-type": "application/json", ...once });
-    if (bearer) headers.set("authorization", "Bearer " + bearer);
-    const attempt = new AbortController(), abort = () => attempt.abort(signal.reason);
+    const node = current, attempt = new Signal(), headers = { "content-type": "application/json" };
+    for (const name of Object.keys(once)) headers[name] = headerValue(once[name]);
+    if (bearer) headers.authorization = headerValue("Bearer " + bearer);
     let timer, watcher, substitute;
     async function watch() {
       const own = watcher, found = await node.substitute(closing.signal);
-      if (watcher !== own || attempt.signal.aborted) return;
+      if (watcher !== own || attempt.aborted) return;
       substitute = found;
       if (found) attempt.abort(NOT_READY);
       else watcher = setTimeout(watch, nodes.length > 1 ? CHECK_MS / 5 : HEARTBEAT_MS);
@@ -328,23 +404,23 @@ export function connect(settings = {}) {
       watcher = setTimeout(watch, patienceMs);
     }
     signal.throwIfAborted();
-    signal.addEventListener("abort", abort);
+    const forget = onAbort(signal, () => attempt.abort(signal.reason));
     allow(ms);
     try {
       const credentials = cookies ? "include" : "same-origin";
-      const response = await node.fetch(path, { method: "POST", body, headers, credentials, signal: attempt.signal });
+      const response = await node.fetch(path, { method: "POST", body, headers, credentials, signal: attempt });
       if (response.status !== 200) throw await errorOf(response);
       return await read(response, allow);
     } catch (cause) {
       const isAnswer = cause instanceof MoonclaveError && cause !== signal.reason;
-      const error = isAnswer ? cause : networkError(attempt.signal.reason ?? cause);
+      const error = isAnswer ? cause : networkError(attempt.reason ?? cause);
       if (isTransient(error) && current === node && (!signal.aborted || signal.reason?.name === "TimeoutError")) {
         current = substitute ?? node.others()[0] ?? node;
       }
       throw error;
     } finally {
       [timer, watcher].forEach(clearTimeout);
-      signal.removeEventListener("abort", abort);
+      forget();
       attempt.abort();
     }
   }
@@ -361,10 +437,10 @@ export function connect(settings = {}) {
     const ms = Math.min(seconds * 1000, request.once ? COMMAND_MS_MAX : Infinity);
     const limit = timeLimit(ms + (request.waitMs ?? 0), [closing.signal, options.signal]);
     const attemptMs = Math.min(Math.max(Math.min(ms, request.urgentMs ?? ms) / 4, ATTEMPT_MS_MIN), ATTEMPT_MS_MAX);
-    return retry({ ...request, body, attemptMs }, limit).finally(limit.close);
+    return retry(request, body, attemptMs, limit).finally(limit.close);
   }
 
-  async function retry({ path, parameters = "", body, once, doneCode, waitMs = 0, attemptMs }, limit) {
+  async function retry({ path, parameters = "", once, doneCode, waitMs = 0 }, body, attemptMs, limit) {
     const { signal, aborted, isOver, leftMs } = limit;
     let used = signIn(), renewed = false, unknown = false, patienceMs = PATIENCE_MS;
     for (let failures = 0; ; failures++) {
@@ -373,9 +449,10 @@ export function connect(settings = {}) {
         const bearer = await Promise.race([used, aborted]);
         if (isOver()) throw signal.reason;
         const seconds = Math.max(Math.ceil(Math.min(attemptMs, leftMs()) * NODE_SHARE), 1) / 1000;
-        const request = { path: `${path}?timeout=${seconds}${parameters}`, body, once, bearer, signal };
-        return await send({ ...request, ms: attemptMs + waitMs, patienceMs: patienceMs + waitMs },
-          response => response.text().then(parse));
+        return await send({
+          path: `${path}?timeout=${seconds}${parameters}`, body, once, bearer, signal,
+          ms: attemptMs + waitMs, patienceMs: patienceMs + waitMs,
+        }, response => response.text().then(parse));
       } catch (error) {
         if (error.status === 401 && typeof token === "function" && !renewed) {
           [used, renewed] = [signIn(used), true];
@@ -526,7 +603,7 @@ export function connect(settings = {}) {
     command: async (name, args, options = {}) => command(name, args, checked(options, "key", "timeout", "signal")),
     async query(name, args, options = {}) {
       checked(options, "consistency", "timeout", "signal");
-      const parameters = options.consistency && "&consistency=" + options.consistency;
+      const parameters = options.consistency && "&consistency=" + encodeURIComponent(options.consistency);
       return ask({ path: pathOf("query", name), parameters }, args, options);
     },
     feed: (name, args, options = {}) => feed(core, name, args, checked(options, "cursor", "signal")),

@@ -1,5 +1,7 @@
 // The cases of client_js_spec.lua. Arguments: the module, a token, the leader's pid, and the HTTP ports, its own first.
 import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { once } from "node:events";
 import http from "node:http";
 import test from "node:test";
 
@@ -37,6 +39,66 @@ async function proxy(t, loses = () => false) {
   t.after(() => server.close().closeAllConnections());
   return Object.assign(seen, { addresses: `127.0.0.1:${server.address().port}` });
 }
+
+// Starts a server that stands in for a node, and returns its address. It never closes an idle connection.
+async function serve(t, respond) {
+  const server = http.createServer({ keepAliveTimeout: 0 }, respond).listen(0, "127.0.0.1");
+  await once(server, "listening");
+  t.after(() => server.close().closeAllConnections());
+  return `127.0.0.1:${server.address().port}`;
+}
+
+test("reuses one connection, also after a rejection, and replaces it when it is stale", async t => {
+  const sockets = new Set();
+  const app = client(t, { addresses: await serve(t, ({ socket, url }, response) => {
+    sockets.add(socket);
+    response.writeHead(url.includes("bad") ? 409 : 200).end('{"error":{"code":"bad"}}');
+  }) });
+  await app.command("good");
+  await assert.rejects(app.command("bad"), { code: "bad" });
+  await app.command("good");
+  assert.equal(sockets.size, 1);
+  for (const socket of sockets) socket.resetAndDestroy();
+  await app.command("good");
+  assert.equal(sockets.size, 2);
+});
+
+test("leaves nothing that keeps the process alive, even if it is not closed", async t => {
+  const address = await serve(t, (_, response) => response.end("1"));
+  const program = `await (await import("${module}")).connect({ addresses: "${address}" }).command("any");
+    setImmediate(() => console.log(process.getActiveResourcesInfo().filter(kind => /TCP|Timeout/.test(kind))));`;
+  const output = await new Promise(resume =>
+    execFile(process.execPath, ["--input-type=module", "-e", program], (error, text) => resume(error ?? text)));
+  assert.equal(output, "[]\n");
+});
+
+for (const [name, options] of [["node:http", {}], ["fetch", { fetch }]]) {
+  test(`retries a response that is cut off, and closes the connection of an aborted one, with ${name}`, async t => {
+    const stop = new AbortController(), sockets = [];
+    const app = client(t, { ...options, addresses: await serve(t, ({ socket }, response) => {
+      const then = [() => socket.end(), () => response.end("34"), () => stop.abort()][sockets.push(socket) - 1];
+      response.writeHead(200, { "content-length": 4 }).write("12", then);
+    }) });
+    assert.equal(await app.query("any"), 1234);
+    await assert.rejects(app.query("any", {}, { signal: stop.signal }), { name: "AbortError" });
+    await until(() => sockets[2].destroyed);
+  });
+}
+
+test("sends the same path, key and token with node:http as with fetch", async t => {
+  const address = await serve(t, ({ url, headers }, response) =>
+    response.end(JSON.stringify([url.split("?")[0], headers["idempotency-key"], headers.authorization])));
+  for (const options of [{}, { fetch }]) {
+    const app = client(t, { ...options, addresses: address + "/under/", token: "ann\n" });
+    assert.deepEqual(await app.command("a b", {}, { key: " é" }), ["/under/v1/command/a%20b", "é", "Bearer ann"]);
+    for (const key of ["a\nb", "😀"]) await assert.rejects(app.command("any", {}, { key }), TypeError);
+  }
+});
+
+test("sends its requests with the function of the option fetch", async t => {
+  const fetch = async (url, options) => Response.json(await new Request(url, options).text());
+  assert.equal(await client(t, { fetch }).command("any", { n: 1 }), '{"n":1}');
+});
 
 test("calls commands and queries as its user, and throws rejections", async t => {
   const app = client(t);
