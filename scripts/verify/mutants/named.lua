@@ -327,7 +327,7 @@ return {
   {
     "rows_after_snapshot",
     "a follower installs a snapshot before it has the rows",
-    "&& `copies_admit(host, message)`",
+    "&& `copies_admit(host, from, message)`",
     "(ON || ...)",
   },
   {
