@@ -291,6 +291,10 @@ class ClusterNode {
   constructor(url, nodes, fetch) {
     [this.#url, this.#parts, this.#nodes, this.#fetch] = [url, new URL(url), nodes, fetch];
     this.#name = this.#parts.hostname.replace(/^\[|\]$/g, "");
+    // node:http would send the token unencrypted to "htps://host".
+    if (http && !fetch && !["http:", "https:"].includes(this.#parts.protocol)) {
+      throw new TypeError(`an address cannot begin with ${this.#parts.protocol}//: use http:// or https://`);
+    }
   }
 
   // Returns the other nodes, in the order in which they are tried after this one.

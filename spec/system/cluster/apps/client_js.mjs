@@ -95,6 +95,10 @@ test("sends the same path, key and token with node:http as with fetch", async t 
   }
 });
 
+test("rejects an unknown scheme, instead of sending the token without TLS", () => {
+  assert.throws(() => connect({ addresses: "htps://127.0.0.1:1" }), /cannot begin with htps:/);
+});
+
 test("sends its requests with the function of the option fetch", async t => {
   const fetch = async (url, options) => Response.json(await new Request(url, options).text());
   assert.equal(await client(t, { fetch }).command("any", { n: 1 }), '{"n":1}');
