@@ -265,7 +265,8 @@ const sendWithHttp = (url, hostname, path, { method, headers, body, signal }) =>
   const request = (url.protocol === "https:" ? builtin("https") : http).request({
     method, hostname, port: url.port, path: url.pathname.replace(/\/$/, "") + path,
     // The certificate is checked against the name in `host`. Some firewalls reject requests without a user agent.
-    headers: { host: url.host, "user-agent": "node", ...headers },
+    // Without accept-encoding, a proxy may use any compression (RFC 9110, section 12.5.3).
+    headers: { host: url.host, "user-agent": "node", "accept-encoding": "identity", ...headers },
   }, message => resolve(new HttpResponse(message, signal)));
   onAbort(signal, () => {
     reject(signal.reason);

@@ -99,6 +99,11 @@ test("rejects an unknown scheme, instead of sending the token without TLS", () =
   assert.throws(() => connect({ addresses: "htps://127.0.0.1:1" }), /cannot begin with htps:/);
 });
 
+test("asks proxies not to compress what node:http would not decompress", async t => {
+  const address = await serve(t, ({ headers }, response) => response.end(JSON.stringify(headers)));
+  assert.equal((await client(t, { addresses: address }).query("any"))["accept-encoding"], "identity");
+});
+
 test("sends its requests with the function of the option fetch", async t => {
   const fetch = async (url, options) => Response.json(await new Request(url, options).text());
   assert.equal(await client(t, { fetch }).command("any", { n: 1 }), '{"n":1}');
