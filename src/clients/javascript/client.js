@@ -493,8 +493,10 @@ export function connect(settings = {}) {
     }
   }
 
-  const command = (name, args, { key = undefined, urgentMs = undefined, ...options } = {}) =>
-    ask({ path: pathOf("command", name), once: { "idempotency-key": key ?? randomText() }, urgentMs }, args, options);
+  function command(name, args, options = {}) {
+    const once = { "idempotency-key": options.key ?? randomText() };
+    return ask({ path: pathOf("command", name), once, urgentMs: options.urgentMs }, args, options);
+  }
 
   // Returns the node's next response to a long poll, however long the cluster is unavailable.
   async function poll(name, args, tag, signal) {

@@ -131,6 +131,7 @@ test("says when the outcome of a command is unknown, and gives its idempotency k
   const via = await proxy(t, () => stop.abort() ?? true);
   const error = await client(t, { addresses: via.addresses }).command("say", message, stop).catch(error => error);
   assert.equal(error.outcomeUnknown, true);
+  assert.equal(error.cause.cause, stop.signal.reason);
   assert.equal(await client(t).command("say", message, { key: error.key }), 1);
 });
 
