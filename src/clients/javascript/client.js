@@ -363,7 +363,7 @@ class ClusterNode {
 
 // ---- the client ----
 
-/** @type {typeof import("./client.js").connect} */
+/** @type {(options?: import("./client.js").Options) => import("./client.js").Client} */
 export function connect(settings = {}) {
   checked(settings, "addresses", "token", "cookies", "timeout", "onStatus", "log", "fetch");
   const { addresses, cookies = false, timeout = 30, onStatus, log = console.error } = settings;
