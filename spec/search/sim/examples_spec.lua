@@ -69,6 +69,15 @@ local MISTAKES = {
     "",
     "accounted",
   },
+  {
+    "consul",
+    "steals locks",
+    "if entry and entry.session then",
+    "if false then",
+    "one_holder",
+  },
+  { "consul", "never releases", "pairs(state.locks[id])", "pairs {}", "live_holder" },
+  { "consul", "ignores cas", "op.index ~= (entry and entry.modified or 0)", "false", "model" },
   { "quota", "allows one more", "used >= limit", "used > limit", "limited" },
   {
     "scheduler",
@@ -111,6 +120,7 @@ describe("under the simulator's faults", function()
     "mailer",
     "redis",
     "warehouse",
+    "consul",
   } do
     it(app .. " passes `sim` and `check`" .. (QUICK[app] and "" or " #extra"), function()
       sim.check(

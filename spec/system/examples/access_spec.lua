@@ -9,6 +9,13 @@ local APPS = {
   ["counter.lua"] = { read = "get", write = "add" },
   bank = { read = "balance, statement", write = "open, transfer" },
   billing = { read = "invoices, usage", write = "record" },
+  consul = {
+    read = "GET /v1/*rest, GET /v1/agent/self, GET /v1/kv/*key, GET /v1/session/info/:id, "
+      .. "GET /v1/session/list, GET /v1/session/node/:node",
+    write = "DELETE /v1/*rest, DELETE /v1/kv/*key, POST /v1/*rest, PUT /v1/*rest, PUT /v1/kv/*key, "
+      .. "PUT /v1/session/create, PUT /v1/session/destroy/:id, PUT /v1/session/renew/:id, "
+      .. "PUT /v1/txn",
+  },
   kv = {
     read = "GET /inspect, GET /kv, GET /kv/:key, get, list",
     write = "DELETE /delete, DELETE /kv/:key, POST /kv/:key/append, POST /kv/:key/cas, "

@@ -49,6 +49,7 @@ describe("the commands of", function()
     "scheduler",
     "mailer",
     "redis",
+    "consul",
   } do
     local title = ("the README of %s print the output that it shows"):format(name)
     cluster.it(title .. (QUICK[name] and "" or " #extra"), function()

@@ -1,0 +1,111 @@
+-- examples/consul in the test kit: time, faults and limits, which a comparison with Consul omits.
+local sim = require "moonclave.sim"
+
+describe("examples/consul", function()
+  local c, headers
+
+  local function request(method, path, body)
+    return { method = method, path = "/v1/" .. path, body = body, headers = headers }
+  end
+  local function get(path) return c:request(request("GET", path)) end
+  local function put(path, body) return c:request(request("PUT", path, body)) end
+  local function create(body) return put("session/create", body):json().ID end
+  local function acquire(key, id) return put(("kv/%s?acquire=%s"):format(key, id)).body end
+  local function index(path) return tonumber(get(path).headers["x-consul-index"]) end
+
+  before_each(function()
+    c = sim.cluster { app = "examples/consul", nodes = 1, secret = true }
+    headers = { ["x-consul-token"] = c:token("write", "test") }
+  end)
+  after_each(function() c:close() end)
+
+  it(
+    "ends a session twice its TTL after the last renewal, and then delays its locks",
+    function()
+      local id, other = create '{"TTL":"10s"}', create()
+      assert.equal("true", acquire("a", id))
+      assert.equal("true", acquire("b", create '{"ttl":"10.0s","behavior":"delete"}'))
+      c:run(15)
+      assert.equal(200, put("session/renew/" .. id).status)
+      c:run(19)
+      assert.equal(id, get("kv/a"):json()[1].Session)
+      assert.equal(404, get("kv/b").status)
+      c:run(2)
+      assert.is_nil(get("kv/a"):json()[1].Session)
+      assert.equal(404, put("session/renew/" .. id).status)
+      assert.equal("false", acquire("a", other))
+      c:run(15)
+      assert.equal("true", acquire("a", other))
+    end
+  )
+
+  it("does not count an outage towards a TTL", function()
+    local path = "session/info/" .. create '{"TTL":"10s"}'
+    c:crash "n1"
+    c:run(60)
+    c:restart "n1"
+    c:run(15)
+    assert.equal(1, #get(path):json())
+    c:run(10)
+    assert.equal("[]", get(path).body)
+  end)
+
+  it("blocks a query until its keys change or its time is up", function()
+    put("kv/a/1", "x")
+    acquire("a/2", create '{"TTL":"10s","Behavior":"delete"}')
+    local path, began = "kv/a/?keys&index=" .. index "kv/a/?keys", c:now()
+    put("kv/elsewhere", "x")
+    assert.same({ "a/1", "a/2" }, get(path .. "&wait=2s"):json())
+    assert.near(2, c:now() - began, 0.5)
+    c:run(16)
+    assert.same({ "a/1" }, get(path):json())
+    assert.near(20, c:now() - began, 0.5)
+  end)
+
+  it("limits the locks of a session, and keeps indexes growing without tombstones", function()
+    local id = create '{"Behavior":"delete"}'
+    for batch = 1, 20 do
+      local operations = {}
+      for i = 1, 50 do
+        operations[i] = { verb = "lock", key = batch .. "/" .. i, session = id }
+      end
+      assert(c:command("transact", { operations = operations }))
+    end
+    assert.equal("a session can hold at most 1000 locks", acquire("more", id))
+    put "kv/a/1"
+    put "kv/a/2"
+    local before = index "kv/a/?keys"
+    c:request(request("DELETE", "kv/a/2"))
+    put("session/destroy/" .. id)
+    assert.is_nil(next(c:state("n1").tombstones))
+    assert.is_true(index "kv/a/?keys" > before)
+    assert.same({ "a/1" }, get("kv/?keys"):json())
+  end)
+
+  it("rejects what is unsupported, malformed or too large, and stores nothing", function()
+    for _, case in ipairs {
+      { 501, "acl/token" },
+      { 501, "kv/a?dc=dc2" },
+      { 501, "session/create", '{"Checks":["serfHealth"]}' },
+      { 501, "txn", '[{"Node":{}}]' },
+      { 400, "kv/" },
+      { 400, "kv/%ff" },
+      { 400, "kv/" .. ("k"):rep(2049) },
+      { 400, "kv/a?cas=x" },
+      { 400, "kv/a?cas=" },
+      { 400, "kv/a?cas=0&acquire=x" },
+      { 400, "kv/a?flags=18446744073709551616" },
+      { 400, "session/create", '{"TTL":"15"}' },
+      { 400, "session/create", "null" },
+      { 400, "txn", "[1]" },
+      { 400, "txn", '[{"KV":{"Verb":"set","Key":"a","Value":1234}}]' },
+      { 409, "txn", '[{"KV":{"Verb":"set","Key":"a"}},{"KV":{"Verb":"get","Key":"b"}}]' },
+      { 413, "txn", "[" .. ("{},"):rep(64) .. "{}]" },
+      { 413, "kv/a", ("x"):rep(512 * 1024 + 1) },
+    } do
+      assert.equal(case[1], put(case[2], case[3]).status, case[2])
+    end
+    assert.equal("[]", get("kv/?keys").body)
+    assert.equal("[]", get("session/list").body)
+  end)
+end)
