@@ -310,7 +310,19 @@ function client:close()
   if socket and not socket:is_closing() then socket:close() end
 end
 
-local function parse_response(text, head_only)
+-- Returns a chunked body that begins at `from`, and the text after it, or nil if it is incomplete.
+local function parse_chunks(text, from)
+  local chunks = {}
+  repeat
+    local digits, first = text:match("^(%x+)\r\n()", from)
+    local size = digits and tonumber(digits, 16)
+    if not size or #text < first + size + 1 then return nil end
+    chunks[#chunks + 1], from = text:sub(first, first + size - 1), first + size + 2
+  until size == 0
+  return table.concat(chunks), text:sub(from)
+end
+
+local function parse_response(text, head_only, chunked)
   local head_end = text:find("\r\n\r\n", 1, true)
   if not head_end then return nil end
   local status = tonumber(text:match "^HTTP/1%.[01] (%d%d%d)")
@@ -320,6 +332,10 @@ local function parse_response(text, head_only)
   end
   local length = head_only and 0 or tonumber(headers["content-length"] or 0)
   local body_from = head_end + 4
+  if chunked and headers["transfer-encoding"] == "chunked" then
+    local body, rest = parse_chunks(text, body_from)
+    return body and { status = status, headers = headers, body = body }, rest
+  end
   if #text < body_from - 1 + length then return nil end
   return {
     status = status,
@@ -330,7 +346,8 @@ local function parse_response(text, head_only)
 end
 
 -- Sends one request. Returns { status, headers, body }, or nil and one of "refused" (never sent),
--- "lost" (sent, and the connection broke) or "timeout" (no response within limit_ms).
+-- "lost" (sent, and the connection broke) or "timeout" (no response within limit_ms). A chunked
+-- body may be an endless stream, so it is read only with the option `chunked`.
 function client:request(method, path, body, options)
   options = options or {}
   return await(function(resume)
@@ -347,7 +364,7 @@ function client:request(method, path, body, options)
     local function on_read(problem, chunk)
       if problem or not chunk then return finish(nil, "lost") end
       self.buffer = self.buffer .. chunk
-      local answer, rest = parse_response(self.buffer, method == "HEAD")
+      local answer, rest = parse_response(self.buffer, method == "HEAD", options.chunked)
       if not answer then return end
       self.buffer = rest
       self.socket:read_stop()
