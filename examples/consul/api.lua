@@ -79,7 +79,8 @@ local function transact(operations)
     bytes = bytes + #(op.value or "")
   end
   if bytes > limits.value_bytes then
-    reject(413, "Value exceeds %d byte limit", limits.value_bytes)
+    -- OpenTofu splits its state if it finds "too large" in this text.
+    reject(413, "Value exceeds %d byte limit: the request is too large", limits.value_bytes)
   end
   local entries, err = cluster.command("transact", { operations = operations })
   if err and err.code ~= "rolled_back" then error(err) end
@@ -102,29 +103,18 @@ local function write(request, op, variants)
   return respond(200, not errors)
 end
 
--- Returns the distinct keys, each cut after the first separator that follows the prefix.
-local function key_names(entries, prefix, separator)
-  local names = {}
-  for _, entry in ipairs(entries) do
-    local _, last = entry.key:find(separator, #prefix + 1, true)
-    local name = entry.key:sub(1, separator ~= "" and last or -1)
-    if name ~= names[#names] then names[#names + 1] = name end
-  end
-  return names
-end
-
 route("GET /v1/kv/*key", function(request, query)
   local key, found, headers = request.params.key
   if query.keys or query.recurse then
-    found, headers = read("tree", { prefix = key, with_values = not query.keys }, query)
+    local separator = query.keys and (query.separator or "")
+    if not utf8.len(separator or "") then reject(400, "A separator must be UTF-8") end
+    found, headers = read("tree", { prefix = key, separator = separator }, query)
   else
     if key == "" then reject(400, "Missing key name") end
     found, headers = read("entry", { key = key }, query)
     if query.raw and found[1] then return 200, found[1].value, headers end
   end
-  if query.keys and (found[1] or key == "") then
-    return respond(200, key_names(found, key, query.separator or ""), headers)
-  end
+  if query.keys and (found[1] or key == "") then return respond(200, found, headers) end
   if not found[1] then return 404, "", headers end
   return respond(200, map(found, wire.entry), headers)
 end)

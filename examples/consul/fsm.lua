@@ -4,6 +4,7 @@ local fsm = require "moonclave.app" { version = 1 }
 local limits = require "limits"
 
 local TOMBSTONES_MAX = 1000
+local ELECTION_PERCENT = 10 -- A full state may grow by this much for new sessions and locks.
 
 -- Every index comes from ctx.new_id(), so none is repeated, even after a restore.
 function fsm.init(_, ctx)
@@ -36,14 +37,6 @@ local function describe(name, entry, with_value)
     created = entry.created,
     modified = entry.modified,
   }
-end
-
-local function describe_tree(state, prefix, with_values)
-  local found = {}
-  for name, entry in range(state.entries, { prefix = prefix }) do
-    found[#found + 1] = describe(name, entry, with_values)
-  end
-  return found
 end
 
 -- A write that changes nothing keeps its index, and so wakes no blocking query.
@@ -120,7 +113,13 @@ function verbs.get(_, op, entry)
   return { describe(op.key, entry, true) }
 end
 
-verbs["get-tree"] = function(state, op) return describe_tree(state, op.key, true) end
+verbs["get-tree"] = function(state, op)
+  local found = {}
+  for name, entry in range(state.entries, { prefix = op.key }) do
+    found[#found + 1] = describe(name, entry, true)
+  end
+  return found
+end
 
 function verbs.delete(state, op, _, index)
   remove(state, op.key, index)
@@ -207,6 +206,8 @@ fsm.arguments.transact = {
 
 -- Applies all operations and returns their entries, or is rejected with `rolled_back`.
 function fsm.commands.transact(state, args, ctx)
+  local only = #args.operations == 1 and args.operations[1]
+  if only and only.verb == "lock" then ctx.overdraw(ELECTION_PERCENT) end
   for_each(admit, state, args.operations)
   return for_each(execute, state, args.operations, ctx.new_id())
 end
@@ -220,11 +221,19 @@ function fsm.queries.entry(state, args)
   return { index = entry.modified, found = { describe(args.key, entry, true) } }
 end
 
-fsm.arguments.tree = { prefix = KEY, with_values = "boolean" }
+-- With `separator`, finds only the distinct keys, each cut after the first separator in it.
+fsm.arguments.tree = { prefix = KEY, separator = "string" }
 
 function fsm.queries.tree(state, args)
-  local found, index = describe_tree(state, args.prefix, args.with_values), 0
-  for _, entry in ipairs(found) do
+  local found, index = {}, 0
+  for name, entry in range(state.entries, { prefix = args.prefix }) do
+    if args.separator then
+      local _, last = name:find(args.separator, #args.prefix + 1, true)
+      local cut = name:sub(1, args.separator ~= "" and last or -1)
+      if cut ~= found[#found] then found[#found + 1] = cut end
+    else
+      found[#found + 1] = describe(name, entry, true)
+    end
     index = math.max(index, entry.modified)
   end
   for _, deleted in range(state.tombstones, { prefix = args.prefix }) do
@@ -264,6 +273,7 @@ fsm.arguments.create_session = {
 }
 
 function fsm.commands.create_session(state, args, ctx)
+  ctx.overdraw(ELECTION_PERCENT)
   local session = copy(args)
   session.id, session.created = new_uuid(), ctx.new_id()
   state.sessions[session.id], state.locks[session.id] = session, {}

@@ -1,4 +1,6 @@
 -- examples/consul in the test kit: time, faults and limits, which a comparison with Consul omits.
+local fsm = require "native.machine"
+local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
 describe("examples/consul", function()
@@ -80,6 +82,34 @@ describe("examples/consul", function()
     assert.is_nil(next(c:state("n1").tombstones))
     assert.is_true(index "kv/a/?keys" > before)
     assert.same({ "a/1" }, get("kv/?keys"):json())
+  end)
+
+  it(
+    "says `too large`, which OpenTofu looks for before it splits a state",
+    function() assert.matches("too large", put("kv/a", ("x"):rep(512 * 1024 + 1)).body) end
+  )
+
+  it("lists the top of a tree that is too large to read, and elects when it is full", function()
+    local machine, files = fsm.new { value_bytes_max = 65536, state_bytes_max = 150000 }, {}
+    for _, name in ipairs { "fsm.lua", "limits.lua" } do
+      files[name] = shell.read("examples/consul/" .. name)
+    end
+    assert.equal("ok", machine:load(fsm.bundle(files)))
+    local last = 1
+    local function apply(...)
+      last = last + 1
+      return machine:apply({ index = last }, ...)
+    end
+    local function transact(op) return (apply("transact", { operations = { op } })) end
+    for _, size in ipairs { 2000, 1 } do
+      repeat
+        local code = transact { verb = "set", key = "w/" .. ("k"):rep(size) .. last }
+      until code ~= "ok"
+    end
+    local _, tree = machine:query("tree", { prefix = "", separator = "/" })
+    assert.same({ "w/" }, tree.found)
+    local _, session = apply("create_session", { node = "a" })
+    assert.equal("ok", transact { verb = "lock", key = "leader", session = session.id })
   end)
 
   it("rejects what is unsupported, malformed or too large, and stores nothing", function()

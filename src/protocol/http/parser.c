@@ -261,8 +261,9 @@ static int body_too_large(struct http_connection *connection)
               connection->body_bytes_max < connection->limits.body_bytes_max
                   ? "the request's body has more than %zu bytes, the limit without a token of the "
                     "cluster. Send less" OR_RAISE_ON_NODE(user_body_bytes_max)
-                  : "the request's body has more than %zu bytes (http_body_bytes_max). "
-                    "Send the data in several requests" OR_RAISE_ON_NODE(http_body_bytes_max),
+                  : "the request's body is too large: it has more than %zu bytes "
+                    "(http_body_bytes_max). Send the data in several requests" OR_RAISE_ON_NODE(
+                        http_body_bytes_max),
               connection->body_bytes_max);
     return STOP;
 }
