@@ -398,6 +398,15 @@ static bool is_ours(struct slice header)
     return is_token(header);
 }
 
+bool auth_awaits_token_header(const struct server *server, const struct http_request *http)
+{
+    if (server->caught_up && !server->app.api_loading && !server->app.api_failed) return false;
+    for (size_t i = 0; i < http->header_count; i++) {
+        if (is_token(http->headers[i].value)) return true;
+    }
+    return false;
+}
+
 bool auth_may_be_user(const struct server *server, const struct http_request *http)
 {
     const struct server_app *app = &server->app;

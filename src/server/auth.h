@@ -75,6 +75,9 @@ enum error_code auth_identify_token(struct server *server, struct principal *pri
 enum error_code auth_identify_http(struct server *server, struct principal *principal,
                                    const struct http_request *http, bool for_app,
                                    struct error *error);
+/* Returns true if some header holds a token, and this node cannot tell yet whether that header is
+ * the app's api.token_header. */
+bool auth_awaits_token_header(const struct server *server, const struct http_request *http);
 /* Returns true if api.authenticate must identify the sender of this request. It is also true if the
  * request has credentials of its own, and this node cannot tell yet whether the app has that
  * function. */

@@ -283,8 +283,8 @@ return function(config, names)
   report.routes = definitions_of(api.routes or {})
   report.cors = cors_of(api.cors)
   report.keyed = keyed
-  report.token_header = token_header_of(api.token_header)
-  -- If one of the app's modules reads a field of this name, the field belongs to that module.
+  -- If one of the app's modules reads one of these two fields, the field belongs to that module.
+  if not read.token_header then report.token_header = token_header_of(api.token_header) end
   if api.results ~= nil and not read.results then
     report.results = results_of(api.results, names)
   end
@@ -298,7 +298,7 @@ return function(config, names)
   if api.authenticate ~= authenticate then
     fail "api.lua: start() changes api.authenticate: set it outside start()"
   end
-  if token_header_of(api.token_header) ~= report.token_header then
+  if not read.token_header and token_header_of(api.token_header) ~= report.token_header then
     fail "api.lua: start() changes api.token_header: set it outside start()"
   end
   if api.require_key ~= require_key then

@@ -155,6 +155,17 @@ static size_t user_bytes_max(void *context, const struct http_request *head, siz
     return connection_is_anonymous(base) ? max : SIZE_MAX;
 }
 
+/* If the lack of a valid token has caused the low limit, that is the error to report. */
+static void explain_too_large(struct web_connection *connection, struct error *error)
+{
+    const struct http_request *head = http_head(connection->parser);
+    if (head != NULL && auth_awaits_token_header(connection->base.server, head))
+        error_set(error, ERROR_UNAVAILABLE,
+                  "api.lua has not loaded, so its token_header is not known yet: try again");
+    else
+        (void)may_send_body(connection, error);
+}
+
 /* Reads one request, or as much of it as has arrived. Returns true if the caller is to call
  * again. */
 static bool take_request(struct web_connection *connection)
@@ -184,8 +195,7 @@ static bool take_request(struct web_connection *connection)
     struct error error;
     enum error_code code = http_feed(connection->parser, input, &consumed, &request, &error);
     if (code != ERROR_OK) {
-        /* If a missing or invalid token has caused the low limit, that is the error to report. */
-        if (code == ERROR_TOO_LARGE) (void)may_send_body(connection, &error);
+        if (code == ERROR_TOO_LARGE) explain_too_large(connection, &error);
         reject(connection, &error);
         return false;
     }

@@ -78,8 +78,8 @@ function cluster.sql(statement, arguments, options) end
 ---@field total_timeout_ms? number Ends the loop this many milliseconds after the call of
 ---  `cluster.live`, however many results there were.
 ---@field interruptible? boolean Ends the loop of a [long poll](routes.md#long-polling) when the
----  client closes its side of the connection, at a deploy, and at a shutdown. It has no effect
----  outside a handler.
+---  client closes its side of the connection, at a deploy, and at a shutdown. It is meant for
+---  handlers.
 ---@field immediate? boolean Lets a fast query run again without a delay.
 
 ---Follows a [live query](apps.md#live-queries). The iterator returns the current result first, and
