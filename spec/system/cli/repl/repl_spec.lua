@@ -622,7 +622,7 @@ describe("moonclave repl", function()
       -- Each row has an input, and what it prints.
       for _, row in ipairs {
         { "members", "id +address +role" },
-        { "status", "applied_index = " },
+        { "status", "^cluster %x+: leader n" },
         { "help", "The app's functions" },
         { "?", "The app's functions" },
         { "? transfer", "transfer leadership" },
