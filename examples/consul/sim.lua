@@ -23,19 +23,28 @@ local function key_of(operation)
   return (arguments.operations and arguments.operations[1] or arguments).key or ""
 end
 
--- The model of a key is its value and its index. After a lost response, the index is not known.
+local function may_hold(model, value)
+  return model ~= nil and (model.value == value or may_hold(model.otherwise, value))
+end
+
+-- The model of a key is its value and its index. After a lost response, only an index is known that
+-- the real one is `above`. If the response to a `cas` is then lost too, the key has either its
+-- value, or `otherwise` the previous one.
 local function step(last, operation)
   if not key_of(operation):find "^data/" then return true, last end
   if operation.name == "entry" then
-    if operation.unknown then return true, last end
-    local entry = operation.result.found[1] or { modified = 0 }
-    return entry.value == last.value, { value = entry.value, index = entry.modified }
+    return operation.unknown or may_hold(last, (operation.result.found[1] or {}).value), last
   end
   local op = operation.arguments.operations[1]
   if operation.error then return op.verb == "cas" and op.index ~= last.index, last end
   if op.verb == "delete" then return true, { index = 0 } end
-  if op.verb == "cas" and op.index ~= last.index then return operation.unknown == true, last end
-  return true, { value = op.value, index = operation.result and operation.result[1].modified }
+  local may_match = op.index == last.index or last.above and op.index > last.above
+  if op.verb == "cas" and not may_match then return operation.unknown == true, last end
+  if operation.result then
+    return true, { value = op.value, index = operation.result[1].modified }
+  end
+  local otherwise = op.verb == "cas" and last.above and last or nil
+  return true, { value = op.value, above = last.index or last.above, otherwise = otherwise }
 end
 
 return {
