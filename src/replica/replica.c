@@ -188,7 +188,7 @@ static void finish_entry(struct replica *replica, enum error_code code)
 }
 
 /* Ends a step whose `apply_` or `_returned` function has returned `code`. */
-static enum replica_progress end_step(struct replica *replica, enum error_code code)
+static inline enum replica_progress end_step(struct replica *replica, enum error_code code)
 {
     if (replica->failure.code != ERROR_OK) return REPLICA_FAILED;
     if (replica->call.kind != REPLICA_CALL_NONE) return REPLICA_CALLING;

@@ -147,7 +147,7 @@ static void report_applied(struct host *host)
 
 /* Carries out the effects of a step of the replica, and handles an applied entry or a failure. The
  * caller makes any call of the machine that the step has asked for. */
-static void end_step(struct host *host, enum replica_progress progress)
+static inline void end_step(struct host *host, enum replica_progress progress)
 {
     const struct replica *replica = &host->replica;
     apply_effects(host);
@@ -176,7 +176,8 @@ static enum error_code run_call(struct host *host)
 }
 
 /* Gives the result of a call to the replica. `long_us` is the call's time in the background. */
-static enum replica_progress finish_call(struct host *host, enum error_code code, uint64_t long_us)
+static inline enum replica_progress finish_call(struct host *host, enum error_code code,
+                                                uint64_t long_us)
 {
     const enum replica_call kind = host->replica.call.kind;
     /* After a timer, the crash marker stays set until timers_on_ended. */

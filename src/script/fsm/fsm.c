@@ -536,7 +536,8 @@ static enum error_code run_transaction(struct fsm_call *call, uint64_t before)
     struct fsm *fsm = call->fsm;
     size_t reply_start = call->reply->size;
     state_begin(fsm->state);
-    fsm->obeys_locks = !fsm->rows.is_importing && unfinished_has_locks(fsm);
+    fsm->obeys_locks = system_root_table(fsm, PART_IMPORTS) && !fsm->rows.is_importing &&
+                       unfinished_has_locks(fsm);
     enum error_code code = run_call(call, FSM_COMMAND);
     fsm->obeys_locks = false;
     const uint64_t steps = fsm->budget.steps_max - (uint64_t)fsm->budget.steps_left;
