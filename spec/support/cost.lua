@@ -19,7 +19,7 @@ local function connect(node)
   return socket
 end
 
--- Sends a batch in one write, and waits until all of it has succeeded.
+-- Sends a batch in one write, and waits until all of it has succeeded. Returns the responses.
 local function exchange(socket, requests)
   local answers, limit = "", uv.new_timer()
   local done = cluster.await(function(resume)
@@ -36,7 +36,10 @@ local function exchange(socket, requests)
   limit:close()
   socket:read_stop()
   assert(done, "not all requests succeeded: " .. answers)
+  return answers
 end
+
+local function key_of(round, i) return ("k%08x"):format((round * BATCH + i) * 7919 % KEYS) end
 
 local function send(node, method, rounds)
   local socket = connect(node)
@@ -44,7 +47,7 @@ local function send(node, method, rounds)
     local requests = {}
     for i = 1, BATCH do
       local arguments = {
-        key = ("k%08x"):format((round * BATCH + i) * 7919 % KEYS),
+        key = key_of(round, i),
         value = method == "put" and VALUE or nil,
       }
       requests[i] = channel.pack { 0, 7, method, { arguments } }
@@ -54,14 +57,26 @@ local function send(node, method, rounds)
   socket:close()
 end
 
--- A majority answers the requests, so one follower can be many batches behind. A linearizable get
--- waits until its node has caught up.
+-- Returns a node's response for the key that the last put has written, with its revision.
+local function last_put(node, consistency)
+  local socket = connect(node)
+  local params = { { key = key_of(ROUNDS, BATCH) }, { consistency = consistency } }
+  local answer = exchange(socket, { channel.pack { 0, 7, "get", params } })
+  socket:close()
+  return answer:sub(1, 32) -- The rest of the value need not have arrived.
+end
+
+-- A majority answers the requests, so one follower can be many batches behind. Only a stale get is
+-- certain to be answered from that follower's own state.
 local function await_followers(c, leader)
+  local wanted = assert(last_put(c.nodes[leader], "stale"))
   for _, name in ipairs(c.names) do
     if name ~= leader then
-      local socket = connect(c.nodes[name])
-      exchange(socket, { channel.pack { 0, 7, "get", { { key = "k00000001" } } } })
-      socket:close()
+      last_put(c.nodes[name], "linearizable") -- This usually waits, and so saves the polling.
+      cluster.eventually(
+        name .. " has caught up",
+        function() return last_put(c.nodes[name], "stale") == wanted end
+      )
     end
   end
 end
