@@ -330,6 +330,7 @@ int fsm_expires(lua_State *L)
     struct fsm *fsm = fsm_of(L);
     const struct state_table *table = fsm_table_of(L, 1);
     struct state_key key = check_key(L);
+    if (fsm->obeys_locks) unfinished_check_whole(L, table, &key);
     if (state_reading) state_read_key(table, key);
     struct slice path = find_path(fsm, table, &key);
     budget_charge_bytes(L, path.size);

@@ -280,6 +280,7 @@ static void push_walk(lua_State *L, struct walk *walk, const struct state_range 
                       lua_CFunction step)
 {
     state_scan(&walk->cursor, fsm_table_of(L, 1), range);
+    if (fsm_of(L)->obeys_locks) unfinished_check_whole(L, walk->cursor.table, NULL);
     if (state_reading) state_read_range(walk->cursor.table, range);
     lua_pushvalue(L, 3);
     lua_pushvalue(L, 1);
@@ -339,7 +340,9 @@ static int walk_range(lua_State *L)
 
 static const struct state_table *ranked_table(lua_State *L, int at)
 {
-    return sandbox_is_handle(L, at) ? fsm_table_of(L, at) : NULL;
+    const struct state_table *table = sandbox_is_handle(L, at) ? fsm_table_of(L, at) : NULL;
+    if (table && fsm_of(L)->obeys_locks) unfinished_check_whole(L, table, NULL);
+    return table;
 }
 
 const struct ranges_host fsm_ranges = {.table = ranked_table,

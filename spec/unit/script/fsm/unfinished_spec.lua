@@ -85,6 +85,22 @@ describe("an import that has locked tables", function()
     assert.equal("ok", run "state.admitted = not state.other")
   end)
 
+  for _, code in ipairs {
+    "for _ in pairs(state.dbs[2]) do end",
+    "for _ in range(state.dbs[2], {}) do end",
+    "next(state.dbs[2])",
+    "count(state.dbs[2])",
+    "copy(state.dbs[2])",
+    "expires(state.dbs[2], 'banned')",
+  } do
+    it("refuses this while a locked table does not exist yet: " .. code, function()
+      assert.equal("ok", run(code))
+      local keys = { dbs = { [2] = { banned = true } } }
+      import { unfinished = { name = "g", line = 1, keys = keys } }
+      assert.equal("importing", run(code))
+    end)
+  end
+
   it("allows queries, and commands on other tables", function()
     assert.equal("ok", run "sql.put('users', { id = 2 }) sql.put('notes', { id = 1 })")
     assert.equal("ok", run "state.dbs[2].keys.a, state.dbs[1].n = 1, 1")
