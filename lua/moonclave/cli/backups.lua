@@ -312,7 +312,7 @@ function M.check_tables(name, folder)
       "%s: the SQL tables were already damaged on the node that has made this backup (%s): %s",
       name,
       why:match "tables%.db: (.*)" or why,
-      "back up another node, and see `moonclave help failures`"
+      "back up another node, and see `moonclave help guide/failures`"
     )
   end
   if not sound then fail(code, "%s: the SQL tables cannot be checked: %s", name, why) end

@@ -250,7 +250,7 @@ local function advise(case)
   if case.other_release then
     return {
       "keep the folder as it is, and check and start it with the release that wrote it",
-      ("if no other release has used this folder: see `%s help failures`"):format(arg[0]),
+      ("if no other release has used this folder: see `%s help guide/failures`"):format(arg[0]),
     }
   end
   local steps, program, about, id, leader = {}, arg[0], case.about, case.id, case.leader
