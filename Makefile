@@ -285,7 +285,7 @@ soak: all
 	@ulimit -n 4096; $(RUN_LUA) scripts/bench/soak.lua $(MINUTES)
 
 reference:
-	lua5.4 -e 'io.write(dofile("lua/moonclave/cli/docs/reference.lua").page "lua/moonclave/kit/meta")' >src/guide/reference/lua-api.md
+	lua5.4 -e 'dofile("lua/moonclave/cli/docs/reference.lua").write("lua/moonclave/kit/meta", "src/guide")'
 	lua5.4 scripts/list-metrics.lua
 
 behaviour: all natives

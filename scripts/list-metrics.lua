@@ -1,21 +1,30 @@
--- Rewrites the table of metrics in the guide from lua/moonclave/node/monitor/metrics.lua.
--- `make reference`
--- runs this script in the root of the project.
-local PAGE = "src/guide/reference/monitoring.md"
-
+-- Rewrites the tables of metrics in the guide from lua/moonclave/node/monitor/metrics.lua.
+-- `make reference` runs this script in the root of the project.
 package.path = "lua/?.lua;" .. package.path
 
-local rows = {}
-for i, group in ipairs((require "moonclave.node.monitor.metrics")) do
-  local names = {}
-  for j, metric in ipairs(group) do
-    names[j] = ("`%s%s`"):format(metric[1], metric.labels and "{" .. metric.labels .. "}" or "")
+-- Replaces the first table under a heading with either the debug metrics or the stable ones.
+local function rewrite(page, heading, is_debug)
+  local rows = {}
+  for _, group in ipairs((require "moonclave.node.monitor.metrics")) do
+    local names = {}
+    for _, metric in ipairs(group) do
+      if (metric[1]:find "^debug_" ~= nil) == is_debug then
+        local labels = metric.labels and "{" .. metric.labels .. "}" or ""
+        names[#names + 1] = ("`%s%s`"):format(metric[1], labels)
+      end
+    end
+    if names[1] then
+      rows[#rows + 1] = ("| %s | %s |\n"):format(group.title, table.concat(names, " "))
+    end
   end
-  rows[i] = ("| %s | %s |\n"):format(group.title, table.concat(names, " "))
+
+  local input <close> = assert(io.open(page))
+  local before, after =
+    input:read("a"):match("^(.-\n## " .. heading .. "\n.-\n|%-[-|]+\n).-\n(\n.*)$")
+  local text = before .. table.concat(rows) .. after
+  local output <close> = assert(io.open(page, "w"))
+  assert(output:write(text))
 end
 
-local input <close> = assert(io.open(PAGE))
-local before, after = input:read("a"):match "^(.-\n## Metrics\n.-\n|%-[-|]+\n).-\n(\n.*)$"
-local text = before .. table.concat(rows) .. after
-local output <close> = assert(io.open(PAGE, "w"))
-assert(output:write(text))
+rewrite("src/guide/reference/monitoring.md", "Metrics", false)
+rewrite("src/guide/appendix/monitoring-tools.md", "Debug metrics", true)

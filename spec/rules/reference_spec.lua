@@ -57,15 +57,11 @@ local STOCK = shell.must(
 )
 
 describe("the guide's reference", function()
-  it(
-    "is up to date with the annotations",
-    function()
-      assert(
-        reference.page(META) == shell.read "src/guide/reference/lua-api.md",
-        "out of date: run `make reference`"
-      )
+  it("is up to date with the annotations", function()
+    for path, text in pairs(reference.pages(META)) do
+      assert(text == shell.read("src/guide/" .. path), path .. " is old: run `make reference`")
     end
-  )
+  end)
 
   -- The sandbox cannot be listed. So a script tries each name of Lua, and each word in quotes in
   -- the sandbox's source.
@@ -164,7 +160,9 @@ describe("the guide's reference", function()
           "([%w_]+) ="
         ),
         set_of(
-          reference.page(META):match "### moonclave.sim.scenario\n(.-)###",
+          reference
+            .pages(META)["reference/lua-api.md"]
+            :match "### moonclave.sim.scenario\n(.-)###",
           "\n%- %[?`([%w_]+)"
         )
       )

@@ -1,5 +1,6 @@
 /*
- * The host's part of the status tree, and the list of members. The guide (http.md) lists the keys.
+ * The host's part of the status tree, and the list of members. The guide's http.md and
+ * unstable-routes.md list the keys.
  * The health rules and the metrics in lua/moonclave/node/monitor read these keys by name.
  */
 #include "host/internal.h"

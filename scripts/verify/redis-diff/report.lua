@@ -16,7 +16,7 @@ Of %d commands, %d are the same, %d differ as described, and %d are missing.
 *Same* means the same bytes, also in errors. Where Redis leaves an order open, chooses at random or reads its clock, the
 reply is one that Redis could give. Some things hold for all commands:
 
-- A request may have 2 MiB, and a reply 16 MiB ([limits](../../src/guide/reference/redis.md#limits)).
+- A request may have 2 MiB, and a reply 16 MiB ([limits](../../src/guide/appendix/redis.md#limits)).
 - A command that walks a whole value is much slower than in Redis, and fails if it needs more than its budget.
 - Keys are never evicted, and there are no keyspace notifications.
 - `PUBLISH` and `PUBSUB` count the subscribers of all nodes that the asked node is connected to.

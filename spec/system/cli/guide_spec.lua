@@ -1,5 +1,5 @@
 -- The guide in a terminal, in the REPL, as manual pages and at /docs. The specs also check that its
--- page about HTTP is complete.
+-- pages about the protocols are complete.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local reader = require "support.reader"
@@ -82,6 +82,7 @@ describe("moonclave help", function()
       profile = "--profile",
       export = "JSON lines",
       ["client:command"] = "client:command(name",
+      ["lua51.sha1"] = "lua51.sha1(text)",
       connect = "moonclave.connect(options)",
       ["no-open"] = "help dev\n",
       kill = "Kill a node",
@@ -202,43 +203,62 @@ describe("a node", function()
   )
 end)
 
-describe("the guide's page about HTTP", function()
-  local page = shell.read(reader.path "http")
+describe("the guide to the protocols", function()
+  -- Returns the text under a heading in each of the given topics.
+  local function section(heading, ...)
+    local text = ""
+    for _, topic in ipairs { ... } do
+      text = text .. shell.read(reader.path(topic)):match("\n## " .. heading .. "\n.-\n## ")
+    end
+    return text
+  end
 
-  -- Asserts that a section has one match of `pattern` for each row of a table in C. `row` formats
-  -- the expected text of a row.
-  local function assert_lists(section, pattern, file, in_c, row)
+  -- Asserts that a text has one match of `pattern` for each row of a table in C. `row` formats the
+  -- expected text of a row, or returns nil if the row does not belong there.
+  local function assert_lists(text, pattern, file, in_c, row)
     local rows = {}
-    local _, count = shell.read(file):gsub(in_c, function(...) rows[#rows + 1] = row(...) end)
-    assert.is_true(count > 10)
-    local written = page
-      :match("\n## " .. section .. "\n.-\n## ")
-      :gsub("/%u+`", "/`")
-      :gsub("(\n| `[^|]*| %l+ )|[^|\n]*", "%1") -- drop the description of each route
+    shell.read(file):gsub(in_c, function(...) rows[#rows + 1] = row(...) end)
+    assert.is_true(#rows > 10)
+    local written = text:gsub("/%u+`", "/`")
     for _, one in ipairs(rows) do
-      assert(written:find("\n" .. one, 1, true), "http.md lacks " .. one)
+      assert(written:find("\n" .. one, 1, true), "the guide lacks " .. one)
     end
     assert.equal(#rows, #sorted(written, pattern))
   end
 
-  it("lists each operation, with its HTTP methods, role and RPC method", function()
+  -- `row` receives an operation's role, and its route and RPC method if it has them.
+  local function assert_lists_operations(text, row)
     assert_lists(
-      "Routes",
-      "\n| `",
+      text,
+      "\n| `[^|]*| %l+ |",
       "src/server/operations.c",
       "{ROLE_(%u+), (%S+), (.-),%s+%.",
       function(role, rpc, http)
         local verbs, path = http:gsub(", HEAD", ""):match '"(.-)", "(.-)"'
-        local method = rpc:gsub('"(.*)"', "`%1` "):gsub("NULL", "")
-        if not path then return ("| %s| %s |"):format(method, role:lower()) end
-        return ("| `%s %s` | %s | %s|"):format(verbs, path, role:lower(), method)
+        return row(role:lower(), path and ("`%s %s`"):format(verbs, path), rpc:match '"(.*)"')
+      end
+    )
+  end
+
+  it("lists each route, with its HTTP methods and role", function()
+    assert_lists_operations(
+      section("Routes", "http", "unstable-routes"),
+      function(role, route) return route and ("| %s | %s |"):format(route, role) end
+    )
+  end)
+
+  it("lists each RPC method, with its role and route", function()
+    assert_lists_operations(
+      section("Methods", "messagepack-rpc"),
+      function(role, route, method)
+        return method and ("| `%s` | %s | %s"):format(method, role, route or "")
       end
     )
   end)
 
   it("lists each error, with its status and outcome", function()
     assert_lists(
-      "Errors",
+      section("Errors", "http"),
       "\n| %d",
       "src/base/error.h",
       '"([%l_]+)", +([45]%d%d), (%u+)',
@@ -256,7 +276,10 @@ describe("the guide's page about HTTP", function()
     local actions = sorted(shell.read "src/host/members/admin.c", '\n    {"(%l+)",')
     assert.is_true(#actions > 10)
     for _, name in ipairs(actions) do
-      assert.matches("\n|[^|]*`" .. name .. "`", page:match "\n## Admin actions\n.-\n## ")
+      assert.matches(
+        "\n|[^|]*`" .. name .. "`",
+        section("Admin actions", "http", "unstable-routes")
+      )
     end
   end)
 

@@ -59,10 +59,17 @@ describe("the commands of", function()
     "workflows",
     "tokens",
     "redis",
+    "unstable-routes",
   } do
     follows(reader.path(topic))
   end
-  follows(reader.path "operating", reader.path "failures")
+  follows(
+    reader.path "operating",
+    reader.path "experimental",
+    reader.path "failures",
+    reader.path "repair-tools",
+    reader.path "inspect-tools"
+  )
   follows(reader.path "back-up", reader.path "restore-a-backup", reader.path "backup")
 end)
 

@@ -168,8 +168,11 @@ describe("the metrics", function()
   cluster.it("match the table in the guide exactly", function()
     local c <close> = cluster.started { nodes = 1 }
     local families, order = metrics(c, "n1")
-    local section =
-      cluster.read_file("src/guide/reference/monitoring.md"):match "\n## Metrics\n(.-)\n## "
+    local section = cluster
+      .read_file("src/guide/reference/monitoring.md")
+      :match "\n## Metrics\n(.-)\n## " .. cluster
+      .read_file("src/guide/appendix/monitoring-tools.md")
+      :match "\n## Debug metrics\n.*"
     local told = {}
     for row in section:gmatch "\n(|[^\n]*)" do
       for name in row:gmatch "`([%l_]+)[^`]*`" do

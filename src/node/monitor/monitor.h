@@ -1,5 +1,5 @@
 /*
- * The reports that a node gives about itself. The guide's http.md and monitoring.md describe their
+ * The reports that a node gives about itself. The guide's reference and appendix describe their
  * contents.
  *
  *   status.c    the status tree, and the health report and metrics that are derived from it

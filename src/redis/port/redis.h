@@ -1,6 +1,6 @@
 /*
  * The Redis port (--redis-port): stock Redis clients call the app's commands and queries.
- * guide/reference/redis.md is its manual, and ../README.md lists the files.
+ * guide/appendix/redis.md is its manual, and ../README.md lists the files.
  *
  * Each command that a connection reads becomes a step: either a call of the app, or a reply that
  * the node has computed itself. The connection queues its steps, so that the replies of a pipeline
@@ -59,7 +59,7 @@ enum redis_stage {
 /* A wait for a live query on this node: either that of a command that blocks, or that of
  * redis_await. */
 struct redis_wait {
-    /* the result with which the command has blocked (guide/reference/redis.md); empty for
+    /* the result with which the command has blocked (guide/appendix/redis.md); empty for
      * redis_await */
     struct buffer block;
     /* the app has answered a later attempt, so it is not told that the wait has ended */

@@ -60,7 +60,7 @@ void resp_error(const struct resp_writer *writer, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
 /* Writes an error of Moonclave under the code that Redis has for its kind. */
 void resp_failure(const struct resp_writer *writer, enum error_code code, struct slice message);
-/* Writes a reply of protocol/request.h. guide/reference/redis.md describes how each value is
+/* Writes a reply of protocol/request.h. guide/appendix/redis.md describes how each value is
  * converted. */
 void resp_reply(const struct resp_writer *writer, enum error_code code, struct slice body);
 

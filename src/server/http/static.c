@@ -230,7 +230,7 @@ static const struct site *site_of(struct slice path)
 
 static bool topic_exists(const char *name)
 {
-    static const char *const parts[] = {"tutorials", "concepts", "howto", "reference"};
+    static const char *const parts[] = {"tutorials", "concepts", "howto", "reference", "appendix"};
     char file[FILE_MAX + 32];
     struct buffer text = {0};
     bool found = false;

@@ -1,5 +1,5 @@
--- The alert rules are made from the table of alerts in guide/reference/monitoring.md, and the
--- Grafana board from the metrics in monitor/metrics.lua.
+-- The alert rules are made from the table of alerts in guide/appendix/monitoring-tools.md, and
+-- the Grafana board from the metrics in monitor/metrics.lua.
 local flags = require "moonclave.cli.shell.flags"
 local json = require "moonclave.cli.printer".json
 local metric_groups = require "moonclave.node.monitor.metrics"
@@ -7,7 +7,8 @@ local prometheus = require "moonclave.node.monitor.prometheus"
 
 -- Returns the cells of each row of the table under a heading.
 local function rows_of(heading)
-  local page, rows = require "moonclave.library".read "src/guide/reference/monitoring.md", {}
+  local page, rows =
+    require "moonclave.library".read "src/guide/appendix/monitoring-tools.md", {}
   for line in page:match("\n## " .. heading .. "\n.-\n|%-[-|]+\n(.-\n)\n"):gmatch "[^\n]+" do
     local cells = {}
     for cell in line:gmatch " ([^|]*) |" do
@@ -42,7 +43,7 @@ local RULE = [[
 
 local function alerts(job)
   local parts = { "groups:\n  - name: " .. json(job) .. "\n    rules:" }
-  for _, row in ipairs(rows_of "Alerts") do
+  for _, row in ipairs(rows_of "Alert rules") do
     local name, severity, expression, lasts, advice = table.unpack(row)
     parts[#parts + 1] = RULE:format(
       name,

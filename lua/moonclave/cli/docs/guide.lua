@@ -60,7 +60,11 @@ end
 -- Returns the reference's entries for a name, such as "expire", "ctx.after" or just "after"; or nil
 -- if there is none.
 function M.entries(name)
-  local blocks, found = M.blocks "lua-api" or {}, {}
+  local blocks, found = {}, {}
+  for _, topic in ipairs { "lua-api", "redis-scripts", "rpc-client" } do
+    local page = M.blocks(topic) or {}
+    table.move(page, 1, #page, #blocks + 1, blocks)
+  end
   for i, block in ipairs(blocks) do
     if block.level == 3 and (block.text == name or block.text:match "[%w_]+$" == name) then
       for _, part in ipairs(section(blocks, i, 3)) do

@@ -1,6 +1,6 @@
--- Makes guide/reference/lua-api.md from the LuaLS annotations in moonclave/kit/meta. The long
+-- Makes the guide's pages on the Lua API from the LuaLS annotations in moonclave/kit/meta. The long
 -- comment at the top of a file opens its chapter. Each function, value, class and alias gets an
--- entry.
+-- entry. The unstable modules have pages of their own in the appendix.
 local M = {}
 
 local FILES = {
@@ -9,7 +9,6 @@ local FILES = {
   "leases",
   "pure",
   "timezones",
-  "lua51",
   "api",
   "cluster",
   "http",
@@ -38,16 +37,28 @@ local CLIENT = {
 }
 
 local CLIENT_HEAD = [[
-## The Lua RPC client
+# The Lua RPC client
 
-Scripts that operate a cluster use the [RPC client](clients.md#the-rpc-client-for-lua-54), which is
-separate from the [Lua client library](clients.md#lua) for applications. Load it in Lua 5.4 with
-`require "moonclave"`. When one of its functions fails, it returns nil and an error.]]
+Scripts that operate a cluster use the [RPC client](messagepack-rpc.md#the-rpc-client-for-lua-54),
+which is separate from the [Lua client library](../reference/clients.md#lua) for applications. It is
+[unstable](../reference/stability.md#lua), so any release may change it.
+
+## Functions and types
+
+Load the client in Lua 5.4 with `require "moonclave"`. When one of its functions fails, it returns
+nil and an error.]]
+
+local LUA51_HEAD = [[
+# Lua 5.1 for Redis scripts
+
+This page is for apps that run their clients' scripts on [the Redis port](redis.md). The module is
+[unstable](../reference/stability.md#lua), so any release may change it.]]
 
 local HEAD = [[
 # Lua API
 
-This page lists the functions, tables and fields that apps and the Lua RPC client can use.
+This page lists the functions, tables and fields that apps can use. The appendix has the unstable
+[RPC client](../appendix/rpc-client.md) and [`moonclave.lua51`](../appendix/redis-scripts.md).
 
 To look up a single entry, run `moonclave help expire` in a shell, or `help "expire"` in the REPL.
 A `?` after a name or type means that the value is optional or can be nil. The page is generated
@@ -174,10 +185,9 @@ local function add_chapter(out, head, entries)
   end
 end
 
--- Returns the page. `folder` has the annotations.
-function M.page(folder)
-  local out = { HEAD }
-  for _, name in ipairs(FILES) do
+local function files_page(folder, head, files)
+  local out = { head }
+  for _, name in ipairs(files) do
     local source = read(folder, name)
     add_chapter(
       out,
@@ -185,8 +195,30 @@ function M.page(folder)
       add_declared(M.entries(source), folder, name == "sim" and SIM or {})
     )
   end
+  return table.concat(out, "\n\n") .. "\n"
+end
+
+local function client_page(folder)
+  local out = {}
   add_chapter(out, CLIENT_HEAD, client_entries(folder))
   return table.concat(out, "\n\n") .. "\n"
+end
+
+-- Returns the text of each page, by its path in the guide. `folder` has the annotations.
+function M.pages(folder)
+  return {
+    ["reference/lua-api.md"] = files_page(folder, HEAD, FILES),
+    ["appendix/redis-scripts.md"] = files_page(folder, LUA51_HEAD, { "lua51" }),
+    ["appendix/rpc-client.md"] = client_page(folder),
+  }
+end
+
+-- Writes the pages into the folder `guide`. Raises an error if a file cannot be written.
+function M.write(folder, guide)
+  for path, text in pairs(M.pages(folder)) do
+    local file <close> = assert(io.open(guide .. "/" .. path, "w"))
+    assert(file:write(text))
+  end
 end
 
 return M

@@ -13,7 +13,7 @@ local HEAD_BYTES, CALL_BYTES, WORD_BYTES = 64, 32, 5
 
 local FATAL = { state_full = true, disk_full = true }
 
--- Turns a result of the app into the reply that RESP2 has for it (guide/reference/redis.md).
+-- Turns a result of the app into the reply that RESP2 has for it (guide/appendix/redis.md).
 local function reply_of(value)
   if type(value) ~= "table" then
     return value ~= channel.null

@@ -47,7 +47,7 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---  `{ buy = { name = "string" } }`. A request that does not match is rejected with `bad_request`.
 ---  Functions without a declaration accept any arguments.
 ---@field redis? table<string, "command"|"query"|table> The commands and queries that clients can
----  call through [the Redis port](redis.md).
+---  call through [the Redis port](../appendix/redis.md).
 ---@field sql? moonclave.sql The app's [SQL tables](sql.md), and the SELECT statements that read
 ---  them.
 ---@field on_deploy? fun(state: table, ctx: moonclave.context): any Runs after `init` and during
@@ -208,8 +208,8 @@ function ctx.every(ms, command, argument) end
 ---  cancelled, or never existed.
 function ctx.cancel(id) end
 
----Publishes a message to the subscribers of [the Redis port](redis.md) on all nodes. The message is
----sent only if the command succeeds.
+---Publishes a message to the subscribers of [the Redis port](../appendix/redis.md) on all nodes.
+---The message is sent only if the command succeeds.
 ---@param channel string The name of the channel to publish to.
 ---@param message string The message that subscribers receive.
 function ctx.publish(channel, message) end

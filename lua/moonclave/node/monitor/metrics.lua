@@ -1,5 +1,5 @@
 -- Every metric that a node serves at /metrics, in groups. `moonclave monitor grafana` draws a graph
--- of each, and `make reference` writes their names into guide/reference/monitoring.md.
+-- of each, and `make reference` writes their names into the guide.
 --
 -- A metric is { name, source, help }:
 --

@@ -185,7 +185,7 @@ describe("a data folder", function()
       c:launch "n1"
       assert.are.equal(70, (cluster.wait(c.nodes.n1.process)))
       local data = c.nodes.n1.data
-      reader.quotes("failures", "has lost committed entries", c:log "n1")
+      reader.quotes("repair-tools", "has lost committed entries", c:log "n1")
       assert.is_truthy(
         c:log("n1"):find("`moonclave repair doctor " .. data .. "`", 1, true),
         c:log "n1"
@@ -200,11 +200,11 @@ describe("a data folder", function()
         health:find("leads without acknowledged entries that n1 holds", 1, true),
         health
       )
-      reader.quotes("failures", "leads without acknowledged", health)
+      reader.quotes("repair-tools", "leads without acknowledged", health)
 
       local function here(line) return line:gsub("data/n1", data) end
       local text =
-        expect.exit(70, reader.command("failures", "moonclave repair doctor", here, 70))
+        expect.exit(70, reader.command("repair-tools", "moonclave repair doctor", here, 70))
       assert.is_truthy(
         text:find("are committed here, and " .. leader .. " leads without them", 1, true),
         text

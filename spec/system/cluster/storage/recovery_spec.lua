@@ -156,7 +156,9 @@ describe("a cluster that has permanently lost its majority", function()
       end
       cluster.eventually(
         "n1 rejects it",
-        function() return pcall(reader.quotes, "failures", "was recovered without", c:log "n1") end
+        function()
+          return pcall(reader.quotes, "repair-tools", "was recovered without", c:log "n1")
+        end
       )
       put(c, "n1", 36, 40)
       assert.are_not.equal(
@@ -232,7 +234,7 @@ describe("an entry that crashes every process", function()
       return status and status:find('"halted_at":4', 1, true), c:log "n1"
     end)
     assert.is_truthy(c:log("n1"):find("entry 4, a command, crashed this node", 1, true))
-    reader.quotes("failures", "crashed this node", c:log "n1")
+    reader.quotes("repair-tools", "crashed this node", c:log "n1")
     assert.same(
       { 0, "1\n" },
       { cluster.moonclave("repl", c.nodes.n1.data, "-e", "state.done") }
@@ -264,7 +266,7 @@ describe("an entry that crashes every process", function()
     )
     assert.are.equal(2, (run("repair", "skip", "many", "--addr", address)))
     code, text = reader.command(
-      "failures",
+      "repair-tools",
       "moonclave repair skip",
       function(line) return line:gsub("%d+", { ["4711"] = 4, ["5001"] = c.nodes.n1.port }) end
     )
