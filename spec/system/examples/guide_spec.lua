@@ -40,6 +40,7 @@ describe("the commands of", function()
     "test",
     "test-a-policy",
     "testing",
+    "simulate",
   } do
     follows(reader.path(topic))
   end

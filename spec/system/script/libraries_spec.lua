@@ -472,7 +472,7 @@ describe("the real library #extra", function()
       ["tsconfig.json"] = '{ "compilerOptions": { "target": "esnext", "lib": '
         .. '["esnext"], "types": [], '
         .. '"skipLibCheck": true }, "tstl": { "luaTarget": "5.4", "noImplicitSelf": true } }',
-      ["fsm.ts"] = shell.read "src/guide/reference/libraries.md":match "```ts\n(.-)```"
+      ["fsm.ts"] = shell.read "src/guide/howto/use-libraries.md":match "```ts\n(.-)```"
         .. [[
         class Sized extends Error { get size() { return 1; } }
         class Small extends Sized {}

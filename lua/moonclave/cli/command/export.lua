@@ -100,7 +100,7 @@ return {
 Writes the state and the SQL tables as of one log index as JSON lines, one for each record, expiry
 and row. Without FILE, or with `-`, it writes to stdout. The node keeps serving. `moonclave import`
 reads the lines back exactly. Timers, the app and the settings are only in a backup.
-`moonclave help backup/export-and-import` describes the lines.
+`moonclave help backup/the-export-format` describes the lines.
 
   moonclave export state.jsonl
   moonclave export --table items | jq -c 'select(.value.revision > 100)'

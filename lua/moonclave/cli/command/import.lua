@@ -352,7 +352,7 @@ return {
   help = [[
 Reads what `moonclave export` writes, or lines of your own; `-` is stdin. Each line assigns a value
 to a key of the state, as in {"path": ["items", "a"], "value": {"n": 1}}, or puts a row into an SQL
-table. No command of the app runs. `moonclave help backup/export-and-import` describes the lines.
+table. No command of the app runs. `moonclave help backup/the-export-format` describes the lines.
 Afterwards, ctx.new_id() continues above the integers in the imported keys.
 `moonclave help import-a-database` shows how to move data in from SQLite or Postgres.
 
