@@ -1,4 +1,5 @@
 -- Values that pass fsm.arguments, but that a row, the state or a SELECT cannot take.
+local json = require "moonclave.json"
 local sim = require "moonclave.sim"
 
 local FSM = [[
@@ -112,5 +113,75 @@ describe("the status of a request", function()
         if status == 400 then assert.not_matches("fsm.lua", response.body) end
       end)
     end
+  end
+end)
+
+-- These errors are recognized by their texts, which were seen in SQLite 3.40.1 and 3.54.1.
+describe("a SELECT that fails while it runs", function()
+  local LONG = ("x"):rep(300)
+  local CASES = {
+    { 500, "json_extract('{}', 'name') FROM docs WHERE id = :v", "name" },
+    { 500, "json_extract(:v, 'name')", "{}" },
+    { 500, "json_set('{}', 'name', :v)", "name" },
+    { 500, "json_extract('{}', id) FROM docs WHERE id = :v", "name" },
+    { 500, "json_extract('{}', :v), json_extract('{}', 'name')", "$.a" },
+    { 500, "'{}' ->> '$name' = :v", "name" },
+    { 500, "json_extract(id, :v) FROM docs", "$.a" },
+    { 500, "json_extract('{a:', '$.a'), :v", "name" },
+    { 500, "json(coalesce(:user, '[')), :v", "name" },
+    { 500, "id FROM docs WHERE id LIKE :v ESCAPE 'ab' AND :v = id", "name" },
+    { 500, "id FROM docs WHERE id LIKE body AND id = :v", "name" },
+    { 500, "id FROM docs WHERE id = :v LIMIT 1.5", "name" },
+    { 500, "id FROM docs LIMIT 'ten'" },
+    { 500, "ntile(0) OVER (), :v", "name" },
+    { 500, "count(*) OVER (ROWS -1 PRECEDING), :v", "name" },
+    { 500, "id FROM docs_search(words((SELECT body FROM docs))) WHERE id = :v", "name" },
+    { 400, "json_extract(coalesce(NULL, '{}'), '$' || lower(:v))", "name" },
+    { 400, "json_object('name', json_extract('{}', :v))", "name" },
+    { 400, "json_set('{}', '$.a', 1, :v, 2)", "name" },
+    { 400, "'{}' ->> :v", "$name" },
+    { 400, "json_extract(:v, '$.a')", "[" },
+    { 400, ":v ->> 'a'", "[" },
+    { 400, "'a' like lower('%''') || /* or */ :v", LONG },
+    { 400, "'a' GLOB CASE WHEN 1 = 1 THEN :v END", LONG },
+    { 400, "id FROM docs LIMIT 1 OFFSET 2 * :v", 0.25 },
+    { 400, "id FROM docs LIMIT 1, :v", "ten" },
+    { 400, "ntile(:v) OVER ()", 0 },
+    { 400, "count(*) OVER (ROWS :v PRECEDING)", -1 },
+    { 400, "id FROM docs_search(words(:v))", LONG },
+  }
+  local c
+
+  lazy_setup(function()
+    local path = os.tmpname()
+    local file = assert(io.open(path, "w")):write [[
+      local fsm = require "moonclave.app" { version = 1 }
+      local columns = { id = "string", body = "string" }
+      local docs = { key = { "id" }, columns = columns, search = { "body" } }
+      fsm.sql = { tables = { docs = docs }, queries = {} }
+      function fsm.init(_, ctx)
+        ctx.sql.put("docs", { id = "name", body = ("x"):rep(300) })
+        return {}
+      end
+    ]]
+    for i, case in ipairs(CASES) do
+      file:write(("fsm.sql.queries.q%d = %q\n"):format(i, "SELECT " .. case[2]))
+      local kind = math.type(case[3]) == "integer" and "integer" or type(case[3])
+      if case[3] then file:write(("fsm.arguments.q%d = { v = %q }\n"):format(i, kind)) end
+    end
+    file:write("return fsm"):close()
+    c = sim.cluster { app = path, nodes = 1, seed = 1 }
+    os.remove(path)
+  end)
+
+  lazy_teardown(function() c:close() end)
+
+  for i, case in ipairs(CASES) do
+    local status, sql, value = table.unpack(case)
+    local culprit = status == 400 and "caller" or "app"
+    it(("blames the %s in SELECT %s"):format(culprit, sql), function()
+      local response = c:request { path = "/v1/query/q" .. i, body = json.encode { v = value } }
+      assert.equal(status, response.status, response.body)
+    end)
   end
 end)

@@ -95,6 +95,9 @@ int sql_find_watched(const struct sql_connection *writer, struct slice changes, 
  * byte. Sets *unites_star if it combines `SELECT *` with UNION ALL. */
 const char *sql_check_syntax(struct slice sql, bool *unites_star);
 bool sql_names_index(struct slice sql); /* Returns true if the statement has INDEXED BY. */
+/* Advances *at past the next word, parameter, quoted text, arrow or other character, and returns
+ * it. Skips comments. The result is borrowed from the statement, and is empty at its end. */
+struct slice sql_next_token(struct slice sql, size_t *at);
 
 /* ---- shrinking.c ---- */
 #define SQL_SPARE_PAGES 2048

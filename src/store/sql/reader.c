@@ -360,7 +360,7 @@ static enum error_code fail(const struct sql_reader *reader, int status, struct 
                          "the cluster's data was restored or replaced after this cursor, or its "
                          "`epoch` is missing: read the feed from its start");
     case SQLITE_MISMATCH:
-        return error_set(error, ERROR_BAD_REQUEST, "LIMIT and OFFSET take only integers");
+        return error_set(error, ERROR_COMMAND_FAILED, "LIMIT and OFFSET take only integers");
     case SQLITE_TOOBIG:
         return error_set(error, ERROR_TOO_LARGE, "a value is larger than value_bytes_max");
     case SQLITE_NOMEM:
@@ -716,7 +716,8 @@ static enum error_code run(struct sql_reader *reader, struct slice select, bool 
     if (code == ERROR_OK)
         code = write_result(reader, statement, !mp_is_true(select, "columns"), bytes_max,
                             &outcome->body, error);
-    if (code == ERROR_COMMAND_FAILED) code = sql_blame_arguments(statement, error);
+    if (code == ERROR_COMMAND_FAILED && mp_map_get(select, "name", &(struct slice){0}))
+        code = sql_blame_arguments(statement, error);
     if (sqlite3_stmt_status(statement, SQLITE_STMTSTATUS_REPREPARE, true) > 0 || !was_kept)
         prepared.tables = named_tables(reader->db, sql);
     outcome->tables = prepared.tables;

@@ -58,9 +58,20 @@ static char read_token(struct slice sql, size_t *at)
         *at = skip_past(sql, *at + 1, first == '-' ? "\n" : "*/");
         return ' ';
     }
+    if (first == '-' && second == '>')
+        *at += *at + 1 < sql.size && sql.data[*at + 1] == '>' ? 2 : 1;
     if (strchr("'\"`[", first) == NULL) return isspace(first) ? ' ' : first;
     *at = skip_past(sql, *at, first == '[' ? "]" : (const char[]){first, 0});
     return 'w';
+}
+
+struct slice sql_next_token(struct slice sql, size_t *at)
+{
+    while (*at < sql.size) {
+        const size_t start = *at;
+        if (read_token(sql, at) != ' ') return slice_of(sql.data + start, *at - start);
+    }
+    return slice_text("");
 }
 
 /* The shape begins and ends with a semicolon. A number loses its parentheses. */
