@@ -647,16 +647,17 @@ static void write_row(sqlite3_stmt *statement, const struct columns *columns, bo
     }
 }
 
+/* The columns get their names from `original`, which is the statement or an equivalent one. */
 static enum error_code write_result(struct sql_reader *reader, sqlite3_stmt *statement,
-                                    bool as_maps, size_t bytes_max, struct buffer *out,
-                                    struct error *error)
+                                    sqlite3_stmt *original, bool as_maps, size_t bytes_max,
+                                    struct buffer *out, struct error *error)
 {
     struct columns columns = {0};
     struct buffer rows = {0};
     uint32_t count = 0;
     int status = step(reader, statement);
     if (status != SQLITE_ROW && status != SQLITE_DONE) return fail(reader, status, error);
-    enum error_code code = list_columns(statement, as_maps, &columns, error);
+    enum error_code code = list_columns(original, as_maps, &columns, error);
     if (code == ERROR_OK && reader->unites_star)
         code = check_united_tables(reader, sqlite3_sql(statement), error);
     while (code == ERROR_OK && status == SQLITE_ROW) {
@@ -686,6 +687,68 @@ static enum error_code write_result(struct sql_reader *reader, sqlite3_stmt *sta
     return code;
 }
 
+static enum error_code execute(struct sql_reader *reader, sqlite3_stmt *statement,
+                               sqlite3_stmt *original, struct slice select, size_t bytes_max,
+                               struct buffer *out, struct error *error)
+{
+    for (int i = 1; i <= sqlite3_bind_parameter_count(statement); i++) {
+        if (bind(reader, statement, i, select, error) != ERROR_OK) return error->code;
+    }
+    return write_result(reader, statement, original, !mp_is_true(select, "columns"), bytes_max, out,
+                        error);
+}
+
+/* ---- joins with a collation ----
+ *
+ * SQLite may put a Bloom filter in front of an automatic or a declared index. Before 3.42, the
+ * filter can reject a text because of its length, although the collation finds it equal. No
+ * documented setting turns these filters off. So if a filter has rejected a row of a statement that
+ * compares with such a collation, the statement runs again, without an index for that comparison.
+ */
+
+static bool may_have_lost_rows(sqlite3_stmt *statement, enum error_code code)
+{
+    return (code == ERROR_OK || code == ERROR_TOO_LARGE || code == ERROR_COMMAND_FAILED) &&
+           sqlite3_libversion_number() < 3042000 &&
+           sqlite3_stmt_status(statement, SQLITE_STMTSTATUS_FILTER_HIT, true) > 0;
+}
+
+/* The authorizer would reject the pragma. */
+static int allow_automatic_indexes(struct sql_reader *reader, bool allowed)
+{
+    sqlite3_set_authorizer(reader->db, NULL, NULL);
+    const int status = sql_execute(reader->db, allowed ? "PRAGMA automatic_index = ON"
+                                                       : "PRAGMA automatic_index = OFF");
+    sqlite3_set_authorizer(reader->db, authorize, reader);
+    return status;
+}
+
+/* `sql` is from sql_rewrite_collations. */
+static enum error_code execute_unindexed(struct sql_reader *reader, struct slice sql,
+                                         sqlite3_stmt *original, struct slice select,
+                                         size_t bytes_max, struct buffer *out, struct error *error)
+{
+    sqlite3_stmt *statement = NULL;
+    sqlite3_reset(original);
+    buffer_clear(out);
+    int status = allow_automatic_indexes(reader, false);
+    if (status == SQLITE_OK)
+        status = compile(reader, (const char *)sql.data, sql.size, &statement, NULL);
+    const enum error_code code =
+        status == SQLITE_OK ? execute(reader, statement, original, select, bytes_max, out, error)
+                            : fail(reader, status, error);
+    sqlite3_finalize(statement);
+    while (allow_automatic_indexes(reader, true) == SQLITE_INTERRUPT) {
+    }
+    if (code != ERROR_TIMEOUT) return code;
+    return error_set(
+        error, code,
+        "the SELECT ran until its time limit, because SQLite before 3.42 cannot use an index for "
+        "this join with COLLATE: use a subquery with IN or EXISTS, or upgrade SQLite");
+}
+
+/* ---- running a SELECT ---- */
+
 /* Writes the only rejection that a statement can raise, in the form of an app's rejection. */
 static void write_cursor_invalid(struct buffer *out, const char *message)
 {
@@ -711,11 +774,13 @@ static enum error_code run(struct sql_reader *reader, struct slice select, bool 
     sqlite3_stmt *statement = prepared.statement;
     if (statement == NULL) return code;
     prepared.unites_star = reader->unites_star;
-    for (int i = 1; code == ERROR_OK && i <= sqlite3_bind_parameter_count(statement); i++)
-        code = bind(reader, statement, i, select, error);
     if (code == ERROR_OK)
-        code = write_result(reader, statement, !mp_is_true(select, "columns"), bytes_max,
-                            &outcome->body, error);
+        code = execute(reader, statement, statement, select, bytes_max, &outcome->body, error);
+    struct buffer unindexed = {0};
+    if (may_have_lost_rows(statement, code) && sql_rewrite_collations(sql, &unindexed))
+        code = execute_unindexed(reader, buffer_slice(&unindexed), statement, select, bytes_max,
+                                 &outcome->body, error);
+    buffer_deinit(&unindexed);
     if (code == ERROR_COMMAND_FAILED && mp_map_get(select, "name", &(struct slice){0}))
         code = sql_blame_arguments(statement, error);
     if (sqlite3_stmt_status(statement, SQLITE_STMTSTATUS_REPREPARE, true) > 0 || !was_kept)
@@ -773,7 +838,7 @@ static enum error_code write_plan(struct sql_reader *reader, sqlite3_stmt *state
     struct buffer sql = {0};
     buffer_append_format(&sql, "EXPLAIN QUERY PLAN %s", sqlite3_sql(statement));
     enum error_code code = prepare(reader, buffer_slice(&sql), INT32_MAX, &plan, error);
-    if (code == ERROR_OK) code = write_result(reader, plan, true, INT32_MAX, out, error);
+    if (code == ERROR_OK) code = write_result(reader, plan, plan, true, INT32_MAX, out, error);
     sqlite3_finalize(plan);
     buffer_deinit(&sql);
     return code;

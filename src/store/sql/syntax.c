@@ -135,3 +135,27 @@ bool sql_names_index(struct slice sql)
     buffer_deinit(&shape);
     return found;
 }
+
+/* Ignores the case of the token, and any quotes around it. */
+static bool is_word(struct slice token, const char *word)
+{
+    char found[ROWS_NAME_MAX];
+    return sql_next_word(token, &(size_t){0}, found) && strcmp(found, word) == 0;
+}
+
+bool sql_rewrite_collations(struct slice sql, struct buffer *out)
+{
+    bool compares = false, is_after_by = false, is_collation = false;
+    for (size_t at = 0, start = 0; at < sql.size; start = at) {
+        const char kind = read_token(sql, &at);
+        const struct slice token = slice_of(sql.data + start, at - start);
+        const bool folds = kind == 'w' && is_collation && is_word(token, "ignore_case");
+        buffer_append_slice(out, folds ? slice_text(" " SQL_UNINDEXED_COLLATION " ") : token);
+        if (kind == ' ') continue;
+        compares |= folds || (is_collation && is_word(token, "rtrim"));
+        if (kind == 'b') is_after_by = true;
+        if (kind == ')' || kind == 's' || is_word(token, "having")) is_after_by = false;
+        is_collation = !is_after_by && token.size == strlen("collate") && is_word(token, "collate");
+    }
+    return compares;
+}
