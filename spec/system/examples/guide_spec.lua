@@ -50,6 +50,7 @@ describe("the commands of", function()
   follows(reader.path "add-an-index")
   follows(reader.path "change-a-workflow")
   for _, topic in ipairs {
+    "quick",
     "apps",
     "timers",
     "routes",
