@@ -274,6 +274,31 @@ describe("a column with a fill", function()
     end)
   end
 
+  describe("and a unique index, in a rollback that removes another unique index,", function()
+    local FIRST = CENTS .. "t.indexes = { by_cents = { 'cents', unique = true } } "
+    local BY_EUROS = "t.indexes.by_euros = { 'euros', unique = true }"
+    local function roll_back()
+      local rollback = { index = entry().index, keeps_data = true, is_rollback = true }
+      return machine:upgrade(app(FIRST), rollback)
+    end
+
+    it("continues its unfinished fill", function()
+      deploy(FIRST)
+      deploy(FIRST .. BY_EUROS)
+      assert.equal("ok", roll_back())
+      steps()
+      assert.equal(0, missing())
+    end)
+
+    it("cannot begin its fill again, and the error says what to deploy instead", function()
+      deploy(FIRST)
+      deploy("t.indexes = {} " .. BY_EUROS)
+      local _, why = roll_back()
+      assert.matches("declare the unique index by_euros .* previous app.*%-%-keep%-data", why)
+      deploy(FIRST .. BY_EUROS)
+    end)
+  end)
+
   it("may be required, and an input of a dormant column", function()
     local required = "t.columns.euros = { type = 'integer', fill = function() return 5 end } "
     deploy(CENTS)

@@ -707,21 +707,34 @@ static bool replaces_rule(struct fill fill, const struct sql_index *index,
     return is_related;
 }
 
-/* A unique index ignores the rows that lack a value, so it cannot yet replace another one. */
+static enum error_code reject_rule(const struct fsm *fsm, struct fill fill, struct slice index,
+                                   struct slice rule, struct error *error)
+{
+    char name[NAME_LENGTH];
+    const char *advice = fsm->entry.is_rollback
+                             ? "in the previous app's files, deploy those with --keep-data instead "
+                               "of rolling back"
+                             : "beside the new one";
+    return error_set(error, ERROR_SCRIPT,
+                     "the index %.*s cannot reject all duplicates until the fill of %s has "
+                     "finished: %s the unique index %.*s as it is %s, and remove it in a later "
+                     "deploy",
+                     SLICE_PRINTF(index), name_of(fill, name),
+                     fsm->entry.is_rollback ? "declare" : "keep", SLICE_PRINTF(rule), advice);
+}
+
+/* A unique index ignores the rows that lack a value, so it cannot yet replace another one. But if a
+ * rollback only continues a pass, its app has already run with those rows and without the rule. */
 static enum error_code admit_rules(const struct fsm *fsm, struct fill fill, struct error *error)
 {
     const struct sql_table *old = rows_match_table(&fsm->tables, fill.table, fsm->old_tables);
-    char name[NAME_LENGTH];
+    const struct fill was = match(&fsm->tables, fill, fsm->old_tables);
     if (inherit(fsm, fill).stage == ENDED || old->is_dormant) return ERROR_OK;
+    if (fsm->entry.is_rollback && was.table && column_of(was)->is_filled) return ERROR_OK;
     for (uint32_t i = 0; i < fill.table->named_count; i++) {
         for (uint32_t k = 0; k < old->named_count; k++) {
             if (replaces_rule(fill, &fill.table->named[i], old, &old->named[k]))
-                return error_set(error, ERROR_SCRIPT,
-                                 "the index %.*s cannot reject all duplicates until the fill of %s "
-                                 "has finished: keep the unique index %.*s as it is beside the "
-                                 "new one, and remove it in a later deploy",
-                                 SLICE_PRINTF(fill.table->named[i].name), name_of(fill, name),
-                                 SLICE_PRINTF(old->named[k].name));
+                return reject_rule(fsm, fill, fill.table->named[i].name, old->named[k].name, error);
         }
     }
     return ERROR_OK;
