@@ -62,7 +62,8 @@ local function dormant_column(table_name, column, was)
 end
 
 local CONFLICT = ": %s%s would get the data of both its old and its new name, of which one is "
-  .. "dormant or would become so: choose another name, or first run `moonclave dormant --drop`"
+  .. "dormant or would become so: remove its renamed_from, choose another name, or first delete "
+  .. "all dormant data with `moonclave dormant --drop`"
 
 -- Keeps each name of a stored schema unique, because renames are matched by the names. `aside` is
 -- an old table or column that is dormant or becomes so, and that none of the `declared` ones
@@ -115,15 +116,45 @@ local function add_dormant_columns(name, declared, was, renamed, keeps)
   end
 end
 
+-- The renames of the previous app were complete when it ran, so its data has its present names. If
+-- one of its former names belongs to other data in `old`, a rollback must not take that data.
+local function forget_taken_names(old, declared)
+  local owners = schema.owners_of(old)
+  for name, item in pairs(declared) do
+    local free = {}
+    for _, former in ipairs(item.renamed_from or {}) do
+      local own, other = owners[name], owners[former]
+      local is_taken = other
+        and other ~= own
+        and (own or old[other].dormant or is_dormant(other))
+      if not is_taken then free[#free + 1] = former end
+    end
+    item.renamed_from = free[1] and free
+  end
+end
+
+local function prepare_rollback(old, declared)
+  forget_taken_names(old, declared)
+  for name, renamed in pairs(schema.with_names_of(old, declared)) do
+    if declared[name] then
+      forget_taken_names(
+        by_name(old[renamed.old_name].columns),
+        by_name(declared[name].columns)
+      )
+    end
+  end
+end
+
 -- `change` has the stored schema `old` with its unfinished `builds`, the new version's schema
--- `declared`, and the flags `keep_data` and `drop_dormant` of the deploy. Returns the next stored
--- schema, which reuses `declared`, or raises an error.
+-- `declared`, and the flags `keep_data`, `drop_dormant` and `is_rollback` of the deploy. Returns
+-- the next stored schema, which reuses `declared`, or raises an error.
 function M.stored_schema(change)
   local old, stored = change.old, change.declared
   local function keeps(was_dormant)
     if was_dormant then return not change.drop_dormant end
     return change.keep_data
   end
+  if change.is_rollback then prepare_rollback(old, stored) end
   local renamed, declared = schema.with_names_of(old, stored), copy_of(stored)
   for _, name in ipairs(names_of(renamed)) do
     local was = old[renamed[name].old_name]

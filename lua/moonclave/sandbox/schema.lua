@@ -235,7 +235,7 @@ end
 local function ignore() end
 
 -- Maps the present and former names of tables or columns to their present names.
-local function owners_of(items)
+function M.owners_of(items)
   local owners = {}
   for name, item in pairs(items) do
     owners[name] = name
@@ -251,7 +251,7 @@ end
 -- Maps the names of the tables or columns in `old` to those of their counterparts in `new`, by the
 -- rule of rows_match_table in src/rows/schema.h. `what` precedes a name in a description.
 local function match(old, new, what, note)
-  local old_owners, new_owners, targets, sources = owners_of(old), owners_of(new), {}, {}
+  local old_owners, new_owners, targets, sources = M.owners_of(old), M.owners_of(new), {}, {}
   for name in pairs(old) do
     if new[name] then
       targets[name], sources[name] = name, name

@@ -93,6 +93,7 @@ enum error_code dormant_extend_schema(struct fsm *fsm, struct fsm *next, struct 
     fsm_write_builds(fsm, mp_put(&map, "builds"));
     mp_write_raw(mp_put(&map, "declared"), rows_schema_map(next));
     mp_put_boolean(&map, "drop_dormant", next->entry.drops_dormant);
+    mp_put_boolean(&map, "is_rollback", next->entry.is_rollback);
     mp_put_boolean(&map, "keep_data", next->entry.keeps_data);
     mp_write_raw(mp_put(&map, "old"), rows_schema_map(fsm));
     enum error_code code = ERROR_OK;
