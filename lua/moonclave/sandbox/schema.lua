@@ -260,7 +260,12 @@ local function match(old, new, what, note)
   for _, shared in ipairs(names_of(old_owners)) do
     local from, to = old_owners[shared], new_owners[shared]
     if to and not new[from] and targets[from] ~= to then
-      if sources[to] or targets[from] then
+      if targets[from] and (M.is_dormant_column(from) or old[from].dormant) then
+        local text = "%s%s is dormant, and both %s and %s would get its data, because of a former "
+          .. "name: first deploy a version with only the one that should get it, and then "
+          .. "add the other"
+        note("rejected", text, what, own_name(from), targets[from], to)
+      elseif sources[to] or targets[from] then
         note(
           "rejected",
           "%s%s cannot be renamed to %s, because the data of %s goes to %s: remove the name `%s` "

@@ -64,6 +64,16 @@ describe("moonclave rollback", function()
     return c
   end
 
+  cluster.it("says how to go back if the previous app's tables no longer fit", function()
+    local first = file("first", FIRST .. "items.columns.size = 'integer'")
+    local c <close> = cluster.started { nodes = 1, app = first }
+    must(c, "deploy", file("second", FIRST), "--yes", "--keep-data")
+    assert.matches(
+      'declare it as "integer%?".*deploy %-%-keep%-data',
+      (run(c, "rollback", "--yes"))
+    )
+  end)
+
   cluster.it("deletes nothing, and neither does a restart, a purge or a restore", function()
     local old <close> = rolled_back(1)
     has(run(old, "rollback", "--yes"), "none after a rollback")

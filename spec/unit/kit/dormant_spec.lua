@@ -112,6 +112,20 @@ describe("a deploy with keep_data", function()
     end
   end)
 
+  it("explains the two deploys that revive a column and reuse its former name", function()
+    start(app 'items.columns.mobile = { type = "string?", renamed_from = "fax" }')
+    run [[ctx.sql.put("items", { id = 1, mobile = "m" }) return 1]]
+    keep()
+    local both = 'items.columns.mobile = "string?" items.columns.fax = "string?"'
+    assert.matches(
+      "items.mobile is dormant, and both fax and mobile .* only the one",
+      rejection(both)
+    )
+    keep 'items.columns.mobile = "string?"'
+    keep(both)
+    assert.same({ { id = 1, mobile = "m" } }, c:query "all")
+  end)
+
   it("rejects a rename to the name of a dormant column or table", function()
     start(
       app [[items.columns.a = "string?" items.columns.z = "string?" fsm.sql.tables.old = tags]]

@@ -164,7 +164,12 @@ local function check_without_state(options, cluster, found)
 end
 
 -- The state machine and the app's modules advise --keep-data at every level.
-local function with_level(found, rejection)
+local function with_advice(found, rejection)
+  if found.is_rollback and rejection:find "fsm%.lua: sql" then
+    return rejection
+      .. ". After that change, go back by deploying the previous app's files with "
+      .. "`moonclave deploy --keep-data`"
+  end
   if found.status.level >= 3 or not rejection:find "%-%-keep%-data" then return rejection end
   return rejection .. ". But " .. KEEP_NEEDS_LEVEL
 end
@@ -189,7 +194,7 @@ local function review(options, found)
   fail(
     "script_error",
     "the cluster would reject this app, nothing was sent: %s",
-    with_level(found, report.rejected)
+    with_advice(found, report.rejected)
   )
 end
 
@@ -209,7 +214,7 @@ local RETRYABLE = {
 
 -- Raises an error that explains why the app was not deployed, as far as that is known.
 local function explain(found, err, unsure)
-  local text = with_level(found, err.message)
+  local text = with_advice(found, err.message)
   if err.code == "conflict" then
     text = text
       .. ": nothing has changed; run `moonclave deploy` again to compare with the app that runs now"
