@@ -8,12 +8,13 @@ local M = {}
 local BUILD = os.getenv "MOONCLAVE_BUILD" or "build"
 -- The code in these folders is replicated, and so is everything that it links to or includes.
 local ROOTS = "src/replica src/script/fsm"
--- Commands run these files, so each instruction is a step, and errors name their lines.
+-- Commands run these files, so each instruction is a step. The value says whether errors can name
+-- the file's lines.
 local LUA = {
-  "lua/moonclave/sandbox/dates.lua",
-  "lua/moonclave/sandbox/exec.lua",
-  "lua/moonclave/sandbox/failures.lua",
-  "lua/moonclave/sandbox/log.lua",
+  ["lua/moonclave/sandbox/dates.lua"] = true,
+  ["lua/moonclave/sandbox/exec.lua"] = false,
+  ["lua/moonclave/sandbox/failures.lua"] = false,
+  ["lua/moonclave/sandbox/log.lua"] = true,
 }
 
 ---Returns the FNV-1a hash of a string as 8 hexadecimal digits.
@@ -138,8 +139,9 @@ function M.records()
       records['text "' .. text .. '"'] = true
     end
   end
-  for _, path in ipairs(LUA) do
+  for path, has_lines in pairs(LUA) do
     local text = shell.read(path):gsub(" *%-%-[^\n]*", "")
+    if not has_lines then text = ("\n" .. text):gsub("\n+", "\n") end
     records[("code %s %s"):format(path, M.digest(text))] = true
   end
   return records

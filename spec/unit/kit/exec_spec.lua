@@ -216,6 +216,22 @@ describe("the entry of a one-off transaction", function()
     assert.equal("ok", code, reply.message)
   end)
 
+  it("has a reply without line numbers of the library, whose comments may change", function()
+    local machine = support.machine(support.app "")
+    for i, code in ipairs {
+      "return print",
+      "error('x', 2)",
+      "return nil, 'x'",
+      "return debug.traceback()",
+      "return 'line:' .. debug.getinfo(2).currentline",
+      "return select(2, pcall(command, {}))",
+      "return select(2, pcall(function() return command.a[true] end))",
+    } do
+      local _, _, bytes = machine:apply_bytes({ index = 1 + i }, body_of { code = code })
+      assert.not_matches(":%d", (bytes:gsub("exec:1", "")))
+    end
+  end)
+
   it("is not applied if the server takes it for a dry run, and records no event", function()
     local body = body_of { code = "state.n = 1", dry_run = true, dry_rux = false }
     local machine = support.machine(support.app "")

@@ -275,13 +275,33 @@ void fsm_open_environment(lua_State *L)
     lua_pop(L, 1);
 }
 
+static int append_dump(lua_State *L, const void *bytes, size_t size, void *out)
+{
+    (void)L;
+    buffer_append(out, bytes, size);
+    return 0;
+}
+
+/* Replaces the function on top by a copy without debug information. */
+static void strip_lines(lua_State *L)
+{
+    struct buffer dump = {0};
+    lua_dump(L, append_dump, &dump, true);
+    lua_pop(L, 1);
+    const int status = luaL_loadbufferx(L, (const char *)dump.data, dump.size, "=?", "b");
+    buffer_deinit(&dump);
+    if (status != LUA_OK) lua_error(L);
+}
+
 void fsm_push_library(lua_State *L, const char *file)
 {
-    /* The text costs no steps, because its comments may differ between releases of one level. */
+    /* The comments may differ between releases of one level. So the text costs no steps, and no
+     * error can name one of its lines. */
     budget_of(L)->compiling = true;
     const bool is_found = library_push(L, file);
-    budget_of(L)->compiling = false;
     assert(is_found);
+    strip_lines(L);
+    budget_of(L)->compiling = false;
     lua_getfield(L, LUA_REGISTRYINDEX, ORIGINAL_GLOBALS);
     lua_setupvalue(L, -2, 1);
 }

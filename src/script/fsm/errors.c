@@ -25,7 +25,8 @@ static void trace_frame(struct buffer *out, lua_State *L, lua_Debug *frame)
     lua_getinfo(L, "Snlf", frame);
     bool is_event = write_guards_is_event(lua_tocfunction(L, -1));
     lua_pop(L, 1);
-    if (is_event) return;
+    const bool is_library = *frame->what != 'C' && frame->currentline < 0; /* fsm_push_library */
+    if (is_event || is_library) return;
     if (frame->currentline > 0)
         buffer_append_format(out, "\n%s:%d: in ", frame->short_src, frame->currentline);
     else

@@ -151,7 +151,8 @@ void budget_tick(lua_State *L, lua_Debug *where)
     }
     tick_after(L, budget, 1);
     lua_getinfo(L, "Sl", where);
-    lua_pushfstring(L, "%s:%d: ", where->short_src, where->currentline);
+    lua_pushfstring(L, where->currentline < 0 ? "" : "%s:%d: ", where->short_src,
+                    where->currentline);
     raise_spent(L, budget);
 }
 

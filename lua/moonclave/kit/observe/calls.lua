@@ -22,9 +22,10 @@ local M = {}
 ---@field error? fun(self, frame: moonclave.observe.frame?, message: string)
 ---@field exec_code? string  the code of the one-off transaction that is about to run
 
--- Listeners do not see the functions that run a one-off transaction. Like those of a C function,
--- their steps belong to the calling line.
-local HIDDEN = "moonclave/sandbox/exec.lua"
+-- Listeners do not see the functions that run a one-off transaction or handle failed work, which
+-- have no file name and no lines. Like those of a C function, their steps belong to the calling
+-- line.
+local HIDDEN = "?"
 
 local function ignore() end
 

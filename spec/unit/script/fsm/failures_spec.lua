@@ -70,6 +70,17 @@ describe("the list of failed work", function()
     )
   end)
 
+  it("has no line numbers of the library, whose comments may change", function()
+    machine = fsm.new()
+    local app = APP:gsub("return { arguments.-\n", "\n")
+      :gsub("retry = function%(%)", "%0 error('x', 2)")
+    assert.equal("ok", (machine:load(fsm.bundle { ["fsm.lua"] = app })))
+    machine:apply({}, "own.add", { {} })
+    assert.matches("^cannot be described", list()[1].error)
+    local _, reply = machine:apply({}, "$failures.retry", { kind = "own", id = 1 })
+    assert.not_matches("sandbox", list()[1].error .. reply.message .. reply.traceback)
+  end)
+
   it("has a short text in UTF-8 as the error of every item", function()
     start { { error = "a\xffb" }, { raises = true }, { error = "x" .. ("é"):rep(5000) } }
     local items, kinds = list(), result_of(machine:query("$failures", {})).kinds
