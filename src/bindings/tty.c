@@ -4,6 +4,8 @@
  *   isatty(fd) -> boolean
  *   stdin() -> file                 Returns io.stdin, after making it blocking. A parent process
  *                                   may pass a non-blocking one, on which Lua's reads would fail.
+ *   discard_input()                 Discards what was typed but not yet read, so that it cannot
+ *                                   answer a question that the user has not seen.
  *   size(fd) -> columns, rows       The default fd is standard output. Returns 80 and 24 if it is
  *                                   not a terminal.
  *   raw(on) -> boolean              Turns raw mode on or off. In raw mode keys arrive one by one
@@ -187,11 +189,19 @@ static int blocking_stdin(lua_State *L)
     return 1;
 }
 
+static int discard_input(lua_State *L)
+{
+    (void)L;
+    (void)tcflush(STDIN_FILENO, TCIFLUSH);
+    return 0;
+}
+
 int luaopen_moonclave_tty(lua_State *L)
 {
     static const luaL_Reg functions[] = {
         {"isatty", is_terminal},
         {"stdin", blocking_stdin},
+        {"discard_input", discard_input},
         {"size", size},
         {"raw", raw},
         {"keys", keys},

@@ -105,6 +105,28 @@ describe("moonclave exec", function()
     assert.equal("0AAAC", all())
   end)
 
+  cluster.it("ignores an answer that was typed before the preview", function()
+    start(1)
+    shell.write(path "repair.lua", REPAIR)
+    local wait = 'until [ -e "$0" ]; do sleep 0.01; done; exec "$@"'
+    local screen <close> = screens.open {
+      "sh",
+      "-c",
+      wait,
+      path "typed",
+      cluster.program,
+      "exec",
+      path "repair.lua",
+      address(),
+    }
+    screen:type "yes\nyes again"
+    screen:expect "again"
+    shell.write(path "typed", "")
+    screen:expect "y/N"
+    screen:type "n\n"
+    assert.same({ 1, "0AAA" }, { screen:ended(), all() })
+  end)
+
   cluster.it("continues after a failed batch at the cursor that it has printed", function()
     start(1)
     local code = [[local row = ctx.sql.get("orders", { id = (cursor or 0) + 1 })

@@ -196,6 +196,7 @@ end
 
 -- Asks the user for confirmation. The terminal is in its normal mode here.
 local function ask(question)
+  tty.discard_input()
   io.stdout:write(help.wrap(question, (tty.size())), "\ncontinue? [y/N] ")
   io.stdout:flush()
   local answer = tty.stdin():read "l"

@@ -33,6 +33,7 @@ function terminal:confirm(what)
   self:print(what)
   if self.yes then return end
   io.stdout:flush()
+  tty.discard_input()
   io.stderr:write "continue? [y/N] "
   if not (tty.stdin():read() or ""):find "^[yY]" then fail("unconfirmed", "not done") end
 end
