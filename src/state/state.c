@@ -374,6 +374,7 @@ struct state_table *state_make_table(struct state *state, struct state_table *ta
 void state_make_array(struct state *state, struct state_table *table)
 {
     assert(state->open && (table->status == TABLE_ATTACHED || table->status == TABLE_DELETED));
+    call_hook(state, table, NULL);
     decide(state, table, false);
 }
 

@@ -342,8 +342,9 @@ struct state_observer {
 /* Sets the observer, which is borrowed. Null removes it. */
 void state_observe(const struct state *state, const struct state_observer *observer);
 /* Makes state_put call `hook` before it writes a key of a table in the tree. Before a list is
- * reordered, the key is null. The hook may read the tree. Unlike those of an observer, its calls
- * depend only on the writes, and not on how the tree is stored. A null hook removes it. */
+ * reordered, and in state_make_array, the key is null. The hook may read the tree. Unlike those of
+ * an observer, its calls depend only on the writes, and not on how the tree is stored. A null hook
+ * removes it. */
 typedef void state_write_hook(void *context, struct state_table *table,
                               const struct state_key *key);
 void state_before_writes(struct state *state, state_write_hook *hook, void *context);

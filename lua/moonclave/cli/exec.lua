@@ -12,6 +12,8 @@ local UNKNOWN = { timeout = true, commit_unknown = true, internal = true }
 
 -- ---- the report ----
 
+local function count(n, noun) return ("%d %s%s"):format(n, noun, n == 1 and "" or "s") end
+
 local function counts_of(effects)
   local parts = {}
   for _, change in ipairs { "added", "removed", "changed" } do
@@ -54,12 +56,15 @@ local function preview_text(report)
   for _, name in ipairs { "keys", "timers", "expiries" } do
     add_effects(lines, name, "", report[name])
   end
-  if report.total_rows + report.total_keys == 0 then add(lines, "changes", "none") end
+  if report.published > 0 then
+    add(lines, "publishes", count(report.published, "message"))
+  elseif report.total_rows + report.total_keys == 0 then
+    add(lines, "changes", "no row, and no value in the state")
+  end
   return table.concat(lines, "\n")
 end
 
 local function totals_text(report)
-  local function count(n, noun) return ("%d %s%s"):format(n, noun, n == 1 and "" or "s") end
   return count(report.total_rows, "row") .. " and " .. count(report.total_keys, "key")
 end
 
@@ -71,6 +76,9 @@ local function send(cluster, request, seconds)
   local how = { timeout = seconds, session = not request.dry_run }
   local report, err = cluster.client:command("$exec", request, how)
   if report then return report end
+  if type(err.output) == "string" then
+    cluster:print(table.concat(lines_of_code { output = err.output }, "\n"))
+  end
   err.message = tostring(err.message):gsub("[^\n]+", printable)
   if err.code == "too_many_changes" and not request.dry_run then
     err.message = err.message

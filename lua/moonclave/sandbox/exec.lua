@@ -7,7 +7,6 @@ local request, state, ctx, host, is_dry_run = ...
 local SHOWN_MAX = 10 -- differences in the state, and in each SQL table
 local SHOWN_BYTES_MAX, SHOWN_KEYS_MAX = 200, 20 -- of one value in a difference
 local SAME_BYTES_MAX, CONTEXT_BYTES = 60, 20 -- before the first difference between two strings
-local OUTPUT_BYTES_MAX = 16 << 10
 -- The names of the parts of the system root that a report has (src/script/fsm/system_root.c).
 local SYSTEM_PARTS = { [2] = "timers", [3] = "expiries", [9] = "timers", [10] = "timers" }
 -- This has no newline, so that the lines of the code keep their numbers. The to-be-closed variable
@@ -78,6 +77,8 @@ local function calls_of(kind, name)
   })
 end
 
+-- ---- differences ----
+
 -- Reduces the size of a proper prefix so that it does not end within a UTF-8 character.
 local function whole_characters(text, bytes)
   for size = bytes, bytes - 3, -1 do
@@ -90,16 +91,6 @@ local function cut(text, bytes_max)
   if #text <= bytes_max then return text end
   return text:sub(1, whole_characters(text, bytes_max)) .. " ..."
 end
-
-local output, output_bytes = {}, 0
-
-local function print_to_output(...)
-  if output_bytes > OUTPUT_BYTES_MAX then return end
-  output[#output + 1] = host.log_text(...) .. "\n"
-  output_bytes = output_bytes + #output[#output]
-end
-
--- ---- differences ----
 
 local function new_effects() return { added = 0, removed = 0, changed = 0 } end
 
@@ -170,9 +161,6 @@ local function show(effects, change, path, old, new, becomes)
   table.insert(effects.first, difference)
 end
 
--- The tag of an old table that was saved after a write to it, which may have changed its type.
-local UNKNOWN_TYPE = { __jsontype = "unknown" }
-
 -- A decoded table has a tag unless its keys reveal its type.
 local function json_type(value)
   local tag = host.tag_of(value)
@@ -197,7 +185,7 @@ local function each_difference(path, old, new, visit)
     return
   end
   local was, becomes = json_type(old), json_type(new)
-  if was ~= becomes and was ~= "unknown" then visit(nil, nil, becomes) end
+  if was ~= becomes then visit(nil, nil, becomes) end
   local depth = #path + 1
   for key, value in pairs(old) do
     path[depth] = key
@@ -212,6 +200,10 @@ end
 
 -- ---- the report ----
 
+-- The last key of a path whose value says whether the table before it is an array.
+local ARRAY_MARK = true
+local TAGS = { array = { __jsontype = "array" }, object = { __jsontype = "object" } }
+
 -- If `path` extends that of `outer`, gives outer.old the earlier value `old`, and returns true.
 local function restore_within(outer, path, old)
   for i, key in ipairs(outer.path) do
@@ -221,8 +213,9 @@ local function restore_within(outer, path, old)
   for i = #outer.path + 1, #path - 1 do
     parent = parent[path[i]]
   end
-  parent[path[#path]] = old
-  setmetatable(parent, UNKNOWN_TYPE)
+  local key = path[#path]
+  setmetatable(parent, TAGS[key == ARRAY_MARK and "array" or json_type(parent)])
+  if key ~= ARRAY_MARK then parent[key] = old end
   return true
 end
 
@@ -241,6 +234,10 @@ local function add_keys(report)
   end)
   for _, write in ipairs(writes) do
     local effects = report[write.name]
+    if write.path[#write.path] == ARRAY_MARK then -- Two empty tables differ only in their type.
+      table.remove(write.path)
+      write.old, write.new = moonclave.array {}, write.new and moonclave.array {} or {}
+    end
     each_difference(write.path, write.old, write.new, function(old, new, becomes)
       local change = becomes and "changed" or change_of(old, new)
       effects[change] = effects[change] + math.max(count_values(old), count_values(new))
@@ -296,17 +293,11 @@ end
 local modules = outline_of_modules()
 local code, problem = load(LOCALS .. request.code, "@exec")
 if not code then reject("bad_request", "%s", problem) end
-local result = result_of(
-  code,
-  state,
-  ctx,
-  calls_of "command",
-  calls_of "query",
-  request.cursor,
-  print_to_output
-)
-local report = { result = host.begin_report(result), applied = not is_dry_run }
-report.output = cut(table.concat(output), OUTPUT_BYTES_MAX)
+local result =
+  result_of(code, state, ctx, calls_of "command", calls_of "query", request.cursor, host.print)
+local report = { applied = not is_dry_run }
+report.result, report.output = host.begin_report(result)
+report.published = host.count_published()
 report.index, report.epoch = ctx.index - ctx.epoch, ctx.epoch
 if outline_of_modules() ~= modules then
   reject(

@@ -76,6 +76,10 @@ describe("moonclave exec", function()
       'orders[1].ref  "A" -> "dry"',
       "keys      1 changed"
     )
+    assert.equal(
+      "publishes 1 message\n",
+      expect.exit(0, exec("ctx.publish('a', 'b')", "--dry-run"))
+    )
     has(select(2, exec(REPAIR)), "add --yes")
     assert.equal("0AAA", all())
     shell.write(path "repair.lua", REPAIR)
@@ -146,6 +150,11 @@ describe("moonclave exec", function()
     assert.same({ 2, 1, "1AxAxAx" }, { totals.batches, totals.total_rows, all() })
     has(select(2, exec "error '\\27[2J'"), "\\27[2J")
     has(select(2, exec("return 1", "--batches", "--yes")), "its own cursor")
+  end)
+
+  cluster.it("shows the output of code that fails", function()
+    start(1)
+    has(expect.exit(1, exec "print(6 * 7) error 'no'"), "output    42\n", "exec:1: no")
   end)
 
   cluster.it("stops its batches at a restore", function()

@@ -113,6 +113,42 @@ describe("a one-off transaction", function()
     assert.same({ same .. "é", same .. "è" }, { text.before, text.after })
   end)
 
+  it("shows a JSON type that changes through writes to the table's keys", function()
+    assert(c:exec "state.empty = {}")
+    for code, wanted in pairs {
+      ["table.insert(state.empty, 1) state.empty[1] = nil"] = "empty array",
+      ["state.list[1] = nil"] = "list object",
+      ["state.list.x, state.list.y = 1, 2"] = "list object",
+      ["state.list[1] = 'a' state.list = moonclave.object { 'a', 'b' }"] = "list object",
+      ["state.users.ann.tags.x = 1 state.users = copy(state.users)"] = "users.ann.tags object",
+      ["state.list.x = 1 state.list.x = nil"] = "",
+      ["state.list[3] = 'c'"] = "",
+    } do
+      local found = {}
+      for _, one in ipairs(preview(code).keys.first) do
+        found[#found + 1] = one.becomes and table.concat(one.path, ".") .. " " .. one.becomes
+      end
+      assert.equal(wanted, table.concat(found, ", "), code)
+    end
+  end)
+
+  it(
+    "counts the messages that it publishes",
+    function() assert.equal(2, preview("ctx.publish('a', 'x') ctx.publish('a', '')").published) end
+  )
+
+  it("shows the dormant values that it clears", function()
+    local filled =
+      'ref = "string", size = { type = "integer?", fill = function() return 2 end }'
+    assert(c:deploy { ["fsm.lua"] = APP:gsub('ref = "string"', filled) })
+    c:settle()
+    assert(c:deploy(folder.path, { keep_data = true }))
+    assert.same(
+      { change = "changed", path = { "orders", 1, "_dormant_size" }, before = 2 },
+      preview("ctx.sql.update('orders', { id = 1 }, { ref = 'B' })").rows.orders.first[1]
+    )
+  end)
+
   it("is rejected if it would change more rows or keys than allowed", function()
     local before = c:query "all"
     for _, limits in ipairs { { max_rows = 59 }, { max_keys = 1 } } do
@@ -127,6 +163,16 @@ describe("a one-off transaction", function()
     local epoch = preview("").epoch
     assert.equal("data_replaced", select(2, c:exec("", { epoch = epoch + 1 })).code)
     assert(c:exec("", { epoch = epoch }))
+  end)
+
+  it("returns its output with an error", function()
+    for _, code in ipairs { "error 'x'", "command.refuse()", "while true do end", "state.n = 1" } do
+      local _, err = c:exec("print('n is', state.n) " .. code, { max_keys = 0 })
+      assert.equal("n is 0\n", err.output, code)
+    end
+    local _, err = c:exec "for _ = 1, 9 do print(('é'):rep(5000)) end error 'x'"
+    assert.equal(("é"):rep(5000) .. "\n" .. ("é"):rep(3191) .. " ...", err.output)
+    assert.equal(7, select(2, c:exec "print(1) error { code = 'own', output = 7 }").output)
   end)
 
   it("cannot remove a module", function()

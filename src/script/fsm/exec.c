@@ -17,22 +17,25 @@
 #include "script/tree.h"
 
 /* Changing one of these changes the outcome of entries. */
-#define SAVED_BYTES_MAX (64u << 20) /* of the old values, and of the path of each write */
-#define REPORT_STEPS    50000000    /* for comparing the old and the new values */
+#define SAVED_BYTES_MAX  (64u << 20) /* of the old values, and of the path of each write */
+#define OUTPUT_BYTES_MAX (16u << 10)
+#define REPORT_STEPS     50000000 /* for comparing the old and the new values */
 
-#define PAGE_ROWS 256
-#define POSITION  "exec:" /* A line number of the code follows this. */
-#define TOO_MUCH  POSITION " the transaction changes too much at once"
+#define PAGE_ROWS  256
+#define ARRAY_MARK "\xc3"  /* true in msgpack, which no key can be */
+#define POSITION   "exec:" /* A line number of the code follows this. */
+#define TOO_MUCH   POSITION " the transaction changes too much at once"
 
 struct exec {
     struct fsm_call call; /* the first field, so that the protected function finds the rest */
     /* Maps paths to the old values as msgpack, which are empty for a new key. A path is msgpack
      * too: true for the app's root or false for the system root, and then the keys. A path that
-     * extends another one was saved before it. */
+     * extends another one was saved before it. If a key was written in an array, the path of that
+     * array followed by ARRAY_MARK is saved too, because the write may make it an object. */
     struct state_table *saved;
     size_t saved_bytes;
     bool is_reporting;
-    struct buffer path, value, changes, low, high;
+    struct buffer path, value, changes, low, high, output;
 };
 
 /* ---- the keys of the state ---- */
@@ -68,12 +71,22 @@ static struct slice encode(struct exec *exec, struct state_value value)
     return buffer_slice(&exec->value);
 }
 
+/* Notes that the table at exec->path has been an array. */
+static void mark_array(struct exec *exec)
+{
+    buffer_append_text(&exec->path, ARRAY_MARK);
+    state_put(NULL, exec->saved, state_key_string(buffer_slice(&exec->path)),
+              state_string(slice_text(ARRAY_MARK)));
+    exec->path.size--;
+}
+
 static void save_old_value(void *context, struct state_table *table, const struct state_key *key)
 {
     struct exec *exec = context;
     if (exec->saved_bytes > SAVED_BYTES_MAX) return;
     buffer_clear(&exec->path);
     const bool is_unsaved = write_unsaved_path(exec, table);
+    if (is_unsaved && key && !state_is_object(table)) mark_array(exec);
     if (is_unsaved && key) tree_write_key(*key, &exec->path);
     exec->saved_bytes += exec->path.size;
     if (!is_unsaved || is_saved(exec)) return;
@@ -95,7 +108,8 @@ static void push_encoded(lua_State *L, const struct exec *exec, struct slice byt
     }
 }
 
-/* Pushes whether a path is in the app's state, and the list of its keys. Returns its value. */
+/* Pushes whether a path is in the app's state, and the list of its keys. Returns its value.
+ * ARRAY_MARK becomes the key `true`, whose value says whether the table is an array. */
 static struct state_value push_path(lua_State *L, struct slice path)
 {
     const struct state *state = fsm_of(L)->state;
@@ -107,6 +121,11 @@ static struct state_value push_path(lua_State *L, struct slice path)
     lua_pushboolean(L, root.boolean);
     lua_newtable(L);
     for (lua_Integer i = 1; !mp_at_end(&keys); i++) {
+        if (slice_is(mp_rest(&keys), ARRAY_MARK)) {
+            lua_pushboolean(L, true);
+            lua_rawseti(L, -2, i);
+            return state_boolean(value.type == STATE_TABLE && !state_is_object(value.table));
+        }
         const struct state_key key = tree_read_key(&keys);
         budget_charge(L, FSM_ITEM_STEPS);
         tree_push_key(L, key);
@@ -187,6 +206,21 @@ static const struct sql_table *push_row_path(lua_State *L, struct slice key)
     return rows_find_table(&fsm_of(L)->tables, parts.table);
 }
 
+/* Pushes a row with its dormant columns, since a write may clear those. */
+static void push_stored_row(lua_State *L, const struct sql_table *table, struct slice row)
+{
+    rows_push_row(L, table, row);
+    if (row.size == 0) return;
+    struct mp_reader reader = mp_reader_of(row);
+    mp_skip(&reader, NULL); /* `_index` */
+    mp_skip(&reader, NULL); /* `_number` */
+    for (uint32_t i = 0; i < table->dormant_count; i++) {
+        value_push_text(L, table->columns[i].name);
+        value_push(L, &reader);
+        lua_rawset(L, -3);
+    }
+}
+
 /* (visit): calls visit(path, old row, new row) once for each row that was put or deleted. To read
  * the old rows, the changes are taken back for a moment. */
 static int each_written_row(lua_State *L)
@@ -209,8 +243,8 @@ static int each_written_row(lua_State *L)
         const struct slice old = value_text(L, -1);
         lua_pushvalue(L, VISIT);
         const struct sql_table *table = push_row_path(L, key);
-        rows_push_row(L, table, old);
-        rows_push_row(L, table, rows_read_key(L, table, key));
+        push_stored_row(L, table, old);
+        push_stored_row(L, table, rows_read_key(L, table, key));
         lua_call(L, 3, 0);
     }
     return 0;
@@ -229,10 +263,28 @@ static int find_function(lua_State *L)
     return 1;
 }
 
-/* (value ...) -> the text that `log` would write */
-static int log_text(lua_State *L)
+/* (value ...): adds the text that `log` would write to the output, which outlives an error. */
+static int print_to_output(lua_State *L)
 {
-    value_push_text(L, slice_text(library_log_text(L)));
+    struct exec *exec = lua_touserdata(L, lua_upvalueindex(1));
+    struct buffer *output = &exec->output;
+    if (output->size > OUTPUT_BYTES_MAX) return 0;
+    buffer_append_text(output, library_log_text(L));
+    buffer_append_byte(output, '\n');
+    if (output->size <= OUTPUT_BYTES_MAX) return 0;
+    output->size = utf8_prefix_size(buffer_slice(output), OUTPUT_BYTES_MAX);
+    buffer_append_text(output, " ...");
+    return 0;
+}
+
+/* () -> the number of messages of ctx.publish */
+static int count_published(lua_State *L)
+{
+    struct mp_reader reader = mp_reader_of(buffer_slice(&fsm_of(L)->published));
+    lua_Integer count = 0;
+    while (mp_skip(&reader, NULL) && mp_skip(&reader, NULL)) /* the channel and the message */
+        count++;
+    lua_pushinteger(L, count);
     return 1;
 }
 
@@ -242,7 +294,7 @@ static int tag_of(lua_State *L)
     return luaL_getmetafield(L, 1, "__jsontype") != LUA_TNIL;
 }
 
-/* (result) -> a plain copy of the result. Call it when the code has returned. The
+/* (result) -> a plain copy of the result, and the output. Call it when the code has returned. The
  * report has its own limits, so that the code can use all of a command's. */
 static int begin_report(lua_State *L)
 {
@@ -255,7 +307,8 @@ static int begin_report(lua_State *L)
     fsm->budget.steps_left = REPORT_STEPS;
     fsm->budget.block_max = INT32_MAX;
     push_encoded(L, exec, buffer_slice(&exec->value));
-    return 1;
+    value_push_text(L, buffer_slice(&exec->output));
+    return 2;
 }
 
 /* The file is loaded again for each call, so that it leaves nothing in the VM. */
@@ -264,7 +317,8 @@ static int run(lua_State *L)
     static const luaL_Reg functions[] = {{"find", find_function},
                                          {"prepare", fsm_prepare_call},
                                          {"read_only", fsm_call_read_only},
-                                         {"log_text", log_text},
+                                         {"print", print_to_output},
+                                         {"count_published", count_published},
                                          {"tag_of", tag_of},
                                          {"begin_report", begin_report},
                                          {"each_written_key", each_written_key},
@@ -313,6 +367,22 @@ static void add_position(struct exec *exec, size_t reply_start)
     buffer_append_slice(exec->call.reply, buffer_slice(&exec->value));
 }
 
+/* Adds the field `output` to an error, unless it is a rejection that has its own. */
+static void add_output(struct exec *exec, size_t reply_start)
+{
+    const struct slice reply = buffer_from(exec->call.reply, reply_start);
+    struct mp_reader fields = mp_reader_of(reply);
+    uint32_t count;
+    if (!mp_read_map(&fields, &count) || mp_map_get(reply, "output", &(struct slice){0})) return;
+    buffer_clear(&exec->value);
+    mp_write_map(&exec->value, count + 1);
+    buffer_append_slice(&exec->value, mp_rest(&fields));
+    mp_write_text(&exec->value, "output");
+    mp_write_string(&exec->value, buffer_slice(&exec->output));
+    exec->call.reply->size = reply_start;
+    buffer_append_slice(exec->call.reply, buffer_slice(&exec->value));
+}
+
 bool exec_is_call(const struct fsm *fsm, struct slice name)
 {
     return slice_is(name, FSM_EXEC_NAME) && fsm->loaded && fsm->settings.level >= LEVEL_REPAIRS;
@@ -341,11 +411,14 @@ enum error_code exec_call(const struct fsm_call *call, uint64_t before)
                fsm->budget.stop <= BUDGET_STACK) {
         add_position(&exec, reply_start);
     }
+    if (code != ERROR_OK && code != ERROR_TIMEOUT && exec.output.size > 0)
+        add_output(&exec, reply_start);
     state_discard(exec.saved);
     buffer_deinit(&exec.path);
     buffer_deinit(&exec.value);
     buffer_deinit(&exec.changes);
     buffer_deinit(&exec.low);
     buffer_deinit(&exec.high);
+    buffer_deinit(&exec.output);
     return code;
 }
