@@ -32,8 +32,10 @@ function M.after_comments(text)
 end
 
 -- Returns true if the input begins with the SQL keyword SELECT, WITH or EXPLAIN. These words may
--- also be names in Lua, as in select("#", 1), `with = 1` and explain{ id = 1 }.
+-- also be names in Lua, as in select("#", 1), `with = 1` and explain{ id = 1 }. No Lua begins
+-- with a block comment of SQL, so such an input counts too, unless it is a write.
 function M.is_select(text)
+  if M.after_comments(text):find "^%s*/%*" then return not M.write_of(text) end
   local word, rest = M.after_comments(text):match "^%s*([%w_]+)%s*(.*)"
   local keyword = word and word:upper()
   if keyword ~= "SELECT" and keyword ~= "WITH" and keyword ~= "EXPLAIN" then return false end
@@ -64,6 +66,8 @@ local WRITES = {
 -- Returns "update", "insert" or "delete" and the table's name, if the input is such a statement.
 function M.write_of(text)
   text = M.after_comments(text)
+  local after_block = text:match "^%s*/%*.-%*/(.*)"
+  if after_block then return M.write_of(after_block) end
   for verb, pattern in pairs(WRITES) do
     local name = text:lower():match(pattern)
     if name then return verb, name end
