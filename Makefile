@@ -172,8 +172,8 @@ $(BUILD)/spec/moonclave/simcore.so: $(BUILD)/bindings/simcore.o $(SIM_OBJ) $(ARC
 # program that runs a spec, and the launcher of a rock sets that path only for itself.
 $(BUILD)/lua/moonclave/fsm.so $(BUILD)/lua/moonclave/simcore.so $(BUILD)/spec/moonclave/simcore.so: $(BUILD)/embedded.o
 
-# The test kit runs the server of a node (src/bindings/sim/front.c).
-$(BUILD)/lua/moonclave/simcore.so $(BUILD)/spec/moonclave/simcore.so: \
+# The test kit runs the server of a node (src/bindings/sim/front.c). The module `scripts` looks up its routes.
+$(BUILD)/lua/moonclave/simcore.so $(BUILD)/spec/moonclave/simcore.so $(BUILD)/lua/moonclave/scripts.so: \
     $(filter $(BUILD)/net/% $(BUILD)/server/% $(BUILD)/worker/protocol.o,$(PROGRAM_OBJ))
 
 # The checks of the simulator's extension, for their spec.

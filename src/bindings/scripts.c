@@ -11,11 +11,13 @@
  *                                            or nil; node("log", text) gets a line of the log. If
  *                                            `node` raises an error, check_api raises it. Returns
  *                                            the bytes of api_outline, or "" without an API.
+ *   is_built_in(method, path)                Returns true if the node's HTTP API has this route.
  */
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"
 #include "script/api/api.h"
 #include "script/policy.h"
+#include "server/operations.h"
 
 enum { BUNDLE = 1, CONFIG, NAMES, NODE, FAILURE }; /* the stack of check_api */
 
@@ -85,11 +87,18 @@ static int run_policy(lua_State *L)
     return code == ERROR_OK ? push_buffer(L, &actions) : push_failure(L, &error);
 }
 
+static int is_built_in(lua_State *L)
+{
+    const struct operation *operation = operation_of_path(check_slice(L, 2), &(struct slice){0});
+    return push_boolean(L, operation_with_verb(operation, check_slice(L, 1)) != NULL);
+}
+
 int luaopen_moonclave_scripts(lua_State *L)
 {
     static const luaL_Reg functions[] = {
         {"check_api", check_api},
         {"check_policy", check_policy},
+        {"is_built_in", is_built_in},
         {"run_policy", run_policy},
         {NULL, NULL},
     };

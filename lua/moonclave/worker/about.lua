@@ -137,6 +137,7 @@ return function(names, types, sql, api, version)
     about = object(),
     access = { commands = object(), queries = object(), routes = object() },
     arguments = object(),
+    token_header = api and api.token_header,
     types = types,
     sql = sql,
     version = version,

@@ -219,6 +219,27 @@ describe("moonclave deploy", function()
     )
   end)
 
+  cluster.it("warns if api.token_header goes, or a new route hides a built-in one", function()
+    local function version(header, ...)
+      local text = ("api.token_header = %q"):format(header)
+      for _, route in ipairs { "GET /healthz", ... } do
+        text = ("%s api.routes[%q] = function() return 200 end"):format(text, route)
+      end
+      return app(1, "", { ["api.lua"] = API:format(text) })
+    end
+    local own <close> = cluster.started { nodes = 1, app = version "x-token" }
+    assert.equal(200, own:http("n1", "GET", "/v1/openapi.json").status) -- This waits for api.lua.
+    local function report(...)
+      return (select(2, run("deploy", version(...), "--dry-run", "--addr", own:address "n1")))
+    end
+    local text = report(nil, "GET /metrics", "POST /v1/command/:name", "GET /ui/*rest")
+    assert.matches("\nwarning   api.token_header is no longer x%-token", text)
+    assert.equal(3, select(2, text:gsub("\nwarning   the route `[^`]+` hides", "")))
+    text = report("X-Token", "POST /metrics", "GET /v1/*rest", "GET /uid")
+    assert.not_matches("\nwarning", text)
+    assert.matches("dry run", text)
+  end)
+
   cluster.it("warns if a SELECT loses its check", function()
     local function version(query)
       local body = [[

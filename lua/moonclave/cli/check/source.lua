@@ -290,6 +290,7 @@ end
 ---@return string[] secrets  the names of the secrets that api.lua needs; it received placeholders
 ---@return table? rules  the effective access rules; nil without `served`, or if api.lua fails
 ---@return table? results  api.results in the long form, by name; nil if `rules` is
+---@return string? token_header  api.token_header in lower case
 function M.load_scripts(bundle, config, served, ports, problem)
   local secrets = {}
   local function node(what, text)
@@ -307,7 +308,7 @@ function M.load_scripts(bundle, config, served, ports, problem)
   for kind, by_name in pairs(effective) do
     effective[kind] = channel.object(by_name) -- a JSON object even if it is empty
   end
-  return secrets, effective, report.results or {}
+  return secrets, effective, report.results or {}, report.token_header
 end
 
 return M

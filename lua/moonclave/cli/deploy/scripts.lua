@@ -2,6 +2,8 @@
 -- needs.
 local access = require "moonclave.cli.check.access"
 local channel = require "moonclave.channel"
+local printer = require "moonclave.cli.printer"
+local scripts = require "moonclave.scripts"
 local source = require "moonclave.cli.check.source"
 
 local M = {}
@@ -45,10 +47,21 @@ end
 
 -- Returns the rules that the cluster enforces. If the node cannot tell, for example because its app
 -- does not load, nothing counts as open, so that the report shows too much rather than too little.
-local function running_rules(cluster)
-  local app = cluster.client:rpc("app", nil, { again = true })
+local function running_rules(app)
   return app and not app.roles_unknown and app.access
     or { commands = {}, queries = {}, routes = {} }
+end
+
+local function warn_of_hidden_routes(warnings, running, routes)
+  for _, route in ipairs(printer.sorted_keys(routes)) do
+    local method, path = route:match "^(%S+) +(.*)"
+    local is_dashboard = method == "GET" and (path .. "/"):find "^/ui/"
+    if not running[route] and (is_dashboard or scripts.is_built_in(method, path)) then
+      local text =
+        "the route `%s` hides a built-in one: choose another path if clients need that"
+      table.insert(warnings, text:format(route))
+    end
+  end
 end
 
 -- Checks that the scripts of found.bundle load, and adds the reason for each failure to `list`.
@@ -65,13 +78,20 @@ function M.check(found, cluster, config, machine, list)
     config = packed "config",
   }
   local function problem(_, why) list[#list + 1] = why end
-  local secrets, rules =
+  local secrets, rules, _, token_header =
     source.load_scripts(found.bundle, channel.pack(config), machine:names(), ports, problem)
   local missing = {}
   M.check_secrets({ problems = missing, warnings = found.report.warnings }, cluster, secrets)
   if missing[1] then found.report.rejected = table.concat(missing, ";\n") end
   if not rules then return end
-  local running = running_rules(cluster)
+  local app = cluster.client:rpc("app", nil, { again = true })
+  local running = running_rules(app)
+  if app and app.token_header and app.token_header ~= token_header then
+    local text = "api.token_header is no longer %s: clients that send their token in that header "
+      .. "will be locked out"
+    table.insert(found.report.warnings, text:format(app.token_header))
+  end
+  warn_of_hidden_routes(found.report.warnings, running.routes, rules.routes)
   found.report.access = rules
   found.report.opens = access.opened(running, rules)
   found.report.closes = access.closed(running, rules)
