@@ -144,7 +144,7 @@ static void add_table(struct buffer *tables, struct slice name, struct slice dec
                               .indexes = elements_of(declared, "indexes"),
                               .search = elements_of(declared, "search")};
     struct mp_reader list;
-    struct slice item, type;
+    struct slice item, type, action;
     (void)mp_get_u64(declared, "keep_ms", &table.keep_ms);
     table.column_count = mp_get_array(declared, "columns", &list);
     assert(table.column_count <= ROWS_COLUMNS_MAX);
@@ -154,7 +154,10 @@ static void add_table(struct buffer *tables, struct slice name, struct slice dec
         (void)mp_get_string(item, "name", &column->name), (void)mp_get_string(item, "type", &type);
         (void)mp_map_get(item, "default", &column->initial);
         (void)mp_get_string(item, "references", &column->references);
-        column->cascades = mp_map_get(item, "on_delete", &(struct slice){0});
+        if (mp_get_string(item, "on_delete", &action)) {
+            column->cascades = slice_is(action, "cascade");
+            column->sets_null = slice_is(action, "set_null");
+        }
         column->former_names = elements_of(item, "renamed_from");
         column->cleared_by = elements_of(item, "cleared_by");
         table.dormant_count += column->name.size > 0 && column->name.data[0] == '_';

@@ -4,7 +4,7 @@
  * The schema is a map of the tables by name:
  *
  *   {TABLE: {"columns": [{"default"?, "fill"?: true, "fill_from"?: [COLUMN ...], "name",
- *                         "on_delete"?: "cascade", "optional", "references"?: TABLE,
+ *                         "on_delete"?: "cascade" or "set_null", "optional", "references"?: TABLE,
  *                         "renamed_from"?, "type"} ...],
  *            "indexes": [[COLUMN ...] ...], "keep_ms"?, "key": [COLUMN ...],
  *            "named_indexes"?: [{"columns": [COLUMN ...], "ignore_case"?, "name", "unique"?,
@@ -32,7 +32,8 @@
  * ROWS_DORMANT_PREFIX before its name, so it comes before the other columns, and its own name is
  * the first of its former names. If it was filled, "cleared_by" lists its inputs.
  *
- * `fill` needs LEVEL_REPAIRS, and matters only to the machine (script/fsm/sql/fills.c).
+ * `fill` needs LEVEL_REPAIRS, and matters only to the machine (script/fsm/sql/fills.c). So does
+ * "set_null", whose column is optional and has no `fill`.
  *
  * `renamed_from` lists the former names of a table or a column. Among the tables of a schema, and
  * among the columns of a table, no name occurs twice, whether it is a present or a former one.
@@ -104,6 +105,7 @@ struct sql_table {
         const struct sql_type *type;
         bool optional, is_filled;
         bool cascades;           /* The row is deleted with the row that it refers to. */
+        bool sets_null;          /* Deleting the row that it refers to sets it to NULL. */
         struct slice references; /* the name of a table; empty: none */
         struct slice initial;    /* the default, as msgpack; empty: none */
     } columns[ROWS_COLUMNS_MAX];

@@ -23,8 +23,8 @@ function M.describe(schema)
         columns[i] = columns[i] .. " = " .. printer.line(one.default)
       end
       if one.references then
-        local cascade = one.on_delete and " (cascade)" or ""
-        columns[i] = columns[i] .. " references " .. one.references .. cascade
+        local action = one.on_delete and " (" .. one.on_delete .. ")" or ""
+        columns[i] = columns[i] .. " references " .. one.references .. action
       end
     end
     for i, index in ipairs(declared.indexes) do

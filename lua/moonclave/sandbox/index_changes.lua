@@ -119,8 +119,9 @@ local function compare_references(name, old, new, note)
       note("changes", "drops the reference from %s to %s", path, was.references)
     end
     if column.references and was.references ~= column.references then
-      local cascade = column.on_delete and ', with on_delete = "cascade"' or ""
-      note("adds", "a reference from %s to %s%s", path, column.references, cascade)
+      local action = column.on_delete and (', with on_delete = "%s"'):format(column.on_delete)
+        or ""
+      note("adds", "a reference from %s to %s%s", path, column.references, action)
     elseif column.references and was.on_delete ~= column.on_delete then
       note("changes", 'sets on_delete of %s to "%s"', path, column.on_delete or "reject")
     end

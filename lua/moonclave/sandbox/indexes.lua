@@ -194,13 +194,25 @@ end
 
 -- ---- references ----
 
+local function check_set_null(place, options, column, level)
+  declaration.check_level(place, level, 3)
+  if not column.optional then
+    fail(place, ' needs an optional column: declare its type as "%s?"', column.type)
+  end
+  if options.fill then
+    fail(place, " cannot be used with a fill, which would replace the NULL: remove one of them")
+  end
+end
+
 -- Sets `references` and `on_delete` in a column of the schema, from its declared options.
-function M.declare_reference(place, options, column)
+function M.declare_reference(place, options, column, level)
   local parent, on_delete = options.references, options.on_delete
   if parent == nil and on_delete == nil then return end
   if type(parent) ~= "string" then fail(place, ".references must be the name of a table") end
-  if on_delete ~= nil and on_delete ~= "reject" and on_delete ~= "cascade" then
-    fail(place, '.on_delete must be "reject" or "cascade"')
+  if on_delete == "set_null" then
+    check_set_null(place .. '.on_delete = "set_null"', options, column, level)
+  elseif on_delete ~= nil and on_delete ~= "reject" and on_delete ~= "cascade" then
+    fail(place, '.on_delete must be "reject", "cascade" or "set_null"')
   end
   if #column.name > REFERRING_NAME_BYTES_MAX then
     fail(
@@ -209,7 +221,7 @@ function M.declare_reference(place, options, column)
       REFERRING_NAME_BYTES_MAX
     )
   end
-  column.references, column.on_delete = parent, on_delete == "cascade" and on_delete or nil
+  column.references, column.on_delete = parent, on_delete ~= "reject" and on_delete or nil
 end
 
 local function check_reference(place, column, parent)

@@ -109,7 +109,7 @@ local function columns_of(place, declared, level)
     end
     columns[i] = { name = name, type = kind, optional = mark == "?" }
     columns[i].renamed_from = former_names_of(place .. "." .. name, options.renamed_from)
-    indexes.declare_reference(place .. "." .. name, options, columns[i])
+    indexes.declare_reference(place .. "." .. name, options, columns[i], level)
     if options.default ~= nil then
       columns[i].default = default_of(place .. "." .. name, options.type, options.default)
     end

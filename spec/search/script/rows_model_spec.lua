@@ -19,7 +19,7 @@ local COMMANDS = 1000
 -- The search must meet each of these. model.lua and node.lua count most of them.
 local SITUATIONS = [[commands rejected index_reads indexed_changes indexed_nulls range_deleted
   expired undone_savepoints duplicate missing_parent has_children cascade self_references
-  deploys restarts copies interrupted lookups overtaken replayed]]
+  set_null deploys restarts copies interrupted lookups overtaken replayed]]
 local RUN = shell.must "cat spec/search/script/rows_model/run.lua"
 local APP = [[
 local run, app = require "run", %s

@@ -267,6 +267,9 @@ static inline bool rows_are_pending(const struct fsm *fsm)
 void rows_end(struct fsm *fsm, bool commits);
 /* Undoes the changes from this offset on. */
 void rows_truncate(struct fsm_rows *rows, size_t size);
+/* Returns to the point of the open transaction at which the changes had `size` bytes, and
+ * fsm->rows.puts was `puts`. The transaction stays open. */
+void rows_roll_back(struct fsm *fsm, size_t size, uint64_t puts);
 void rows_deinit(struct fsm_rows *rows);
 bool rows_schema_differs(struct fsm *fsm, struct fsm *next);
 /* Checks that the schema of `next` may follow the schema of `fsm`. Fails with SCRIPT and the

@@ -55,9 +55,7 @@ static int run_with_rollback(struct fsm *fsm, uint64_t *written)
     fsm->detached = detached;
     fsm->published.size = published;
     fsm->overdraft_percent = overdraft_percent;
-    rows_truncate(&fsm->rows, changes);
-    fsm->rows.puts = puts;
-    if (!rows_are_pending(fsm)) rows_end(fsm, false);
+    rows_roll_back(fsm, changes, puts);
     return status;
 }
 

@@ -21,8 +21,8 @@ M.__index = M
 M.ADVICE = {
   duplicate = ". Change or remove one of the two rows" .. WITHOUT_RULE,
   missing_parent = ". Import its parent first, or remove the line" .. WITHOUT_RULE,
-  has_children = ". An import does not cascade: import both tables together, or delete the "
-    .. "referring rows first",
+  has_children = ". An import does not cascade or set NULL: import both tables together, or "
+    .. "change or delete the referring rows first",
 }
 
 -- `options` has name (of the file), schema, existing (existing.lua), batch_lines, and keeps_first

@@ -162,7 +162,7 @@ local function add_references(lines, schema, name)
           from,
           column.name,
           column.references,
-          column.on_delete and " (cascade)" or ""
+          column.on_delete and " (" .. column.on_delete .. ")" or ""
         )
       end
     end

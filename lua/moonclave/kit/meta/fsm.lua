@@ -111,8 +111,8 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---  [existing rows](sql.md#filling-a-column).
 ---@field fill_from? string[] The columns that `fill` reads. The default is all of them.
 ---@field references? string The table whose key the column holds. The row with that key must exist.
----@field on_delete? "reject"|"cascade" Whether deleting the referenced row is rejected, which is
----  the default, or also deletes this row.
+---@field on_delete? "reject"|"cascade"|"set_null" Whether deleting the referenced row is rejected,
+---  which is the default, or also deletes this row, or sets this column to NULL.
 ---@field renamed_from? string|string[] The former name of the column, or a list of them.
 
 ---The [declaration of an index](indexes.md#declaring-indexes), which is a list of columns. Only an
@@ -278,8 +278,8 @@ function ctx.sql.put(table, row) end
 
 ---Deletes one row or a range of rows from an SQL table, as part of the current transaction.
 ---Deleting a row that does not exist has no effect. It raises an error if a key column or a bound
----is missing. If other rows refer to a deleted row, the delete cascades to them or is rejected with
----the code `has_children`, as their column declares.
+---is missing. If other rows refer to a deleted row, the delete cascades to them, sets their column
+---to NULL, or is rejected with the code `has_children`, as that column declares.
 ---@param table string The name of a table in `fsm.sql.tables`.
 ---@param key table<string, string|integer> A value for each column of the primary key, or only for
 ---  its leading columns if you pass `range`.

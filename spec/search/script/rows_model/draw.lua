@@ -92,7 +92,8 @@ end
 -- Only a new column gets a reference, so that no row lacks its parent.
 local function draw_reference(column, was, one_in)
   if was and was.references and random(8) > 1 or not was and random(one_in) == 1 then
-    column.references, column.on_delete = "t", any { "reject", "cascade" }
+    local actions = { "reject", "cascade", column.type:find "?" and "set_null" }
+    column.references, column.on_delete = "t", any(actions)
   end
 end
 

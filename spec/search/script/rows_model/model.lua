@@ -166,6 +166,18 @@ return function(count)
     sql.put(name, row)
   end
 
+  local function set_nulls()
+    for name, declared in pairs(model.schema) do
+      local sets_null = (declared.columns.parent or {}).on_delete == "set_null"
+      for _, row in ipairs(sets_null and tables[name] or {}) do
+        if is_orphan(row, "parent") then
+          sql.update(name, row, { parent = NULL })
+          count "set_null"
+        end
+      end
+    end
+  end
+
   function sql.delete(name, key, ranges)
     local _, range = next(ranges or {})
     local selects = selector(model.schema[name].key, key, range ~= "all" and range or {})
@@ -174,9 +186,13 @@ return function(count)
     if name ~= "t" or #undo == length then return end
     repeat
     until not remove_orphans "cascade"
-    if not remove_orphans "reject" then return end
+    local done, failure = pcall(function()
+      if remove_orphans "reject" then reject { code = "has_children" } end
+      set_nulls()
+    end)
+    if done then return end
     undo_to(length)
-    reject { code = "has_children" }
+    error(failure, 0)
   end
 
   function sql.range(name, prefix, options)

@@ -38,16 +38,16 @@ local function with_nulls(value, env)
 end
 
 -- If several children prevent a delete, the error may name any of them.
-local function write(lines, ...)
-  local done, failure = pcall(...)
+local function write(lines, env, call, ...)
+  local done, failure = pcall(env.sql[call], ...)
   if done then return end
   if type(failure) ~= "table" then error(failure, 0) end
-  local rule = failure.code ~= "has_children" and (failure.index or failure.column)
+  local rule = call ~= "delete" and (failure.index or failure.column)
   lines[#lines + 1] = failure.code .. (rule and " in " .. rule or "")
 end
 
-function kinds.put(op, env, lines) write(lines, env.sql.put, op.table, op.row) end
-function kinds.delete(op, env, lines) write(lines, env.sql.delete, op.table, op.key, op.range) end
+function kinds.put(op, env, lines) write(lines, env, "put", op.table, op.row) end
+function kinds.delete(op, env, lines) write(lines, env, "delete", op.table, op.key, op.range) end
 function kinds.get(op, env, lines)
   lines[#lines + 1] = text_of(env.sql.get(source_of(op), op.key))
 end
@@ -71,7 +71,7 @@ function kinds.range(op, env, lines)
     count, lines[#lines + 1] = count + 1, text_of(row)
     if op.each == "put" then env.sql.put(op.table, row) end
     if op.each == "delete" then
-      write(lines, env.sql.delete, op.table, { a = row.a, b = row.b, c = row.c })
+      write(lines, env, "delete", op.table, { a = row.a, b = row.b, c = row.c })
     end
     if count == op.at then run(op.program, env, lines) end
   end

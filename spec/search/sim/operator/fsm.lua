@@ -41,7 +41,7 @@ local function declare(own)
   add("item", {
     type = "integer?",
     references = refers and table_name "items" or nil,
-    on_delete = refers and has.reference == "cascade" and "cascade" or nil,
+    on_delete = refers and has.reference or nil,
   })
   if has.unique then
     declared.indexes.by_email = {

@@ -106,7 +106,8 @@ local function write(self, op, seen)
   end
   if op.kind ~= "delete" then return store(self, op) end
   for _, child in ipairs(children_of(self, op)) do
-    self.rows.parts[child] = nil
+    self.rows.parts[child].item = nil
+    if self.version.parts.reference == "cascade" then self.rows.parts[child] = nil end
   end
   rows[id] = nil
 end

@@ -25,7 +25,7 @@ local CHOICES = {
   { "search", { false, true } },
   { "unique", { false, "exact", "exact", "ignore_case", "ignore_case" } },
   { "item", OPTIONAL, only = "parts" },
-  { "reference", { false, "reject", "cascade" }, only = "parts" },
+  { "reference", { false, "reject", "cascade", "set_null" }, only = "parts" },
 }
 
 local function changed_table(random, own, was)

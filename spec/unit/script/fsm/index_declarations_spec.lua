@@ -1,6 +1,7 @@
 -- Declaring named indexes, references and searched columns, and what the tools say about them.
 local channel = require "moonclave.channel"
 local fsm = require "moonclave.fsm"
+local repl_sql = require "moonclave.cli.repl.sql"
 local schema = require "moonclave.sandbox.schema"
 local space = require "moonclave.cli.deploy.space"
 local sql = require "moonclave.cli.sql"
@@ -16,6 +17,7 @@ local app = { commands = {}, sql = { tables = tables } }
 %s
 return app]]
 local REFERS = 't.columns.p.references = "p" '
+local SET_NULL = REFERS .. 't.columns.p.on_delete = "set_null" '
 local UNIQUE =
   't.indexes = { i = { "s", unique = true, ignore_case = true, where = { x = { 2, 1 } } } } '
 local SEARCH = 't.search = { "s" } '
@@ -93,7 +95,9 @@ describe("the declaration of a table", function()
         for i = 1, 32 do t.indexes["i" .. i] = { "s", where = { x = i } } end]]] = "more than 32",
       ['t.columns.p.references = "q"'] = "p.references: there is no table `q`",
       ['t.columns.p.on_delete = "cascade"'] = "p.references must be the name of a table",
-      [REFERS .. 't.columns.p.on_delete = "null"'] = 'must be "reject" or "cascade"',
+      [REFERS .. 't.columns.p.on_delete = "null"'] = 'must be "reject", "cascade" or "set_null"',
+      [SET_NULL .. 't.columns.p.type = "integer"'] = 'declare its type as "integer?"',
+      [SET_NULL .. "t.columns.p.fill = function() end"] = "cannot be used with a fill",
       [REFERS .. 't.columns[("c"):rep(63)] = t.columns.p'] = "at most 62 characters",
       [REFERS .. "p.keep_ms = 1"] = "`p` has keep_ms",
       [REFERS .. 'p.key = { "name" }'] = 'the key of `p` is "string"',
@@ -111,6 +115,17 @@ describe("the declaration of a table", function()
         declare(edit, channel.level_max).t
       )
     end
+  end)
+
+  it("can have set_null from level 3 on, which the tools show", function()
+    assert.matches('p.on_delete = "set_null" needs level 3, .* finalize', declare(SET_NULL, 2))
+    local tables = declare(SET_NULL)
+    assert.matches("references p (set_null),", sql.describe(tables)[2].columns, 1, true)
+    assert.matches("t.p -> p (set_null)", repl_sql.describe(tables, "p"), 1, true)
+    assert.equal(
+      'a reference from t.p to p, with on_delete = "set_null"',
+      schema.compare(declare "", tables).adds[2]
+    )
   end)
 
   it("in a module is rejected below the level that the module needs", function()

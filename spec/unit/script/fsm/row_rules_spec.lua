@@ -231,6 +231,19 @@ describe("the rules of SQL tables", function()
     outcome("ok", import { empty, { table = "users", row = { id = 1 } } })
     assert.same({ 1, 2 }, { count "users", count "nodes" })
   end)
+
+  it("do not set NULL in an import, or in a table that an import has locked", function()
+    local change = "fsm.sql.tables.nodes.columns.user.on_delete = 'set_null'"
+    assert.equal("ok", machine:upgrade(app(change), entry()))
+    run "put('nodes', { id = 1, user = 1 })"
+    local empty = { table = "users", range = { id = "all" } }
+    assert.equal("has_children", outcome("rejected", import { empty }).code)
+    outcome(
+      "ok",
+      import { { unfinished = { name = "f", line = 1, tables = { nodes = true } } } }
+    )
+    assert.matches("import", rejected "pcall(sql.delete, 'users', { id = 1 })".code)
+  end)
 end)
 
 describe("references under pcall", function()

@@ -81,7 +81,7 @@ void rows_note_rules(struct buffer *tables);
 void rows_describe_key(struct buffer *text, const struct sql_table *table, struct slice key);
 /* These two check the last change, which begins at the offset `start`. If it breaks a rule, they
  * remove it and raise a rejection. rows_check_put also removes a ROWS_ADD of an existing row, and
- * then returns false. rows_check_delete adds the changes of a cascade. */
+ * then returns false. rows_check_delete adds the changes that `on_delete` asks for. */
 bool rows_check_put(lua_State *L, const struct sql_table *table, size_t start, struct slice old);
 void rows_check_delete(lua_State *L, const struct sql_table *table, size_t start);
 /* Raises a rejection if the open transaction of an import has broken a reference. */

@@ -10,12 +10,15 @@
  * change the outcome. Children are found by the range of the deleted keys. That range may also have
  * orphans, from before the reference was declared or from a salvage, and a delete ignores them.
  *
+ * A remaining child with "set_null" is updated after all deletes, once for all its columns. That
+ * update can break a unique index, or fail in a fill, so the whole delete is then rolled back.
+ *
  * A unique index that replaces another cannot be read while it is built. Duplicates are then looked
  * for through the old index, which has `was_unique`. That rejects exactly the writes that both
  * rules forbid, however the two differ.
  *
  * An import checks references at the end of its command, so that it can write rows that refer to
- * each other. It never cascades, because it must not change tables that its file does not name.
+ * each other. It ignores `on_delete`, because it must not change tables that are not in its file.
  */
 #include "script/fsm/sql/rows.h"
 
@@ -42,13 +45,16 @@ struct child {
 struct search {
     enum {
         FIND_CASCADE,   /* before a delete: the children that are deleted too */
-        FIND_REMAINING, /* then the children that prevent the delete */
+        FIND_REMAINING, /* then the children that prevent the delete, or get a NULL */
         FIND_ORPHANS,   /* after the delete of an import: the rows that have lost their parent */
     } purpose;
     struct key_range deleted; /* the keys that the change itself deletes */
     /* The stack index of a Lua table with the keys of the cascade, as a list and as a set. */
     int cascade;
     lua_Integer count;
+    /* The stack index of nil, or of a Lua table with the keys of the rows that get a NULL: as a
+     * list, and as a map to a userdata with a bool for each column. */
+    int nulled;
 };
 
 /* ---- the rules of a table ---- */
@@ -395,15 +401,20 @@ static struct slice write_bound(struct buffer *key, const struct sql_table *tabl
     return buffer_slice(key);
 }
 
+static bool is_deleted(lua_State *L, const struct search *search, struct slice key)
+{
+    if (key_is_between(key, search->deleted.low, search->deleted.high)) return true;
+    value_push_text(L, key);
+    const bool is_in_cascade = lua_rawget(L, search->cascade) != LUA_TNIL;
+    lua_pop(L, 1);
+    return is_in_cascade;
+}
+
 /* Adds a key to the cascade. Returns false instead if its row is already among the deleted ones. */
 static bool add_to_cascade(lua_State *L, struct search *search, struct slice key)
 {
     assert(!fsm_of(L)->rows.is_importing); /* An import never cascades. */
-    if (key_is_between(key, search->deleted.low, search->deleted.high)) return false;
-    value_push_text(L, key);
-    const bool is_new = lua_rawget(L, search->cascade) == LUA_TNIL;
-    lua_pop(L, 1);
-    if (!is_new) return false;
+    if (is_deleted(L, search, key)) return false;
     value_push_text(L, key);
     lua_pushvalue(L, -1);
     lua_rawseti(L, search->cascade, ++search->count);
@@ -420,6 +431,30 @@ static void read_cascade(lua_State *L, const struct search *search, lua_Integer 
     lua_rawgeti(L, search->cascade, position);
     key_decode(value_text(L, -1), key);
     lua_pop(L, 1);
+}
+
+/* Notes that the child's column becomes NULL, unless the child is deleted too. */
+static void add_to_nulled(lua_State *L, const struct search *search, const struct child *child)
+{
+    assert(search->purpose == FIND_REMAINING); /* The cascade is complete. */
+    if (is_deleted(L, search, child->key)) return;
+    if (lua_isnil(L, search->nulled)) {
+        lua_newtable(L);
+        lua_replace(L, search->nulled);
+    }
+    value_push_text(L, child->key);
+    lua_rawget(L, search->nulled);
+    bool *is_nulled = lua_touserdata(L, -1);
+    lua_pop(L, 1);
+    if (is_nulled == NULL) {
+        const size_t size = child->table->column_count * sizeof *is_nulled;
+        value_push_text(L, child->key);
+        lua_pushvalue(L, -1);
+        lua_rawseti(L, search->nulled, (lua_Integer)lua_rawlen(L, search->nulled) + 1);
+        is_nulled = memset(lua_newuserdatauv(L, size, 0), 0, size);
+        lua_rawset(L, search->nulled);
+    }
+    is_nulled[child->column - child->table->columns] = true;
 }
 
 /* Siblings are adjacent in a scan, so they share one read of their parent: `known_parent` keeps the
@@ -446,6 +481,10 @@ static void visit_child(lua_State *L, struct search *search, const struct child 
         if (!is_orphan(L, child, known_parent)) return;
     } else {
         if (is_orphan(L, child, known_parent)) return;
+        if (column->sets_null) {
+            add_to_nulled(L, search, child);
+            return;
+        }
         if (!add_to_cascade(L, search, child->key) || column->cascades) return;
     }
     buffer_append_format(begin_message(fsm_of(L), child->table, child->key),
@@ -524,6 +563,47 @@ static void write_delete(struct buffer *out, const struct key_parts *key)
     }
 }
 
+/* Updates the rows in its argument, which is the table `nulled` of a search. */
+static int update_nulled(lua_State *L)
+{
+    enum { TABLE_NAME = 1, NULLED, KEY };
+    lua_pushvalue(L, 1);
+    for (lua_Integer i = 1; lua_rawgeti(L, NULLED, i) != LUA_TNIL; i++) {
+        struct key_parts key;
+        struct mp_item values[ROWS_COLUMNS_MAX];
+        key_decode(value_text(L, KEY), &key);
+        struct sql_table *table = rows_find_table(&fsm_of(L)->tables, key.table);
+        value_push_text(L, table->name);
+        lua_replace(L, TABLE_NAME);
+        lua_pushvalue(L, KEY);
+        lua_rawget(L, NULLED);
+        const bool *is_nulled = lua_touserdata(L, -1);
+        budget_charge(L, FSM_ITEM_STEPS * (1 + table->column_count));
+        const struct slice row = rows_read_key(L, table, value_text(L, KEY));
+        row_values(table, row, values);
+        for (uint32_t j = 0; j < table->column_count; j++) {
+            if (is_nulled[j]) values[j].type = MP_NIL;
+        }
+        rows_write(L, table, ROWS_PUT, values, row, is_nulled);
+        lua_settop(L, NULLED);
+    }
+    return 0;
+}
+
+/* If an update fails, rolls back the changes from the offset `start` on, and raises its error. */
+static void set_nulls(lua_State *L, const struct search *search, size_t start)
+{
+    struct fsm *fsm = fsm_of(L);
+    const uint64_t puts = fsm->rows.puts;
+    lua_pushcfunction(L, update_nulled);
+    lua_pushvalue(L, search->nulled);
+    const int status = lua_pcall(L, 1, 0, 0);
+    if (status == LUA_OK) return;
+    rows_roll_back(fsm, start, puts);
+    budget_rethrow(L, status);
+    lua_error(L);
+}
+
 void rows_check_delete(lua_State *L, const struct sql_table *table, size_t start)
 {
     struct fsm_rows *rows = &fsm_of(L)->rows;
@@ -534,7 +614,11 @@ void rows_check_delete(lua_State *L, const struct sql_table *table, size_t start
     value_push_text(L, write_bound(&rows->temporary[0], table, NULL, parents.from, false));
     value_push_text(L, write_bound(&rows->temporary[0], table, NULL, parents.to, true));
     lua_newtable(L);
-    struct search search = {FIND_CASCADE, {value_text(L, -3), value_text(L, -2)}, lua_gettop(L), 0};
+    lua_pushnil(L);
+    struct search search = {.purpose = FIND_CASCADE,
+                            .deleted = {value_text(L, -4), value_text(L, -3)},
+                            .cascade = lua_absindex(L, -2),
+                            .nulled = lua_absindex(L, -1)};
     search_all(L, &search, &parents);
     const lua_Integer collected = search.count;
     search.purpose = FIND_REMAINING;
@@ -542,14 +626,15 @@ void rows_check_delete(lua_State *L, const struct sql_table *table, size_t start
     assert(search.count == collected);
     assert(rows->overlay.changes.size == start); /* The search only reads. */
 
-    /* Nothing raises an error from here on. */
+    /* From here on, only set_nulls raises an error. */
     buffer_append_slice(&rows->overlay.changes, taken);
     for (lua_Integer i = 1; i <= search.count; i++) {
         struct key_parts key;
         read_cascade(L, &search, i, &key);
         write_delete(&rows->overlay.changes, &key);
     }
-    lua_pop(L, 3);
+    if (!lua_isnil(L, search.nulled)) set_nulls(L, &search, start);
+    lua_pop(L, 4);
 }
 
 /* ---- imports ---- */

@@ -68,6 +68,13 @@ void rows_truncate(struct fsm_rows *rows, size_t size)
     record_note_truncation(&rows->record, size);
 }
 
+void rows_roll_back(struct fsm *fsm, size_t size, uint64_t puts)
+{
+    rows_truncate(&fsm->rows, size);
+    fsm->rows.puts = puts;
+    if (!rows_are_pending(fsm)) rows_end(fsm, false);
+}
+
 void rows_deinit(struct fsm_rows *rows)
 {
     overlay_deinit(&rows->overlay);

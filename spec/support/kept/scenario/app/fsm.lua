@@ -31,6 +31,7 @@ fsm.sql = {
         done = "boolean?",
         share = "number?",
         raw = "bytes?",
+        draft = { type = "integer?", references = "notes", on_delete = "set_null" },
         -- The note 2 stops the fill, so the kept data has a cursor and a failure.
         size = {
           type = "integer?",
@@ -107,8 +108,9 @@ function commands.rows(_, args, ctx)
   ctx.sql.insert("notes", { id = id, text = args.text, share = 0.1, raw = "\0\1" })
   ctx.sql.put("notes", { id = id + 1, text = "deleted" })
   ctx.sql.insert("tags", { id = 0, note = id + 1, name = "Deleted with its note" })
-  ctx.sql.update("notes", { id = 1 }, { done = true })
+  ctx.sql.update("notes", { id = 1 }, { done = true, draft = id + 1 })
   ctx.sql.delete("notes", { id = id + 1 })
+  assert(ctx.sql.get("notes", { id = 1 }).draft == nil)
   ctx.sql.put("visits", { page = args.text })
   return {
     ctx.sql.get("notes", { id = 1 }),
