@@ -296,11 +296,14 @@ void row_values(const struct sql_table *table, struct slice row, struct mp_item 
     assert(whole);
 }
 
-/* A condition is a list of values, or "null". */
 static bool satisfies(struct mp_item value, struct slice condition)
 {
     struct mp_reader reader = mp_reader_of(condition);
-    if (!mp_read_array(&reader, &(uint32_t){0})) return value.type == MP_NIL;
+    if (!mp_read_array(&reader, &(uint32_t){0})) {
+        struct slice excluded;
+        if (!mp_map_get(condition, "except", &excluded)) return value.type == MP_NIL;
+        return value.type != MP_NIL && !satisfies(value, excluded);
+    }
     for (struct mp_item item; mp_read(&reader, &item) && item.type == value.type;) {
         if (item.type == MP_STRING && slice_equal(item.string, value.string)) return true;
         if (item.type == MP_INTEGER && item.integer == value.integer) return true;
@@ -320,6 +323,17 @@ bool index_has_row(const struct sql_table *table, const struct sql_index *index,
         if (!satisfies(values[rows_find_column(table, name)], condition)) return false;
     }
     return true;
+}
+
+bool index_selects_values(const struct sql_index *index)
+{
+    struct mp_reader pairs;
+    struct slice condition;
+    for (uint32_t left = conditions_of(index, &pairs);
+         left > 0 && mp_skip(&pairs, NULL) && mp_skip(&pairs, &condition); left--) {
+        if (!mp_map_get(condition, "except", &(struct slice){0})) return true;
+    }
+    return false;
 }
 
 void row_convert(struct buffer *out, struct slice row, const struct sql_table *from,

@@ -8,7 +8,7 @@
  *                         "renamed_from"?, "type"} ...],
  *            "indexes": [[COLUMN ...] ...], "keep_ms"?, "key": [COLUMN ...],
  *            "named_indexes"?: [{"columns": [COLUMN ...], "ignore_case"?, "name", "unique"?,
- *                                "where"?: {COLUMN: [VALUE ...] or "null"}} ...],
+ *                                "where"?: {COLUMN: CONDITION}} ...],
  *            "renamed_from"?, "search"?: [COLUMN ...]}}
  *
  * Names are a lower-case letter followed by lower-case letters, digits and `_`. They may be
@@ -19,7 +19,8 @@
  * An index that a deploy has replaced may stay in the stored schema, with a name such as `_1`. If
  * it was unique, it has "was_unique": true instead (lua/moonclave/sandbox/retired.lua).
  *
- * In `where`, the string "null" in place of a list means that the column must be NULL.
+ * A CONDITION is a list of the values that the column may have, or "null" if it must be NULL. From
+ * LEVEL_REPAIRS on, {"except": one of those two} selects all other values, but never NULL.
  *
  * Named indexes, references and `search` need LEVEL_INDEXES. Named indexes are sorted by name, and
  * no two of a table have the same columns, `ignore_case` and `where`. The values of `where` are
@@ -144,6 +145,8 @@ void row_values(const struct sql_table *table, struct slice row, struct mp_item 
 /* Returns false if the `where` of an index omits a row. `values` are those of row_values. */
 bool index_has_row(const struct sql_table *table, const struct sql_index *index,
                    const struct mp_item *values);
+/* Returns true if a condition of the index has no `except`, and so names the values to include. */
+bool index_selects_values(const struct sql_index *index);
 /* Appends a row of `from` with the columns of `to`, its counterpart in the next schema. */
 void row_convert(struct buffer *out, struct slice row, const struct sql_table *from,
                  const struct sql_table *to);

@@ -36,7 +36,8 @@ void sql_append_indexed(struct buffer *sql, const struct sql_table *table,
 struct condition {
     const struct sql_column *column;
     struct mp_reader values;
-    bool is_null; /* the column must be NULL, and there are no values */
+    uint32_t count; /* of the values; 0: the column is compared with NULL */
+    bool is_negated;
 };
 
 static struct mp_reader conditions_of(const struct sql_index *index)
@@ -49,21 +50,25 @@ static struct mp_reader conditions_of(const struct sql_index *index)
 static bool next_condition(struct mp_reader *pairs, const struct sql_table *table,
                            struct condition *condition)
 {
-    struct slice name, list;
+    struct slice name, list, excluded;
     struct mp_item head;
     if (!mp_read_string(pairs, &name) || !mp_skip(pairs, &list)) return false;
     condition->column = &table->columns[rows_find_column(table, name)];
-    condition->values = mp_reader_of(list);
-    condition->is_null = mp_read(&condition->values, &head) && head.type != MP_ARRAY;
+    condition->is_negated = mp_map_get(list, "except", &excluded);
+    condition->values = mp_reader_of(condition->is_negated ? excluded : list);
+    condition->count = mp_read(&condition->values, &head) && head.type == MP_ARRAY ? head.count : 0;
     return true;
 }
 
 static void append_condition(struct buffer *sql, const char *before, struct condition condition)
 {
     struct mp_item value;
-    buffer_append_format(sql, "%s" NAME " %s", before, SLICE_PRINTF(condition.column->name),
-                         condition.is_null ? "IS NULL" : "IN (");
-    if (condition.is_null) return;
+    buffer_append_format(sql, "%s" NAME, before, SLICE_PRINTF(condition.column->name));
+    if (condition.count == 0) {
+        buffer_append_text(sql, condition.is_negated ? " IS NOT NULL" : " IS NULL");
+        return;
+    }
+    buffer_append_text(sql, condition.is_negated ? " NOT IN (" : " IN (");
     for (const char *comma = ""; mp_read(&condition.values, &value); comma = ", ") {
         buffer_append_text(sql, comma);
         sql_append_literal(sql, condition.column, value);
@@ -82,7 +87,7 @@ void sql_append_conditions(struct buffer *sql, const struct sql_table *table,
 
 /* SQLite uses a partial index only if the statement has one of the alternatives of a condition
  * word for word ("Partial Indexes", section 3). So each condition is spelled in three ways: as
- * above, without the `+`, and as a comparison with each value. */
+ * above, without the `+`, and as a comparison with each value, if that implies the condition. */
 void sql_append_index(struct buffer *sql, const struct sql_table *table,
                       const struct sql_index *index, const char *name)
 {
@@ -96,8 +101,10 @@ void sql_append_index(struct buffer *sql, const struct sql_table *table,
     for (bool is_first = true; next_condition(&pairs, table, &condition); is_first = false) {
         append_condition(sql, is_first ? ") WHERE (+" : ") AND (+", condition);
         append_condition(sql, " OR ", condition);
+        if (condition.is_negated && condition.count > 1) continue;
         for (struct mp_item value; mp_read(&condition.values, &value);) {
-            buffer_append_format(sql, " OR " NAME " = ", SLICE_PRINTF(condition.column->name));
+            buffer_append_format(sql, " OR " NAME " %s ", SLICE_PRINTF(condition.column->name),
+                                 condition.is_negated ? "!=" : "=");
             sql_append_literal(sql, condition.column, value);
         }
     }

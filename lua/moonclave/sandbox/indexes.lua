@@ -93,7 +93,24 @@ local function values_of(place, declared, column)
   return values
 end
 
-local function where_of(place, declared, columns)
+-- Returns the result of values_of, or { except = such a result }.
+local function condition_of(place, declared, column, level)
+  if type(declared) ~= "table" or declared.except == nil then
+    return values_of(place, declared, column)
+  end
+  declaration.check_level(place .. ".except", level, 3)
+  if #(names_of(declared) or {}) ~= 1 then
+    fail(place, ' must have nothing beside `except`, as in { except = { "a", "b" } }')
+  end
+  for _, item in ipairs(is_list(declared.except) and declared.except or {}) do
+    if is_null(item) then
+      fail(place, ".except always leaves out NULL: remove null from the list")
+    end
+  end
+  return { except = values_of(place .. ".except", declared.except, column) }
+end
+
+local function where_of(place, declared, columns, level)
   if declared == nil then return nil end
   local names, where = names_of(declared) or {}, {}
   if not names[1] or #names > WHERE_COLUMNS_MAX then
@@ -105,7 +122,7 @@ local function where_of(place, declared, columns)
   end
   for _, name in ipairs(names) do
     if not columns[name] then fail(place, ": the table has no column `%s`", name) end
-    where[name] = values_of(place .. "." .. name, declared[name], columns[name])
+    where[name] = condition_of(place .. "." .. name, declared[name], columns[name], level)
   end
   return where
 end
@@ -122,7 +139,7 @@ local function has_string(names, columns)
   return false
 end
 
-local function named_index_of(place, name, declared, columns)
+local function named_index_of(place, name, declared, columns, level)
   declaration.check_name(place, name)
   local options, list = split(type(declared) == "table" and declared or {})
   declaration.check_options(place, options, "unique, ignore_case and where")
@@ -131,7 +148,7 @@ local function named_index_of(place, name, declared, columns)
     columns = list_of(place, list, columns),
     unique = flag_of(place .. ".unique", options.unique),
     ignore_case = flag_of(place .. ".ignore_case", options.ignore_case),
-    where = where_of(place .. ".where", options.where, columns),
+    where = where_of(place .. ".where", options.where, columns, level),
   }
   if index.ignore_case and not has_string(index.columns, columns) then
     fail(place, '.ignore_case has no effect without a column of the type "string": remove it')
@@ -165,7 +182,11 @@ end
 function M.contents_of(index)
   local conditions = {}
   for i, name in ipairs(names_of(index.where) or {}) do
-    conditions[i] = ("%s = %s"):format(name, alternatives_of(index.where[name]))
+    local values = index.where[name]
+    local excluded = values ~= "null" and values.except
+    conditions[i] = name
+      .. (excluded and " is not " or " = ")
+      .. alternatives_of(excluded or values)
   end
   return ("(%s)%s%s"):format(
     table.concat(index.columns, ", "),
@@ -174,10 +195,10 @@ function M.contents_of(index)
   )
 end
 
-local function named_indexes_of(place, declared, columns)
+local function named_indexes_of(place, declared, columns, level)
   local indexes, seen = {}, {}
   for i, name in ipairs(names_of(declared)) do
-    indexes[i] = named_index_of(place .. "." .. name, name, declared[name], columns)
+    indexes[i] = named_index_of(place .. "." .. name, name, declared[name], columns, level)
     local contents = M.contents_of(indexes[i])
     if seen[contents] then
       fail(
@@ -334,13 +355,13 @@ end
 
 -- Sets `indexes`, `named_indexes` and `search` in `result`, a table of the schema that has its
 -- columns and its key. `declared` is the table's declaration.
-function M.declare(place, declared, result)
+function M.declare(place, declared, result, level)
   local columns, with_name, without_name = by_name(result.columns), {}, declared.indexes
   if declared.indexes == nil or type(declared.indexes) == "table" then
     with_name, without_name = split(declared.indexes or {})
   end
   result.indexes = unnamed_indexes_of(place .. ".indexes", without_name, columns)
-  local named = named_indexes_of(place .. ".indexes", with_name, columns)
+  local named = named_indexes_of(place .. ".indexes", with_name, columns, level)
   add_reference_indexes(named, result)
   if #named > INDEXES_MAX then
     fail(

@@ -143,7 +143,7 @@ local function table_of(place, declared, level)
   end
   local result = { columns = columns, key = key }
   fills.declare(place, declared, result)
-  indexes.declare(place, declared, result)
+  indexes.declare(place, declared, result, level)
   if keep_ms ~= nil then
     keep_ms = math.type(keep_ms) and math.tointeger(keep_ms) or 0
     if keep_ms < 1 or keep_ms > KEEP_MS_MAX then

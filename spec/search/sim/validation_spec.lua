@@ -35,6 +35,10 @@ local RULES = {
       return row.s and row.b and row.to and row.to ~= "É" and folded(row.s) .. row.b
     end,
   },
+  {
+    "'n', where = { s = { except = 'É' }, b = { except = null } }",
+    value = function(row) return row.s and row.s ~= "É" and row.b and row.n end,
+  },
   { is_reference = true },
 }
 
@@ -122,7 +126,7 @@ describe("the validation of a new rule by the leader", function()
     local folder <close>, met = shell.folder(), {}
     local function count(situation) met[situation] = true end
     shell.write(folder.path .. "/fsm.lua", APP:format "")
-    depth.each_seed(depth(6, 48), function(seed) play(seed, folder.path, count) end)
+    depth.each_seed(depth(7, 49), function(seed) play(seed, folder.path, count) end)
     if not depth.is_deep then return end
     for i, situation in ipairs { "crash", "isolate", "deploy", table.unpack(RULES) } do
       assert(met[situation], "no seed has met situation " .. i)

@@ -442,6 +442,20 @@ describe("an import into SQL tables with rules", function()
     must("deploy", path "app.lua", "--yes")
   end)
 
+  cluster.it(
+    "does not count the values that a unique index leaves out as duplicates",
+    function()
+      local partial =
+        APP:gsub('"badge", unique = true', '%0, where = { badge = { except = "" } }')
+      shell.write(path "partial.lua", partial)
+      must("deploy", path "partial.lua", "--yes")
+      local twins = ('{"table":"people","row":{"id":%d,"badge":%q}}\n'):rep(2)
+      expect.exit(0, import(twins:format(830, "", 831, ""), "--dry-run"))
+      says(1, "by_badge", import(twins:format(830, "b", 831, "b"), "--dry-run"))
+      must("rollback", "--yes")
+    end
+  )
+
   cluster.it("says once that it waits for an unfinished index, and then continues", function()
     shell.write(path "lines", rows(1, 3))
     local reject = [[if nth == 2 or nth == 3 then

@@ -219,6 +219,8 @@ describe("a named index in the file", function()
         { columns = { "name", "f", "id" } },
         { columns = { "n", "name" }, where = { n = { 0, 1 } } },
         { columns = { "f", "name" }, where = { f = "null" } },
+        { columns = { "n", "name" }, where = { n = { except = "null" } } },
+        { columns = { "name" }, where = { name = { except = { "" } } } },
       } do
         local schema = declare(schema_of(key, declared))
         for _ = 1, 2 do -- without and with statistics
@@ -284,6 +286,47 @@ describe("a named index in the file", function()
     assert.same({ 2, "2.0" }, { row[5], tostring(row[10]) })
     writer:__close()
     assert.equal(499, sql_file.inspect(folder))
+  end)
+
+  it("serves the SELECTs whose condition implies its `except`, and no others", function()
+    declare(schema_of({ "id" }, { columns = { "s" } }))
+    fill(
+      400,
+      function(id) return { id = id, s = "s" .. id // 4, n = ({ 1, 2, 3 })[id % 4] } end
+    )
+    for _, case in ipairs {
+      { { 1 }, "n != 1", rows = 2, plan = "SEARCH" },
+      { { 1 }, "n IS NOT NULL AND n <> 1", rows = 2, plan = "SEARCH" },
+      { { 1 }, "n NOT IN (1)", rows = 2, plan = "SEARCH" },
+      { { 1 }, "n IS NOT 1", rows = 3, plan = "SCAN" },
+      { { 1, 2 }, "n NOT IN (1, 2)", rows = 1, plan = "SEARCH" },
+      { { 1, 2 }, "n != 1", rows = 2, plan = "SCAN" },
+      { "null", "n IS NOT NULL", rows = 3, plan = "SEARCH" },
+      { "null", "n = 2", rows = 1, plan = "SEARCH" },
+    } do
+      declare(schema_of({ "id" }, { columns = { "s" }, where = { n = { except = case[1] } } }))
+      assert(writer:run "scan")
+      local sql = "SELECT id FROM t WHERE s = 's7' AND " .. case[2]
+      assert.equal(case.rows, #select(sql), sql)
+      assert.equal(case.plan, select("EXPLAIN QUERY PLAN " .. sql)[1].detail:match "%u+", sql)
+    end
+  end)
+
+  it("with `except` is scanned instead of its table, but not instead of a search", function()
+    local schema = schema_of(
+      { "id" },
+      { columns = { "s" }, where = { s = { except = { "" } } } }
+    )
+    schema.t.indexes = { { "n" } }
+    declare(schema)
+    fill(2000, function(id) return { id = id, s = "s" .. id, n = id // 1990 } end)
+    assert(writer:run "scan")
+    local sql = "EXPLAIN QUERY PLAN SELECT * FROM t WHERE s != ''"
+    assert.matches("^SCAN.*t.x:", select(sql)[1].detail)
+    assert.matches("^SEARCH.*id>", select(sql .. " AND id > 1990")[1].detail)
+    assert.matches("^SEARCH.*id>", select(sql:gsub("%*", "id") .. " AND id > 1990")[1].detail)
+    assert.matches("^SEARCH.*n>", select(sql .. " AND n > 0")[1].detail)
+    assert.matches("^SEARCH.*t.x:", select(sql .. " AND s = 's7'")[1].detail)
   end)
 
   it("serves IS NULL for a column that is newer than the rows", function()

@@ -10,6 +10,9 @@ local PLAIN, SEARCH = 'indexes = { { "name" } }', 'search = { "name" }'
 local FOLDED = 'indexes = { by = { "name", ignore_case = true } }'
 local PARTIAL = [[indexes = { by = { "name",
   where = { open = true, status = { "b", "a" }, x = "k", z = null } } }]]
+local EXCEPT = [[indexes = { by = { "name", where = { name = { except = "" },
+  status = { except = { "b", "a" } }, z = { except = null } } } }]]
+local NEGATED = "name != '' AND status NOT IN ('a', 'b') AND z IS NOT NULL"
 local JOIN = "JOIN t_search(prefixes(:text)) USING (id)"
 local COLLATED = "WHERE name = :text COLLATE ignore_case"
 local CONDITION = "open = 1 AND status IN ('a', 'b') AND x = x'6b' AND z IS NULL"
@@ -27,6 +30,7 @@ end
 
 describe("check advises", function()
   for advice, case in pairs {
+    [NEGATED] = { EXCEPT, "WHERE name = :text", EXCEPT, "WHERE name = :text AND " .. NEGATED },
     ['add "name" to the table\'s `search`'] = { PLAIN, "WHERE name LIKE :text", SEARCH, JOIN },
     ["words, join t_search(prefixes(:text)) USING (id)"] = {
       SEARCH,

@@ -314,6 +314,23 @@ describe("a new index or reference", function()
     assert.same(FAILED, stages())
   end)
 
+  it(
+    "allows an excepted value at once, while the retired index keeps the others unique",
+    function()
+      start(1001, UNIQUE)
+      local change = [[t.indexes.by_v.where = { v = { except = 1 } }
+    function fsm.migrate(_, _, ctx)
+      ctx.sql.put("t", { id = 0, v = 1 })
+      local _, err = pcall(ctx.sql.put, "t", { id = -1, v = 2 })
+      return { code = err.code, is_left_out = not ctx.sql.get("t.by_v", { v = 1 }) }
+    end]]
+      deploy(UNIQUE .. change, 2)
+      c:settle()
+      assert.same({ code = "duplicate", is_left_out = true }, c:state "n1")
+      assert.is_nil(stages())
+    end
+  )
+
   it("cascades to children in many pages of the file", function()
     start(0, REFERS .. "t.columns.p.on_delete = 'cascade'")
     run [[for i = 0, 3 do sql.put('parents', { id = i }) end

@@ -43,7 +43,7 @@ struct survey {
 struct index {
     char columns[ROWS_KEY_MAX][2 * ROWS_NAME_MAX]; /* each with its collation */
     int count;
-    bool is_partial;
+    int64_t rows;         /* an estimate */
     struct buffer source; /* the text after FROM, with a WHERE clause and a final zero */
 };
 
@@ -159,7 +159,10 @@ static void describe_index(struct survey *survey, const char *name, struct index
         if (table->named[i].where.size == 0) continue;
         survey->result = sql_find_index(survey->db, table, &table->named[i], other);
         if (strcmp(name, other) != 0) continue;
-        index->is_partial = true;
+        /* A partial index is assumed to omit most rows, so that SQLite prefers it to a scan. One
+         * with only `except` may have nearly all rows, and scanning it must not replace a search.
+         */
+        index->rows /= index_selects_values(&table->named[i]) ? VALUES_MIN : 2;
         sql_append_conditions(&index->source, table, &table->named[i]);
     }
     buffer_append_byte(&index->source, 0);
@@ -245,10 +248,9 @@ static int64_t count_nulls(struct survey *survey, const struct index *index)
 /* Both ends are sampled, because one is often filled by a placeholder such as 0. */
 static void sample_index(struct survey *survey, const char *name, bool is_key)
 {
-    struct index index = {0};
+    struct index index = {.rows = survey->rows};
     describe_index(survey, name, &index);
-    /* A partial index is assumed to omit most rows, so that SQLite prefers it to a scan. */
-    const int64_t rows = index.is_partial ? survey->rows / VALUES_MIN : survey->rows;
+    const int64_t rows = index.rows;
     struct prefix prefixes[ROWS_KEY_MAX] = {0};
     int64_t figures[1 + ROWS_KEY_MAX] = {rows}, limit = rows / VALUES_MIN;
     sample_end(survey, &index, "ASC", prefixes);

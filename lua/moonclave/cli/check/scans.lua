@@ -74,13 +74,17 @@ local function literal_of(value, column)
   return "'" .. value:gsub("'", "''") .. "'"
 end
 
-local function term_of(values, column)
-  if values == "null" then return column.name .. " IS NULL" end
+local TERMS = { null = "%s IS NULL", one = "%s = %s", list = "%s IN (%s)" }
+local NEGATED_TERMS = { null = "%s IS NOT NULL", one = "%s != %s", list = "%s NOT IN (%s)" }
+
+local function term_of(values, column, terms)
+  if values == "null" then return terms.null:format(column.name) end
+  if values.except then return term_of(values.except, column, NEGATED_TERMS) end
   local literals = {}
   for i, value in ipairs(values) do
     literals[i] = literal_of(value, column)
   end
-  return (values[2] and "%s IN (%s)" or "%s = %s"):format(
+  return (values[2] and terms.list or terms.one):format(
     column.name,
     table.concat(literals, ", ")
   )
@@ -89,7 +93,7 @@ end
 local function condition_of(where, columns)
   local terms = {}
   for i, column in ipairs(names.of(where)) do
-    terms[i] = term_of(where[column], columns[column])
+    terms[i] = term_of(where[column], columns[column], TERMS)
   end
   return table.concat(terms, " AND ")
 end

@@ -122,6 +122,7 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---@field ignore_case? boolean Compares strings without regard to case.
 ---@field where? table<string, any> Limits the index to the rows in which each of the given columns
 ---  has the given value, or one of a list of values. `null` selects the rows in which it is NULL.
+---  `{ except = VALUES }` selects the rows in which it is neither NULL nor one of those values.
 
 ---The name of a type in an [argument declaration](apps.md#arguments).
 ---@alias moonclave.type "any"|"boolean"|"integer"|"list"|"number"|"string"|"table"

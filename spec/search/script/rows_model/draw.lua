@@ -56,6 +56,7 @@ local function draw_index(columns)
         or { column_value(tested), column_value(tested) },
     }
   end
+  if tested and random(3) == 1 then index.where[tested] = { except = index.where[tested] } end
   for i = 1, math.min(#names, random(3) + (index.unique and 1 or 0)) do
     index[i] = table.remove(names, random(#names))
     if index[i] == "a" or index[i] == "string" then index.ignore_case = sometimes(2, true) end

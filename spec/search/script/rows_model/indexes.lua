@@ -28,14 +28,19 @@ local function compare(a, b, count)
   return 0
 end
 
-local function has_row(index, row)
-  if not index.where then return true end
-  local column, values = next(index.where)
-  if values == "IS NULL" then return row[column] == nil end
-  for _, value in ipairs(values) do
-    if row[column] == value then return true end
+local function satisfies(value, condition)
+  if condition == "IS NULL" then return value == nil end
+  if condition.except then return value ~= nil and not satisfies(value, condition.except) end
+  for _, listed in ipairs(condition) do
+    if value == listed then return true end
   end
   return false
+end
+
+local function has_row(index, row)
+  if not index.where then return true end
+  local column, condition = next(index.where)
+  return satisfies(row[column], condition)
 end
 
 local function has_prefix(index, row, prefix, count)

@@ -20,6 +20,7 @@ local REFERS = 't.columns.p.references = "p" '
 local SET_NULL = REFERS .. 't.columns.p.on_delete = "set_null" '
 local UNIQUE =
   't.indexes = { i = { "s", unique = true, ignore_case = true, where = { x = { 2, 1 } } } } '
+local WHERE = 't.indexes = { i = { "s", where = { %s } } }'
 local SEARCH = 't.search = { "s" } '
 local ALL = REFERS .. UNIQUE .. SEARCH
 local RENAMED = [[
@@ -86,6 +87,12 @@ describe("the declaration of a table", function()
       ['t.indexes = { i = { "s", where = { x = 0.5 } } }'] = "Numbers must be whole",
       ['t.indexes = { i = { "s", where = { x = null } } }'] = "the column is not optional",
       ['t.indexes = { i = { "s", where = { p = { 1, null } } } }'] = "write `p = null`",
+      [WHERE:format "s = { except = {} }"] = "where.s.except must be a value, or a list",
+      [WHERE:format "x = { except = { except = 1 } }"] = "where.x.except must be a value",
+      [WHERE:format "s = { except = 1 }"] = 'where.s.except must fit the type "string"',
+      [WHERE:format "s = { except = null }"] = "the column is not optional",
+      [WHERE:format "x = { except = 1, 2 }"] = "nothing beside `except`",
+      [WHERE:format "p = { except = { 1, null } }"] = "always leaves out NULL",
       ['t.indexes = { i = { "s DESC" } }'] = "can be read in both directions",
       ["t.columns.p.unique = true"] = "Declare a unique index",
       ['t.unique = { "s" }'] = "Declare a unique index",
@@ -125,6 +132,16 @@ describe("the declaration of a table", function()
     assert.equal(
       'a reference from t.p to p, with on_delete = "set_null"',
       schema.compare(declare "", tables).adds[2]
+    )
+  end)
+
+  it("can leave values out of an index from level 3 on, which the tools show", function()
+    local edit =
+      WHERE:format "b = { except = false }, p = { except = null }, x = { except = { 2, 1, 2 } }"
+    assert.matches("where.b.except needs level 3, .* finalize", declare(edit, 2))
+    assert.equal(
+      "i: (s) where b is not false, p is not null, x is not 1 or 2",
+      sql.describe(declare(edit))[2].indexes
     )
   end)
 

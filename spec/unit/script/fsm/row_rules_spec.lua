@@ -102,6 +102,18 @@ describe("the rules of SQL tables", function()
     assert.equal("by_mail", rejected "sql.update('users', { id = 7 }, { gone = null })".index)
   end)
 
+  -- Headscale has this rule for the prefixes of its pre-authentication keys
+  -- (github.com/juanfont/headscale at 0bdff615, hscontrol/db/schema.sql).
+  it("keep a string unique unless it is empty or NULL", function()
+    local change = "fsm.sql.tables.users.indexes.by_mail.where = { mail = { except = '' } }"
+    assert.equal("ok", machine:upgrade(app(change), entry()))
+    run "put('users', { id = 3, mail = '' }) put('users', { id = 4, mail = '' })"
+    assert.equal("by_mail", rejected "sql.update('users', { id = 3 }, { mail = 'ä' })".index)
+    assert.is_true(run "return sql.get('users.by_mail', { mail = '' }) == nil")
+    assert.equal(1, count "users.by_mail")
+    assert.matches("duplicate rows", outcome("script_error", machine:upgrade(app(), entry())))
+  end)
+
   it("do not read the parent again if an update keeps the reference", function()
     run "put('users', { id = 3, mail = ('x'):rep(1000000) }) put('nodes', { id = 1, user = 3 })"
     local limited = "return (moonclave.limited(3000, function() %s end, tostring))"

@@ -52,7 +52,12 @@ fsm.sql = {
       },
       key = { "id" },
       indexes = {
-        by_name = { "name", unique = true, ignore_case = true, where = { active = true } },
+        by_name = {
+          "name",
+          unique = true,
+          ignore_case = true,
+          where = { active = true, name = { except = "" } },
+        },
       },
     },
     visits = { columns = { page = "string" }, key = { "page" }, keep_ms = DAY_MS },
