@@ -44,7 +44,8 @@ describe("the commands of", function()
   } do
     follows(reader.path(topic))
   end
-  follows(reader.path "actions")
+  follows(reader.path "actions", reader.path "write-a-worker")
+  follows(reader.path "routes", reader.path "write-a-task")
   follows(reader.path "backfill")
   follows(reader.path "repair-data")
   follows(reader.path "add-an-index")
@@ -53,7 +54,6 @@ describe("the commands of", function()
     "quick",
     "apps",
     "timers",
-    "routes",
     "modules",
     "deploy-a-change",
     "roll-back",
@@ -67,12 +67,24 @@ describe("the commands of", function()
   end
   follows(
     reader.path "operating",
+    reader.path "move-a-node",
     reader.path "experimental",
     reader.path "failures",
     reader.path "repair-tools",
     reader.path "inspect-tools"
   )
   follows(reader.path "back-up", reader.path "restore-a-backup", reader.path "backup")
+end)
+
+it("the Lua fragments in the how-to guides and the concepts compile", function()
+  local count = 0
+  for _, page in ipairs(shell.lines(shell.must "ls src/guide/howto/* src/guide/concepts/*")) do
+    for block in cluster.read_file(page):gmatch "```lua fragment\n(.-)```" do
+      assert(load(block, "@" .. page))
+      count = count + 1
+    end
+  end
+  assert.is_true(count > 10)
 end)
 
 it(
