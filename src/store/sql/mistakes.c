@@ -11,6 +11,10 @@
 #define ANY              UINT64_MAX
 #define EVERY_SECOND     UINT64_C(0xaaaaaaaaaaaaaaaa)
 
+/* The functions whose JSON text is followed by paths, or by pairs of a path and a value. */
+#define PATH_TAKERS "json%_extract json%_remove json%_each json%_tree json_type json_array_length"
+#define PAIR_TAKERS "json%_set json%_insert json%_replace"
+
 #define SHORTER   "search for a shorter text"
 #define SEND_PATH "send a path such as $.name"
 #define SEND_JSON "send the argument as JSON text"
@@ -27,11 +31,11 @@ static const struct mistake {
     {"the text of a search", "words prefixes", IN_CALL, ANY, SHORTER},
     {"fts5: syntax error", "%_search match", ON_RIGHT, ARGUMENT(1), "send only words"},
     {"ESCAPE expression", "escape", ON_RIGHT, ARGUMENT(1), "send one character"},
-    {"JSON path", "json%_extract json%_remove json%_each json%_tree json_type json_array_length",
-     IN_CALL, ~ARGUMENT(1), SEND_PATH},
-    {"JSON path", "json%_set json%_insert json%_replace", IN_CALL, EVERY_SECOND, SEND_PATH},
+    {"JSON path", PATH_TAKERS, IN_CALL, ~ARGUMENT(1), SEND_PATH},
+    {"JSON path", PAIR_TAKERS, IN_CALL, EVERY_SECOND, SEND_PATH},
     {"JSON path", "->%", ON_RIGHT, ARGUMENT(1), SEND_PATH},
-    {"malformed JSON", "json%", IN_CALL, ARGUMENT(1), SEND_JSON},
+    {"malformed JSON", PATH_TAKERS " " PAIR_TAKERS, IN_CALL, ARGUMENT(1), SEND_JSON},
+    {"malformed JSON", "json jsonb json_pretty", IN_CALL, ARGUMENT(1), SEND_JSON},
     {"malformed JSON", "->%", ON_LEFT, 0, SEND_JSON},
     {"integer overflow", "abs", IN_CALL, ANY, "send a number that is closer to zero"},
     {"must be a positive integer", "ntile nth_value", IN_CALL, ANY, "send a number from 1"},
