@@ -79,6 +79,14 @@ describe("a join with a collation", function()
     end)
   end
 
+  it("matches texts of different lengths with INDEXED BY", function()
+    local sql = [[SELECT o.id FROM orders AS o CROSS JOIN stock AS p %s
+      ON o.name = p.name COLLATE ignore_case AND p.id %% 9]]
+    local plan = select("EXPLAIN QUERY PLAN " .. sql:format "")
+    local index = plan[#plan].detail:match "INDEX (.-) %("
+    assert.equal(3, #select(sql:format('INDEXED BY "' .. index .. '"')))
+  end)
+
   it("leaves the connection with automatic indexes, and restricted to SELECTs", function()
     local sql = "SELECT o.id FROM orders AS o CROSS JOIN parts AS p ON o.name = p.name"
     select(sql .. " COLLATE ignore_case")
