@@ -145,7 +145,7 @@ char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX])
                  budget->block_max);
         break;
     case BUDGET_STATE: fsm_full_text(fsm, text); break;
-    case BUDGET_INDEX:
+    case BUDGET_REFUSED:
         if (fsm->rows.missed_index[0])
             snprintf(text, FSM_MESSAGE_MAX, "the index %s is not ready", fsm->rows.missed_index);
         else
@@ -188,14 +188,19 @@ void fsm_write_failure(struct fsm *fsm, struct buffer *reply)
     mp_write_string(mp_put(&map, "traceback"), fsm_traceback(fsm));
 }
 
+const char *fsm_refusal_code(const struct fsm *fsm)
+{
+    return fsm->rows.missed_index[0] ? "index_not_ready" : "importing";
+}
+
 /* Because of its status, this reply is not stored for retries (reply_is_final). */
-void fsm_write_missed_index(struct fsm *fsm, struct buffer *reply)
+void fsm_write_refusal(struct fsm *fsm, struct buffer *reply)
 {
     char text[FSM_MESSAGE_MAX];
     buffer_clear(&fsm->scratch);
     buffer_append_format(&fsm->scratch, "%s: try again later", fsm_failure_text(fsm, text));
     struct mp_map map = mp_map_begin(reply);
-    mp_put_text(&map, "code", fsm->rows.missed_index[0] ? "index_not_ready" : "importing");
+    mp_put_text(&map, "code", fsm_refusal_code(fsm));
     mp_write_string(mp_put(&map, "message"), buffer_slice(&fsm->scratch));
     mp_put_u64(&map, "retry_after_ms", 1000);
     mp_put_u64(&map, "status", 503);

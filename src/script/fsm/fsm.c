@@ -521,8 +521,8 @@ static enum error_code run_call(struct fsm_call *call, enum fsm_mode mode)
     if (code == ERROR_COMMAND_FAILED || code == ERROR_INTERNAL) {
         call->reply->size = before;
         if (code == ERROR_COMMAND_FAILED && fsm_reject_mistake(call)) return ERROR_REJECTED;
-        if (fsm->budget.stop == BUDGET_INDEX) {
-            fsm_write_missed_index(fsm, call->reply);
+        if (fsm->budget.stop == BUDGET_REFUSED) {
+            fsm_write_refusal(fsm, call->reply);
             return ERROR_REJECTED;
         }
         fsm_write_failure(fsm, call->reply);

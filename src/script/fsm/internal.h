@@ -45,7 +45,7 @@ struct fsm_rows {
     struct read_record record;
     bool has_live_readers; /* A live query has read a row. */
     bool is_importing;
-    /* After BUDGET_INDEX: "TABLE.INDEX", or "" if an import has locked a table. */
+    /* After BUDGET_REFUSED: "TABLE.INDEX", or "" if an import has locked a table. */
     char missed_index[2 * ROWS_NAME_MAX + 1];
 
     /* The remaining fields stand in for local buffers, which a Lua error would leak, and which each
@@ -396,7 +396,7 @@ bool unfinished_has_locks(const struct fsm *fsm);
 /* Fails with SCRIPT if deploying `next` could convert partial data, or rename a locked table. */
 enum error_code unfinished_admit_deploy(const struct fsm *fsm, const struct fsm *next,
                                         struct error *error);
-/* Ends a command with BUDGET_INDEX if the SQL table of this name is locked. */
+/* Ends a command with BUDGET_REFUSED if the SQL table of this name is locked. */
 void unfinished_check_rows(lua_State *L, struct slice name);
 /* These two do the same for the state. Call them only if fsm->obeys_locks. The first refuses a
  * table within a locked one. The second is for changing or copying the value of a key (null: of
@@ -504,8 +504,10 @@ char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX]);
 /* Appends the advice (base/advice.h) to a text that is not replicated, and returns the text. */
 const char *fsm_add_advice(char text[FSM_MESSAGE_MAX]);
 void fsm_write_failure(struct fsm *fsm, struct buffer *reply);
-/* Appends the rejection of a call that has ended with BUDGET_INDEX. */
-void fsm_write_missed_index(struct fsm *fsm, struct buffer *reply);
+/* Appends the rejection of a call that has ended with BUDGET_REFUSED. */
+void fsm_write_refusal(struct fsm *fsm, struct buffer *reply);
+/* Returns the code of that rejection, as a static string. */
+const char *fsm_refusal_code(const struct fsm *fsm);
 /* Returns true if the open transaction has grown the state, which had `before` bytes, to more than
  * state_bytes_max. */
 bool fsm_is_full(const struct fsm *fsm, uint64_t before);

@@ -59,8 +59,8 @@ static int run_with_rollback(struct fsm *fsm, uint64_t *written)
     return status;
 }
 
-/* With `is_refusable`, an index that is not ready ends only the savepoint, which then returns nil
- * and a message. */
+/* With `is_refusable`, BUDGET_REFUSED ends only the savepoint, which then returns nil, a message
+ * and a code. */
 static int run_savepoint(lua_State *L, int64_t steps, bool is_refusable)
 {
     struct fsm *fsm = fsm_of(L);
@@ -78,9 +78,11 @@ static int run_savepoint(lua_State *L, int64_t steps, bool is_refusable)
     fsm->caller = caller;
     budget_end_share(&fsm->budget, share);
     const bool is_refused =
-        is_refusable && status == LUA_ERRRUN && fsm->budget.stop == BUDGET_INDEX;
+        is_refusable && status == LUA_ERRRUN && fsm->budget.stop == BUDGET_REFUSED;
     char reason[FSM_MESSAGE_MAX];
+    const char *code = NULL;
     if (is_refused) {
+        code = fsm_refusal_code(fsm);
         fsm_failure_text(fsm, reason);
         budget_resume(L);
     }
@@ -92,7 +94,8 @@ static int run_savepoint(lua_State *L, int64_t steps, bool is_refusable)
     if (!is_refused) return sandbox_xpcall_results(L, status);
     lua_pushnil(L);
     lua_pushstring(L, reason);
-    return 2;
+    lua_pushstring(L, code);
+    return 3;
 }
 
 static int savepoint(lua_State *L)

@@ -330,10 +330,10 @@ static void retry_later(struct fsm *fsm, const struct machine_timer *timer, uint
 static void settle(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
                    const struct reply *reply)
 {
-    const bool awaits_index = fsm->budget.stop == BUDGET_INDEX, keeps = fsm_keeps_failures(fsm);
+    const bool is_refused = fsm->budget.stop == BUDGET_REFUSED, keeps = fsm_keeps_failures(fsm);
     const bool waits =
         keeps ? !reply_is_final(reply)
-              : awaits_index || (reply->code == ERROR_STATE_FULL && !fired_is_periodic(fsm));
+              : is_refused || (reply->code == ERROR_STATE_FULL && !fired_is_periodic(fsm));
     const bool is_kept = keeps && !waits && failures_is_failure(reply);
     if (waits) retry_later(fsm, timer, time_ms);
     if (is_kept) {
@@ -343,7 +343,7 @@ static void settle(struct fsm *fsm, const struct machine_timer *timer, uint64_t 
         failures_keep(fsm, timer, time_ms, code, message);
     }
     /* The health report names the index or the import instead of the timers that wait for it. */
-    if (!awaits_index) fsm_note_timer(fsm, timer, time_ms, is_kept ? ERROR_OK : reply->code, waits);
+    if (!is_refused) fsm_note_timer(fsm, timer, time_ms, is_kept ? ERROR_OK : reply->code, waits);
 }
 
 /* Runs the command of a timer that was taken from the queue. `bytes` is the size of the state
@@ -367,7 +367,7 @@ static enum error_code run_timer(struct fsm *fsm, const struct machine_entry *en
     /* The host limits the sum of these. A command that a limit has stopped may have been in a
      * walk over a Lua table, whose order differs between nodes, so it is charged all steps. */
     timer->steps = fsm->budget.steps_max;
-    if (fsm->budget.stop == BUDGET_RUNS || fsm->budget.stop == BUDGET_INDEX)
+    if (fsm->budget.stop == BUDGET_RUNS || fsm->budget.stop == BUDGET_REFUSED)
         timer->steps -= (uint64_t)fsm->budget.steps_left;
     fsm->timer = 0;
     fsm->entry = last;

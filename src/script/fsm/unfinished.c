@@ -92,7 +92,7 @@ bool unfinished_has_locks(const struct fsm *fsm)
 static void refuse(lua_State *L)
 {
     fsm_of(L)->rows.missed_index[0] = '\0';
-    budget_end(L, BUDGET_INDEX);
+    budget_end(L, BUDGET_REFUSED);
 }
 
 static struct state_value locks_below(struct state_value locks, struct state_key key)

@@ -48,7 +48,7 @@
 #define RESULTS_MAX     100000 /* A C function may return this many values. */
 
 /* Why a call was ended. BUDGET_MEMORY: a query exceeds memory_max. BUDGET_STATE: a command adds
- * more to the state than state_bytes_max allows. BUDGET_INDEX: an SQL index is not ready, or an
+ * more to the state than state_bytes_max allows. BUDGET_REFUSED: an SQL index is not ready, or an
  * import has locked a table. */
 enum budget_stop {
     BUDGET_RUNS,
@@ -57,7 +57,7 @@ enum budget_stop {
     BUDGET_MEMORY,
     BUDGET_BLOCK,
     BUDGET_STATE,
-    BUDGET_INDEX,
+    BUDGET_REFUSED,
     BUDGET_EXHAUSTED,
     BUDGET_INTERRUPTED
 };
@@ -164,7 +164,7 @@ uint64_t budget_steps_available(const struct budget *budget);
 bool budget_take(struct budget *budget, uint64_t steps);
 /* Ends the command: raises now and in every further instruction. */
 int budget_end(lua_State *L, enum budget_stop why);
-/* Lets the script continue after a protected call has ended with BUDGET_INDEX. May raise, because
+/* Lets the script continue after a protected call has ended with BUDGET_REFUSED. May raise, because
  * it charges for the instructions since the last tick. */
 void budget_resume(lua_State *L);
 /* A script in Lua 5.1 may survive its own stack overflow. Call this before budget_rethrow to allow

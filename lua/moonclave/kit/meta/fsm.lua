@@ -374,14 +374,16 @@ function moonclave.as_app() end
 function moonclave.limited(steps, f, handler, ...) end
 
 ---Calls a function in a [savepoint](#moonclavesavepoint), and lets the command continue if the
----function needs an index that is not ready. The function's changes are then rolled back, and the
----caller should try again later. This function needs compatibility level 3, and is nil before.
+---function needs an index that is not ready, or a table that an import has locked. The function's
+---changes are then rolled back, and the caller should try again later. This function needs
+---compatibility level 3, and is nil before.
 ---@param f function The function to call.
 ---@param handler fun(err: any): any The handler for errors that `f` raises.
 ---@param ... any The arguments to pass to `f`.
----@return boolean? returned True if `f` returned, false if it raised an error, and nil if it needs
----  an index that is not ready.
----@return any ... The results of `f`, the result of the handler, or a message that names the index.
+---@return boolean? returned True if `f` returned, false if it raised an error, and nil if it must
+---  wait for an index or an import.
+---@return any ... The results of `f`, or the result of the handler. After nil, they are a message
+---  and the code `index_not_ready` or `importing`.
 function moonclave.refusable(f, handler, ...) end
 
 ---Calls a function as `xpcall` does, and allows it to exit early with `moonclave.stop`. The changes

@@ -1,5 +1,6 @@
 -- Workflows that wait because the app's code was refused for the moment: it needs an index that is
--- not ready, or a compensation or on_end was rejected with a status that means "try again".
+-- not ready or a table that an import has locked, or a compensation or on_end was rejected with a
+-- status that means "try again".
 --
 --   state.refused[key(run.refused_at, id)]  a workflow that waits. The table exists only if needed:
 --     steps[place]  the `kind`, `name` and `failure` of each refused step
@@ -53,12 +54,13 @@ local function pass_on(err) return err end
 local function results_of(returned, ...)
   if returned then return ... end
   if returned == false then error((...), 0) end
-  return nil, { code = "index_not_ready", message = ..., status = 503 }, false, true
+  local message, code = ...
+  return nil, { code = code, message = message, status = 503 }, false, true
 end
 
 ---Calls ctx.try or ctx.query, and returns its results. If the code needs an index that is not
----ready, returns nil, that rejection, false and true. Below level 3, such code ends the whole
----command instead, and its timer or its client repeats it.
+---ready or a locked table, returns nil, that rejection, false and true. Below level 3, such code
+---ends the whole command instead, and its timer or its client repeats it.
 function M.call(call, name, arguments)
   if not moonclave.refusable then return call(name, arguments) end
   return results_of(moonclave.refusable(call, pass_on, name, arguments))

@@ -333,7 +333,7 @@ local function postpone(pass)
   stop(pass)
 end
 
--- Handles a new step that needs an index which is not ready (refusals.lua). A branch that drains
+-- Handles a new step that must wait for an index or an import (refusals.lua). A branch that drains
 -- ends there, as at any other step that would wait.
 local function refuse(pass, step, err)
   local is_branch = pass.branch ~= ""

@@ -55,6 +55,19 @@ describe("an import that has locked tables", function()
     import { table = "orders", row = { id = 1 } }
   end)
 
+  it("is named by the code of a workflow's step that waits for it", function()
+    local source = APP:format(2):gsub("local fsm =", "%0 require 'moonclave.app'"):gsub(
+      "return fsm$",
+      [[local flows = fsm.use("flows", require "moonclave.workflows")
+      function flows.define.read(flow) flow:command("run", "sql.get('orders', { id = 1 })") end %0]]
+    )
+    assert.equal("ok", (machine:upgrade(fsm.bundle { ["fsm.lua"] = source }, entry())))
+    assert.equal("ok", (machine:apply(entry(), "flows.start", { id = "a", name = "read" })))
+    machine:advance(entry())
+    local _, workflow = machine:query("flows.get", { id = "a" })
+    assert.matches("^importing", workflow.waits[1].failure)
+  end)
+
   for _, code in ipairs {
     "pcall(sql.put, 'orders', { id = 2 })",
     "sql.get('orders', { id = 2 })",

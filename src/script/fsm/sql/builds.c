@@ -181,7 +181,7 @@ void rows_require_index(lua_State *L, const struct sql_table *table, const struc
     if (state_reading)
         state_read_key(state_system_root(fsm->state), state_key_integer(PART_BUILDS));
     name_of((struct rule){table, .index = index}, fsm->rows.missed_index);
-    budget_end(L, BUDGET_INDEX);
+    budget_end(L, BUDGET_REFUSED);
 }
 
 /* ---- checking rows ---- */
