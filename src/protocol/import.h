@@ -13,6 +13,8 @@
  *                            it. New ids are above `last_id`. The reply is {index, last_id}: the
  *                            log index of the command, and the number above which ids continue.
  *                            It also has `unfinished` if script/fsm/unfinished.c has records.
+ *   {abandons, fence, since} is the same for the empty import of `--abandon`, from level 3 on. An
+ *                            import that still runs then learns why it has ended.
  *   {since}                  continues the import that began at the log index `since`.
  */
 #ifndef MOONCLAVE_PROTOCOL_IMPORT_H
@@ -34,7 +36,7 @@ static inline bool import_is(struct slice body)
 
 struct import_header {
     uint64_t since, fence, last_id;
-    bool begins;
+    bool begins, abandons;
 };
 
 /* Returns true, and fills *header, if the body is that of an import and has a header. */
@@ -46,6 +48,7 @@ static inline bool import_read_header(struct slice body, struct import_header *h
     if (!mp_read_array(&reader, &(uint32_t){0}) || !mp_skip(&reader, &first)) return false;
     *header = (struct import_header){0};
     header->begins = mp_get_u64(first, "fence", &header->fence);
+    header->abandons = mp_is_true(first, "abandons");
     if (!mp_get_u64(first, "last_id", &header->last_id)) header->last_id = 0;
     return mp_get_u64(first, "since", &header->since);
 }

@@ -11,16 +11,21 @@
  */
 #include "replica/internal.h"
 
+#include "base/level.h"
 #include "protocol/import.h"
 
 /* A restore skips 2^32 ids beyond the fence offset (offsets.h). That covers a counter of ids that
  * is up to this far above the offset, so a higher id must raise the offset itself. */
 #define ID_LEAD_MAX (UINT64_C(1) << 31)
+/* The import_index after `moonclave import --abandon`. No import begins at this log index. */
+#define ABANDONED_INDEX INT64_MAX
 
 /* Returns the event that has ended the import, or null. */
 static const char *obstacle(const struct system *system, const struct import_header *header)
 {
     if (system->restored_index > header->since) return "a restore has replaced the data";
+    if (!header->begins && system->import_index == ABANDONED_INDEX)
+        return "an operator has run `moonclave import --abandon`";
     if (!header->begins && system->import_index != header->since)
         return system->import_index == 0 ? "the cluster was recovered" : "another import has begun";
     if (system->app_index > header->since) return "a deploy has changed the app";
@@ -39,7 +44,9 @@ enum error_code import_admit(struct replica *replica)
         header.fence = header.last_id;
     if (header.fence >= IMPORT_FENCE_LIMIT)
         return reject(replica, ERROR_COMMAND_FAILED, "an import's fence must be below 2^52");
-    if (header.begins) system_set_import(&replica->system, replica->entry.index);
+    const bool abandons = header.abandons && replica->system.level >= LEVEL_REPAIRS;
+    if (header.begins)
+        system_set_import(&replica->system, abandons ? ABANDONED_INDEX : replica->entry.index);
     if (header.fence > 0) {
         system_pass_fence(&replica->system, header.fence);
         replica->invalidations++; /* ctx.epoch has changed. */

@@ -574,6 +574,14 @@ describe("an import beside the app's clients", function()
     must("import", "--abandon", "--yes")
   end)
 
+  cluster.it("says that it was abandoned while it ran, and mentions no locks", function()
+    local lines = '{"path":["items"],"value":{}}\n' .. rows(1, 2001)
+    local text = expect.exit(1, import_with(lines, 3, "import --abandon --yes --addr %s"))
+    assert.matches("an operator has run `moonclave import --abandon` during", text, 1, true)
+    assert.not_matches("commands cannot use them", text)
+    assert.equal(200, add())
+  end)
+
   cluster.it("mentions its locks if it cannot tell whether it has begun", function()
     shell.write(path "lines", '{"table":"t","rows":[]}')
     local lose = 'if nth == 1 then return nil, { code = "timeout", message = "late" } end'

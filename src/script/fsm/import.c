@@ -32,10 +32,10 @@
 
 /* A write is an array of these fields, each as msgpack. A field that it lacks has no bytes. */
 enum { PATH, VALUE, EXPIRES, ABSENT, ROW, TABLE, RANGE, CANCEL, SINCE, FENCE, LAST_ID };
-enum { UNFINISHED = LAST_ID + 1, LINE, FINISHED, FIELDS }; /* from level 3 on */
+enum { UNFINISHED = LAST_ID + 1, LINE, FINISHED, ABANDONS, FIELDS }; /* from level 3 on */
 static const char *const field_names[FIELDS] = {
-    "path",   "value", "expires", "absent",  "row",        "table", "range",
-    "cancel", "since", "fence",   "last_id", "unfinished", "line",  "finished"};
+    "path",  "value", "expires", "absent",     "row",  "table",    "range",   "cancel",
+    "since", "fence", "last_id", "unfinished", "line", "finished", "abandons"};
 
 /* The table that holds the key of a write. Consecutive records usually go to the same table. */
 struct parent {

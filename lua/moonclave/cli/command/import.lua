@@ -135,6 +135,20 @@ local function stop(job, code, why, first, unsure)
   fail(code, "%s. %s. To continue, add --from %d%s", why, done, first, job.warning)
 end
 
+-- Raises the error of an import that another operation has ended (src/replica/import.c).
+-- `progress` says which lines were sent.
+local function fail_ended(job, err, progress)
+  local why, warning = err.message, job.warning
+  if why:find("--abandon", 1, true) then
+    warning = warning:gsub(", and commands cannot.*", ", and are no longer locked")
+  elseif not job.record and why:find "^another import" then -- Level 2 cannot tell these apart.
+    why = why .. ", or an operator has run `moonclave import --abandon`"
+  end
+  local text = "%s. %s may have been changed or discarded since. "
+    .. "Check the data, and import the whole file again%s"
+  fail("conflict", text, why, progress, warning)
+end
+
 local function report_wait(job, number)
   if job.waiting_line == number then return end
   job.waiting_line = number
@@ -193,13 +207,10 @@ local function send(job, batch, first, last)
     return send(job, batch, first, last)
   end
   if err.code == "conflict" and job.sent > 0 then
-    fail(
-      "conflict",
-      "%s. It has stopped before line %d, and the earlier lines may have been changed or "
-        .. "discarded since. Check the data, and import the whole file again%s",
-      err.message,
-      number,
-      job.warning
+    fail_ended(
+      job,
+      err,
+      ("It has stopped before line %d, and the earlier lines"):format(number)
     )
   end
   -- A purge erases the stored reply, so that a retry cannot learn the outcome.
@@ -309,11 +320,7 @@ local function finish(job)
   end
   local err = remove_records(job, records, { since = job.since })
   if not err then return end
-  if err.code == "conflict" then
-    local text = "%s. All lines were sent, but may have been changed or discarded since. "
-      .. "Check the data, and import the whole file again%s"
-    fail(err.code, text, err.message, job.warning)
-  end
+  if err.code == "conflict" then fail_ended(job, err, "All lines were sent, but") end
   local text = "%s. All lines were sent: run `moonclave import --abandon` to end the import"
   fail(err.code, text, err.message)
 end
@@ -324,7 +331,9 @@ local function abandon(options, cluster)
     cluster:confirm "this ends all unfinished imports, and lets commands use their partial data"
   end
   local job, status = new_job(cluster, options), cluster:current_status()
-  local reply, err = submit(job, channel.pack { { fence = 0, since = status.applied_index } })
+  local header =
+    { fence = 0, since = status.applied_index, abandons = status.level >= 3 or nil }
+  local reply, err = submit(job, channel.pack { header })
   local records, lines = reply and reply.unfinished or {}, {}
   err = err or remove_records(job, records)
   if err then fail(err.code, "%s. Repeat the command", err.message) end
