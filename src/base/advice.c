@@ -122,6 +122,9 @@ static const struct row {
     {".references: there is no table `", "`",
      ": name only the table, as it is declared in sql.tables"},
     /* Rows. */
+    {"(migrate_steps_max): a delete", "'", ". Leave it to later commands" OR_RAISE(migrate_steps_max)},
+    {"(command_steps_max): a delete", "'",
+     ". Delete or update the children in several commands before you delete their parent" OR_RAISE(command_steps_max)},
     {"", "a query cannot write rows", ": use a command"},
     {"a command may read", "MiB of rows", ": read them in several commands"},
     {"", "a health function cannot read rows", ": keep its figures in the state"},

@@ -59,6 +59,9 @@ struct fsm_rows {
         struct buffer low, high;   /* the bounds of the rows that it has not visited yet */
         struct buffer key;         /* the primary key of the current row */
         struct buffer parent;      /* the key of the last parent that was found to exist */
+        /* the tables of the running delete, and of the last child that it has found, if any */
+        const struct sql_table *deleted, *children;
+        int64_t steps_before; /* budget.steps_left when that delete began */
     } child_scan;
 };
 

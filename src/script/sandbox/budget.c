@@ -5,6 +5,8 @@
 #include "script/sandbox/write_guards/stack.h"
 
 #include <assert.h>
+#include <stdarg.h>
+#include <stdio.h>
 
 /* Lua collects young objects after the heap has grown by this percentage. */
 #define YOUNG_PERCENT 10
@@ -113,6 +115,11 @@ static enum budget_stop check_limits(lua_State *L, struct budget *budget)
     return is_too_deep ? BUDGET_STACK : BUDGET_RUNS;
 }
 
+static bool has_cause(const struct budget *budget)
+{
+    return budget->cause_command != 0 && budget->cause_command == budget->commands;
+}
+
 /* Raises the error of a spent budget, whose position is on top. The texts here are for the steps
  * and the stack; the VM's owner replaces them for other reasons. */
 static int raise_spent(lua_State *L, const struct budget *budget)
@@ -123,6 +130,12 @@ static int raise_spent(lua_State *L, const struct budget *budget)
         lua_pushfstring(
             L, "stack overflow: more than %d nested calls, or %d values in their variables",
             CALLS_MAX, SLOTS_MAX);
+    else if (has_cause(budget) && budget->share > 0)
+        lua_pushfstring(L, "more than %I steps: is there too much data? Note that %s",
+                        (LUAI_UACINT)budget->share, budget->cause);
+    else if (has_cause(budget))
+        lua_pushfstring(L, "more than %I steps (%s_steps_max): %s", (LUAI_UACINT)budget->steps_max,
+                        budget->setting_prefix, budget->cause);
     else if (budget->share > 0)
         lua_pushfstring(L, "more than %I steps: is there an endless loop?",
                         (LUAI_UACINT)budget->share);
@@ -279,6 +292,7 @@ struct budget_share budget_begin_share(struct budget *budget, int64_t steps)
     const struct budget_share share = {budget->steps_left - steps, budget->share};
     budget->steps_left = steps;
     budget->share = (uint64_t)steps;
+    budget->cause_command = 0;
     return share;
 }
 
@@ -292,6 +306,7 @@ void budget_end_share(struct budget *budget, struct budget_share share)
         budget->charged = 0;
         tick_after(budget->L, budget, STEPS_PER_TICK);
     }
+    if (share.withheld > 0) budget->cause_command = 0;
     budget->steps_left += share.withheld;
     budget->share = share.outer;
 }
@@ -339,6 +354,17 @@ bool budget_take(struct budget *budget, uint64_t steps)
     if (budget->steps_left < 0 || steps > (uint64_t)budget->steps_left) return false;
     spend(budget, steps);
     return budget->stop != BUDGET_INTERRUPTED;
+}
+
+void budget_blame(struct budget *budget, int64_t steps_before, const char *format, ...)
+{
+    const uint64_t limit = budget->share > 0 ? budget->share : budget->steps_max;
+    if (has_cause(budget) || steps_before - budget->steps_left < (int64_t)(limit / 10)) return;
+    va_list arguments;
+    va_start(arguments, format);
+    vsnprintf(budget->cause, sizeof budget->cause, format, arguments);
+    va_end(arguments);
+    budget->cause_command = budget->commands;
 }
 
 int budget_end(lua_State *L, enum budget_stop why)

@@ -107,6 +107,9 @@ struct budget {
     uint64_t fail_in;    /* For tests: this allocation fails, counted from now; 0: none does. */
     /* bytecode_load appends the names of required modules here. May be null. */
     struct buffer *required;
+    /* The text of budget_blame, which is valid while `commands` equals cause_command. */
+    char cause[256];
+    uint64_t cause_command;
 };
 
 /* The VM's extra space has a pointer to its owner, whose first field is the budget. */
@@ -162,6 +165,11 @@ void budget_expect(lua_State *L, uint64_t steps);
 uint64_t budget_steps_available(const struct budget *budget);
 /* Takes steps without raising an error. Returns false, and takes nothing, if too few are left. */
 bool budget_take(struct budget *budget, uint64_t steps);
+/* Call it during a long operation in C, which began when steps_left was `steps_before`. Once the
+ * operation has taken a tenth of the limit, the formatted text becomes part of the error that is
+ * raised if the steps run out. The first such text of a command counts. */
+void budget_blame(struct budget *budget, int64_t steps_before, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
 /* Ends the command: raises now and in every further instruction. */
 int budget_end(lua_State *L, enum budget_stop why);
 /* Lets the script continue after a protected call has ended with BUDGET_REFUSED. May raise, because

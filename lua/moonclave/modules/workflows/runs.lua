@@ -48,7 +48,7 @@ local BATCH_OPEN_MS = 2000
 -- in the state.
 M.TOO_LONG = "a wake-up took more than instructions_max. If the history is large, call "
   .. "flow:restart, return less from the steps, or give flow:map fewer or smaller items. If there "
-  .. "is an endless loop or recursion, the node's log names the line"
+  .. "is an endless loop or recursion, or a large delete, the node's log names it"
 local CANCELLED = values.encode { code = "cancelled", message = "the workflow was cancelled" }
 
 ---Returns the workflow with this id, or nil.

@@ -134,6 +134,38 @@ describe("the rules of SQL tables", function()
     assert.same({ 0, 1, 1 }, { count "users", count "nodes", count "tags" })
   end)
 
+  -- At 3e2d4ac4, the error of a cascade over 60,000 rows asked about an endless loop.
+  it("name the tables of a delete whose children take too many steps", function()
+    local function failure(code)
+      return outcome("command_failed", machine:apply(entry(), "run", code)).message
+    end
+    run "for id = 1, 2000 do put('nodes', { id = id, user = 1 }) end"
+    for _, steps in ipairs { 100000, 400000 } do -- The second limit is reached among grandchildren.
+      machine:configure { command_steps_max = steps }
+      assert.matches(
+        "a delete from users has many children in the table 'nodes'. Delete or update",
+        failure "pcall(sql.delete, 'users', { id = 1 })"
+      )
+    end
+    local limited = "moonclave.limited(50000, sql.delete, tostring, 'users', { id = 1 })"
+    assert.matches("many children", run(("return (select(2, %s))"):format(limited)))
+    assert.matches(
+      "endless loop",
+      failure [[while true do
+        put('users', { id = 9 }) put('nodes', { id = 0, user = 9 }) sql.delete('users', { id = 9 })
+      end]]
+    )
+  end)
+
+  it("name the tables of a delete that sets too many children to NULL", function()
+    local more = "fsm.sql.tables.nodes.columns.user.on_delete = 'set_null'"
+    assert.equal("ok", (machine:upgrade(app(more), entry())))
+    run "for id = 1, 2000 do put('nodes', { id = id, user = 1 }) end"
+    machine:configure { command_steps_max = 300000 }
+    local _, reply = machine:apply(entry(), "run", "sql.delete('users', { id = 1 })")
+    assert.matches("a delete from users has many children in the table 'nodes'", reply.message)
+  end)
+
   it("follow a long chain, and count its steps", function()
     run "for id = 1, 3000 do put('nodes', { id = id, up = math.max(id - 1, 1) }) end"
     local delete = "sql.delete, tostring, 'nodes', { id = 1 }"

@@ -22,6 +22,7 @@
  */
 #include "script/fsm/sql/rows.h"
 
+#include "base/level.h"
 #include "script/values.h"
 
 #include <assert.h>
@@ -493,6 +494,16 @@ static void visit_child(lua_State *L, struct search *search, const struct child 
     reject(L, "has_children", child->table, "column", column->name);
 }
 
+/* Lets the error of a command that runs out of steps name a large delete. */
+static void blame_children(struct fsm *fsm)
+{
+    const struct fsm_child_scan *scan = &fsm->rows.child_scan;
+    if (fsm->settings.level < LEVEL_REPAIRS || fsm->rows.is_importing || !scan->children) return;
+    budget_blame(&fsm->budget, scan->steps_before,
+                 "a delete from %.*s has many children in the table '%.*s'",
+                 SLICE_PRINTF(scan->deleted->name), SLICE_PRINTF(scan->children->name));
+}
+
 static void search_column(lua_State *L, struct search *search, const struct parents *parents,
                           const struct sql_table *table, uint32_t column)
 {
@@ -508,6 +519,8 @@ static void search_column(lua_State *L, struct search *search, const struct pare
         budget_charge_bytes(L, range.low.size + range.high.size);
         if (slice_compare(range.low, range.high) >= 0) return;
         const struct slice row = rows_scan(L, table, index, range, &page, false);
+        if (row.size > 0) scan->children = table;
+        blame_children(fsm_of(L));
         if (row.size == 0) return;
         const struct child child = {table, &table->columns[column], row,
                                     write_primary_key(&scan->key, table, row)};
@@ -608,6 +621,9 @@ void rows_check_delete(lua_State *L, const struct sql_table *table, size_t start
 {
     struct fsm_rows *rows = &fsm_of(L)->rows;
     if (rows->is_importing) return;
+    rows->child_scan.deleted = table;
+    rows->child_scan.children = NULL;
+    rows->child_scan.steps_before = budget_of(L)->steps_left;
     struct row_change change;
     const struct slice taken = take_change(&rows->overlay, start, &rows->change, &change);
     const struct parents parents = parents_of_change(table, change);
