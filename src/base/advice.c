@@ -9,7 +9,7 @@
 #include <string.h>
 
 #define UNAVAILABLE  " is not available in a state machine"
-#define ENDLESS_LOOP ": is there an endless loop? "
+#define ENDLESS_LOOP ": is there an endless loop, or too much data for one call? "
 #define FROZEN_ADVICE \
     "a restart would lose the change. Keep the value in `state`, or in a local of the command. " \
     "If a library keeps it, make the library's object in the command, or fill its cache by a " \
@@ -122,9 +122,11 @@ static const struct row {
     {".references: there is no table `", "`",
      ": name only the table, as it is declared in sql.tables"},
     /* Rows. */
-    {"(migrate_steps_max): a delete", "'", ". Leave it to later commands" OR_RAISE(migrate_steps_max)},
+    {"(migrate_steps_max): a delete", "'",
+     ". Leave it to later commands" OR_RAISE(migrate_steps_max)},
     {"(command_steps_max): a delete", "'",
-     ". Delete or update the children in several commands before you delete their parent" OR_RAISE(command_steps_max)},
+     ". Delete or update the children in several commands before you delete their parent" OR_RAISE(
+         command_steps_max)},
     {"", "a query cannot write rows", ": use a command"},
     {"a command may read", "MiB of rows", ": read them in several commands"},
     {"", "a health function cannot read rows", ": keep its figures in the state"},

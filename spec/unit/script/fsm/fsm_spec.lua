@@ -296,7 +296,8 @@ describe("loading an app", function()
         .. "Only api.lua can use a module in C",
       ["\27Lua"] = "fsm.lua is compiled code: an app's files are text",
       ["while true do end"] = "fsm.lua:1: more than 100000 steps (command_steps_max): "
-        .. "is there an endless loop? Do the work in several calls, or raise the limit with "
+        .. "is there an endless loop, or too much data for one call? "
+        .. "Do the work in several calls, or raise the limit with "
         .. "`moonclave config set command_steps_max=...`",
     }
     for source, expected in pairs(cases) do

@@ -7,8 +7,8 @@ local small = {
   command_steps_max = 1000000,
   value_bytes_max = 1024 * 1024,
 }
-local steps =
-  "more than 1000000 steps %(command_steps_max%): is there an endless loop%? Do the work in "
+local steps = "more than 1000000 steps %(command_steps_max%): is there an endless loop, "
+  .. "or too much data for one call%? Do the work in "
 
 local many_steps = {
   command_steps_max = 100000000,

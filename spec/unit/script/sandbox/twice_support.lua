@@ -9,7 +9,7 @@ local M = setmetatable({}, { __index = support })
 local function comparable(value)
   if type(value) == "string" then
     return (
-      value:gsub("fsm%.lua:%d+: ", ""):gsub("exec:%d+: ", ""):gsub("endless loop%?.*", "")
+      value:gsub("fsm%.lua:%d+: ", ""):gsub("exec:%d+: ", ""):gsub("endless loop[,?].*", "")
     )
   end
   if type(value) ~= "table" then return value end
