@@ -6,7 +6,7 @@ local kit = require "scripts.bench.support.kit"
 local systems = require "scripts.bench.support.systems"
 
 local options = kit.options {
-  { "against", "", "the program with which the section `plain` compares" },
+  { "against", "", "the program with which `plain` and `deleted` compare" },
   { "rounds", 9, "how often each figure is measured" },
 }
 local CUSTOMERS, BATCHES, BATCH_SIZE = kit.shrunk(1000), kit.shrunk(200), 32
@@ -47,12 +47,7 @@ local function measure(c, request)
   return { us = stop().n1 / (BATCHES * BATCH_SIZE) }
 end
 
-local function compare(title, goal, request, this, other)
-  local group <close> = kit.group()
-  local pair = { start(group, "this", this), start(group, "other", other) }
-  local function round(c) return measure(c, request) end
-  kit.alternate(pair, round, 1) -- This fills the caches.
-  local results = kit.alternate(pair, round)
+local function add_row(title, goal, results)
   local ratio, min, max = kit.median(results.this, "us", results.other)
   rows[#rows + 1] = {
     title,
@@ -62,6 +57,14 @@ local function compare(title, goal, request, this, other)
     kit.number(min) .. " to " .. kit.number(max),
     "at most " .. goal,
   }
+end
+
+local function compare(title, goal, request, this, other)
+  local group <close> = kit.group()
+  local pair = { start(group, "this", this), start(group, "other", other) }
+  local function round(c) return measure(c, request) end
+  kit.alternate(pair, round, 1) -- This fills the caches.
+  add_row(title, goal, kit.alternate(pair, round))
 end
 
 local BY_HAND = { app = "by_hand", rows = CUSTOMERS }
@@ -92,7 +95,38 @@ local function plain()
   compare("an order in plain tables: this program against the other", 1, place, BY_HAND, other)
 end
 
-kit.main({ { "orders", orders }, { "cards", cards }, { "plain", plain } }, function()
+-- Measures an index read that must pass deleted rows which the file still has.
+local function deleted()
+  if options.against == "" then
+    return kit.say "left out: name a program with --against=PATH"
+  end
+  local group <close> = kit.group()
+  local batches, size = 20, kit.shrunk(10000)
+  local pair = {
+    start(group, "this", { app = "deleted", rows = 0 }),
+    start(group, "other", { app = "deleted", rows = 0, program = options.against }),
+  }
+  for _, c in ipairs(pair) do
+    c.connection:send(batches, 1, function() return rpc("fill", size) end)
+    c.connection:exchange { rpc("written", {}) }
+    kit.settle(c)
+  end
+  for _, case in ipairs { { "ordered", 1 }, { "scattered", 1 }, { "scattered", 200 } } do
+    local index, ranges = table.unpack(case)
+    local results = kit.alternate(pair, function(c)
+      local stop = kit.stopwatch(c)
+      c.connection:exchange { rpc("read", { index = index, ranges = ranges }) }
+      return { us = stop().n1 }
+    end)
+    local title = "the %s index after deleting %d rows (ranges: %d): against the other program"
+    add_row(title:format(index, batches * size, ranges), 1, results)
+  end
+end
+
+local sections =
+  { { "orders", orders }, { "cards", cards }, { "plain", plain }, { "deleted", deleted } }
+
+kit.main(sections, function()
   print(kit.machine())
   print(("Processor time per command. Medians of %d paired rounds."):format(options.rounds))
   kit.markdown(rows)

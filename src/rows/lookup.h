@@ -16,6 +16,9 @@ struct row_lookup {
     bool reverse;
     uint32_t limit; /* the most rows to return, at least 1 */
     bool may_block; /* false: the caller is the event loop */
+    /* Only the keys of an index are needed. The reader may return nil for the values that are not
+     * in the index, its `where` or the primary key. */
+    bool keys_only;
 };
 
 struct row_answer {

@@ -35,6 +35,7 @@ struct overlay {
     struct buffer bytes; /* of the rows from the file, and of the bounds of deletions */
     size_t loaded_bytes;
     struct row_gaps gaps;
+    struct row_gaps deleted; /* the union of the deleted ranges, where no row of the file counts */
     /* These are temporary. */
     struct buffer key, converted, low, high;
     struct buffer index_key, candidate, primary_low, primary_high, collected;
@@ -70,6 +71,7 @@ void overlay_visit_keys(struct overlay *overlay, const struct buffer *tables,
 /* The rows that the last lookup of a scan has loaded. Only `size` needs an initial value. */
 struct row_page {
     uint32_t size;       /* how many rows the next lookup asks for; 1: only one primary key */
+    bool was_deleted;    /* Range deletes have removed all rows of this page of an index. */
     uint64_t generation; /* of the overlay's map; another one means that the rows are gone */
     size_t last;         /* the slot of the page's last row; 0: the file has no further rows */
 };

@@ -69,10 +69,10 @@ describe("the benchmarks #extra", function()
     end
   )
 
-  it("compare the costs of indexes in three pairs", function()
+  it("compare the costs of indexes in six pairs", function()
     cluster.in_folder(function(folder)
       local text = expect.exit(0, run("indexes", folder, "--against=" .. cluster.program))
-      assert.equal(3, select(2, text:gsub("| [%d,.]+ to [%d,.]+ ", "")), text)
+      assert.equal(6, select(2, text:gsub("| [%d,.]+ to [%d,.]+ ", "")), text)
     end)
   end)
 

@@ -1,9 +1,11 @@
 /* Finds the first row between two bounds, by its primary key or in an index. See internal.h. */
 #include "rows/overlay/internal.h"
 
-#define PAGE_ROWS_MAX 256
-#define LOADED_BYTES  (2u << 20) /* of rows from the file, before the map is built again */
-#define KEPT_BYTES    (1u << 20) /* A larger buffer is freed when it becomes empty. */
+#define PAGE_ROWS_MAX     256
+#define FILTERED_ROWS_MIN 16         /* A smaller page is not worth merge_deletions. */
+#define SKIPPED_KEYS_MAX  1024       /* of one lookup for skip_page */
+#define LOADED_BYTES      (2u << 20) /* of rows from the file, before the map is built again */
+#define KEPT_BYTES        (1u << 20) /* A larger buffer is freed when it becomes empty. */
 /* A call with more than about 25 lookups moves to the background, where they are faster. */
 #define LOOKUP_STEPS 10000
 /* If the file lacks an index of a table with more rows, a read waits for the writer. */
@@ -108,13 +110,14 @@ static struct slice with_names(struct buffer *copy, struct slice bound, struct s
  * cannot be read, or does not yet have the changes that the overlay has forgotten. */
 static bool look_up(struct overlay *overlay, const struct row_read *read, struct stored stored)
 {
-    const bool reverse = read->reverse;
+    const bool reverse = read->reverse, skips = read->page->was_deleted;
     struct row_lookup lookup = {.base = overlay->file.base,
                                 .applied = overlay->file.applied,
                                 .low = buffer_slice(read->low),
                                 .high = buffer_slice(read->high),
                                 .reverse = reverse,
-                                .limit = read->page->size,
+                                .limit = skips ? SKIPPED_KEYS_MAX : read->page->size,
+                                .keys_only = skips,
                                 .may_block = read->may_block};
     /* The page begins after a range whose rows in the file are all deleted. */
     struct slice *start = reverse ? &lookup.high : &lookup.low;
@@ -134,34 +137,128 @@ static bool look_up(struct overlay *overlay, const struct row_read *read, struct
     return overlay->answer.error.code == ERROR_OK && overlay->answer.index >= overlay->file.base;
 }
 
-/* Adds the rows of the last lookup to the map. */
+/* Brings overlay.deleted up to date. Returns the `_index` below which the rows of the read's table
+ * have expired. */
+static uint64_t merge_deletions(struct overlay *overlay, const struct row_read *read)
+{
+    uint64_t expired_below = 0;
+    read->expect(read->context, COUNT(overlay->deletions, deletion));
+    FOR_EACH (deletion, overlay->deletions, deletion) {
+        struct slice low = bytes_of(overlay, deletion->low);
+        if (deletion->index_max != UINT64_MAX) {
+            if (slice_equal(slice_split(&low, 0), read->table->name))
+                expired_below = deletion->index_max + 1;
+        } else if (deletion->at >= overlay->deleted.seen) {
+            read->expect(read->context, CHANGE_STEPS);
+            gaps_add(&overlay->deleted, low, bytes_of(overlay, deletion->high), deletion->at + 1);
+        }
+    }
+    return expired_below;
+}
+
+/* Writes the primary key of a row of the file to overlay.key, and returns it. */
+static struct slice key_of_stored(struct overlay *overlay, const struct row_read *read,
+                                  struct stored stored, struct slice row)
+{
+    key_of_row(&overlay->key, stored.table, row);
+    key_rename(&overlay->key, read->table->name);
+    return buffer_slice(&overlay->key);
+}
+
+/* Returns true if no read needs this row of the file. An expired row whose key is in the map is
+ * needed, because it may have kept a ROWS_ADD from counting. */
+static bool is_obsolete(const struct overlay *overlay, struct slice key, struct slice row,
+                        uint64_t expired_below)
+{
+    struct mp_reader reader = mp_reader_of(row);
+    uint64_t index;
+    if (gaps_contain(&overlay->deleted, key)) return true;
+    return mp_read_u64(&reader, &index) && index < expired_below &&
+           state_get(overlay->map, state_key_string(key)).type == STATE_NIL;
+}
+
+/* Reads the next row of a lookup's answer. Returns false after the last row. */
+static bool next_stored(struct mp_reader *rows, struct slice *row)
+{
+    if (!mp_skip(rows, row)) return false;
+    struct mp_reader values = mp_reader_of(*row);
+    mp_read_array(&values, &(uint32_t){0});
+    *row = mp_rest(&values);
+    return true;
+}
+
+/* Adds the index key of a row of the file to the map. `key` is the row's primary key. */
+static void load_index_key(struct overlay *overlay, const struct row_read *read, struct slice key,
+                           struct slice row)
+{
+    row = overlay_convert(overlay, read->tables, read->table, row, overlay->first);
+    const bool is_in_index = index_key_of_row(&overlay->index_key, read->table, read->index, row);
+    assert(is_in_index);
+    read->page->last = overlay_add_index_key(overlay, buffer_slice(&overlay->index_key), key);
+    overlay->loaded_bytes += overlay->index_key.size;
+}
+
+/* Adds a row of the file to the map, as the last row of the page so far. */
+static void load_row(struct overlay *overlay, const struct row_read *read, struct stored stored,
+                     struct slice row)
+{
+    struct row_page *page = read->page;
+    const struct slice key = key_of_stored(overlay, read, stored, row);
+    page->last = overlay_make_slot(overlay);
+    slot_at(overlay, page->last)->loaded = (struct span){overlay->bytes.size, row.size};
+    buffer_append_slice(&overlay->bytes, row);
+    overlay->loaded_bytes += row.size + key.size;
+    if (read->index != NULL) load_index_key(overlay, read, key, row);
+}
+
+/* Adds the rows of the last lookup to the map. A range delete or an expiry removes any number of
+ * rows for a few steps, so passing those rows must be cheap. Only the last row of each run of them
+ * is added, which lets the scan move past the run, and remember it as a gap. */
 static void load_page(struct overlay *overlay, const struct row_read *read, struct stored stored)
 {
     assert(overlay->answer.index == overlay->file.base);
     struct row_page *page = read->page;
+    const bool filters = page->size >= FILTERED_ROWS_MIN && overlay->deletions.size > 0;
+    const uint64_t expired_below = filters ? merge_deletions(overlay, read) : 0;
     struct mp_reader rows = mp_reader_of(buffer_slice(&overlay->answer.bytes));
-    for (struct slice row; mp_skip(&rows, &row);) {
-        struct mp_reader values = mp_reader_of(row);
-        mp_read_array(&values, &(uint32_t){0});
-        row = mp_rest(&values);
-        key_of_row(&overlay->key, stored.table, row);
-        key_rename(&overlay->key, read->table->name);
-        page->last = overlay_make_slot(overlay);
-        slot_at(overlay, page->last)->loaded = (struct span){overlay->bytes.size, row.size};
-        buffer_append_slice(&overlay->bytes, row);
-        overlay->loaded_bytes += row.size + overlay->key.size;
-        if (read->index == NULL) continue;
-        row = overlay_convert(overlay, read->tables, read->table, row, overlay->first);
-        const bool is_in_index =
-            index_key_of_row(&overlay->index_key, read->table, read->index, row);
-        assert(is_in_index);
-        page->last = overlay_add_index_key(overlay, buffer_slice(&overlay->index_key),
-                                           buffer_slice(&overlay->key));
-        overlay->loaded_bytes += overlay->index_key.size;
+    struct slice obsolete = {0};
+    /* An index lacks `_index`, so its keys do not show which rows have expired. */
+    page->was_deleted =
+        filters && read->index != NULL && expired_below == 0 && page->size >= PAGE_ROWS_MAX;
+    for (struct slice row; next_stored(&rows, &row);) {
+        if (filters &&
+            is_obsolete(overlay, key_of_stored(overlay, read, stored, row), row, expired_below)) {
+            obsolete = row;
+            continue;
+        }
+        if (obsolete.size > 0) load_row(overlay, read, stored, obsolete);
+        obsolete.size = 0;
+        page->was_deleted = false;
+        load_row(overlay, read, stored, row);
     }
+    if (obsolete.size > 0) load_row(overlay, read, stored, obsolete);
     if (!overlay->answer.has_more || page->size == 1) page->last = 0;
     if (page->size > 1 && page->size < PAGE_ROWS_MAX) page->size *= 2;
     page->generation = overlay->generation;
+}
+
+/* Takes the place of load_page after a page of deleted rows. The lookup has then read only the
+ * index, which is much faster if its rows are scattered over the table. The page ends with the last
+ * deleted key, and whole rows are fetched again from the first other key on. */
+static void skip_page(struct overlay *overlay, const struct row_read *read, struct stored stored)
+{
+    merge_deletions(overlay, read);
+    struct mp_reader rows = mp_reader_of(buffer_slice(&overlay->answer.bytes));
+    struct slice last = {0};
+    bool is_deleted = true;
+    for (struct slice row; is_deleted && next_stored(&rows, &row);) {
+        is_deleted = gaps_contain(&overlay->deleted, key_of_stored(overlay, read, stored, row));
+        if (is_deleted) last = row;
+    }
+    read->page->was_deleted = is_deleted && overlay->answer.has_more;
+    if (last.size == 0) return;
+    load_index_key(overlay, read, key_of_stored(overlay, read, stored, last), last);
+    read->page->generation = overlay->generation;
 }
 
 /* Loads the next page of a scan, or does what must come before that. */
@@ -177,6 +274,8 @@ static enum overlay_result fetch_page(struct overlay *overlay, const struct row_
     if (overlay->answer.index > overlay->file.applied) return OVERLAY_FILE_AHEAD;
     if (overlay->answer.index > overlay->file.base)
         overlay_move_base(overlay, overlay->answer.index);
+    else if (read->page->was_deleted)
+        skip_page(overlay, read, stored);
     else
         load_page(overlay, read, stored);
     return OVERLAY_DONE;

@@ -64,14 +64,16 @@ bool gaps_skip(const struct row_gaps *gaps, struct buffer *start, bool reverse)
     return true;
 }
 
-void gaps_pass(struct row_gaps *gaps, struct buffer *start, bool reverse, struct slice key,
-               size_t seen)
+bool gaps_contain(const struct row_gaps *gaps, struct slice key)
+{
+    struct gap gap;
+    return find_gap(gaps, key, key, &gap) && !slice_equal(gap.high, key);
+}
+
+/* Adds the gap between gaps->low and gaps->high, and merges it with its neighbours. */
+static void merge(struct row_gaps *gaps, size_t seen)
 {
     struct buffer *low = &gaps->low, *high = &gaps->high;
-    key_set(reverse ? high : low, buffer_slice(start));
-    key_set(start, key);
-    if (!reverse) buffer_append_byte(start, KEY_ABOVE);
-    key_set(reverse ? low : high, buffer_slice(start));
     for (struct gap gap; find_gap(gaps, buffer_slice(low), buffer_slice(high), &gap);) {
         if (slice_compare(gap.high, buffer_slice(high)) > 0) key_set(high, gap.high);
         if (slice_compare(gap.low, buffer_slice(low)) <= 0) {
@@ -84,4 +86,22 @@ void gaps_pass(struct row_gaps *gaps, struct buffer *start, bool reverse, struct
     if (gaps->map == NULL) gaps->map = state_build(true);
     set_gap(gaps, buffer_slice(low), buffer_slice(high));
     gaps->seen = seen;
+}
+
+void gaps_add(struct row_gaps *gaps, struct slice low, struct slice high, size_t seen)
+{
+    if (slice_compare(low, high) >= 0) return;
+    key_set(&gaps->low, low);
+    key_set(&gaps->high, high);
+    merge(gaps, seen);
+}
+
+void gaps_pass(struct row_gaps *gaps, struct buffer *start, bool reverse, struct slice key,
+               size_t seen)
+{
+    key_set(reverse ? &gaps->high : &gaps->low, buffer_slice(start));
+    key_set(start, key);
+    if (!reverse) buffer_append_byte(start, KEY_ABOVE);
+    key_set(reverse ? &gaps->low : &gaps->high, buffer_slice(start));
+    merge(gaps, seen);
 }

@@ -146,6 +146,9 @@ void overlay_move_base(struct overlay *overlay, uint64_t base);
 void gaps_clear(struct row_gaps *gaps); /* Frees their memory. */
 /* Splits the gap around a key to which the change at this offset may have given a row. */
 void gaps_fill(struct row_gaps *gaps, struct slice key, size_t at);
+/* Adds the keys from `low` on and below `high`, as of the changes before the offset `seen`. */
+void gaps_add(struct row_gaps *gaps, struct slice low, struct slice high, size_t seen);
+bool gaps_contain(const struct row_gaps *gaps, struct slice key); /* True if a gap has the key. */
 /* Moves the bound at which a scan starts to the end of its gap. Returns true if it has moved. */
 bool gaps_skip(const struct row_gaps *gaps, struct buffer *start, bool reverse);
 /* Moves that bound past the key, and remembers that it has passed no row. `seen` is the size of the

@@ -129,6 +129,7 @@ void overlay_clear_map(struct overlay *overlay)
     buffer_deinit(&overlay->slots);
     buffer_deinit(&overlay->versions);
     buffer_deinit(&overlay->deletions);
+    gaps_clear(&overlay->deleted);
     buffer_deinit(&overlay->bytes);
 }
 
@@ -250,6 +251,7 @@ void overlay_truncate(struct overlay *overlay, size_t size)
     assert(size >= overlay->committed_size);
     assert(size <= overlay->changes.size);
     if (size < overlay->gaps.seen) gaps_clear(&overlay->gaps);
+    if (size < overlay->deleted.seen) gaps_clear(&overlay->deleted);
     overlay->changes.size = size;
     if (overlay->mapped > size) { /* Rows that scans have skipped may exist again. */
         overlay->mapped = size;

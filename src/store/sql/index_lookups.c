@@ -27,6 +27,7 @@ struct plan {
     const struct sql_table *table;
     const struct sql_index *index;
     bool reverse;
+    bool is_covered; /* Only the terms are selected, so SQLite does not read the table. */
     unsigned term_count, segment_count;
     const struct sql_column *terms[TERMS_MAX];
     struct key_parts low, high;            /* their values are those of the terms */
@@ -118,6 +119,7 @@ static bool make_plan(struct plan *plan, const struct buffer *tables, const stru
     plan->low = *low;
     plan->high = *high;
     plan->reverse = reverse;
+    plan->is_covered = false;
     plan->segment_count = 0;
     list_terms(plan);
     if (plan->low.count > plan->term_count || plan->high.count > plan->term_count) return false;
@@ -176,11 +178,23 @@ static void append_term(struct buffer *sql, const struct plan *plan, const char 
     buffer_append_format(sql, " %s", after);
 }
 
-static void append_select(struct buffer *sql, const struct sql_table *table)
+static bool is_term(const struct plan *plan, const struct sql_column *column)
 {
-    buffer_append_text(sql, "SELECT _index, _number");
-    for (uint32_t i = 0; i < table->column_count; i++)
-        buffer_append_format(sql, ", " NAME, SLICE_PRINTF(table->columns[i].name));
+    for (unsigned i = 0; i < plan->term_count; i++)
+        if (plan->terms[i] == column) return true;
+    return false;
+}
+
+static void append_select(struct buffer *sql, const struct plan *plan)
+{
+    const struct sql_table *table = plan->table;
+    buffer_append_text(sql, plan->is_covered ? "SELECT NULL, NULL" : "SELECT _index, _number");
+    for (uint32_t i = 0; i < table->column_count; i++) {
+        if (plan->is_covered && !is_term(plan, &table->columns[i]))
+            buffer_append_text(sql, ", NULL");
+        else
+            buffer_append_format(sql, ", " NAME, SLICE_PRINTF(table->columns[i].name));
+    }
     buffer_append_format(sql, " FROM " NAME, SLICE_PRINTF(table->name));
 }
 
@@ -196,7 +210,8 @@ static void append_order(struct buffer *sql, const struct plan *plan, unsigned f
 static unsigned shape_of(const struct plan *plan, const struct segment *segment)
 {
     const int above = segment->above == NULL ? 0 : segment->above->type == MP_NIL ? 1 : 2;
-    const int form = above << 2 | (segment->below != NULL) << 1 | plan->reverse;
+    const int form =
+        plan->is_covered << 4 | above << 2 | (segment->below != NULL) << 1 | plan->reverse;
     const uint8_t shape[] = {(uint8_t)(plan->index - plan->table->named),
                              (uint8_t)(segment->fixed + segment->is_null), (uint8_t)form, 2};
     return get_u32(shape);
@@ -210,7 +225,7 @@ static int prepare(sqlite3 *db, const struct plan *plan, const struct segment *s
     char name[SQL_INDEX_NAME_MAX];
     int result = sql_find_index(db, plan->table, plan->index, name);
     if (result != SQLITE_OK) return result;
-    append_select(&sql, plan->table);
+    append_select(&sql, plan);
     buffer_append_format(&sql, " INDEXED BY \"%s\" WHERE 1", name);
     sql_append_conditions(&sql, plan->table, plan->index);
     for (unsigned i = 0, count = list_tests(plan, segment, tests); i < count; i++) {
@@ -263,6 +278,7 @@ int sql_select_by_index(struct sql_connection *connection, const struct row_look
     if (connection->tables.size == 0)
         rows_parse_schema(buffer_slice(&connection->schema), &connection->tables);
     if (!make_plan(&plan, &connection->tables, low, high, lookup->reverse)) return SQLITE_ERROR;
+    plan.is_covered = lookup->keys_only && plan.index->where.size == 0;
     for (unsigned i = 0; result == SQLITE_OK && !answer->has_more && i < plan.segment_count; i++) {
         const unsigned at = plan.reverse ? plan.segment_count - 1 - i : i;
         result = read_segment(connection, &plan, &plan.segments[at], &left, answer);
@@ -299,12 +315,12 @@ bool store_sql_write_index_lookup(struct buffer *sql, struct buffer *arguments,
     struct test tests[TERMS_MAX + 1];
     if (!make_plan(&plan, tables, low, high, reverse)) return false;
     if (plan.segment_count == 0) {
-        append_select(sql, plan.table);
+        append_select(sql, &plan);
         buffer_append_text(sql, " WHERE 0");
     }
     for (unsigned at = 0; at < plan.segment_count; at++) {
         if (at > 0) buffer_append_text(sql, " UNION ALL ");
-        append_select(sql, plan.table);
+        append_select(sql, &plan);
         buffer_append_format(sql, " WHERE (%s)", filter != NULL ? filter : "1");
         sql_append_conditions(sql, plan.table, plan.index);
         for (unsigned i = 0, count = list_tests(&plan, &plan.segments[at], tests); i < count; i++) {
