@@ -1,5 +1,6 @@
 -- Runs a scenario on a real node: first to make kept data, and later to continue from that data.
 -- All functions must be called within cluster.run.
+local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
 local json = require "moonclave.json"
 local moonclave = require "moonclave"
@@ -51,7 +52,33 @@ local function connect(c)
   return assert(moonclave.connect { addresses = { c:address "n1" }, timeout = 60 })
 end
 
-local function send(c, client, step)
+-- Deploys the scenario's app with the file `name` as its fsm.lua, which extends the module `base`.
+local function deploy_variant(c, scenario, name)
+  local app <close> = shell.folder()
+  shell.must("cp -r '%s/app/.' '%s'", scenario, app.path)
+  shell.write_files(app.path, {
+    ["base.lua"] = shell.read(scenario .. "/app/fsm.lua"),
+    ["fsm.lua"] = shell.read(scenario .. "/" .. name),
+  })
+  return ask(c, "deploy", app.path, "--yes")
+end
+
+-- Sends what `moonclave import` sends if it is interrupted after one batch (src/protocol/import.h).
+local function begin_import(client, record, writes)
+  local function submit(...) return client:rpc("state/import", { channel.pack { ... } }) end
+  local header = { fence = 0, since = assert(client:status()).applied_index }
+  local index = assert(submit(header, { unfinished = record })).index
+  return submit({ since = index, line = record.line + #writes }, table.unpack(writes))
+end
+
+local function send(c, client, scenario, step)
+  if step.run then return ask(c, table.unpack(step.run)) end
+  if step.variant then return deploy_variant(c, scenario, step.variant) end
+  if step.deploy then return ask(c, "deploy", scenario .. "/app", table.unpack(step.deploy)) end
+  if step.import then return begin_import(client, step.import, step.writes) end
+  if step.indexes then
+    return (assert(client:status()).tables_indexes or {})[step.indexes] or 0
+  end
   if step.query then return client:query(step.query, step.arguments) end
   if step[1] then
     return client:command(step[1], step[2], { key = step.key, user = step.user })
@@ -60,19 +87,18 @@ local function send(c, client, step)
   return redis:call(table.unpack(step.redis))
 end
 
-local function run_steps(c, client, steps)
+local function run_steps(c, client, scenario, steps)
   for _, step in ipairs(steps) do
-    local request =
-      json.encode(step.redis or { step[1] or step.query, step[2] or step.arguments })
+    local request = json.encode(step[1] and { step[1], step[2] } or step)
     local function attempt()
-      local result, err = send(c, client, step)
+      local result, err = send(c, client, scenario, step)
       local found = err and tostring(err) or json.encode { result }
       return (err and err.code) == step.rejects and (step.gives == nil or found == json.encode {
         step.gives,
       }),
         ("%s unexpectedly gives %s"):format(request, found)
     end
-    if step.query or step.repeats then
+    if step.query or step.indexes or step.repeats then
       cluster.eventually("the scenario's work ends", attempt)
     else
       assert(attempt())
@@ -103,7 +129,7 @@ function M.record(folder, level)
   c.nodes.n1.data = folder .. "/data"
   shim.set(c, "n1", { clock_ms = M.MADE_AT_MS - os.time() * 1000 })
   local client <close> = connect(c:start())
-  run_steps(c, client, steps.before_deploy)
+  run_steps(c, client, scenario, steps.before_deploy)
 
   local follow = { "backup", "--follow", archive, "--addr", c:address "n1" }
   local archiver =
@@ -122,9 +148,9 @@ function M.record(folder, level)
 
   ask(c, "deploy", scenario .. "/app", "--yes")
   ask(c, "config", "set", "sessions_max=500")
-  run_steps(c, client, steps.before_backup)
+  run_steps(c, client, scenario, steps.before_backup)
   ask(c, "backup", folder .. "/backup") -- This also takes the data folder's last snapshot.
-  run_steps(c, client, steps.after_backup)
+  run_steps(c, client, scenario, steps.after_backup)
   await_archive(archive, assert(client:status()).applied_index)
   stop_archiver()
   c:kill "n1"
@@ -135,7 +161,8 @@ end
 ---Starts a node from `folder`/`source`, one of the results of M.record, and finishes the open work
 ---of the scenario. With `upgrades`, it first raises the level and deploys the current modules.
 function M.continue(folder, source, upgrades)
-  local steps, path = dofile(folder .. "/scenario/steps.lua"), folder .. "/" .. source
+  local scenario, path = folder .. "/scenario", folder .. "/" .. source
+  local steps = dofile(scenario .. "/steps.lua")
   local c <close> = cluster.new { nodes = 1 }
   local _ <close> = M.use_zones(c.folder .. "/zones")
   if source == "data" or source == "killed" then
@@ -146,6 +173,7 @@ function M.continue(folder, source, upgrades)
   if source == "backup" then ask(c, "restore", path, "--yes") end
   if source == "archive" then ask(c, "restore", path, "--to=latest", "--yes") end
   local client <close> = connect(c)
+  run_steps(c, client, scenario, steps.before_upgrade or {})
   if upgrades then
     assert(client:admin("finalize", moonclave.object()))
     -- The additional file makes this a new app, even if no module has changed.
@@ -155,9 +183,9 @@ function M.continue(folder, source, upgrades)
     -- The current modules list the failed work that those of the release have left.
     assert(assert(client:query("$failures", { kind = "jobs" })).count == 1)
   end
-  run_steps(c, client, steps.after_upgrade)
+  run_steps(c, client, scenario, steps.after_upgrade)
   ask(c, "repair", "time", "--forward", "--yes")
-  run_steps(c, client, steps.after_jump)
+  run_steps(c, client, scenario, steps.after_jump)
 end
 
 return M

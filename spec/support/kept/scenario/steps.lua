@@ -3,6 +3,14 @@
 -- have, and `rejects` its error code. A query, or a step with `repeats`, is repeated until it gives
 -- its result.
 --
+-- An operator's step has one of these fields instead:
+--
+--   run      the words of a command of the program
+--   deploy   the flags with which the folder `app` is deployed again
+--   variant  a file that extends the app, and is deployed
+--   import   the record of an import that stops after its `writes`
+--   indexes  a stage. The step waits until it `gives` the number of rules in that stage
+--
 -- Names that become keys of the state begin with a capital, which tells them from field names.
 local DAY_MS = 86400000
 
@@ -20,10 +28,31 @@ local function schedule(name, command, arguments)
   return { "cron.set", set }
 end
 
+-- Waits for one failure of this kind, and retries or dismisses it.
+local function resolve(action, kind)
+  local gives = { count = 1, rejected = {} }
+  return { "$failures." .. action, { kind = kind, all = true }, gives = gives, repeats = true }
+end
+
 local REPAIR = [[
 print(command.add { amount = 0 })
 state.counter = state.counter + cursor
 ctx.sql.update("tags", { id = 2 }, { name = "Repaired" })]]
+
+local IMPORT = {
+  import = {
+    name = "stock.jsonl",
+    line = 1,
+    tables = { stock = true },
+    keys = { imported = true },
+  },
+  writes = {
+    { table = "stock", row = { item = "Bolt" } },
+    { path = { "imported" }, value = { Bolt = 3 } },
+  },
+}
+local ABANDON = { run = { "import", "--abandon", "--yes" } }
+local WIDER = { variant = "wider.lua" }
 
 local ONCE = { "add", { amount = 1 }, key = "Once", gives = 1 }
 
@@ -35,6 +64,20 @@ return {
   },
 
   before_backup = {
+    WIDER,
+    { "widen", { codes = 2 } },
+    { run = { "rollback", "--yes" } },
+    { run = { "dormant", "--drop", "--yes" } },
+    -- These steps leave dormant data of each kind, a previous app and a retired index. The table is
+    -- so large that the leader gives verdicts: by_code fails, and by_n becomes ready.
+    WIDER,
+    { "widen", { codes = 1001 } },
+    { "put_code", { id = 0, code = "C1", n = 0 } },
+    { deploy = { "--keep-data", "--yes" } },
+    { indexes = "failed", gives = 1 },
+    { indexes = "building", gives = 0 },
+    { indexes = "validating", gives = 0 },
+
     ONCE,
     { "rows", { id = 10, text = "second" } },
     { query = "sizes", gives = { { id = 1, size = 5 }, { id = 10, size = 6 } } },
@@ -57,11 +100,23 @@ return {
     { "answer", { result = 7 } },
     start("Retrying", "manual"),
     { "answer", { failure = "down" } },
+    start("Postponed", "manual"),
+    { "answer", { failure = "busy", refused = true, retry_after_ms = DAY_MS } },
     start("Waiting", "manual"),
     start("Cancelled", "order"),
     { "flows.signal", { id = "Cancelled", name = "Unread", value = 1 } },
     start("Report", "report", { note = 10 }),
     finished "Selected",
+
+    -- This work fails or waits until a later program continues.
+    { "leases.grant", { ttl_ms = 1, values = { Fragile = "here" } } },
+    { "schedule", { command = "finish_or_refuse", name = "Refused timer" } },
+    start("Refused", "refused"),
+    IMPORT,
+    ABANDON,
+    IMPORT,
+    { "schedule", { command = "finish_if_stocked", name = "Unlocked timer" } },
+    start("Stocked", "stocked"),
   },
 
   -- Only the data folder and the archive have these steps, so later steps must not depend on them.
@@ -81,6 +136,12 @@ return {
     { "mails.push", { body = { name = "Early mail" } } },
     { "work", { report = "fail" } },
     { "work", { report = "renew" } },
+    { "renew", { name = "Agent" } },
+    { "imported", rejects = "importing" },
+    { "put_code", { id = 2, code = "changed", n = 2 } },
+    { "schedule", { command = "fail" } },
+    resolve("retry", "timer:fail"),
+    resolve("dismiss", "timer:fail"),
     start("Failed", "rounds", 1),
     start("Done", "double", 2),
     finished "Early timer",
@@ -91,7 +152,17 @@ return {
     finished("Done", 4),
   },
 
-  -- A later program continues here, while the time is still held at that of the data.
+  -- A later program continues here, while the time is still held at that of the data. The import
+  -- must end first, because its locks forbid a deploy that changes the version of a module.
+  before_upgrade = {
+    { "finish_if_stocked", { name = "Locked" }, rejects = "importing" },
+    { "imported", rejects = "importing" },
+    ABANDON,
+    { "imported", gives = 3 },
+    { indexes = "failed", gives = 1 },
+  },
+
+  -- That program may now have raised the level, and deployed its own modules.
   after_upgrade = {
     { "add", { amount = 100 }, gives = 101 },
     { "$failures.retry", { kind = "timer:finish_if_large", all = true } },
@@ -110,6 +181,8 @@ return {
     { "tag", { id = 5, note = 10, name = "Reported" }, gives = 10 },
     { "flows.signal", { id = "Report", name = "Go" } },
     finished("Report", "1 2"),
+    { "put_code", { id = 0, code = "c3", n = 0 }, rejects = "duplicate" },
+    { "put_code", { id = 0, code = "c0", n = 0 } },
     { "revoke", { name = "Agent" } },
     { "answer", { result = 8 } },
     { "flows.signal", { id = "Signalled", name = "Go", value = 21 } },
@@ -131,5 +204,14 @@ return {
     finished("Parent", "2 4 6"),
     { query = "visits", gives = {} },
     { "quota.take", { name = "Ann" } },
+    finished("Fragile", "expired"),
+    finished "Refused timer",
+    finished "Refused compensation",
+    finished "Unlocked timer",
+    finished "Unlocked step",
+    { indexes = "failed", gives = 0 },
+    WIDER,
+    { query = "widened", gives = { "Own", "Kept", 1 } },
+    finished "Dormant timer",
   },
 }

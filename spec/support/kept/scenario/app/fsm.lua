@@ -61,6 +61,15 @@ fsm.sql = {
       },
     },
     visits = { columns = { page = "string" }, key = { "page" }, keep_ms = DAY_MS },
+    codes = {
+      columns = { id = "integer", code = "string", n = "integer" },
+      key = { "id" },
+      indexes = {
+        by_code = { "code", unique = true, ignore_case = true },
+        by_n = { "n", unique = true },
+      },
+    },
+    stock = { columns = { item = "string" }, key = { "item" } },
   },
   queries = {
     texts = "SELECT text FROM notes WHERE id IN (1, 10) ORDER BY text",
@@ -95,7 +104,10 @@ function commands.reject() error { code = "rejected", message = "rejected on pur
 
 function commands.flow_ended(state, run) state.finished[run.id] = run.result or run.status end
 
-function commands.lease_ended(state, lease) state.finished[next(lease.values)] = lease.reason end
+function commands.lease_ended(state, lease)
+  assert(not lease.values.Fragile or state.total > 100, "the total is too small")
+  state.finished[next(lease.values)] = lease.reason
+end
 
 function commands.add(state, args)
   state.total = state.total + args.amount
@@ -172,6 +184,27 @@ function commands.finish_if_large(state)
   state.finished["Retried timer"] = true
 end
 
+function commands.schedule(_, args, ctx) ctx.after(1, args.command, { name = args.name }) end
+
+function commands.fail() error "failed on purpose" end
+
+function commands.finish_or_refuse(state, args)
+  if state.total <= 100 then error { code = "busy", message = "try again", status = 429 } end
+  state.finished[args.name] = true
+end
+
+function commands.finish_if_stocked(state, args, ctx)
+  state.finished[args.name] = ctx.sql.get("stock", { item = "Bolt" }) ~= nil
+end
+
+function commands.imported(state) return state.imported.Bolt end
+
+function commands.put_code(_, row, ctx) ctx.sql.put("codes", row) end
+
+function commands.renew(_, args)
+  return assert(leases.renew { ids = { leases.get(args).lease } })
+end
+
 -- Acts as an outside worker: takes a new job, and reports on it with the command `args.report`.
 function commands.work(_, args)
   assert(jobs.push { body = "Job", attempts = args.attempts })
@@ -218,6 +251,15 @@ function flows.define.report(flow, args)
   flow:command("finish", { name = "Selected" })
   flow:wait "Go"
   return before .. " " .. flow:select("tags", args)[1].n
+end
+
+function flows.define.stocked(flow)
+  flow:command("finish_if_stocked", { name = "Unlocked step" })
+end
+
+function flows.define.refused(flow)
+  flow:add_compensation("finish_or_refuse", { name = "Refused compensation" })
+  flow:command "reject"
 end
 
 function flows.define.rounds(flow, round)
