@@ -4,64 +4,10 @@ local loads = require "support.upgrades.load"
 local programs = require "support.upgrades.programs"
 local releases = require "support.releases"
 local services = require "support.upgrades.service"
+local stages = require "support.upgrades.stages"
 
 local LEVEL = require("moonclave.channel").level_max
 local OPTIONS = { flags = { "--election-timeout-ms=400" } }
-
-local function crash_all(service, load)
-  service.cluster:kill("n1", "n2", "n3")
-  service.cluster:start()
-  load:progress()
-end
-
--- Changes the program of each node while that node leads. n1 stops cleanly, n2 is killed, and n3
--- stops soon after a snapshot. Before the turn of n3, all nodes crash and `while_mixed` is called.
-local function roll(service, load, program, while_mixed)
-  local c = service.cluster
-  local function replace(name, stop)
-    service:lead(name)
-    load:progress()
-    stop(c, name)
-    load:progress()
-    service.programs[name] = program
-    c:start(name)
-    service:lead(name)
-    load:progress()
-  end
-  replace("n1", c.stop)
-  replace("n2", c.kill)
-  crash_all(service, load)
-  if while_mixed then while_mixed() end
-  service:snapshot "n3"
-  replace("n3", c.stop)
-end
-
-local function wait_for_level(service, level)
-  for _, name in ipairs(service.cluster.names) do
-    cluster.eventually(
-      name .. " has level " .. level,
-      function() return service:status(name).level == level end
-    )
-  end
-end
-
--- The first attempt fails for a dead member, and the second races with a crash of the leader.
-local function finalize(service, new)
-  local c = service.cluster
-  c:kill "n2"
-  service:must_fail("n2 does not respond", new, "upgrade", "finalize", "--yes")
-  c:start "n2"
-  local leader = c:leader()
-  cluster.all {
-    function() c:http(leader, "POST", "/v1/admin/finalize", "{}") end,
-    function()
-      cluster.sleep(math.random(0, 20))
-      c:kill(leader)
-    end,
-  }
-  c:start(leader)
-  service:must(new, "upgrade", "finalize", "--yes")
-end
 
 -- Takes a cluster from the program `old` to `new`, back, and to `new` again, and finalizes. Returns
 -- the app's states from before and after that last step.
@@ -73,20 +19,20 @@ local function upgrade(old, new)
     load:progress()
     local level = service:status("n1").level_max
     service:must(new, "upgrade", "check")
-    roll(
+    stages.roll(
       service,
       load,
       new,
       function() service:must_fail("n3 runs a release", new, "upgrade", "finalize", "--yes") end
     )
-    roll(service, load, old)
-    roll(service, load, new)
-    wait_for_level(service, level)
+    stages.roll(service, load, old)
+    stages.roll(service, load, new)
+    stages.wait_for_level(service, level)
     before = service:call "query/state"
 
-    finalize(service, new)
-    crash_all(service, load)
-    wait_for_level(service, level + 1)
+    stages.finalize(service, new)
+    stages.crash_all(service, load)
+    stages.wait_for_level(service, level + 1)
 
     c:kill "n1"
     assert.matches("level " .. level + 1, service:failed_start("n1", old))
