@@ -1,0 +1,160 @@
+-- Takes three nodes through the newest release of each earlier level to this program, as
+-- src/guide/howto/upgrade.md describes, and once back before the last finalize. Clients work
+-- throughout, and nodes are killed in each stage. Workflows, timers and a backfill of the first
+-- release stay open until the end. No work may be lost or done twice, and the nodes must agree.
+--
+-- Usage: scripts/verify/upgrades/run [VERSION=PROGRAM ...]
+-- A release without such an argument is built from its commit in spec/rules/releases/COMMITS.
+local assert = require "luassert"
+local cluster = require "support.cluster"
+local expect = require "support.expect"
+local loads = require "support.upgrades.load"
+local programs = require "support.upgrades.programs"
+local releases = require "support.releases"
+local services = require "support.upgrades.service"
+local shell = require "support.shell"
+local stages = require "support.upgrades.stages"
+
+local LEVEL = require("moonclave.channel").level_max
+local STAGE_ROWS = 200 -- the share of the backfill for each stage
+local ROWS = (2 * LEVEL + 3) * STAGE_ROWS -- One share remains after the last stage.
+local ALARM_KINDS = { "timer:old_alarm", "timer:new_alarm" }
+
+-- Returns a { version, program } for each level.
+local function find_programs()
+  local chain, by_version = {}, {}
+  for _, release in ipairs(releases.list()) do
+    chain[release.level], by_version[release.version] = release, release
+  end
+  for _, word in ipairs(arg) do
+    local version, program = word:match "^(.-)=(.+)$"
+    assert(by_version[version], word .. " is not VERSION=PROGRAM for a recorded release")
+    assert.matches(version, shell.must("%s version", shell.quote(program)), 1, true)
+    by_version[version].program = program
+  end
+  chain[LEVEL] = { version = "this program", program = cluster.program }
+  for _, release in ipairs(chain) do
+    release.program = release.program or programs.of_commit(release.commit)
+  end
+  return chain
+end
+
+-- Writes the version of the app for a level, and returns its folder.
+local function write_app(service, level)
+  local folder = service.cluster.folder .. "/app" .. level
+  local base = shell.read "spec/support/upgrades/app/fsm.lua"
+  shell.write_files(folder, {
+    ["api.lua"] = shell.read "spec/support/upgrades/app/api.lua",
+    ["base.lua"] = base:gsub("version = 1", "version = " .. level + 1),
+    ["fsm.lua"] = shell.read "scripts/verify/upgrades/fsm.lua",
+    ["level.lua"] = "return " .. level,
+  })
+  return folder
+end
+
+local function await_backfill(service)
+  return cluster.eventually("the backfill has done its share", function()
+    local work = service:call "query/work"
+    return work.filled == work.allowed and work.filled, work.filled
+  end)
+end
+
+local function check_indexes(service)
+  for _, name in ipairs(service.cluster.names) do
+    cluster.eventually(
+      name .. " has all indexes",
+      function() return not service:status(name).tables_indexes end
+    )
+    for _, word in ipairs { "pending", "filled", "written", "São" } do
+      local counts = service:call("query/search", { word = word }, name)[1]
+      assert(counts.scanned > 0, "no row has the word " .. word)
+      assert.equal(counts.scanned, counts.found, name .. " searches for " .. word)
+    end
+  end
+  local twin = { id = 0, code = "old1", text = "" }
+  assert.matches('"duplicate"', service:request("command/insert", twin).body)
+end
+
+-- Lets timers of the first release and of this program fail, and retries them after a crash.
+local function fail_timers(service, load)
+  service:call("command/set", { is_broken = true })
+  service:call "command/set_alarm"
+  for _, kind in ipairs(ALARM_KINDS) do
+    cluster.eventually("a failure of " .. kind .. " is kept", function()
+      local _, text = service:run(cluster.program, "failures", kind)
+      return text:find "broken on purpose", text
+    end)
+  end
+  service:snapshot "n1"
+  stages.crash_all(service, load)
+  service:call("command/set", { is_broken = false })
+  for _, kind in ipairs(ALARM_KINDS) do
+    service:must(cluster.program, "failures", kind, "--retry", "--all", "--yes")
+  end
+end
+
+local function upgrade(service, load, chain)
+  local has_indexes, filled = false, 0
+  local function stage(title, action, ...)
+    service:call("command/set", { allowed = filled + STAGE_ROWS })
+    action(...)
+    filled = await_backfill(service)
+    if has_indexes then check_indexes(service) end
+    cluster.eventually("the cluster is healthy", function()
+      local code, text = service:run(service.programs.n1, "health")
+      return code == 0 or code == 4, text
+    end)
+    local line = "%-32s %5d writes, %2d open workflows, %4d of %d rows filled"
+    print(line:format(title, load.changes, #load.waiting, filled, ROWS))
+  end
+  local function install(program)
+    local backup = ("%s/%d.backup"):format(service.cluster.folder, filled)
+    expect.exit(0, service:run(program, "upgrade", "check"))
+    service:must(service.programs.n1, "backup", backup)
+    stages.roll(service, load, program)
+  end
+  local function reach(level, program)
+    if level > 1 then stages.finalize(service, program) end
+    stages.wait_for_level(service, level)
+    service:must(program, "deploy", write_app(service, level), "--yes")
+    has_indexes = level >= 2
+    stages.crash_all(service, load)
+  end
+
+  load:progress()
+  for level, release in ipairs(chain) do
+    if level > 1 then stage("upgrade to " .. release.version, install, release.program) end
+    if level == LEVEL then
+      stage("back to " .. chain[level - 1].version, install, chain[level - 1].program)
+      stage("upgrade again", install, release.program)
+    end
+    stage("deploy at level " .. level, reach, level, release.program)
+  end
+  stage("fail and retry timers", fail_timers, service, load)
+  service:call("command/set", { allowed = ROWS })
+  await_backfill(service)
+end
+
+-- Checks that each row was filled once, and that each alarm up to the latest has rung once.
+local function audit(service)
+  for _, name in ipairs(service.cluster.names) do
+    assert.same({ { passes = 1, count = ROWS } }, service:call("query/passes", nil, name))
+  end
+  local rung = service:call("query/work").rung
+  table.sort(rung)
+  for i, number in ipairs(rung) do
+    assert.equal(i - 1, number, "an alarm was lost, or has rung twice")
+  end
+end
+
+io.stdout:setvbuf "line"
+local chain = find_programs()
+cluster.run(function()
+  local service <close> = services.new(chain[1].program, {})
+  service.cluster.app = write_app(service, 0)
+  service.cluster:start()
+  service:call("command/prepare", { rows = ROWS })
+  loads.during(service, function(load) upgrade(service, load, chain) end)
+  audit(service)
+  print "passed: each write, timer, workflow and filled row took effect once, and the nodes agree"
+end)
