@@ -18,8 +18,8 @@
  *       history.
  *   check_tables(folder) -> true
  *       Checks the tables.db in a folder, as a node does before it restores the file.
- *   make_portable(folder) -> true
- *       See store_sql_make_portable.
+ *   complete_tables(folder, is_portable) -> true
+ *       See store_sql_complete.
  *   seen_keys() -> keys
  *   keys:add(bytes, line) -> what keys:find would have returned before
  *   keys:find(bytes) -> the line with which these bytes were last added, or 0
@@ -283,10 +283,11 @@ static int check_database(lua_State *L)
     return push_outcome(L, report.error.code, &report.error);
 }
 
-static int make_portable(lua_State *L)
+static int complete_tables(lua_State *L)
 {
     struct error error;
-    return push_outcome(L, store_sql_make_portable(luaL_checkstring(L, 1), &error), &error);
+    return push_outcome(L, store_sql_complete(luaL_checkstring(L, 1), lua_toboolean(L, 2), &error),
+                        &error);
 }
 
 static int empty_page(lua_State *L)
@@ -457,7 +458,7 @@ int luaopen_moonclave_archive(lua_State *L)
                                          {"checksum", checksum},
                                          {"select", select_rows},
                                          {"check_tables", check_database},
-                                         {"make_portable", make_portable},
+                                         {"complete_tables", complete_tables},
                                          {"from_json", from_json},
                                          {"to_json", to_json},
                                          {"check_log", check_log},

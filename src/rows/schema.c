@@ -145,6 +145,8 @@ static void add_table(struct buffer *tables, struct slice name, struct slice dec
                               .search = elements_of(declared, "search")};
     struct mp_reader list;
     struct slice item, type, action;
+    if (mp_get_string(declared, "tokenizer", &item))
+        table.tokenizer = slice_is(item, "unaccented") ? TOKENIZER_UNACCENTED : TOKENIZER_SYMBOLS;
     (void)mp_get_u64(declared, "keep_ms", &table.keep_ms);
     table.column_count = mp_get_array(declared, "columns", &list);
     assert(table.column_count <= ROWS_COLUMNS_MAX);

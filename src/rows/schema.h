@@ -9,7 +9,7 @@
  *            "indexes": [[COLUMN ...] ...], "keep_ms"?, "key": [COLUMN ...],
  *            "named_indexes"?: [{"columns": [COLUMN ...], "ignore_case"?, "name", "unique"?,
  *                                "where"?: {COLUMN: CONDITION}} ...],
- *            "renamed_from"?, "search"?: [COLUMN ...]}}
+ *            "renamed_from"?, "search"?: [COLUMN ...], "tokenizer"?: "symbols" or "unaccented"}}
  *
  * Names are a lower-case letter followed by lower-case letters, digits and `_`. They may be
  * keywords of SQL. Columns are sorted by name, and do not include `_index` and `_number`. The
@@ -32,6 +32,10 @@
  * (script/fsm/dormant.c). A dormant table has "dormant": true. A dormant column has
  * ROWS_DORMANT_PREFIX before its name, so it comes before the other columns, and its own name is
  * the first of its former names. If it was filled, "cleared_by" lists its inputs.
+ *
+ * `tokenizer` needs LEVEL_REPAIRS. The option ignore_accents declares "unaccented". All other
+ * search indexes get "symbols" in the stored schema, when an app is first loaded or deployed at
+ * that level.
  *
  * `fill` needs LEVEL_REPAIRS, and matters only to the machine (script/fsm/sql/fills.c). So does
  * "set_null", whose column is optional and has no `fill`.
@@ -88,6 +92,14 @@ struct sql_index {
     struct slice where; /* the map, as msgpack; empty: the index has all rows */
 };
 
+/* How a search index finds the words of a text. */
+enum sql_tokenizer {
+    TOKENIZER_ORIGINAL,   /* Symbols that are newer than Unicode 6.1 count as letters. */
+    TOKENIZER_SYMBOLS,    /* Those symbols separate words. */
+    TOKENIZER_UNACCENTED, /* In addition, accents are removed. */
+    TOKENIZER_PORTABLE,   /* SQLite's approximation of that, in files for other programs */
+};
+
 /* A declared table. Its slices are borrowed from the schema. */
 struct sql_table {
     struct slice name;
@@ -98,6 +110,7 @@ struct sql_table {
     bool has_rules, is_parent;
     bool is_dormant;
     bool has_fills; /* A column is filled. */
+    enum sql_tokenizer tokenizer;
     uint32_t column_count, key_count, named_count;
     uint32_t dormant_count; /* This many of the first columns are dormant. */
     struct sql_column {

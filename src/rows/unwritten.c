@@ -50,6 +50,7 @@ static void add_differences(struct rows_unwritten *unwritten, uint64_t index, st
         if (!mp_map_get(other, table->name, &otherwise)) otherwise = (struct slice){0};
         if (differ_in(declared, otherwise, "columns")) table->changed = table->altered = index;
         if (differ_in(declared, otherwise, "search")) table->altered = index;
+        if (differ_in(declared, otherwise, "tokenizer")) table->altered = index;
         if (differ_in(declared, otherwise, "indexes")) table->altered = index;
         if (differ_in(declared, otherwise, "named_indexes")) table->altered = index;
     }

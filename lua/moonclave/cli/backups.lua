@@ -335,7 +335,7 @@ function M.verify(cluster, path, tables_path, without_rows)
   if not about.tables then return about, text end
   local sound, err = pcall(M.check_tables, path, copy.folder)
   if tables then
-    if sound then copy:make_portable() end
+    if sound then copy:complete { portable = true } end
     copy:copy_to(tables)
     tables:keep()
   end

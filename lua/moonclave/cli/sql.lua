@@ -1,6 +1,7 @@
 -- Ad hoc SQL, for `moonclave sql` and the REPL. `cluster` is the object of cluster.lua, and the
 -- functions raise the same errors.
 local contents_of = require "moonclave.sandbox.indexes".contents_of
+local describe_search = require "moonclave.sandbox.indexes".describe_search
 local errors = require "moonclave.cli.client.errors"
 local null = require "moonclave.channel".null
 local object = require "moonclave.fsm".object
@@ -34,9 +35,7 @@ function M.describe(schema)
       local unique = index.unique and "unique " or ""
       indexes[#indexes + 1] = ("%s: %s%s"):format(index.name, unique, contents_of(index))
     end
-    if declared.search then
-      indexes[#indexes + 1] = ("search (%s)"):format(table.concat(declared.search, ", "))
-    end
+    if declared.search then indexes[#indexes + 1] = "search " .. describe_search(declared) end
     list[#list + 1] = {
       table = name,
       key = table.concat(declared.key, ", "),

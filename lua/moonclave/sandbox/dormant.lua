@@ -5,6 +5,7 @@
 -- A column becomes dormant by a rename, so a SELECT of the app cannot confuse it with another
 -- column, and the rules of renames bring it back when a version declares it again.
 local declaration = require "moonclave.sandbox.declaration"
+local indexes = require "moonclave.sandbox.indexes"
 local retired = require "moonclave.sandbox.retired"
 local schema = require "moonclave.sandbox.schema"
 
@@ -147,8 +148,8 @@ end
 
 -- `change` has the stored schema `old` with its unfinished `builds`, the new version's schema
 -- `declared`, and the flags `keep_data`, `drop_dormant` and `is_rollback` of the deploy. Returns
--- the next stored schema, which reuses `declared`, or raises an error.
-function M.stored_schema(change)
+-- the next stored schema, which reuses `declared`, or raises an error. `level` is the cluster's.
+function M.stored_schema(change, level)
   local old, stored = change.old, change.declared
   local function keeps(was_dormant)
     if was_dormant then return not change.drop_dormant end
@@ -166,6 +167,7 @@ function M.stored_schema(change)
       if keeps(was.dormant) then stored[name] = dormant_table(was) end
     end
   end
+  indexes.add_tokenizers(stored, level)
   schema.check_stored(stored)
   return stored
 end

@@ -2,6 +2,7 @@
 -- schema.lua. No such change loses data, so all of them are allowed.
 local by_name = require "moonclave.sandbox.declaration".by_name
 local contents_of = require "moonclave.sandbox.indexes".contents_of
+local describe_search = require "moonclave.sandbox.indexes".describe_search
 
 local M = {}
 
@@ -28,8 +29,8 @@ local function renamed_index(index, names)
   }
 end
 
--- Returns { key, indexes, named_indexes, search } of a table of a schema, with the columns renamed
--- as the map `names` says.
+-- Returns { key, indexes, named_indexes, search, tokenizer } of a table of a schema, with the
+-- columns renamed as the map `names` says.
 function M.with_names(old, names)
   local unnamed, named = {}, {}
   for i, index in ipairs(old.indexes) do
@@ -43,6 +44,7 @@ function M.with_names(old, names)
     indexes = unnamed,
     named_indexes = named[1] and named,
     search = old.search and renamed_list(old.search, names),
+    tokenizer = old.tokenizer,
   }
 end
 
@@ -129,11 +131,13 @@ local function compare_references(name, old, new, note)
 end
 
 local function compare_search(name, old, new, note)
-  local before, after =
-    table.concat(old.search or {}, ", "), table.concat(new.search or {}, ", ")
-  if before == after then return end
-  if new.search then note("adds", "a search index on %s (%s)", name, after) end
-  if old.search then note("changes", "drops the search index on %s (%s)", name, before) end
+  local before, after = describe_search(old), describe_search(new)
+  if before ~= after then
+    if after then note("adds", "a search index on %s %s", name, after) end
+    if before then note("changes", "drops the search index on %s %s", name, before) end
+  elseif old.tokenizer ~= new.tokenizer then
+    note("changes", "rebuilds the search index on %s, so that all emoji separate words", name)
+  end
 end
 
 -- Calls note(kind, format, ...) for each difference between two versions of the table `name`, with

@@ -11,6 +11,7 @@ local INDEXES_MAX = 32 -- with a name, and as many without
 local WHERE_COLUMNS_MAX, WHERE_VALUES_MAX = 8, 32
 local REFERRING_NAME_BYTES_MAX = 62 -- The name of its index has one more byte.
 local SEARCHED_NAME_BYTES_MAX = 48 -- FTS5 makes tables such as NAME_search_docsize.
+local TOKENIZER_LEVEL = 3
 
 M.INDEXES_MAX = INDEXES_MAX
 
@@ -340,15 +341,41 @@ function M.check_searches(tables)
   end
 end
 
-local function search_of(place, declared, columns)
-  if declared == nil then return nil end
-  local search = list_of(place, declared, columns)
+-- Sets `search` and `tokenizer` in `result`, a table of the schema that has its columns.
+local function declare_search(place, declared, result, level)
+  if declared == nil then return end
+  local columns, options, list = by_name(result.columns), {}, declared
+  if type(declared) == "table" then
+    options, list = split(declared)
+  end
+  declaration.check_options(place, options, "ignore_accents")
+  if options.ignore_accents ~= nil then
+    local option = place .. ".ignore_accents"
+    declaration.check_level(option, level or TOKENIZER_LEVEL, TOKENIZER_LEVEL)
+    if type(options.ignore_accents) ~= "boolean" then fail(option, " must be true or false") end
+  end
+  local search = list_of(place, list, columns)
   for _, name in ipairs(search) do
     if columns[name].type ~= "string" then
       fail(place, ': the column `%s` must have the type "string"', name)
     end
   end
-  return search
+  result.search, result.tokenizer = search, options.ignore_accents and "unaccented" or nil
+end
+
+-- Gives the search indexes of a stored schema the default tokenizer of the cluster's level. The
+-- declared schema cannot have it, because that must not change when the level is raised.
+function M.add_tokenizers(tables, level)
+  if level < TOKENIZER_LEVEL then return end
+  for _, stored in pairs(tables) do
+    if stored.search then stored.tokenizer = stored.tokenizer or "symbols" end
+  end
+end
+
+-- Describes the search index of a schema's table, as in "(name) ignoring accents", or returns nil.
+function M.describe_search(declared)
+  local accents = declared.tokenizer == "unaccented" and " ignoring accents" or ""
+  return declared.search and ("(%s)%s"):format(table.concat(declared.search, ", "), accents)
 end
 
 -- ---- a table ----
@@ -371,7 +398,7 @@ function M.declare(place, declared, result, level)
     )
   end
   result.named_indexes = named[1] and named
-  result.search = search_of(place .. ".search", declared.search, columns)
+  declare_search(place .. ".search", declared.search, result, level)
 end
 
 return M

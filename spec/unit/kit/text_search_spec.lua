@@ -87,6 +87,45 @@ describe("text search", function()
     end
   end)
 
+  -- The tokenizer of SQLite 3.40.1 counts all characters after Unicode 6.1 as letters.
+  it("finds a word next to a newer symbol", function()
+    for _, code in ipairs { "", "t.search.ignore_accents = true" } do
+      local c <close> = start(code)
+      put(
+        c,
+        { { n = 1, title = "great🥰 ₽100 👍🏽ok \u{2068}ann\u{2069} new\u{1fae9}" } }
+      )
+      for _, text in ipairs { "great", "100", "ok", "ann", "new", "₽100", "ok🥰great 🥰" } do
+        assert.same({ 1 }, find(c, text), text)
+      end
+      assert.same({ 1 }, find(c, "gre🥰10", "prefixes"))
+    end
+  end)
+
+  -- With SQLite 3.40.1 and 30,000 rows, 128 times the prefix `s` took over 10 s.
+  it("merges redundant words, and limits the number of the others", function()
+    local c <close> = start [[for _, how in ipairs { "words", "prefixes" } do
+      fsm.sql.queries[how] = "SELECT " .. how .. "(:text) AS q"
+      fsm.arguments[how] = { text = "string" }
+    end]]
+    local function query(how, text)
+      local rows, err = c:query(how, { text = text })
+      return rows and rows[1].q or err
+    end
+    assert.equal('"s"* ', query("prefixes", ("s S "):rep(64)))
+    assert.equal('"s"* ', query("prefixes", ("s₽"):rep(64)))
+    assert.equal('"sun"* "sä"* ', query("prefixes", "s sun SÄ su sä"))
+    assert.equal('"s" "sun" ', query("words", "s sun S"))
+    local sixteen = "a b c d e f g h i j k l m n o p "
+    for _, how in ipairs { "words", "prefixes" } do
+      assert.is_string(query(how, sixteen:rep(2)))
+      local err = query(how, sixteen .. "q")
+      assert.equal("bad_request", err.code)
+      assert.matches("16 different words: search for a shorter text", err.message)
+      assert.matches("256 bytes: search for a shorter text", query(how, ("x"):rep(257)).message)
+    end
+  end)
+
   it("takes any input as plain words", function()
     local c <close> = start()
     put(c, { { n = 1, title = "this and not that" } })
@@ -106,7 +145,7 @@ describe("text search", function()
       end
     end
     local _, err = c:sql("SELECT n FROM t_search(words(?))", { ("x"):rep(257) })
-    assert.matches("search for a shorter text", err.message)
+    assert.matches("limited to 256 bytes", err.message)
   end)
 
   for _, key in ipairs { '"box", "n"', '"n"', '"box"' } do
@@ -195,4 +234,46 @@ describe("text search", function()
       assert.matches(text, select(2, deploy(c, code)).message)
     end
   end)
+end)
+
+describe("text search with ignore_accents", function()
+  local OPTION = "t.search.ignore_accents = true"
+
+  it("keeps vowel signs and voicing marks, and finds nothing for an accent alone", function()
+    local c <close> = start(OPTION)
+    for n, word in ipairs { "दिल", "दाल", "दल", "ดี", "ดู", "が", "か" } do
+      put(c, { { n = n, title = word } })
+      assert.same({ n }, find(c, word))
+    end
+    assert.same({}, find(c, "\u{301}", "prefixes"))
+    assert.same({ 2 }, find(c, "\u{301} दा \u{302}", "prefixes"))
+  end)
+
+  it("follows deploys that turn the option on and off", function()
+    local c <close> = start()
+    put(c, { { n = 1, title = "São🥰" }, { n = 2, title = "São" } })
+    assert.same({}, find(c, "sao"))
+    assert(deploy(c, OPTION))
+    assert.same({ 1, 2 }, find(c, "sa", "prefixes"))
+    put(c, { { n = 2, title = "Rio" } })
+    assert.same({ 1 }, find(c, "sao"))
+    assert(deploy(c, "t.search.ignore_accents = false"))
+    assert.same({}, find(c, "sao"))
+    assert.same({ 1 }, find(c, "são"))
+  end)
+
+  it(
+    "has tables of characters that never change, because existing indexes need them",
+    function()
+      local sum = 0
+      for rows in
+        shell.read "src/store/sql/characters.c":gmatch "\nstatic const struct [^=(]*= (%b{})"
+      do
+        for character in rows:gmatch "%S" do
+          sum = (sum * 31 + character:byte()) % 1000000007
+        end
+      end
+      assert.equal(723292244, sum)
+    end
+  )
 end)

@@ -82,10 +82,23 @@ static void use_schema(struct fsm *fsm, struct slice schema)
     rows_note_rules(&fsm->tables);
 }
 
+/* Returns true if the stored schema must give a search index the tokenizer of the current level. */
+static bool lacks_tokenizer(const struct fsm *fsm)
+{
+    const struct sql_table *table;
+    if (fsm->settings.level < LEVEL_REPAIRS) return false;
+    for (size_t i = 0; (table = rows_table_at(&fsm->tables, i)) != NULL; i++) {
+        if (table->search.at != table->search.end && table->tokenizer == TOKENIZER_ORIGINAL)
+            return true;
+    }
+    return false;
+}
+
 enum error_code dormant_extend_schema(struct fsm *fsm, struct fsm *next, struct error *error)
 {
     const bool may_retire = fsm->settings.level >= LEVEL_REPAIRS && rows_schema_differs(fsm, next);
-    if (!fsm->has_stored_schema && !next->entry.keeps_data && !may_retire) return ERROR_OK;
+    if (!fsm->has_stored_schema && !next->entry.keeps_data && !may_retire && !lacks_tokenizer(next))
+        return ERROR_OK;
     struct buffer change = {0};
     struct mp_map map = mp_map_begin(&change);
     struct slice why;
@@ -107,6 +120,15 @@ enum error_code dormant_extend_schema(struct fsm *fsm, struct fsm *next, struct 
     }
     buffer_deinit(&change);
     return code;
+}
+
+void dormant_store_first_schema(lua_State *L)
+{
+    struct fsm *fsm = fsm_of(L);
+    struct error error;
+    if (!lacks_tokenizer(fsm)) return;
+    if (dormant_extend_schema(fsm, fsm, &error) != ERROR_OK) luaL_error(L, "%s", error.text);
+    dormant_end_deploy(fsm);
 }
 
 /* ---- modules ---- */

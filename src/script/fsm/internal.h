@@ -337,6 +337,8 @@ enum error_code fsm_console(struct fsm *fsm, struct slice body, struct buffer *r
 /* Adds the dormant tables and columns to the schema of `next`, which has loaded and is to follow
  * `fsm`. Fails with SCRIPT and the reason. */
 enum error_code dormant_extend_schema(struct fsm *fsm, struct fsm *next, struct error *error);
+/* Computes and records the stored schema of a cluster's first app. May raise an error. */
+void dormant_store_first_schema(lua_State *L);
 /* A protected call of a deploy, before its migration. Brings back the modules and timers that the
  * app knows, or drops all. With entry.keeps_data, the modules that it does not use become dormant.
  */

@@ -279,6 +279,7 @@ static void freeze(lua_State *L, int module)
 static void make_first_state(lua_State *L, int module, struct slice config)
 {
     struct fsm *fsm = fsm_of(L);
+    dormant_store_first_schema(L);
     if (fsm->tables.size > 0) rows_change_schema(fsm, NULL);
     if (lua_getfield(L, module, "init") == LUA_TNIL) return;
     if (!fsm_push_arguments(L, config, false)) luaL_error(L, "the config is not plain data");

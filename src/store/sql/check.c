@@ -82,6 +82,7 @@ bool store_sql_is_well_formed(const char *path)
         result = sqlite3_db_config(db, SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1, NULL);
     if (result == SQLITE_OK)
         result = sqlite3_exec(db, "PRAGMA locking_mode = EXCLUSIVE", NULL, NULL, NULL);
+    if (result == SQLITE_OK) result = sql_words_define_tokenizer(db);
     const bool passes = result == SQLITE_OK && passes_integrity_check(db);
     sqlite3_close(db);
     return passes;

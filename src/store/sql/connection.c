@@ -87,6 +87,7 @@ int sql_connect(struct store_sql *tables, enum sql_file file, sqlite3 **db)
     if (result == SQLITE_OK) result = sql_read_number(*db, "PRAGMA page_count", &pages);
     if (result == SQLITE_OK && pages == 0)
         result = sql_execute(*db, "PRAGMA auto_vacuum = INCREMENTAL");
+    if (result == SQLITE_OK) result = sql_words_define_tokenizer(*db);
     if (result != SQLITE_OK) return result;
     return sql_execute(*db,
                        "PRAGMA synchronous = FULL; PRAGMA journal_mode = WAL;"
@@ -212,7 +213,7 @@ enum error_code sql_open_own(struct store_sql *tables, struct sql_report *report
     if (result == SQLITE_OK) sqlite3_wal_hook(writer->db, committed, tables);
     /* On a simulated disk, this connection also runs the SELECTs. */
     if (result == SQLITE_OK && tables->options.vfs != NULL)
-        result = sql_search_disable_excerpts(writer->db);
+        result = sql_words_disable_excerpts(writer->db);
     if (result == SQLITE_OK) result = sql_create_own_tables(writer->db);
     if (result == SQLITE_OK) result = sql_read_position(writer->db, &report->position, writer);
     if (result == SQLITE_OK) result = sql_verify_stamps(writer->db);

@@ -7,6 +7,7 @@
 #include "rows/sql_text.h"
 #include "store/sql/file_sum.h"
 #include "store/sql/search.h"
+#include "store/sql/words.h"
 #include "store/sql/statistics.h"
 #include "store/sql/tables.h"
 

@@ -66,6 +66,7 @@ static int begin(struct sql_packed *packed, struct sql_version version)
 static int delete_records(struct sql_packed *packed)
 {
     int result = sql_delete_records(packed->db);
+    if (result == SQLITE_OK) result = sql_words_define_tokenizer(packed->db);
     if (result == SQLITE_OK) result = sql_search_clear(packed->db);
     if (result == SQLITE_OK) result = sql_commit(packed->db);
     return result != SQLITE_OK ? result : sqlite3_wal_checkpoint(packed->db, NULL);

@@ -284,7 +284,7 @@ static int restrict_connection(struct sql_reader *reader)
     int status = sqlite3_db_config(db, SQLITE_DBCONFIG_DQS_DML, 0, NULL);
     if (status == SQLITE_OK) status = sqlite3_drop_modules(db, kept);
     if (status == SQLITE_OK) status = sql_define_feed_functions(db, &reader->epoch);
-    if (status == SQLITE_OK) status = sql_search_define_functions(db);
+    if (status == SQLITE_OK) status = sql_words_define_functions(db);
     if (status == SQLITE_OK)
         status = sqlite3_exec(db, "SELECT 1 FROM json_each('1'), json_tree('1')", NULL, NULL, NULL);
     sqlite3_limit(db, SQLITE_LIMIT_COLUMN, COLUMNS_MAX);
@@ -299,7 +299,8 @@ static int open_connection(struct sql_reader *reader)
     sqlite3 *db = NULL;
     int status = sql_open_database(reader->path, &db, SQLITE_OPEN_READONLY | SQLITE_OPEN_NOMUTEX,
                                    reader->vfs.name);
-    if (status == SQLITE_OK) status = sql_search_disable_excerpts(db);
+    if (status == SQLITE_OK) status = sql_words_define_tokenizer(db);
+    if (status == SQLITE_OK) status = sql_words_disable_excerpts(db);
     if (status != SQLITE_OK) {
         sqlite3_close(db);
         return status;
@@ -854,6 +855,7 @@ enum error_code sql_check_select(struct slice schema, struct slice sql, struct b
         return error_set(error, ERROR_COMMAND_FAILED,
                          "the names of indexes depend on earlier deploys: leave out INDEXED BY");
     int status = sql_open_database(":memory:", &reader.db, SQLITE_OPEN_READWRITE, NULL);
+    if (status == SQLITE_OK) status = sql_words_define_tokenizer(reader.db);
     if (status == SQLITE_OK) status = sql_create_expired(reader.db);
     if (status == SQLITE_OK) status = store_sql_migrate(reader.db, (struct slice){0}, schema);
     enum error_code code = status == SQLITE_OK ? prepare(&reader, sql, INT32_MAX, &statement, error)

@@ -3,18 +3,12 @@
 
 #include "store/sql/internal.h"
 
-#define TEXT_BYTES_MAX 256 /* of the argument of words() and prefixes() */
-
-/* The options of the tokenizer. By default it drops combining marks, which are the vowels of Indic
- * scripts. The variation selectors of emoji, U+FE0E and U+FE0F, are marks but belong to no word. */
-#define CATEGORIES "L* N* Co Mc Mn"
-#define SEPARATORS "\xef\xb8\x8e\xef\xb8\x8f"
-
 /* ---- the statements ----
  *
- * In these templates, @ stands for the table's name. A part in braces is repeated for each column
- * of a list, with # for the column's name. Its first letter chooses the list: k for the key, s for
- * the searched columns, and u for the columns of the key that are not searched. */
+ * In these templates, @ stands for the table's name, and $ for its tokenizer. A part in braces is
+ * repeated for each column of a list, with # for the column's name. Its first letter chooses the
+ * list: k for the key, s for the searched columns, and u for the columns of the key that are not
+ * searched. */
 
 #define INDEX      "\"@" ROWS_SEARCH_SUFFIX "\""
 #define OWN(part)  "\"_search:@:" part "\""
@@ -38,16 +32,17 @@
 
 #define REBUILD "INSERT INTO " INDEX " (" INDEX ") VALUES ('rebuild'); DELETE FROM " QUEUE ";" FLUSH
 
+#define CREATE_INDEX \
+    "CREATE VIRTUAL TABLE " INDEX " USING fts5({s#, }{u# UNINDEXED, }content = " CONTENT "," \
+    " content_rowid = _id, tokenize = \"$\");"
+
 static const char create_template[] =
     "CREATE TABLE " KEYS " (_id INTEGER PRIMARY KEY{k, #});"
     "INSERT INTO " KEYS " SELECT NULL{k, #} FROM \"@\";"
     "CREATE INDEX " KEYS_INDEX " ON " KEYS " ({k#, }_id);"
     "CREATE TABLE " QUEUE " (_command, _id{s, #});"
     "CREATE VIEW " CONTENT " AS SELECT _id{s, t.# AS #}{u, t.# AS #}"
-    " FROM " KEYS " AS k CROSS JOIN \"@\" AS t WHERE 1{k AND t.# = k.#};"
-    "CREATE VIRTUAL TABLE " INDEX " USING fts5({s#, }{u# UNINDEXED, }content = " CONTENT ","
-    " content_rowid = _id, tokenize = \"unicode61 remove_diacritics 0"
-    " categories '" CATEGORIES "' separators '" SEPARATORS "'\");"
+    " FROM " KEYS " AS k CROSS JOIN \"@\" AS t WHERE 1{k AND t.# = k.#};" CREATE_INDEX
     "CREATE TRIGGER " ON_INSERT " AFTER INSERT ON \"@\""
     " BEGIN INSERT INTO " KEYS " VALUES (NULL{k, new.#});" ENQUEUE_NEW "END;"
     "CREATE TRIGGER " ON_UPDATE " AFTER UPDATE ON \"@\" WHEN 0{s OR old.# IS NOT new.#}"
@@ -58,6 +53,8 @@ static const char create_template[] =
 static const char drop_template[] =
     "DROP TRIGGER " ON_INSERT "; DROP TRIGGER " ON_UPDATE "; DROP TRIGGER " ON_DELETE ";"
     "DROP TABLE " INDEX "; DROP VIEW " CONTENT "; DROP TABLE " QUEUE "; DROP TABLE " KEYS ";";
+
+static const char replace_template[] = "DROP TABLE " INDEX ";" CREATE_INDEX REBUILD;
 
 static const char apply_template[] =
     "INSERT INTO " INDEX " (" INDEX ", rowid{s, #}) SELECT * FROM " QUEUE " ORDER BY _id, rowid;"
@@ -113,6 +110,8 @@ static void expand(struct buffer *sql, const char *text, const struct sql_table 
     for (; *text != 0; text++) {
         if (*text == '@') {
             buffer_append_slice(sql, table->name);
+        } else if (*text == '$') {
+            sql_words_write_tokenizer(sql, table->tokenizer);
         } else if (*text == '{') {
             expand_list(sql, text[1], text + 2, table);
             text += strcspn(text, "}");
@@ -167,6 +166,21 @@ void sql_search_write_creates(struct buffer *sql, const struct buffer *before,
                               const struct buffer *after)
 {
     expand_for_changed(sql, create_template, after, before);
+}
+
+int sql_search_make_portable(sqlite3 *db, struct slice schema)
+{
+    struct buffer tables = {0}, sql = {0};
+    const struct sql_table *table;
+    rows_parse_schema(schema, &tables);
+    for (size_t i = 0; (table = rows_table_at(&tables, i)) != NULL; i++) {
+        if (table->tokenizer != TOKENIZER_UNACCENTED) continue;
+        struct sql_table portable = *table;
+        portable.tokenizer = TOKENIZER_PORTABLE;
+        expand(&sql, replace_template, &portable);
+    }
+    buffer_deinit(&tables);
+    return execute_and_free(db, &sql);
 }
 
 /* This is cheaper than parsing the schema. */
@@ -240,113 +254,4 @@ int sql_search_clear(sqlite3 *db)
     expand_for_all(&sql, clear_template, buffer_slice(&file.schema));
     sql_disconnect(&file);
     return execute_and_free(db, &sql);
-}
-
-/* ---- queries ---- */
-
-struct query {
-    const char *text, *suffix;
-    struct buffer out;
-};
-
-/* Each word is quoted, so that none is an operator. */
-static int append_word(void *context, int flags, const char *folded, int size, int start, int end)
-{
-    struct query *query = context;
-    (void)flags;
-    (void)folded;
-    (void)size;
-    buffer_append_format(&query->out, "\"%.*s\"%s ", end - start, query->text + start,
-                         query->suffix);
-    return SQLITE_OK;
-}
-
-/* Splits the text with the tokenizer of the index, so that both agree on what a word is. */
-static int append_words(fts5_api *api, struct query *query, int size)
-{
-    const char *options[] = {"categories", CATEGORIES, "separators", SEPARATORS};
-    fts5_tokenizer methods;
-    Fts5Tokenizer *tokenizer = NULL;
-    void *data = NULL;
-    int result = api->xFindTokenizer(api, "unicode61", &data, &methods);
-    if (result == SQLITE_OK)
-        result = methods.xCreate(data, options, sizeof options / sizeof *options, &tokenizer);
-    if (result != SQLITE_OK) return result;
-    result =
-        methods.xTokenize(tokenizer, query, FTS5_TOKENIZE_QUERY, query->text, size, append_word);
-    methods.xDelete(tokenizer);
-    return result;
-}
-
-/* A text without words becomes an empty phrase, which matches nothing. */
-static void write_query(sqlite3_context *context, sqlite3_value *value, const char *suffix)
-{
-    struct query query = {(const char *)sqlite3_value_text(value), .suffix = suffix};
-    const int size = query.text != NULL ? sqlite3_value_bytes(value) : 0;
-    if (size > TEXT_BYTES_MAX) {
-        sqlite3_result_error(context, "the text of a search is limited to 256 bytes", -1);
-        return;
-    }
-    const int result =
-        size > 0 ? append_words(sqlite3_user_data(context), &query, size) : SQLITE_OK;
-    if (query.out.size == 0) buffer_append_text(&query.out, "\"\"");
-    if (result == SQLITE_OK)
-        sqlite3_result_text(context, (const char *)query.out.data, (int)query.out.size,
-                            SQLITE_TRANSIENT);
-    else
-        sqlite3_result_error_code(context, result);
-    buffer_deinit(&query.out);
-}
-
-static void call_words(sqlite3_context *context, int count, sqlite3_value **values)
-{
-    (void)count;
-    write_query(context, values[0], "");
-}
-
-static void call_prefixes(sqlite3_context *context, int count, sqlite3_value **values)
-{
-    (void)count;
-    write_query(context, values[0], "*");
-}
-
-/* Sets *api to null after a failure, and if SQLite was built without FTS5. */
-static int find_api(sqlite3 *db, fts5_api **api)
-{
-    sqlite3_stmt *statement;
-    *api = NULL;
-    if (!sqlite3_compileoption_used("ENABLE_FTS5")) return SQLITE_OK;
-    const int result = sqlite3_prepare_v2(db, "SELECT fts5(?)", -1, &statement, NULL);
-    if (result != SQLITE_OK) return result;
-    sqlite3_bind_pointer(statement, 1, (void *)api, "fts5_api_ptr", NULL);
-    sqlite3_step(statement);
-    return sqlite3_finalize(statement);
-}
-
-int sql_search_define_functions(sqlite3 *db)
-{
-    const int flags = SQLITE_UTF8 | SQLITE_DETERMINISTIC;
-    fts5_api *api;
-    int result = find_api(db, &api);
-    if (api == NULL) return result;
-    result = sqlite3_create_function(db, "words", 1, flags, api, call_words, NULL, NULL);
-    if (result != SQLITE_OK) return result;
-    return sqlite3_create_function(db, "prefixes", 1, flags, api, call_prefixes, NULL, NULL);
-}
-
-static void reject_excerpt(const Fts5ExtensionApi *api, Fts5Context *row, sqlite3_context *context,
-                           int count, sqlite3_value **values)
-{
-    (void)api, (void)row, (void)count, (void)values;
-    sqlite3_result_error(context, SQL_NO_EXCERPTS, -1);
-}
-
-int sql_search_disable_excerpts(sqlite3 *db)
-{
-    fts5_api *api;
-    int result = find_api(db, &api);
-    if (api == NULL) return result;
-    result = api->xCreateFunction(api, "highlight", NULL, reject_excerpt, NULL);
-    if (result != SQLITE_OK) return result;
-    return api->xCreateFunction(api, "snippet", NULL, reject_excerpt, NULL);
 }

@@ -39,15 +39,10 @@ int sql_search_measure(struct sqlite3 *db, struct slice schema, uint64_t *bytes)
 /* Empties all search indexes, within the caller's transaction, and allocates no page. The next
  * sql_search_update fills them again. */
 int sql_search_clear(struct sqlite3 *db);
+/* Builds the indexes that ignore accents again, with a tokenizer that other programs have. */
+int sql_search_make_portable(struct sqlite3 *db, struct slice schema);
 
 /* Returns false if the schema has a search index, and this process's SQLite lacks FTS5. */
 bool sql_search_is_supported(struct slice schema);
-/* Defines words(TEXT) and prefixes(TEXT), which turn any text into a valid query of FTS5. Does
- * nothing if SQLite lacks FTS5. */
-int sql_search_define_functions(struct sqlite3 *db);
-
-#define SQL_NO_EXCERPTS "highlight and snippet are not supported: mark the words in the client"
-/* Replaces highlight and snippet by functions that fail with this text. Call it once. */
-int sql_search_disable_excerpts(struct sqlite3 *db);
 
 #endif

@@ -233,6 +233,7 @@ static int inspect(sqlite3 *db, const char *name, struct sql_digest *digest)
     int result = sql_read_number(db, "SELECT count(*) FROM sqlite_master", &tables);
     if (result != SQLITE_OK || tables == 0) return result;
     result = sql_read_position(db, &digest->position, NULL);
+    if (result == SQLITE_OK) result = sql_words_define_tokenizer(db);
     if (result == SQLITE_OK) result = sql_verify_stamps(db);
     if (result == SQLITE_OK)
         result = sql_check_file(db, access(sqlite3_filename_wal(name), F_OK) == 0,
@@ -260,15 +261,17 @@ enum error_code store_sql_inspect(const char *folder, struct sql_digest *digest,
     return code;
 }
 
-enum error_code store_sql_make_portable(const char *folder, struct error *error)
+enum error_code store_sql_complete(const char *folder, bool is_portable, struct error *error)
 {
     struct store_sql *tables = store_sql_new(&(struct store_sql_options){.folder = folder});
     struct sql_connection *file = &tables->writer;
     int result = sql_connect(tables, SQL_OWN, &file->db);
     if (result == SQLITE_OK) result = sql_read_position(file->db, &(struct sql_position){0}, file);
     if (result == SQLITE_OK) result = sql_begin(file->db);
-    if (result == SQLITE_OK) result = sql_drop_folded(file->db, buffer_slice(&file->schema));
-    if (result == SQLITE_OK) result = sql_search_update(file->db, buffer_slice(&file->schema));
+    const struct slice schema = buffer_slice(&file->schema);
+    if (result == SQLITE_OK && is_portable) result = sql_drop_folded(file->db, schema);
+    if (result == SQLITE_OK && is_portable) result = sql_search_make_portable(file->db, schema);
+    if (result == SQLITE_OK) result = sql_search_update(file->db, schema);
     if (result == SQLITE_OK) result = sql_commit(file->db);
     if (result == SQLITE_OK) result = sqlite3_wal_checkpoint(file->db, NULL);
     const enum error_code code = sql_error_of(tables->names[SQL_OWN], file->db, result, error);

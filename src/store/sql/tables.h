@@ -124,9 +124,10 @@ enum error_code store_sql_inspect(const char *folder, struct sql_digest *digest,
  * pages. Changes nothing. */
 bool store_sql_is_well_formed(const char *path);
 
-/* Prepares the file of a backup, in a folder, for other programs: builds its search indexes, and
- * drops the indexes whose collation those programs lack. No node can use the file afterwards. */
-enum error_code store_sql_make_portable(const char *folder, struct error *error);
+/* Builds the search indexes in the file of a backup, in a folder. `is_portable` prepares the file
+ * for other programs, which lack this program's collation and tokenizer: it drops or replaces the
+ * indexes that use those. No node can use the file afterwards. */
+enum error_code store_sql_complete(const char *folder, bool is_portable, struct error *error);
 
 /* Returns whether a folder on the system's file system has this file. */
 bool store_sql_exist(const char *folder, enum sql_file file);

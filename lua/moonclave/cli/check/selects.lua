@@ -7,7 +7,7 @@ local schema = require "moonclave.sandbox.schema"
 local M = {}
 
 local SCANS = "it reads all of %s, and gets slower as the table grows: %s"
-local RAW_SEARCH = "it fails if the searched text has punctuation: "
+local RAW_SEARCH = "it fails if the searched text has punctuation, and is slow for many words: "
   .. "pass the text through words() or prefixes()"
 local LACKS_INDEX = "it orders or filters by _index, for which %s has no index: use fsm.feed, "
   .. 'or add { "_index", "_number" } to the indexes of the table'

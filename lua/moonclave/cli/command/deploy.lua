@@ -157,7 +157,7 @@ local function check_without_state(options, cluster, found)
     declared = (machine:sql() or {}).tables or {},
     keep_data = options.keep_data or options.rollback,
     drop_dormant = options.drop_dormant,
-  })
+  }, found.status.level)
   if fits and not options.force then check_space(options, cluster, found, tables) end
   scripts.check(found, cluster, {}, machine, found.report.warnings)
   check_source(found)

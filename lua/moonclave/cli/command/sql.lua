@@ -32,7 +32,7 @@ end
 local function select_offline(backup, options)
   sql.describe(backup.sql_tables) -- raises an error if the app has no SQL tables
   backup:check_rows()
-  if options[1]:lower():find "_search" then backup.rows:make_portable() end
+  if options[1]:lower():find "_search" then backup.rows:complete { portable = false } end
   local result, code, text = archive.select(
     backup.rows.folder,
     { sql = options[1], arguments = options.values, columns = true }

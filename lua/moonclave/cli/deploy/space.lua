@@ -44,6 +44,7 @@ end
 -- A search index is also built again if its table or one of its columns is renamed.
 local function builds_search(name, old, new)
   if not new.search then return false end
+  if new.tokenizer ~= old.tokenizer then return true end
   local searched = table.concat(new.search, " ")
   local used = (" %s %s "):format(searched, table.concat(new.key, " "))
   for _, column in ipairs(old.columns) do

@@ -54,10 +54,10 @@ function rows:feed(bytes)
   written(self, self.file:write(bytes))
 end
 
--- Builds the search indexes, which are empty in a backup, and drops the indexes that other programs
--- cannot use. The file must be complete.
-function rows:make_portable()
-  local done, code, why = archive.make_portable(self.folder)
+-- Builds the search indexes, which are empty in a backup. With `options.portable`, also drops or
+-- replaces the indexes that other programs cannot use. All bytes of the file must be written.
+function rows:complete(options)
+  local done, code, why = archive.complete_tables(self.folder, options.portable)
   if not done then fail(code, "%s", why) end
   create_wal(self)
 end

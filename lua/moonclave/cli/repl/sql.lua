@@ -1,6 +1,7 @@
 -- SQL that is typed at the prompt: tells it from Lua, finds its end, completes its names, and
 -- describes tables. A `schema` is a map of tables by name (src/rows/schema.h).
 local contents_of = require "moonclave.sandbox.indexes".contents_of
+local describe_search = require "moonclave.sandbox.indexes".describe_search
 local printer = require "moonclave.cli.printer"
 
 local M = {}
@@ -192,9 +193,7 @@ function M.describe(schema, name)
     local unique = index.unique and "unique " or ""
     lines[#lines + 1] = ("index %s: %s%s"):format(index.name, unique, contents_of(index))
   end
-  if declared.search then
-    lines[#lines + 1] = ("search: (%s)"):format(table.concat(declared.search, ", "))
-  end
+  if declared.search then lines[#lines + 1] = "search: " .. describe_search(declared) end
   add_references(lines, schema, name)
   return table.concat(lines, "\n")
 end

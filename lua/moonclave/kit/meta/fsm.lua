@@ -98,7 +98,8 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---@field indexes? table<string|integer, moonclave.sql_index> The [secondary indexes](indexes.md).
 ---  All of them speed up SELECT statements, and commands can read those with a name.
 ---  `{ "_index", "_number" }` indexes the [order of the writes](sql.md#following-a-table).
----@field search? string[] The columns in which SELECTs can [search text](indexes.md#text-search).
+---@field search? { [integer]: string, ignore_accents?: boolean } The columns in which SELECTs can
+---  [search text](indexes.md#text-search). With `ignore_accents = true`, `Sao` finds `São`.
 ---@field keep_ms? integer If set, each row is deleted this many milliseconds after it was last
 ---  written.
 

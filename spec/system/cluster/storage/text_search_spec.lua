@@ -9,12 +9,13 @@ local shim = require "support.shim"
 local APP = [[
 local fsm = require "moonclave.app" { version = 1 }
 fsm.sql = { tables = { notes = {
-  columns = { id = "string", text = "string" }, key = { "id" }, search = { "text" },
+  columns = { id = "string", text = "string" }, key = { "id" },
+  search = { "text", ignore_accents = true },
   indexes = { by_text = { "text", ignore_case = true } },
 } } }
 function fsm.commands.fill(_, _, ctx)
-  for n = 1, 2000 do ctx.sql.put("notes", { id = "n" .. n, text = "Ärger word" .. n }) end
-  ctx.sql.put("notes", { id = "secret", text = "Ärger ZANZIBAR" })
+  for n = 1, 2000 do ctx.sql.put("notes", { id = "n" .. n, text = "Ärger Łódź word" .. n }) end
+  ctx.sql.put("notes", { id = "secret", text = "Ärger Łódź ZANZIBAR" })
 end
 function fsm.commands.grow(_, _, ctx)
   for n = 1, 1000 do ctx.sql.put("notes", { id = "g" .. n, text = n .. ("x"):rep(4000) }) end
@@ -22,7 +23,7 @@ end
 function fsm.commands.forget(_, _, ctx) ctx.sql.delete("notes", { id = "secret" }) end
 return fsm
 ]]
-local COUNT = "SELECT count(id) AS n FROM notes_search(words('ärger'))"
+local COUNT = "SELECT count(id) AS n FROM notes_search(words('arger lodz'))"
 
 local function run(...) return expect.exit(0, cluster.moonclave(...)) end
 local function count(from)
@@ -66,7 +67,7 @@ describe("a search index", function()
       assert.is_false(has_marker(backup))
       run("backup", "--verify", backup, "--tables", backup .. ".db")
       local checks = "PRAGMA integrity_check; SELECT count(*) FROM notes; "
-        .. "SELECT count(*) FROM notes_search('ärger')"
+        .. "SELECT count(*) FROM notes_search('arger')"
       assert.matches(
         "^ok\n2000\n2000",
         expect.exit(0, cluster.execute("sqlite3", { backup .. ".db", checks }))

@@ -22,6 +22,7 @@ local UNIQUE =
   't.indexes = { i = { "s", unique = true, ignore_case = true, where = { x = { 2, 1 } } } } '
 local WHERE = 't.indexes = { i = { "s", where = { %s } } }'
 local SEARCH = 't.search = { "s" } '
+local ACCENTS = SEARCH .. "t.search.ignore_accents = true "
 local ALL = REFERS .. UNIQUE .. SEARCH
 local RENAMED = [[
   tables.p, tables.q, p.renamed_from, t.columns.p.references = nil, p, "p", "q"
@@ -109,6 +110,8 @@ describe("the declaration of a table", function()
       [REFERS .. "p.keep_ms = 1"] = "`p` has keep_ms",
       [REFERS .. 'p.key = { "name" }'] = 'the key of `p` is "string"',
       [REFERS .. 'p.key = { "id", "name" }'] = "the key of `p` has 2 columns",
+      [SEARCH .. "t.search.ignore_accents = 1"] = "ignore_accents must be true or false",
+      [SEARCH .. "t.search.accents = true"] = "search has no option `accents`",
       ['t.search = { "x" }'] = 'search: the column `x` must have the type "string"',
     } do
       assert.matches(text, declare(edit), 1, true)
@@ -182,6 +185,7 @@ describe("the declaration of a table", function()
       "_p: (p); i: unique (s) ignoring case where x = 1 or 2; search (s)",
       listed.indexes
     )
+    assert.equal("search (s) ignoring accents", sql.describe(declare(ACCENTS))[2].indexes)
     local binary =
       't.columns.b = "bytes" t.indexes = { i = { "s", where = { b = "\\xFF\\n" } } }'
     assert.equal('i: (s) where b = "\\xFF\\x0A"', sql.describe(declare(binary))[2].indexes)
@@ -255,6 +259,7 @@ describe("a deploy", function()
     assert.matches('length%("p"%).* FROM "t"', measured("", REFERS))
     assert.matches('"s" AS BLOB.* FROM "t"', measured("", UNIQUE))
     assert.matches('"s" AS BLOB.* FROM "t"', measured("", SEARCH))
+    assert.matches('"s" AS BLOB.* FROM "t"', measured(SEARCH, ACCENTS))
     assert.is_nil(measured(ALL, ALL))
     assert.is_nil(measured(ALL, RENAMED .. " t.search = nil"))
     assert.matches('"s" AS BLOB.* FROM "t"', measured(ALL, RENAMED))
