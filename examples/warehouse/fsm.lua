@@ -9,8 +9,11 @@ fsm.sql.tables.customers = {
   key = { "id" },
   indexes = { by_email = { "email", unique = true, ignore_case = true } },
 }
-fsm.sql.tables.products =
-  { columns = { sku = "string", name = "string" }, key = { "sku" }, search = { "name" } }
+fsm.sql.tables.products = {
+  columns = { sku = "string", name = "string" },
+  key = { "sku" },
+  search = { "name", ignore_accents = true },
+}
 fsm.sql.tables.stock = { -- `count` is the number of items that no order has reserved.
   columns = { sku = SKU, location = "string", count = "integer" },
   key = { "sku", "location" },

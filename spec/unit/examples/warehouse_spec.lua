@@ -65,6 +65,7 @@ describe("examples/warehouse", function()
 
   it("finds a product by the beginning of a word of its current name", function()
     assert.equal("t", c:query("search", { text = "GRÜN" })[1].sku)
+    assert.equal("t", c:query("search", { text = "grun" })[1].sku)
     c:command("describe", { sku = "t", name = "Schwarzer Tee" })
     assert.same({}, c:query("search", { text = "GRÜN" }))
   end)
