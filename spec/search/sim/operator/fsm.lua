@@ -50,7 +50,10 @@ local function declare(own)
       ignore_case = has.unique == "ignore_case" or nil,
     }
   end
-  if has.note and has.search then declared.search = { column_name(own, "note") } end
+  if has.note and has.search then
+    declared.search =
+      { column_name(own, "note"), ignore_accents = has.search == "ignore_accents" or nil }
+  end
   declared.renamed_from = has.renamed and own or nil
   if version.reuses and version.parts then declared.renamed_from = nil end
   local frees_name = version.reuses and has.note and (has.size or version.forgets)

@@ -22,7 +22,7 @@ local CHOICES = {
   { "note", OPTIONAL },
   { "size", OPTIONAL },
   { "cents", OPTIONAL },
-  { "search", { false, true } },
+  { "search", { false, false, true, "ignore_accents" } },
   { "unique", { false, "exact", "exact", "ignore_case", "ignore_case" } },
   { "item", OPTIONAL, only = "parts" },
   { "reference", { false, "reject", "cascade", "set_null" }, only = "parts" },

@@ -41,7 +41,7 @@ fsm.sql = {
       },
       key = { "id" },
       indexes = { { "text" }, by_share = { "share" } },
-      search = { "text" },
+      search = { "text", ignore_accents = true },
     },
     tags = {
       columns = {
@@ -51,6 +51,7 @@ fsm.sql = {
         active = { type = "boolean", default = true },
       },
       key = { "id" },
+      search = { "name" },
       indexes = {
         by_name = {
           "name",
@@ -77,7 +78,7 @@ fsm.sql = {
       sql = "SELECT count(*) AS n FROM tags WHERE note = :note",
       watch = { tags = { note = ":note" } },
     },
-    found = "SELECT id FROM notes_search(prefixes('SEC'))",
+    found = "SELECT id FROM notes_search(prefixes('SÉC'))",
     sizes = "SELECT id, size FROM notes WHERE id <= 10 AND size NOT NULL ORDER BY id",
     visits = "SELECT page FROM visits",
   },
