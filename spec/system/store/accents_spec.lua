@@ -23,6 +23,19 @@ local function assert_found(texts, queries)
   assert.same({}, assert(c:sql(missed, { json.encode(queries, "") })))
 end
 
+-- Checks that the forms in each group find each other.
+local function assert_alike(groups)
+  local texts, queries = {}, {}
+  for _, forms in ipairs(groups) do
+    for _, text in ipairs(forms) do
+      for _, query in ipairs(forms) do
+        texts[#texts + 1], queries[#queries + 1] = text, query
+      end
+    end
+  end
+  assert_found(texts, queries)
+end
+
 describe("text search with ignore_accents", function()
   -- Debian's iso-codes 4.15.0 has 1,326 such names. The plain spellings come from the iconv of
   -- glibc 2.36, which has none for the schwa and the turned comma.
@@ -41,27 +54,57 @@ describe("text search with ignore_accents", function()
     assert_found(names, shell.lines(shell.must(iconv, shell.quote(folder.path))))
   end)
 
-  it("finds the plain, composed and decomposed forms of a word by each other", function()
-    local texts, queries = {}, {}
-    for _, forms in ipairs {
-      { "Lodz", "Łódź", "ŁO\u{301}DZ\u{301}", "\u{301} lodz \u{301}" },
-      { "Tromso", "Tromsø" },
-      { "strasse", "Straße", "STRAẞE" },
-      { "viet", "Việt", "Vie\u{323}\u{302}t", "Viê\u{323}t" },
-      { "ΒΟΛΟΣ", "Βόλος", "Βο\u{301}λος" },
-      { "елка", "Ёлка", "е\u{308}лка" },
-      { "שלום", "שָׁלוֹם" },
-      { "\u{304c}", "\u{304b}\u{3099}" },
-      { "\u{d55c}", "\u{1112}\u{1161}\u{11ab}" },
-    } do
-      for _, text in ipairs(forms) do
-        for _, query in ipairs(forms) do
-          texts[#texts + 1], queries[#queries + 1] = text, query
-        end
-      end
+  it(
+    "finds the plain, composed and decomposed forms of a word by each other",
+    function()
+      assert_alike {
+        { "Lodz", "Łódź", "ŁO\u{301}DZ\u{301}", "\u{301} lodz \u{301}" },
+        { "Tromso", "Tromsø" },
+        { "strasse", "Straße", "STRAẞE" },
+        { "viet", "Việt", "Vie\u{323}\u{302}t", "Viê\u{323}t" },
+        { "ΒΟΛΟΣ", "Βόλος", "Βο\u{301}λος" },
+        { "елка", "Ёлка", "е\u{308}лка" },
+        { "שלום", "שָׁלוֹם" },
+        { "\u{304c}", "\u{304b}\u{3099}" },
+        { "\u{d55c}", "\u{1112}\u{1161}\u{11ab}" },
+      }
     end
-    assert_found(texts, queries)
-  end)
+  )
+
+  -- Reported for Open WebUI 0.11.1 (fullwidth forms), and in the trackers of Pelias in 2019
+  -- (ligatures) and Navidrome in 2026 (letters without a decomposition).
+  it(
+    "finds ligatures, other widths and other variants of letters by the usual ones",
+    function()
+      assert_alike {
+        { "office", "o\u{fb03}ce" },
+        { "Ljubljana", "\u{1c8}ub\u{1c9}ana" },
+        { "az09", "ＡＺ０９", "ａｚ09" },
+        { "ガラス", "ｶﾞﾗｽ" },
+        { "co2", "CO₂", "co²" },
+        { "1o", "1º" },
+        { "kasa", "Ƙasa", "ka\u{1e9b}a" },
+        { "葛飾", "葛\u{e0100}飾", "葛\u{fe00}飾" },
+        { "\u{10d0}\u{10ff}", "\u{1c90}\u{1cbf}" },
+      }
+    end
+  )
+
+  -- Reported for Charabia, the tokenizer of Meilisearch, in 2023 (tatweel, alef wasla and alef
+  -- maksura) and 2025 (the yeh, kaf and digits of Persian keyboards).
+  it(
+    "finds the Arabic and Persian ways to type a word by each other",
+    function()
+      assert_alike {
+        { "محمد", "مح\u{640}\u{640}مد", "\u{fee3}\u{fea4}\u{fee4}\u{feaa}" },
+        { "الحمد", "\u{671}ل\u{6e1}حمد" },
+        { "عل\u{64a}", "عل\u{649}", "عل\u{6cc}" },
+        { "\u{643}تاب", "\u{6a9}تاب" },
+        { "خان\u{647}", "خان\u{647}\u{654}", "خان\u{6c0}" },
+        { "90", "\u{669}\u{660}", "\u{6f9}\u{6f0}" },
+      }
+    end
+  )
 
   it("finds each letter by the decomposition that Python has for it #extra", function()
     local program = [[

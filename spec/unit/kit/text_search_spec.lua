@@ -273,7 +273,7 @@ describe("text search with ignore_accents", function()
           sum = (sum * 31 + character:byte()) % 1000000007
         end
       end
-      assert.equal(723292244, sum)
+      assert.equal(461854459, sum)
     end
   )
 end)

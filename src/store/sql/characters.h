@@ -15,7 +15,8 @@
 void characters_list_symbols(struct buffer *out);
 /* Appends the text with a space in place of each of those symbols. */
 void characters_blank_symbols(struct buffer *out, struct slice text);
-/* Appends a lower-case word in decomposed form and without its accents, which may leave nothing. */
+/* Appends a lower-case word in decomposed form and without its accents, which may leave nothing.
+ * Variants of a character, such as its fullwidth form, are replaced by the usual one. */
 void characters_remove_accents(struct buffer *out, struct slice word);
 
 #endif
