@@ -21,8 +21,9 @@ local function deploy(running, leader_release)
   }
 end
 
-local function text(running)
+local function text(running, is_rollback)
   local found = deploy(running)
+  found.is_from_cluster = is_rollback
   found.trial = { rejected = "only the files are compared" }
   report.complete(found)
   return report.text(found)
@@ -37,6 +38,13 @@ describe("a deploy", function()
     assert.not_matches("\nmodules", text(APP))
     assert.not_matches("\nmodules", text { ["fsm.lua"] = "" })
   end)
+
+  it(
+    "says that a rollback brings back the modules of the previous app",
+    function()
+      assert.matches("\nmodules   replaced with the previous app's: ", text(OTHER_ENGINE, true))
+    end
+  )
 
   it("objects to modules from another release than the leader's", function()
     local expected = "moonclave.workflows from this program, .* the leader runs release 99.0.0"

@@ -416,7 +416,8 @@ function M.text(found)
   end
   if report.files then add_files(lines, report) end
   if report.modules then
-    add(lines, "modules   replaced with this program's: %s", table.concat(report.modules, ", "))
+    local source = found.is_from_cluster and "the previous app" or "this program"
+    add(lines, "modules   replaced with %s's: %s", source, table.concat(report.modules, ", "))
   end
   if report.tzdata then
     add(lines, "tzdata    %s -> %s", report.tzdata.from, report.tzdata.to)
