@@ -14,6 +14,7 @@ local EXCEPT = [[indexes = { by = { "name", where = { name = { except = "" },
   status = { except = { "b", "a" } }, z = { except = null } } } }]]
 local NEGATED = "name != '' AND status NOT IN ('a', 'b') AND z IS NOT NULL"
 local JOIN = "JOIN t_search(prefixes(:text)) USING (id)"
+local SELF_JOIN = "JOIN t AS y ON y.name = x.name COLLATE ignore_case"
 local COLLATED = "WHERE name = :text COLLATE ignore_case"
 local CONDITION = "open = 1 AND status IN ('a', 'b') AND x = x'6b' AND z IS NULL"
 
@@ -72,6 +73,12 @@ describe("check advises", function()
     ["begins with `name`"] = { "", "ORDER BY name LIMIT 9", PLAIN, "ORDER BY name LIMIT 9" },
     ["unless it needs every row"] = { "", "GROUP BY name", "", "WHERE id = :id GROUP BY name" },
     ["ORDER BY and LIMIT"] = { PLAIN, "ORDER BY name", PLAIN, "ORDER BY name LIMIT 9" },
+    ["select by the key or by an indexed column"] = {
+      FOLDED,
+      SELF_JOIN,
+      FOLDED,
+      SELF_JOIN .. " WHERE x.id = :id",
+    },
     [CONDITION] = {
       PARTIAL,
       "WHERE name = :text",

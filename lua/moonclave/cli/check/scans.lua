@@ -11,6 +11,7 @@ local CLAUSES = { where = "filter", on = "filter", using = "filter", by = "order
 local OTHER_CLAUSES = { select = true, from = true, join = true, limit = true, having = true }
 -- In these patterns, @ stands for a column.
 local SEARCHES = { "@[%s)]*like%f[%W]", "@[%s)]*glob%f[%W]", "instr%s*%([%w_.(%s]*@" }
+local JOINS = { "@%s*=%s*%a[%w_]*%.", "%.[%w_]+%s*=%s*[%w_]+%.@" }
 local FOLDS = { "lower%s*%([%w_.%s]*@", "upper%s*%([%w_.%s]*@", "@[%s=<>]*[:%w_']*%s+collate" }
 
 local function is_used(text, column, patterns)
@@ -142,7 +143,9 @@ local function for_missing(_, declared, column)
   return ("add an index that begins with `%s`"):format(column.name)
 end
 
-local function for_unused(_, _, column)
+-- A join without a filter reads all of one table, even if both of its columns are indexed.
+local function for_unused(text, _, column)
+  if is_used(text, column.name, JOINS) then return nil end
   return ("`%s` is indexed: compare the column itself with =, < or >, and without OR"):format(
     column.name
   )
