@@ -474,7 +474,8 @@ describe("an import into SQL tables with rules", function()
       "line 2: the row { id = 21 } of people would be a duplicate",
       import(rows(1) .. twin:format(21))
     )
-    says(1, "does not cascade", import('{"table":"teams","rows":[]}\n', "--mode=replace"))
+    local advice = "deletes all its rows first, and an import does not cascade"
+    says(1, advice, import('{"table":"teams","rows":[]}\n', "--mode=replace"))
   end)
 end)
 

@@ -21,7 +21,8 @@ M.__index = M
 M.ADVICE = {
   duplicate = ". Change or remove one of the two rows" .. WITHOUT_RULE,
   missing_parent = ". Import its parent first, or remove the line" .. WITHOUT_RULE,
-  has_children = ". An import does not cascade or set NULL: import both tables together, or "
+  has_children = ". Replacing a table deletes all its rows first, and an import does not "
+    .. "cascade or set NULL: import both tables together, or "
     .. "change or delete the referring rows first",
 }
 
