@@ -227,7 +227,8 @@ static void look_up(void *context, const struct row_lookup *lookup, struct row_a
     lua_State *L = context;
     lua_getfield(L, LUA_REGISTRYINDEX, FIND_FILE);
     lua_pushboolean(L, lookup->may_block);
-    lua_call(L, 1, 1);
+    lua_pushboolean(L, lookup->keys_only);
+    lua_call(L, 2, 1);
     struct store_sql **file = luaL_testudata(L, -1, "native.sql_file");
     if (file)
         store_sql_look_up(*file, lookup, answer);
@@ -236,9 +237,9 @@ static void look_up(void *context, const struct row_lookup *lookup, struct row_a
     lua_pop(L, 1);
 }
 
-/* machine:follow_file(applied, base, find_file). Each lookup calls find_file(is_in_background),
- * which returns a writer of native.sql_file, or nil for a timeout. All machines share the function
- * that was given last. */
+/* machine:follow_file(applied, base, find_file). Each lookup calls find_file(is_in_background,
+ * keys_only), which returns a writer of native.sql_file, or nil for a timeout. All machines share
+ * the function that was given last. */
 static int machine_follow_file(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);

@@ -24,11 +24,12 @@ function Node:lag()
 end
 
 function Node:follow()
-  self.machine:follow_file(self.applied, self.base, function(is_in_background)
+  self.machine:follow_file(self.applied, self.base, function(is_in_background, keys_only)
     if not is_in_background and random(30) == 1 then return nil end
     if is_in_background then self:write(self.base) end
     if self:lag() then self:count "overtaken" end
     self:count(self.written > self.applied and "replayed" or "lookups")
+    if keys_only then self:count "keys_only" end
     return self.file
   end)
 end

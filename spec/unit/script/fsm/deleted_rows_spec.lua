@@ -108,6 +108,19 @@ describe("a read that passes rows which the file still has", function()
         return ids 't.by_n']]
       assert.equal("5003 5002 5001", run(code))
     end)
+
+    it("finds the rows that the file has received in a range that was deleted", function()
+      node:apply(
+        function()
+          run [[delete(1, 10000) ids 't.by_n'
+          for id = 1, 100 do sql.put('t', { id = id, n = -id, user = 1 }) end]]
+        end
+      )
+      node:write(3)
+      machine:follow_file(3, 3, function() return node.file end)
+      local _, count = run("delete(0, 0) return ids 't.by_n'"):gsub("%d+", "")
+      assert.equal(100, count)
+    end)
   end)
 
   describe("after their expiry", function()
