@@ -2,6 +2,7 @@
 -- and allocations of some work, in all threads. With MOONCLAVE_KEEP=1 the profiles stay in the
 -- cluster's folder, for callgrind_annotate.
 local cluster = require "support.cluster"
+local uv = require "luv"
 
 local M = {}
 local ALLOCATORS =
@@ -72,6 +73,26 @@ function M.start(c)
     end
     return leader
   end)
+end
+
+local function is_idle(pid)
+  local tasks = ("/proc/%d/task/"):format(pid)
+  for thread in uv.fs_scandir_next, assert(uv.fs_scandir(tasks)) do
+    if not (cluster.read_file(tasks .. thread .. "/stat") or ""):find "%) S " then
+      return false
+    end
+  end
+  return true
+end
+
+-- Waits until all threads of each node sleep. Unlike a request, this costs the nodes nothing.
+function M.await_idle(c)
+  for _, name in ipairs(c.names) do
+    cluster.eventually(
+      name .. " is idle",
+      function() return is_idle(c.nodes[name].process.pid) end
+    )
+  end
 end
 
 -- Makes each node end its profile and begin the next. Returns the texts of the profiles that ended.

@@ -41,8 +41,10 @@ end
 
 local function key_of(round, i) return ("k%08x"):format((round * BATCH + i) * 7919 % KEYS) end
 
-local function send(node, method, rounds)
-  local socket = connect(node)
+-- Each batch waits for all nodes. Otherwise a follower could lag on a busy machine, and the leader
+-- would allocate memory for each entry that it keeps for that follower.
+local function send(c, leader, method, rounds)
+  local socket = connect(c.nodes[leader])
   for round = 1, rounds do
     local requests = {}
     for i = 1, BATCH do
@@ -53,6 +55,7 @@ local function send(node, method, rounds)
       requests[i] = channel.pack { 0, 7, method, { arguments } }
     end
     exchange(socket, requests)
+    callgrind.await_idle(c)
   end
   socket:close()
 end
@@ -66,7 +69,7 @@ local function last_put(node, consistency)
   return answer:sub(1, 32) -- The rest of the value need not have arrived.
 end
 
--- A majority answers the requests, so one follower can be many batches behind. Only a stale get is
+-- A majority answers the requests, so one follower can still be behind. Only a stale get is
 -- certain to be answered from that follower's own state.
 local function await_followers(c, leader)
   local wanted = assert(last_put(c.nodes[leader], "stale"))
@@ -86,10 +89,10 @@ end
 function M.count(c, leader, method)
   -- This creates the keys, and fills pools, buffers and the 1,024 entries that the log keeps in
   -- memory. Gets make little garbage, so their pools fill slowly.
-  send(c.nodes[leader], method, method == "get" and 3 * ROUNDS or ROUNDS)
+  send(c, leader, method, method == "get" and 3 * ROUNDS or ROUNDS)
   await_followers(c, leader)
   local _, _, nodes = callgrind.count(c, function()
-    send(c.nodes[leader], method, ROUNDS)
+    send(c, leader, method, ROUNDS)
     await_followers(c, leader)
   end)
   local roles = { leader = {}, follower = {} }
