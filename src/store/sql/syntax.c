@@ -140,7 +140,8 @@ bool sql_names_index(struct slice sql)
 static bool is_word(struct slice token, const char *word)
 {
     char found[ROWS_NAME_MAX];
-    return sql_next_word(token, &(size_t){0}, found) && strcmp(found, word) == 0;
+    size_t at = 0;
+    return sql_next_word(token, &at, found) && strcmp(found, word) == 0;
 }
 
 bool sql_rewrite_collations(struct slice sql, struct buffer *out)
