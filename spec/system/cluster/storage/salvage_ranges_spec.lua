@@ -159,8 +159,12 @@ describe("repair salvage without an index of the keys", function()
     assert.equal("500\n", query(data, ("SELECT n FROM (%s) WHERE n = 500"):format(statement)))
     c:start()
     run("repl", c:address "n1", "-e", "command.touch(500)")
+    -- A SELECT waits until the row is in the file. A node that stops leaves it to its next start.
+    local twice = "SELECT twice FROM named WHERE n = 500"
+    local rows = run("sql", twice, "--json", "--addr", c:address "n1")
     c:stop "n1"
-    assert.equal("1000\n", query(data, "SELECT twice FROM named WHERE n = 500"))
+    assert.same({ { twice = 1000 } }, json.decode(rows))
+    assert.equal("1000\n", query(data, twice))
   end)
 
   for _, name in ipairs { "single", "compound" } do
