@@ -1,7 +1,7 @@
 -- Measures a search for a word that occurs in 10 rows, with the search index and with LIKE. Each
 -- request has another word, so that none profits from the previous one. The times include the HTTP
 -- request. The run fails if the results differ, or if LIKE takes less than 100 times as much of the
--- node's processor time.
+-- node's processor time. It also compares one common prefix with 85 repetitions of it.
 local cluster = require "support.cluster"
 local kit = require "scripts.bench.support.kit"
 
@@ -22,9 +22,11 @@ fsm.sql = {
     like = "SELECT id, text FROM notes WHERE text LIKE '%' || :word || '%' ORDER BY id",
     search = "SELECT id, notes.text FROM notes_search(words(:word)) JOIN notes USING (id) "
       .. "ORDER BY rank, id",
+    prefixes = "SELECT id FROM notes_search(prefixes(:text)) ORDER BY rank, id LIMIT 20",
   },
 }
 fsm.arguments.like, fsm.arguments.search = { word = "string" }, { word = "string" }
+fsm.arguments.prefixes = { text = "string" }
 function fsm.commands.fill(_, a, ctx)
   for id = a.first, a.last do
     local text = ("order %d of customer c%d has some Item%dx in box b%d")
@@ -36,6 +38,20 @@ return fsm
 ]]
 
 local rows = { { ("%d rows"):format(options.rows), "LIKE, ms", "search, ms", "times faster" } }
+local repeated_rows = { { "a prefix", "once, ms", "85 times, ms", "ratio" } }
+
+-- The prefix `c1` is in a ninth of the rows, and 85 repetitions are the longest text allowed.
+local function compare_repeated(c, post)
+  local texts = { { name = "once", text = "c1" }, { name = "often", text = ("c1 "):rep(85) } }
+  local results = kit.alternate(texts, function(subject)
+    local stop = kit.stopwatch(c)
+    post("/v1/query/prefixes", ('{"text":"%s"}'):format(subject.text))
+    return { ms = stop().n1 / 1000 }
+  end)
+  local once, often = kit.median(results.once, "ms"), kit.median(results.often, "ms")
+  local ratio = kit.median(results.often, "ms", results.once)
+  table.insert(repeated_rows, { "processor time", once, often, ratio })
+end
 
 local function measure(folder)
   cluster.write_file(folder .. "/fsm.lua", APP)
@@ -67,6 +83,7 @@ local function measure(folder)
   post("/v1/query/search", '{"word":"none"}') -- This waits until all rows are written.
   local like, indexed = { name = "like" }, { name = "search" }
   local results = kit.alternate({ like, indexed }, search)
+  compare_repeated(c, post)
   client:close()
   for i, found in ipairs(indexed) do
     if found ~= like[i] or select(2, found:gsub("Item", "")) ~= MATCHES then
@@ -90,4 +107,5 @@ end
 kit.main({ { "search", function() cluster.in_folder(measure) end } }, function()
   print(kit.machine())
   kit.markdown(rows)
+  kit.markdown(repeated_rows)
 end)
