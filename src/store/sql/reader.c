@@ -714,7 +714,7 @@ static bool may_have_lost_rows(sqlite3_stmt *statement, enum error_code code)
            sqlite3_stmt_status(statement, SQLITE_STMTSTATUS_FILTER_HIT, true) > 0;
 }
 
-/* The authorizer would reject the pragma. */
+/* Sets PRAGMA automatic_index. The authorizer rejects pragmas, so it is removed meanwhile. */
 static int allow_automatic_indexes(struct sql_reader *reader, bool allowed)
 {
     sqlite3_set_authorizer(reader->db, NULL, NULL);
@@ -724,7 +724,7 @@ static int allow_automatic_indexes(struct sql_reader *reader, bool allowed)
     return status;
 }
 
-/* `sql` is from sql_rewrite_collations. */
+/* Replaces the result of `original` by that of `sql`, which is from sql_rewrite_collations. */
 static enum error_code execute_unindexed(struct sql_reader *reader, struct slice sql,
                                          sqlite3_stmt *original, struct slice select,
                                          size_t bytes_max, struct buffer *out, struct error *error)
@@ -739,6 +739,7 @@ static enum error_code execute_unindexed(struct sql_reader *reader, struct slice
         status == SQLITE_OK ? execute(reader, statement, original, select, bytes_max, out, error)
                             : fail(reader, status, error);
     sqlite3_finalize(statement);
+    /* An interrupt that is meant for the SELECT must not leave automatic indexes turned off. */
     while (allow_automatic_indexes(reader, true) == SQLITE_INTERRUPT) {
     }
     if (code != ERROR_TIMEOUT) return code;
