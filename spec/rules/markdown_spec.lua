@@ -1,5 +1,5 @@
 -- Every file, heading, command and flag that the Markdown files refer to must exist.
-local commands = require "moonclave.cli.shell.commands"
+local commands = require "moonclave.cli.command"
 local shell = require "support.shell"
 local uv = require "luv"
 

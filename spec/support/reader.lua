@@ -17,7 +17,7 @@
 --                             the next
 --   Add this to `FILE`, before its last line:
 local cluster = require "support.cluster"
-local commands = require "moonclave.cli.shell.commands"
+local commands = require "moonclave.cli.command"
 local fsm = require "moonclave.fsm"
 local moonclave = require "moonclave"
 local shell = require "support.shell"

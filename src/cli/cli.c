@@ -179,7 +179,7 @@ int cli_main(int argc, char **argv)
     for (int i = 1; i < argc; i++)
         mp_write_text(&options, argv[i]);
     const struct library_command command = {
-        .module = "moonclave.cli.shell",
+        .module = "moonclave.cli.main",
         .program = program,
         .options = buffer_slice(&options),
         .modules = modules,

@@ -6,7 +6,7 @@ local lookups = require "moonclave.cli.rows.lookups"
 local record_sets = require "moonclave.cli.rows.records"
 local shell = require "support.shell"
 local sql_file = require "native.sql_file"
-local unpackers = require "moonclave.cli.archive.tables"
+local unpackers = require "moonclave.cli.backups.tables"
 
 local ROWS, TABLE_BYTES, EXPIRE = 1000, 500000, 3
 local APP = fsm.bundle {

@@ -1,5 +1,5 @@
 -- `repair salvage` reads the pages of a file itself, so it must know how SQLite stores each table.
-local databases = require "moonclave.cli.salvage.database"
+local databases = require "moonclave.cli.rows.database"
 
 describe("the reader of damaged files", function()
   for layout, definition in pairs {

@@ -3,7 +3,7 @@
 -- copies, because closing a file would release the locks that this process has on it.
 local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
-local databases = require "moonclave.cli.salvage.database"
+local databases = require "moonclave.cli.rows.database"
 local pages = require "support.pages"
 local sql_file = require "native.sql_file"
 

@@ -1,6 +1,6 @@
 -- The check of unique indexes and references before an import.
 local channel = require "moonclave.channel"
-local rules = require "moonclave.cli.export.rules"
+local rules = require "moonclave.cli.import.rules"
 
 local SCHEMA = {
   users = {

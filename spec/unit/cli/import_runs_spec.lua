@@ -1,7 +1,7 @@
 -- Adding lines to the plan of an import in runs must have the same result as adding each alone.
 local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
-local plans = require "moonclave.cli.export.plan"
+local plans = require "moonclave.cli.import.plan"
 
 local USERS = {
   key = { "id" },

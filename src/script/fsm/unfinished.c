@@ -12,7 +12,7 @@
  * A command that reads or writes a locked table is refused like one that needs an unfinished index,
  * so clients, timers and workflows try again. A read counts, because a command that misses a row
  * for the moment would make a lasting decision. Queries, deploys, fills and imports are not locked
- * out. Only `moonclave import` removes a record (lua/moonclave/cli/export/unfinished.lua).
+ * out. Only `moonclave import` removes a record (lua/moonclave/cli/import/unfinished.lua).
  */
 #include "script/fsm/internal.h"
 

@@ -26,7 +26,7 @@
  * `moonclave backup --history` appends "mcH1", u64 XXH3 of the rest, and a history
  * (lua/moonclave/cli/history.lua).
  *
- * The snapshots of an archive have this format too. lua/moonclave/cli/archive/reader.lua reads it,
+ * The snapshots of an archive have this format too. lua/moonclave/cli/backups/reader.lua reads it,
  * and writer.lua in that folder writes the backups of replayed states.
  */
 #ifndef MOONCLAVE_STORE_SNAPSHOT_BACKUP_H

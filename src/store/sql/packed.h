@@ -8,7 +8,7 @@
  *         for each run: u32 the number of its pages, u32 the number of pages omitted after it
  *         the pages of all runs
  *
- * lua/moonclave/cli/archive/tables.lua restores the file, by filling the gaps with empty pages.
+ * lua/moonclave/cli/backups/tables.lua restores the file, by filling the gaps with empty pages.
  *
  * Packing changes no file and needs no disk space. Its time depends on the size of the records and
  * the search indexes, and not on that of the app's tables. Functions that return an int return

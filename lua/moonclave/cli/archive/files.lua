@@ -17,11 +17,11 @@
 -- rewinds also have time_ms.
 local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
-local iso8601 = require "moonclave.kit.iso8601"
+local iso8601 = require "moonclave.cli.base.iso8601"
 local fail = require "moonclave.cli.cluster".fail
 local folders = require "moonclave.folders"
 local program = require "moonclave.program"
-local storages = require "moonclave.cli.archive.storage"
+local storages = require "moonclave.cli.storage"
 
 local M = {}
 M.__index = M

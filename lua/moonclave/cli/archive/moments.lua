@@ -4,14 +4,14 @@ local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
 local files = require "moonclave.cli.archive.files"
-local iso8601 = require "moonclave.kit.iso8601"
+local iso8601 = require "moonclave.cli.base.iso8601"
 local folders = require "moonclave.folders"
 local program = require "moonclave.program"
-local readers = require "moonclave.cli.archive.reader"
+local readers = require "moonclave.cli.backups.reader"
 local replicas = require "moonclave.replica"
-local storages = require "moonclave.cli.archive.storage"
-local temporary_rows = require "moonclave.cli.export.rows"
-local writer = require "moonclave.cli.archive.writer"
+local storages = require "moonclave.cli.storage"
+local temporary_rows = require "moonclave.cli.backups.rows"
+local writer = require "moonclave.cli.backups.writer"
 
 local M = {}
 

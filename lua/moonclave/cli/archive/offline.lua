@@ -8,8 +8,8 @@ local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsm"
 local moments = require "moonclave.cli.archive.moments"
 local program = require "moonclave.program"
-local storages = require "moonclave.cli.archive.storage"
-local temporary_rows = require "moonclave.cli.export.rows"
+local storages = require "moonclave.cli.storage"
+local temporary_rows = require "moonclave.cli.backups.rows"
 
 local M = {}
 M.__index = M
@@ -84,7 +84,7 @@ end
 --   reader, about   the results of backups.read
 --   machine         the result of M.load_app
 --   sql_tables      the declarations of the app's SQL tables, by name
---   rows            the copy of the SQL tables (export/rows.lua); see M:check_rows
+--   rows            the copy of the SQL tables (backups/rows.lua); see M:check_rows
 function M.open(terminal, options, output)
   local self = setmetatable({ name = options.backup }, M)
   local done, err = pcall(read, self, terminal, options, output)

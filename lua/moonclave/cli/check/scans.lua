@@ -1,7 +1,7 @@
 -- Says what to do about a SELECT that reads a whole table. SQLite's plan does not give the reason,
 -- so this looks at how the statement's text uses the table's columns.
 local by_name = require "moonclave.sandbox.declaration".by_name
-local names = require "moonclave.kit.sim.names"
+local names = require "moonclave.cli.base.names"
 
 local M = {}
 

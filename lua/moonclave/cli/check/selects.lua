@@ -1,6 +1,6 @@
 -- Prepares the queries of fsm.sql with this program's SQLite. The state machine cannot do that,
 -- because nodes with different releases of SQLite could disagree about whether the app loads.
-local names = require "moonclave.kit.sim.names"
+local names = require "moonclave.cli.base.names"
 local scans = require "moonclave.cli.check.scans"
 local schema = require "moonclave.sandbox.schema"
 

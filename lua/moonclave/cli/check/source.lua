@@ -3,7 +3,7 @@
 local access = require "moonclave.worker.access"
 local channel = require "moonclave.channel"
 local fsm = require "moonclave.fsm"
-local names = require "moonclave.kit.sim.names"
+local names = require "moonclave.cli.base.names"
 local scripts = require "moonclave.scripts"
 local rules = require "moonclave.cli.check.rules"
 

@@ -4,7 +4,7 @@ local flags = require "moonclave.cli.shell.flags"
 local follow = require "moonclave.cli.archive.follow"
 local history = require "moonclave.cli.history"
 local program = require "moonclave.program"
-local readers = require "moonclave.cli.archive.reader"
+local readers = require "moonclave.cli.backups.reader"
 local terminal = require "moonclave.cli.shell.terminal"
 local tty = require "moonclave.tty"
 

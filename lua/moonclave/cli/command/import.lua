@@ -1,5 +1,5 @@
 -- `moonclave import`: validates the whole file before it sends anything or asks for confirmation,
--- and meanwhile makes the plan of its writes (../export/plan.lua). Then sends the writes in
+-- and meanwhile makes the plan of its writes (../import/plan.lua). Then sends the writes in
 -- batches, one after the other. Each batch is a command with an idempotency key.
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
@@ -7,14 +7,14 @@ local errors = require "moonclave.cli.client.errors"
 local fail = require "moonclave.cli.cluster".fail
 local flags = require "moonclave.cli.shell.flags"
 local parse_path = require "moonclave.cli.export.path"
-local parser = require "moonclave.cli.export.parser"
-local plans = require "moonclave.cli.export.plan"
+local parser = require "moonclave.cli.import.parser"
+local plans = require "moonclave.cli.import.plan"
 local redis = require "moonclave.cli.redis.copy"
-local rules = require "moonclave.cli.export.rules"
+local rules = require "moonclave.cli.import.rules"
 local sleep = require "moonclave.cli.cluster".sleep
-local summary = require "moonclave.cli.export.summary"
+local summary = require "moonclave.cli.import.summary"
 local tty = require "moonclave.tty"
-local unfinished = require "moonclave.cli.export.unfinished"
+local unfinished = require "moonclave.cli.import.unfinished"
 local process = require "moonclave.process"
 
 local FILE_MODES = { replace = true, missing = true }

@@ -606,7 +606,7 @@ local function from_guide(name, width)
   local blocks = guide.blocks(name) or guide.entries(name)
   return require "moonclave.cli.repl.shell".help(name)
     or blocks and require "moonclave.cli.docs.text".render(blocks, width or 100)
-    or require "moonclave.cli.shell.help".search(
+    or require "moonclave.cli.command.help.text".search(
       name,
       width or 100,
       false,

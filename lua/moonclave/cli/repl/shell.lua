@@ -3,7 +3,7 @@
 -- a separate process, which takes over the terminal and connects to the REPL's cluster.
 local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
-local commands = require "moonclave.cli.shell.commands"
+local commands = require "moonclave.cli.command"
 local credentials = require "moonclave.cli.client.credentials"
 local fail = require "moonclave.cli.cluster".fail
 local flags = require "moonclave.cli.shell.flags"
@@ -147,7 +147,7 @@ function M.help(text)
   return string.format(
     "shell.%s(ARGUMENT, ..., { FLAG = value })    runs this command of the shell:\n\n%s",
     call,
-    require "moonclave.cli.shell.help".command(name)
+    require "moonclave.cli.command.help.text".command(name)
   )
 end
 

@@ -6,7 +6,7 @@ local archive = require "moonclave.archive"
 local fail = require "moonclave.cli.cluster".fail
 local row_formats = require "moonclave.rows"
 local sql = require "moonclave.cli.sql"
-local storages = require "moonclave.cli.archive.storage"
+local storages = require "moonclave.cli.storage"
 
 local M = {}
 

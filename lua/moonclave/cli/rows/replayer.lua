@@ -9,13 +9,13 @@
 -- position of its tables.db, which may be before the end of its log. From that position on, the
 -- replay uses a copy of that file.
 local channel = require "moonclave.channel"
-local databases = require "moonclave.cli.salvage.database"
+local databases = require "moonclave.cli.rows.database"
 local fail = require "moonclave.cli.cluster".fail
 local look = require "moonclave.cli.observe.look"
 local lookups = require "moonclave.cli.rows.lookups"
 local program = require "moonclave.program"
 local replicas = require "moonclave.replica"
-local storages = require "moonclave.cli.archive.storage"
+local storages = require "moonclave.cli.storage"
 
 local PENDING_BYTES = 1 << 20
 local NEEDS_TABLES = "%s reads rows, and this replay lacks the SQL tables as of index %d: "

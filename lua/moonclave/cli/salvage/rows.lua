@@ -21,7 +21,7 @@
 -- A row that is found nowhere gets a placeholder with a negative `_number`, which later entries
 -- replace or delete like any row. The placeholders that remain are exactly the lost rows.
 local channel = require "moonclave.channel"
-local databases = require "moonclave.cli.salvage.database"
+local databases = require "moonclave.cli.rows.database"
 local lookups = require "moonclave.cli.rows.lookups"
 local printer = require "moonclave.cli.printer"
 local ranges = require "moonclave.cli.salvage.ranges"

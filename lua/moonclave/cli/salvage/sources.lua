@@ -12,9 +12,9 @@ local backups = require "moonclave.cli.backups"
 local fail = require "moonclave.cli.cluster".fail
 local folders = require "moonclave.folders"
 local program = require "moonclave.program"
-local readers = require "moonclave.cli.archive.reader"
+local readers = require "moonclave.cli.backups.reader"
 local replicas = require "moonclave.replica"
-local storages = require "moonclave.cli.archive.storage"
+local storages = require "moonclave.cli.storage"
 local view = require "moonclave.cli.shell.folder"
 
 local BATCH_BYTES = 8 << 20

@@ -10,7 +10,7 @@
 --   * queries and rejected commands change nothing, so they are taken as soon as they fit;
 --   * an operation with an unknown outcome is taken last, and only if it changes the state;
 --   * among equal operations with unknown outcomes, only the oldest is tried.
-local names = require "moonclave.kit.sim.names"
+local names = require "moonclave.cli.base.names"
 local searches = require "moonclave.kit.linearizable.search"
 local values = require "moonclave.kit.linearizable.values"
 

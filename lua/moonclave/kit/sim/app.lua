@@ -8,7 +8,7 @@ local fields = require "moonclave.kit.sim.fields"
 local fsm = require "moonclave.fsm"
 local model_checker = require "moonclave.kit.linearizable.model"
 local modules = require "moonclave.kit.sim.modules"
-local names = require "moonclave.kit.sim.names"
+local names = require "moonclave.cli.base.names"
 local policies = require "moonclave.kit.sim.policy"
 
 local M = {}

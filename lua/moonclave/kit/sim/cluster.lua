@@ -12,9 +12,9 @@ local core = require "moonclave.simcore"
 local errors = require "moonclave.cli.client.errors"
 local fronts = require "moonclave.kit.sim.front"
 local fsm = require "moonclave.fsm"
-local iso8601 = require "moonclave.kit.iso8601"
+local iso8601 = require "moonclave.cli.base.iso8601"
 local live = require "moonclave.worker.live_iterator"
-local names = require "moonclave.kit.sim.names"
+local names = require "moonclave.cli.base.names"
 local policies = require "moonclave.kit.sim.policy"
 
 local M = {}

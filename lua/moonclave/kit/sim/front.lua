@@ -5,7 +5,7 @@
 local core = require "moonclave.simcore"
 local errors = require "moonclave.cli.client.errors"
 local json = require "moonclave.json"
-local names = require "moonclave.kit.sim.names"
+local names = require "moonclave.cli.base.names"
 local secret = require "moonclave.secret"
 
 local M = {}

@@ -8,7 +8,7 @@
 local clusters = require "moonclave.kit.sim.cluster"
 local complete_view = require "moonclave.node.policy.view"
 local fsm = require "moonclave.fsm"
-local names = require "moonclave.kit.sim.names"
+local names = require "moonclave.cli.base.names"
 local policies = require "moonclave.kit.sim.policy"
 local randoms = require "moonclave.kit.sim.random"
 local records = require "moonclave.kit.sim.record"

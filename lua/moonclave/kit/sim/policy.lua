@@ -7,7 +7,7 @@
 -- that the policy runs in between.
 local core = require "moonclave.simcore"
 local fsm = require "moonclave.fsm"
-local names = require "moonclave.kit.sim.names"
+local names = require "moonclave.cli.base.names"
 
 local M = {}
 

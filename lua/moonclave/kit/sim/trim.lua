@@ -13,7 +13,7 @@
 --
 -- `all` and `none` may replace a list.
 local core = require "moonclave.simcore"
-local names = require "moonclave.kit.sim.names"
+local names = require "moonclave.cli.base.names"
 
 local M = {}
 

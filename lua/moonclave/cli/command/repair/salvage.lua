@@ -2,7 +2,7 @@
 -- lost, and then writes a backup or replaces the SQL tables in the data folder. It deletes nothing.
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
-local databases = require "moonclave.cli.salvage.database"
+local databases = require "moonclave.cli.rows.database"
 local fail = require "moonclave.cli.cluster".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
@@ -12,10 +12,10 @@ local printer = require "moonclave.cli.printer"
 local program = require "moonclave.program"
 local rows = require "moonclave.cli.salvage.rows"
 local sources_of = require "moonclave.cli.salvage.sources"
-local storages = require "moonclave.cli.archive.storage"
+local storages = require "moonclave.cli.storage"
 local terminals = require "moonclave.cli.shell.terminal"
 local view = require "moonclave.cli.shell.folder"
-local writer = require "moonclave.cli.archive.writer"
+local writer = require "moonclave.cli.backups.writer"
 
 local RESPONSE_S = 2.0
 local KEYS_SHOWN = 20 -- of the lost rows, and of the lost ranges, of one table

@@ -1,9 +1,9 @@
 -- The program's entry point in Lua: finds the command, parses its flags and runs it. An error is
 -- printed as one line: `moonclave: COMMAND: what happened: what to do`.
 local channel = require "moonclave.channel"
-local commands = require "moonclave.cli.shell.commands"
+local commands = require "moonclave.cli.command"
 local flags = require "moonclave.cli.shell.flags"
-local help = require "moonclave.cli.shell.help"
+local help = require "moonclave.cli.command.help.text"
 local credentials = require "moonclave.cli.client.credentials"
 
 local M = {}

@@ -1,15 +1,15 @@
 -- Reads backups for the program's commands, from a running node or from a file. All data is
--- verified while it is read (archive/reader.lua).
+-- verified while it is read (backups/reader.lua).
 local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
 local fsm = require "moonclave.fsm"
 local history = require "moonclave.cli.history"
 local program = require "moonclave.program"
-local readers = require "moonclave.cli.archive.reader"
-local replay_state = require "moonclave.cli.salvage.state"
-local storages = require "moonclave.cli.archive.storage"
-local temporary_rows = require "moonclave.cli.export.rows"
+local readers = require "moonclave.cli.backups.reader"
+local replay_state = require "moonclave.cli.backups.replayed"
+local storages = require "moonclave.cli.storage"
+local temporary_rows = require "moonclave.cli.backups.rows"
 local tty = require "moonclave.tty"
 
 local M = {}

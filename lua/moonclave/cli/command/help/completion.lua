@@ -1,8 +1,8 @@
 -- Creates completion scripts for bash and zsh from the commands' tables. A value is completed by
 -- its name in the help (FILE, DIR, APP ...), or from its list of words, so new commands need no
 -- change here.
-local commands = require "moonclave.cli.shell.commands"
-local help = require "moonclave.cli.shell.help"
+local commands = require "moonclave.cli.command"
+local help = require "moonclave.cli.command.help.text"
 local program = require "moonclave.program"
 
 local M = {}

@@ -1,6 +1,6 @@
-local commands = require "moonclave.cli.shell.commands"
+local commands = require "moonclave.cli.command"
 local guide = require "moonclave.cli.docs.guide"
-local help = require "moonclave.cli.shell.help"
+local help = require "moonclave.cli.command.help.text"
 local paged = require "moonclave.cli.shell.pager".paged
 local tty = require "moonclave.tty"
 
@@ -62,11 +62,11 @@ This command can also print manual pages and completion scripts, in case they ar
   },
   run = function(options)
     if options.completion then
-      return nil, require "moonclave.cli.shell.completion".script(options.completion)
+      return nil, require "moonclave.cli.command.help.completion".script(options.completion)
     end
     if options.commands then return nil, table.concat(commands.names(), "\n") end
     if options.topics then return nil, table.concat(help.topic_names(), "\n") end
-    local manual = options.man and require "moonclave.cli.shell.manual"
+    local manual = options.man and require "moonclave.cli.command.help.manual"
     if not options[1] then return nil, manual and manual.page() or help.overview() end
     local words = table.concat(options, " ")
     if words == "settings" then

@@ -2,11 +2,11 @@
 -- spaces are examples, and are not filled. The pages have no date, so that the same version always
 -- gives the same bytes.
 local channel = require "moonclave.channel"
-local commands = require "moonclave.cli.shell.commands"
+local commands = require "moonclave.cli.command"
 local guide = require "moonclave.cli.docs.guide"
-local help = require "moonclave.cli.shell.help"
+local help = require "moonclave.cli.command.help.text"
 local markdown = require "moonclave.cli.docs.markdown"
-local settings = require "moonclave.cli.shell.settings"
+local settings = require "moonclave.cli.command.help.settings"
 
 local M = {}
 

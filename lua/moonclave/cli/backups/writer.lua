@@ -2,8 +2,8 @@
 -- src/store/snapshot/backup.h describes the format.
 local archive = require "moonclave.archive"
 local fail = require "moonclave.cli.cluster".fail
-local format = require "moonclave.cli.archive.reader".FORMAT
-local storages = require "moonclave.cli.archive.storage"
+local format = require "moonclave.cli.backups.reader".FORMAT
+local storages = require "moonclave.cli.storage"
 
 local M = {}
 

@@ -1,8 +1,8 @@
 -- Makes the help texts from the commands' tables: the overview, the help of a command or group, and
 -- the settings.
-local commands = require "moonclave.cli.shell.commands"
+local commands = require "moonclave.cli.command"
 local guide = require "moonclave.cli.docs.guide"
-local settings = require "moonclave.cli.shell.settings"
+local settings = require "moonclave.cli.command.help.settings"
 local text = require "moonclave.cli.docs.text"
 
 local M = {}

@@ -16,7 +16,7 @@
 --   roots        the root pages of its b-trees; `has_all_roots` is false if some are unreadable
 --   tables       by name: { root, index_root, columns, types, defaults, key_count, has_rowid }
 local archive = require "moonclave.archive"
-local btrees = require "moonclave.cli.salvage.btrees"
+local btrees = require "moonclave.cli.rows.btrees"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.cluster".fail
 local record_sets = require "moonclave.cli.rows.records"

@@ -7,7 +7,7 @@ local history = require "moonclave.cli.history"
 local lookups = require "moonclave.cli.rows.lookups"
 local replicas = require "moonclave.replica"
 local row_formats = require "moonclave.rows"
-local writer = require "moonclave.cli.archive.writer"
+local writer = require "moonclave.cli.backups.writer"
 
 local RESPONSE_S, PIECE_S, POLL_S = 3.0, 60.0, 0.2
 local LAST = math.maxinteger

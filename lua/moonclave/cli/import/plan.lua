@@ -17,15 +17,15 @@
 -- other line, and so each invalid one, is added alone.
 local channel = require "moonclave.channel"
 local dormant = require "moonclave.cli.deploy.dormant"
-local existing = require "moonclave.cli.export.existing"
+local existing = require "moonclave.cli.import.existing"
 local fail = require "moonclave.cli.cluster".fail
-local key_checks = require "moonclave.cli.export.keys"
+local key_checks = require "moonclave.cli.import.keys"
 local line_formats = require "moonclave.lines"
 local printer = require "moonclave.cli.printer"
-local reader = require "moonclave.cli.export.reader"
-local rules = require "moonclave.cli.export.rules"
-local shapes = require "moonclave.cli.export.shape"
-local timers = require "moonclave.cli.export.timers"
+local reader = require "moonclave.cli.import.reader"
+local rules = require "moonclave.cli.import.rules"
+local shapes = require "moonclave.cli.import.shape"
+local timers = require "moonclave.cli.import.timers"
 
 local BATCH_BYTES, BATCH_LINES = 131072, 2000 -- a batch takes some milliseconds to apply
 local COMMAND_BYTES = 50 -- the overhead of a command, in addition to the writes of its lines

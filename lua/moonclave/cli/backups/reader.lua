@@ -8,7 +8,7 @@
 -- `feed` and `finish` fail by returning nil, an error code and a text. The reader must then be
 -- closed.
 local archive = require "moonclave.archive"
-local unpackers = require "moonclave.cli.archive.tables"
+local unpackers = require "moonclave.cli.backups.tables"
 
 local HEAD, HEAD_MAGIC = "<c4I1xxxI4I4i8i8i8i8", "mcB1"
 local TRAILER, TRAILER_MAGIC = "<c4I4i8", "mcBE"

@@ -10,7 +10,7 @@
 --   topic               the page of the guide that the help refers to; default: the command's name
 --   arguments           the names of the arguments, in order; a last name like "ID..." may repeat
 --   needs               how many arguments are required
---   flags               a list of flags, as flags.lua describes them
+--   flags               a list of flags, as ../shell/flags.lua describes them
 --   unstable            true if any release may change the command, which its help then says
 --   settings            true if each setting of a node is a flag as well
 --   connects            true if the command talks to a cluster, which adds the flags --addr, --json
