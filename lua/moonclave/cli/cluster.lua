@@ -12,8 +12,9 @@
 --   print(text)       prints a message
 --   wait_text(text)   shows what the operation waits for; nil removes the text
 local channel = require "moonclave.channel"
-local errors = require "moonclave.cli.client.errors"
+local errors = require "moonclave.cli.base.errors"
 local credentials = require "moonclave.cli.client.credentials"
+local fail = require "moonclave.cli.base.errors".fail
 local voters = require "moonclave.cli.voters"
 
 local cluster = {}
@@ -39,9 +40,8 @@ local NOT_CAUGHT_UP = {
 -- The actions that may succeed without a majority.
 local WITHOUT_MAJORITY = { choose = true, config = true, skip = true, snapshot = true }
 
-function cluster.fail(code, text, ...) error(errors.new(code, text:format(...)), 0) end
-
-local fail = cluster.fail
+-- The operator's own commands raise errors with this function (command/README.md).
+cluster.fail = fail
 
 local function sleep(seconds)
   local deadline, nothing = channel.clock() + seconds, channel.set()

@@ -4,7 +4,7 @@
 -- The members hash one range after the other, as they do in the background
 -- (src/host/sql/compare_rows.h), but without pauses. A range that differs is halved until one row
 -- is left. src/rows/range.h describes cursors and the result for a range.
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local printer = require "moonclave.cli.printer"
 local sql = require "moonclave.cli.sql"
 

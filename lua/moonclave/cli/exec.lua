@@ -1,7 +1,8 @@
 -- Runs one-off transactions for `moonclave exec` and the REPL: shows their effect, asks for
 -- confirmation, and applies them.
 local differences = require "moonclave.cli.differences"
-local errors = require "moonclave.cli.client.errors"
+local errors = require "moonclave.cli.base.errors"
+local fail = require "moonclave.cli.base.errors".fail
 local json = require "moonclave.json"
 local printer = require "moonclave.cli.printer"
 
@@ -137,7 +138,7 @@ local function run_batches(cluster, request, seconds)
     -- This is shown with --json too, because an interrupted run continues from the last cursor.
     io.stderr:write(table.concat(lines, "\n"), "\n")
     if reached and reached == cursor then
-      cluster.fail(
+      fail(
         "bad_request",
         "batch %d has returned its own cursor, so it would repeat for ever: "
           .. "return the last key, or nil at the end",

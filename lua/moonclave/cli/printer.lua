@@ -1,7 +1,7 @@
 -- Formats values: as pretty Lua or as tables with aligned columns for people, as JSON for programs.
 -- Keys are sorted (integers, then strings), so that the same value always gives the same text.
 local channel = require "moonclave.channel"
-local errors = require "moonclave.cli.client.errors"
+local errors = require "moonclave.cli.base.errors"
 
 local null = channel.null
 

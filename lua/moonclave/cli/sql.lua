@@ -2,7 +2,7 @@
 -- functions raise the same errors.
 local contents_of = require "moonclave.sandbox.indexes".contents_of
 local describe_search = require "moonclave.sandbox.indexes".describe_search
-local errors = require "moonclave.cli.client.errors"
+local errors = require "moonclave.cli.base.errors"
 local null = require "moonclave.channel".null
 local object = require "moonclave.fsm".object
 local printer = require "moonclave.cli.printer"

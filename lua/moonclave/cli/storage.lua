@@ -7,7 +7,7 @@
 -- the previous version. A snapshot is therefore uploaded under a temporary name and then renamed.
 -- That would double the cost of the log files, which follow.lua repairs instead.
 local channel = require "moonclave.channel"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local program = require "moonclave.program"
 local process = require "moonclave.process"
 

@@ -1,12 +1,10 @@
 -- Describes the consequence of a change of voters in one sentence, for the user to confirm.
-local errors = require "moonclave.cli.client.errors"
+local fail = require "moonclave.cli.base.errors".fail
 
 local M = {}
 
 local NUMBERS =
   { [0] = "the cluster will not survive a failure", "the cluster will survive one failure" }
-
-local function fail(code, text, ...) error(errors.new(code, text:format(...)), 0) end
 
 local function survives(voters)
   local failures = (voters - 1) // 2

@@ -18,7 +18,7 @@
 local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
 local iso8601 = require "moonclave.cli.base.iso8601"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local folders = require "moonclave.folders"
 local program = require "moonclave.program"
 local storages = require "moonclave.cli.storage"

@@ -2,7 +2,7 @@
 -- the log up to there.
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local iso8601 = require "moonclave.cli.base.iso8601"
 local folders = require "moonclave.folders"

@@ -2,7 +2,7 @@
 -- involved, and none of the app's commands runs after that moment. So its time stands still: no
 -- timer fires, nothing expires, and no task or action reaches the outside world.
 local backups = require "moonclave.cli.backups"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsm"

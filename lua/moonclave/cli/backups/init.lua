@@ -2,7 +2,7 @@
 -- verified while it is read (backups/reader.lua).
 local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local fsm = require "moonclave.fsm"
 local history = require "moonclave.cli.history"
 local program = require "moonclave.program"

@@ -3,6 +3,7 @@
 -- program applies them instead.
 local channel = require "moonclave.channel"
 local clusters = require "moonclave.cli.cluster"
+local fail = require "moonclave.cli.base.errors".fail
 local history = require "moonclave.cli.history"
 local lookups = require "moonclave.cli.rows.lookups"
 local replicas = require "moonclave.replica"
@@ -37,7 +38,7 @@ local function wait_for_commit(node, consistency, timeout)
     if last and status.commit_index >= last then return status end
     clusters.sleep(POLL_S)
   until channel.clock() > deadline
-  clusters.fail(
+  fail(
     "unavailable",
     "this node cannot commit its log without a majority: start the other members, or stop it and "
       .. "run `%s repair salvage DATA --output FILE`",
@@ -53,7 +54,7 @@ local function fetch_entries(node, past, last)
   end
   while past.index + #entries < last do
     local piece = node:rpc("backup/log", { { from = past.index + #entries + 1 } }, PIECE_S)
-    if piece == "" then clusters.fail("unavailable", "the node has restarted: try again") end
+    if piece == "" then fail("unavailable", "the node has restarted: try again") end
     for bytes in history.split(piece) do
       entries[#entries + 1] = bytes
     end
@@ -76,7 +77,7 @@ return function(node, consistency, timeout, scratch)
   local read = lookups.reader(
     rows,
     function(lookup)
-      clusters.fail(
+      fail(
         "unavailable",
         "entry %d reads rows, which this node lacks: use another node, or stop this one and run "
           .. "`%s repair salvage DATA --output FILE`",

@@ -3,7 +3,7 @@
 -- `backup --verify` also checks the file in such a folder.
 local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local lines = require "moonclave.lines"
 local program = require "moonclave.program"
 local schema = require "moonclave.sandbox.schema"

@@ -1,22 +1,5 @@
--- The client's errors are tables with `code` and `message`; tostring gives a readable message. This
--- file also classifies each code by whether the request was executed, or may still take effect.
+-- Classifies each error code by whether the request was executed, or may still take effect.
 local M = {}
-
----An error that a function of the Lua client returns.
----@class moonclave.client.error : moonclave.error
----@field code string One of the cluster's error codes, or the code with which the app rejected the
----  request.
----@field message string An explanation of what happened and what to do about it.
----@field rejected? any Set if the app itself rejected the request, in which case `code` is the
----  app's own.
-
-M.type = {
-  __name = "moonclave.error",
-  __tostring = function(err)
-    return err.message and ("%s: %s"):format(tostring(err.code), tostring(err.message))
-      or tostring(err.code)
-  end,
-}
 
 -- A node or the cluster has rejected the request, so it was certainly not executed. Another node,
 -- or the same node later, may accept it.
@@ -53,19 +36,6 @@ local FINAL = {
   session_expired = true,
   state_full = true,
 }
-
----@param code string
----@param message string
----@return moonclave.client.error
-function M.new(code, message) return setmetatable({ code = code, message = message }, M.type) end
-
--- Converts the error value that a node has sent to an error object.
-function M.of(value)
-  if type(value) ~= "table" or type(value.code) ~= "string" then
-    value = { code = "internal", message = "the node has sent an error without a code" }
-  end
-  return setmetatable(value, M.type)
-end
 
 -- Returns true if this rejection by the app means "try again". The cluster does not store such a
 -- reply (src/protocol/request.h), so an earlier attempt may still be applied. The code "overloaded"

@@ -1,9 +1,10 @@
 -- Reads the cluster's events from one node by long polls, and from another node when that one
 -- fails. Each node numbers its own events and starts again after a restart, so the stream keeps a
 -- cursor for each node.
+local meaning_of = require "moonclave.cli.client.errors".meaning
 local retry = require "moonclave.cli.client.retry"
 local channel = require "moonclave.channel"
-local errors = require "moonclave.cli.client.errors"
+local errors = require "moonclave.cli.base.errors"
 
 local M = {}
 
@@ -122,7 +123,7 @@ local function poll(self, address, deadline)
     return true
   end
   self.address = nil
-  local meaning = err and errors.meaning(err)
+  local meaning = err and meaning_of(err)
   if meaning == "outcome" or meaning == "rejected" then return nil, err end
   return true
 end

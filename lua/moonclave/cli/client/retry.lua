@@ -5,7 +5,8 @@
 -- executed is retried only if it is `safe` to repeat: a query, or a command with a session or an
 -- idempotency key. The deadline applies to the whole call.
 local channel = require "moonclave.channel"
-local errors = require "moonclave.cli.client.errors"
+local errors = require "moonclave.cli.base.errors"
+local meaning_of = require "moonclave.cli.client.errors".meaning
 
 local M = {}
 
@@ -139,7 +140,7 @@ end
 -- Handles an error answer. Returns true and the error for the caller, or false if the request is to
 -- be sent again.
 local function handle_error(client, call, address, err)
-  local meaning = errors.meaning(err)
+  local meaning = meaning_of(err)
   if meaning == "outcome" then return true, err end
   if meaning == "rejected" or call.target then
     return true,

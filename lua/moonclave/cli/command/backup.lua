@@ -1,4 +1,5 @@
 local backups = require "moonclave.cli.backups"
+local fail = require "moonclave.cli.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
 local follow = require "moonclave.cli.archive.follow"
@@ -38,7 +39,7 @@ local function unfollow(cluster)
     failures[#failures + 1] = err and ("%s (%s)"):format(member.id, err.message)
   end
   if failures[1] then
-    cluster.fail(
+    fail(
       "unavailable",
       "these nodes may still keep entries for an archiver: %s. Repeat this command when they run",
       table.concat(failures, ", ")

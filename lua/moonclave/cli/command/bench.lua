@@ -1,6 +1,7 @@
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
 local engine = require "moonclave.load"
+local fail = require "moonclave.cli.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local moonclave = require "moonclave"
 local printer = require "moonclave.cli.printer"
@@ -13,8 +14,6 @@ local DRAIN_S = 8 -- the wait for the last answers, which is longer than a node 
 local SHOW_S, BAR = 0.2, 20
 -- The random digits of a value repeat only after this many bytes, so that it compresses badly.
 local PERIOD = 65536
-
-local fail = cluster.fail
 
 -- ---- the requests ----
 

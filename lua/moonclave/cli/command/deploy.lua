@@ -11,7 +11,7 @@
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local dormant = require "moonclave.cli.deploy.dormant"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsm"
 local level = require "moonclave.cli.deploy.level"

@@ -2,6 +2,7 @@ local channel = require "moonclave.channel"
 local children = require "moonclave.cli.nodes.children"
 local cluster = require "moonclave.cli.cluster"
 local credentials = require "moonclave.cli.client.credentials"
+local fail = require "moonclave.cli.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsm"
 local hints = require "moonclave.cli.dev.hints"
@@ -185,7 +186,7 @@ data was last used, they are deployed as soon as the cluster is ready, except wi
     end
     flags.check_settings(options.settings)
     local bundle, code, problem = fsm.bundle(options[1])
-    if not bundle then cluster.fail(code, "%s", problem) end
+    if not bundle then fail(code, "%s", problem) end
     setup.read_config(options)
     setup.check_node_count(options)
     local show = shows.new(options[1], io.stdout, options)

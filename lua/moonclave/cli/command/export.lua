@@ -1,6 +1,6 @@
 local backups = require "moonclave.cli.backups"
 local dormant = require "moonclave.cli.deploy.dormant"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
 local offline = require "moonclave.cli.archive.offline"

@@ -1,4 +1,4 @@
-local errors = require "moonclave.cli.client.errors"
+local errors = require "moonclave.cli.base.errors"
 local flags = require "moonclave.cli.shell.flags"
 local printer = require "moonclave.cli.printer"
 

@@ -3,9 +3,9 @@
 -- batches, one after the other. Each batch is a command with an idempotency key.
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
-local errors = require "moonclave.cli.client.errors"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
+local meaning_of = require "moonclave.cli.client.errors".meaning
 local parse_path = require "moonclave.cli.export.path"
 local parser = require "moonclave.cli.import.parser"
 local plans = require "moonclave.cli.import.plan"
@@ -214,7 +214,7 @@ local function send(job, batch, first, last)
     )
   end
   -- A purge erases the stored reply, so that a retry cannot learn the outcome.
-  if errors.meaning(err) == "unknown" or err.code == "sequence_too_old" then
+  if meaning_of(err) == "unknown" or err.code == "sequence_too_old" then
     stop(job, err.code, err.message, number, batch.ends[last])
   end
   if next(batch.runs) then -- The batch is still whole.
@@ -290,7 +290,7 @@ local function begin(job, plan, record)
     since = plan.status.applied_index,
   }
   local reply, err = submit(job, channel.pack { header, record and { unfinished = record } })
-  if err and record and errors.meaning(err) == "unknown" then
+  if err and record and meaning_of(err) == "unknown" then
     local text = "%s. Nothing was imported, but the import may have begun and locked its tables: "
       .. "repeat the command, or run `moonclave import --abandon`"
     fail(err.code, text, err.message)

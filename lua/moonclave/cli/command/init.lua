@@ -28,7 +28,7 @@
 --
 -- A group is a table with `summary`, `help` and `subcommands`, the list of their names. If a group
 -- is `unstable`, so are its subcommands.
-local errors = require "moonclave.cli.client.errors"
+local errors = require "moonclave.cli.base.errors"
 local flags = require "moonclave.cli.shell.flags"
 local program = require "moonclave.program"
 

@@ -2,7 +2,7 @@
 -- follows their status.
 local channel = require "moonclave.channel"
 local dormant = require "moonclave.cli.deploy.dormant"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local progress = require "moonclave.node.monitor.purge"
 
 local RESPONSE_S, POLL_S = 2.0, 0.1

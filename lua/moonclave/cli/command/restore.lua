@@ -3,7 +3,7 @@
 -- after a change of leader. A duplicate piece is harmless (src/replica/restore.c).
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
 local moments = require "moonclave.cli.archive.moments"

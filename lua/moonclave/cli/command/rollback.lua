@@ -1,5 +1,5 @@
 local deploy = require "moonclave.cli.command.deploy"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 
 local NO_PREVIOUS = "the cluster has no previous app. It keeps one from the first deploy at "
   .. "level 3, and none after a rollback. To go back further, deploy the files with --keep-data"

@@ -1,5 +1,5 @@
 local archive = require "moonclave.archive"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
 local offline = require "moonclave.cli.archive.offline"

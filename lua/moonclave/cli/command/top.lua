@@ -1,5 +1,6 @@
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
+local fail = require "moonclave.cli.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local nodes = require "moonclave.cli.top.nodes"
 local screens = require "moonclave.cli.top.screen"
@@ -178,7 +179,7 @@ scripts, use `moonclave status` instead.
     top:ask()
     local screen <close> = screens.open()
     if not screen then
-      cluster.fail("usage", "stdout and stdin must be a terminal: use `%s status`", arg[0])
+      fail("usage", "stdout and stdin must be a terminal: use `%s status`", arg[0])
     end
     top.screen = screen
     watch(top, options.interval / 1000)

@@ -1,7 +1,7 @@
 -- What a deploy means for backfills: tries the first rows of each declared fill, and finds the
 -- hand-written ones, which are pending timers, that still need data which the deploy drops.
 local by_name = require "moonclave.sandbox.declaration".by_name
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local printer = require "moonclave.cli.printer"
 local rows = require "moonclave.cli.deploy.rows"
 local schema = require "moonclave.sandbox.schema"

@@ -11,7 +11,7 @@
 -- that begins when the backfill has finished.
 local changes = require "moonclave.cli.deploy.changes"
 local channel = require "moonclave.channel"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local rows = require "moonclave.cli.deploy.rows"
 local timers = require "moonclave.cli.deploy.timers"
 

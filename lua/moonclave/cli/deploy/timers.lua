@@ -2,7 +2,7 @@
 -- that each timer still has a command that takes its arguments. Only running a timer shows whether
 -- that command also copes with them, and with the migrated state.
 local channel = require "moonclave.channel"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local rows = require "moonclave.cli.deploy.rows"
 
 local M = {}

@@ -31,7 +31,7 @@ local SIM = {
 local CLIENT = {
   { "../cli/client/client", "^client[.:]", "^moonclave%.client$" },
   { "../cli/client/arguments", "^moonclave%.client%." },
-  { "../cli/client/errors", "^moonclave%.client%." },
+  { "../cli/base/errors", "^moonclave%.client%." },
   { "../cli/client/events", "^moonclave%.client%." },
   { "../cli/client/addresses", "^moonclave%.client%." },
 }

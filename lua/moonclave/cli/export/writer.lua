@@ -1,7 +1,7 @@
 -- Turns the data of a backup into JSON lines. The data is three trees in msgpack
 -- (src/host/snapshot/restore.c), of which the last is the state. Only a window of it is in memory.
 local to_json = require "moonclave.archive".to_json
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local pack = require "moonclave.channel".pack
 
 local byte, concat, find, sub, unpack =

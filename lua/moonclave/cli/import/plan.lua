@@ -18,7 +18,7 @@
 local channel = require "moonclave.channel"
 local dormant = require "moonclave.cli.deploy.dormant"
 local existing = require "moonclave.cli.import.existing"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local key_checks = require "moonclave.cli.import.keys"
 local line_formats = require "moonclave.lines"
 local printer = require "moonclave.cli.printer"

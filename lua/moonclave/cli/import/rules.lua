@@ -6,7 +6,7 @@
 -- Parents are also looked up in the cluster, but its rows are not searched for duplicates or
 -- children.
 local archive = require "moonclave.archive"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local formats = require "moonclave.rows"
 local line_formats = require "moonclave.lines"
 local printer = require "moonclave.cli.printer"

@@ -1,5 +1,5 @@
 -- An export has no timers. These checks keep an import from writing data that would wait for them.
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local printer = require "moonclave.cli.printer"
 
 -- The table of each bundled module that sets timers has one of these keys.

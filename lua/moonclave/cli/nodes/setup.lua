@@ -7,7 +7,7 @@ local relay = require "moonclave.cli.nodes.relay"
 local sockets = require "moonclave.sockets"
 local start = require "moonclave.cli.command.start"
 
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 
 local M = {}
 

@@ -3,7 +3,7 @@
 -- only in the app's files, and in the code of a one-off transaction.
 local completer = require "moonclave.cli.repl.completer"
 local editors = require "moonclave.cli.repl.editor"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local look = require "moonclave.cli.observe.look"
 local printer = require "moonclave.cli.printer"
 local tty = require "moonclave.tty"

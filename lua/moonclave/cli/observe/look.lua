@@ -7,7 +7,7 @@
 -- table with __tostring.
 local channel = require "moonclave.channel"
 local core = require "moonclave.simcore"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local fsm = require "moonclave.fsm"
 local tty = require "moonclave.tty"
 local process = require "moonclave.process"

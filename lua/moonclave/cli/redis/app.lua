@@ -2,7 +2,7 @@
 -- same batches that the Redis port uses (src/redis/machine/batch.h). A batch that writes has an
 -- idempotency key.
 local channel = require "moonclave.channel"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 
 local M = { DATABASES = 16 }
 

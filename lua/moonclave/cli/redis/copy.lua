@@ -1,7 +1,7 @@
 -- Copies the keys of one side to another (README.md), and then compares the two.
 local app = require "moonclave.cli.redis.app"
 local backups = require "moonclave.cli.backups"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local remote = require "moonclave.cli.redis.remote"
 local rounds = require "moonclave.cli.redis.rounds"

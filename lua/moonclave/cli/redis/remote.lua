@@ -1,6 +1,6 @@
 -- A Redis as a side of a copy (README.md): one connection that speaks RESP2.
 local channel = require "moonclave.channel"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local sockets = require "moonclave.sockets"
 

@@ -1,6 +1,6 @@
 -- A Redis Cluster as one side of a copy (README.md). Each request goes to the master that has the
 -- slot of its key.
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local remote = require "moonclave.cli.redis.remote"
 
 local M = {}

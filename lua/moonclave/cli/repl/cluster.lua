@@ -4,6 +4,7 @@ local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
 local exec = require "moonclave.cli.exec"
+local fail = require "moonclave.cli.base.errors".fail
 local help = require "moonclave.cli.repl.help"
 local history = require "moonclave.cli.history"
 local check_options = require("moonclave.cli.base.names").check
@@ -19,8 +20,6 @@ local RESPONSE_S = 1.0
 local HEALTH_COLUMNS =
   { "id", "address", "role", "state", "ready", "term", "applied", "behind" }
 local EXEC_OPTIONS = { "dry_run", "reason", "max_rows", "max_keys", "batches", "cursor" }
-
-local fail = cluster.fail
 
 local function check_id(name, id)
   if type(id) ~= "string" or id == "" then

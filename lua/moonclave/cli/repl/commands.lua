@@ -1,7 +1,7 @@
 -- The commands that begin with a backslash. Each gets the console (of terminal.lua or batch.lua)
 -- and the rest of its line, and raises { code = "usage", message } if that is wrong.
 local describe = require "moonclave.cli.repl.sql".describe
-local errors = require "moonclave.cli.client.errors"
+local errors = require "moonclave.cli.base.errors"
 local help = require "moonclave.cli.repl.help"
 local printer = require "moonclave.cli.printer"
 local reader = require "moonclave.cli.repl.reader"

@@ -1,7 +1,7 @@
 -- Interprets inputs from new users who do not yet know that the REPL is Lua, such as `exit`,
 -- `status`, `?` and `put a 1`. If the meaning is clear, the input is executed. Otherwise the error
 -- says how to write it.
-local errors = require "moonclave.cli.client.errors"
+local errors = require "moonclave.cli.base.errors"
 local help = require "moonclave.cli.repl.help"
 local reader = require "moonclave.cli.repl.reader"
 local schema_of = require "moonclave.cli.sql".schema

@@ -2,6 +2,7 @@
 -- process that runs the nodes does the work (../nodes/faults.lua).
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
+local fail = require "moonclave.cli.base.errors".fail
 local help = require "moonclave.cli.repl.help"
 local mailboxes = require "moonclave.cli.nodes.mailbox"
 
@@ -72,7 +73,7 @@ function M.install(session, env, folder)
     mailbox:send("requests", name .. " " .. table.concat(ids, " "))
     while unanswered > 0 do
       if channel.clock() > deadline then
-        cluster.fail("timeout", "the process that runs the nodes does not respond")
+        fail("timeout", "the process that runs the nodes does not respond")
       end
       reply = mailbox:receive "replies"
       if reply then
@@ -83,7 +84,7 @@ function M.install(session, env, folder)
     end
     local outcome, text = reply:match "^(%l+) (.*)$"
     show(news(mailbox))
-    if outcome ~= "done" then cluster.fail("usage", "%s", text) end
+    if outcome ~= "done" then fail("usage", "%s", text) end
     show(text)
   end
 
@@ -93,7 +94,7 @@ function M.install(session, env, folder)
     for i = 1, math.max(select("#", ...), 1) do
       local id = select(i, ...)
       if type(id) ~= "string" or not id:find(i == 1 and "^[%w_.-]+$" or "^%S+$") then
-        cluster.fail("usage", '%s takes the ids of nodes, as in %s "n2"', name, name)
+        fail("usage", '%s takes the ids of nodes, as in %s "n2"', name, name)
       end
       ids[#ids + 1] = not id:find ":%d+$" and id or nil
     end
@@ -113,7 +114,7 @@ function M.install(session, env, folder)
         local text = news(mailbox)
         show(text)
         if channel.clock() > deadline or text and text:find(id .. " ended ", 1, true) then
-          cluster.fail("unavailable", "%s does not respond after its start", id)
+          fail("unavailable", "%s does not respond after its start", id)
         end
         cluster.sleep(POLL_S)
       end

@@ -9,7 +9,7 @@
 -- session.is_inside is set, they run on the node whose control socket is attached (session.socket).
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
-local errors = require "moonclave.cli.client.errors"
+local errors = require "moonclave.cli.base.errors"
 local functions = require "moonclave.cli.repl.cluster"
 local help = require "moonclave.cli.repl.help"
 local names = require "moonclave.cli.base.names"

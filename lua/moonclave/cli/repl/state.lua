@@ -4,6 +4,7 @@
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
 local core = require "moonclave.simcore"
+local fail = require "moonclave.cli.base.errors".fail
 local json = require "moonclave.json"
 local printer = require "moonclave.cli.printer"
 local ranges = require("moonclave.fsm").ranges
@@ -32,7 +33,7 @@ local function page(about, options)
   local response, err =
     session.client:rpc("state/page", options, { node = session.target, again = true })
   if err and err.code == "not_found" and err.message:find "no table" then
-    cluster.fail("not_found", "%s no longer exists: the state has changed", name_of(about))
+    fail("not_found", "%s no longer exists: the state has changed", name_of(about))
   end
   return response or cluster.explain_call(err, "state/page")
 end
@@ -264,7 +265,7 @@ function M.install(session, env)
   function env.more()
     local wanted = session.next_page
     if not wanted then
-      cluster.fail("usage", "there is no next page: show a table of the state first")
+      fail("usage", "there is no next page: show a table of the state first")
     end
     session:print(M.render(wanted[1], session.style, wanted[2], wanted[3]))
   end

@@ -18,7 +18,7 @@
 local archive = require "moonclave.archive"
 local btrees = require "moonclave.cli.rows.btrees"
 local channel = require "moonclave.channel"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local record_sets = require "moonclave.cli.rows.records"
 local row_formats = require "moonclave.rows"
 

@@ -10,7 +10,7 @@
 -- replay uses a copy of that file.
 local channel = require "moonclave.channel"
 local databases = require "moonclave.cli.rows.database"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local look = require "moonclave.cli.observe.look"
 local lookups = require "moonclave.cli.rows.lookups"
 local program = require "moonclave.program"

@@ -1,6 +1,6 @@
 -- Reads a node's config file: a Lua file that returns a table. The file is meant as data: it runs
 -- once, with string, table, math and os.getenv, and its steps are limited.
-local errors = require "moonclave.cli.client.errors"
+local errors = require "moonclave.cli.base.errors"
 local credentials = require "moonclave.cli.client.credentials"
 
 local M = {}

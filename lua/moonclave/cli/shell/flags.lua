@@ -15,7 +15,7 @@
 --   list       true if the flag may be repeated; its value is then a list
 --   missing    the error message for a flag without its value
 --   hidden     true if the help does not show the flag
-local errors = require "moonclave.cli.client.errors"
+local errors = require "moonclave.cli.base.errors"
 local program = require "moonclave.program"
 
 local M = {}

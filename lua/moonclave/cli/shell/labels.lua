@@ -1,5 +1,5 @@
 -- Parses labels: NAME=TEXT.
-local cluster = require "moonclave.cli.cluster"
+local fail = require "moonclave.cli.base.errors".fail
 local moonclave = require "moonclave"
 
 local M = {}
@@ -13,7 +13,7 @@ function M.read(flag, text)
     local name, value = pair:match "^([^=]+)=(.*)$"
     count = count + 1
     if not name or count > LABELS_MAX then
-      cluster.fail(
+      fail(
         "usage",
         "%s %s: labels are NAME=TEXT, separated by commas, at most %d",
         flag,
@@ -32,7 +32,7 @@ function M.change(pairs_given)
   for _, pair in ipairs(pairs_given) do
     local name, value = pair:match "^([^=]+)=(.*)$"
     if not name then
-      cluster.fail("usage", '"%s" is not NAME=TEXT, nor NAME= to remove a label', pair)
+      fail("usage", '"%s" is not NAME=TEXT, nor NAME= to remove a label', pair)
     end
     labels[name] = value ~= "" and value or moonclave.null
   end

@@ -2,7 +2,8 @@
 -- --addr, and asks the user for confirmation if there is a terminal.
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
-local errors = require "moonclave.cli.client.errors"
+local errors = require "moonclave.cli.base.errors"
+local fail = require "moonclave.cli.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local moonclave = require "moonclave"
 local tty = require "moonclave.tty"
@@ -12,8 +13,6 @@ terminal.__index = terminal
 
 -- How long to wait for a node. The second value applies if there is only one address.
 local CONNECT_S, CONNECT_S_ALONE = 2.0, 5.0
-
-local fail = cluster.fail
 
 function terminal:print(text)
   if not self.json then io.stderr:write(text, "\n") end

@@ -1,5 +1,5 @@
 -- Lists what clients can call in an app, with the declared arguments and results.
-local errors = require "moonclave.cli.client.errors"
+local errors = require "moonclave.cli.base.errors"
 local fsm = require "moonclave.fsm"
 local names = require "moonclave.cli.base.names"
 local source = require "moonclave.cli.check.source"

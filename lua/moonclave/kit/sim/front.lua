@@ -3,7 +3,7 @@
 -- the secrets and the responses to moonclave.http that api.lua requests from its node. cluster.lua
 -- documents the interface for specs.
 local core = require "moonclave.simcore"
-local errors = require "moonclave.cli.client.errors"
+local errors = require "moonclave.cli.base.errors"
 local json = require "moonclave.json"
 local names = require "moonclave.cli.base.names"
 local secret = require "moonclave.secret"

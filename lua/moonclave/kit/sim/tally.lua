@@ -1,6 +1,6 @@
 -- Finds commands and queries that always failed, with their first error. A run in which all writes
 -- fail cannot find bugs, and proves nothing.
-local errors = require "moonclave.cli.client.errors"
+local meaning_of = require "moonclave.cli.client.errors".meaning
 
 local M = {}
 
@@ -22,7 +22,7 @@ local RAISED = { command_failed = true, bad_request = true }
 ---@param name string
 ---@param err? table  nil: it succeeded
 function M.note(tally, kind, name, err)
-  if err and errors.meaning(err) ~= "outcome" then return end
+  if err and meaning_of(err) ~= "outcome" then return end
   local key = kind .. " " .. name
   local one = tally[key] or { tried = 0, done = 0 }
   tally[key] = one

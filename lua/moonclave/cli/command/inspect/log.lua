@@ -1,6 +1,6 @@
 local channel = require "moonclave.channel"
 local core = require "moonclave.simcore"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local folders = require "moonclave.folders"
 local fsm = require "moonclave.fsm"

@@ -3,6 +3,7 @@
 -- folder, and the other nodes send it all data. If they may not have all data, the advice is to
 -- salvage it first. No step deletes a file.
 local cluster = require "moonclave.cli.cluster"
+local fail = require "moonclave.cli.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local folders = require "moonclave.folders"
 local moonclave = require "moonclave"
@@ -546,7 +547,7 @@ for an invalid command line.
   run = function(options, connected)
     if options.rows then return require "moonclave.cli.compare_rows"(connected) end
     local opened, result = pcall(folders.open, options[1])
-    if not opened then cluster.fail("unavailable", "%s", result.message) end
+    if not opened then fail("unavailable", "%s", result.message) end
     local folder <close> = result
     local case = examine(folder, options.json)
     if not options.alone then ask_all(case, options.peers) end

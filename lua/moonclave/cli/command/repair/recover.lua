@@ -1,7 +1,7 @@
 -- `moonclave repair recover` recovers only one survivor. The logs of several survivors may differ,
 -- and whichever became the leader would decide what is kept. The other survivors rejoin with empty
 -- folders.
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local folders = require "moonclave.folders"
 local moonclave = require "moonclave"
 local view = require "moonclave.cli.shell.folder"

@@ -3,7 +3,7 @@
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local databases = require "moonclave.cli.rows.database"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
 local folders = require "moonclave.folders"

@@ -1,3 +1,4 @@
+local fail = require "moonclave.cli.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 
 local RESPONSE_S = 5.0
@@ -13,7 +14,7 @@ local function ask_members(cluster, index, force)
       io.stderr:write(("%s cannot be asked: %s\n"):format(member.id, err.message))
       unknown = unknown + 1
     elseif status.applied_index >= index then
-      cluster.fail(
+      fail(
         "conflict",
         "not done: %s has applied entry %d, so it does not crash every node: "
           .. "give the nodes that crashed more memory, and restart them",
@@ -23,7 +24,7 @@ local function ask_members(cluster, index, force)
     end
   end
   if unknown == 0 or force then return end
-  cluster.fail(
+  fail(
     "unavailable",
     "not done: a member that has applied the entry would have to stop, and %d could not "
       .. "be asked: start them, or add --force",

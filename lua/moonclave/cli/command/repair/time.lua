@@ -1,5 +1,5 @@
 local backups = require "moonclave.cli.backups"
-local fail = require "moonclave.cli.cluster".fail
+local fail = require "moonclave.cli.base.errors".fail
 local previews = require "moonclave.cli.archive.preview"
 local sql = require "moonclave.cli.sql"
 
