@@ -1,8 +1,8 @@
 -- The interactive debugger: a listener (calls.lua) that stops at lines and at errors, and reads
 -- commands there. It follows calls while its field `index` holds the index of a log entry. It stops
 -- only in the app's files, and in the code of a one-off transaction.
-local completer = require "moonclave.cli.repl.completer"
-local editors = require "moonclave.cli.repl.editor"
+local completer = require "moonclave.cli.editor.completer"
+local editors = require "moonclave.cli.editor"
 local fail = require "moonclave.cli.base.errors".fail
 local look = require "moonclave.cli.observe.look"
 local printer = require "moonclave.cli.printer"

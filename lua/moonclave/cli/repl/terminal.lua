@@ -2,8 +2,8 @@
 -- leader meanwhile.
 local channel = require "moonclave.channel"
 local commands = require "moonclave.cli.repl.commands"
-local completer = require "moonclave.cli.repl.completer"
-local editors = require "moonclave.cli.repl.editor"
+local completer = require "moonclave.cli.editor.completer"
+local editors = require "moonclave.cli.editor"
 local errors = require "moonclave.cli.base.errors"
 local help = require "moonclave.cli.repl.help"
 local history = require "moonclave.cli.repl.history"

@@ -4,7 +4,7 @@ local cluster = require "support.cluster"
 local screens = require "support.screen"
 
 local PROGRAM = [[
-local editor = require "moonclave.cli.repl.editor"
+local editor = require "moonclave.cli.editor"
 local history = { "one", "two words", "for\n  three\nend" }
 local line = editor.new({
   prompt = function() return "\27[1m>\27[0m " end,

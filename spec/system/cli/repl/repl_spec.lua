@@ -2,7 +2,7 @@
 -- printed, and Tab completion. The others use a real cluster for -e, pipes, --json, exit codes, and
 -- running Lua on a node over its Unix socket.
 local cluster = require "support.cluster"
-local completer = require "moonclave.cli.repl.completer"
+local completer = require "moonclave.cli.editor.completer"
 local expect = require "support.expect"
 local help = require "moonclave.cli.repl.help"
 local printer = require "moonclave.cli.printer"
