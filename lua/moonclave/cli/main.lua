@@ -100,6 +100,7 @@ local function run(name, command, words)
   local options = flags.parse(name, command, words)
   if options.secret_file then credentials.use(options.secret_file) end
   local response, text, status, next = answer_of(command, options)
+  if next and next.repl then return require "moonclave.cli.repl.main".main(next.repl) end
   if options.json and response ~= nil then
     write(require "moonclave.cli.printer".json(response))
   elseif text and text ~= "" then

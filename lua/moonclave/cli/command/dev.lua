@@ -10,6 +10,7 @@ local program = require "moonclave.program"
 local reloads = require "moonclave.cli.dev.reload"
 local setup = require "moonclave.cli.nodes.setup"
 local shows = require "moonclave.cli.dev.show"
+local start = require "moonclave.cli.command.start"
 local tty = require "moonclave.tty"
 local process = require "moonclave.process"
 
@@ -117,6 +118,19 @@ function dev:run_cluster()
   if plan.signal or not restart_wanted then return status end
 end
 
+-- Reads the nodes' config file, if there is one. From now on this process uses the secret that it
+-- names.
+local function read_config(options)
+  local file = start.read_config(options)
+  if file.secret_file then credentials.use(file.secret_file) end
+  options.redis_port = options.redis_port or not file.redis and file.redis_port or nil
+end
+
+local function deploy(options)
+  local connected <close> = require "moonclave.cli.shell.terminal".connect(options)
+  return require "moonclave.cli.command.deploy".run(options, connected)
+end
+
 return {
   summary = "run an app on a local cluster, and reload it on save",
   usage = "APP [flags]",
@@ -187,14 +201,14 @@ data was last used, they are deployed as soon as the cluster is ready, except wi
     flags.check_settings(options.settings)
     local bundle, code, problem = fsm.bundle(options[1])
     if not bundle then fail(code, "%s", problem) end
-    setup.read_config(options)
+    read_config(options)
     setup.check_node_count(options)
     local show = shows.new(options[1], io.stdout, options)
     local at_terminal = tty.isatty(0) and tty.isatty(1)
     local self = setmetatable({
       options = options,
       show = show,
-      reload = reloads.new(options[1], show),
+      reload = reloads.new(options[1], show, deploy),
       has_repl = not options.no_repl and at_terminal,
       opens_browser = not options.no_open and at_terminal,
     }, dev)

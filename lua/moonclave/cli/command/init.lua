@@ -23,8 +23,8 @@
 --
 -- `options` has the flags by name and the arguments by number. `cluster` (../cluster.lua) is given
 -- if the command connects. `run` returns the response for --json, the readable text, the exit code
--- (default 0), and an action for the C code to take after the Lua state is closed:
--- `{ start = the options of a node }`.
+-- (default 0), and what the program runs next: `{ start = the options of a node }`, which the C
+-- code runs after the Lua state is closed, or `{ repl = the options of the REPL }`.
 --
 -- A group is a table with `summary`, `help` and `subcommands`, the list of their names. If a group
 -- is `unstable`, so are its subcommands.

@@ -47,6 +47,6 @@ an empty value to keep no history. Set NO_COLOR to turn colours off.
   },
   run = function(options)
     options.address = options[1] or options.addr
-    return nil, nil, require "moonclave.cli.repl.main".main(options)
+    return nil, nil, 0, { repl = options }
   end,
 }

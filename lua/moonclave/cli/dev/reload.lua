@@ -14,9 +14,9 @@ local PAUSE_S, SLOW_S = 0.1, 3
 local ENTRIES = 300 -- how many entries a check replays
 
 -- In a reloader, `bundle` is the app as last saved (nil if it cannot be read), and `running` is the
--- cluster's app.
-function reload.new(app, show)
-  return setmetatable({ app = app, show = show, read_at = 0 }, reload)
+-- cluster's app. `deploy` takes the options of `moonclave deploy`, and returns its response.
+function reload.new(app, show, deploy)
+  return setmetatable({ app = app, show = show, deploy = deploy, read_at = 0 }, reload)
 end
 
 -- Returns true if the app has changed. Two consecutive reads must agree, because an editor may be
@@ -61,18 +61,13 @@ local function summary(report)
   )
 end
 
-local function deploy(options)
-  local cluster <close> = require "moonclave.cli.shell.terminal".connect(options)
-  return require "moonclave.cli.command.deploy".run(options, cluster)
-end
-
 function reload:work(addresses, send)
   local options =
     { self.app, bundle = self.bundle, addr = addresses, yes = true, json = true, timeout = 60 }
-  local done, result = pcall(deploy, options)
+  local done, result = pcall(self.deploy, options)
   -- Retry if the deploy of the previous save was committed first.
   if not done and result.code == "conflict" then
-    done, result = pcall(deploy, options)
+    done, result = pcall(self.deploy, options)
   end
   if not done then
     local why = (result.message or result)

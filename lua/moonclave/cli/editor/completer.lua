@@ -1,6 +1,5 @@
 -- Completion with Tab. It reads tables directly and never calls a function, not even a metamethod.
 local keywords = require "moonclave.cli.printer".keywords
-local sql = require "moonclave.cli.repl.sql"
 
 local M = {}
 
@@ -243,9 +242,9 @@ local function offer(context, text, after)
     if prefix then return prefix, list, ending end
     text = text:gsub("^%s*\\%a*%s*%d*%.?%d*", "")
   end
-  if text:find "%S%s" and sql.is_select(text) then
-    local word, names = sql.candidates(context.schema(), text .. after, #text)
-    return word, matching(names, word)
+  if context.sql_names and text:find "%S%s" then
+    local word, names = context.sql_names(text, after)
+    if word then return word, matching(names, word) end
   end
   local stack, within, quoted, callee = scan(text)
   local inner = stack[#stack]
@@ -320,6 +319,7 @@ end
 --   commands               the list of backslash commands
 --   ids(), topics()        return the ids of the members, and the topics of the help
 --   schema()               returns the app's SQL tables by name
+--   sql_names(text, after) returns the word before the cursor and its candidates, within a SELECT
 --   keys_of(path, prefix)  optional; returns the keys below a path that begins with `state`
 --   values_of(name, argument, prefix)
 --                          optional; returns the possible values of an argument of an app function

@@ -1,11 +1,9 @@
 -- Prepares a cluster on this machine, for `moonclave dev`: the app, ports, a folder, the nodes'
 -- command lines.
-local credentials = require "moonclave.cli.client.credentials"
 local fsm = require "moonclave.fsm"
 local program = require "moonclave.program"
 local relay = require "moonclave.cli.nodes.relay"
 local sockets = require "moonclave.sockets"
-local start = require "moonclave.cli.command.start"
 
 local fail = require "moonclave.cli.base.errors".fail
 
@@ -24,14 +22,6 @@ function M.read_app(path, options)
     fail(code, "the app %s is not valid: %s", path, problem)
   end
   return bundle
-end
-
--- Reads the nodes' config file, if there is one. From now on this process uses the secret that it
--- names.
-function M.read_config(options)
-  local file = start.read_config(options)
-  if file.secret_file then credentials.use(file.secret_file) end
-  options.redis_port = options.redis_port or not file.redis and file.redis_port or nil
 end
 
 -- ---- ports and folders ----

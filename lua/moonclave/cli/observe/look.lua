@@ -9,6 +9,7 @@ local channel = require "moonclave.channel"
 local core = require "moonclave.simcore"
 local fail = require "moonclave.cli.base.errors".fail
 local fsm = require "moonclave.fsm"
+local replayers = require "moonclave.cli.rows.replayer"
 local tty = require "moonclave.tty"
 local process = require "moonclave.process"
 
@@ -17,8 +18,6 @@ local M = {}
 local LIMIT_S = 10
 local NO_ROWS = "this replay has only the rows that the command itself reads: "
   .. "print its variables, or debug an archive, or a data folder with an earlier --backup"
-
-M.is_inspecting = false -- true in the child process
 
 -- This function is dumped and runs in the state machine, with its globals. So it must have no other
 -- upvalues. It returns { names, values } or { problem }. A table becomes { keys, values, more } or
@@ -148,7 +147,7 @@ end
 -- after an error.
 local function run_in_child(request)
   local child = process.start(function(send)
-    M.is_inspecting = true
+    replayers.is_inspecting = true
     send(core.pack(fsm.inside(string.dump(inside), request) or { problem = NO_ROWS }))
   end)
   local _ <close> = setmetatable({}, { __close = function() child:kill() end })

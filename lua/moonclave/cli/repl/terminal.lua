@@ -211,6 +211,13 @@ end
 
 local function schema_of(app) return app and app.sql and app.sql.tables or {} end
 
+local function sql_names_of(session)
+  return function(text, after)
+    if not sql.is_select(text) then return end
+    return sql.candidates(schema_of(session:app()), text .. after, #text)
+  end
+end
+
 local function inside_context(session)
   local environment = {}
   for _, name in ipairs(help.INSIDE) do
@@ -225,6 +232,7 @@ local function inside_context(session)
     width = session.style.width,
     ids = function() return {} end,
     schema = function() return schema_of(session:app()) end,
+    sql_names = sql_names_of(session),
     topics = function() return {} end,
     keys_of = function(path, prefix)
       local list = {}
@@ -262,6 +270,7 @@ local function context_of(console)
     commands = commands.names,
     width = session.style.width,
     schema = function() return schema_of(app) end,
+    sql_names = sql_names_of(session),
     topics = function() return help.topics(app) end,
     keys_of = function(path, prefix) return state.names_at(session, path, prefix) end,
     values_of = function(name, argument, prefix)

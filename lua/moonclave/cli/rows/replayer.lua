@@ -11,7 +11,6 @@
 local channel = require "moonclave.channel"
 local databases = require "moonclave.cli.rows.database"
 local fail = require "moonclave.cli.base.errors".fail
-local look = require "moonclave.cli.observe.look"
 local lookups = require "moonclave.cli.rows.lookups"
 local program = require "moonclave.program"
 local replicas = require "moonclave.replica"
@@ -25,6 +24,9 @@ local NEEDS_LEVEL = "%s, which the cluster did not run at index %d: "
 
 local M = {}
 M.__index = M
+
+-- True in a child process of the debugger, whose expressions cannot use read records.
+M.is_inspecting = false
 
 local scratches = {} -- the set of the temporary folders; at most two replayers are open
 
@@ -157,7 +159,7 @@ function M:look_up(lookup)
   if self.is_upgraded or self.method == "upgrade" then
     fail("not_found", NEEDS_TABLES, "the app of --app", self.index, "")
   end
-  if look.is_inspecting then return end
+  if M.is_inspecting then return end
   local record = record_of(self, self.index + 1)
   if record then return lookups.with_record(lookup, record) end
   fail(
