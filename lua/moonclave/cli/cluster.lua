@@ -5,7 +5,7 @@
 -- A cluster has:
 --   client            a client of the client library
 --   target, address   the only node to ask, by its id or address; any node is asked if both are nil
---   deadline          when to give up, by channel.clock(); without it, each operation may take
+--   deadline          when to give up, by prompt.clock(); without it, each operation may take
 --                     OPERATION_S
 --   yes               true to continue without asking for confirmation
 --   confirm(what)     raises unless the user agrees, or `yes` is set
@@ -15,6 +15,7 @@ local channel = require "moonclave.channel"
 local errors = require "moonclave.cli.base.errors"
 local credentials = require "moonclave.cli.client.credentials"
 local fail = require "moonclave.cli.base.errors".fail
+local prompt = require "moonclave.cli.base.prompt"
 local voters = require "moonclave.cli.voters"
 
 local cluster = {}
@@ -55,7 +56,7 @@ cluster.sleep = sleep
 -- ---- sending requests ----
 
 function cluster:left()
-  return self.deadline and math.max(self.deadline - channel.clock(), 0.001) or OPERATION_S
+  return self.deadline and math.max(self.deadline - prompt.clock(), 0.001) or OPERATION_S
 end
 
 function cluster:where(seconds)

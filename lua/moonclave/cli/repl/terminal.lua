@@ -3,6 +3,7 @@
 local channel = require "moonclave.channel"
 local commands = require "moonclave.cli.repl.commands"
 local completer = require "moonclave.cli.editor.completer"
+local confirm = require "moonclave.cli.base.prompt".confirm
 local editors = require "moonclave.cli.editor"
 local errors = require "moonclave.cli.base.errors"
 local help = require "moonclave.cli.repl.help"
@@ -195,17 +196,7 @@ local function watch(console, seconds, text)
 end
 
 -- Asks the user for confirmation. The terminal is in its normal mode here.
-local function ask(question)
-  tty.discard_input()
-  io.stdout:write(help.wrap(question, (tty.size())), "\ncontinue? [y/N] ")
-  io.stdout:flush()
-  local answer = tty.stdin():read "l"
-  if not answer then
-    io.stdout:write "\n"
-    return false
-  end
-  return answer:find "^%s*[yY]" ~= nil
-end
+local function ask(question) return confirm(io.stdout, help.wrap(question, (tty.size()))) end
 
 -- ---- the editor ----
 

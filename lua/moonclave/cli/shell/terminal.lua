@@ -1,11 +1,11 @@
 -- The cluster (../cluster.lua) of a command in a shell. It connects to one of the addresses in
 -- --addr, and asks the user for confirmation if there is a terminal.
-local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
 local errors = require "moonclave.cli.base.errors"
 local fail = require "moonclave.cli.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local moonclave = require "moonclave"
+local prompt = require "moonclave.cli.base.prompt"
 local tty = require "moonclave.tty"
 
 local terminal = setmetatable({}, { __index = cluster })
@@ -25,16 +25,11 @@ function terminal:wait_text(text)
 end
 
 function terminal:confirm(what)
-  local asks = not self.json and tty.isatty(0)
-  if not self.yes and not asks then
+  if self.yes then return self:print(what) end
+  if self.json or not tty.isatty(0) then
     fail("usage", "not done: %s; add --yes to confirm", what)
   end
-  self:print(what)
-  if self.yes then return end
-  io.stdout:flush()
-  tty.discard_input()
-  io.stderr:write "continue? [y/N] "
-  if not (tty.stdin():read() or ""):find "^[yY]" then fail("unconfirmed", "not done") end
+  if not prompt.confirm(io.stderr, what) then fail("unconfirmed", "not done") end
 end
 
 terminal.__close = function(self) self.client:close() end
@@ -101,7 +96,7 @@ function terminal.connect(options)
     json = options.json,
     yes = options.yes,
     program_name = arg[0],
-    deadline = channel.clock() + options.timeout,
+    deadline = prompt.clock() + options.timeout,
   }, terminal)
 end
 
