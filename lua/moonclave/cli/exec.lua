@@ -4,6 +4,7 @@ local differences = require "moonclave.cli.differences"
 local errors = require "moonclave.cli.base.errors"
 local fail = require "moonclave.cli.base.errors".fail
 local json = require "moonclave.json"
+local plural = require "moonclave.cli.base.format".plural
 local printer = require "moonclave.cli.printer"
 
 local M = {}
@@ -12,8 +13,6 @@ local SQL_VERBS = { SELECT = true, INSERT = true, UPDATE = true, DELETE = true }
 local UNKNOWN = { timeout = true, commit_unknown = true, internal = true }
 
 -- ---- the report ----
-
-local function count(n, noun) return ("%d %s%s"):format(n, noun, n == 1 and "" or "s") end
 
 local function counts_of(effects)
   local parts = {}
@@ -58,7 +57,7 @@ local function preview_text(report)
     add_effects(lines, name, "", report[name])
   end
   if report.published > 0 then
-    add(lines, "publishes", count(report.published, "message"))
+    add(lines, "publishes", plural(report.published, "message"))
   elseif report.total_rows + report.total_keys == 0 then
     add(lines, "changes", "no row, and no value in the state")
   end
@@ -66,7 +65,7 @@ local function preview_text(report)
 end
 
 local function totals_text(report)
-  return count(report.total_rows, "row") .. " and " .. count(report.total_keys, "key")
+  return plural(report.total_rows, "row") .. " and " .. plural(report.total_keys, "key")
 end
 
 -- ---- running ----

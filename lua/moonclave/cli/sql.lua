@@ -5,6 +5,7 @@ local describe_search = require "moonclave.sandbox.indexes".describe_search
 local errors = require "moonclave.cli.base.errors"
 local null = require "moonclave.channel".null
 local object = require "moonclave.fsm".object
+local plural = require "moonclave.cli.base.format".plural
 local printer = require "moonclave.cli.printer"
 
 local M = {}
@@ -105,7 +106,7 @@ function M.run(cluster, statement, arguments, options)
 end
 
 -- Returns a text such as "3 rows".
-function M.count(rows) return ("%d row%s"):format(#rows, #rows == 1 and "" or "s") end
+function M.count(rows) return plural(#rows, "row") end
 
 -- Like M.run, but returns the results of M.records.
 function M.select(...) return M.records(M.run(...)) end

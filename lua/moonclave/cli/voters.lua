@@ -1,5 +1,6 @@
 -- Describes the consequence of a change of voters in one sentence, for the user to confirm.
 local fail = require "moonclave.cli.base.errors".fail
+local plural = require "moonclave.cli.base.format".plural
 
 local M = {}
 
@@ -10,8 +11,6 @@ local function survives(voters)
   local failures = (voters - 1) // 2
   return NUMBERS[failures] or ("the cluster will survive %d failures"):format(failures)
 end
-
-local function counted(voters) return ("%d voter%s"):format(voters, voters == 1 and "" or "s") end
 
 -- Returns the ids in `list` that do not answer the leader. Only the leader knows that, so the
 -- result is nil if `members` comes from another node.
@@ -65,7 +64,12 @@ function M.consequence(doing, id, members)
     fail("not_found", "there is no node %s: the members are %s", id, table.concat(ids, ", "))
   end
   if member.role ~= "voter" then
-    return ("%s %s, a %s, leaves the same %s"):format(doing, id, member.role, counted(voters)),
+    return ("%s %s, a %s, leaves the same %s"):format(
+      doing,
+      id,
+      member.role,
+      plural(voters, "voter")
+    ),
       false
   end
   if voters == 1 then
@@ -73,7 +77,7 @@ function M.consequence(doing, id, members)
   end
   local leads = member.state == "leader" and "; " .. id .. " leads, and steps down first" or ""
   local text, loses_quorum = describe_tolerance(remaining, members)
-  return ("%s %s leaves %s: %s%s"):format(doing, id, counted(voters - 1), text, leads),
+  return ("%s %s leaves %s: %s%s"):format(doing, id, plural(voters - 1, "voter"), text, leads),
     loses_quorum
 end
 
@@ -89,7 +93,11 @@ function M.consequence_of_all(ids, members)
     voters[i] = by_id[id] or fail("not_found", "there is no node %s among the members", id)
   end
   local text, loses_quorum = describe_tolerance(voters, members)
-  return ("only %s will vote, %s: %s"):format(table.concat(ids, ", "), counted(#ids), text),
+  return ("only %s will vote, %s: %s"):format(
+    table.concat(ids, ", "),
+    plural(#ids, "voter"),
+    text
+  ),
     loses_quorum
 end
 

@@ -254,7 +254,7 @@ describe("an archive of three nodes", function()
   cluster.it(
     "shows which command deleted a key, and finds the moment before it by time",
     function()
-      local index, time = number(wipe, "index"), files.time_text(number(wipe, "time"))
+      local index, time = number(wipe, "index"), iso8601.format(number(wipe, "time"))
       assert.equal(
         index,
         number(must("inspect", "log", place, "--grep=wipe", "--last=1", "--json"), "index")
@@ -915,7 +915,7 @@ describe("an archive of a cluster whose time was ahead #extra", function()
       follow()
       wait_for_archive()
       end_archiver "sigterm"
-      assert.equal(count + 1, number(moment(files.time_text(number(wipe, "time"))), "items"))
+      assert.equal(count + 1, number(moment(iso8601.format(number(wipe, "time"))), "items"))
       local without = copy "without"
       assert(os.remove(without .. "/" .. names "rewind"[1]))
       assert.matches(
@@ -961,7 +961,7 @@ describe("an archive of a cluster that has restored an old backup #extra", funct
     follow "--snapshot-every=0s"
     cluster.eventually("a snapshot", function() return said():find "snapshot at", said() end)
     end_archiver "sigterm"
-    assert.equal(count + 1, number(moment(files.time_text(number(wipe, "time"))), "items"))
+    assert.equal(count + 1, number(moment(iso8601.format(number(wipe, "time"))), "items"))
   end)
 end)
 

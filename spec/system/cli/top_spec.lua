@@ -81,7 +81,7 @@ describe("moonclave top", function()
     function()
       assert.equal(200, c:http("n1", "PUT", "/kv/a", "1").status)
       local text =
-        sees "\ncommit [3-9]%d*   [%d.]+ commits/s   latency p50 [%d.]+ m?s, p99 [%d.]+ m?s\n"
+        sees "\ncommit [3-9]%d*   [%d.]+ commits/s   latency p50 [%d.]+ [mu]?s, p99 [%d.]+ [mu]?s\n"
       assert.is_true(tonumber(text:match "p99 ([%d.]+)") > 0)
       assert.equal(404, c:http("n2", "GET", "/kv/none").status)
       assert.equal(200, c:http("n3", "GET", "/kv/a").status)

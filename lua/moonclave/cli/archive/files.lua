@@ -39,10 +39,6 @@ M.VIA = { "via", "reach the archive through this command, such as rclone", value
 
 -- ---- times ----
 
-function M.time_text(ms)
-  return os.date("!%Y-%m-%dT%H:%M:%S", ms // 1000) .. (".%03dZ"):format(ms % 1000)
-end
-
 -- ---- the list of files ----
 
 local function cluster_of(name) return name:match("^cluster%-(" .. ("%x"):rep(16) .. ")$") end
@@ -184,7 +180,7 @@ function M:write_gap(index) write(self, ("%016d.gap"):format(index), "", {}) end
 function M:write_level(index) write(self, ("%016d.level"):format(index), "", {}) end
 
 local function timed_name(index, time_ms, kind)
-  return ("%016d-%s.%s"):format(index, M.time_text(time_ms):gsub("[-:]", ""), kind)
+  return ("%016d-%s.%s"):format(index, iso8601.format(time_ms):gsub("[-:]", ""), kind)
 end
 
 function M:write_rewind(entry)
@@ -348,7 +344,7 @@ function M:read_snapshot(terminal, file, reader, take_data, take_rows)
   end
   local time_ms = reader.heads.snapshot.time_ms
   if time_ms ~= file.time_ms then
-    fail("corrupt", "%s is of the time %s", name, M.time_text(time_ms))
+    fail("corrupt", "%s is of the time %s", name, iso8601.format(time_ms))
   end
   origin.level = level
   return origin

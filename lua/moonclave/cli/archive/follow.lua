@@ -8,6 +8,7 @@ local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local folders = require "moonclave.folders"
+local format = require "moonclave.cli.base.format"
 local program = require "moonclave.program"
 local retry = require "moonclave.cli.client.retry"
 local terminal = require "moonclave.cli.shell.terminal"
@@ -155,7 +156,7 @@ function Archiver:collect_snapshot()
   if message then
     self.snapshot, self.log_bytes, self.failures = { at = channel.clock() }, 0, 0
     self.snapshot.index, self.snapshot.size, self.snapshot.chain = TAKEN:unpack(message)
-    say("snapshot at index %d, %s", self.snapshot.index, backups.bytes(self.snapshot.size))
+    say("snapshot at index %d, %s", self.snapshot.index, format.bytes(self.snapshot.size))
   end
   if not ended then return end
   self.child = nil

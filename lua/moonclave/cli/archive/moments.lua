@@ -6,6 +6,7 @@ local fail = require "moonclave.cli.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local iso8601 = require "moonclave.cli.base.iso8601"
 local folders = require "moonclave.folders"
+local plural = require "moonclave.cli.base.format".plural
 local program = require "moonclave.program"
 local readers = require "moonclave.cli.backups.reader"
 local replicas = require "moonclave.replica"
@@ -23,7 +24,7 @@ local UNIX_S_MIN, UNIX_S_MAX = 1000000000, 4000000000 -- the years 2001 and 2096
 local function text_of(moment)
   return "index "
     .. moment.index
-    .. (moment.time_ms and (" (%s)"):format(files.time_text(moment.time_ms)) or "")
+    .. (moment.time_ms and (" (%s)"):format(iso8601.format(moment.time_ms)) or "")
 end
 
 -- Reads the value of --to. Returns the limits { index, before_ms }, or nil if it is not valid.
@@ -142,7 +143,7 @@ local function why_beyond(number, last_index, epoch)
   end
   local time_ms = number < UNIX_S_MAX and number * 1000 or number
   if time_ms >= UNIX_S_MIN * 1000 and time_ms < UNIX_S_MAX * 1000 then
-    return ("%s. If it is a Unix time, use --to %s"):format(text, files.time_text(time_ms))
+    return ("%s. If it is a Unix time, use --to %s"):format(text, iso8601.format(time_ms))
   end
   return text
     .. ". After a restore, ctx.index is ahead of the log's index by ctx.epoch: give a time, or "
@@ -415,11 +416,10 @@ function M.verify(terminal, kept)
     )
   end
   local lines = {
-    ("%s: an archive of cluster %s, with %d snapshot%s%s"):format(
+    ("%s: an archive of cluster %s, with %s%s"):format(
       kept.storage.place,
       kept.cluster or "unknown",
-      #kept.snapshots,
-      kept.snapshots[2] and "s" or "",
+      plural(#kept.snapshots, "snapshot"),
       problems[1] and "" or "; all checksums match"
     ),
   }

@@ -6,6 +6,7 @@ local fail = require "moonclave.cli.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsm"
+local iso8601 = require "moonclave.cli.base.iso8601"
 local moments = require "moonclave.cli.archive.moments"
 local program = require "moonclave.program"
 local storages = require "moonclave.cli.storage"
@@ -74,7 +75,7 @@ local function read(self, terminal, options, output)
     ("%s: as of index %d, %s"):format(
       options.backup,
       self.about.index,
-      files.time_text(self.about.time_ms)
+      iso8601.format(self.about.time_ms)
     )
   )
 end

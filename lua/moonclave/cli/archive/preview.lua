@@ -2,9 +2,10 @@
 -- runs. The replicated time does not go back, so everything that has become due since the backup
 -- happens at once. Work that was open in the backup is done again.
 local core = require "moonclave.simcore"
-local files = require "moonclave.cli.archive.files"
 local fsm = require "moonclave.fsm"
+local iso8601 = require "moonclave.cli.base.iso8601"
 local offline = require "moonclave.cli.archive.offline"
+local plural = require "moonclave.cli.base.format".plural
 local printer = require "moonclave.cli.printer"
 
 local M = {}
@@ -17,9 +18,6 @@ local PATH_AT, CALL_AT = 10, 17
 local JUMP_MS_MAX = 30 * 86400000 -- as in src/replica/clock.c
 local GROUPS_SHOWN = 10
 
-local function plural(count, noun)
-  return ("%d %s%s"):format(count, noun, count == 1 and "" or "s")
-end
 M.plural = plural
 
 -- Decodes the first value of some msgpack, which is an integer or a string.
@@ -225,7 +223,7 @@ function M.describe_overdue(overdue, note)
         or rows.all and "all rows of " .. name
         or ("the rows of %s written before %s (_index <= %d)"):format(
           name,
-          files.time_text(rows.written_before_ms),
+          iso8601.format(rows.written_before_ms),
           rows.index
         )
     )

@@ -3,6 +3,7 @@
 local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.base.errors".fail
+local format = require "moonclave.cli.base.format"
 local fsm = require "moonclave.fsm"
 local history = require "moonclave.cli.history"
 local program = require "moonclave.program"
@@ -21,24 +22,11 @@ local PIECE_S, PIECE_BYTES = 60.0, 262144
 local DISK_FULL = { [27] = "EFBIG", [28] = "ENOSPC", [122] = "EDQUOT" }
 local DRAWN_S, BAR = 0.1, 24
 
--- Formats a number of bytes: 1234567 is "1.2 MB".
-function M.bytes(count)
-  if count < 1000 then return ("%d bytes"):format(count) end
-  local value, units = count / 1000, { "kB", "MB", "GB", "TB" }
-  while value >= 999.95 and units[2] do
-    value = value / 1000
-    table.remove(units, 1)
-  end
-  return ("%.1f %s"):format(value, units[1])
-end
-
-function M.items(about) return ("%d item%s"):format(about.items, about.items == 1 and "" or "s") end
-
 -- Returns a progress bar, which is shown through cluster:wait_text. Call the bar with the number of
--- bytes processed so far. Closing it clears its line. For a unit other than bytes, `format`
+-- bytes processed so far. Closing it clears its line. For a unit other than bytes, `show`
 -- converts an amount to a string.
-function M.progress(cluster, what, total, format)
-  format = format or M.bytes
+function M.progress(cluster, what, total, show)
+  show = show or format.bytes
   local began, drawn = channel.clock(), -math.huge
   return setmetatable({}, {
     __call = function(_, done)
@@ -53,9 +41,9 @@ function M.progress(cluster, what, total, format)
           what,
           bar,
           part * 100,
-          format(done),
-          format(total),
-          format(math.floor(done / math.max(now - began, 0.001)))
+          show(done),
+          show(total),
+          show(math.floor(done / math.max(now - began, 0.001)))
         )
       )
     end,
@@ -279,22 +267,17 @@ function M.describe(cluster, path, take_rows, without_rows)
   return about,
     table.concat({
       ("%s: %s, all checksums and hashes match"):format(path, kind),
-      ("index     %d, term %d, %s"):format(
-        about.index,
-        about.term,
-        os.date("!%Y-%m-%d %H:%M:%S UTC", about.time_ms // 1000)
-      ),
+      ("index     %d, term %d, %s"):format(about.index, about.term, format.utc(about.time_ms)),
       ("cluster   %s, level %d"):format(about.cluster, about.level),
-      ("app       %s, %d file%s%s"):format(
+      ("app       %s, %s%s"):format(
         about.app,
-        files,
-        files == 1 and "" or "s",
+        format.plural(files, "file"),
         app.error and ", which does not load: " .. app.error or ""
       ),
-      ("state     %s, hash %s"):format(M.items(about), about.state_hash),
+      ("state     %s, hash %s"):format(format.plural(about.items, "item"), about.state_hash),
       "data      "
-        .. M.bytes(about.bytes)
-        .. (about.tables and ", and SQL tables of " .. M.bytes(about.tables) or ""),
+        .. format.bytes(about.bytes)
+        .. (about.tables and ", and SQL tables of " .. format.bytes(about.tables) or ""),
       ("sessions  %d open, %d idempotency keys"):format(about.sessions, about.keys),
       "settings  " .. changed_settings(about.settings),
       "members   " .. table.concat(members, ", "),

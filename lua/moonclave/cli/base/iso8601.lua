@@ -1,4 +1,4 @@
--- Parses the times that people give to the command line and the test kit.
+-- Parses and formats the times that people give to the command line and the test kit.
 local dates = require "moonclave.sandbox.dates"
 
 local M = {}
@@ -28,6 +28,11 @@ function M.parse(text)
   if os.date("!%Y%m%d%H%M", seconds) ~= year .. month .. day .. hour .. min then return nil end
   local offset = tonumber(sign .. hours) * 3600 + tonumber(sign .. minutes) * 60
   return (seconds - offset) * 1000 + tonumber((fraction .. "0000"):sub(2, 4))
+end
+
+-- Formats milliseconds since 1970 as "2031-01-31T09:00:00.000Z".
+function M.format(ms)
+  return os.date("!%Y-%m-%dT%H:%M:%S", ms // 1000) .. (".%03dZ"):format(ms % 1000)
 end
 
 return M

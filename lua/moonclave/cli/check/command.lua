@@ -8,6 +8,7 @@ local health = require "moonclave.cli.check.health"
 local json = require "moonclave.json"
 local json_types = require "moonclave.cli.check.json_types"
 local names = require "moonclave.cli.base.names"
+local plural = require "moonclave.cli.base.format".plural
 local policy = require "moonclave.cli.check.policy"
 local replay = require "moonclave.cli.check.replay"
 local selects = require "moonclave.cli.check.selects"
@@ -270,15 +271,7 @@ local function report(path, options, findings, files, entries, rules)
     for _, one in ipairs(findings) do
       if one.rule == "diverges" then applied = "; machines differ" end
     end
-    print(
-      ("check: %d file%s, %d finding%s%s"):format(
-        count,
-        count == 1 and "" or "s",
-        found,
-        found == 1 and "" or "s",
-        applied
-      )
-    )
+    print(("check: %s, %s%s"):format(plural(count, "file"), plural(found, "finding"), applied))
   end
   return found == 0 and DONE or FOUND
 end

@@ -3,6 +3,7 @@ local fail = require "moonclave.cli.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
 local follow = require "moonclave.cli.archive.follow"
+local format = require "moonclave.cli.base.format"
 local history = require "moonclave.cli.history"
 local program = require "moonclave.program"
 local readers = require "moonclave.cli.backups.reader"
@@ -174,8 +175,8 @@ The exit code is 70 if the file is damaged.
     local text = ("%s: index %d, %s, %s"):format(
       path == "-" and "backup" or path,
       about.index,
-      backups.items(about),
-      backups.bytes(size)
+      format.plural(about.items, "item"),
+      format.bytes(size)
     ) .. (past and "; history: " .. about.history or "")
     if options.without_rows and about.tables then
       text = text .. ", without the rows of the SQL tables"

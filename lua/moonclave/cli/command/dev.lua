@@ -6,6 +6,7 @@ local fail = require "moonclave.cli.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsm"
 local hints = require "moonclave.cli.dev.hints"
+local plural = require "moonclave.cli.base.format".plural
 local program = require "moonclave.program"
 local reloads = require "moonclave.cli.dev.reload"
 local setup = require "moonclave.cli.nodes.setup"
@@ -109,7 +110,7 @@ function dev:run_cluster()
   end
   show:say(
     "starting",
-    ("%s on %d node%s"):format(self.options[1], #addresses, addresses[2] and "s" or "")
+    ("%s on %s"):format(self.options[1], plural(#addresses, "node"))
       .. (self.options.data and ", with data in " .. folder.path or "")
   )
   local status = children.run(plan)

@@ -1,12 +1,16 @@
+local format = require "moonclave.cli.base.format"
 local program = require "moonclave.program"
-
-local function quoted(text) return "'" .. text:gsub("'", "'\\''") .. "'" end
 
 -- Returns a shell command that prepends entries to a search path of Lua 5.4. An empty entry stands
 -- for the default path. The variable with the version in its name is used because only Lua 5.4
 -- reads it, so LuaJIT, Neovim and nginx, which read the unversioned variable, are not affected.
 local function list(name, entries)
-  return ('export %s_5_4=%s";${%s_5_4:-${%s:-;}}"'):format(name, quoted(entries), name, name)
+  return ('export %s_5_4=%s";${%s_5_4:-${%s:-;}}"'):format(
+    name,
+    format.shell_word(entries),
+    name,
+    name
+  )
 end
 
 -- Returns the absolute path of the folder whose moonclave/ has this module as a file.
@@ -41,7 +45,7 @@ Other versions of Lua are not affected.
     local own = program.path():match "^(.*)/"
     return nil,
       table.concat({
-        ('export PATH=%s:"$PATH"'):format(quoted(own)),
+        ('export PATH=%s:"$PATH"'):format(format.shell_word(own)),
         list("LUA_PATH", lua .. "/?.lua;" .. lua .. "/?/init.lua"),
         list("LUA_CPATH", compiled .. "/?.so"),
       }, "\n")

@@ -1,4 +1,5 @@
 local flags = require "moonclave.cli.shell.flags"
+local iso8601 = require "moonclave.cli.base.iso8601"
 local printer = require "moonclave.cli.printer"
 local program = require "moonclave.program"
 
@@ -10,7 +11,7 @@ local RETRYABLE = { unavailable = true, timeout = true, overloaded = true }
 local function line(event)
   local ms = event.time_ms or 0
   local parts = {
-    os.date("!%Y-%m-%dT%H:%M:%S", ms // 1000) .. (".%03dZ"):format(ms % 1000),
+    iso8601.format(ms),
     event.node,
     event.type,
   }

@@ -3,6 +3,7 @@ local dormant = require "moonclave.cli.deploy.dormant"
 local fail = require "moonclave.cli.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
+local format = require "moonclave.cli.base.format"
 local offline = require "moonclave.cli.archive.offline"
 local order = require "moonclave.cli.export.order"
 local parse_path = require "moonclave.cli.export.path"
@@ -13,10 +14,6 @@ local rows = require "moonclave.cli.backups.rows"
 local terminal = require "moonclave.cli.shell.terminal"
 local tty = require "moonclave.tty"
 local writer = require "moonclave.cli.export.writer"
-
-local function plural(count, one, many)
-  return ("%d %s"):format(count, count == 1 and one or many)
-end
 
 -- Returns { name, declared } for each SQL table of a schema that is to be exported, sorted by name.
 -- An export is for an app that has the same declarations, so it leaves out what is dormant.
@@ -211,13 +208,13 @@ then compares the two. That needs the role `admin`. `moonclave help migrating` d
     local text = ("%s: index %d, %s, %s, %s%s"):format(
       path == "-" and "export" or path,
       first.index,
-      plural(counts.value, "value", "values"),
-      plural(counts.expires, "expiry", "expiries"),
-      counts.rows and plural(counts.rows, "row", "rows") .. ", " or "",
-      backups.bytes(size)
+      format.plural(counts.value, "value"),
+      format.plural(counts.expires, "expiry", "expiries"),
+      counts.rows and format.plural(counts.rows, "row") .. ", " or "",
+      format.bytes(size)
     )
     if lacking then
-      text = ("%s; not exported: %s"):format(text, plural(timers, "timer", "timers"))
+      text = ("%s; not exported: %s"):format(text, format.plural(timers, "timer"))
     end
     if options.omits_dormant then text = text .. "; dormant data is not exported" end
     if path == "-" then return cluster:print(text) end

@@ -1,5 +1,6 @@
 local errors = require "moonclave.cli.base.errors"
 local flags = require "moonclave.cli.shell.flags"
+local plural = require "moonclave.cli.base.format".plural
 local printer = require "moonclave.cli.printer"
 
 local BATCH = 200 -- how many items one command retries or dismisses
@@ -90,11 +91,7 @@ end
 local function confirm_dismissal(cluster, options)
   local count = not options.all and #options - 1
     or call(cluster, "query", "$failures", { kind = options[1], limit = 1 }).count
-  local text = ("this gives up %d item%s of %s"):format(
-    count,
-    count == 1 and "" or "s",
-    options[1]
-  )
+  local text = ("this gives up %s of %s"):format(plural(count, "item"), options[1])
   local module = options[1]:match "^timer:([%w_]+)%."
   if module then
     text = ("%s. If the module %s waits for these timers, its work stops for good"):format(

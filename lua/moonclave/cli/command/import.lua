@@ -9,6 +9,7 @@ local meaning_of = require "moonclave.cli.client.errors".meaning
 local parse_path = require "moonclave.cli.export.path"
 local parser = require "moonclave.cli.import.parser"
 local plans = require "moonclave.cli.import.plan"
+local plural = require "moonclave.cli.base.format".plural
 local redis = require "moonclave.cli.redis.copy"
 local rules = require "moonclave.cli.import.rules"
 local sleep = require "moonclave.cli.cluster".sleep
@@ -461,7 +462,7 @@ This needs the role `admin`.
       )
     end
     check_timers(plan, options, name)
-    local lines = ("%d line%s"):format(plan.lines, plan.lines == 1 and "" or "s")
+    local lines = plural(plan.lines, "line")
     local response =
       { lines = plan.lines, plan = channel.array(review(plan, options, cluster)) }
     if options.dry_run then

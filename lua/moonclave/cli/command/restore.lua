@@ -6,6 +6,8 @@ local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
+local format = require "moonclave.cli.base.format"
+local iso8601 = require "moonclave.cli.base.iso8601"
 local moments = require "moonclave.cli.archive.moments"
 local offline = require "moonclave.cli.archive.offline"
 local previews = require "moonclave.cli.archive.preview"
@@ -195,7 +197,7 @@ local function print_what_is_replaced(cluster, status, about)
       status.cluster,
       status.applied_index,
       app:find "^0*$" and "none" or app,
-      snapshot > 0 and ", last snapshot " .. backups.bytes(snapshot) or ""
+      snapshot > 0 and ", last snapshot " .. format.bytes(snapshot) or ""
     )
   )
   cluster:print(
@@ -204,8 +206,8 @@ local function print_what_is_replaced(cluster, status, about)
       about.index,
       about.app,
       about.app == app and " (the same)" or "",
-      backups.items(about),
-      backups.bytes(about.bytes)
+      format.plural(about.items, "item"),
+      format.bytes(about.bytes)
     )
   )
 end
@@ -470,7 +472,7 @@ The exit code is 70 if a file is damaged.
       cluster:print(
         ("moment:   index %d, %s, state hash %s"):format(
           about.index,
-          files.time_text(about.time_ms),
+          iso8601.format(about.time_ms),
           about.state_hash
         )
       )
@@ -506,7 +508,7 @@ The exit code is 70 if a file is damaged.
     return response,
       ("restored at index %d: %s, as of index %d of the backup"):format(
         response.index,
-        backups.items(about),
+        format.plural(about.items, "item"),
         about.index
       )
   end,

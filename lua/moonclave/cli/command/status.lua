@@ -1,4 +1,5 @@
 local dormant = require "moonclave.cli.deploy.dormant"
+local format = require "moonclave.cli.base.format"
 local health = require "moonclave.node.monitor.health"
 local view = require "moonclave.cli.shell.view"
 
@@ -50,7 +51,7 @@ local function add_timers(lines, status)
     timers.failed,
     timers.expiring,
     timers.late_ms >= 1000 and ("; timers are %d s late"):format(timers.late_ms // 1000)
-      or timers.next_ms and os.date("!; next at %F %T UTC", timers.next_ms // 1000)
+      or timers.next_ms and "; next at " .. format.utc(timers.next_ms)
       or ""
   )
 end

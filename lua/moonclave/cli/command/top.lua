@@ -3,6 +3,7 @@ local cluster = require "moonclave.cli.cluster"
 local fail = require "moonclave.cli.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local nodes = require "moonclave.cli.top.nodes"
+local plural = require "moonclave.cli.base.format".plural
 local screens = require "moonclave.cli.top.screen"
 local terminal = require "moonclave.cli.shell.terminal"
 local tty = require "moonclave.tty"
@@ -65,12 +66,9 @@ local function describe_loss_of_vote(top)
       stay, answer = stay + 1, answer + (node.status and 1 or 0)
     end
   end
-  return ("%d voter%s stay%s, %d answer%s, %d must "):format(
-    stay,
-    stay == 1 and "" or "s",
-    stay == 1 and "s" or "",
-    answer,
-    answer == 1 and "s" or "",
+  return ("%s, %s, %d must "):format(
+    plural(stay, "voter stays", "voters stay"),
+    plural(answer, "answers", "answer"),
     stay // 2 + 1
   )
 end

@@ -1,4 +1,5 @@
 -- Describes dormant data (src/script/fsm/dormant.c), for the commands that mention it.
+local plural = require "moonclave.cli.base.format".plural
 local schema = require "moonclave.sandbox.schema"
 local sorted_keys = require "moonclave.cli.printer".sorted_keys
 
@@ -24,7 +25,7 @@ function M.list(dormant)
   for _, name in ipairs(sorted_keys(dormant.timers)) do
     local count = dormant.timers[name]
     if not dormant.modules[name:match "^(.-)%."] then
-      add("%d timer%s of %s", count, count == 1 and "" or "s", name)
+      add("%s of %s", plural(count, "timer"), name)
     end
   end
   return texts

@@ -2,6 +2,7 @@
 local channel = require "moonclave.channel"
 local fsm = require "moonclave.fsm"
 local modules = require "moonclave.cli.deploy.modules"
+local plural = require "moonclave.cli.base.format".plural
 local trials = require "moonclave.cli.deploy.trial"
 
 local M = {}
@@ -54,10 +55,9 @@ local function add_trial(list, trial, is_previous)
   if trial.unfit and not is_rollback then
     add(
       list,
-      "%d open workflow%s would be suspended: keep the old steps and inputs for the old "
+      "%s would be suspended: keep the old steps and inputs for the old "
         .. "flow.version, unless this is a rollback or the change is harmless",
-      trial.unfit.count,
-      trial.unfit.count == 1 and "" or "s"
+      plural(trial.unfit.count, "open workflow")
     )
   end
 end

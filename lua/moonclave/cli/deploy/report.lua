@@ -6,14 +6,13 @@
 -- space.check. `is_from_cluster` says that the cluster has kept the bundle, and `is_rollback` that
 -- it is the previous one.
 local access = require "moonclave.cli.check.access"
-local backups = require "moonclave.cli.backups"
 local differences = require "moonclave.cli.differences"
 local dormant = require "moonclave.cli.deploy.dormant"
 local files = require "moonclave.cli.deploy.files"
+local format = require "moonclave.cli.base.format"
 local fsm = require "moonclave.fsm"
 local modules = require "moonclave.cli.deploy.modules"
 local printer = require "moonclave.cli.printer"
-local view = require "moonclave.cli.shell.view"
 
 local cut = differences.cut
 
@@ -56,11 +55,9 @@ local function summary(compared, timers)
   for _, changes in ipairs { compared.state, table.unpack(compared.rows) } do
     local first = differences.texts(changes)[1]
     texts[#texts + 1] = first
-      and ("%s%d %s%s, first %s %s -> %s"):format(
+      and ("%s%s, first %s %s -> %s"):format(
         changes.incomplete and "at least " or "",
-        count_of(changes),
-        changes.table and "row" or "item",
-        count_of(changes) == 1 and "" or "s",
+        format.plural(count_of(changes), changes.table and "row" or "item"),
         cut(first.path),
         cut(first.before or "nil"),
         cut(first.after or "nil")
@@ -265,8 +262,8 @@ local function add_state(lines, found)
     return add(
       lines,
       "state     stays as it is (%s, %s, as of index %d)",
-      backups.items(found.about),
-      backups.bytes(state.bytes_before),
+      format.plural(found.about.items, "item"),
+      format.bytes(state.bytes_before),
       state.index
     )
   end
@@ -276,8 +273,8 @@ local function add_state(lines, found)
     state.added,
     state.removed,
     state.changed,
-    backups.bytes(state.bytes_before),
-    backups.bytes(state.bytes_after),
+    format.bytes(state.bytes_before),
+    format.bytes(state.bytes_after),
     state.index
   )
   differences.add_lines(lines, state.first)
@@ -294,9 +291,8 @@ local function add_commands(lines, found)
   end
   add(
     lines,
-    "tried     the log's last %d command%s: %s",
-    tried.commands,
-    tried.commands == 1 and "" or "s",
+    "tried     the log's last %s: %s",
+    format.plural(tried.commands, "command"),
     tried.failed_after == 0 and "none fails"
       or ("%d fail, and %d with the version that runs"):format(
         tried.failed_after,
@@ -324,9 +320,8 @@ end
 local function add_suspended(lines, unfit)
   add(
     lines,
-    "suspends  %d open workflow%s, until a version that fits is deployed",
-    unfit.count,
-    unfit.count == 1 and "" or "s"
+    "suspends  %s, until a version that fits is deployed",
+    format.plural(unfit.count, "open workflow")
   )
   for _, one in ipairs(unfit.first) do
     add(lines, "          ! %s  %s", printer.quote(one.id), one.problem)
@@ -337,11 +332,11 @@ end
 local function add_builds(lines, builds)
   local texts = {}
   for i, build in ipairs(builds) do
-    texts[i] = ("%s, %d row%s: %s"):format(
+    texts[i] = ("%s, %s: %s"):format(
       build.table,
-      build.rows,
-      build.rows == 1 and "" or "s",
-      build.takes_ms < 1000 and "under 1 s" or "roughly " .. view.duration(build.takes_ms)
+      format.plural(build.rows, "row"),
+      build.takes_ms < 1000 and "under 1 s"
+        or "roughly " .. format.duration(build.takes_ms / 1000)
     )
   end
   texts[#texts + 1] = "meanwhile, SELECTs wait for tables whose rows or columns have changed"
@@ -364,10 +359,9 @@ local function add_fills(lines, fills)
       or ""
     add(
       lines,
-      "fills     %s after the deploy; tried on %d row%s%s",
+      "fills     %s after the deploy; tried on %s%s",
       fill.column,
-      fill.rows,
-      fill.rows == 1 and "" or "s",
+      format.plural(fill.rows, "row"),
       rest
     )
     differences.add_lines(lines, fill.first)
@@ -398,7 +392,7 @@ function M.text(found)
     "app       %s (%s, %s) follows %s",
     report.hash,
     report.app,
-    backups.bytes(#found.bundle),
+    format.bytes(#found.bundle),
     report.replaces
   )
   -- Version 0 may mean that the app failed before its version was known.

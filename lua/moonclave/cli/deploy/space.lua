@@ -1,7 +1,7 @@
 -- Estimates the disk space and the time that a change of the SQL tables needs. A node cannot reject
 -- a committed deploy, and writes no rows until it has made the change.
-local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
+local format = require "moonclave.cli.base.format"
 local index_changes = require "moonclave.sandbox.index_changes"
 local schema = require "moonclave.sandbox.schema"
 local sql = require "moonclave.cli.sql"
@@ -124,7 +124,7 @@ end
 -- Returns a text that names the members with less than `needed` bytes of free disk space, or nil
 -- if there are none. `what` needs that space. Adds a warning for each member that does not respond.
 function M.shortage(cluster, what, needed, warnings)
-  local needs = ("%s needs about %s of free disk space"):format(what, backups.bytes(needed))
+  local needs = ("%s needs about %s of free disk space"):format(what, format.bytes(needed))
   local members, addresses, short = cluster:members(), {}, {}
   for i, member in ipairs(members) do
     addresses[i] = member.address
@@ -137,7 +137,7 @@ function M.shortage(cluster, what, needed, warnings)
         ("%s, and %s did not say how much it has"):format(needs, members[i].id)
       )
     elseif free < needed then
-      short[#short + 1] = ("%s has %s"):format(members[i].id, backups.bytes(free))
+      short[#short + 1] = ("%s has %s"):format(members[i].id, format.bytes(free))
     end
   end
   return short[1] and ("%s, but %s"):format(needs, table.concat(short, ", "))

@@ -2,6 +2,7 @@
 -- meanwhile, so a response may be out of date when the import writes. The writes of `--mode
 -- missing` therefore check again when they are applied (src/script/fsm/import.c).
 local channel = require "moonclave.channel"
+local plural = require "moonclave.cli.base.format".plural
 local printer = require "moonclave.cli.printer"
 local sql = require "moonclave.cli.sql"
 
@@ -79,11 +80,7 @@ function M:count_rows(name)
     self.empty_tables[name] = true
     return nil
   end
-  return ("%s%d row%s"):format(
-    count == COUNTED_ROWS_MAX and "at least " or "",
-    count,
-    count == 1 and "" or "s"
-  )
+  return ("%s%s"):format(count == COUNTED_ROWS_MAX and "at least " or "", plural(count, "row"))
 end
 
 -- Returns the number of failed timers. The cluster must be at level 3 or above.

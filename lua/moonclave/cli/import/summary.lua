@@ -1,13 +1,10 @@
 -- Describes what the plan of an import (plan.lua) does to the cluster's data.
+local plural = require "moonclave.cli.base.format".plural
 local printer = require "moonclave.cli.printer"
 
 local M = {}
 
 local ID_LEAD_MAX = 1 << 31 -- as in src/replica/import.c
-
-local function plural(count, noun)
-  return ("%d %s%s"):format(count, noun, count == 1 and "" or "s")
-end
 
 local function name_of(path) return printer.path { "state", table.unpack(path) } end
 

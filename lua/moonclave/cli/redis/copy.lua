@@ -3,6 +3,7 @@ local app = require "moonclave.cli.redis.app"
 local backups = require "moonclave.cli.backups"
 local fail = require "moonclave.cli.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
+local plural = require "moonclave.cli.base.format".plural
 local remote = require "moonclave.cli.redis.remote"
 local rounds = require "moonclave.cli.redis.rounds"
 local shards = require "moonclave.cli.redis.shards"
@@ -57,7 +58,7 @@ function M.check(options, file_modes)
   return true
 end
 
-local function keys_text(count) return ("%d key%s"):format(count, count == 1 and "" or "s") end
+local function keys_text(count) return plural(count, "key") end
 
 -- Quotes a name as redis-cli does.
 local function quoted(name)
@@ -285,7 +286,7 @@ end
 
 local function summary(job, equal)
   local text = ("%s equal in %s and %s"):format(
-    keys_text(equal) .. (equal == 1 and " is" or " are"),
+    plural(equal, "key is", "keys are"),
     job.source.name,
     job.target.name
   )

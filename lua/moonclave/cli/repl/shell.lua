@@ -7,6 +7,7 @@ local commands = require "moonclave.cli.command"
 local credentials = require "moonclave.cli.client.credentials"
 local fail = require "moonclave.cli.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
+local format = require "moonclave.cli.base.format"
 local printer = require "moonclave.cli.printer"
 local program = require "moonclave.program"
 
@@ -81,16 +82,13 @@ local function words_of(session, name, ...)
   return words, wants_value
 end
 
--- Quotes a word for the system's shell.
-function M.quoted(word) return "'" .. word:gsub("'", "'\\''") .. "'" end
-
 local function run(session, name, ...)
   local words, wants_value = words_of(session, name, ...)
   for i, word in ipairs(words) do
-    words[i] = M.quoted(word)
+    words[i] = format.shell_word(word)
   end
   local line = ("exec %s %s %s%s"):format(
-    M.quoted(program.path()),
+    format.shell_word(program.path()),
     name,
     table.concat(words, " "),
     session.ask_person and "" or " </dev/null"

@@ -6,6 +6,7 @@ local cluster = require "moonclave.cli.cluster"
 local core = require "moonclave.simcore"
 local fail = require "moonclave.cli.base.errors".fail
 local json = require "moonclave.json"
+local plural = require "moonclave.cli.base.format".plural
 local printer = require "moonclave.cli.printer"
 local ranges = require("moonclave.fsm").ranges
 
@@ -24,8 +25,6 @@ local function is_handle(value) return type(value) == "table" and rawget(value, 
 M.is_handle = is_handle
 
 local function name_of(about) return printer.path { "state", table.unpack(about.path) } end
-
-local function keys(count) return ("%d key%s"):format(count, count == 1 and "" or "s") end
 
 local function page(about, options)
   local session = about.session
@@ -120,7 +119,7 @@ function handle:__tostring()
   local about = self[ABOUT]
   return ("%s (%s)"):format(
     name_of(about),
-    keys(about.count or page(about, { limit = 1 }).count)
+    plural(about.count or page(about, { limit = 1 }).count, "key")
   )
 end
 

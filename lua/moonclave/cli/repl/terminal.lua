@@ -6,13 +6,13 @@ local completer = require "moonclave.cli.editor.completer"
 local confirm = require "moonclave.cli.base.prompt".confirm
 local editors = require "moonclave.cli.editor"
 local errors = require "moonclave.cli.base.errors"
+local format = require "moonclave.cli.base.format"
 local help = require "moonclave.cli.repl.help"
 local history = require "moonclave.cli.repl.history"
 local hints = require "moonclave.cli.repl.hints"
 local pager = require "moonclave.cli.shell.pager"
 local printer = require "moonclave.cli.printer"
 local program = require "moonclave.program"
-local quoted = require "moonclave.cli.repl.shell".quoted
 local reader = require "moonclave.cli.repl.reader"
 local sql = require "moonclave.cli.repl.sql"
 local state = require "moonclave.cli.repl.state"
@@ -61,14 +61,12 @@ end
 
 -- ---- showing ----
 
-local function duration(seconds)
-  if seconds < 1 then return ("%.1f ms"):format(seconds * 1000) end
-  return ("%.2f s"):format(seconds)
-end
-
 local function timing(console, seconds)
   local paint = printer.painter(console.colours)
-  return paint("-- " .. duration(seconds) .. (console.session.was_cut and ", cut" or ""), "dim")
+  return paint(
+    "-- " .. format.duration(seconds) .. (console.session.was_cut and ", cut" or ""),
+    "dim"
+  )
 end
 
 -- Shows results and the time they took: at the right of a single line, otherwise below.
@@ -303,7 +301,7 @@ local function edit(text)
     end,
   })
   assert(assert(io.open(path, "w")):write(text, "\n")):close()
-  if not os.execute(("%s %s"):format(editor_command(), quoted(path))) then
+  if not os.execute(("%s %s"):format(editor_command(), format.shell_word(path))) then
     error(
       errors.new("command_failed", "the editor has failed: set EDITOR to choose another"),
       0
@@ -339,10 +337,9 @@ local function greet(console)
     if member.state == "leader" then leader = member.id end
   end
   write(
-    ("moonclave %s: %d member%s, %s leads. help() explains more, Ctrl-D ends it."):format(
+    ("moonclave %s: %s, %s leads. help() explains more, Ctrl-D ends it."):format(
       console.version,
-      #members,
-      #members == 1 and "" or "s",
+      format.plural(#members, "member"),
       leader
     )
   )

@@ -1,5 +1,6 @@
 -- Texts that several commands show: the table of members, how long commits take, and the
 -- idempotency keys.
+local format = require "moonclave.cli.base.format"
 local printer = require "moonclave.cli.printer"
 
 local M = {}
@@ -65,25 +66,15 @@ function M.releases(servers)
   return lines
 end
 
-local function milliseconds(us)
-  if us < 10000 then return ("%.1f ms"):format(us / 1e3) end
-  if us < 1000000 then return ("%.0f ms"):format(us / 1e3) end
-  return ("%.1f s"):format(us / 1e6)
-end
-
 -- Says how long commits took in the last seconds, as in "p50 1.2 ms, p99 4.1 ms". `status` is the
 -- leader's. Returns nil if there were no commits.
 function M.latency(status)
   local latency = status.commit_latency
   return latency
-    and ("p50 %s, p99 %s"):format(milliseconds(latency.p50_us), milliseconds(latency.p99_us))
-end
-
-function M.duration(ms)
-  local s = ms // 1000
-  if s < 60 then return s .. " s" end
-  if s < 3600 then return s // 60 .. " min" end
-  return s < 86400 and s // 3600 .. " h" or s // 86400 .. " d"
+    and ("p50 %s, p99 %s"):format(
+      format.duration(latency.p50_us / 1e6),
+      format.duration(latency.p99_us / 1e6)
+    )
 end
 
 -- Describes how long idempotency keys are retained. Returns nil if no key is stored.
@@ -91,7 +82,7 @@ function M.keys(figures)
   if (figures.keys or 0) == 0 then return nil end
   return ("idempotency keys: %d, reaching back %s"):format(
     figures.keys,
-    M.duration(figures.key_reach_ms)
+    format.duration(figures.key_reach_ms / 1000)
   )
 end
 

@@ -1,5 +1,6 @@
 -- The screen of `moonclave top`: draws the cluster, and reads keys. Each frame is written in one
 -- piece, to avoid flicker.
+local format = require "moonclave.cli.base.format"
 local tty = require "moonclave.tty"
 local view = require "moonclave.cli.shell.view"
 
@@ -49,17 +50,13 @@ local function amount(value)
   return value < 1e7 and ("%.0fk"):format(value / 1e3) or ("%.0fM"):format(value / 1e6)
 end
 
+-- Formats a size in at most seven characters, for which format.bytes is too precise.
 local function bytes(value)
   local units, unit = { "B", "kB", "MB", "GB", "TB" }, 1
   while value >= 1000 and unit < #units do
     value, unit = value / 1000, unit + 1
   end
   return (unit > 1 and value < 10 and "%.1f %s" or "%.0f %s"):format(value, units[unit])
-end
-
-local function duration(us)
-  if us < 1000 then return ("%.0f us"):format(us) end
-  return us < 1e6 and ("%.1f ms"):format(us / 1e3) or ("%.1f s"):format(us / 1e6)
 end
 
 -- ---- drawing ----
@@ -84,12 +81,11 @@ local function draw_head(self, top)
   line(
     self,
     "1",
-    "cluster %s   %s   term %d   %d election%s seen",
+    "cluster %s   %s   term %d   %s seen",
     top.id or "",
     top.leader and "leader " .. top.leader or "NO LEADER",
     top.term or 0,
-    top.elections,
-    top.elections == 1 and "" or "s"
+    format.plural(top.elections, "election")
   )
   line(self, "0", "commit %d   %s commits/s   latency %s", commit, amount(rate), latency or "-")
   line(self, "0", "")
@@ -196,7 +192,7 @@ local function draw_chosen(self, node)
     "  memory %s   processor %.0f%%   up %s",
     bytes(status.process.resident_bytes),
     node.processor * 100,
-    view.duration(status.uptime_ms)
+    format.duration(status.uptime_ms / 1000)
   )
 end
 
@@ -237,8 +233,8 @@ local function draw_app(self, top, spared)
       amount(call.rate),
       amount(call.errors),
       amount(call.rejections),
-      duration(call.time_us / call.calls),
-      duration(call.longest_us),
+      format.duration(call.time_us / call.calls / 1e6),
+      format.duration(call.longest_us / 1e6),
       ("%.0f%%"):format(call.busy * 100)
     )
   end

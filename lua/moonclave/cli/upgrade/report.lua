@@ -5,6 +5,8 @@
 --   replay                         if it has matched: { node, first, last, commands, timers }
 --   app                            if it was tried: { hash, levels = those at which it loads }
 --   problems, warnings, not_covered   lists of { kind, text }
+local plural = require "moonclave.cli.base.format".plural
+
 local M = {}
 
 local LISTS =
@@ -18,10 +20,6 @@ end
 ---Formats a range of levels, as "level 1" or "levels 1 to 2".
 function M.levels(min, max)
   return min == max and "level " .. min or ("levels %d to %d"):format(min, max)
-end
-
-local function counted(count, noun)
-  return ("%d %s%s"):format(count, noun, count == 1 and "" or "s")
 end
 
 ---Returns the report as text. The most important lines come last.
@@ -39,8 +37,8 @@ function M.text(report)
       "entries %d to %d, with %s and %s, give the same results as on %s",
       replay.first,
       replay.last,
-      counted(replay.commands, "command"),
-      counted(replay.timers, "timer"),
+      plural(replay.commands, "command"),
+      plural(replay.timers, "timer"),
       replay.node
     )
   end
@@ -54,7 +52,7 @@ function M.text(report)
   end
   lines[#lines + 1] = report.passed and "passed: you can upgrade the nodes, one at a time"
     or ("failed with %s: do not upgrade the nodes to this program"):format(
-      counted(#report.problems, "problem")
+      plural(#report.problems, "problem")
     )
   return table.concat(lines, "\n")
 end

@@ -3,6 +3,7 @@
 local apps = require "moonclave.kit.sim.app"
 local core = require "moonclave.simcore"
 local coverages = require "moonclave.kit.observe.coverage"
+local format = require "moonclave.cli.base.format"
 local json = require "moonclave.json"
 local names = require "moonclave.cli.base.names"
 local page = require "moonclave.kit.sim.page"
@@ -35,12 +36,6 @@ end
 
 -- ---- progress ----
 
-local function duration(s)
-  if s < 90 then return ("%.0f s"):format(s) end
-  if s < 5400 then return ("%.0f min"):format(s / 60) end
-  return ("%.1f h"):format(s / 3600)
-end
-
 -- Returns functions that draw and clear a progress line. The line is drawn only on a terminal.
 local function progress_bar()
   if not tty.isatty(2) then
@@ -51,12 +46,11 @@ local function progress_bar()
     local done, planned = state.sums.seeds, state.planned
     local share = math.min(1, done / planned)
     if state.limit then share = math.max(share, math.min(1, state.seconds / state.limit)) end
-    local left = share > 0.01 and duration(state.seconds / share - state.seconds) or "?"
-    local counts = ("%d%s seeds, %d violation%s, %.1f seeds/s, %s left"):format(
+    local left = share > 0.01 and format.duration(state.seconds / share - state.seconds) or "?"
+    local counts = ("%d%s seeds, %s, %.1f seeds/s, %s left"):format(
       done,
       state.limit and "" or "/" .. planned,
-      #state.violations,
-      #state.violations == 1 and "" or "s",
+      format.plural(#state.violations, "violation"),
       done / math.max(state.seconds, 0.001),
       left
     )
@@ -76,14 +70,10 @@ local function rates(state)
   return state.sums.steps / s, state.sums.virtual_us / 1e6 / s
 end
 
-local function plural(count, what)
-  return ("%d %s%s"):format(count, what, count == 1 and "" or "s")
-end
-
 local function summary(state)
   return ("sim: %s, %s, %.2f simulated hours, %.1f s, %.0f events/s"):format(
-    plural(state.sums.seeds, "seed"),
-    plural(#state.violations, "violation"),
+    format.plural(state.sums.seeds, "seed"),
+    format.plural(#state.violations, "violation"),
     state.sums.virtual_us / 3.6e9,
     state.seconds,
     (rates(state))
@@ -96,7 +86,7 @@ local function print_rates(state, jobs)
     ("%d raft steps, %d requests; on each of %s %.0f events/s; %.0f times real time"):format(
       state.sums.steps,
       state.sums.requests,
-      plural(jobs, "core"),
+      format.plural(jobs, "core"),
       rate / jobs,
       times
     )
@@ -247,7 +237,7 @@ local function report(options, app, run, jobs, state)
     if app.has_policy and not failing and not options.replay then
       print(
         ("the membership policy has passed %s"):format(
-          plural(state.sums.policy_events, "event")
+          format.plural(state.sums.policy_events, "event")
         )
       )
     end

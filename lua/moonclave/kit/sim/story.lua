@@ -1,13 +1,14 @@
 -- The report of a failing seed: the invariant, the schedule, and the command that repeats exactly
 -- this run.
+local format = require "moonclave.cli.base.format"
 local trims = require "moonclave.kit.sim.trim"
 local words = require "moonclave.kit.sim.words"
 
 local M = {}
 
-local function quote(text) return "'" .. text:gsub("'", "'\\''") .. "'" end
-
-local function plain(text) return text:find "^[%w_./@%%+=:,-]+$" and text or quote(text) end
+local function plain(text)
+  return text:find "^[%w_./@%%+=:,-]+$" and text or format.shell_word(text)
+end
 
 ---@param options { app: string, deploy?: string, program?: string }
 ---   program: the name of the executable in the returned command
@@ -18,15 +19,11 @@ function M.replay_command(options, seed, trim)
     { options.program or "moonclave", "sim", plain(options.app), "--seed", tostring(seed) }
   if options.deploy then parts[#parts + 1] = "--deploy " .. plain(options.deploy) end
   local text = trims.text(trim)
-  if text ~= "" then parts[#parts + 1] = "--replay " .. quote(text) end
+  if text ~= "" then parts[#parts + 1] = "--replay " .. format.shell_word(text) end
   return table.concat(parts, " ")
 end
 
 local function indent(text) return "  " .. text:gsub("\n", "\n  ") end
-
-local function plural(count, what)
-  return ("%d %s%s"):format(count, what, count == 1 and "" or "s")
-end
 
 local function heading(seed, violation)
   local at = violation.time_us
@@ -57,17 +54,17 @@ function M.lines(failing, found, options)
   elseif found.runs > 0 and whole.happened then
     lines[#lines + 1] = ("shrunk in %.1f s, %s: %s to %d"):format(
       found.seconds,
-      plural(found.runs, "run"),
-      plural(#whole.happened, "event"),
+      format.plural(found.runs, "run"),
+      format.plural(#whole.happened, "event"),
       #found.result.happened
     )
   elseif found.runs > 0 then
     lines[#lines + 1] = ("shrunk in %.1f s, %s: %s to %d, %s to %d"):format(
       found.seconds,
-      plural(found.runs, "run"),
-      plural(#strikes, "fault"),
+      format.plural(found.runs, "run"),
+      format.plural(#strikes, "fault"),
       #(found.result.strikes or {}),
-      plural(#asks, "request"),
+      format.plural(#asks, "request"),
       #(found.result.asks or {})
     )
   end

@@ -1,5 +1,6 @@
 -- Describes a run in words: faults and requests in the order of virtual time, similar requests in
 -- one line.
+local plural = require "moonclave.cli.base.format".plural
 local values = require "moonclave.kit.linearizable.values"
 
 local M = {}
@@ -120,10 +121,8 @@ function M.steps(result)
   if result.nodes and not result.story then
     lines[1] = {
       0,
-      ("%d node%s start%s, election timeout %d ms"):format(
-        result.nodes,
-        result.nodes == 1 and "" or "s",
-        result.nodes == 1 and "s" or "",
+      ("%s, election timeout %d ms"):format(
+        plural(result.nodes, "node starts", "nodes start"),
         result.election_us // 1000
       ),
     }

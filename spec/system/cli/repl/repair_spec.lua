@@ -27,7 +27,7 @@ local function alike(text)
   return (
     text
       :gsub(PROMPT, "> ")
-      :gsub("%-%- [%d.]+ m?s", "")
+      :gsub("%-%- [%d.]+ [mu]?s", "")
       :gsub("127%.0%.0%.1:%d+ +voter +%l+ +true[ %d]+", "MEMBER")
       :gsub("index %d+", "index N")
       :gsub("%s+", " ")

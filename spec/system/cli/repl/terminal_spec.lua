@@ -73,7 +73,7 @@ local function alike(text)
       :gsub("n%d no leader t%d+ #%d+>", "ID no leader tTERM #INDEX>")
       :gsub("t%d+ #%d+>", "tTERM #INDEX>")
       :gsub("{ (%l+) = %d+ } +%-%-", "{ %1 = INDEX } --")
-      :gsub("%-%- %d+%.%d+ m?s", "-- TIME")
+      :gsub("%-%- [%d.]+ [mu]?s", "-- TIME")
       :gsub(
         "(n%d  %S+ +%l+ +[%l.]+)([^\n]+)",
         function(head, numbers) return head .. numbers:gsub(" +%d+", " N") end
@@ -367,7 +367,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
         screen:type "5 * 9"
         screen:resize(60, 24)
         screen:type "\n"
-        screen:expect "> 5 %* 9\n45 +%-%- %d+%.%d m?s\nn1 leader t%d+ #%d+>$"
+        screen:expect "> 5 %* 9\n45 +%-%- [%d.]+ [mu]?s\nn1 leader t%d+ #%d+>$"
         screen:resize(80, 24)
 
         cancel(screen, "n1 leader t%d+ #%d+>")

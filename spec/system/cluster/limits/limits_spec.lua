@@ -272,7 +272,7 @@ describe("the limit", function()
     succeeds(send("a", 9000))
     for _, command in ipairs { "health", "status" } do
       local _, text = cluster.moonclave(command, "--addr", self.c:address(self.node))
-      assert.matches("\nidempotency keys: 2, reaching back %d+ s\n", text)
+      assert.matches("\nidempotency keys: 2, reaching back [%d.]+ m?s\n", text)
     end
     self:set "idempotency_bytes_max=1MiB"
     succeeds(send("c", 1))

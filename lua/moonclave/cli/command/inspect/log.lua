@@ -4,6 +4,7 @@ local fail = require "moonclave.cli.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local folders = require "moonclave.folders"
 local fsm = require "moonclave.fsm"
+local plural = require "moonclave.cli.base.format".plural
 local printer = require "moonclave.cli.printer"
 local tty = require "moonclave.tty"
 
@@ -86,9 +87,7 @@ local function text_of_app(app)
       counted = counted + 1
     end
   end
-  if counted > 0 then
-    paths[#paths + 1] = ("%d file%s in lua_modules"):format(counted, counted == 1 and "" or "s")
-  end
+  if counted > 0 then paths[#paths + 1] = plural(counted, "file") .. " in lua_modules" end
   return ("app %s { %s }"):format(app.hash, table.concat(paths, ", "))
 end
 

@@ -1,5 +1,6 @@
 local backups = require "moonclave.cli.backups"
 local fail = require "moonclave.cli.base.errors".fail
+local format = require "moonclave.cli.base.format"
 local previews = require "moonclave.cli.archive.preview"
 local sql = require "moonclave.cli.sql"
 
@@ -20,10 +21,10 @@ local function consequence(report)
     if problem.code == "time" then ahead = problem.text:match "is (.- ahead)" or ahead end
   end
   return string.format(
-    "a replicated time that is %s goes back to the clocks of a majority (%s has %s UTC)",
+    "a replicated time that is %s goes back to the clocks of a majority (%s has %s)",
     ahead,
     report.id,
-    os.date("!%Y-%m-%d %H:%M:%S", report.wall_ms // 1000)
+    format.utc(report.wall_ms)
   )
 end
 
@@ -71,10 +72,10 @@ local function forward_consequence(cluster)
     end
   end
   return string.format(
-    "a held time moves forward to the clocks of a majority (%s has %s UTC). %s. Data that was "
+    "a held time moves forward to the clocks of a majority (%s has %s). %s. Data that was "
       .. "written during the hold is included, because it ages by the whole jump too",
     status.id,
-    os.date("!%Y-%m-%d %H:%M:%S", status.wall_ms // 1000),
+    format.utc(status.wall_ms),
     effect
   )
 end

@@ -1,0 +1,42 @@
+-- Formats counts, sizes, durations and times for people to read.
+local M = {}
+
+-- The units of durations with their lengths in seconds, from the longest to the shortest.
+local UNITS =
+  { { "d", 86400 }, { "h", 3600 }, { "min", 60 }, { "s", 1 }, { "ms", 1e-3 }, { "us", 1e-6 } }
+
+-- Returns "1 row" or "3 rows". `many` is the plural, unless that is `one` followed by "s".
+function M.plural(count, one, many)
+  return ("%d %s"):format(count, count == 1 and one or many or one .. "s")
+end
+
+-- Formats a number of bytes: 1234567 is "1.2 MB".
+function M.bytes(count)
+  if count < 1000 then return ("%d bytes"):format(count) end
+  local value, units = count / 1000, { "kB", "MB", "GB", "TB" }
+  while value >= 999.95 and units[2] do
+    value = value / 1000
+    table.remove(units, 1)
+  end
+  return ("%.1f %s"):format(value, units[1])
+end
+
+-- Formats seconds in the longest unit that they reach, with a decimal below ten: "1.2 ms", "46 ms"
+-- or "3.5 h". Less than a microsecond is "0 s".
+function M.duration(seconds)
+  for _, unit in ipairs(UNITS) do
+    local count = seconds / unit[2]
+    if count >= 1 then
+      return (count < 9.95 and "%.1f %s" or "%.0f %s"):format(count, unit[1])
+    end
+  end
+  return "0 s"
+end
+
+-- Formats milliseconds since 1970 as "2031-01-31 09:00:00 UTC".
+function M.utc(ms) return os.date("!%F %T UTC", ms // 1000) end
+
+-- Quotes a word for the system's shell.
+function M.shell_word(word) return "'" .. word:gsub("'", "'\\''") .. "'" end
+
+return M
