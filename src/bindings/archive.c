@@ -55,7 +55,7 @@
  *   contents:roots() -> state, system, timers
  *       Returns pointers for machine:scan (fsm.c), which are valid until contents:close(). They
  *       point to the app's state, the host's tree (replica/system.h), and the table with the
- *       timers (script/fsm/system_root.c). The last is missing if there is no such table.
+ *       timers (script/fsm/core/system_root.c). The last is missing if there is no such table.
  */
 #include "base/format.h"
 #include "base/hash.h"

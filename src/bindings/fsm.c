@@ -266,7 +266,7 @@ static int machine_health(lua_State *L)
 }
 
 /* machine:system_root(): a pointer for machine:scan to the table with the timers
- * (script/fsm/system_root.c), or nothing if there is none */
+ * (script/fsm/core/system_root.c), or nothing if there is none */
 static int machine_system_root(lua_State *L)
 {
     struct state_table *root = state_system_root(fsm_state(check_machine(L, 1)->fsm));

@@ -7,7 +7,7 @@
  * its next command is rejected, so that it cannot report success.
  *
  * The newest import wins. The machine remembers those that have not ended, and locks the tables
- * that they replace (script/fsm/unfinished.c).
+ * that they replace (script/fsm/features/unfinished.c).
  */
 #include "replica/internal.h"
 

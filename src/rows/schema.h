@@ -29,7 +29,7 @@
  * without `ignore_case` and `where`. If the app declares no such index, it has the name `_COLUMN`.
  *
  * From LEVEL_REPAIRS on, the *stored* schema may have more than the app declares
- * (script/fsm/dormant.c). A dormant table has "dormant": true. A dormant column has
+ * (script/fsm/features/dormant.c). A dormant table has "dormant": true. A dormant column has
  * ROWS_DORMANT_PREFIX before its name, so it comes before the other columns, and its own name is
  * the first of its former names. If it was filled, "cleared_by" lists its inputs.
  *

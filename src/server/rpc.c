@@ -18,7 +18,7 @@
  *                    be empty
  *   backup/archived  params [a report of an archiver (server.h)]; {"committed": index, "leads"}.
  *                    With {"hash_index": n}, also the "state_hash" at a "hash_index" of at most n
- *   state/import     a command whose arguments are those of script/fsm/import.c
+ *   state/import     a command whose arguments are those of script/fsm/features/import.c
  *   auth             params [token]: for clients without TLS, where the node has a secret
  *   cluster/expect   params [cluster id]: later requests are rejected unless this node belongs to
  *                    that cluster

@@ -1,5 +1,5 @@
 -- Runs the code of a one-off transaction in the app's sandbox, and reports its effects.
--- src/script/fsm/exec.c provides `host`, and guide/reference/http.md describes the request and the
+-- src/script/fsm/features/exec.c provides `host`, and guide/reference/http.md describes the request and the
 -- result.
 -- luacheck: read globals copy moonclave
 local request, state, ctx, host, is_dry_run = ...
@@ -7,7 +7,7 @@ local request, state, ctx, host, is_dry_run = ...
 local SHOWN_MAX = 10 -- differences in the state, and in each SQL table
 local SHOWN_BYTES_MAX, SHOWN_KEYS_MAX = 200, 20 -- of one value in a difference
 local SAME_BYTES_MAX, CONTEXT_BYTES = 60, 20 -- before the first difference between two strings
--- The names of the parts of the system root that a report has (src/script/fsm/system_root.c).
+-- The names of the parts of the system root that a report has (src/script/fsm/core/system_root.c).
 local SYSTEM_PARTS = { [2] = "timers", [3] = "expiries", [9] = "timers", [10] = "timers" }
 -- This has no newline, so that the lines of the code keep their numbers. The to-be-closed variable
 -- prevents tail calls, after which an error could not name the line.

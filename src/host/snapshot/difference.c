@@ -126,7 +126,7 @@ bool difference_find(struct slice ours, struct slice theirs, struct host_differe
         bool a_is_table = open_side(&a, a.value), b_is_table = open_side(&b, b.value);
         if (!a_is_table || !b_is_table || !descend(&a, &b, difference->key)) break;
     }
-    /* script/fsm/system_root.c lists the parts of the system root */
+    /* script/fsm/core/system_root.c lists the parts of the system root */
     if (strcmp(difference->key, "(timers).6") == 0)
         strcpy(difference->key, "(the hash of the SQL rows)");
     describe(difference->ours, &a.head, &b.head);

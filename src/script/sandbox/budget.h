@@ -81,7 +81,7 @@ struct budget {
     /* moonclave.stop was called, and the innermost of those calls has not returned yet. */
     bool stopping;
     /* The instructions until the next tick, while the hook of the profiler or the debugger counts
-     * them (fsm/observer.c). Otherwise 0. */
+     * them (fsm/calls/observer.c). Otherwise 0. */
     int until_tick;
     uint64_t charged; /* The steps that were charged since the last tick. */
     /* The call is interrupted once it has `worked` more than work_max steps. 0: never. */

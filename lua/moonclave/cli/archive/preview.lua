@@ -10,7 +10,7 @@ local printer = require "moonclave.cli.printer"
 
 local M = {}
 
--- The positions of the parts of the system root (src/script/fsm/system_root.c).
+-- The positions of the parts of the system root (src/script/fsm/core/system_root.c).
 local QUEUE, SHIFT, MARKS, IMPORTS = 1, 5, 7, 12
 -- In the queue, the key of a timer begins with its time, and the key of an expiry has a letter and
 -- a time before its path. A stored timer has two times before the list of its command and argument.

@@ -25,7 +25,7 @@ local DIVISIBLE = { too_large = true, command_failed = true, state_full = true }
 
 -- With the mode "missing", a row that is rejected with one of these codes is skipped.
 local CONFLICTS = { duplicate = true, missing_parent = true }
-local KEY_CONFLICT = "a command has written this key" -- from src/script/fsm/import.c
+local KEY_CONFLICT = "a command has written this key" -- from src/script/fsm/features/import.c
 
 -- A node collects somewhat more changes than this before it writes them (src/rows/file/writes.c).
 local UNWRITTEN_BYTES, WRITE_WAIT_S = 3 << 19, 2

@@ -9,7 +9,7 @@ local M = {}
 
 local TRIED_MAX = 10 -- for each command
 -- The positions of some parts of the system root, and of the call within a stored timer
--- (src/script/fsm/system_root.c).
+-- (src/script/fsm/core/system_root.c).
 local QUEUE, TIMES, LAST_ID, SHIFT, CALL_AT = 1, 2, 4, 5, 17
 local KEY = ">i8c1i8" -- of a timer in the queue: its time, "T" and its id
 

@@ -15,7 +15,7 @@ local LINE_BYTES = 65536 -- a table with more bytes of msgpack gets a line for e
 local LINE_LEVELS = 6
 local HEAD_BYTES = 9 -- the longest head of a msgpack value
 local LINES_HELD = 1024
--- The positions of the parts of the system root (src/script/fsm/system_root.c).
+-- The positions of the parts of the system root (src/script/fsm/core/system_root.c).
 local QUEUE, TIMERS, EXPIRIES, SHIFT, FAILURES, IMPORTS = 1, 2, 3, 5, 9, 12
 -- The offset of a timer's command name, which follows two times and the head of a list.
 local TIMER_COMMAND_AT = 18

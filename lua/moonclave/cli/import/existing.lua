@@ -1,6 +1,6 @@
 -- Looks up which keys and rows a running cluster has, for the plan of an import. Commands continue
 -- meanwhile, so a response may be out of date when the import writes. The writes of `--mode
--- missing` therefore check again when they are applied (src/script/fsm/import.c).
+-- missing` therefore check again when they are applied (src/script/fsm/features/import.c).
 local channel = require "moonclave.channel"
 local plural = require "moonclave.cli.base.format".plural
 local printer = require "moonclave.cli.printer"

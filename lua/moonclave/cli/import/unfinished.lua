@@ -1,5 +1,5 @@
 -- Makes and compares the records that a cluster keeps of its unfinished imports, from level 3 on.
--- src/script/fsm/unfinished.c describes their fields, and enforces their locks.
+-- src/script/fsm/features/unfinished.c describes their fields, and enforces their locks.
 local printer = require "moonclave.cli.printer"
 
 local PATHS_MAX = 1000 -- an import that replaces more tables of the state locks the whole state
