@@ -29,12 +29,12 @@ return {
   },
   error_text = {
     {
-      "src/script/fsm/calls/modules.c",
+      "src/script/fsm/calls/savepoints.c",
       "moonclave%.stop works only",
       "moonclave.stop is valid only",
     },
   },
-  removed_function = { { "src/script/fsm/calls/modules.c", '{"stoppable",', '{"abortable",' } },
+  removed_function = { { "src/script/fsm/calls/savepoints.c", '{"stoppable",', '{"abortable",' } },
 
   -- Nodes with and without these changes can work together.
   forward_field = {

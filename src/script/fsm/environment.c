@@ -12,12 +12,8 @@
 #include "script/library.h"
 #include "script/pure.h"
 #include "script/ranges.h"
-#include "state/readers.h"
 
 #include <string.h>
-#include <assert.h>
-
-#define ORIGINAL_GLOBALS "moonclave.globals" /* in the registry */
 
 static const char *const libraries[] = {"moonclave", "string",  "table", "math",      "utf8", "os",
                                         "io",        "package", "debug", "coroutine", NULL};
@@ -43,15 +39,6 @@ static int base_log(lua_State *L)
 {
     fsm_log(fsm_of(L), library_log_text(L));
     return 0;
-}
-
-struct random *fsm_generator(lua_State *L)
-{
-    if (fsm_of(L)->is_pure)
-        sandbox_raise(L, "math.random would differ in each replay: use flow:random");
-    /* Each entry has a different seed, so a live query depends on all of them. */
-    if (state_reading) state_read_anything();
-    return &fsm_of(L)->random;
 }
 
 /* Implements math.random with the entry's seed. */
@@ -273,37 +260,6 @@ void fsm_open_environment(lua_State *L)
     }
     lua_setfield(L, LUA_REGISTRYINDEX, ORIGINAL_GLOBALS);
     lua_pop(L, 1);
-}
-
-static int append_dump(lua_State *L, const void *bytes, size_t size, void *out)
-{
-    (void)L;
-    buffer_append(out, bytes, size);
-    return 0;
-}
-
-/* Replaces the function on top by a copy without debug information. */
-static void strip_lines(lua_State *L)
-{
-    struct buffer dump = {0};
-    lua_dump(L, append_dump, &dump, true);
-    lua_pop(L, 1);
-    const int status = luaL_loadbufferx(L, (const char *)dump.data, dump.size, "=?", "b");
-    buffer_deinit(&dump);
-    if (status != LUA_OK) lua_error(L);
-}
-
-void fsm_push_library(lua_State *L, const char *file)
-{
-    /* The comments may differ between releases of one level. So the text costs no steps, and no
-     * error can name one of its lines. */
-    budget_of(L)->compiling = true;
-    const bool is_found = library_push(L, file);
-    assert(is_found);
-    strip_lines(L);
-    budget_of(L)->compiling = false;
-    lua_getfield(L, LUA_REGISTRYINDEX, ORIGINAL_GLOBALS);
-    lua_setupvalue(L, -2, 1);
 }
 
 void fsm_freeze_environment(lua_State *L)

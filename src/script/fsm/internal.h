@@ -325,9 +325,6 @@ void fsm_check_parameters(lua_State *L);
 void fsm_add_selects(lua_State *L, int module, int queries);
 /* Sets is_check in fsm->queries. Raises if a SELECT with a check has no declared arguments. */
 void fsm_mark_checks(lua_State *L);
-/* Raises unless the value at `at`, which a check has returned, is true. Then replaces it by the
- * arguments for the SELECT. */
-void fsm_end_check(lua_State *L, int at, const struct fsm_call *call);
 
 /* ---- console.c ---- */
 /* Runs a body that begins with FSM_CONSOLE_HEAD as a query. Works like fsm_call_query. */
@@ -365,7 +362,7 @@ struct reply;
  * unless its code means that the app has made a mistake. */
 bool failures_is_failure(const struct reply *reply);
 /* Appends a message as a short msgpack string that is the same on all nodes. */
-void failures_write_portable(struct buffer *out, struct slice message);
+void fsm_write_portable(struct buffer *out, struct slice message);
 /* Keeps the timer in fsm->fired as failed, in a transaction of its own. */
 void failures_keep(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
                    struct slice code, struct slice message);
@@ -397,18 +394,17 @@ void unfinished_advance(struct fsm *fsm, int64_t id, int64_t line);
 void unfinished_remove(struct fsm *fsm, int64_t id);
 /* Appends the list of the records, oldest first. PART_IMPORTS must exist. */
 void unfinished_write(const struct fsm *fsm, struct buffer *out);
-bool unfinished_has_locks(const struct fsm *fsm);
+bool locks_exist(const struct fsm *fsm);
 /* Fails with SCRIPT if deploying `next` could convert partial data, or rename a locked table. */
 enum error_code unfinished_admit_deploy(const struct fsm *fsm, const struct fsm *next,
                                         struct error *error);
 /* Ends a command with BUDGET_REFUSED if the SQL table of this name is locked. */
-void unfinished_check_rows(lua_State *L, struct slice name);
+void locks_check_rows(lua_State *L, struct slice name);
 /* These two do the same for the state. Call them only if fsm->obeys_locks. The first refuses a
  * table within a locked one. The second is for changing or copying the value of a key (null: of
  * every key), and also refuses a value that contains a locked table. */
-void unfinished_check_use(lua_State *L, const struct state_table *table);
-void unfinished_check_whole(lua_State *L, const struct state_table *table,
-                            const struct state_key *key);
+void locks_check_use(lua_State *L, const struct state_table *table);
+void locks_check_whole(lua_State *L, const struct state_table *table, const struct state_key *key);
 
 /* ---- import.c ---- */
 /* Runs a body for which import_is is true as a command. Works like fsm_call_command. */
@@ -416,7 +412,6 @@ enum error_code fsm_import(struct fsm *fsm, struct slice body, uint64_t before,
                            struct buffer *reply);
 
 /* ---- background.c ---- */
-void fsm_set_run_limits(void *context, struct machine_run_limits limits);
 /* Returns true if a long call would be interrupted. */
 static inline bool fsm_in_foreground(const struct fsm *fsm)
 {
@@ -460,12 +455,6 @@ int fsm_call_read_only(lua_State *L);
 int fsm_prepare_call(lua_State *L);
 /* Adds the functions that depend on the level to `moonclave`. Call it before the app loads. */
 void fsm_add_level_functions(lua_State *L);
-/* Pushes a new table, and returns its index. If lua/moonclave/modules/app.lua has built the app,
- * the table has init(config, ctx, state), and fsm->on_deploy is set. If the app has modules, they
- * are added to it, and the table also has their description `modules`, the list `health`, the
- * function that each wrapper calls, `failures`, migrate(state, from), and `rollback`: the app's
- * functions by version, and modules(state, the next app's fsm_names). */
-int fsm_assemble(lua_State *L, int app);
 
 /* ---- snapshot.c, upgrade.c, timers.c, sql/tables.c, sql/selects.c: each fills its part of the
  * machine's table ---- */
@@ -477,7 +466,6 @@ void fsm_machine_selects(struct machine *machine);
 void fsm_take_successor(struct fsm *fsm); /* Replaces the VM by its successor, if there is one. */
 
 /* ---- load.c ---- */
-int fsm_load_app(lua_State *L);
 void fsm_clear_names(struct fsm *fsm); /* Empties the lists of commands, queries and types. */
 /* Calls a function from a file of the Lua library, in a separate Lua state, with the msgpack value
  * in `bytes` and the compatibility level of `fsm`, and replaces `bytes` with the result. If `name`
@@ -501,8 +489,8 @@ const char *fsm_push_declared_arguments(lua_State *L, const struct fsm_function 
 
 /* ---- errors.c ---- */
 #define FSM_MESSAGE_MAX 4096 /* bytes of an error's text in a reply */
-/* The message handler. It writes the traceback, and returns the error unchanged. */
-int fsm_trace(lua_State *L);
+/* Writes fsm->traceback. Call it from a message handler. */
+void fsm_trace(lua_State *L);
 extern const luaL_Reg fsm_debug_functions[]; /* debug.getinfo and debug.traceback */
 /* Writes the text of the error on top of the Lua stack, and returns `text`. */
 char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX]);
@@ -645,7 +633,7 @@ void timers_put_back(struct fsm *fsm, uint64_t id, uint64_t time_ms, struct slic
 /* Returns why the app would reject the call of a stored timer, or null. */
 const char *timers_push_objection(lua_State *L, struct slice timer);
 /* Returns an argument in ms, rounded up and at least 0. */
-uint64_t timers_check_ms(lua_State *L, int at);
+uint64_t fsm_check_ms(lua_State *L, int at);
 /* A protected call for a deploy, in a state that has a system root. Raises an error if the app
  * lacks the command of a pending timer, or rejects its arguments. With entry.keeps_data it makes
  * such timers dormant instead, and otherwise with entry.may_drop it removes them. */
@@ -691,5 +679,20 @@ void fsm_freeze_environment(lua_State *L);
 void fsm_require_ahead(lua_State *L);
 /* Returns the entry's random number generator, for a draw. Raises while moonclave.pure is on. */
 struct random *fsm_generator(lua_State *L);
+#define ORIGINAL_GLOBALS "moonclave.globals" /* in the registry */
+
+#define NOT_IN_BATCH "this port cannot run a SELECT: use HTTP or msgpack-RPC"
+void app_list_functions(lua_State *L, int table, const char *kind, struct fsm_functions *functions);
+/* Returns the buffer to which the caller appends one change of the entry at `index`. */
+struct buffer *rows_begin_change(struct fsm *fsm, uint64_t index);
+bool locks_cover_rows(const struct fsm *fsm, struct slice name);
+void fsm_begin_entry(struct fsm *fsm, const struct machine_entry *entry);
+int fsm_check_arguments(lua_State *L);
+void fsm_open_context(lua_State *L);
+uint64_t timers_first(const struct fsm *fsm, struct slice *key);
+uint64_t expiry_first(const struct fsm *fsm, struct slice *path);
+bool timers_take(struct fsm *fsm, struct slice key, uint64_t now_ms, struct machine_timer *timer);
+void timers_settle(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
+                   const struct reply *reply);
 
 #endif

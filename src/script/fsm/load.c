@@ -9,107 +9,12 @@
  */
 #include "script/fsm/internal.h"
 
-#include "base/memory.h"
 #include "base/suggest.h"
 #include "base/msgpack/mp.h"
 #include "script/bundle.h"
-#include "script/library.h"
 #include "script/values.h"
 
 #include <assert.h>
-#include <stdlib.h>
-
-/* ---- names ---- */
-
-/* Shorter names come first, so that most comparisons read no bytes. */
-static inline int compare_names(const void *a, const void *b)
-{
-    const struct slice *first = a, *second = b;
-    if (first->size != second->size) return first->size < second->size ? -1 : 1;
-    return slice_compare(*first, *second);
-}
-
-struct fsm_function *fsm_find(const struct fsm_functions *functions, struct slice name)
-{
-    if (functions->count == 0) return NULL;
-    return bsearch(&name, functions->all, functions->count, sizeof *functions->all, compare_names);
-}
-
-bool fsm_has_command(const struct fsm *fsm, struct slice name)
-{
-    return fsm_find(&fsm->commands, name) != NULL;
-}
-
-bool fsm_has_query(const struct fsm *fsm, struct slice name)
-{
-    return fsm_find(&fsm->queries, name) != NULL;
-}
-
-struct slice fsm_types(const struct fsm *fsm)
-{
-    struct slice types;
-    return mp_map_get(buffer_slice(&fsm->types), "types", &types) ? types : slice_text("\x80");
-}
-
-int64_t fsm_version(const struct fsm *fsm)
-{
-    return fsm->version;
-}
-
-struct slice fsm_sql(const struct fsm *fsm)
-{
-    return buffer_slice(&fsm->sql);
-}
-
-struct slice fsm_names(const struct fsm *fsm)
-{
-    return buffer_slice(&fsm->names);
-}
-
-struct slice fsm_dispatching(const struct fsm *fsm)
-{
-    return buffer_slice(&fsm->dispatching);
-}
-
-bool fsm_dispatches(const struct fsm *fsm, struct slice name)
-{
-    struct mp_reader reader = mp_reader_of(fsm_dispatching(fsm));
-    struct slice listed;
-    (void)mp_read_map(&reader, &(uint32_t){0});
-    while (mp_read_string(&reader, &listed) && mp_skip(&reader, NULL)) {
-        if (slice_equal(name, listed)) return true;
-    }
-    return false;
-}
-
-void fsm_each_stats(const struct fsm *fsm, stats_visit *visit, void *context)
-{
-    for (size_t i = 0; i < fsm->commands.count; i++)
-        visit(context, "command", fsm->commands.all[i].name, &fsm->commands.all[i].stats);
-    for (size_t i = 0; i < fsm->queries.count; i++)
-        visit(context, "query", fsm->queries.all[i].name, &fsm->queries.all[i].stats);
-}
-
-void fsm_clear_names(struct fsm *fsm)
-{
-    buffer_clear(&fsm->names);
-    buffer_clear(&fsm->types);
-    buffer_clear(&fsm->sql);
-    buffer_clear(&fsm->tables);
-    buffer_clear(&fsm->dormant);
-    fsm->has_stored_schema = false;
-    buffer_clear(&fsm->extension);
-    buffer_clear(&fsm->dispatching);
-    mp_write_map(&fsm->dispatching, 0);
-    buffer_clear(&fsm->places);
-    buffer_clear(&fsm->arguments);
-    fsm->fills = 0;
-    fsm->commands.count = fsm->queries.count = 0;
-    fsm->heaviest = (struct fsm_heaviest){.name = slice_text("")};
-    struct mp_map map = mp_map_begin(&fsm->names);
-    mp_write_array(mp_put(&map, "commands"), 0);
-    mp_write_array(mp_put(&map, "queries"), 0);
-}
 
 /* ---- the table that fsm.lua returns ---- */
 
@@ -130,37 +35,6 @@ static const struct field {
     {"sql", LUA_TTABLE, "a table"},
     {"version", LUA_TNUMBER, "an integer"},
 };
-
-/* `require` for the files of the Lua library. It runs a file each time. */
-static int require_library(lua_State *L)
-{
-    library_push(L, lua_pushfstring(L, "%s.lua", luaL_gsub(L, lua_tostring(L, 1), ".", "/")));
-    lua_call(L, 0, 1);
-    return 1;
-}
-
-bool fsm_convert(const struct fsm *fsm, const char *file, const char *name, struct buffer *bytes,
-                 struct slice *why)
-{
-    struct heap heap = {0};
-    struct mp_reader reader = mp_reader_of(buffer_slice(bytes));
-    /* The heap has no limit, so only a mistake in the value raises an error. */
-    lua_State *L = lua_newstate(heap_allocate, &heap);
-    library_open_pure(L, true);
-    lua_register(L, "require", require_library);
-    library_push(L, file);
-    value_push_object_function(L);
-    lua_call(L, 1, 1);
-    if (name) lua_getfield(L, -1, name);
-    value_push_data(L, &reader);
-    lua_pushinteger(L, (lua_Integer)fsm->settings.level);
-    (void)lua_pcall(L, 2, 1, 0); /* The result or the error is on top. */
-    buffer_clear(bytes);
-    value_encode(L, -1, bytes);
-    lua_close(L);
-    reader = mp_reader_of(buffer_slice(bytes));
-    return !mp_read_string(&reader, why);
-}
 
 /* Returns the field that a key names or misspells, or null. */
 static const struct field *nearest_field(const char *key)
@@ -232,26 +106,28 @@ static int take_functions(lua_State *L, int module, const char *name, struct mp_
     return luaL_ref(L, LUA_REGISTRYINDEX);
 }
 
-/* Lists the functions of a table from take_functions, whose names are under `kind` in
- * fsm->names. */
-static void list_functions(lua_State *L, int table, const char *kind,
-                           struct fsm_functions *functions)
+/* Pushes a new table, and returns its index. If lua/moonclave/modules/app.lua has built the app,
+ * the table has init(config, ctx, state), and fsm->on_deploy is set. If the app has modules, they
+ * are added to it, and the table also has their description `modules`, the list `health`, the
+ * function that each wrapper calls, `failures`, migrate(state, from), and `rollback`: the app's
+ * functions by version, and modules(state, the next app's fsm_names). */
+static int assemble(lua_State *L, int app)
 {
-    struct mp_reader names;
-    uint32_t count = mp_get_array(fsm_names(fsm_of(L)), kind, &names);
-    functions->all = memory_resize(functions->all, count, sizeof *functions->all);
-    lua_rawgeti(L, LUA_REGISTRYINDEX, table);
-    for (uint32_t i = 0; i < count; i++) {
-        struct slice name;
-        mp_read_string(&names, &name);
-        value_push_text(L, name);
-        lua_rawget(L, -2);
-        functions->all[i] =
-            (struct fsm_function){.name = name, .reference = luaL_ref(L, LUA_REGISTRYINDEX)};
-    }
-    lua_pop(L, 1);
-    qsort(functions->all, count, sizeof *functions->all, compare_names);
-    functions->count = count;
+    lua_newtable(L);
+    const int assembly = lua_gettop(L);
+    fsm_of(L)->on_deploy = 0;
+    if (luaL_getmetafield(L, app, "__assemble") == LUA_TNIL) return assembly;
+    lua_pushvalue(L, assembly);
+    fsm_push_context(L);
+    lua_pushcfunction(L, fsm_prepare_call);
+    lua_pushcfunction(L, fsm_call_read_only);
+    lua_pushinteger(L, (lua_Integer)fsm_of(L)->settings.level);
+    const bool has_dormant_data = fsm_of(L)->settings.level >= LEVEL_REPAIRS;
+    if (has_dormant_data) lua_pushcfunction(L, fsm_module_context);
+    lua_call(L, 5 + has_dormant_data, 0);
+    lua_getfield(L, assembly, "on_deploy");
+    fsm_of(L)->on_deploy = luaL_ref(L, LUA_REGISTRYINDEX);
+    return assembly;
 }
 
 /* Freezes all that the app can reach. Only commands, queries and fills are certain to run later, so
@@ -298,7 +174,7 @@ static void make_first_state(lua_State *L, int module, struct slice config)
     fsm_check_growth(L, state_size_deep(state_root(fsm->state)));
 }
 
-int fsm_load_app(lua_State *L)
+static int load_app(lua_State *L)
 {
     struct fsm_call *call = lua_touserdata(L, 1);
     struct fsm *fsm = call->fsm;
@@ -311,7 +187,7 @@ int fsm_load_app(lua_State *L)
     int module = lua_gettop(L);
     bool has_commands = lua_istable(L, module) && lua_getfield(L, module, "commands") != LUA_TNIL;
     if (!has_commands) return luaL_error(L, "fsm.lua must return a table with `commands`");
-    const int assembly = fsm_assemble(L, module), checked = push_fields(L, module);
+    const int assembly = assemble(L, module), checked = push_fields(L, module);
     fsm->has_modules = lua_getfield(L, assembly, "modules") != LUA_TNIL;
     lua_pop(L, 1);
     const int hooks = fsm->has_modules ? assembly : checked; /* migrate and rollback */
@@ -326,8 +202,8 @@ int fsm_load_app(lua_State *L)
     fsm->query_table = take_functions(L, checked, "queries", &map);
     if (lua_getfield(L, assembly, "modules") != LUA_TNIL)
         fsm_encode_plain(L, lua_gettop(L), mp_put(&map, "modules"));
-    list_functions(L, fsm->command_table, "commands", &fsm->commands);
-    list_functions(L, fsm->query_table, "queries", &fsm->queries);
+    app_list_functions(L, fsm->command_table, "commands", &fsm->commands);
+    app_list_functions(L, fsm->query_table, "queries", &fsm->queries);
     fsm_take_arguments(L, checked);
     fsm_mark_checks(L);
     fsm_check_parameters(L);
@@ -348,4 +224,53 @@ int fsm_load_app(lua_State *L)
     freeze(L, module);
     if (call->config) make_first_state(L, fsm->on_deploy ? assembly : checked, *call->config);
     return 0;
+}
+
+/* Returns a hint for one of Lua's own errors, if it occurs while the app loads. */
+static const char *load_hint(const char *message)
+{
+    return strstr(message, "attempt to call a nil value (field 'use')")
+               ? ". For fsm.use, begin with: local fsm = require \"moonclave.app\" { version = 1 }"
+               : "";
+}
+
+enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, struct slice bundle,
+                         const struct slice *config, struct error *error)
+{
+    enum error_code code = write_guards_verify(error);
+    if (code == ERROR_OK) code = bundle_verify(bundle, error);
+    if (code) return code;
+    fsm_begin_entry(fsm, entry);
+    fsm->bundle = bundle;
+    fsm->budget.required = &(struct buffer){0};
+    struct fsm_call call = {.fsm = fsm, .config = config};
+    const uint64_t work_max = fsm->budget.work_max;
+    /* Restoring a snapshot loads the code in the foreground, and cannot be repeated in the
+     * background, so loading must not be interrupted. */
+    fsm->budget.work_max = 0;
+    state_begin(fsm->state);
+    code = fsm_run(fsm, load_app, &call, FSM_LOADING);
+    fsm->budget.work_max = work_max;
+    fsm->bundle = (struct slice){0};
+    buffer_deinit(fsm->budget.required);
+    fsm->budget.required = NULL;
+    fsm_end_transaction(fsm, code == ERROR_OK);
+    if (code) {
+        char text[FSM_MESSAGE_MAX];
+        fsm_add_advice(fsm_failure_text(fsm, text));
+        return error_set(error, code == ERROR_COMMAND_FAILED ? ERROR_SCRIPT : code, "%s%s", text,
+                         load_hint(text));
+    }
+    fsm->loaded = true;
+    return ERROR_OK;
+}
+
+enum error_code fsm_check(struct slice bundle, struct slice config, const struct settings *settings,
+                          struct error *error)
+{
+    struct fsm *fsm = fsm_new(settings, NULL, NULL);
+    const struct machine_entry entry = {.index = 1, .term = 1};
+    enum error_code code = fsm_load(fsm, &entry, bundle, &config, error);
+    fsm_free(fsm);
+    return code;
 }

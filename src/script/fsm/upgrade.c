@@ -33,35 +33,6 @@
 
 /* ---- a second VM ---- */
 
-/* Takes the VM of `from` with everything that belongs to it, except the state, its snapshots and
- * restores, and the changes of rows. */
-static void take_vm(struct fsm *fsm, const struct fsm *from)
-{
-    const struct fsm before = *fsm;
-    *fsm = *from;
-    fsm->state = before.state;
-    fsm->rows = before.rows;
-    fsm->snapshot = before.snapshot;
-    fsm->restore = before.restore;
-    fsm->staged = before.staged;
-    fsm->staged_bytes_max = before.staged_bytes_max;
-    fsm->replaced_state = before.replaced_state;
-    fsm->successor = NULL;
-    fsm->subscriber = before.subscriber;
-    *(struct fsm **)lua_getextraspace(fsm->L) = fsm;
-    lua_setallocf(fsm->L, budget_allocate, &fsm->budget);
-}
-
-void fsm_take_successor(struct fsm *fsm)
-{
-    struct fsm *next = fsm->successor;
-    if (!next) return;
-    const struct fsm old = *fsm;
-    take_vm(fsm, next);
-    take_vm(next, &old);
-    fsm_free(next);
-}
-
 /* The rows that the current entry has changed stay with the state. */
 static void swap_states(struct fsm *a, struct fsm *b)
 {

@@ -13,16 +13,6 @@
 
 #include <string.h>
 
-void fsm_set_run_limits(void *context, struct machine_run_limits limits)
-{
-    struct fsm *fsm = context;
-    fsm_take_successor(fsm);
-    fsm_send_published(fsm, &fsm->unsent);
-    fsm->budget.work_max = limits.steps_max;
-    fsm->budget.work_us_max = limits.us_max;
-    fsm->budget.interrupt = limits.interrupt;
-}
-
 /* ---- work in C that no tick sees ---- */
 
 void fsm_expect_table(lua_State *L, const struct state_table *table)

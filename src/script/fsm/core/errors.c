@@ -15,8 +15,9 @@
 #include <stdio.h>
 #include <string.h>
 
-#define TRACE_LEVELS_MAX 20
-#define FRAME_STEPS      50
+#define TRACE_LEVELS_MAX    20
+#define FRAME_STEPS         50
+#define FAILURE_MESSAGE_MAX 401 /* with one byte that shows whether the last character is whole */
 
 /* Writes a frame as luaL_traceback does, but does not search the loaded modules for function names:
  * their order differs between nodes. */
@@ -53,11 +54,9 @@ static void trace_frames(struct buffer *out, lua_State *L, int first)
     }
 }
 
-int fsm_trace(lua_State *L)
+void fsm_trace(lua_State *L)
 {
     trace_frames(&fsm_of(L)->traceback, L, 1);
-    if (fsm_of(L)->budget.until_tick > 0) fsm_observe_error(fsm_of(L));
-    return 1;
 }
 
 /* Returns a stack level that a script has asked for, and charges for walking to that level `walks`
@@ -186,6 +185,39 @@ void fsm_write_failure(struct fsm *fsm, struct buffer *reply)
                     slice_of(text, utf8_prefix_size(slice_text(text), FSM_MESSAGE_MAX - 8)));
     if (!traced) return;
     mp_write_string(mp_put(&map, "traceback"), fsm_traceback(fsm));
+}
+
+static const uint8_t *find_text(struct slice in, const char *text)
+{
+    return memmem(in.data, in.size, text, strlen(text));
+}
+
+/* Appends a message without the parts that may differ between nodes, as modules/failures.lua does.
+ * One is the note with which Lua 5.4.3 and later name a function that was called implicitly. The
+ * other is the line at which a limit has stopped a function. */
+void fsm_write_portable(struct buffer *out, struct slice message)
+{
+    static const char *const notes[] = {" (metamethod '", " (for iterator '"};
+    char text[FAILURE_MESSAGE_MAX];
+    size_t size = 0;
+    if (find_text(message, " steps (command_steps_max)") || find_text(message, " steps: is there"))
+        message = slice_text("it has taken too many steps: the node's log names the line");
+    else if (find_text(message, "stack overflow"))
+        message = slice_text("stack overflow: the node's log names the line");
+    for (size_t at = 0; at < message.size && size < sizeof text; at++) {
+        const struct slice rest = slice_from(message, at);
+        const uint8_t *end = NULL;
+        for (size_t i = 0; i < sizeof notes / sizeof *notes; i++) {
+            if (rest.size > strlen(notes[i]) && memcmp(rest.data, notes[i], strlen(notes[i])) == 0)
+                end = find_text(rest, "')");
+        }
+        if (end)
+            at = (size_t)(end + 1 - message.data);
+        else
+            text[size++] = (char)message.data[at];
+    }
+    const struct slice kept = slice_of(text, size);
+    mp_write_string(out, slice_of(text, utf8_prefix_size(kept, sizeof text - 1)));
 }
 
 const char *fsm_refusal_code(const struct fsm *fsm)

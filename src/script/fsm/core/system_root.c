@@ -22,6 +22,10 @@
  */
 #include "script/fsm/internal.h"
 
+#include <math.h>
+
+#define TIME_MAX ((UINT64_C(1) << 53) - 1) /* JSON keeps these numbers exact */
+
 void system_root_prepare(struct fsm *fsm)
 {
     if (state_system_root(fsm->state)) return;
@@ -91,4 +95,12 @@ uint64_t system_root_replicated_ms(const struct fsm *fsm, uint64_t stored_ms)
 {
     const uint64_t shift_ms = (uint64_t)system_root_integer(fsm, PART_SHIFT);
     return stored_ms > shift_ms ? stored_ms - shift_ms : 0;
+}
+
+uint64_t fsm_check_ms(lua_State *L, int at)
+{
+    luaL_argexpected(L, lua_type(L, at) == LUA_TNUMBER, at, "milliseconds");
+    double ms = ceil(lua_tonumber(L, at));
+    luaL_argcheck(L, ms <= (double)TIME_MAX, at, "milliseconds below 2^53 expected");
+    return ms > 0 ? (uint64_t)ms : 0;
 }

@@ -16,8 +16,6 @@
 
 #include <assert.h>
 
-#define FAILURE_MESSAGE_MAX 401 /* with one byte that shows whether the last character is whole */
-
 /* Its slices are borrowed from the state. */
 struct failure {
     uint64_t count, stored_ms;
@@ -69,39 +67,6 @@ bool failures_is_failure(const struct reply *reply)
                            "bad_request, duplicate, has_children, missing_parent, no_such_command");
 }
 
-static const uint8_t *find_text(struct slice in, const char *text)
-{
-    return memmem(in.data, in.size, text, strlen(text));
-}
-
-/* Appends a message without the parts that may differ between nodes, as modules/failures.lua does.
- * One is the note with which Lua 5.4.3 and later name a function that was called implicitly. The
- * other is the line at which a limit has stopped a function. */
-void failures_write_portable(struct buffer *out, struct slice message)
-{
-    static const char *const notes[] = {" (metamethod '", " (for iterator '"};
-    char text[FAILURE_MESSAGE_MAX];
-    size_t size = 0;
-    if (find_text(message, " steps (command_steps_max)") || find_text(message, " steps: is there"))
-        message = slice_text("it has taken too many steps: the node's log names the line");
-    else if (find_text(message, "stack overflow"))
-        message = slice_text("stack overflow: the node's log names the line");
-    for (size_t at = 0; at < message.size && size < sizeof text; at++) {
-        const struct slice rest = slice_from(message, at);
-        const uint8_t *end = NULL;
-        for (size_t i = 0; i < sizeof notes / sizeof *notes; i++) {
-            if (rest.size > strlen(notes[i]) && memcmp(rest.data, notes[i], strlen(notes[i])) == 0)
-                end = find_text(rest, "')");
-        }
-        if (end)
-            at = (size_t)(end + 1 - message.data);
-        else
-            text[size++] = (char)message.data[at];
-    }
-    const struct slice kept = slice_of(text, size);
-    mp_write_string(out, slice_of(text, utf8_prefix_size(kept, sizeof text - 1)));
-}
-
 void failures_keep(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
                    struct slice code, struct slice message)
 {
@@ -114,7 +79,7 @@ void failures_keep(struct fsm *fsm, const struct machine_timer *timer, uint64_t 
     mp_write_u64(bytes, read_failure(fsm, timer->command, id).count + 1);
     mp_write_u64(bytes, system_root_stored_ms(fsm, time_ms));
     mp_write_string(bytes, code);
-    failures_write_portable(bytes, message);
+    fsm_write_portable(bytes, message);
     mp_write_string(bytes, buffer_slice(&fsm->fired));
     state_begin(fsm->state);
     system_root_extend(fsm, PART_FAILURES);

@@ -12,14 +12,10 @@
  */
 #include "script/fsm/internal.h"
 
-#include "base/hash.h"
 #include "base/msgpack/mp.h"
 #include "protocol/request.h"
 #include "script/values.h"
 
-#include <math.h>
-
-#define TIME_MAX  ((UINT64_C(1) << 53) - 1) /* JSON keeps these numbers exact */
 #define TIMER_KEY 17
 
 /* A timer is retried after a pause between these two bounds. */
@@ -46,27 +42,11 @@ static void store(struct fsm *fsm, uint64_t id, uint64_t time_ms, struct state_v
               value.type == STATE_NIL ? value : state_integer((int64_t)time_ms));
 }
 
-/* An element of the queue. If there is none, it is due at MACHINE_NEVER. */
-struct queued {
-    uint64_t due_ms;
-    struct slice key; /* borrowed from the queue */
-};
-
-static struct queued first_timer(const struct fsm *fsm)
+uint64_t timers_first(const struct fsm *fsm, struct slice *key)
 {
-    if (state_count(system_root_table(fsm, PART_TIMERS)) == 0)
-        return (struct queued){.due_ms = MACHINE_NEVER};
-    const struct slice key = state_key_at(system_root_table(fsm, PART_QUEUE), 0).string;
-    return (struct queued){system_root_replicated_ms(fsm, get_big_endian(key.data)), key};
-}
-
-static struct queued first_expiry(const struct fsm *fsm)
-{
-    const struct state_table *queue = system_root_table(fsm, PART_QUEUE);
-    const uint64_t timers = state_count(system_root_table(fsm, PART_TIMERS));
-    if (state_count(queue) == timers) return (struct queued){.due_ms = MACHINE_NEVER};
-    const struct slice key = state_key_at(queue, timers).string;
-    return (struct queued){system_root_replicated_ms(fsm, get_big_endian(key.data + 1)), key};
+    if (state_count(system_root_table(fsm, PART_TIMERS)) == 0) return MACHINE_NEVER;
+    *key = state_key_at(system_root_table(fsm, PART_QUEUE), 0).string;
+    return system_root_replicated_ms(fsm, get_big_endian(key->data));
 }
 
 /* Removes a timer from the queue. Returns false if it is not pending. */
@@ -106,14 +86,6 @@ void timers_cancel_prefixed(lua_State *L, struct slice prefix)
 }
 
 /* ---- for scripts ---- */
-
-uint64_t timers_check_ms(lua_State *L, int at)
-{
-    luaL_argexpected(L, lua_type(L, at) == LUA_TNUMBER, at, "milliseconds");
-    double ms = ceil(lua_tonumber(L, at));
-    luaL_argcheck(L, ms <= (double)TIME_MAX, at, "milliseconds below 2^53 expected");
-    return ms > 0 ? (uint64_t)ms : 0;
-}
 
 /* Returns an id above all earlier ones. A restore takes the counter back with the state, while
  * clients may still hold later ids. The fence offset is above those (replica/offsets.h). */
@@ -174,17 +146,17 @@ static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
 
 static int context_at(lua_State *L)
 {
-    return set_timer(L, timers_check_ms(L, 1), 0);
+    return set_timer(L, fsm_check_ms(L, 1), 0);
 }
 
 static int context_after(lua_State *L)
 {
-    return set_timer(L, fsm_of(L)->entry.time_ms + timers_check_ms(L, 1), 0);
+    return set_timer(L, fsm_of(L)->entry.time_ms + fsm_check_ms(L, 1), 0);
 }
 
 static int context_every(lua_State *L)
 {
-    uint64_t period_ms = timers_check_ms(L, 1);
+    uint64_t period_ms = fsm_check_ms(L, 1);
     luaL_argcheck(L, period_ms > 0, 1, "a period is at least 1 ms");
     return set_timer(L, fsm_of(L)->entry.time_ms + period_ms, period_ms);
 }
@@ -271,7 +243,7 @@ int timers_check_pending(lua_State *L)
     return 0;
 }
 
-/* ---- for the host ---- */
+/* ---- for due.c ---- */
 
 /* Moves a timer from the queue to fsm->fired. A periodic timer is set again for its first time
  * after now_ms, unless that is MACHINE_NEVER. */
@@ -296,6 +268,17 @@ static void take_timer(struct fsm *fsm, struct slice key, struct slice value, ui
     put_big_endian(fsm->fired.data, next_ms);
     store(fsm, timer->id, next_ms, state_string(buffer_slice(&fsm->fired)));
     put_big_endian(fsm->fired.data, system_root_stored_ms(fsm, timer->due_ms));
+}
+
+bool timers_take(struct fsm *fsm, struct slice key, uint64_t now_ms, struct machine_timer *timer)
+{
+    const struct state_table *queue = system_root_table(fsm, PART_QUEUE);
+    const struct state_value value = queue ? state_get(queue, state_key_string(key)) : state_nil();
+    if (value.type != STATE_STRING) return false;
+    state_begin(fsm->state);
+    take_timer(fsm, key, value.string, now_ms, timer);
+    state_commit(fsm->state);
+    return true;
 }
 
 static bool fired_is_periodic(const struct fsm *fsm)
@@ -326,8 +309,7 @@ static void retry_later(struct fsm *fsm, const struct machine_timer *timer, uint
     state_commit(fsm->state);
 }
 
-/* Decides what becomes of the timer in fsm->fired, whose command has given this reply. */
-static void settle(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
+void timers_settle(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
                    const struct reply *reply)
 {
     const bool is_refused = fsm->budget.stop == BUDGET_REFUSED, keeps = fsm_keeps_failures(fsm);
@@ -344,130 +326,4 @@ static void settle(struct fsm *fsm, const struct machine_timer *timer, uint64_t 
     }
     /* The health report names the index or the import instead of the timers that wait for it. */
     if (!is_refused) fsm_note_timer(fsm, timer, time_ms, is_kept ? ERROR_OK : reply->code, waits);
-}
-
-/* Runs the command of a timer that was taken from the queue. `bytes` is the size of the state
- * before that. */
-static enum error_code run_timer(struct fsm *fsm, const struct machine_entry *entry,
-                                 struct machine_timer *timer, uint64_t bytes, struct buffer *reply)
-{
-    /* Queries must see the entry that snapshots keep. */
-    const struct machine_entry last = fsm->entry;
-    const struct machine_entry own = {.index = entry->index,
-                                      .term = entry->term,
-                                      .time_ms = entry->time_ms,
-                                      .downtime_ms = entry->downtime_ms,
-                                      .fence_offset = entry->fence_offset,
-                                      .no_growth = entry->no_growth,
-                                      .seed = hash_pair(entry->seed ^ entry->index, timer->id)};
-    fsm->timer = timer->id;
-    fsm->due_ms = timer->due_ms;
-    const size_t reply_start = reply->size;
-    enum error_code code = fsm_apply(fsm, &own, timer->body, bytes, reply);
-    /* The host limits the sum of these. A command that a limit has stopped may have been in a
-     * walk over a Lua table, whose order differs between nodes, so it is charged all steps. */
-    timer->steps = fsm->budget.steps_max;
-    if (fsm->budget.stop == BUDGET_RUNS || fsm->budget.stop == BUDGET_REFUSED)
-        timer->steps -= (uint64_t)fsm->budget.steps_left;
-    fsm->timer = 0;
-    fsm->entry = last;
-    /* An interrupted command runs again, and a node without memory stops. */
-    if (code != ERROR_TIMEOUT && code != ERROR_INTERNAL)
-        settle(fsm, timer, entry->time_ms, &(struct reply){code, buffer_from(reply, reply_start)});
-    fsm->postponed = (struct fsm_postponed){.timer = code == ERROR_TIMEOUT, .bytes = bytes};
-    return code;
-}
-
-/* This makes two transactions, so that the timer is removed even if its command fails. */
-static enum error_code machine_fire(void *context, const struct machine_entry *entry, bool skip,
-                                    struct machine_timer *timer, struct buffer *reply)
-{
-    struct fsm *fsm = context;
-    uint64_t bytes = state_bytes(fsm->state);
-    if (fsm->postponed.timer) return run_timer(fsm, entry, timer, fsm->postponed.bytes, reply);
-    if (rows_due_ms(fsm) <= entry->time_ms) {
-        rows_expire(fsm, entry->index, timer);
-        return ERROR_OK;
-    }
-    const struct queued expiry = first_expiry(fsm), first = first_timer(fsm);
-    *timer = (struct machine_timer){.due_ms = expiry.due_ms};
-    if (expiry.due_ms <= entry->time_ms) {
-        state_begin(fsm->state);
-        bool done = expiry_fire(fsm, slice_from(expiry.key, 9));
-        state_commit(fsm->state);
-        state_pack(fsm->state, RECORDS_UNPACKED);
-        return done ? ERROR_OK : ERROR_TIMEOUT;
-    }
-    if (first.due_ms == MACHINE_NEVER) return ERROR_OK;
-    const struct slice value =
-        state_get(system_root_table(fsm, PART_QUEUE), state_key_string(first.key)).string;
-    state_begin(fsm->state);
-    take_timer(fsm, first.key, value, skip ? MACHINE_NEVER : entry->time_ms, timer);
-    state_commit(fsm->state);
-    if (skip) {
-        if (fsm_keeps_failures(fsm))
-            failures_keep(fsm, timer, entry->time_ms, slice_text(error_name(ERROR_COMMAND_FAILED)),
-                          slice_text("an operator skipped the entry in which this timer was due"));
-        reply_write_error(reply, ERROR_COMMAND_FAILED,
-                          "an operator skipped the entry, which ends this timer");
-        return ERROR_COMMAND_FAILED;
-    }
-    return run_timer(fsm, entry, timer, bytes, reply);
-}
-
-enum error_code fsm_try_timer(struct fsm *fsm, const struct machine_entry *entry, struct slice key,
-                              struct buffer *reply)
-{
-    const struct state_table *queue = system_root_table(fsm, PART_QUEUE);
-    const struct state_value value = queue ? state_get(queue, state_key_string(key)) : state_nil();
-    struct machine_timer timer;
-    if (value.type != STATE_STRING) return ERROR_NOT_FOUND;
-    state_begin(fsm->state);
-    take_timer(fsm, key, value.string, entry->time_ms, &timer);
-    state_commit(fsm->state);
-    return run_timer(fsm, entry, &timer, state_bytes(fsm->state), reply);
-}
-
-static uint64_t machine_advance(void *context, uint64_t time_ms, uint64_t downtime_ms,
-                                uint64_t timers_from_ms)
-{
-    struct fsm *fsm = context;
-    fsm->entry.time_ms = time_ms;
-    fsm->entry.downtime_ms = downtime_ms;
-    if (!state_system_root(fsm->state)) return MACHINE_NEVER;
-    const uint64_t rows_ms = rows_due_ms(fsm), keys_ms = first_expiry(fsm).due_ms;
-    uint64_t due_ms = first_timer(fsm).due_ms;
-    if (due_ms < timers_from_ms) due_ms = timers_from_ms;
-    if (due_ms > keys_ms) due_ms = keys_ms;
-    return due_ms < rows_ms ? due_ms : rows_ms;
-}
-
-static void machine_rewind(void *context, uint64_t back_ms)
-{
-    struct fsm *fsm = context;
-    if (!state_system_root(fsm->state)) return;
-    const uint64_t shift_ms = (uint64_t)system_root_integer(fsm, PART_SHIFT) + back_ms;
-    state_begin(fsm->state);
-    system_root_put(fsm, PART_SHIFT, state_integer((int64_t)shift_ms));
-    state_commit(fsm->state);
-}
-
-static struct machine_pending machine_pending(void *context)
-{
-    const struct fsm *fsm = context;
-    if (!state_system_root(fsm->state)) return (struct machine_pending){0};
-    return (struct machine_pending){state_count(system_root_table(fsm, PART_TIMERS)),
-                                    state_count(system_root_table(fsm, PART_EXPIRIES)),
-                                    (uint64_t)system_root_integer(fsm, PART_LAST_ID),
-                                    first_timer(fsm).due_ms,
-                                    builds_count(fsm),
-                                    fills_count(fsm)};
-}
-
-void fsm_machine_timers(struct machine *machine)
-{
-    machine->advance = machine_advance;
-    machine->fire = machine_fire;
-    machine->rewind = machine_rewind;
-    machine->pending = machine_pending;
 }

@@ -1,5 +1,5 @@
 /*
- * The imports that have begun and not ended, and the locks on the tables that they replace.
+ * The imports that have begun and not ended.
  *
  * The system root has a record for each, under the ctx.index of its first command. A backup with a
  * half imported table therefore has the record too. The fields of a record are:
@@ -20,14 +20,6 @@
 
 #define IMPORT_RECORD_DEPTH      3  /* in the system root */
 #define IMPORT_OVERDRAFT_PERCENT 10 /* An import may be the way to shrink a full state. */
-
-/* Returns the record at a position from 0, or null after the last one. */
-static const struct state_table *record_at(const struct fsm *fsm, uint64_t position)
-{
-    const struct state_table *records = system_root_table(fsm, PART_IMPORTS);
-    if (!records || position >= state_count(records)) return NULL;
-    return state_get_table(records, state_key_at(records, position));
-}
 
 /* ---- records ---- */
 
@@ -70,76 +62,10 @@ void unfinished_remove(struct fsm *fsm, int64_t id)
 
 void unfinished_write(const struct fsm *fsm, struct buffer *out)
 {
-    const struct state_table *record;
-    mp_write_array(out, (uint32_t)state_count(system_root_table(fsm, PART_IMPORTS)));
-    for (uint64_t i = 0; (record = record_at(fsm, i)) != NULL; i++)
-        state_encode(record, out);
-}
-
-/* ---- locks ---- */
-
-bool unfinished_has_locks(const struct fsm *fsm)
-{
-    const struct state_table *record;
-    for (uint64_t i = 0; (record = record_at(fsm, i)) != NULL; i++) {
-        if (state_get(record, state_key_text("tables")).type != STATE_NIL ||
-            state_get(record, state_key_text("keys")).type != STATE_NIL)
-            return true;
-    }
-    return false;
-}
-
-static void refuse(lua_State *L)
-{
-    fsm_of(L)->rows.missed_index[0] = '\0';
-    budget_end(L, BUDGET_REFUSED);
-}
-
-static struct state_value locks_below(struct state_value locks, struct state_key key)
-{
-    return locks.type == STATE_TABLE ? state_get(locks.table, key) : locks;
-}
-
-/* Returns the part of a record's `keys` that applies to a table of the state. */
-static struct state_value locks_of(const struct state_table *record,
-                                   const struct state_table *table)
-{
-    struct state_key key;
-    const struct state_table *parent = state_parent(table, &key);
-    if (parent) return locks_below(locks_of(record, parent), key);
-    return state_table_alive(table) ? state_get(record, state_key_text("keys")) : state_nil();
-}
-
-static bool are_rows_locked(const struct fsm *fsm, struct slice name)
-{
-    const struct state_table *record;
-    for (uint64_t i = 0; (record = record_at(fsm, i)) != NULL; i++) {
-        const struct state_value tables = state_get(record, state_key_text("tables"));
-        if (locks_below(tables, state_key_string(name)).type != STATE_NIL) return true;
-    }
-    return false;
-}
-
-void unfinished_check_rows(lua_State *L, struct slice name)
-{
-    if (fsm_of(L)->obeys_locks && are_rows_locked(fsm_of(L), name)) refuse(L);
-}
-
-void unfinished_check_use(lua_State *L, const struct state_table *table)
-{
-    const struct state_table *record;
-    for (uint64_t i = 0; (record = record_at(fsm_of(L), i)) != NULL; i++)
-        if (locks_of(record, table).type == STATE_BOOLEAN) refuse(L);
-}
-
-void unfinished_check_whole(lua_State *L, const struct state_table *table,
-                            const struct state_key *key)
-{
-    const struct state_table *record;
-    for (uint64_t i = 0; (record = record_at(fsm_of(L), i)) != NULL; i++) {
-        const struct state_value locks = locks_of(record, table);
-        if ((key ? locks_below(locks, *key) : locks).type != STATE_NIL) refuse(L);
-    }
+    const struct state_table *records = system_root_table(fsm, PART_IMPORTS);
+    mp_write_array(out, (uint32_t)state_count(records));
+    for (uint64_t i = 0; i < state_count(records); i++)
+        state_encode(state_get_table(records, state_key_at(records, i)), out);
 }
 
 /* ---- deploys ---- */
@@ -176,13 +102,13 @@ enum error_code unfinished_admit_deploy(const struct fsm *fsm, const struct fsm 
 {
     struct slice module;
     const struct sql_table *table;
-    if (!unfinished_has_locks(fsm)) return ERROR_OK;
+    if (!locks_exist(fsm)) return ERROR_OK;
     if (next->version != fsm->version) return reject_change(error, "the version", slice_text(""));
     if (find_converted_module(fsm, next, &module))
         return reject_change(error, "the version of the module ", module);
     for (size_t i = 0; (table = rows_table_at(&fsm->tables, i)) != NULL; i++) {
         const struct sql_table *match = rows_match_table(&fsm->tables, table, &next->tables);
-        if (match && !slice_equal(match->name, table->name) && are_rows_locked(fsm, table->name))
+        if (match && !slice_equal(match->name, table->name) && locks_cover_rows(fsm, table->name))
             return reject_change(error, "the name of the table ", table->name);
     }
     return ERROR_OK;

@@ -191,7 +191,7 @@ static void reject_duplicate(lua_State *L, const struct state_table *table, stru
 void fsm_assign(lua_State *L, struct state_table *table, struct state_key key, int at)
 {
     struct state_value value = tree_value(L, at);
-    if (fsm_of(L)->obeys_locks) unfinished_check_whole(L, table, &key);
+    if (fsm_of(L)->obeys_locks) locks_check_whole(L, table, &key);
     fsm_expect_value(L, table, key);
     if (value.type != STATE_TABLE) {
         if (value.type != STATE_NIL) reject_duplicate(L, table, key);

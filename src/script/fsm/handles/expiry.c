@@ -273,6 +273,17 @@ void expiry_rotate(lua_State *L, const struct state_table *table, struct state_r
         move_with_elements(L, table, (struct reordering){.range = rotation});
 }
 
+/* The expiries follow the timers in the queue (features/timers.c). */
+uint64_t expiry_first(const struct fsm *fsm, struct slice *path)
+{
+    const struct state_table *queue = system_root_table(fsm, PART_QUEUE);
+    const uint64_t timers = state_count(system_root_table(fsm, PART_TIMERS));
+    if (state_count(queue) == timers) return MACHINE_NEVER;
+    const struct slice key = state_key_at(queue, timers).string;
+    *path = slice_from(key, 9);
+    return system_root_replicated_ms(fsm, get_big_endian(key.data + 1));
+}
+
 /* Deleting a key removes its expiry, so the key still exists. */
 bool expiry_fire(struct fsm *fsm, struct slice path)
 {
@@ -305,10 +316,10 @@ int fsm_expire(lua_State *L)
     luaL_argcheck(L, !is_plain, 1, "store this table, or a copy(t), in the state first");
     struct state_table *table = fsm_check_writable(L, 1);
     struct state_key key = check_key(L);
-    if (fsm->obeys_locks) unfinished_check_whole(L, table, &key);
+    if (fsm->obeys_locks) locks_check_whole(L, table, &key);
     luaL_argexpected(L, !lua_isnone(L, 3), 3, "a time in milliseconds since 1970, or nil,");
     struct state_value time =
-        lua_isnil(L, 3) ? state_nil() : state_integer((int64_t)timers_check_ms(L, 3));
+        lua_isnil(L, 3) ? state_nil() : state_integer((int64_t)fsm_check_ms(L, 3));
     bool there = state_get(table, key).type != STATE_NIL;
     uint64_t before = state_written(fsm->state);
     if (there && time.type != STATE_NIL && (uint64_t)time.integer <= fsm->entry.time_ms) {
@@ -330,7 +341,7 @@ int fsm_expires(lua_State *L)
     struct fsm *fsm = fsm_of(L);
     const struct state_table *table = fsm_table_of(L, 1);
     struct state_key key = check_key(L);
-    if (fsm->obeys_locks) unfinished_check_whole(L, table, &key);
+    if (fsm->obeys_locks) locks_check_whole(L, table, &key);
     if (state_reading) state_read_key(table, key);
     struct slice path = find_path(fsm, table, &key);
     budget_charge_bytes(L, path.size);

@@ -133,6 +133,25 @@ void fsm_charge_rejected(lua_State *L, int at)
     budget_interrupt(budget);
 }
 
+static bool is_plain(lua_State *L, int at)
+{
+    budget_charge(L, fsm_class_steps(L, at));
+    return value_is_plain(L, at);
+}
+
+void fsm_encode_plain(lua_State *L, int at, struct buffer *out)
+{
+    struct fsm *fsm = fsm_of(L);
+    size_t before = out->size;
+    struct value_rules rules = {
+        .foreign = fsm_encode_handle,
+        .bytes_max = before + fsm->budget.block_max,
+        .accepts = is_plain,
+    };
+    value_encode_with(L, at, out, &rules);
+    budget_charge_bytes(L, out->size - before);
+}
+
 /* Runs in protected mode. Its arguments are a value and the buffer that gets its bytes. */
 static int encode_protected(lua_State *L)
 {

@@ -81,6 +81,16 @@ struct state_table *fsm_follow_link(const struct fsm *fsm, struct state_table *t
 
 /* ---- making handles ---- */
 
+/* query_memory_max belongs to the cluster, and may be too high for this node. It also leaves out
+ * the handles, which take several times as much as their Lua values. So the values and the handles
+ * together must also fit into a quarter of this node's memory. A limit of 0 would mean none. */
+void fsm_limit_query_memory(struct fsm *fsm)
+{
+    const uint64_t handles = fsm->handle_count * (sizeof(struct fsm_handle) + state_proxy_bytes());
+    const uint64_t both = memory_fraction(4, handles + fsm->settings.query_memory_max);
+    fsm->budget.memory_max = both > handles ? both - handles : 1;
+}
+
 static struct fsm_handle *add_handle(struct fsm *fsm, struct state_table *table)
 {
     uint32_t number = fsm->free_handle;

@@ -30,7 +30,7 @@ void fsm_add_link(struct fsm *fsm, struct state_table *placeholder, struct state
  * is far too large is never made. */
 static struct state_table *copy_within_limits(lua_State *L, const struct state_table *table)
 {
-    if (fsm_of(L)->obeys_locks) unfinished_check_whole(L, table, NULL);
+    if (fsm_of(L)->obeys_locks) locks_check_whole(L, table, NULL);
     budget_charge(L, state_size_deep(table) / MEMORY_PER_STEP);
     return state_copy(table);
 }

@@ -23,7 +23,7 @@ struct state_table *fsm_table_of(lua_State *L, int at)
 struct state_table *fsm_check_table(lua_State *L, int at)
 {
     struct state_table *table = fsm_table_of(L, at);
-    if (fsm_of(L)->obeys_locks) unfinished_check_whole(L, table, NULL);
+    if (fsm_of(L)->obeys_locks) locks_check_whole(L, table, NULL);
     if (state_reading) state_read_range(table, NULL);
     return table;
 }
@@ -41,7 +41,7 @@ static void push_value(struct fsm *fsm, struct state_value value)
 {
     fsm->reads++;
     if (tree_push_plain(fsm->L, value)) return;
-    if (fsm->obeys_locks) unfinished_check_use(fsm->L, value.table);
+    if (fsm->obeys_locks) locks_check_use(fsm->L, value.table);
     fsm_push_table(fsm, value.table);
 }
 
@@ -160,7 +160,7 @@ INLINE_CALLS int fsm_handle_index(lua_State *L)
     if (state_reading) state_read_key(table, key);
     const struct state_value value = state_get(table, key);
     /* An import may not have created its table yet. */
-    if (fsm_of(L)->obeys_locks && value.type != STATE_TABLE) unfinished_check_whole(L, table, &key);
+    if (fsm_of(L)->obeys_locks && value.type != STATE_TABLE) locks_check_whole(L, table, &key);
     push_value(fsm_of(L), value);
     return 1;
 }
@@ -280,7 +280,7 @@ static void push_walk(lua_State *L, struct walk *walk, const struct state_range 
                       lua_CFunction step)
 {
     state_scan(&walk->cursor, fsm_table_of(L, 1), range);
-    if (fsm_of(L)->obeys_locks) unfinished_check_whole(L, walk->cursor.table, NULL);
+    if (fsm_of(L)->obeys_locks) locks_check_whole(L, walk->cursor.table, NULL);
     if (state_reading) state_read_range(walk->cursor.table, range);
     lua_pushvalue(L, 3);
     lua_pushvalue(L, 1);
@@ -341,7 +341,7 @@ static int walk_range(lua_State *L)
 static const struct state_table *ranked_table(lua_State *L, int at)
 {
     const struct state_table *table = sandbox_is_handle(L, at) ? fsm_table_of(L, at) : NULL;
-    if (table && fsm_of(L)->obeys_locks) unfinished_check_whole(L, table, NULL);
+    if (table && fsm_of(L)->obeys_locks) locks_check_whole(L, table, NULL);
     return table;
 }
 
@@ -373,7 +373,7 @@ static void rotate(lua_State *L, struct state_table *table, lua_Integer first, l
 static struct state_table *check_movable(lua_State *L)
 {
     struct state_table *table = fsm_check_writable(L, 1);
-    if (fsm_of(L)->obeys_locks) unfinished_check_whole(L, table, NULL);
+    if (fsm_of(L)->obeys_locks) locks_check_whole(L, table, NULL);
     return table;
 }
 

@@ -609,7 +609,7 @@ static enum error_code take_step(struct fsm *fsm, struct fill fill,
         char text[FSM_MESSAGE_MAX];
         key_set(&failed_key, buffer_slice(&batch.low));
         buffer_clear(&message);
-        failures_write_portable(&message, slice_text(fsm_failure_text(fsm, text)));
+        fsm_write_portable(&message, slice_text(fsm_failure_text(fsm, text)));
         mp_read_string(&(struct mp_reader){message.data, message.data + message.size}, &error);
         code = try_batch(fsm, &batch, batch.count);
     }

@@ -135,7 +135,7 @@ struct slice rows_scan(lua_State *L, const struct sql_table *table, const struct
 }
 
 /* Makes a live query run again when a row changes whose key begins with rows.low. A change of many
- * rows is announced under the name of the table (notify_readers in tables.c). */
+ * rows is announced under the name of the table (notify_readers in core/transaction.c). */
 static void depend_on_prefix(struct fsm *fsm, const struct sql_table *table)
 {
     if (!state_reading) return;

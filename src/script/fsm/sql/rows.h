@@ -38,8 +38,6 @@ void fills_complete(lua_State *L, const struct sql_table *table, struct mp_item 
 /* ---- tables.c ---- */
 /* Returns the schema, which is an empty map if there are no tables. */
 struct slice rows_schema_map(const struct fsm *fsm);
-/* Returns the buffer to which the caller appends one change of the entry at `index`. */
-struct buffer *rows_begin_change(struct fsm *fsm, uint64_t index);
 
 /* ---- writes.c ---- */
 /* These functions raise errors, and need the name of the table as argument 1. */

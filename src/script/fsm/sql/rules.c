@@ -321,7 +321,7 @@ static void check_parents(lua_State *L, const struct sql_table *table, struct sl
         budget_charge(L, table->column_count);
         if (keeps_parent(fsm, table, column, row, old)) continue;
         if (fsm->obeys_locks && write_parent_key(fsm, &fsm->rows.temporary[0], table, column, row))
-            unfinished_check_rows(L, column->references);
+            locks_check_rows(L, column->references);
         if (rows_has_parent(L, table, column, row)) continue;
         const struct slice key = write_primary_key(&fsm->rows.temporary[0], table, row);
         buffer_append_format(begin_message(fsm, table, key),
@@ -507,7 +507,7 @@ static void blame_children(struct fsm *fsm)
 static void search_column(lua_State *L, struct search *search, const struct parents *parents,
                           const struct sql_table *table, uint32_t column)
 {
-    unfinished_check_rows(L, table->name); /* An import may still bring children. */
+    locks_check_rows(L, table->name); /* An import may still bring children. */
     struct fsm_child_scan *scan = &fsm_of(L)->rows.child_scan;
     const struct sql_index *index = index_of_children(L, table, column);
     struct row_page page = {.size = 2}; /* It grows with each lookup. */

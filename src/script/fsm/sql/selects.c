@@ -10,8 +10,6 @@
 
 #include <assert.h>
 
-#define NOT_IN_BATCH "this port cannot run a SELECT: use HTTP or msgpack-RPC"
-
 /* Stands in for a query of the app, and returns its checked arguments. Only a batch passes a fourth
  * argument. */
 static int return_arguments(lua_State *L)
@@ -19,32 +17,6 @@ static int return_arguments(lua_State *L)
     if (lua_gettop(L) > 3) return luaL_error(L, NOT_IN_BATCH);
     lua_settop(L, 2);
     return 1;
-}
-
-void fsm_end_check(lua_State *L, int at, const struct fsm_call *call)
-{
-    assert(fsm_of(L)->mode == FSM_QUERY);
-    assert(call->function->rule != NULL); /* fsm_mark_checks requires declared arguments. */
-    if (call->has_database) luaL_error(L, NOT_IN_BATCH);
-    if (!lua_toboolean(L, at)) {
-        const char *name = value_push_text(L, call->name);
-        lua_createtable(L, 0, 3);
-        lua_pushinteger(L, 403);
-        lua_setfield(L, -2, "status");
-        lua_pushliteral(L, "not_allowed");
-        lua_setfield(L, -2, "code");
-        lua_pushfstring(L, "the check of %s has not allowed this call", name);
-        lua_setfield(L, -2, "message");
-        lua_error(L);
-    }
-    if (!lua_isboolean(L, at))
-        luaL_error(L, "the check of %s returned a %s: return true to allow the SELECT",
-                   value_push_text(L, call->name), luaL_typename(L, at));
-    /* The check may have changed its own copy of the arguments. */
-    const char *objection = fsm_push_declared_arguments(L, call->function, call->arguments);
-    if (objection) luaL_error(L, "%s", objection);
-    lua_replace(L, at);
-    lua_settop(L, at + 1);
 }
 
 /* If the value on top is a table, replaces it by a shallow copy and returns true. */

@@ -1,9 +1,5 @@
 /*
- * The app's SQL tables: their declaration in fsm.sql, the changes of an entry, and retention.
- *
- * The changes of a transaction are appended to those of its entry, and cut off again if it fails.
- * If it commits, they go into a hash in the system root (system_root.c). So nodes that have
- * written other rows have different states.
+ * The app's SQL tables: their declaration in fsm.sql, changes of the schema, and retention.
  *
  * Retention needs no column and no index of its own. For each table with keep_ms the system root
  * has marks, time -> index: the rows up to that `_index` were written by that time. A mark is due
@@ -11,15 +7,9 @@
  */
 #include "script/fsm/sql/rows.h"
 
-#include "base/hash.h"
 #include "script/values.h"
-#include "state/readers.h"
 
 #include <assert.h>
-
-/* An SQL table has about this many marks, so rows expire up to keep_ms / 1000 late. */
-#define MARKS_MAX   1000
-#define MARK_MS_MIN 100
 
 /* ---- the declaration ---- */
 
@@ -31,12 +21,6 @@ static size_t table_count(const struct fsm *fsm)
 static struct sql_table *table_at(const struct fsm *fsm, size_t position)
 {
     return (struct sql_table *)(void *)fsm->tables.data + position;
-}
-
-struct slice fsm_schema(const struct fsm *fsm)
-{
-    struct slice schema;
-    return mp_map_get(fsm_sql(fsm), "tables", &schema) ? schema : (struct slice){0};
 }
 
 void fsm_take_sql(lua_State *L, int module)
@@ -54,45 +38,6 @@ void fsm_take_sql(lua_State *L, int module)
 }
 
 /* ---- the changes of an entry ---- */
-
-struct buffer *rows_begin_change(struct fsm *fsm, uint64_t index)
-{
-    assert(fsm->mode != FSM_QUERY);
-    if (fsm->rows.overlay.entry_index != index) fsm->rows.committed_puts = 0;
-    return overlay_begin_change(&fsm->rows.overlay, index);
-}
-
-void rows_truncate(struct fsm_rows *rows, size_t size)
-{
-    overlay_truncate(&rows->overlay, size);
-    record_note_truncation(&rows->record, size);
-}
-
-void rows_roll_back(struct fsm *fsm, size_t size, uint64_t puts)
-{
-    rows_truncate(&fsm->rows, size);
-    fsm->rows.puts = puts;
-    if (!rows_are_pending(fsm)) rows_end(fsm, false);
-}
-
-void rows_deinit(struct fsm_rows *rows)
-{
-    overlay_deinit(&rows->overlay);
-    buffer_deinit(&rows->record.bytes);
-    buffer_deinit(&rows->low);
-    buffer_deinit(&rows->high);
-    buffer_deinit(&rows->row);
-    buffer_deinit(&rows->value);
-    for (size_t i = 0; i < sizeof rows->temporary / sizeof *rows->temporary; i++)
-        buffer_deinit(&rows->temporary[i]);
-    buffer_deinit(&rows->change);
-    buffer_deinit(&rows->old_row);
-    buffer_deinit(&rows->child_scan.low);
-    buffer_deinit(&rows->child_scan.high);
-    buffer_deinit(&rows->child_scan.key);
-    buffer_deinit(&rows->child_scan.parent);
-    *rows = (struct fsm_rows){0};
-}
 
 static size_t machine_follow_rows(void *context, const struct row_source *file)
 {
@@ -116,55 +61,6 @@ static struct slice machine_reads(void *context, uint64_t index)
 {
     const struct read_record *record = &((const struct fsm *)context)->rows.record;
     return record->index == index ? buffer_slice(&record->bytes) : (struct slice){0};
-}
-
-static void set_mark(struct fsm *fsm, const struct sql_table *table)
-{
-    uint64_t gap_ms =
-        table->keep_ms / MARKS_MAX > MARK_MS_MIN ? table->keep_ms / MARKS_MAX : MARK_MS_MIN;
-    uint64_t time_ms =
-        (system_root_stored_ms(fsm, fsm->entry.time_ms) + gap_ms - 1) / gap_ms * gap_ms;
-    struct state_table *marks = state_make_table(fsm->state, system_root_table(fsm, PART_MARKS),
-                                                 state_key_string(table->name));
-    state_put(fsm->state, marks, state_key_integer((int64_t)time_ms),
-              state_integer((int64_t)(fsm->entry.index + fsm->entry.fence_offset)));
-}
-
-/* Notifies the live queries that have read a key which the open transaction changes. They depend on
- * the keys that they read, and on the name of the table (reads.c). */
-static void notify_readers(void *state, struct slice key)
-{
-    state_readers_touch(state, state_system_root(state), state_key_string(key));
-}
-
-/* The hash and the marks are written after the state's size was checked, so a full state does not
- * stop rows. */
-void rows_end(struct fsm *fsm, bool commits)
-{
-    struct fsm_rows *rows = &fsm->rows;
-    if (commits) {
-        assert(fsm->mode == FSM_IDLE); /* No script can commit its own transaction. */
-        assert(rows_are_pending(fsm));
-        system_root_extend(fsm, PART_MARKS);
-        uint64_t hash = (uint64_t)system_root_integer(fsm, PART_ROWS_HASH);
-        const struct slice added =
-            buffer_from(&rows->overlay.changes, rows->overlay.committed_size);
-        hash = hash_seeded(added.data, added.size, hash);
-        system_root_put(fsm, PART_ROWS_HASH, state_integer((int64_t)hash));
-        if (rows->has_live_readers)
-            overlay_visit_keys(&rows->overlay, &fsm->tables, notify_readers, fsm->state);
-        overlay_commit(&rows->overlay);
-        rows->committed_puts += rows->puts;
-    } else {
-        rows_truncate(rows, rows->overlay.committed_size);
-    }
-    for (size_t i = 0; i < table_count(fsm); i++) {
-        struct sql_table *table = table_at(fsm, i);
-        if (commits && table->needs_mark && table->keep_ms > 0) set_mark(fsm, table);
-        table->needs_mark = false;
-    }
-    assert(!rows_are_pending(fsm));
-    rows->puts = 0;
 }
 
 /* ---- another schema ---- */

@@ -26,7 +26,7 @@ void rows_encode_arguments(lua_State *L, const struct sql_table *table, uint32_t
                            struct mp_reader *reader)
 {
     struct fsm *fsm = fsm_of(L);
-    unfinished_check_rows(L, table->name);
+    locks_check_rows(L, table->name);
     budget_charge(L, FSM_ITEM_STEPS * (1 + table->column_count));
     buffer_clear(&fsm->scratch);
     for (int at = 2; at < 2 + count; at++) {

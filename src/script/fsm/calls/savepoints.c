@@ -1,5 +1,5 @@
 /*
- * The C support for an app's modules: savepoints, a stop that no pcall catches, and the functions
+ * Calls within a call: savepoints, a stop that no pcall catches, and the functions
  * from which lua/moonclave/modules/app.lua builds fsm.use. Each protected call here has the
  * arguments and the results of xpcall.
  */
@@ -206,23 +206,4 @@ int fsm_prepare_call(lua_State *L)
     lua_pushnil(L);
     lua_pushfstring(L, "%s", objection);
     return 2;
-}
-
-int fsm_assemble(lua_State *L, int app)
-{
-    lua_newtable(L);
-    const int assembly = lua_gettop(L);
-    fsm_of(L)->on_deploy = 0;
-    if (luaL_getmetafield(L, app, "__assemble") == LUA_TNIL) return assembly;
-    lua_pushvalue(L, assembly);
-    fsm_push_context(L);
-    lua_pushcfunction(L, fsm_prepare_call);
-    lua_pushcfunction(L, fsm_call_read_only);
-    lua_pushinteger(L, (lua_Integer)fsm_of(L)->settings.level);
-    const bool has_dormant_data = fsm_of(L)->settings.level >= LEVEL_REPAIRS;
-    if (has_dormant_data) lua_pushcfunction(L, fsm_module_context);
-    lua_call(L, 5 + has_dormant_data, 0);
-    lua_getfield(L, assembly, "on_deploy");
-    fsm_of(L)->on_deploy = luaL_ref(L, LUA_REGISTRYINDEX);
-    return assembly;
 }

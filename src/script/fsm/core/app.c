@@ -1,0 +1,195 @@
+/*
+ * The loaded app: its names and declarations, and the files of the Lua library that work on them.
+ * load.c fills in the struct.
+ */
+#include "script/fsm/internal.h"
+
+#include "base/memory.h"
+#include "script/library.h"
+#include "script/values.h"
+
+#include <assert.h>
+#include <stdlib.h>
+
+/* ---- names ---- */
+
+/* Shorter names come first, so that most comparisons read no bytes. */
+static inline int compare_names(const void *a, const void *b)
+{
+    const struct slice *first = a, *second = b;
+    if (first->size != second->size) return first->size < second->size ? -1 : 1;
+    return slice_compare(*first, *second);
+}
+
+struct fsm_function *fsm_find(const struct fsm_functions *functions, struct slice name)
+{
+    if (functions->count == 0) return NULL;
+    return bsearch(&name, functions->all, functions->count, sizeof *functions->all, compare_names);
+}
+
+bool fsm_has_command(const struct fsm *fsm, struct slice name)
+{
+    return fsm_find(&fsm->commands, name) != NULL;
+}
+
+bool fsm_has_query(const struct fsm *fsm, struct slice name)
+{
+    return fsm_find(&fsm->queries, name) != NULL;
+}
+
+struct slice fsm_types(const struct fsm *fsm)
+{
+    struct slice types;
+    return mp_map_get(buffer_slice(&fsm->types), "types", &types) ? types : slice_text("\x80");
+}
+
+int64_t fsm_version(const struct fsm *fsm)
+{
+    return fsm->version;
+}
+
+struct slice fsm_sql(const struct fsm *fsm)
+{
+    return buffer_slice(&fsm->sql);
+}
+
+struct slice fsm_names(const struct fsm *fsm)
+{
+    return buffer_slice(&fsm->names);
+}
+
+struct slice fsm_dispatching(const struct fsm *fsm)
+{
+    return buffer_slice(&fsm->dispatching);
+}
+
+bool fsm_dispatches(const struct fsm *fsm, struct slice name)
+{
+    struct mp_reader reader = mp_reader_of(fsm_dispatching(fsm));
+    struct slice listed;
+    (void)mp_read_map(&reader, &(uint32_t){0});
+    while (mp_read_string(&reader, &listed) && mp_skip(&reader, NULL)) {
+        if (slice_equal(name, listed)) return true;
+    }
+    return false;
+}
+
+void fsm_each_stats(const struct fsm *fsm, stats_visit *visit, void *context)
+{
+    for (size_t i = 0; i < fsm->commands.count; i++)
+        visit(context, "command", fsm->commands.all[i].name, &fsm->commands.all[i].stats);
+    for (size_t i = 0; i < fsm->queries.count; i++)
+        visit(context, "query", fsm->queries.all[i].name, &fsm->queries.all[i].stats);
+}
+
+void fsm_clear_names(struct fsm *fsm)
+{
+    buffer_clear(&fsm->names);
+    buffer_clear(&fsm->types);
+    buffer_clear(&fsm->sql);
+    buffer_clear(&fsm->tables);
+    buffer_clear(&fsm->dormant);
+    fsm->has_stored_schema = false;
+    buffer_clear(&fsm->extension);
+    buffer_clear(&fsm->dispatching);
+    mp_write_map(&fsm->dispatching, 0);
+    buffer_clear(&fsm->places);
+    buffer_clear(&fsm->arguments);
+    fsm->fills = 0;
+    fsm->commands.count = fsm->queries.count = 0;
+    fsm->heaviest = (struct fsm_heaviest){.name = slice_text("")};
+    struct mp_map map = mp_map_begin(&fsm->names);
+    mp_write_array(mp_put(&map, "commands"), 0);
+    mp_write_array(mp_put(&map, "queries"), 0);
+}
+
+struct slice fsm_schema(const struct fsm *fsm)
+{
+    struct slice schema;
+    return mp_map_get(fsm_sql(fsm), "tables", &schema) ? schema : (struct slice){0};
+}
+
+/* Lists the functions of a table from take_functions, whose names are under `kind` in
+ * fsm->names. */
+void app_list_functions(lua_State *L, int table, const char *kind, struct fsm_functions *functions)
+{
+    struct mp_reader names;
+    uint32_t count = mp_get_array(fsm_names(fsm_of(L)), kind, &names);
+    functions->all = memory_resize(functions->all, count, sizeof *functions->all);
+    lua_rawgeti(L, LUA_REGISTRYINDEX, table);
+    for (uint32_t i = 0; i < count; i++) {
+        struct slice name;
+        mp_read_string(&names, &name);
+        value_push_text(L, name);
+        lua_rawget(L, -2);
+        functions->all[i] =
+            (struct fsm_function){.name = name, .reference = luaL_ref(L, LUA_REGISTRYINDEX)};
+    }
+    lua_pop(L, 1);
+    qsort(functions->all, count, sizeof *functions->all, compare_names);
+    functions->count = count;
+}
+
+/* ---- the Lua library ---- */
+
+/* `require` for the files of the Lua library. It runs a file each time. */
+static int require_library(lua_State *L)
+{
+    library_push(L, lua_pushfstring(L, "%s.lua", luaL_gsub(L, lua_tostring(L, 1), ".", "/")));
+    lua_call(L, 0, 1);
+    return 1;
+}
+
+bool fsm_convert(const struct fsm *fsm, const char *file, const char *name, struct buffer *bytes,
+                 struct slice *why)
+{
+    struct heap heap = {0};
+    struct mp_reader reader = mp_reader_of(buffer_slice(bytes));
+    /* The heap has no limit, so only a mistake in the value raises an error. */
+    lua_State *L = lua_newstate(heap_allocate, &heap);
+    library_open_pure(L, true);
+    lua_register(L, "require", require_library);
+    library_push(L, file);
+    value_push_object_function(L);
+    lua_call(L, 1, 1);
+    if (name) lua_getfield(L, -1, name);
+    value_push_data(L, &reader);
+    lua_pushinteger(L, (lua_Integer)fsm->settings.level);
+    (void)lua_pcall(L, 2, 1, 0); /* The result or the error is on top. */
+    buffer_clear(bytes);
+    value_encode(L, -1, bytes);
+    lua_close(L);
+    reader = mp_reader_of(buffer_slice(bytes));
+    return !mp_read_string(&reader, why);
+}
+
+static int append_dump(lua_State *L, const void *bytes, size_t size, void *out)
+{
+    (void)L;
+    buffer_append(out, bytes, size);
+    return 0;
+}
+
+/* Replaces the function on top by a copy without debug information. */
+static void strip_lines(lua_State *L)
+{
+    struct buffer dump = {0};
+    lua_dump(L, append_dump, &dump, true);
+    lua_pop(L, 1);
+    const int status = luaL_loadbufferx(L, (const char *)dump.data, dump.size, "=?", "b");
+    buffer_deinit(&dump);
+    if (status != LUA_OK) lua_error(L);
+}
+
+void fsm_push_library(lua_State *L, const char *file)
+{
+    /* The comments may differ between releases of one level. So the text costs no steps, and no
+     * error can name one of its lines. */
+    budget_of(L)->compiling = true;
+    const bool is_found = library_push(L, file);
+    assert(is_found);
+    strip_lines(L);
+    budget_of(L)->compiling = false;
+    lua_getfield(L, LUA_REGISTRYINDEX, ORIGINAL_GLOBALS);
+    lua_setupvalue(L, -2, 1);
+}

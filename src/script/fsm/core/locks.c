@@ -1,0 +1,81 @@
+/*
+ * The locks on the tables that an import is replacing. features/unfinished.c keeps them in the
+ * records of the imports, and describes those.
+ *
+ * A command that reads or writes a locked table is refused like one that needs an unfinished index,
+ * so clients, timers and workflows try again. A read counts, because a command that misses a row
+ * for the moment would make a lasting decision. Queries, deploys, fills and imports are not locked
+ * out.
+ */
+#include "script/fsm/internal.h"
+
+/* Returns the record at a position from 0, or null after the last one. */
+static const struct state_table *record_at(const struct fsm *fsm, uint64_t position)
+{
+    const struct state_table *records = system_root_table(fsm, PART_IMPORTS);
+    if (!records || position >= state_count(records)) return NULL;
+    return state_get_table(records, state_key_at(records, position));
+}
+
+bool locks_exist(const struct fsm *fsm)
+{
+    const struct state_table *record;
+    for (uint64_t i = 0; (record = record_at(fsm, i)) != NULL; i++) {
+        if (state_get(record, state_key_text("tables")).type != STATE_NIL ||
+            state_get(record, state_key_text("keys")).type != STATE_NIL)
+            return true;
+    }
+    return false;
+}
+
+static void refuse(lua_State *L)
+{
+    fsm_of(L)->rows.missed_index[0] = '\0';
+    budget_end(L, BUDGET_REFUSED);
+}
+
+static struct state_value locks_below(struct state_value locks, struct state_key key)
+{
+    return locks.type == STATE_TABLE ? state_get(locks.table, key) : locks;
+}
+
+/* Returns the part of a record's `keys` that applies to a table of the state. */
+static struct state_value locks_of(const struct state_table *record,
+                                   const struct state_table *table)
+{
+    struct state_key key;
+    const struct state_table *parent = state_parent(table, &key);
+    if (parent) return locks_below(locks_of(record, parent), key);
+    return state_table_alive(table) ? state_get(record, state_key_text("keys")) : state_nil();
+}
+
+bool locks_cover_rows(const struct fsm *fsm, struct slice name)
+{
+    const struct state_table *record;
+    for (uint64_t i = 0; (record = record_at(fsm, i)) != NULL; i++) {
+        const struct state_value tables = state_get(record, state_key_text("tables"));
+        if (locks_below(tables, state_key_string(name)).type != STATE_NIL) return true;
+    }
+    return false;
+}
+
+void locks_check_rows(lua_State *L, struct slice name)
+{
+    if (fsm_of(L)->obeys_locks && locks_cover_rows(fsm_of(L), name)) refuse(L);
+}
+
+void locks_check_use(lua_State *L, const struct state_table *table)
+{
+    const struct state_table *record;
+    for (uint64_t i = 0; (record = record_at(fsm_of(L), i)) != NULL; i++)
+        if (locks_of(record, table).type == STATE_BOOLEAN) refuse(L);
+}
+
+void locks_check_whole(lua_State *L, const struct state_table *table, const struct state_key *key)
+{
+    const struct state_table *record;
+    for (uint64_t i = 0; (record = record_at(fsm_of(L), i)) != NULL; i++) {
+        const struct state_value locks = locks_of(record, table);
+        if ((key ? locks_below(locks, *key) : locks).type != STATE_NIL) refuse(L);
+    }
+}
