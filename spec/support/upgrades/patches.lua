@@ -11,7 +11,7 @@ return {
       "(level_newest%(void%))%s*%b{}",
       "%1 { return " .. LEVEL + 1 .. "; }",
     },
-    { "src/script/pure.c", '#include "script/pure.h"', '%0\n#include "script/fsm/internal.h"' },
+    { "src/script/pure.c", '#include "script/pure.h"', '%0\n#include "script/fsm/core/core.h"' },
     {
       "src/script/pure.c",
       '"the text is not JSON"',

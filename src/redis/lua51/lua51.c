@@ -383,12 +383,12 @@ void lua51_provide(lua_State *L, const char *name)
         {"globals", module_globals}, {"keys", module_keys},      {"sha1", lua51_sha1},
         {"strings", lua51_strings},  {"unknown", lua51_unknown}, {NULL, NULL},
     };
-    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm_of(L)->modules);
+    app_push(L, APP_LOADED_MODULES);
     int modules = lua_gettop(L);
     if (lua_getfield(L, modules, name) != LUA_TNIL) return;
     for (int slot = 0; slot < SLOT_COUNT; slot++) {
         lua_pushliteral(L, "");
-        fsm_of(L)->lua51_slots[slot] = luaL_ref(L, LUA_REGISTRYINDEX);
+        fsm_of(L)->extension->slots[slot] = luaL_ref(L, LUA_REGISTRYINDEX);
     }
     lua51_cache_open(L);
     lua51_tables_open(L);

@@ -9,7 +9,10 @@
 #ifndef MOONCLAVE_REDIS_LUA51_LUA51_H
 #define MOONCLAVE_REDIS_LUA51_LUA51_H
 
-#include "script/fsm/internal.h"
+#include "redis/machine/data.h"
+#include "script/fsm/calls/calls.h"
+#include "script/fsm/core/app.h"
+#include "script/fsm/handles/handles.h"
 #include "script/sandbox/math.h"
 #include "script/values.h"
 
@@ -18,32 +21,13 @@
 #define LUA51_VALUES_MAX 8000 /* the most values on the stack of a C function in Lua 5.1 */
 #define LUA51_DEPTH_MAX  1000 /* the deepest nesting of JSON and msgpack */
 
-/* Values in the registry, where frozen.c does not look. Only the cache carries anything to the next
- * call. */
-enum lua51_slot {
-    SLOT_RUN,              /* the first argument of the running lua51.call; false: none runs */
-    SLOT_ENVIRONMENT,      /* a facade, which shows the globals of the running call */
-    SLOT_LIBRARIES,        /* the libraries that lua51.globals adds */
-    SLOT_SHARED_METATABLE, /* the metatable of a script's table that has nothing to remember */
-    SLOT_CACHE,
-    SLOT_SEED, /* of math.random; false: the script has set none */
-    /* the metatables of all strings and all numbers, outside of a script and within */
-    SLOT_STRINGS_APP,
-    SLOT_STRINGS,
-    SLOT_NUMBERS_APP,
-    SLOT_NUMBERS,
-    SLOT_TEXT, /* any string */
-    SLOT_COUNT
-};
-_Static_assert(SLOT_COUNT == sizeof((struct fsm *)0)->lua51_slots / sizeof(int),
-               "each slot has a reference");
 static inline int lua51_get(lua_State *L, enum lua51_slot slot)
 {
-    return lua_rawgeti(L, LUA_REGISTRYINDEX, fsm_of(L)->lua51_slots[slot]);
+    return lua_rawgeti(L, LUA_REGISTRYINDEX, fsm_of(L)->extension->slots[slot]);
 }
 static inline void lua51_set(lua_State *L, enum lua51_slot slot)
 {
-    lua_rawseti(L, LUA_REGISTRYINDEX, fsm_of(L)->lua51_slots[slot]);
+    lua_rawseti(L, LUA_REGISTRYINDEX, fsm_of(L)->extension->slots[slot]);
 }
 
 /* ---- lua51.c ---- */

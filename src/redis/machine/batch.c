@@ -1,7 +1,8 @@
 /* Writes, reads and runs batches. batch.h has their format. */
 #include "redis/machine/batch.h"
 
-#include "script/fsm/internal.h"
+#include "redis/machine/data.h"
+#include "script/fsm/calls/calls.h"
 
 /* A batch ends after a call that reaches one of these limits, or MACHINE_REPLY_EXTRA_BYTES.
  * Changing one changes the outcome of entries. Releases of Lua may count steps differently, so an
@@ -65,7 +66,7 @@ static enum error_code write_busy(struct fsm *fsm, struct buffer *reply, size_t 
 
 /* Runs the calls from `at` on. After TIMEOUT, `at` names the call that was interrupted. */
 static enum error_code run_calls(struct fsm *fsm, struct slice body, uint32_t count, bool writes,
-                                 struct fsm_postponed *at, struct buffer *reply)
+                                 struct batch_progress *at, struct buffer *reply)
 {
     struct mp_reader reader = mp_reader_of(slice_from(body, at->body_at));
     fsm->reads = at->reads;
@@ -109,15 +110,15 @@ enum error_code batch_run(struct fsm *fsm, struct slice body, bool writes, struc
         reply_write_error(reply, ERROR_BAD_REQUEST, "a batch is the array [seed, call, call ...]");
         return ERROR_BAD_REQUEST;
     }
-    struct fsm_postponed *at = &fsm->postponed;
-    if (!at->batch) {
-        *at = (struct fsm_postponed){
+    struct batch_progress *at = &fsm->extension->batch;
+    if (!at->is_postponed) {
+        *at = (struct batch_progress){
             .call = 1, .body_at = (size_t)(reader.at - body.data), .reply_at = reply->size};
         random_init(&at->random, fsm->entry.seed ^ seed);
         buffer_append(reply, (uint8_t[STRING_HEAD]){0xc6}, STRING_HEAD);
     }
     enum error_code code = run_calls(fsm, body, count, writes, at, reply);
-    at->batch = code == ERROR_TIMEOUT && writes;
+    at->is_postponed = code == ERROR_TIMEOUT && writes;
     if (code == ERROR_TIMEOUT && !writes) reply->size = at->reply_at;
     return code;
 }

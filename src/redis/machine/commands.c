@@ -4,6 +4,7 @@
  */
 #include "redis/machine/commands.h"
 
+#include "base/memory.h"
 #include "redis/lua51/lua51.h"
 #include "redis/machine/batch.h"
 #include "script/fsm/extension.h"
@@ -64,8 +65,8 @@ static void list_dispatching(struct fsm *fsm)
 {
     size_t count;
     const struct fsm_redis *rows = fsm_redis_rows(fsm, &count);
-    buffer_clear(&fsm->dispatching);
-    struct mp_map map = mp_map_begin(&fsm->dispatching);
+    buffer_clear(&fsm->app->dispatching);
+    struct mp_map map = mp_map_begin(&fsm->app->dispatching);
     for (size_t i = 0; i < count; i++) {
         if (rows[i].dispatches) mp_put_boolean(&map, rows[i].name, true);
     }
@@ -74,7 +75,7 @@ static void list_dispatching(struct fsm *fsm)
 /* Of several wrong rows, the error names the first in sorted order, so that all nodes agree. */
 static void load_commands(lua_State *L, int module)
 {
-    struct buffer *rows = &fsm_of(L)->extension;
+    struct buffer *rows = &fsm_of(L)->extension->commands;
     const char *wrong = NULL;
     int type = lua_getfield(L, module, "redis"), table = lua_gettop(L);
     for (lua_pushnil(L); type == LUA_TTABLE && lua_next(L, table);) {
@@ -101,11 +102,24 @@ static void load_commands(lua_State *L, int module)
 
 const struct fsm_redis *fsm_redis_rows(const struct fsm *fsm, size_t *count)
 {
-    *count = fsm->extension.size / sizeof(struct fsm_redis);
-    return (const void *)fsm->extension.data;
+    *count = fsm->extension->commands.size / sizeof(struct fsm_redis);
+    return (const void *)fsm->extension->commands.data;
+}
+
+static struct extension_data *new_data(void)
+{
+    return memory_zero(1, sizeof(struct extension_data));
+}
+
+static void free_data(struct extension_data *data)
+{
+    buffer_deinit(&data->commands);
+    memory_free(data);
 }
 
 const struct fsm_extension fsm_extension = {
+    .new_data = new_data,
+    .free_data = free_data,
     .field = "redis",
     .load = load_commands,
     .module_name = "moonclave.lua51",

@@ -4,7 +4,6 @@
 
 #include "script/bundle.h"
 #include "script/fsm/fsm.h"
-#include "script/fsm/internal.h"
 #include "script/library.h"
 #include "script/values.h"
 

@@ -4,16 +4,79 @@
 #include "script/fsm/internal.h"
 
 #include "protocol/request.h"
+#include "script/fsm/calls/calls.h"
+#include "script/fsm/core/app.h"
+#include "script/fsm/core/transaction.h"
+#include "script/fsm/features/dormant.h"
+#include "script/fsm/features/timers.h"
+#include "script/fsm/sql/sql.h"
 #include "script/values.h"
 #include "state/readers.h"
 
 #include <string.h>
 
+/* ---- the values: each function pushes one and returns 1, or returns 0 for nil ---- */
+
+static int push_integer(lua_State *L, uint64_t value)
+{
+    lua_pushinteger(L, (lua_Integer)value);
+    return 1;
+}
+
 static int push_of_entry(lua_State *L, uint64_t value)
 {
     if (state_reading) state_read_anything(); /* The value changes with each entry. */
-    lua_pushinteger(L, (lua_Integer)value);
+    return push_integer(L, value);
+}
+
+static int push_index(lua_State *L)
+{
+    return push_of_entry(L, fsm_of(L)->entry.index + fsm_of(L)->entry.fence_offset);
+}
+
+static int push_term(lua_State *L)
+{
+    return push_of_entry(L, fsm_of(L)->entry.term + fsm_of(L)->entry.fence_offset);
+}
+
+static int push_time(lua_State *L)
+{
+    fsm_of(L)->seen |= MACHINE_TIME;
+    return push_of_entry(L, fsm_of(L)->entry.time_ms);
+}
+
+static int push_session(lua_State *L)
+{
+    return push_of_entry(L, fsm_of(L)->entry.session);
+}
+
+static int push_epoch(lua_State *L)
+{
+    return push_integer(L, fsm_of(L)->entry.fence_offset);
+}
+
+static int push_downtime(lua_State *L)
+{
+    const int module = lua_upvalueindex(2);
+    const uint64_t dormant_ms =
+        lua_isnone(L, module) ? 0 : dormant_downtime_ms(fsm_of(L), value_text(L, module));
+    return push_integer(L, fsm_of(L)->entry.downtime_ms + dormant_ms);
+}
+
+static int push_sql(lua_State *L)
+{
+    lua_pushvalue(L, lua_upvalueindex(1));
     return 1;
+}
+
+static int push_timer(lua_State *L)
+{
+    return fsm_of(L)->timer ? push_integer(L, fsm_of(L)->timer->id) : 0;
+}
+
+static int push_due(lua_State *L)
+{
+    return fsm_of(L)->timer ? push_integer(L, fsm_of(L)->timer->due_ms) : 0;
 }
 
 /* Each access makes a copy, so a script cannot change who its caller is. */
@@ -43,10 +106,9 @@ static int push_caller(lua_State *L)
     return 1;
 }
 
-/* Pushes ctx.denied and returns 1, or returns 0 if nothing is denied. */
 static int push_denied(lua_State *L)
 {
-    struct slice denied = fsm_of(L)->denied;
+    struct slice denied = fsm_of(L)->call->denied;
     if (denied.size == 0) return 0;
     budget_charge(L, denied.size);
     return value_push_bytes(L, denied)
@@ -54,44 +116,46 @@ static int push_denied(lua_State *L)
                : sandbox_raise(L, "the denied names of this call are not valid");
 }
 
+/* ---- the object ---- */
+
+/* A member is either a value, which `push` computes at each access, or a function. The most
+ * frequently used members come first. */
+static const struct member {
+    const char *name;
+    lua_CFunction push, function;
+} members[] = {
+    {"index", .push = push_index},
+    {"time", .push = push_time},
+    {"sql", .push = push_sql},
+    {"user", .push = push_user},
+    {"new_id", .function = timers_new_id},
+    {"after", .function = timers_after},
+    {"at", .function = timers_at},
+    {"cancel", .function = timers_cancel},
+    {"every", .function = timers_every},
+    {"timer", .push = push_timer},
+    {"due", .push = push_due},
+    {"downtime", .push = push_downtime},
+    {"session", .push = push_session},
+    {"term", .push = push_term},
+    {"epoch", .push = push_epoch},
+    {"caller", .push = push_caller},
+    {"denied", .push = push_denied},
+    {"publish", .function = fsm_publish},
+    {"overdraw", .function = fsm_overdraw},
+};
+
+/* Its upvalues are ctx.sql and, in the ctx of a module, the name of that module. */
 static int context_index(lua_State *L)
 {
-    const struct machine_entry *entry = &fsm_of(L)->entry;
     const char *name = lua_type(L, 2) == LUA_TSTRING ? lua_tostring(L, 2) : "";
-    if (strcmp(name, "index") == 0) return push_of_entry(L, entry->index + entry->fence_offset);
-    if (strcmp(name, "time") == 0) {
-        fsm_of(L)->seen |= MACHINE_TIME;
-        return push_of_entry(L, entry->time_ms);
-    }
-    if (strcmp(name, "term") == 0) return push_of_entry(L, entry->term + entry->fence_offset);
-    if (strcmp(name, "session") == 0) return push_of_entry(L, entry->session);
-    if (strcmp(name, "downtime") == 0) {
-        const bool is_module = !lua_isnone(L, lua_upvalueindex(2));
-        const uint64_t dormant_ms =
-            is_module ? dormant_downtime_ms(fsm_of(L), value_text(L, lua_upvalueindex(2))) : 0;
-        lua_pushinteger(L, (lua_Integer)(entry->downtime_ms + dormant_ms));
+    for (size_t i = 0; i < sizeof members / sizeof *members; i++) {
+        if (strcmp(name, members[i].name) != 0) continue;
+        if (members[i].push) return members[i].push(L);
+        lua_pushcfunction(L, members[i].function);
         return 1;
     }
-    if (strcmp(name, "epoch") == 0) {
-        lua_pushinteger(L, (lua_Integer)entry->fence_offset);
-        return 1;
-    }
-    if (strcmp(name, "user") == 0) return push_user(L);
-    if (strcmp(name, "sql") == 0) {
-        lua_pushvalue(L, lua_upvalueindex(1));
-        return 1;
-    }
-    if (strcmp(name, "caller") == 0) return push_caller(L);
-    if (strcmp(name, "denied") == 0) return push_denied(L);
-    if (strcmp(name, "publish") == 0) {
-        lua_pushcfunction(L, fsm_publish);
-        return 1;
-    }
-    if (strcmp(name, "overdraw") == 0) {
-        lua_pushcfunction(L, fsm_overdraw);
-        return 1;
-    }
-    return timers_context_field(L, name);
+    return 0;
 }
 
 static int context_newindex(lua_State *L)
@@ -114,7 +178,7 @@ static void make_read_only(lua_State *L)
 
 int fsm_module_context(lua_State *L)
 {
-    fsm_push_context(L);
+    app_push(L, APP_CONTEXT);
     lua_getfield(L, -1, "sql");
     value_push_text(L, sandbox_check_text(L, 1));
     lua_pushcclosure(L, context_index, 2);
@@ -129,5 +193,5 @@ void fsm_open_context(lua_State *L)
     make_read_only(L); /* ctx.sql */
     lua_pushcclosure(L, context_index, 1);
     make_read_only(L);
-    fsm_of(L)->context = luaL_ref(L, LUA_REGISTRYINDEX);
+    app_keep(L, APP_CONTEXT);
 }

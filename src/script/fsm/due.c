@@ -6,6 +6,11 @@
 
 #include "base/hash.h"
 #include "protocol/request.h"
+#include "script/fsm/core/system_root.h"
+#include "script/fsm/features/failures.h"
+#include "script/fsm/features/timers.h"
+#include "script/fsm/handles/expiry.h"
+#include "script/fsm/sql/sql.h"
 
 /* Runs the command of a timer that was taken from the queue. `bytes` is the size of the state
  * before that. */
@@ -21,8 +26,7 @@ static enum error_code run_timer(struct fsm *fsm, const struct machine_entry *en
                                       .fence_offset = entry->fence_offset,
                                       .no_growth = entry->no_growth,
                                       .seed = hash_pair(entry->seed ^ entry->index, timer->id)};
-    fsm->timer = timer->id;
-    fsm->due_ms = timer->due_ms;
+    fsm->timer = timer;
     const size_t reply_start = reply->size;
     enum error_code code = fsm_apply(fsm, &own, timer->body, bytes, reply);
     /* The host limits the sum of these. A command that a limit has stopped may have been in a
@@ -30,13 +34,14 @@ static enum error_code run_timer(struct fsm *fsm, const struct machine_entry *en
     timer->steps = fsm->budget.steps_max;
     if (fsm->budget.stop == BUDGET_RUNS || fsm->budget.stop == BUDGET_REFUSED)
         timer->steps -= (uint64_t)fsm->budget.steps_left;
-    fsm->timer = 0;
+    fsm->timer = NULL;
     fsm->entry = last;
     /* An interrupted command runs again, and a node without memory stops. */
     if (code != ERROR_TIMEOUT && code != ERROR_INTERNAL)
         timers_settle(fsm, timer, entry->time_ms,
                       &(struct reply){code, buffer_from(reply, reply_start)});
-    fsm->postponed = (struct fsm_postponed){.timer = code == ERROR_TIMEOUT, .bytes = bytes};
+    fsm->fired->is_postponed = code == ERROR_TIMEOUT;
+    fsm->fired->state_bytes = bytes;
     return code;
 }
 
@@ -46,7 +51,8 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
 {
     struct fsm *fsm = context;
     uint64_t bytes = state_bytes(fsm->state);
-    if (fsm->postponed.timer) return run_timer(fsm, entry, timer, fsm->postponed.bytes, reply);
+    if (fsm->fired->is_postponed)
+        return run_timer(fsm, entry, timer, fsm->fired->state_bytes, reply);
     if (rows_due_ms(fsm) <= entry->time_ms) {
         rows_expire(fsm, entry->index, timer);
         return ERROR_OK;

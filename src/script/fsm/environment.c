@@ -9,6 +9,10 @@
  */
 #include "script/fsm/internal.h"
 
+#include "script/fsm/calls/calls.h"
+#include "script/fsm/core/app.h"
+#include "script/fsm/handles/expiry.h"
+#include "script/fsm/handles/handles.h"
 #include "script/library.h"
 #include "script/pure.h"
 #include "script/ranges.h"
@@ -93,7 +97,7 @@ static int base_require(lua_State *L)
     if (loads && strcmp(name, fsm_extension.module_name) == 0)
         fsm_extension.provide_module(L, name);
     lua_settop(L, 1);
-    return sandbox_require(L, fsm->bundle, fsm->modules,
+    return sandbox_require(L, fsm->call->bundle, fsm->app->references[APP_LOADED_MODULES],
                            loads ? NULL : "was not loaded with the app");
 }
 
@@ -247,7 +251,7 @@ void fsm_open_environment(lua_State *L)
         /* As in Lua, the libraries are modules that have been loaded. */
         lua_setfield(L, globals + 1, *name);
     }
-    fsm_of(L)->modules = luaL_ref(L, LUA_REGISTRYINDEX);
+    app_keep(L, APP_LOADED_MODULES);
     push_proxy(L, NULL);
     lua_pushvalue(L, -1);
     lua_setfield(L, globals, "_G");

@@ -12,10 +12,15 @@
 #include "script/fsm/fsm.h"
 
 struct fsm_extension {
+    /* These make and free fsm->extension, which lives as long as one VM. The extension defines the
+     * struct. */
+    struct extension_data *(*new_data)(void);
+    void (*free_data)(struct extension_data *data);
+
     char field[16]; /* the name of an optional table in the app */
     /* Called while the app loads, once its commands and queries are known. Checks `field` of the
-     * table at index `app`, and fills fsm->extension and fsm->dispatching. Raises an error if the
-     * field is invalid. */
+     * table at index `app`, and fills fsm->extension and fsm->app->dispatching. Raises an error if
+     * the field is invalid. */
     void (*load)(struct lua_State *L, int app);
 
     const char *module_name;

@@ -6,12 +6,20 @@
 
 #include "protocol/import.h"
 #include "protocol/request.h"
+#include "script/fsm/calls/calls.h"
+#include "script/fsm/core/app.h"
+#include "script/fsm/core/transaction.h"
+#include "script/fsm/features/failures.h"
+#include "script/fsm/features/import.h"
+#include "script/fsm/features/tools.h"
+#include "script/fsm/handles/handles.h"
+#include "script/fsm/sql/sql.h"
 
 static void machine_set_run_limits(void *context, struct machine_run_limits limits)
 {
     struct fsm *fsm = context;
     fsm_take_successor(fsm);
-    fsm_send_published(fsm, &fsm->unsent);
+    fsm_send_published(fsm, &fsm->publisher->unsent);
     fsm->budget.work_max = limits.steps_max;
     fsm->budget.work_us_max = limits.us_max;
     fsm->budget.interrupt = limits.interrupt;
@@ -72,13 +80,13 @@ static bool machine_rejects(void *context, struct slice body, struct buffer *rep
 {
     struct fsm *fsm = context;
     struct fsm_call call = {.reply = reply};
-    if (fsm_read_body(body, &call)) call.function = fsm_find(&fsm->commands, call.name);
+    if (fsm_read_body(body, &call)) call.function = fsm_find(&fsm->app->commands, call.name);
     if (!call.function || !call.function->rule) return false;
     if (!fsm->checker) fsm->checker = fsm_new(&fsm->settings, NULL, NULL);
     fsm_set_limits(fsm->checker, &fsm->settings);
-    fsm->checker->arguments = fsm->arguments;
+    fsm->checker->app->arguments = fsm->app->arguments;
     bool rejects = fsm_run(fsm->checker, fsm_check_arguments, &call, FSM_IDLE) == ERROR_BAD_REQUEST;
-    fsm->checker->arguments = (struct buffer){0};
+    fsm->checker->app->arguments = (struct buffer){0};
     fsm_collect(fsm->checker);
     if (rejects) stats_count(&call.function->stats, 0, false, true);
     return rejects;

@@ -9,9 +9,17 @@
  */
 #include "script/fsm/internal.h"
 
-#include "base/suggest.h"
 #include "base/msgpack/mp.h"
+#include "base/suggest.h"
 #include "script/bundle.h"
+#include "script/fsm/calls/calls.h"
+#include "script/fsm/core/app.h"
+#include "script/fsm/core/transaction.h"
+#include "script/fsm/features/dormant.h"
+#include "script/fsm/features/health.h"
+#include "script/fsm/features/tools.h"
+#include "script/fsm/handles/handles.h"
+#include "script/fsm/sql/sql.h"
 #include "script/values.h"
 
 #include <assert.h>
@@ -85,8 +93,9 @@ static int push_fields(lua_State *L, int module)
 }
 
 /* Copies the commands or the queries into a private table, and puts their sorted names into `map`.
- * Returns the registry's reference to that table. */
-static int take_functions(lua_State *L, int module, const char *name, struct mp_map *map)
+ * The app keeps that table as `value`. */
+static void take_functions(lua_State *L, int module, enum app_value value, const char *name,
+                           struct mp_map *map)
 {
     struct buffer *names = mp_put(map, name);
     lua_newtable(L);
@@ -98,16 +107,16 @@ static int take_functions(lua_State *L, int module, const char *name, struct mp_
         lua_pushvalue(L, -2);
         lua_insert(L, -2);
     }
-    if (strcmp(name, "queries") == 0) fsm_add_selects(L, module, taken);
+    if (value == APP_QUERIES) fsm_add_selects(L, module, taken);
     mp_write_array(names, (uint32_t)sandbox_push_keys(L, taken));
     for (lua_Integer i = 1; lua_rawgeti(L, -1, i) != LUA_TNIL; i++, lua_pop(L, 1))
         mp_write_string(names, value_text(L, -1));
     lua_settop(L, taken);
-    return luaL_ref(L, LUA_REGISTRYINDEX);
+    app_keep(L, value);
 }
 
 /* Pushes a new table, and returns its index. If lua/moonclave/modules/app.lua has built the app,
- * the table has init(config, ctx, state), and fsm->on_deploy is set. If the app has modules, they
+ * the table has init(config, ctx, state), and APP_ON_DEPLOY is set. If the app has modules, they
  * are added to it, and the table also has their description `modules`, the list `health`, the
  * function that each wrapper calls, `failures`, migrate(state, from), and `rollback`: the app's
  * functions by version, and modules(state, the next app's fsm_names). */
@@ -115,10 +124,9 @@ static int assemble(lua_State *L, int app)
 {
     lua_newtable(L);
     const int assembly = lua_gettop(L);
-    fsm_of(L)->on_deploy = 0;
     if (luaL_getmetafield(L, app, "__assemble") == LUA_TNIL) return assembly;
     lua_pushvalue(L, assembly);
-    fsm_push_context(L);
+    app_push(L, APP_CONTEXT);
     lua_pushcfunction(L, fsm_prepare_call);
     lua_pushcfunction(L, fsm_call_read_only);
     lua_pushinteger(L, (lua_Integer)fsm_of(L)->settings.level);
@@ -126,7 +134,7 @@ static int assemble(lua_State *L, int app)
     if (has_dormant_data) lua_pushcfunction(L, fsm_module_context);
     lua_call(L, 5 + has_dormant_data, 0);
     lua_getfield(L, assembly, "on_deploy");
-    fsm_of(L)->on_deploy = luaL_ref(L, LUA_REGISTRYINDEX);
+    app_keep(L, APP_ON_DEPLOY);
     return assembly;
 }
 
@@ -134,20 +142,20 @@ static int assemble(lua_State *L, int app)
  * only they are searched for assignments that would fail then. */
 static void freeze(lua_State *L, int module)
 {
-    const struct fsm *fsm = fsm_of(L);
-    const int roots[] = {fsm->command_table, fsm->query_table,     fsm->migrate, fsm->rollback,
-                         fsm->modules,       fsm->context,         fsm->health,  fsm->on_deploy,
-                         LUA_RIDX_GLOBALS,   fsm->module_failures, fsm->fills};
+    const int *references = fsm_of(L)->app->references;
     fsm_freeze_environment(L);
-    frozen_reject_writers(L, fsm->command_table);
-    frozen_reject_writers(L, fsm->query_table);
-    if (fsm->fills) frozen_reject_writers(L, fsm->fills);
+    frozen_reject_writers(L, references[APP_COMMANDS]);
+    frozen_reject_writers(L, references[APP_QUERIES]);
+    if (references[APP_FILLS]) frozen_reject_writers(L, references[APP_FILLS]);
     lua_newtable(L);
     lua_pushvalue(L, module);
-    lua_rawseti(L, -2, 0);
-    for (size_t i = 0; i < sizeof roots / sizeof *roots; i++) {
-        lua_rawgeti(L, LUA_REGISTRYINDEX, roots[i]);
-        lua_rawseti(L, -2, (lua_Integer)i + 1);
+    lua_rawseti(L, -2, -1);
+    lua_pushglobaltable(L);
+    lua_rawseti(L, -2, -2);
+    for (enum app_value value = 0; value < APP_VALUE_COUNT; value++) {
+        if (!references[value]) continue;
+        app_push(L, value);
+        lua_rawseti(L, -2, value);
     }
     frozen_close(L);
 }
@@ -156,11 +164,11 @@ static void make_first_state(lua_State *L, int module, struct slice config)
 {
     struct fsm *fsm = fsm_of(L);
     dormant_store_first_schema(L);
-    if (fsm->tables.size > 0) rows_change_schema(fsm, NULL);
+    if (fsm->app->tables.size > 0) rows_change_schema(fsm, NULL);
     if (lua_getfield(L, module, "init") == LUA_TNIL) return;
     if (!fsm_push_arguments(L, config, false)) luaL_error(L, "the config is not plain data");
-    fsm_push_context(L);
-    if (fsm->on_deploy) {
+    app_push(L, APP_CONTEXT);
+    if (app_has(fsm, APP_ON_DEPLOY)) {
         fsm_push_table(fsm, state_root(fsm->state));
         lua_call(L, 3, 0);
         fsm_resolve_links(L);
@@ -178,8 +186,9 @@ static int load_app(lua_State *L)
 {
     struct fsm_call *call = lua_touserdata(L, 1);
     struct fsm *fsm = call->fsm;
+    struct fsm_app *app = fsm->app;
     struct slice source;
-    bool found = bundle_file(fsm->bundle, "fsm.lua", &source);
+    bool found = bundle_file(call->bundle, "fsm.lua", &source);
     assert(found); /* bundle_verify has checked that the file exists. */
     fsm_add_level_functions(L);
     sandbox_run_file(L, "fsm", "fsm.lua", source);
@@ -188,41 +197,41 @@ static int load_app(lua_State *L)
     bool has_commands = lua_istable(L, module) && lua_getfield(L, module, "commands") != LUA_TNIL;
     if (!has_commands) return luaL_error(L, "fsm.lua must return a table with `commands`");
     const int assembly = assemble(L, module), checked = push_fields(L, module);
-    fsm->has_modules = lua_getfield(L, assembly, "modules") != LUA_TNIL;
+    app->has_modules = lua_getfield(L, assembly, "modules") != LUA_TNIL;
     lua_pop(L, 1);
-    const int hooks = fsm->has_modules ? assembly : checked; /* migrate and rollback */
-    if (!fsm->on_deploy && lua_getfield(L, checked, "on_deploy") != LUA_TNIL)
+    const int hooks = app->has_modules ? assembly : checked; /* migrate and rollback */
+    if (!app_has(fsm, APP_ON_DEPLOY) && lua_getfield(L, checked, "on_deploy") != LUA_TNIL)
         return luaL_error(
             L,
             "fsm.lua: `on_deploy` needs this beginning: local fsm = require \"moonclave.app\" {}");
     fsm_take_sql(L, checked);
-    buffer_clear(&fsm->names);
-    struct mp_map map = mp_map_begin(&fsm->names);
-    fsm->command_table = take_functions(L, checked, "commands", &map);
-    fsm->query_table = take_functions(L, checked, "queries", &map);
+    buffer_clear(&app->names);
+    struct mp_map map = mp_map_begin(&app->names);
+    take_functions(L, checked, APP_COMMANDS, "commands", &map);
+    take_functions(L, checked, APP_QUERIES, "queries", &map);
     if (lua_getfield(L, assembly, "modules") != LUA_TNIL)
         fsm_encode_plain(L, lua_gettop(L), mp_put(&map, "modules"));
-    app_list_functions(L, fsm->command_table, "commands", &fsm->commands);
-    app_list_functions(L, fsm->query_table, "queries", &fsm->queries);
+    app_list_functions(L, APP_COMMANDS, "commands", &app->commands);
+    app_list_functions(L, APP_QUERIES, "queries", &app->queries);
     fsm_take_arguments(L, checked);
     fsm_mark_checks(L);
     fsm_check_parameters(L);
     fsm_extension.load(L, checked);
     fsm_note_places(L, assembly);
     lua_getfield(L, checked, "version");
-    fsm->version = lua_tointeger(L, -1);
-    fsm->migrate =
-        lua_getfield(L, hooks, "migrate") == LUA_TNIL ? 0 : luaL_ref(L, LUA_REGISTRYINDEX);
+    app->version = lua_tointeger(L, -1);
+    if (lua_getfield(L, hooks, "migrate") != LUA_TNIL) app_keep(L, APP_MIGRATE);
     lua_getfield(L, hooks, "rollback");
-    fsm->rollback = luaL_ref(L, LUA_REGISTRYINDEX);
+    app_keep(L, APP_ROLLBACK);
     fsm_take_health(L, checked, assembly);
     if (fsm_keeps_failures(fsm))
         lua_getfield(L, assembly, "failures");
     else
         lua_pushnil(L);
-    fsm->module_failures = luaL_ref(L, LUA_REGISTRYINDEX);
+    app_keep(L, APP_FAILURES);
     freeze(L, module);
-    if (call->config) make_first_state(L, fsm->on_deploy ? assembly : checked, *call->config);
+    if (call->config)
+        make_first_state(L, app_has(fsm, APP_ON_DEPLOY) ? assembly : checked, *call->config);
     return 0;
 }
 
@@ -241,9 +250,8 @@ enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, str
     if (code == ERROR_OK) code = bundle_verify(bundle, error);
     if (code) return code;
     fsm_begin_entry(fsm, entry);
-    fsm->bundle = bundle;
     fsm->budget.required = &(struct buffer){0};
-    struct fsm_call call = {.fsm = fsm, .config = config};
+    struct fsm_call call = {.fsm = fsm, .bundle = bundle, .config = config};
     const uint64_t work_max = fsm->budget.work_max;
     /* Restoring a snapshot loads the code in the foreground, and cannot be repeated in the
      * background, so loading must not be interrupted. */
@@ -251,7 +259,6 @@ enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, str
     state_begin(fsm->state);
     code = fsm_run(fsm, load_app, &call, FSM_LOADING);
     fsm->budget.work_max = work_max;
-    fsm->bundle = (struct slice){0};
     buffer_deinit(fsm->budget.required);
     fsm->budget.required = NULL;
     fsm_end_transaction(fsm, code == ERROR_OK);

@@ -4,32 +4,70 @@
  */
 #include "script/fsm/internal.h"
 
+#include "base/memory.h"
+#include "script/fsm/calls/calls.h"
+#include "script/fsm/core/transaction.h"
+#include "script/fsm/features/dormant.h"
+#include "script/fsm/sql/sql.h"
+
 #include <assert.h>
 #include <inttypes.h>
+
+/* Each pointer is null while there is no such work. */
+struct fsm_snapshots {
+    struct state_snapshot *written; /* The snapshot that is being written. */
+    struct state_restore *restored; /* The snapshot that is being restored. */
+    struct state_restore *staged;   /* The restore in the background. */
+    uint64_t staged_bytes_max;      /* The state_bytes_max of that restore. */
+    struct state *replaced;         /* An old state that is being freed piece by piece. */
+};
+
+struct fsm_snapshots *snapshots_new(void)
+{
+    return memory_zero(1, sizeof(struct fsm_snapshots));
+}
+
+void snapshots_cancel(struct fsm_snapshots *snapshots)
+{
+    state_restore_free(snapshots->restored);
+    snapshots->restored = NULL;
+    if (snapshots->written) state_snapshot_end(snapshots->written);
+    snapshots->written = NULL;
+}
+
+void snapshots_free(struct fsm_snapshots *snapshots)
+{
+    assert(!snapshots->written && !snapshots->restored);
+    state_restore_free(snapshots->staged);
+    state_free(snapshots->replaced);
+    memory_free(snapshots);
+}
+
+/* ---- writing and restoring ---- */
 
 static uint64_t snapshot_begin(void *context)
 {
     struct fsm *fsm = context;
-    assert(fsm->snapshot == NULL);
-    fsm->snapshot = state_snapshot_begin(fsm->state);
-    return state_snapshot_hash(fsm->snapshot);
+    assert(fsm->snapshots->written == NULL);
+    fsm->snapshots->written = state_snapshot_begin(fsm->state);
+    return state_snapshot_hash(fsm->snapshots->written);
 }
 
 static bool snapshot_step(void *context, size_t work_max, struct buffer *out)
 {
-    return state_snapshot_step(((struct fsm *)context)->snapshot, work_max, out);
+    return state_snapshot_step(((struct fsm *)context)->snapshots->written, work_max, out);
 }
 
 static uint64_t snapshot_sum(void *context)
 {
-    return state_snapshot_sum(((struct fsm *)context)->snapshot);
+    return state_snapshot_sum(((struct fsm *)context)->snapshots->written);
 }
 
 static void snapshot_end(void *context)
 {
     struct fsm *fsm = context;
-    state_snapshot_end(fsm->snapshot);
-    fsm->snapshot = NULL;
+    state_snapshot_end(fsm->snapshots->written);
+    fsm->snapshots->written = NULL;
 }
 
 /* Loads the app without limits. It did load once, and if the limits have become smaller since, the
@@ -53,27 +91,28 @@ static enum error_code restore_begin(void *context, const struct machine_entry *
     struct fsm *fsm = context;
     fsm_reset(fsm);
     enum error_code code = load_again(fsm, entry, bundle, error);
-    if (code == ERROR_OK) fsm->restore = state_restore_begin();
+    if (code == ERROR_OK) fsm->snapshots->restored = state_restore_begin();
     return code;
 }
 
 static enum error_code restore_feed(void *context, struct slice bytes, size_t *used,
                                     struct error *error)
 {
-    return state_restore_feed(((struct fsm *)context)->restore, bytes, used, error);
+    return state_restore_feed(((struct fsm *)context)->snapshots->restored, bytes, used, error);
 }
 
 static enum error_code restore_finish(void *context, const struct machine_entry *entry,
                                       uint64_t hash, struct error *error)
 {
     struct fsm *fsm = context;
-    enum error_code code = state_restore_finish(fsm->restore, hash, fsm->state, error);
-    state_restore_free(fsm->restore);
-    fsm->restore = NULL;
+    enum error_code code = state_restore_finish(fsm->snapshots->restored, hash, fsm->state, error);
+    state_restore_free(fsm->snapshots->restored);
+    fsm->snapshots->restored = NULL;
     fsm->entry = *entry;
     dormant_adopt(fsm, fsm);
     dormant_summarize(fsm);
-    if (fsm->subscriber) fsm->subscriber->skipped(fsm->subscriber->context);
+    if (fsm->publisher->subscriber)
+        fsm->publisher->subscriber->skipped(fsm->publisher->subscriber->context);
     return code;
 }
 
@@ -93,12 +132,12 @@ static enum error_code stage_begin(void *context, const struct settings *setting
 {
     struct fsm *fsm = context;
     struct fsm *trial = fsm_new(settings, NULL, NULL);
-    assert(fsm->staged == NULL);
+    assert(fsm->snapshots->staged == NULL);
     enum error_code code = fsm_load(trial, entry, bundle, NULL, error);
     if (trial->budget.exhausted) fsm->budget.exhausted = true;
     fsm_free(trial);
-    if (code == ERROR_OK) fsm->staged = state_restore_begin();
-    fsm->staged_bytes_max = settings->state_bytes_max;
+    if (code == ERROR_OK) fsm->snapshots->staged = state_restore_begin();
+    fsm->snapshots->staged_bytes_max = settings->state_bytes_max;
     return code;
 }
 
@@ -119,15 +158,17 @@ static enum error_code stage_feed(void *context, struct slice bytes, size_t *use
                                   struct error *error)
 {
     struct fsm *fsm = context;
-    enum error_code code = state_restore_feed(fsm->staged, bytes, used, error);
-    return code == ERROR_OK ? check_size(fsm->staged, fsm->staged_bytes_max, error) : code;
+    enum error_code code = state_restore_feed(fsm->snapshots->staged, bytes, used, error);
+    return code == ERROR_OK
+               ? check_size(fsm->snapshots->staged, fsm->snapshots->staged_bytes_max, error)
+               : code;
 }
 
 static void stage_end(void *context)
 {
     struct fsm *fsm = context;
-    state_restore_free(fsm->staged);
-    fsm->staged = NULL;
+    state_restore_free(fsm->snapshots->staged);
+    fsm->snapshots->staged = NULL;
 }
 
 static enum error_code stage_take(void *context, const struct settings *settings,
@@ -136,24 +177,25 @@ static enum error_code stage_take(void *context, const struct settings *settings
                                   struct error *error)
 {
     struct fsm *fsm = context;
+    struct fsm_snapshots *snapshots = fsm->snapshots;
     struct state *next = state_new();
     /* the limit may have changed */
-    enum error_code code = check_size(fsm->staged, settings->state_bytes_max, error);
-    if (code == ERROR_OK) code = state_restore_finish(fsm->staged, hash, next, error);
+    enum error_code code = check_size(snapshots->staged, settings->state_bytes_max, error);
+    if (code == ERROR_OK) code = state_restore_finish(snapshots->staged, hash, next, error);
     if (code != ERROR_OK) {
         state_free(next);
         return code;
     }
     stage_end(fsm);
-    state_free(fsm->replaced_state);
-    fsm->replaced_state = fsm->state;
-    state_observe(fsm->replaced_state, NULL);
+    state_free(snapshots->replaced);
+    snapshots->replaced = fsm->state;
+    state_observe(snapshots->replaced, NULL);
     fsm->state = state_new();
     /* The timers of the replaced state may have read rows in this entry, and may be replayed. */
-    const struct read_record record = fsm->rows.record;
-    fsm->rows.record.bytes = (struct buffer){0};
+    const struct read_record record = fsm->rows->record;
+    fsm->rows->record.bytes = (struct buffer){0};
     fsm_reset(fsm);
-    fsm->rows.record = record;
+    fsm->rows->record = record;
     fsm_set_limits(fsm, settings);
     code = load_again(fsm, entry, bundle, error);
     assert(code == ERROR_OK || code == ERROR_INTERNAL); /* The app did load in stage_begin. */
@@ -190,15 +232,16 @@ static bool sweep_key(struct state *state)
 static bool stage_sweep(void *context)
 {
     struct fsm *fsm = context;
-    if (fsm->replaced_state == NULL) return false;
+    struct fsm_snapshots *snapshots = fsm->snapshots;
+    if (snapshots->replaced == NULL) return false;
     unsigned left = SWEEP_KEYS;
-    state_begin(fsm->replaced_state);
-    while (left > 0 && sweep_key(fsm->replaced_state))
+    state_begin(snapshots->replaced);
+    while (left > 0 && sweep_key(snapshots->replaced))
         left--;
-    state_commit(fsm->replaced_state);
+    state_commit(snapshots->replaced);
     if (left == 0) return true;
-    state_free(fsm->replaced_state);
-    fsm->replaced_state = NULL;
+    state_free(snapshots->replaced);
+    snapshots->replaced = NULL;
     return false;
 }
 

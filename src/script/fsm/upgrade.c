@@ -28,6 +28,17 @@
  */
 #include "script/fsm/internal.h"
 
+#include "script/fsm/calls/calls.h"
+#include "script/fsm/core/app.h"
+#include "script/fsm/core/system_root.h"
+#include "script/fsm/core/transaction.h"
+#include "script/fsm/features/dormant.h"
+#include "script/fsm/features/health.h"
+#include "script/fsm/features/import.h"
+#include "script/fsm/features/timers.h"
+#include "script/fsm/handles/handles.h"
+#include "script/fsm/sql/sql.h"
+
 #include <assert.h>
 #include <inttypes.h>
 
@@ -37,7 +48,7 @@
 static void swap_states(struct fsm *a, struct fsm *b)
 {
     struct state *state = a->state;
-    const struct fsm_rows rows = a->rows;
+    struct fsm_rows *rows = a->rows;
     a->state = b->state;
     a->rows = b->rows;
     b->state = state;
@@ -125,29 +136,28 @@ static int replace_state(lua_State *L, int count)
 static int run_migrate(lua_State *L)
 {
     const struct conversion *conversion = lua_touserdata(L, 1);
-    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm_of(L)->migrate);
+    app_push(L, APP_MIGRATE);
     lua_pushinteger(L, conversion->from_version);
-    fsm_push_context(L);
+    app_push(L, APP_CONTEXT);
     return replace_state(L, 2);
 }
 
 static int run_on_deploy(lua_State *L)
 {
-    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm_of(L)->on_deploy);
+    app_push(L, APP_ON_DEPLOY);
     return replace_state(L, 0);
 }
 
 static int run_rollback(lua_State *L)
 {
     const lua_Integer version = ((const struct conversion *)lua_touserdata(L, 1))->from_version;
-    if (lua_rawgeti(L, LUA_REGISTRYINDEX, fsm_of(L)->rollback) != LUA_TTABLE ||
-        lua_geti(L, -1, version) == LUA_TNIL)
+    if (app_push(L, APP_ROLLBACK) != LUA_TTABLE || lua_geti(L, -1, version) == LUA_TNIL)
         return luaL_error(L,
                           "the running app has no fsm.rollback[%I], and older code may misread "
                           "its data. First deploy the running version with that function added: "
                           "see `moonclave help roll-back`",
                           version);
-    fsm_push_context(L);
+    app_push(L, APP_CONTEXT);
     return replace_state(L, 1);
 }
 
@@ -155,7 +165,7 @@ static int run_rollback(lua_State *L)
 static int run_module_rollbacks(lua_State *L)
 {
     const struct fsm_call *call = lua_touserdata(L, 1);
-    lua_rawgeti(L, LUA_REGISTRYINDEX, call->fsm->rollback);
+    app_push(L, APP_ROLLBACK);
     lua_getfield(L, -1, "modules");
     fsm_push_arguments(L, call->arguments, false);
     return replace_state(L, 1);
@@ -169,14 +179,14 @@ static enum error_code run_step(struct conversion step, lua_CFunction function, 
     struct fsm *vm = step.call.fsm;
     uint64_t bytes = state_bytes(vm->state);
     char text[FSM_MESSAGE_MAX];
-    vm->is_deploying = true;
+    vm->purpose = function == run_migrate ? FSM_MIGRATION : FSM_DEPLOY;
     vm->budget.steps_max = vm->settings.migrate_steps_max;
     vm->budget.setting_prefix = "migrate";
     enum error_code code = fsm_run(vm, function, &step.call, FSM_COMMAND);
     const char *reason = code != ERROR_OK         ? fsm_add_advice(fsm_failure_text(vm, text))
                          : fsm_is_full(vm, bytes) ? fsm_add_advice(fsm_full_text(vm, text))
                                                   : NULL;
-    vm->is_deploying = false;
+    vm->purpose = FSM_ORDINARY;
     vm->budget.steps_max = vm->settings.command_steps_max;
     vm->budget.setting_prefix = "command";
     fsm_collect(vm); /* Otherwise the next command would have to, in the foreground. */
@@ -192,13 +202,13 @@ static enum error_code run_step(struct conversion step, lua_CFunction function, 
 static enum error_code roll_back(struct fsm *fsm, const struct fsm *next, struct error *error)
 {
     const struct machine_entry last = fsm->entry; /* Queries need it if the deploy fails. */
-    struct conversion step = {{.fsm = fsm, .arguments = fsm_names(next)}, fsm->version};
+    struct conversion step = {{.fsm = fsm, .arguments = fsm_names(next)}, fsm->app->version};
     enum error_code code = ERROR_OK;
     fsm->entry = next->entry;
     fsm->random = next->random;
-    for (; code == ERROR_OK && step.from_version > next->version; step.from_version--)
+    for (; code == ERROR_OK && step.from_version > next->app->version; step.from_version--)
         code = run_step(step, run_rollback, "rollback", error);
-    if (code == ERROR_OK && fsm->has_modules)
+    if (code == ERROR_OK && fsm->app->has_modules)
         code = run_step(step, run_module_rollbacks, NULL, error);
     fsm->entry = last;
     return code;
@@ -228,25 +238,25 @@ static bool accepts_same_calls(const struct fsm *a, const struct fsm *b)
  * to the new ones. */
 static enum error_code convert(struct fsm *fsm, struct fsm *next, struct error *error)
 {
-    const struct conversion step = {{.fsm = next}, fsm->version};
+    const struct conversion step = {{.fsm = next}, fsm->app->version};
     state_begin(fsm->state);
     enum error_code code = roll_back(fsm, next, error);
     swap_states(fsm, next);
     /* Declaring the schema also gives the rows of a rollback their marks for keep_ms. */
     if (rows_schema_differs(fsm, next) || rows_are_pending(next)) rows_change_schema(next, fsm);
-    next->old_tables = &fsm->tables;
+    next->old_tables = &fsm->app->tables;
     if (code == ERROR_OK) code = fills_follow_schema(next, error);
     const bool builds = code == ERROR_OK && builds_follow_schema(next);
     if (builds) code = run_step(step, builds_begin_deploy, NULL, error);
     if (code == ERROR_OK && (next->entry.keeps_data || system_root_table(next, PART_DORMANT)))
         code = run_step(step, dormant_begin_deploy, NULL, error);
-    next->is_migrating = true;
-    if (code == ERROR_OK && next->migrate && (next->has_modules || next->version > fsm->version))
-        code = run_step(step, run_migrate, next->has_modules ? NULL : "migrate", error);
-    next->is_migrating = false;
-    if (code == ERROR_OK && next->on_deploy) code = run_step(step, run_on_deploy, NULL, error);
+    if (code == ERROR_OK && app_has(next, APP_MIGRATE) &&
+        (next->app->has_modules || next->app->version > fsm->app->version))
+        code = run_step(step, run_migrate, next->app->has_modules ? NULL : "migrate", error);
+    if (code == ERROR_OK && app_has(next, APP_ON_DEPLOY))
+        code = run_step(step, run_on_deploy, NULL, error);
     if (code == ERROR_OK && builds) code = run_step(step, builds_end_deploy, NULL, error);
-    if (code == ERROR_OK && fsm->has_modules && !next->on_deploy)
+    if (code == ERROR_OK && fsm->app->has_modules && !app_has(next, APP_ON_DEPLOY))
         code = reject_left_modules(next->state, error);
     if (code == ERROR_OK && state_system_root(next->state) && !accepts_same_calls(fsm, next))
         code = run_step(step, timers_check_pending, NULL, error);
@@ -254,7 +264,7 @@ static enum error_code convert(struct fsm *fsm, struct fsm *next, struct error *
     next->old_tables = NULL;
     fsm_end_transaction(next, code == ERROR_OK);
     swap_states(fsm, next);
-    record_end_call(&fsm->rows.record, code == ERROR_TIMEOUT);
+    record_end_call(&fsm->rows->record, code == ERROR_TIMEOUT);
     rows_end(fsm, false); /* The old VM forgets to which tables a rollback has written. */
     return code;
 }
@@ -269,7 +279,7 @@ static enum error_code machine_upgrade(void *context, const struct machine_entry
     buffer_clear(&fsm->traceback);
     struct fsm *next = new_vm(fsm, fsm->settings.level);
     enum error_code code = fsm_load(next, entry, bundle, NULL, error);
-    *versions = (struct machine_versions){.from = fsm->version, .to = next->version};
+    *versions = (struct machine_versions){.from = fsm->app->version, .to = next->app->version};
     if (code == ERROR_OK) code = dormant_extend_schema(fsm, next, error);
     if (code == ERROR_OK) code = unfinished_admit_deploy(fsm, next, error);
     if (code == ERROR_OK && rows_schema_differs(fsm, next))
@@ -290,8 +300,9 @@ static enum error_code machine_reload(void *context, const struct machine_entry 
     struct fsm *next = new_vm(fsm, level);
     enum error_code code = fsm_load(next, entry, bundle, NULL, error);
     if (code == ERROR_OK) dormant_adopt(next, fsm);
-    buffer_append_slice(&next->dormant, fsm_dormant(fsm));
-    if (code == ERROR_OK && (next->version != fsm->version || rows_schema_differs(fsm, next)))
+    buffer_append_slice(&next->app->dormant, fsm_dormant(fsm));
+    if (code == ERROR_OK &&
+        (next->app->version != fsm->app->version || rows_schema_differs(fsm, next)))
         code = error_set(error, ERROR_SCRIPT, "it would have another version or other SQL tables");
     next->entry = fsm->entry;
     if (code == ERROR_OK) fsm_carry_lost_timers(fsm, next);

@@ -4,6 +4,13 @@
 #include "script/fsm/internal.h"
 
 #include "base/memory.h"
+#include "script/fsm/calls/calls.h"
+#include "script/fsm/core/app.h"
+#include "script/fsm/core/transaction.h"
+#include "script/fsm/features/timers.h"
+#include "script/fsm/handles/expiry.h"
+#include "script/fsm/handles/handles.h"
+#include "script/fsm/sql/sql.h"
 
 #include <assert.h>
 #include <locale.h>
@@ -13,7 +20,7 @@ static int open_vm(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
     fsm_open_environment(L);
-    fsm_handles_open(fsm);
+    fsm->handles = handles_new(L);
     fsm_open_context(L);
     return 0;
 }
@@ -21,7 +28,13 @@ static int open_vm(lua_State *L)
 /* The VM's first blocks have no limits: no script runs yet. */
 static void open_fsm(struct fsm *fsm)
 {
-    fsm_clear_names(fsm);
+    fsm->app = app_new();
+    fsm->rows = memory_zero(1, sizeof *fsm->rows);
+    fsm->expiries = memory_zero(1, sizeof *fsm->expiries);
+    fsm->sql = sql_buffers_new();
+    fsm->fired = memory_zero(1, sizeof *fsm->fired);
+    fsm->extension = fsm_extension.new_data();
+    fsm->heaviest = (struct fsm_heaviest){.name = slice_text("")};
     fsm->state = state_new();
     fsm->L = budget_new_state(&fsm->budget);
     fsm->budget.handles = &fsm_handle_operations;
@@ -40,6 +53,8 @@ struct fsm *fsm_new(const struct settings *settings, void (*log)(void *context, 
     struct fsm *fsm = memory_zero(1, sizeof *fsm);
     fsm->log = log;
     fsm->log_context = log_context;
+    fsm->publisher = memory_zero(1, sizeof *fsm->publisher);
+    fsm->snapshots = snapshots_new();
     open_fsm(fsm);
     fsm_set_limits(fsm, settings);
     return fsm;
@@ -47,13 +62,16 @@ struct fsm *fsm_new(const struct settings *settings, void (*log)(void *context, 
 
 static void close_fsm(struct fsm *fsm)
 {
-    state_restore_free(fsm->restore);
-    fsm->restore = NULL;
-    if (fsm->snapshot) state_snapshot_end(fsm->snapshot);
-    fsm->snapshot = NULL;
-    rows_deinit(&fsm->rows);
+    snapshots_cancel(fsm->snapshots);
+    fsm_rows_free(fsm->rows);
     lua_close(fsm->L);
     state_free(fsm->state);
+    app_free(fsm->app);
+    handles_free(fsm->handles);
+    expiries_free(fsm->expiries);
+    sql_buffers_free(fsm->sql);
+    timers_free(fsm->fired);
+    fsm_extension.free_data(fsm->extension);
 }
 
 void fsm_free(struct fsm *fsm)
@@ -61,28 +79,11 @@ void fsm_free(struct fsm *fsm)
     if (!fsm) return;
     fsm_free(fsm->successor);
     fsm_free(fsm->checker);
-    state_restore_free(fsm->staged);
-    state_free(fsm->replaced_state);
     close_fsm(fsm);
+    snapshots_free(fsm->snapshots);
+    publisher_free(fsm->publisher);
     buffer_deinit(&fsm->scratch);
     buffer_deinit(&fsm->traceback);
-    buffer_deinit(&fsm->names);
-    buffer_deinit(&fsm->types);
-    buffer_deinit(&fsm->sql);
-    buffer_deinit(&fsm->tables);
-    buffer_deinit(&fsm->dormant);
-    buffer_deinit(&fsm->extension);
-    buffer_deinit(&fsm->dispatching);
-    buffer_deinit(&fsm->published);
-    buffer_deinit(&fsm->unsent);
-    buffer_deinit(&fsm->places);
-    buffer_deinit(&fsm->fired);
-    buffer_deinit(&fsm->path);
-    buffer_deinit(&fsm->carried);
-    buffer_deinit(&fsm->arguments);
-    memory_free(fsm->commands.all);
-    memory_free(fsm->queries.all);
-    memory_free(fsm->handles);
     memory_free(fsm);
 }
 
@@ -96,8 +97,6 @@ void fsm_reset(struct fsm *fsm)
     fsm->budget.fail_in = before.fail_in;
     fsm->budget.work_max = before.work_max;
     fsm->budget.work_us_max = before.work_us_max;
-    fsm->postponed = (struct fsm_postponed){0};
-    fsm->handle_count = 0;
     fsm->loaded = false;
 }
 
@@ -112,20 +111,16 @@ bool fsm_exhausted(const struct fsm *fsm)
 }
 
 /* Takes the VM of `from` with everything that belongs to it, except the state, its snapshots and
- * restores, and the changes of rows. */
+ * restores, the changes of rows, and the published messages. */
 static void take_vm(struct fsm *fsm, const struct fsm *from)
 {
     const struct fsm before = *fsm;
     *fsm = *from;
     fsm->state = before.state;
     fsm->rows = before.rows;
-    fsm->snapshot = before.snapshot;
-    fsm->restore = before.restore;
-    fsm->staged = before.staged;
-    fsm->staged_bytes_max = before.staged_bytes_max;
-    fsm->replaced_state = before.replaced_state;
+    fsm->snapshots = before.snapshots;
+    fsm->publisher = before.publisher;
     fsm->successor = NULL;
-    fsm->subscriber = before.subscriber;
     *(struct fsm **)lua_getextraspace(fsm->L) = fsm;
     lua_setallocf(fsm->L, budget_allocate, &fsm->budget);
 }

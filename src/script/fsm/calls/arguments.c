@@ -12,9 +12,11 @@
  * Of several mistakes in a table, every node reports the same: a wrong value before an unknown
  * name, and that before a missing one; of each kind, the first by name.
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/calls/calls.h"
 
 #include "base/msgpack/mp.h"
+#include "script/fsm/core/app.h"
+#include "script/fsm/handles/handles.h"
 #include "script/values.h"
 
 #include <math.h>
@@ -81,8 +83,8 @@ static const struct type {
 };
 static const struct type *const any = &types[0], *const list = &types[1];
 
-/* An element of fsm->arguments, as arguments.lua describes it. Slices are borrowed from fsm->types;
- * empty: absent. */
+/* An element of fsm->app->arguments, as arguments.lua describes it. Slices are borrowed from
+ * fsm->app->types; empty: absent. */
 struct fsm_rule {
     const struct type *type;
     struct slice name, text, takes, place;
@@ -101,7 +103,7 @@ struct place {
 
 static const struct fsm_rule *rule_at(lua_State *L, uint64_t position)
 {
-    return (const struct fsm_rule *)(const void *)fsm_of(L)->arguments.data + position;
+    return (const struct fsm_rule *)(const void *)fsm_of(L)->app->arguments.data + position;
 }
 
 /* ---- errors: each function pushes its text and returns it ---- */
@@ -335,7 +337,7 @@ static void add_rule(struct fsm *fsm, struct slice row)
     (void)mp_map_get(row, "max", &rule.max);
     (void)mp_get_u64(row, "first", &rule.first);
     (void)mp_get_u64(row, "count", &rule.count);
-    buffer_append(&fsm->arguments, &rule, sizeof rule);
+    buffer_append(&fsm->app->arguments, &rule, sizeof rule);
 }
 
 /* The node takes these parameters out of a query's URL, so the query would never receive them. */
@@ -353,8 +355,8 @@ static void reject_reserved(lua_State *L, const struct fsm_rule *rule)
 /* A declaration applies to both the command and the query of its name. */
 static void assign_rule(lua_State *L, const struct fsm_rule *rule)
 {
-    struct fsm_function *command = fsm_find(&fsm_of(L)->commands, rule->name);
-    struct fsm_function *query = fsm_find(&fsm_of(L)->queries, rule->name);
+    struct fsm_function *command = fsm_find(&fsm_of(L)->app->commands, rule->name);
+    struct fsm_function *query = fsm_find(&fsm_of(L)->app->queries, rule->name);
     if (command) command->rule = rule;
     if (query) {
         query->rule = rule;
@@ -378,13 +380,13 @@ void fsm_take_arguments(lua_State *L, int module)
 {
     struct fsm *fsm = fsm_of(L);
     if (lua_getfield(L, module, "arguments") == LUA_TNIL) return;
-    buffer_clear(&fsm->types);
-    fsm_encode_plain(L, lua_gettop(L), &fsm->types);
+    buffer_clear(&fsm->app->types);
+    fsm_encode_plain(L, lua_gettop(L), &fsm->app->types);
     struct mp_reader rows;
     struct slice row;
-    if (!fsm_convert(fsm, "moonclave/sandbox/arguments.lua", NULL, &fsm->types, &row))
+    if (!fsm_convert(fsm, "moonclave/sandbox/arguments.lua", NULL, &fsm->app->types, &row))
         luaL_error(L, "%s", value_push_text(L, row));
-    const uint32_t count = mp_get_array(buffer_slice(&fsm->types), "rules", &rows);
+    const uint32_t count = mp_get_array(buffer_slice(&fsm->app->types), "rules", &rows);
     for (uint32_t i = 0; i < count && mp_skip(&rows, &row); i++)
         add_rule(fsm, row);
     for (uint32_t i = 0; i < count; i++) {

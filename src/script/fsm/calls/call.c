@@ -6,10 +6,15 @@
  * exceeds its budget, returns something that is not plain data, or is rejected (nil or false and an
  * error, or error{ code = ... }) changes nothing.
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/calls/calls.h"
 
 #include "base/log.h"
 #include "protocol/request.h"
+#include "script/fsm/core/app.h"
+#include "script/fsm/core/locks.h"
+#include "script/fsm/core/system_root.h"
+#include "script/fsm/core/transaction.h"
+#include "script/fsm/handles/handles.h"
 #include "script/sandbox/math.h"
 #include "script/values.h"
 #include "state/readers.h"
@@ -36,11 +41,6 @@ struct random *fsm_generator(lua_State *L)
     /* Each entry has a different seed, so a live query depends on all of them. */
     if (state_reading) state_read_anything();
     return &fsm_of(L)->random;
-}
-
-void fsm_push_context(lua_State *L)
-{
-    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm_of(L)->context);
 }
 
 void fsm_collect(struct fsm *fsm)
@@ -88,6 +88,7 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
     lua_settop(L, 0);
     buffer_clear(&fsm->traceback);
     budget_begin(&fsm->budget);
+    fsm->call = call;
     fsm->mode = mode;
     if (fsm_observer && mode != FSM_IDLE) fsm_observe_begin(fsm, call);
     lua_pushcfunction(L, handle_error);
@@ -107,7 +108,8 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
     if (fsm->budget.until_tick > 0) fsm_observe_end(fsm);
     budget_finish(&fsm->budget, status);
     fsm->mode = FSM_IDLE;
-    fsm->denied = fsm->caller = (struct slice){0};
+    fsm->call = NULL;
+    fsm->caller = (struct slice){0};
     fsm_end_handles(fsm);
     if (fsm->budget.has_lazy_fields) frozen_end_lazy_fields(L);
     if (fsm->logged.size > 0) fsm_end_log(fsm, fsm->budget.stop != BUDGET_INTERRUPTED);
@@ -159,10 +161,9 @@ static int run_named(lua_State *L)
     struct fsm_call *call = lua_touserdata(L, 1);
     struct fsm *fsm = call->fsm;
     bool query = fsm->mode == FSM_QUERY;
-    fsm->denied = call->denied;
     fsm->caller = call->caller;
     const struct fsm_function *function = call->function =
-        fsm_find(query ? &fsm->queries : &fsm->commands, call->name);
+        fsm_find(query ? &fsm->app->queries : &fsm->app->commands, call->name);
     if (!fsm->loaded || !function) {
         if (query && !call->has_database && slice_is(call->name, SELECT_NAME))
             return reject(
@@ -177,7 +178,7 @@ static int run_named(lua_State *L)
     fsm_charge_unpacked(L, call->arguments);
     const char *objection = fsm_push_declared_arguments(L, function, call->arguments);
     if (objection) return reject(call, ERROR_BAD_REQUEST, objection);
-    fsm_push_context(L);
+    app_push(L, APP_CONTEXT);
     if (call->has_database) lua_pushinteger(L, call->database);
     lua_call(L, 3 + call->has_database, 2);
     if (!lua_toboolean(L, -2) && !lua_isnil(L, -1)) {
@@ -250,7 +251,7 @@ static void record_peaks(struct fsm *fsm, uint64_t result_bytes)
 static enum error_code end_call(const struct fsm_call *call, uint64_t began_ns,
                                 enum error_code code)
 {
-    record_end_call(&call->fsm->rows.record, code == ERROR_TIMEOUT);
+    record_end_call(&call->fsm->rows->record, code == ERROR_TIMEOUT);
     const bool rejected = code == ERROR_REJECTED || code == ERROR_BAD_REQUEST;
     if (call->function && code == ERROR_TIMEOUT)
         stats_add(&call->function->stats, STAT_TIME_NS,
@@ -288,7 +289,7 @@ static enum error_code run_transaction(struct fsm_call *call, uint64_t before)
     size_t reply_start = call->reply->size;
     state_begin(fsm->state);
     fsm->obeys_locks =
-        system_root_table(fsm, PART_IMPORTS) && !fsm->rows.is_importing && locks_exist(fsm);
+        system_root_table(fsm, PART_IMPORTS) && fsm->purpose != FSM_IMPORT && locks_exist(fsm);
     enum error_code code = run_call(call, FSM_COMMAND);
     fsm->obeys_locks = false;
     const uint64_t steps = fsm->budget.steps_max - (uint64_t)fsm->budget.steps_left;
@@ -304,7 +305,7 @@ static enum error_code run_transaction(struct fsm_call *call, uint64_t before)
     const bool commits = code == ERROR_OK && !call->is_dry_run;
     fsm_end_transaction(fsm, commits);
     fsm->overdraft_percent = 0;
-    if (fsm->published.size > 0) fsm_end_published(fsm, commits);
+    if (fsm->publisher->pending.size > 0) fsm_end_published(fsm, commits);
     return code;
 }
 

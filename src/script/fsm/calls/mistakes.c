@@ -8,7 +8,7 @@
  * The error is recognized by its text, because modules and nested calls raise it again as text. The
  * rejection does not repeat that text, which users must not see.
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/calls/calls.h"
 
 #include "protocol/request.h"
 #include "script/values.h"
@@ -78,7 +78,7 @@ static void write_rejection(struct fsm_call *call, const struct mistake *mistake
 bool fsm_reject_mistake(struct fsm_call *call)
 {
     const struct fsm *fsm = call->fsm;
-    const bool has_caller = call->function != NULL && fsm->timer == 0;
+    const bool has_caller = call->function != NULL && fsm->timer == NULL;
     if (!has_caller || fsm->budget.stop != BUDGET_RUNS || lua_type(fsm->L, -1) != LUA_TSTRING)
         return false;
     const struct slice text = value_text(fsm->L, -1);

@@ -7,8 +7,11 @@
  * counts down to the budget's ticks in Lua's place. It only reads the VM, and the handler runs in
  * the observer's own Lua state.
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/calls/calls.h"
 
+#include "script/fsm/core/app.h"
+#include "script/fsm/core/transaction.h"
+#include "script/fsm/handles/handles.h"
 #include "script/sandbox/write_guards/bytecode.h"
 #include "script/values.h"
 
@@ -107,15 +110,15 @@ static void hook(lua_State *L, lua_Debug *where)
 void fsm_observe_begin(struct fsm *fsm, const struct fsm_call *call)
 {
     struct fsm_observer *observer = fsm_observer;
-    const char *kind = fsm->mode == FSM_QUERY ? "query"
-                       : fsm->is_deploying    ? "migrate"
-                       : fsm->timer           ? "timer"
-                                              : "command";
+    const char *kind = fsm->mode == FSM_QUERY  ? "query"
+                       : fsm_is_deploying(fsm) ? "migrate"
+                       : fsm->timer            ? "timer"
+                                               : "command";
     if (observer->failed) return;
     *observer = (struct fsm_observer){.L = observer->L, .fsm = fsm};
     lua_pushlightuserdata(observer->L, fsm->L);
     lua_pushstring(observer->L, fsm->mode == FSM_LOADING ? "load" : kind);
-    value_push_text(observer->L, fsm->mode == FSM_LOADING ? fsm->bundle : call->name);
+    value_push_text(observer->L, fsm->mode == FSM_LOADING ? call->bundle : call->name);
     if (report(observer, "begin")) {
         fsm->budget.until_tick = STEPS_PER_TICK;
         lua_sethook(fsm->L, hook, LUA_MASKCOUNT | LUA_MASKLINE | LUA_MASKCALL | LUA_MASKRET, 1);
@@ -170,7 +173,7 @@ static int run_inside(lua_State *L)
     value_push_data(L, &reader);
     luaopen_debug(L);
     fsm_push_table(fsm_of(L), state_root(fsm_of(L)->state));
-    fsm_push_context(L);
+    app_push(L, APP_CONTEXT);
     lua_call(L, 4, 1);
     buffer_clear(message);
     value_encode(L, lua_gettop(L), message);
@@ -188,7 +191,7 @@ static int inside(lua_State *L)
     lua_sethook(fsm->L, NULL, 0, 0);
     fsm->budget.steps_left = INT64_MAX;
     fsm->budget.stop = BUDGET_RUNS;
-    fsm->rows.record.is_replayed = false; /* The record has only the entry's own reads. */
+    fsm->rows->record.is_replayed = false; /* The record has only the entry's own reads. */
     lua_pushcfunction(fsm->L, run_inside);
     lua_pushlightuserdata(fsm->L, &message);
     const int status = lua_pcall(fsm->L, 1, 0, 0);

@@ -3,7 +3,12 @@
  * from which lua/moonclave/modules/app.lua builds fsm.use. Each protected call here has the
  * arguments and the results of xpcall.
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/calls/calls.h"
+
+#include "script/fsm/core/app.h"
+#include "script/fsm/core/transaction.h"
+#include "script/fsm/handles/expiry.h"
+#include "script/fsm/handles/handles.h"
 
 #define SAVEPOINT_STEPS 20
 #define ROLLBACK_HOOKS  "moonclave.on_rollback" /* the registry's list of these functions */
@@ -40,20 +45,22 @@ void fsm_call_rollback_hooks(lua_State *L, int skipped)
  * *written is the value of state_written before the rollback. */
 static int run_with_rollback(struct fsm *fsm, uint64_t *written)
 {
-    const size_t changes = fsm->rows.overlay.changes.size;
-    const uint64_t puts = fsm->rows.puts;
-    const size_t published = fsm->published.size, begun = state_savepoint_begin(fsm->state);
+    const size_t changes = fsm->rows->overlay.changes.size;
+    const uint64_t puts = fsm->rows->puts;
+    const size_t published = fsm->publisher->pending.size,
+                 begun = state_savepoint_begin(fsm->state);
     const uint64_t overdraft_percent = fsm->overdraft_percent;
-    /* fsm->detached is in no undo log, so a rollback needs a copy of it. */
-    struct state_table *detached = fsm->detached ? state_copy(fsm->detached) : NULL;
+    /* fsm->expiries->detached is in no undo log, so a rollback needs a copy of it. */
+    struct state_table *detached =
+        fsm->expiries->detached ? state_copy(fsm->expiries->detached) : NULL;
     const int status = sandbox_xpcall_run(fsm->L);
     *written = state_written(fsm->state);
     state_savepoint_end(fsm->state, begun, status == LUA_OK);
-    struct state_table *unused = status == LUA_OK ? detached : fsm->detached;
+    struct state_table *unused = status == LUA_OK ? detached : fsm->expiries->detached;
     if (unused) state_discard(unused);
     if (status == LUA_OK) return status;
-    fsm->detached = detached;
-    fsm->published.size = published;
+    fsm->expiries->detached = detached;
+    fsm->publisher->pending.size = published;
     fsm->overdraft_percent = overdraft_percent;
     rows_roll_back(fsm, changes, puts);
     return status;
@@ -66,9 +73,9 @@ static int run_savepoint(lua_State *L, int64_t steps, bool is_refusable)
     struct fsm *fsm = fsm_of(L);
     sandbox_xpcall_prepare(L);
     budget_charge(L, SAVEPOINT_STEPS);
-    if (fsm->detached) /* run_with_rollback copies fsm->detached. */
-        budget_charge(L, FSM_ITEM_STEPS * state_count(fsm->detached) +
-                             state_weight(fsm->detached) / BYTES_PER_STEP);
+    if (fsm->expiries->detached) /* run_with_rollback copies fsm->expiries->detached. */
+        budget_charge(L, FSM_ITEM_STEPS * state_count(fsm->expiries->detached) +
+                             state_weight(fsm->expiries->detached) / BYTES_PER_STEP);
     const struct budget_share share = budget_begin_share(&fsm->budget, steps);
     const bool may_write = fsm->mode != FSM_QUERY;
     const int hooks = fsm->rollback_hooks;
@@ -193,8 +200,8 @@ int fsm_call_read_only(lua_State *L)
 int fsm_prepare_call(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
-    const struct fsm_function *function =
-        fsm_find(lua_toboolean(L, 1) ? &fsm->queries : &fsm->commands, sandbox_check_text(L, 2));
+    const struct fsm_function *function = fsm_find(
+        lua_toboolean(L, 1) ? &fsm->app->queries : &fsm->app->commands, sandbox_check_text(L, 2));
     luaL_argcheck(L, function != NULL, 2, "the name of a command or query expected");
     lua_settop(L, 3);
     buffer_clear(&fsm->scratch);

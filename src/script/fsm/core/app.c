@@ -2,7 +2,7 @@
  * The loaded app: its names and declarations, and the files of the Lua library that work on them.
  * load.c fills in the struct.
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/core/app.h"
 
 #include "base/memory.h"
 #include "script/library.h"
@@ -10,6 +10,37 @@
 
 #include <assert.h>
 #include <stdlib.h>
+
+struct fsm_app *app_new(void)
+{
+    struct fsm_app *app = memory_zero(1, sizeof *app);
+    struct mp_map names = mp_map_begin(&app->names);
+    mp_write_array(mp_put(&names, "commands"), 0);
+    mp_write_array(mp_put(&names, "queries"), 0);
+    mp_write_map(&app->dispatching, 0);
+    return app;
+}
+
+void app_free(struct fsm_app *app)
+{
+    buffer_deinit(&app->names);
+    buffer_deinit(&app->arguments);
+    buffer_deinit(&app->types);
+    buffer_deinit(&app->sql);
+    buffer_deinit(&app->tables);
+    buffer_deinit(&app->dormant);
+    buffer_deinit(&app->dispatching);
+    buffer_deinit(&app->places);
+    memory_free(app->commands.all);
+    memory_free(app->queries.all);
+    memory_free(app);
+}
+
+void app_keep(lua_State *L, enum app_value value)
+{
+    assert(!app_has(fsm_of(L), value));
+    fsm_of(L)->app->references[value] = luaL_ref(L, LUA_REGISTRYINDEX);
+}
 
 /* ---- names ---- */
 
@@ -29,38 +60,38 @@ struct fsm_function *fsm_find(const struct fsm_functions *functions, struct slic
 
 bool fsm_has_command(const struct fsm *fsm, struct slice name)
 {
-    return fsm_find(&fsm->commands, name) != NULL;
+    return fsm_find(&fsm->app->commands, name) != NULL;
 }
 
 bool fsm_has_query(const struct fsm *fsm, struct slice name)
 {
-    return fsm_find(&fsm->queries, name) != NULL;
+    return fsm_find(&fsm->app->queries, name) != NULL;
 }
 
 struct slice fsm_types(const struct fsm *fsm)
 {
     struct slice types;
-    return mp_map_get(buffer_slice(&fsm->types), "types", &types) ? types : slice_text("\x80");
+    return mp_map_get(buffer_slice(&fsm->app->types), "types", &types) ? types : slice_text("\x80");
 }
 
 int64_t fsm_version(const struct fsm *fsm)
 {
-    return fsm->version;
+    return fsm->app->version;
 }
 
 struct slice fsm_sql(const struct fsm *fsm)
 {
-    return buffer_slice(&fsm->sql);
+    return buffer_slice(&fsm->app->sql);
 }
 
 struct slice fsm_names(const struct fsm *fsm)
 {
-    return buffer_slice(&fsm->names);
+    return buffer_slice(&fsm->app->names);
 }
 
 struct slice fsm_dispatching(const struct fsm *fsm)
 {
-    return buffer_slice(&fsm->dispatching);
+    return buffer_slice(&fsm->app->dispatching);
 }
 
 bool fsm_dispatches(const struct fsm *fsm, struct slice name)
@@ -76,31 +107,10 @@ bool fsm_dispatches(const struct fsm *fsm, struct slice name)
 
 void fsm_each_stats(const struct fsm *fsm, stats_visit *visit, void *context)
 {
-    for (size_t i = 0; i < fsm->commands.count; i++)
-        visit(context, "command", fsm->commands.all[i].name, &fsm->commands.all[i].stats);
-    for (size_t i = 0; i < fsm->queries.count; i++)
-        visit(context, "query", fsm->queries.all[i].name, &fsm->queries.all[i].stats);
-}
-
-void fsm_clear_names(struct fsm *fsm)
-{
-    buffer_clear(&fsm->names);
-    buffer_clear(&fsm->types);
-    buffer_clear(&fsm->sql);
-    buffer_clear(&fsm->tables);
-    buffer_clear(&fsm->dormant);
-    fsm->has_stored_schema = false;
-    buffer_clear(&fsm->extension);
-    buffer_clear(&fsm->dispatching);
-    mp_write_map(&fsm->dispatching, 0);
-    buffer_clear(&fsm->places);
-    buffer_clear(&fsm->arguments);
-    fsm->fills = 0;
-    fsm->commands.count = fsm->queries.count = 0;
-    fsm->heaviest = (struct fsm_heaviest){.name = slice_text("")};
-    struct mp_map map = mp_map_begin(&fsm->names);
-    mp_write_array(mp_put(&map, "commands"), 0);
-    mp_write_array(mp_put(&map, "queries"), 0);
+    for (size_t i = 0; i < fsm->app->commands.count; i++)
+        visit(context, "command", fsm->app->commands.all[i].name, &fsm->app->commands.all[i].stats);
+    for (size_t i = 0; i < fsm->app->queries.count; i++)
+        visit(context, "query", fsm->app->queries.all[i].name, &fsm->app->queries.all[i].stats);
 }
 
 struct slice fsm_schema(const struct fsm *fsm)
@@ -109,14 +119,13 @@ struct slice fsm_schema(const struct fsm *fsm)
     return mp_map_get(fsm_sql(fsm), "tables", &schema) ? schema : (struct slice){0};
 }
 
-/* Lists the functions of a table from take_functions, whose names are under `kind` in
- * fsm->names. */
-void app_list_functions(lua_State *L, int table, const char *kind, struct fsm_functions *functions)
+void app_list_functions(lua_State *L, enum app_value table, const char *kind,
+                        struct fsm_functions *functions)
 {
     struct mp_reader names;
     uint32_t count = mp_get_array(fsm_names(fsm_of(L)), kind, &names);
     functions->all = memory_resize(functions->all, count, sizeof *functions->all);
-    lua_rawgeti(L, LUA_REGISTRYINDEX, table);
+    app_push(L, table);
     for (uint32_t i = 0; i < count; i++) {
         struct slice name;
         mp_read_string(&names, &name);

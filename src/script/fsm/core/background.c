@@ -7,7 +7,7 @@
  * in the background must not touch what the event loop uses, so its messages and a new VM wait
  * until the host has set the run limits again.
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/core/core.h"
 
 #include "script/sandbox/math.h"
 

@@ -4,11 +4,12 @@
  * table. When a query runs out of memory, the reply names no line, because Lua calls no message
  * handler then.
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/core/core.h"
 
 #include "base/advice.h"
 #include "base/error.h"
 #include "base/msgpack/mp.h"
+#include "script/fsm/core/transaction.h"
 #include "script/values.h"
 
 #include <inttypes.h>
@@ -145,8 +146,8 @@ char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX])
         break;
     case BUDGET_STATE: fsm_full_text(fsm, text); break;
     case BUDGET_REFUSED:
-        if (fsm->rows.missed_index[0])
-            snprintf(text, FSM_MESSAGE_MAX, "the index %s is not ready", fsm->rows.missed_index);
+        if (fsm->missed_index[0])
+            snprintf(text, FSM_MESSAGE_MAX, "the index %s is not ready", fsm->missed_index);
         else
             snprintf(text, FSM_MESSAGE_MAX, "an import is replacing a table that this call needs");
         break;
@@ -222,7 +223,7 @@ void fsm_write_portable(struct buffer *out, struct slice message)
 
 const char *fsm_refusal_code(const struct fsm *fsm)
 {
-    return fsm->rows.missed_index[0] ? "index_not_ready" : "importing";
+    return fsm->missed_index[0] ? "index_not_ready" : "importing";
 }
 
 /* Because of its status, this reply is not stored for retries (reply_is_final). */
@@ -272,7 +273,7 @@ static bool has_grown(const struct state *state, uint64_t before)
 bool fsm_is_full(const struct fsm *fsm, uint64_t before)
 {
     const bool grown = has_grown(fsm->state, before);
-    if (!grown && fsm->rows.puts == 0) return false;
+    if (!grown && fsm->rows->puts == 0) return false;
     return (grown && fsm_exceeds_limit(fsm)) ||
            (fsm->entry.no_growth && fsm->overdraft_percent == 0);
 }
@@ -284,7 +285,7 @@ int fsm_overdraw(lua_State *L)
     luaL_argcheck(L, percent >= 0 && percent <= 100, 1, "a percentage from 0 to 100 expected");
     if (fsm->mode == FSM_QUERY) return sandbox_raise(L, "a query cannot overdraw");
     /* An init or a deploy may call commands that overdraw, but must keep to the limit itself. */
-    if (fsm->loaded && !fsm->is_deploying) fsm->overdraft_percent = (uint64_t)percent;
+    if (fsm->loaded && !fsm_is_deploying(fsm)) fsm->overdraft_percent = (uint64_t)percent;
     return 0;
 }
 
@@ -296,7 +297,7 @@ char *fsm_full_text(const struct fsm *fsm, char text[FSM_MESSAGE_MAX])
                  "more than state_bytes_max, %" PRIu64
                  " bytes, would be added at once: nothing was changed",
                  bytes_max);
-    else if (fsm->rows.puts > 0 && fsm->entry.no_growth)
+    else if (fsm->rows->puts > 0 && fsm->entry.no_growth)
         snprintf(text, FSM_MESSAGE_MAX,
                  "the leader's disk has no space for more rows: nothing was changed");
     else if (!fsm_exceeds_limit(fsm))

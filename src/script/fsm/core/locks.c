@@ -7,7 +7,9 @@
  * for the moment would make a lasting decision. Queries, deploys, fills and imports are not locked
  * out.
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/core/locks.h"
+
+#include "script/fsm/core/system_root.h"
 
 /* Returns the record at a position from 0, or null after the last one. */
 static const struct state_table *record_at(const struct fsm *fsm, uint64_t position)
@@ -30,7 +32,7 @@ bool locks_exist(const struct fsm *fsm)
 
 static void refuse(lua_State *L)
 {
-    fsm_of(L)->rows.missed_index[0] = '\0';
+    fsm_of(L)->missed_index[0] = '\0';
     budget_end(L, BUDGET_REFUSED);
 }
 

@@ -20,7 +20,7 @@
  * A part that is missing before a later one is 0. Numbers in strings have 8 bytes, big-endian. A
  * state has no system root until a part is needed.
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/core/system_root.h"
 
 #include <math.h>
 

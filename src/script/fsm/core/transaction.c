@@ -6,9 +6,12 @@
  * written other rows have different states. A commit also sets the marks for keep_ms
  * (sql/tables.c).
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/core/transaction.h"
 
 #include "base/hash.h"
+#include "base/memory.h"
+#include "script/fsm/core/app.h"
+#include "script/fsm/core/system_root.h"
 #include "state/readers.h"
 
 #include <assert.h>
@@ -29,8 +32,8 @@ void fsm_end_transaction(struct fsm *fsm, bool commits)
 struct buffer *rows_begin_change(struct fsm *fsm, uint64_t index)
 {
     assert(fsm->mode != FSM_QUERY);
-    if (fsm->rows.overlay.entry_index != index) fsm->rows.committed_puts = 0;
-    return overlay_begin_change(&fsm->rows.overlay, index);
+    if (fsm->rows->overlay.entry_index != index) fsm->rows->committed_puts = 0;
+    return overlay_begin_change(&fsm->rows->overlay, index);
 }
 
 void rows_truncate(struct fsm_rows *rows, size_t size)
@@ -41,28 +44,16 @@ void rows_truncate(struct fsm_rows *rows, size_t size)
 
 void rows_roll_back(struct fsm *fsm, size_t size, uint64_t puts)
 {
-    rows_truncate(&fsm->rows, size);
-    fsm->rows.puts = puts;
+    rows_truncate(fsm->rows, size);
+    fsm->rows->puts = puts;
     if (!rows_are_pending(fsm)) rows_end(fsm, false);
 }
 
-void rows_deinit(struct fsm_rows *rows)
+void fsm_rows_free(struct fsm_rows *rows)
 {
     overlay_deinit(&rows->overlay);
     buffer_deinit(&rows->record.bytes);
-    buffer_deinit(&rows->low);
-    buffer_deinit(&rows->high);
-    buffer_deinit(&rows->row);
-    buffer_deinit(&rows->value);
-    for (size_t i = 0; i < sizeof rows->temporary / sizeof *rows->temporary; i++)
-        buffer_deinit(&rows->temporary[i]);
-    buffer_deinit(&rows->change);
-    buffer_deinit(&rows->old_row);
-    buffer_deinit(&rows->child_scan.low);
-    buffer_deinit(&rows->child_scan.high);
-    buffer_deinit(&rows->child_scan.key);
-    buffer_deinit(&rows->child_scan.parent);
-    *rows = (struct fsm_rows){0};
+    memory_free(rows);
 }
 
 static void set_mark(struct fsm *fsm, const struct sql_table *table)
@@ -88,7 +79,7 @@ static void notify_readers(void *state, struct slice key)
  * stop rows. */
 void rows_end(struct fsm *fsm, bool commits)
 {
-    struct fsm_rows *rows = &fsm->rows;
+    struct fsm_rows *rows = fsm->rows;
     if (commits) {
         assert(fsm->mode == FSM_IDLE); /* No script can commit its own transaction. */
         assert(rows_are_pending(fsm));
@@ -99,14 +90,14 @@ void rows_end(struct fsm *fsm, bool commits)
         hash = hash_seeded(added.data, added.size, hash);
         system_root_put(fsm, PART_ROWS_HASH, state_integer((int64_t)hash));
         if (rows->has_live_readers)
-            overlay_visit_keys(&rows->overlay, &fsm->tables, notify_readers, fsm->state);
+            overlay_visit_keys(&rows->overlay, &fsm->app->tables, notify_readers, fsm->state);
         overlay_commit(&rows->overlay);
         rows->committed_puts += rows->puts;
     } else {
         rows_truncate(rows, rows->overlay.committed_size);
     }
     struct sql_table *table;
-    for (size_t i = 0; (table = rows_table_at(&fsm->tables, i)) != NULL; i++) {
+    for (size_t i = 0; (table = rows_table_at(&fsm->app->tables, i)) != NULL; i++) {
         if (commits && table->needs_mark && table->keep_ms > 0) set_mark(fsm, table);
         table->needs_mark = false;
     }

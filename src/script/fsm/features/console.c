@@ -6,8 +6,11 @@
  * The body of such a query is a map, whereas the body of a call by name is an array. So no name
  * that a client sends can reach the console. Only the RPC method console/eval does.
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/features/tools.h"
 
+#include "script/fsm/calls/calls.h"
+#include "script/fsm/core/app.h"
+#include "script/fsm/handles/handles.h"
 #include "script/library.h"
 #include "script/tree.h"
 
@@ -37,7 +40,7 @@ static int evaluate(lua_State *L)
     value_push_bytes(L, request);
     fsm_push_table(call->fsm, state_root(call->fsm->state));
     lua_pushcfunction(L, path_of);
-    fsm_push_context(L);
+    app_push(L, APP_CONTEXT);
     lua_call(L, 4, 1);
     fsm_encode_plain(L, lua_gettop(L), call->reply);
     return 0;

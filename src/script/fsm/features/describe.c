@@ -3,20 +3,21 @@
  * is run: Lua knows where each function is defined, and lua/moonclave/worker/about.lua reads the
  * source at that position.
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/features/tools.h"
 
 #include "base/msgpack/mp.h"
+#include "script/fsm/core/app.h"
 #include "script/library.h"
 #include "script/values.h"
 
 #define PARAMETER_TAKES_ARGUMENTS 2 /* f(state, command, ctx) */
 
-/* Appends six values for each Lua function of a table in the registry: kind, name, file, first and
+/* Appends six values for each Lua function of one of the app's tables: kind, name, file, first and
  * last line, and the name of its arguments parameter. */
-static void note_functions(lua_State *L, int functions, const char *kind, int wrapped)
+static void note_functions(lua_State *L, enum app_value functions, const char *kind, int wrapped)
 {
-    struct buffer *out = &fsm_of(L)->places;
-    lua_rawgeti(L, LUA_REGISTRYINDEX, functions);
+    struct buffer *out = &fsm_of(L)->app->places;
+    app_push(L, functions);
     int table = lua_gettop(L);
     for (lua_pushnil(L); lua_next(L, table); lua_settop(L, table + 1)) {
         lua_Debug where;
@@ -39,8 +40,8 @@ static void note_functions(lua_State *L, int functions, const char *kind, int wr
  * fsm_about needs them. */
 void fsm_note_places(lua_State *L, int wrapped)
 {
-    note_functions(L, fsm_of(L)->command_table, "commands", wrapped);
-    note_functions(L, fsm_of(L)->query_table, "queries", wrapped);
+    note_functions(L, APP_COMMANDS, "commands", wrapped);
+    note_functions(L, APP_QUERIES, "queries", wrapped);
 }
 
 /* find("commands" or "queries", name) -> the path of the function's file, its first and last line,
@@ -49,7 +50,7 @@ void fsm_note_places(lua_State *L, int wrapped)
 static int find(lua_State *reader)
 {
     const struct fsm *fsm = lua_touserdata(reader, lua_upvalueindex(1));
-    struct mp_reader places = mp_reader_of(buffer_slice(&fsm->places));
+    struct mp_reader places = mp_reader_of(buffer_slice(&fsm->app->places));
     struct slice kind, name, file, parameter;
     int64_t first, last;
     while (mp_read_string(&places, &kind) && mp_read_string(&places, &name) &&
@@ -87,7 +88,7 @@ void fsm_about(struct fsm *fsm, struct slice bundle, struct slice api, struct bu
     value_push_data(reader, &types);
     value_push_bytes(reader, fsm_sql(fsm));
     value_push_bytes(reader, api);
-    lua_pushinteger(reader, fsm->version);
+    lua_pushinteger(reader, fsm->app->version);
     lua_call(reader, 5, 1);
     value_encode(reader, -1, out);
     lua_close(reader);

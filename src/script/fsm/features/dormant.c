@@ -7,17 +7,23 @@
  *
  *   schema     the stored schema (rows/schema.h), if it differs from the declared one
  *   modules    name -> {data, downtime_ms, expiries, since_ms, version}. The two times are those of
- *              the deploy, and `expiries` has the bytes of fsm->carried (expiry.c)
+ *              the deploy, and `expiries` has the bytes of fsm->expiries->carried (expiry.c)
  *   timers     command -> id -> the time in the queue, followed by the timer (timers.c)
  *   downtime   name -> the time for which a module has been dormant, which its ctx.downtime adds
  *
  * A dormant module is outside the app's state, so even an app that replaces its whole state, or
  * that was deployed with an older moonclave.app, cannot delete it.
  */
-#include "script/fsm/sql/rows.h"
+#include "script/fsm/features/dormant.h"
 
 #include "base/level.h"
 #include "base/msgpack/mp.h"
+#include "script/fsm/core/app.h"
+#include "script/fsm/core/system_root.h"
+#include "script/fsm/features/failures.h"
+#include "script/fsm/features/timers.h"
+#include "script/fsm/handles/expiry.h"
+#include "script/fsm/sql/rows.h"
 #include "script/values.h"
 
 #define MODULE_VERSIONS "_modules" /* the key of the state that modules/app.lua keeps */
@@ -60,26 +66,27 @@ static uint64_t count_of(const struct state_table *table)
 
 /* ---- the stored schema ---- */
 
-/* Replaces the tables in fsm->sql, of whose keys they are the last. */
+/* Replaces the tables in fsm->app->sql, of whose keys they are the last. */
 static void use_schema(struct fsm *fsm, struct slice schema)
 {
+    struct fsm_app *app = fsm->app;
     struct buffer sql = {0};
     struct mp_map map = mp_map_begin(&sql);
-    struct mp_reader pairs = mp_reader_of(fsm->sql.size > 0 ? fsm_sql(fsm) : slice_text("\x80"));
+    struct mp_reader pairs = mp_reader_of(app->sql.size > 0 ? fsm_sql(fsm) : slice_text("\x80"));
     struct slice key, value;
     for (mp_read_map(&pairs, &(uint32_t){0});
          mp_read_string(&pairs, &key) && mp_skip(&pairs, &value) && !slice_is(key, "tables");) {
         mp_write_string(mp_put_pair(&map), key);
         mp_write_raw(&sql, value);
     }
-    if (fsm->sql.size == 0) mp_write_map(mp_put(&map, "queries"), 0);
+    if (app->sql.size == 0) mp_write_map(mp_put(&map, "queries"), 0);
     mp_write_raw(mp_put(&map, "tables"), schema);
-    buffer_deinit(&fsm->sql);
-    fsm->sql = sql;
-    fsm->has_stored_schema = true;
-    buffer_clear(&fsm->tables);
-    rows_parse_schema(fsm_schema(fsm), &fsm->tables);
-    rows_note_rules(&fsm->tables);
+    buffer_deinit(&app->sql);
+    app->sql = sql;
+    app->has_stored_schema = true;
+    buffer_clear(&app->tables);
+    rows_parse_schema(fsm_schema(fsm), &app->tables);
+    rows_note_rules(&app->tables);
 }
 
 /* Returns true if the stored schema must give a search index the tokenizer of the current level. */
@@ -87,7 +94,7 @@ static bool lacks_tokenizer(const struct fsm *fsm)
 {
     const struct sql_table *table;
     if (fsm->settings.level < LEVEL_REPAIRS) return false;
-    for (size_t i = 0; (table = rows_table_at(&fsm->tables, i)) != NULL; i++) {
+    for (size_t i = 0; (table = rows_table_at(&fsm->app->tables, i)) != NULL; i++) {
         if (table->search.at != table->search.end && table->tokenizer == TOKENIZER_ORIGINAL)
             return true;
     }
@@ -97,7 +104,8 @@ static bool lacks_tokenizer(const struct fsm *fsm)
 enum error_code dormant_extend_schema(struct fsm *fsm, struct fsm *next, struct error *error)
 {
     const bool may_retire = fsm->settings.level >= LEVEL_REPAIRS && rows_schema_differs(fsm, next);
-    if (!fsm->has_stored_schema && !next->entry.keeps_data && !may_retire && !lacks_tokenizer(next))
+    if (!fsm->app->has_stored_schema && !next->entry.keeps_data && !may_retire &&
+        !lacks_tokenizer(next))
         return ERROR_OK;
     struct buffer change = {0};
     struct mp_map map = mp_map_begin(&change);
@@ -173,8 +181,8 @@ static void set_module_aside(lua_State *L, struct state_key name, int64_t versio
     put_copy(L, module, state_key_text("data"), data);
     expiry_copy_from(fsm, data);
     state_put(fsm->state, module, state_key_text("expiries"),
-              state_string(buffer_slice(&fsm->carried)));
-    buffer_clear(&fsm->carried);
+              state_string(buffer_slice(&fsm->expiries->carried)));
+    buffer_clear(&fsm->expiries->carried);
     put_integer(fsm, module, state_key_text("downtime_ms"), fsm->entry.downtime_ms);
     put_integer(fsm, module, state_key_text("since_ms"),
                 system_root_stored_ms(fsm, fsm->entry.time_ms));
@@ -218,8 +226,8 @@ static void revive_module(lua_State *L, struct state_key name, const struct stat
                    "move that data first, or drop the dormant data",
                    lua_tostring(L, -1), lua_tostring(L, -1));
     put_copy(L, root, name, state_get_table(module, state_key_text("data")));
-    buffer_clear(&fsm->carried);
-    buffer_append_slice(&fsm->carried, get(module, "expiries").string);
+    buffer_clear(&fsm->expiries->carried);
+    buffer_append_slice(&fsm->expiries->carried, get(module, "expiries").string);
     expiry_copy_to(L, state_get_table(root, name));
     state_put(fsm->state, state_make_table(fsm->state, root, state_key_text(MODULE_VERSIONS)), name,
               get(module, "version"));
@@ -327,7 +335,7 @@ int dormant_begin_deploy(lua_State *L)
 
 void dormant_end_deploy(struct fsm *fsm)
 {
-    if (fsm->has_stored_schema)
+    if (fsm->app->has_stored_schema)
         state_put(fsm->state, make_map(fsm), state_key_text("schema"),
                   state_string(fsm_schema(fsm)));
     else
@@ -346,7 +354,7 @@ void dormant_adopt(struct fsm *fsm, const struct fsm *owner)
 static void write_columns(const struct fsm *fsm, struct mp_map map)
 {
     const struct sql_table *table;
-    for (size_t i = 0; (table = rows_table_at(&fsm->tables, i)) != NULL; i++) {
+    for (size_t i = 0; (table = rows_table_at(&fsm->app->tables, i)) != NULL; i++) {
         if (table->dormant_count == 0) continue;
         mp_write_string(mp_put_pair(&map), table->name);
         mp_write_array(map.out, table->dormant_count);
@@ -359,7 +367,7 @@ static void write_columns(const struct fsm *fsm, struct mp_map map)
 static void write_tables(const struct fsm *fsm, struct mp_map map)
 {
     const struct sql_table *table;
-    for (size_t i = 0; (table = rows_table_at(&fsm->tables, i)) != NULL; i++) {
+    for (size_t i = 0; (table = rows_table_at(&fsm->app->tables, i)) != NULL; i++) {
         if (!table->is_dormant) continue;
         mp_write_string(mp_put_pair(&map), table->name);
         mp_write_boolean(map.out, true);
@@ -385,11 +393,11 @@ void dormant_summarize(struct fsm *fsm)
 {
     bool has_any = count_of(find_part(fsm, "modules")) + count_of(find_part(fsm, "timers")) > 0;
     const struct sql_table *table;
-    for (size_t i = 0; (table = rows_table_at(&fsm->tables, i)) != NULL; i++)
+    for (size_t i = 0; (table = rows_table_at(&fsm->app->tables, i)) != NULL; i++)
         has_any |= table->is_dormant || table->dormant_count > 0;
-    buffer_clear(&fsm->dormant);
+    buffer_clear(&fsm->app->dormant);
     if (!has_any) return;
-    struct mp_map map = mp_map_begin(&fsm->dormant);
+    struct mp_map map = mp_map_begin(&fsm->app->dormant);
     write_columns(fsm, mp_put_map(&map, "columns"));
     write_part(fsm, &map, "modules");
     write_tables(fsm, mp_put_map(&map, "tables"));
@@ -398,5 +406,5 @@ void dormant_summarize(struct fsm *fsm)
 
 struct slice fsm_dormant(const struct fsm *fsm)
 {
-    return buffer_slice(&fsm->dormant);
+    return buffer_slice(&fsm->app->dormant);
 }

@@ -9,10 +9,15 @@
  * The undo log of the state depends on how records are packed, which differs between nodes. So the
  * old values are saved here instead, before the first write to each key.
  */
-#include "script/fsm/sql/rows.h"
+#include "script/fsm/features/tools.h"
 
 #include "base/level.h"
 #include "protocol/request.h"
+#include "script/fsm/calls/calls.h"
+#include "script/fsm/core/app.h"
+#include "script/fsm/core/transaction.h"
+#include "script/fsm/handles/handles.h"
+#include "script/fsm/sql/rows.h"
 #include "script/library.h"
 #include "script/tree.h"
 
@@ -173,7 +178,7 @@ static void note_old_row(lua_State *L, const struct exec *exec, struct slice row
 
 static void note_old_rows(lua_State *L, struct exec *exec, const struct row_change *change)
 {
-    const struct sql_table *table = rows_find_table(&fsm_of(L)->tables, change->table);
+    const struct sql_table *table = rows_find_table(&fsm_of(L)->app->tables, change->table);
     change_bounds(table, change, &exec->low, &exec->high);
     if (change->kind == ROWS_PUT) {
         note_old_row(L, exec, rows_read_key(L, table, buffer_slice(&exec->low)));
@@ -203,7 +208,7 @@ static const struct sql_table *push_row_path(lua_State *L, struct slice key)
             value_push_text(L, parts.values[i].string);
         lua_rawseti(L, -2, 2 + i);
     }
-    return rows_find_table(&fsm_of(L)->tables, parts.table);
+    return rows_find_table(&fsm_of(L)->app->tables, parts.table);
 }
 
 /* Pushes a row with its dormant columns, since a write may clear those. */
@@ -226,7 +231,7 @@ static void push_stored_row(lua_State *L, const struct sql_table *table, struct 
 static int each_written_row(lua_State *L)
 {
     struct exec *exec = lua_touserdata(L, lua_upvalueindex(1));
-    struct fsm_rows *rows = &fsm_of(L)->rows;
+    struct fsm_rows *rows = fsm_of(L)->rows;
     if (!rows_are_pending(fsm_of(L))) return 0;
     lua_newtable(L);
     lua_newtable(L);
@@ -256,8 +261,8 @@ static int each_written_row(lua_State *L)
 static int find_function(lua_State *L)
 {
     const struct fsm *fsm = fsm_of(L);
-    const struct fsm_function *function =
-        fsm_find(lua_toboolean(L, 1) ? &fsm->queries : &fsm->commands, sandbox_check_text(L, 2));
+    const struct fsm_function *function = fsm_find(
+        lua_toboolean(L, 1) ? &fsm->app->queries : &fsm->app->commands, sandbox_check_text(L, 2));
     if (!function || function->is_check) return 0;
     lua_rawgeti(L, LUA_REGISTRYINDEX, function->reference);
     return 1;
@@ -280,7 +285,7 @@ static int print_to_output(lua_State *L)
 /* () -> the number of messages of ctx.publish */
 static int count_published(lua_State *L)
 {
-    struct mp_reader reader = mp_reader_of(buffer_slice(&fsm_of(L)->published));
+    struct mp_reader reader = mp_reader_of(buffer_slice(&fsm_of(L)->publisher->pending));
     lua_Integer count = 0;
     while (mp_skip(&reader, NULL) && mp_skip(&reader, NULL)) /* the channel and the message */
         count++;
@@ -331,7 +336,7 @@ static int run(lua_State *L)
     fsm_charge_unpacked(L, exec->call.arguments);
     if (!fsm_push_arguments(L, exec->call.arguments, false)) lua_pushnil(L);
     fsm_push_table(fsm, state_root(fsm->state));
-    fsm_push_context(L);
+    app_push(L, APP_CONTEXT);
     lua_newtable(L);
     lua_pushvalue(L, 1);
     luaL_setfuncs(L, functions, 1);

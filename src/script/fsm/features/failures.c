@@ -7,10 +7,16 @@
  * number of each command's failures is known without a walk over them. Each failure is the msgpack
  * array [count, time, code, message, timer], where `timer` has the bytes that the queue had.
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/features/failures.h"
 
 #include "base/msgpack/mp.h"
 #include "protocol/request.h"
+#include "script/fsm/calls/calls.h"
+#include "script/fsm/core/app.h"
+#include "script/fsm/core/system_root.h"
+#include "script/fsm/features/timers.h"
+#include "script/fsm/handles/handles.h"
+#include "script/fsm/sql/sql.h"
 #include "script/values.h"
 #include "state/readers.h"
 
@@ -80,7 +86,7 @@ void failures_keep(struct fsm *fsm, const struct machine_timer *timer, uint64_t 
     mp_write_u64(bytes, system_root_stored_ms(fsm, time_ms));
     mp_write_string(bytes, code);
     fsm_write_portable(bytes, message);
-    mp_write_string(bytes, buffer_slice(&fsm->fired));
+    mp_write_string(bytes, buffer_slice(&fsm->fired->stored));
     state_begin(fsm->state);
     system_root_extend(fsm, PART_FAILURES);
     struct state_table *failures = state_make_table(
@@ -246,10 +252,10 @@ int failures_run(lua_State *L)
     fsm_charge_unpacked(L, call->arguments);
     if (!fsm_push_arguments(L, call->arguments, false)) lua_pushnil(L);
     fsm_push_table(fsm, state_root(fsm->state));
-    fsm_push_context(L);
+    app_push(L, APP_CONTEXT);
     luaL_newlib(L, timers);
     lua_pushcfunction(L, share_of);
-    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->module_failures);
+    app_push(L, APP_FAILURES);
     lua_newtable(L);
     luaL_setfuncs(L, fills_functions, 0);
     lua_call(L, 8, 1);

@@ -7,9 +7,15 @@
  * event loop. It therefore has a small budget of its own. Each function has a separate protected
  * call, so that a failure cannot hide the problems that the other functions find.
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/features/health.h"
 
 #include "base/msgpack/mp.h"
+#include "script/fsm/calls/calls.h"
+#include "script/fsm/core/app.h"
+#include "script/fsm/core/system_root.h"
+#include "script/fsm/features/failures.h"
+#include "script/fsm/features/import.h"
+#include "script/fsm/handles/handles.h"
 
 #define HEALTH_STEPS 100000
 
@@ -27,21 +33,21 @@ void fsm_take_health(lua_State *L, int module, int assembly)
     lua_rawseti(L, list, 1);
     lua_getfield(L, module, "health");
     lua_rawseti(L, list, 2);
-    fsm_of(L)->health = luaL_ref(L, LUA_REGISTRYINDEX);
+    app_keep(L, APP_HEALTH);
 }
 
-/* Empties the stack, pushes an element of the list fsm->health, and returns its type. This
+/* Empties the stack, pushes an element of the list APP_HEALTH, and returns its type. This
  * allocates nothing, so it needs no protected call. */
 static int push_listed(const struct fsm *fsm, lua_Integer position)
 {
     lua_settop(fsm->L, 0);
-    lua_rawgeti(fsm->L, LUA_REGISTRYINDEX, fsm->health);
+    app_push(fsm->L, APP_HEALTH);
     return lua_rawgeti(fsm->L, -1, position);
 }
 
 struct health_call {
     struct fsm_call call; /* the first field, so that the protected function finds the rest */
-    lua_Integer position; /* of the function in fsm->health */
+    lua_Integer position; /* of the function in APP_HEALTH */
     struct buffer result;
 };
 
@@ -51,7 +57,7 @@ static int call_function(lua_State *L)
     struct fsm *fsm = fsm_of(L);
     push_listed(fsm, health->position);
     fsm_push_table(fsm, state_root(fsm->state));
-    fsm_push_context(L);
+    app_push(L, APP_CONTEXT);
     lua_call(L, 2, 2);
     if (!lua_toboolean(L, -2) && !lua_isnil(L, -1)) return lua_error(L); /* return nil, err */
     fsm_encode_plain(L, lua_gettop(L) - 1, &health->result);
@@ -105,7 +111,7 @@ static bool is_pending(const struct fsm *fsm, uint64_t timer_id)
 void fsm_note_timer(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
                     enum error_code code, bool waits)
 {
-    struct fsm_function *command = fsm_find(&fsm->commands, timer->command);
+    struct fsm_function *command = fsm_find(&fsm->app->commands, timer->command);
     if (!command) return;
     struct fsm_failed_timers *failed = &command->failed_timers;
     if (code == ERROR_OK) {
@@ -122,19 +128,20 @@ void fsm_note_timer(struct fsm *fsm, const struct machine_timer *timer, uint64_t
 
 void fsm_carry_lost_timers(const struct fsm *fsm, struct fsm *next)
 {
-    for (size_t i = 0; i < fsm->commands.count; i++) {
-        struct fsm_function *command = fsm_find(&next->commands, fsm->commands.all[i].name);
-        if (command && fsm->commands.all[i].failed_timers.lost > 0)
-            command->failed_timers = fsm->commands.all[i].failed_timers;
+    for (size_t i = 0; i < fsm->app->commands.count; i++) {
+        struct fsm_function *command =
+            fsm_find(&next->app->commands, fsm->app->commands.all[i].name);
+        if (command && fsm->app->commands.all[i].failed_timers.lost > 0)
+            command->failed_timers = fsm->app->commands.all[i].failed_timers;
     }
 }
 
 static void write_failed_timers(const struct fsm *fsm, struct mp_map commands)
 {
-    for (size_t i = 0; i < fsm->commands.count; i++) {
-        const struct fsm_failed_timers *failed = &fsm->commands.all[i].failed_timers;
+    for (size_t i = 0; i < fsm->app->commands.count; i++) {
+        const struct fsm_failed_timers *failed = &fsm->app->commands.all[i].failed_timers;
         if (failed->count == 0) continue;
-        mp_write_string(mp_put_pair(&commands), fsm->commands.all[i].name);
+        mp_write_string(mp_put_pair(&commands), fsm->app->commands.all[i].name);
         struct mp_map map = mp_map_begin(commands.out);
         mp_put_u64(&map, "count", failed->count);
         mp_put_u64(&map, "due_ms", failed->last_due_ms);
@@ -156,9 +163,9 @@ void fsm_health(struct fsm *fsm, uint64_t time_ms, struct buffer *out)
     write_failed_timers(fsm, mp_put_map(&map, "failed_timers"));
     if (system_root_table(fsm, PART_FILLS)) fsm_write_fills(fsm, mp_put(&map, "fills"));
     fsm->entry.time_ms = time_ms;
-    fsm->checks_health = true;
+    fsm->purpose = FSM_HEALTH;
     write_functions(fsm, mp_put_map(&map, "functions"));
-    fsm->checks_health = false;
+    fsm->purpose = FSM_ORDINARY;
     fsm->entry.time_ms = applied_ms;
     if (system_root_table(fsm, PART_IMPORTS)) unfinished_write(fsm, mp_put(&map, "imports"));
     if (fsm_keeps_failures(fsm)) failures_write_counts(fsm, mp_put_map(&map, "kept_timers"));

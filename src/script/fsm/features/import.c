@@ -21,11 +21,17 @@
  * Most values are records, which go from these bytes into the tree. Any other value is unpacked,
  * and assigned as a script would assign it.
  */
-#include "script/fsm/sql/rows.h"
+#include "script/fsm/features/import.h"
 
 #include "base/level.h"
 #include "base/msgpack/inline.h"
 #include "protocol/import.h"
+#include "script/fsm/calls/calls.h"
+#include "script/fsm/core/system_root.h"
+#include "script/fsm/features/timers.h"
+#include "script/fsm/handles/expiry.h"
+#include "script/fsm/handles/handles.h"
+#include "script/fsm/sql/rows.h"
 #include "script/tree.h"
 
 #define WRITE_STEPS 24 /* The price of a write, in addition to the bytes that it stores. */
@@ -234,8 +240,8 @@ enum error_code fsm_import(struct fsm *fsm, struct slice body, uint64_t before,
 {
     struct fsm_call call = {fsm, slice_text(IMPORT_NAME), body, .run = import_lines,
                             .reply = reply};
-    fsm->rows.is_importing = true;
+    fsm->purpose = FSM_IMPORT;
     const enum error_code code = fsm_call_command(&call, before);
-    fsm->rows.is_importing = false;
+    fsm->purpose = FSM_ORDINARY;
     return code;
 }

@@ -10,10 +10,18 @@
  * A timer whose command is refused for the moment stays in the queue. A timer whose command fails
  * is kept for the operator (failures.c).
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/features/timers.h"
 
+#include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "protocol/request.h"
+#include "script/fsm/calls/calls.h"
+#include "script/fsm/core/app.h"
+#include "script/fsm/core/system_root.h"
+#include "script/fsm/features/dormant.h"
+#include "script/fsm/features/failures.h"
+#include "script/fsm/features/health.h"
+#include "script/fsm/handles/handles.h"
 #include "script/values.h"
 
 #define TIMER_KEY 17
@@ -98,7 +106,7 @@ static int64_t take_id(struct fsm *fsm)
     return id;
 }
 
-static int context_new_id(lua_State *L)
+int timers_new_id(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
     if (fsm->mode == FSM_QUERY) sandbox_raise(L, "a query cannot call ctx.new_id");
@@ -135,7 +143,7 @@ static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
     fsm_encode_charged(L, 3, timer);
 
     uint64_t before = state_written(fsm->state),
-             earliest_ms = fsm->entry.time_ms + (fsm->timer != 0);
+             earliest_ms = fsm->entry.time_ms + (fsm->timer != NULL);
     int64_t id = take_id(fsm);
     if (due_ms < earliest_ms) due_ms = earliest_ms;
     store(fsm, (uint64_t)id, system_root_stored_ms(fsm, due_ms), state_string(buffer_slice(timer)));
@@ -144,48 +152,29 @@ static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
     return 1;
 }
 
-static int context_at(lua_State *L)
+int timers_at(lua_State *L)
 {
     return set_timer(L, fsm_check_ms(L, 1), 0);
 }
 
-static int context_after(lua_State *L)
+int timers_after(lua_State *L)
 {
     return set_timer(L, fsm_of(L)->entry.time_ms + fsm_check_ms(L, 1), 0);
 }
 
-static int context_every(lua_State *L)
+int timers_every(lua_State *L)
 {
     uint64_t period_ms = fsm_check_ms(L, 1);
     luaL_argcheck(L, period_ms > 0, 1, "a period is at least 1 ms");
     return set_timer(L, fsm_of(L)->entry.time_ms + period_ms, period_ms);
 }
 
-static int context_cancel(lua_State *L)
+int timers_cancel(lua_State *L)
 {
     struct fsm *fsm = check_changing(L);
     const lua_Integer id = luaL_optinteger(L, 1, 0);
     failures_cancel(L, id);
     lua_pushboolean(L, remove_timer(fsm, id) || dormant_cancel_timer(L, id));
-    return 1;
-}
-
-int timers_context_field(lua_State *L, const char *name)
-{
-    static const luaL_Reg functions[] = {{"after", context_after},
-                                         {"cancel", context_cancel},
-                                         {"at", context_at},
-                                         {"every", context_every},
-                                         {"new_id", context_new_id}};
-    const struct fsm *fsm = fsm_of(L);
-    for (size_t i = 0; i < sizeof functions / sizeof *functions; i++) {
-        if (strcmp(name, functions[i].name) != 0) continue;
-        lua_pushcfunction(L, functions[i].func);
-        return 1;
-    }
-    bool due = strcmp(name, "due") == 0;
-    if (fsm->timer == 0 || (!due && strcmp(name, "timer") != 0)) return 0;
-    lua_pushinteger(L, (lua_Integer)(due ? fsm->due_ms : fsm->timer));
     return 1;
 }
 
@@ -195,7 +184,7 @@ const char *timers_push_objection(lua_State *L, struct slice timer)
 {
     struct fsm_call call = {0};
     fsm_read_body(slice_from(timer, TIMER_HEAD), &call);
-    const struct fsm_function *command = fsm_find(&fsm_of(L)->commands, call.name);
+    const struct fsm_function *command = fsm_find(&fsm_of(L)->app->commands, call.name);
     budget_charge(L, FSM_ITEM_STEPS);
     if (!command)
         return lua_pushfstring(L, "the app has no command '%s'", value_push_text(L, call.name));
@@ -245,19 +234,17 @@ int timers_check_pending(lua_State *L)
 
 /* ---- for due.c ---- */
 
-/* Moves a timer from the queue to fsm->fired. A periodic timer is set again for its first time
- * after now_ms, unless that is MACHINE_NEVER. */
 static void take_timer(struct fsm *fsm, struct slice key, struct slice value, uint64_t now_ms,
                        struct machine_timer *timer)
 {
     uint64_t period_ms = get_big_endian(value.data + 8);
     uint32_t count;
-    buffer_clear(&fsm->fired);
-    buffer_append_slice(&fsm->fired, value);
+    buffer_clear(&fsm->fired->stored);
+    buffer_append_slice(&fsm->fired->stored, value);
     *timer = (struct machine_timer){
         .id = get_big_endian(key.data + 9),
         .due_ms = system_root_replicated_ms(fsm, get_big_endian(value.data)),
-        .body = slice_of(fsm->fired.data + TIMER_HEAD, value.size - TIMER_HEAD)};
+        .body = slice_of(fsm->fired->stored.data + TIMER_HEAD, value.size - TIMER_HEAD)};
     struct mp_reader reader = mp_reader_of(timer->body);
     mp_read_array(&reader, &count);
     mp_read_string(&reader, &timer->command);
@@ -265,9 +252,9 @@ static void take_timer(struct fsm *fsm, struct slice key, struct slice value, ui
     if (period_ms == 0 || now_ms == MACHINE_NEVER || !fsm_has_command(fsm, timer->command)) return;
     uint64_t next_ms = now_ms + period_ms - (now_ms - timer->due_ms) % period_ms;
     next_ms = system_root_stored_ms(fsm, next_ms);
-    put_big_endian(fsm->fired.data, next_ms);
-    store(fsm, timer->id, next_ms, state_string(buffer_slice(&fsm->fired)));
-    put_big_endian(fsm->fired.data, system_root_stored_ms(fsm, timer->due_ms));
+    put_big_endian(fsm->fired->stored.data, next_ms);
+    store(fsm, timer->id, next_ms, state_string(buffer_slice(&fsm->fired->stored)));
+    put_big_endian(fsm->fired->stored.data, system_root_stored_ms(fsm, timer->due_ms));
 }
 
 bool timers_take(struct fsm *fsm, struct slice key, uint64_t now_ms, struct machine_timer *timer)
@@ -283,7 +270,7 @@ bool timers_take(struct fsm *fsm, struct slice key, uint64_t now_ms, struct mach
 
 static bool fired_is_periodic(const struct fsm *fsm)
 {
-    return get_big_endian(fsm->fired.data + 8) != 0;
+    return get_big_endian(fsm->fired->stored.data + 8) != 0;
 }
 
 /* Schedules the timer in fsm->fired again after its command was refused for the moment, because no
@@ -298,14 +285,14 @@ static void retry_later(struct fsm *fsm, const struct machine_timer *timer, uint
     const uint64_t retry_ms = system_root_stored_ms(fsm, now_ms + pause_ms);
     const struct state_value next =
         state_get(system_root_table(fsm, PART_TIMERS), state_key_integer(-(int64_t)timer->id));
-    const bool is_old =
-        fsm_keeps_failures(fsm) && now_ms - timer->due_ms >= get_big_endian(fsm->fired.data + 8);
+    const bool is_old = fsm_keeps_failures(fsm) &&
+                        now_ms - timer->due_ms >= get_big_endian(fsm->fired->stored.data + 8);
     if (fired_is_periodic(fsm) &&
         (next.type == STATE_NIL || (!is_old && (uint64_t)next.integer <= retry_ms)))
         return;
     state_begin(fsm->state);
     if (fired_is_periodic(fsm)) store(fsm, timer->id, (uint64_t)next.integer, state_nil());
-    store(fsm, timer->id, retry_ms, state_string(buffer_slice(&fsm->fired)));
+    store(fsm, timer->id, retry_ms, state_string(buffer_slice(&fsm->fired->stored)));
     state_commit(fsm->state);
 }
 
@@ -326,4 +313,10 @@ void timers_settle(struct fsm *fsm, const struct machine_timer *timer, uint64_t 
     }
     /* The health report names the index or the import instead of the timers that wait for it. */
     if (!is_refused) fsm_note_timer(fsm, timer, time_ms, is_kept ? ERROR_OK : reply->code, waits);
+}
+
+void timers_free(struct fired_timer *fired)
+{
+    buffer_deinit(&fired->stored);
+    memory_free(fired);
 }

@@ -14,9 +14,13 @@
  * for the moment would make a lasting decision. Queries, deploys, fills and imports are not locked
  * out. Only `moonclave import` removes a record (lua/moonclave/cli/import/unfinished.lua).
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/features/import.h"
 
 #include "base/msgpack/mp.h"
+#include "script/fsm/core/app.h"
+#include "script/fsm/core/locks.h"
+#include "script/fsm/core/system_root.h"
+#include "script/fsm/handles/handles.h"
 
 #define IMPORT_RECORD_DEPTH      3  /* in the system root */
 #define IMPORT_OVERDRAFT_PERCENT 10 /* An import may be the way to shrink a full state. */
@@ -103,11 +107,13 @@ enum error_code unfinished_admit_deploy(const struct fsm *fsm, const struct fsm 
     struct slice module;
     const struct sql_table *table;
     if (!locks_exist(fsm)) return ERROR_OK;
-    if (next->version != fsm->version) return reject_change(error, "the version", slice_text(""));
+    if (next->app->version != fsm->app->version)
+        return reject_change(error, "the version", slice_text(""));
     if (find_converted_module(fsm, next, &module))
         return reject_change(error, "the version of the module ", module);
-    for (size_t i = 0; (table = rows_table_at(&fsm->tables, i)) != NULL; i++) {
-        const struct sql_table *match = rows_match_table(&fsm->tables, table, &next->tables);
+    for (size_t i = 0; (table = rows_table_at(&fsm->app->tables, i)) != NULL; i++) {
+        const struct sql_table *match =
+            rows_match_table(&fsm->app->tables, table, &next->app->tables);
         if (match && !slice_equal(match->name, table->name) && locks_cover_rows(fsm, table->name))
             return reject_change(error, "the name of the table ", table->name);
     }

@@ -11,8 +11,10 @@
  * writes an empty list as {} too, so an empty table without a tag is undecided: it is an object,
  * but becomes an array if its first key is appended.
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/handles/expiry.h"
 
+#include "script/fsm/core/locks.h"
+#include "script/fsm/handles/internal.h"
 #include "script/tree.h"
 #include "script/values.h"
 

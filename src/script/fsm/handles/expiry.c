@@ -3,14 +3,18 @@
  *
  * The system root (system_root.c) has each expiry under the path of its key: all keys from the root
  * on, as msgpack. So the expiries within a table are those whose paths begin with the table's path.
- * When a table moves or is copied, they are copied to fsm->carried, and then set under the new
- * path.
+ * When a table moves or is copied, they are copied to fsm->expiries->carried, and then set under
+ * the new path.
  *
  * A table that a command has taken out of the state may come back. Meanwhile its expiries are in
- * fsm->detached, under a path that begins with the table's address.
+ * fsm->expiries->detached, under a path that begins with the table's address.
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/handles/expiry.h"
 
+#include "base/memory.h"
+#include "script/fsm/core/locks.h"
+#include "script/fsm/core/system_root.h"
+#include "script/fsm/handles/internal.h"
 #include "script/tree.h"
 #include "state/readers.h"
 
@@ -26,6 +30,13 @@ struct reordering {
     struct state_rotation range;
     const uint32_t *positions;
 };
+
+void expiries_free(struct fsm_expiries *expiries)
+{
+    buffer_deinit(&expiries->path);
+    buffer_deinit(&expiries->carried);
+    memory_free(expiries);
+}
 
 /* ---- paths ---- */
 
@@ -47,15 +58,16 @@ static void write_path(const struct state_table *table, struct buffer *out)
     }
 }
 
-/* Sets fsm->path to the path of a key, or of the table itself if the key is null, and returns
- * it. */
+/* Sets fsm->expiries->path to the path of a key, or of the table itself if the key is null, and
+ * returns it. */
 static struct slice find_path(struct fsm *fsm, const struct state_table *table,
                               const struct state_key *key)
 {
-    buffer_clear(&fsm->path);
-    write_path(table, &fsm->path);
-    if (key) tree_write_key(*key, &fsm->path);
-    return buffer_slice(&fsm->path);
+    struct fsm_expiries *expiries = fsm->expiries;
+    buffer_clear(&expiries->path);
+    write_path(table, &expiries->path);
+    if (key) tree_write_key(*key, &expiries->path);
+    return buffer_slice(&expiries->path);
 }
 
 /* ---- expiries by path ---- */
@@ -69,7 +81,7 @@ static bool is_detached(struct slice path)
  * yet. */
 static struct state_table *expiries_of(const struct fsm *fsm, struct slice path)
 {
-    return is_detached(path) ? fsm->detached : system_root_table(fsm, PART_EXPIRIES);
+    return is_detached(path) ? fsm->expiries->detached : system_root_table(fsm, PART_EXPIRIES);
 }
 
 static void enqueue(struct fsm *fsm, struct slice path, struct state_value time,
@@ -92,16 +104,17 @@ static void set(struct fsm *fsm, struct slice path, struct state_value time)
     struct state_value old = expiries ? state_get(expiries, state_key_string(path)) : state_nil();
     if (time.type == STATE_NIL && old.type == STATE_NIL) return;
     system_root_prepare(fsm);
-    if (is_detached(path) && !fsm->detached) fsm->detached = state_build(true);
+    if (is_detached(path) && !fsm->expiries->detached) fsm->expiries->detached = state_build(true);
     enqueue(fsm, path, old, state_nil());
     enqueue(fsm, path, time, state_boolean(true));
     state_put(fsm->state, expiries_of(fsm, path), state_key_string(path), time);
 }
 
-/* Adds the expiries below fsm->path to fsm->carried, each as its time and the rest of its path. */
+/* Adds the expiries below fsm->expiries->path to fsm->expiries->carried, each as its time and the
+ * rest of its path. */
 static void copy_below(struct fsm *fsm)
 {
-    const struct slice path = buffer_slice(&fsm->path);
+    const struct slice path = buffer_slice(&fsm->expiries->path);
     struct state_cursor cursor;
     struct state_key key;
     struct state_value time;
@@ -109,8 +122,8 @@ static void copy_below(struct fsm *fsm)
     state_scan(&cursor, expiries_of(fsm, path), &(struct state_range){.prefix = path});
     while (state_scan_next(&cursor, &key, &time)) {
         if (key.string.size == path.size) continue;
-        mp_write_integer(&fsm->carried, time.integer);
-        mp_write_string(&fsm->carried, slice_from(key.string, path.size));
+        mp_write_integer(&fsm->expiries->carried, time.integer);
+        mp_write_string(&fsm->expiries->carried, slice_from(key.string, path.size));
     }
 }
 
@@ -123,35 +136,37 @@ static struct state_key moved_key(const struct reordering *moved, struct state_k
                              (key.integer - first - 1 + count - moved->range.by) % count);
 }
 
-/* Sets or removes the carried expiries from byte `from` on, below fsm->path. `moved` may be null.
- * Returns the bytes to charge, and stops when they exceed `bytes_max`. */
+/* Sets or removes the carried expiries from byte `from` on, below fsm->expiries->path. `moved` may
+ * be null. Returns the bytes to charge, and stops when they exceed `bytes_max`. */
 static uint64_t write_carried(struct fsm *fsm, size_t from, bool removes,
                               const struct reordering *moved, uint64_t bytes_max)
 {
-    if (fsm->carried.size == from) return 0;
-    struct mp_reader reader = mp_reader_of(buffer_from(&fsm->carried, from));
-    const size_t size = fsm->path.size;
+    struct fsm_expiries *expiries = fsm->expiries;
+    if (expiries->carried.size == from) return 0;
+    struct mp_reader reader = mp_reader_of(buffer_from(&expiries->carried, from));
+    const size_t size = expiries->path.size;
     struct slice rest;
     struct mp_item time;
     uint64_t written = 0;
     while (mp_read(&reader, &time) && mp_read_string(&reader, &rest)) {
         struct mp_reader keys = mp_reader_of(rest);
         struct state_key first = tree_read_key(&keys);
-        tree_write_key(moved ? moved_key(moved, first) : first, &fsm->path);
-        buffer_append_slice(&fsm->path, mp_rest(&keys));
-        set(fsm, buffer_slice(&fsm->path), removes ? state_nil() : state_integer(time.integer));
-        written += EXPIRY_BYTES + fsm->path.size;
-        fsm->path.size = size;
+        tree_write_key(moved ? moved_key(moved, first) : first, &expiries->path);
+        buffer_append_slice(&expiries->path, mp_rest(&keys));
+        set(fsm, buffer_slice(&expiries->path),
+            removes ? state_nil() : state_integer(time.integer));
+        written += EXPIRY_BYTES + expiries->path.size;
+        expiries->path.size = size;
         if (written > bytes_max) break;
     }
     return written;
 }
 
-/* Removes the expiries below fsm->path, and adds them to fsm->carried. Returns where they begin
- * there. */
+/* Removes the expiries below fsm->expiries->path, and adds them to fsm->expiries->carried. Returns
+ * where they begin there. */
 static size_t take_below(struct fsm *fsm)
 {
-    size_t from = fsm->carried.size;
+    size_t from = fsm->expiries->carried.size;
     copy_below(fsm);
     write_carried(fsm, from, true, NULL, UINT64_MAX);
     return from;
@@ -162,20 +177,20 @@ static size_t take_below(struct fsm *fsm)
 static bool expiry_exists(const struct fsm *fsm)
 {
     return state_system_root(fsm->state) &&
-           (fsm->detached || state_count(system_root_table(fsm, PART_EXPIRIES)) > 0);
+           (fsm->expiries->detached || state_count(system_root_table(fsm, PART_EXPIRIES)) > 0);
 }
 
-/* Moves the expiries below fsm->path, which is the path of `table`, to the path that the table has
- * outside the tree. */
+/* Moves the expiries below fsm->expiries->path, which is the path of `table`, to the path that the
+ * table has outside the tree. */
 static void detach_below(struct fsm *fsm, const struct state_table *table)
 {
     size_t from = take_below(fsm);
     if (fsm->mode != FSM_IDLE) {
-        buffer_clear(&fsm->path);
-        write_detached(table, &fsm->path);
+        buffer_clear(&fsm->expiries->path);
+        write_detached(table, &fsm->expiries->path);
         write_carried(fsm, from, false, NULL, UINT64_MAX);
     }
-    fsm->carried.size = from;
+    fsm->expiries->carried.size = from;
 }
 
 void expiry_detach(struct fsm *fsm, const struct state_table *table, struct state_key key)
@@ -189,13 +204,13 @@ void expiry_detach(struct fsm *fsm, const struct state_table *table, struct stat
 
 void expiry_detach_root(struct fsm *fsm)
 {
-    buffer_clear(&fsm->path);
+    buffer_clear(&fsm->expiries->path);
     if (expiry_exists(fsm)) detach_below(fsm, state_root(fsm->state));
 }
 
 void expiry_copy_from(struct fsm *fsm, const struct state_table *table)
 {
-    buffer_clear(&fsm->carried);
+    buffer_clear(&fsm->expiries->carried);
     if (!expiry_exists(fsm)) return;
     find_path(fsm, table, NULL);
     copy_below(fsm);
@@ -208,14 +223,14 @@ static void write_carried_charged(lua_State *L, const struct reordering *moved)
     const uint64_t bytes_max = (fsm->budget.steps_max + 1) * BYTES_PER_STEP;
     uint64_t before = state_written(fsm->state),
              written = write_carried(fsm, 0, false, moved, bytes_max);
-    buffer_clear(&fsm->carried);
+    buffer_clear(&fsm->expiries->carried);
     budget_charge_bytes(L, written);
     fsm_charge_written(L, before);
 }
 
 void expiry_copy_to(lua_State *L, const struct state_table *table)
 {
-    if (fsm_of(L)->carried.size == 0) return;
+    if (fsm_of(L)->expiries->carried.size == 0) return;
     find_path(fsm_of(L), table, NULL);
     write_carried_charged(L, NULL);
 }
@@ -251,7 +266,7 @@ static void move_with_elements(lua_State *L, const struct state_table *table,
 {
     struct fsm *fsm = fsm_of(L);
     find_path(fsm, table, NULL);
-    buffer_clear(&fsm->carried);
+    buffer_clear(&fsm->expiries->carried);
     take_below(fsm);
     write_carried_charged(L, &moved);
 }
@@ -329,7 +344,7 @@ int fsm_expire(lua_State *L)
             time.integer = (int64_t)system_root_stored_ms(fsm, (uint64_t)time.integer);
         state_readers_touch(fsm->state, table, key);
         set(fsm, find_path(fsm, table, &key), time);
-        budget_charge_bytes(L, fsm->path.size);
+        budget_charge_bytes(L, fsm->expiries->path.size);
         fsm_charge_written(L, before);
     }
     lua_pushboolean(L, there);

@@ -6,7 +6,7 @@
  * charged as it went and failed halfway, nodes would have charged different steps. So the price is
  * computed first, as a sum over the whole value, which does not depend on the order.
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/handles/internal.h"
 
 #include "base/msgpack/mp.h"
 #include "script/values.h"

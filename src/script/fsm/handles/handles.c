@@ -15,9 +15,10 @@
  * handle. A handle that holds more than its table is kept until the command ends. Only its Lua
  * value is made again.
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/handles/expiry.h"
 
 #include "base/memory.h"
+#include "script/fsm/handles/internal.h"
 #include "script/tree.h"
 
 /* After a command with more handles than this, the anchors are not kept for reuse. */
@@ -33,7 +34,7 @@ static void push_new_anchors(lua_State *L, uint32_t size)
     lua_setmetatable(L, -2);
 }
 
-void fsm_handles_open(struct fsm *fsm)
+struct fsm_handles *handles_new(lua_State *L)
 {
     static const luaL_Reg events[] = {
         {"__index", fsm_handle_index},
@@ -41,16 +42,23 @@ void fsm_handles_open(struct fsm *fsm)
         {"__len", fsm_handle_length},
         {NULL, NULL},
     };
-    lua_State *L = fsm->L;
+    struct fsm_handles *handles = memory_zero(1, sizeof *handles);
     lua_newtable(L);
     luaL_setfuncs(L, events, 0);
     lua_pushliteral(L, "table");
     lua_setfield(L, -2, "__name");
     lua_pushboolean(L, false);
     lua_setfield(L, -2, "__metatable");
-    fsm->handle_metatable = luaL_ref(L, LUA_REGISTRYINDEX);
+    handles->metatable = luaL_ref(L, LUA_REGISTRYINDEX);
     push_new_anchors(L, 0);
-    fsm->handle_anchors = luaL_ref(L, LUA_REGISTRYINDEX);
+    handles->anchors = luaL_ref(L, LUA_REGISTRYINDEX);
+    return handles;
+}
+
+void handles_free(struct fsm_handles *handles)
+{
+    memory_free(handles->all);
+    memory_free(handles);
 }
 
 /* ---- finding handles ---- */
@@ -60,16 +68,16 @@ struct fsm_handle *fsm_check_handle(lua_State *L, int at)
     const struct fsm *fsm = fsm_of(L);
     uint32_t number = sandbox_handle_number(L, at);
     if (number == 0) luaL_typeerror(L, at, "a table of the state");
-    if (number > fsm->handle_count)
+    if (number > fsm->handles->count)
         sandbox_raise(L, "a table of the state was kept after its command had ended");
-    return &fsm->handles[number - 1];
+    return &fsm->handles->all[number - 1];
 }
 
 struct fsm_handle *fsm_handle_of(const struct fsm *fsm, const struct state_table *table)
 {
     uint32_t tag = state_table_tag(table);
-    return tag > 0 && tag <= fsm->handle_count && fsm->handles[tag - 1].table == table
-               ? &fsm->handles[tag - 1]
+    return tag > 0 && tag <= fsm->handles->count && fsm->handles->all[tag - 1].table == table
+               ? &fsm->handles->all[tag - 1]
                : NULL;
 }
 
@@ -86,25 +94,27 @@ struct state_table *fsm_follow_link(const struct fsm *fsm, struct state_table *t
  * together must also fit into a quarter of this node's memory. A limit of 0 would mean none. */
 void fsm_limit_query_memory(struct fsm *fsm)
 {
-    const uint64_t handles = fsm->handle_count * (sizeof(struct fsm_handle) + state_proxy_bytes());
+    const uint64_t handles =
+        fsm->handles->count * (sizeof(struct fsm_handle) + state_proxy_bytes());
     const uint64_t both = memory_fraction(4, handles + fsm->settings.query_memory_max);
     fsm->budget.memory_max = both > handles ? both - handles : 1;
 }
 
 static struct fsm_handle *add_handle(struct fsm *fsm, struct state_table *table)
 {
-    uint32_t number = fsm->free_handle;
+    struct fsm_handles *handles = fsm->handles;
+    uint32_t number = handles->first_free;
     if (number > 0) {
-        fsm->free_handle = fsm->handles[number - 1].next;
+        handles->first_free = handles->all[number - 1].next;
     } else {
-        fsm->handles = memory_grow(fsm->handles, fsm->handle_count, &fsm->handle_capacity,
-                                   sizeof *fsm->handles);
-        number = ++fsm->handle_count;
+        handles->all =
+            memory_grow(handles->all, handles->count, &handles->capacity, sizeof *handles->all);
+        number = ++handles->count;
         if (fsm_has_query_limits(fsm)) fsm_limit_query_memory(fsm);
     }
-    fsm->handles[number - 1] = (struct fsm_handle){.table = state_table_take(table)};
+    handles->all[number - 1] = (struct fsm_handle){.table = state_table_take(table)};
     state_table_set_tag(table, number);
-    return &fsm->handles[number - 1];
+    return &handles->all[number - 1];
 }
 
 struct fsm_handle *fsm_keep_handle(struct fsm *fsm, struct state_table *table)
@@ -122,12 +132,12 @@ static void resize_anchors(struct fsm *fsm, uint32_t size)
 {
     lua_State *L = fsm->L;
     push_new_anchors(L, size);
-    for (uint32_t number = 1; number <= fsm->handle_count; number++) {
+    for (uint32_t number = 1; number <= fsm->handles->count; number++) {
         lua_rawgeti(L, -2, number);
         lua_rawseti(L, -2, number);
     }
     lua_copy(L, -1, -2);
-    lua_rawseti(L, LUA_REGISTRYINDEX, fsm->handle_anchors);
+    lua_rawseti(L, LUA_REGISTRYINDEX, fsm->handles->anchors);
 }
 
 /* Ends the handles whose Lua values were collected. The anchors are on top of the stack. If few
@@ -135,23 +145,24 @@ static void resize_anchors(struct fsm *fsm, uint32_t size)
  * cost of sweeping is amortized over new handles. */
 static void sweep(struct fsm *fsm)
 {
+    struct fsm_handles *handles = fsm->handles;
     uint32_t ended = 0;
-    for (uint32_t number = fsm->handle_count; number > 0; number--) {
-        struct fsm_handle *handle = &fsm->handles[number - 1];
+    for (uint32_t number = handles->count; number > 0; number--) {
+        struct fsm_handle *handle = &handles->all[number - 1];
         if (handle->is_kept) continue;
         bool is_used = lua_rawgeti(fsm->L, -1, number) != LUA_TNIL;
         lua_pop(fsm->L, 1);
         if (is_used) continue;
         state_table_drop(handle->table);
         state_table_release(handle->table);
-        *handle = (struct fsm_handle){.next = fsm->free_handle};
-        fsm->free_handle = number;
+        *handle = (struct fsm_handle){.next = handles->first_free};
+        handles->first_free = number;
         ended++;
     }
     const uint32_t sweep_at =
-        fsm->handle_count + (ended < fsm->handle_count / 4 ? fsm->handle_count / 2 : 0);
-    if (sweep_at > fsm->sweep_at) resize_anchors(fsm, sweep_at);
-    fsm->sweep_at = sweep_at;
+        handles->count + (ended < handles->count / 4 ? handles->count / 2 : 0);
+    if (sweep_at > handles->sweep_at) resize_anchors(fsm, sweep_at);
+    handles->sweep_at = sweep_at;
 }
 
 static void mark_as_handle(const struct fsm *fsm, int at, uint32_t number)
@@ -159,7 +170,7 @@ static void mark_as_handle(const struct fsm *fsm, int at, uint32_t number)
     lua_State *L = fsm->L;
     lua_pushinteger(L, number);
     lua_rawsetp(L, at, &sandbox_handle_key);
-    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_metatable);
+    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handles->metatable);
     lua_setmetatable(L, at);
 }
 
@@ -168,13 +179,13 @@ static void mark_as_handle(const struct fsm *fsm, int at, uint32_t number)
 static void push_new_value(const struct fsm *fsm, uint32_t number)
 {
     lua_State *L = fsm->L;
-    if (fsm->handles[number - 1].is_adopted) {
+    if (fsm->handles->all[number - 1].is_adopted) {
         lua_createtable(L, 0, 1);
         mark_as_handle(fsm, lua_gettop(L), number);
         return;
     }
     *(uint32_t *)lua_newuserdatauv(L, sizeof number, 0) = number;
-    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_metatable);
+    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handles->metatable);
     lua_setmetatable(L, -2);
 }
 
@@ -182,12 +193,13 @@ static void push_new_value(const struct fsm *fsm, uint32_t number)
  * (frozen.c). */
 void fsm_push_table(struct fsm *fsm, struct state_table *table)
 {
+    struct fsm_handles *handles = fsm->handles;
     lua_State *L = fsm->L;
     const struct fsm_handle *handle = fsm_handle_of(fsm, table);
-    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_anchors);
+    lua_rawgeti(L, LUA_REGISTRYINDEX, handles->anchors);
     if (!handle) {
-        if (fsm->handle_count >= SWEEP_MIN && fsm->handle_count >= fsm->sweep_at &&
-            fsm->free_handle == 0)
+        if (handles->count >= SWEEP_MIN && handles->count >= handles->sweep_at &&
+            handles->first_free == 0)
             sweep(fsm);
         handle = add_handle(fsm, table);
     }
@@ -230,7 +242,7 @@ void fsm_adopt(lua_State *L, int at, struct state_table *copy)
     }
     fsm_keep_handle(fsm, copy)->is_adopted = true;
     const uint32_t number = state_table_tag(copy);
-    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_anchors);
+    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handles->anchors);
     lua_pushvalue(L, at);
     lua_rawseti(L, -2, number);
     lua_pop(L, 1);
@@ -250,7 +262,7 @@ void fsm_adopt(lua_State *L, int at, struct state_table *copy)
 static void drop_anchor(const struct fsm *fsm, uint32_t number)
 {
     lua_State *L = fsm->L;
-    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_anchors);
+    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handles->anchors);
     if (lua_rawgeti(L, -1, number) != LUA_TNIL) {
         lua_pushnil(L);
         lua_rawseti(L, -3, number);
@@ -261,26 +273,28 @@ static void drop_anchor(const struct fsm *fsm, uint32_t number)
 static int drop_anchors(lua_State *L)
 {
     push_new_anchors(L, 0);
-    lua_rawseti(L, LUA_REGISTRYINDEX, fsm_of(L)->handle_anchors);
+    lua_rawseti(L, LUA_REGISTRYINDEX, fsm_of(L)->handles->anchors);
     return 0;
 }
 
 void fsm_end_handles(struct fsm *fsm)
 {
-    for (uint32_t i = 0; i < fsm->handle_count; i++) {
-        if (fsm->handles[i].is_adopted) drop_anchor(fsm, i + 1);
-        if (fsm->handles[i].table) state_table_drop(fsm->handles[i].table);
+    struct fsm_handles *handles = fsm->handles;
+    for (uint32_t i = 0; i < handles->count; i++) {
+        if (handles->all[i].is_adopted) drop_anchor(fsm, i + 1);
+        if (handles->all[i].table) state_table_drop(handles->all[i].table);
     }
-    if (fsm->handle_count > ANCHORS_KEPT) {
+    if (handles->count > ANCHORS_KEPT) {
         lua_pushcfunction(fsm->L, drop_anchors);
         if (lua_pcall(fsm->L, 0, 0, 0) != LUA_OK) lua_pop(fsm->L, 1);
     }
-    if (fsm->handle_count > SWEEP_MIN) {
-        memory_free(fsm->handles);
-        fsm->handles = NULL;
-        fsm->handle_capacity = 0;
+    if (handles->count > SWEEP_MIN) {
+        memory_free(handles->all);
+        handles->all = NULL;
+        handles->capacity = 0;
     }
-    fsm->handle_count = fsm->free_handle = fsm->first_link = fsm->last_link = fsm->sweep_at = 0;
-    if (fsm->detached) state_discard(fsm->detached);
-    fsm->detached = NULL;
+    handles->count = handles->first_free = handles->first_link = handles->last_link =
+        handles->sweep_at = 0;
+    if (fsm->expiries->detached) state_discard(fsm->expiries->detached);
+    fsm->expiries->detached = NULL;
 }

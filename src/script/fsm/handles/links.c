@@ -8,20 +8,24 @@
  * When the command has succeeded, each link that is still in the tree is resolved. If the target
  * has been taken out of the tree, it replaces the link. Otherwise a copy replaces the link.
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/handles/expiry.h"
 
+#include "script/fsm/core/locks.h"
+#include "script/fsm/handles/internal.h"
 #include "script/values.h"
 
 static bool resolve_within(lua_State *L, struct fsm_handle *handle, unsigned depth);
 
 void fsm_add_link(struct fsm *fsm, struct state_table *placeholder, struct state_table *target)
 {
+    struct fsm_handles *handles = fsm->handles;
     struct state_key key;
     fsm_keep_handle(fsm, target);
     fsm_keep_handle(fsm, placeholder)->target = target;
     uint32_t number = state_table_tag(placeholder);
-    *(fsm->last_link > 0 ? &fsm->handles[fsm->last_link - 1].next : &fsm->first_link) = number;
-    fsm->last_link = number;
+    *(handles->last_link > 0 ? &handles->all[handles->last_link - 1].next : &handles->first_link) =
+        number;
+    handles->last_link = number;
     for (const struct state_table *table = placeholder; (table = state_parent(table, &key));)
         fsm_keep_handle(fsm, (struct state_table *)table)->has_links = true;
 }
@@ -93,17 +97,19 @@ static void push_path(lua_State *L, const struct state_table *table)
 void fsm_resolve_links(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
-    if (fsm->first_link == 0) return;
-    for (uint32_t number = fsm->first_link; number > 0; number = fsm->handles[number - 1].next) {
-        const struct fsm_handle *link = &fsm->handles[number - 1];
+    struct fsm_handles *handles = fsm->handles;
+    if (handles->first_link == 0) return;
+    for (uint32_t number = handles->first_link; number > 0;
+         number = handles->all[number - 1].next) {
+        const struct fsm_handle *link = &handles->all[number - 1];
         if (!state_table_alive(link->table) || resolve(L, link, 1)) continue;
         push_path(L, link->table);
         luaL_error(L, "%s: the assigned table is nested too deep, or within itself",
                    lua_tostring(L, -1));
     }
-    for (uint32_t i = 0; i < fsm->handle_count; i++) {
-        if (fsm->handles[i].has_links && state_table_alive(fsm->handles[i].table))
-            fsm->handles[i].has_links = false;
+    for (uint32_t i = 0; i < handles->count; i++) {
+        if (handles->all[i].has_links && state_table_alive(handles->all[i].table))
+            handles->all[i].has_links = false;
     }
 }
 

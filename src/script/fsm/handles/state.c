@@ -3,8 +3,10 @@
  * Lua table. Until the command ends, a deleted or replaced table keeps its contents and belongs to
  * the script: it can be read, changed, returned and put back.
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/handles/expiry.h"
 
+#include "script/fsm/core/locks.h"
+#include "script/fsm/handles/internal.h"
 #include "script/ranges.h"
 #include "script/tree.h"
 #include "script/values.h"

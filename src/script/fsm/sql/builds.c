@@ -22,6 +22,10 @@
 #include "script/fsm/sql/rows.h"
 
 #include "base/level.h"
+#include "script/fsm/calls/calls.h"
+#include "script/fsm/core/app.h"
+#include "script/fsm/core/system_root.h"
+#include "script/fsm/core/transaction.h"
 #include "script/values.h"
 #include "state/readers.h"
 
@@ -64,7 +68,7 @@ struct rule_cursor {
 
 static bool next_rule(const struct fsm *fsm, struct rule_cursor *at, struct rule *rule)
 {
-    for (const struct sql_table *table; (table = rows_table_at(&fsm->tables, at->table));) {
+    for (const struct sql_table *table; (table = rows_table_at(&fsm->app->tables, at->table));) {
         const uint32_t position = at->position++;
         if (position < table->named_count) {
             *rule = (struct rule){table, .index = &table->named[position]};
@@ -142,8 +146,8 @@ static void save(struct fsm *fsm, struct rule rule, const struct build *build)
     assert(fsm->mode != FSM_QUERY); /* Only log entries change a stage. */
     assert(stage_before != RULE_READY);
     assert(build->stage != RULE_BUILDING); /* A rule can only begin with that stage. */
-    assert(build->stage != RULE_DEPLOYING || fsm->is_deploying);
-    assert(build->stage != RULE_FAILED || !fsm->is_deploying); /* That rejects the deploy. */
+    assert(build->stage != RULE_DEPLOYING || fsm_is_deploying(fsm));
+    assert(build->stage != RULE_FAILED || !fsm_is_deploying(fsm)); /* That rejects the deploy. */
     if (build->stage != stage_before)
         state_readers_touch(fsm->state, state_system_root(fsm->state),
                             state_key_integer(PART_BUILDS));
@@ -180,7 +184,7 @@ void rows_require_index(lua_State *L, const struct sql_table *table, const struc
     if (stage != RULE_BUILDING && !as_unique) return;
     if (state_reading)
         state_read_key(state_system_root(fsm->state), state_key_integer(PART_BUILDS));
-    name_of((struct rule){table, .index = index}, fsm->rows.missed_index);
+    name_of((struct rule){table, .index = index}, fsm->missed_index);
     budget_end(L, BUDGET_REFUSED);
 }
 
@@ -190,7 +194,7 @@ void rows_require_index(lua_State *L, const struct sql_table *table, const struc
 static struct slice scan_between(lua_State *L, const struct sql_table *table, struct slice low,
                                  struct slice high, struct row_page *page, bool reverse)
 {
-    struct buffer *from = &fsm_of(L)->rows.temporary[0], *below = &fsm_of(L)->rows.temporary[1];
+    struct buffer *from = &fsm_of(L)->sql->temporary[0], *below = &fsm_of(L)->sql->temporary[1];
     key_begin(from, table);
     key_begin(below, table);
     buffer_append_slice(from, low);
@@ -204,7 +208,7 @@ static struct slice scan_between(lua_State *L, const struct sql_table *table, st
 static struct slice keep_bound(lua_State *L, int at, const struct sql_table *table,
                                struct slice row, bool is_above)
 {
-    struct buffer *key = &fsm_of(L)->rows.temporary[0];
+    struct buffer *key = &fsm_of(L)->sql->temporary[0];
     key_of_row(key, table, row);
     if (is_above) buffer_append_byte(key, KEY_ABOVE);
     value_push_text(L, buffer_from(key, table->name.size + 1));
@@ -216,7 +220,7 @@ static struct slice keep_bound(lua_State *L, int at, const struct sql_table *tab
 static void append_key(lua_State *L, int at, const char *before, const struct sql_table *table,
                        struct slice row)
 {
-    struct buffer *text = &fsm_of(L)->scratch, *key = &fsm_of(L)->rows.temporary[0];
+    struct buffer *text = &fsm_of(L)->scratch, *key = &fsm_of(L)->sql->temporary[0];
     key_of_row(key, table, row);
     buffer_clear(text);
     buffer_append_format(text, "%s%s", lua_tostring(L, at), before);
@@ -262,9 +266,9 @@ static void check_batch(lua_State *L, struct rule rule, struct build *build)
         const struct slice row = value_text(L, ROW);
         if (row.size == 0 && build->stage == RULE_VALIDATING) build->stage = RULE_READY;
         if (row.size == 0 || lua_rawlen(L, OFFENDERS) >= OFFENDERS_BYTES) break;
-        const size_t recorded = fsm->rows.record.bytes.size;
+        const size_t recorded = fsm->rows->record.bytes.size;
         const bool passes = check_row(L, rule, row, OFFENDERS);
-        bytes += row.size + fsm->rows.record.bytes.size - recorded; /* A parent may be large. */
+        bytes += row.size + fsm->rows->record.bytes.size - recorded; /* A parent may be large. */
         next = keep_bound(L, NEXT, rule.table, row, true);
         if (build->stage == RULE_FAILED) continue;
         build->low = keep_bound(L, LOW, rule.table, row, passes);
@@ -286,7 +290,8 @@ static bool match_rule(const struct fsm *fsm, struct rule rule, struct rule *old
     }
     old->column = rows_match_column(rule.table, rule.column, old->table);
     const struct sql_table *parent = rows_match_table(
-        &fsm->tables, rows_find_table(&fsm->tables, rule.table->columns[rule.column].references),
+        &fsm->app->tables,
+        rows_find_table(&fsm->app->tables, rule.table->columns[rule.column].references),
         fsm->old_tables);
     return parent && old->column < old->table->column_count &&
            slice_equal(old->table->columns[old->column].references, parent->name);
@@ -294,7 +299,7 @@ static bool match_rule(const struct fsm *fsm, struct rule rule, struct rule *old
 
 static struct build inherit(const struct fsm *fsm, struct rule rule)
 {
-    struct rule old = {.table = rows_match_table(&fsm->tables, rule.table, fsm->old_tables)};
+    struct rule old = {.table = rows_match_table(&fsm->app->tables, rule.table, fsm->old_tables)};
     if (!old.table) return (struct build){.stage = RULE_READY};
     if (!match_rule(fsm, rule, &old))
         return (struct build){rule.index ? RULE_BUILDING : RULE_VALIDATING,
@@ -342,7 +347,7 @@ static bool is_small(lua_State *L, const struct sql_table *table)
  * its rows, so they must not reject the deploy. */
 static bool was_dormant(const struct fsm *fsm, struct rule rule)
 {
-    const struct sql_table *old = rows_match_table(&fsm->tables, rule.table, fsm->old_tables);
+    const struct sql_table *old = rows_match_table(&fsm->app->tables, rule.table, fsm->old_tables);
     if (!old || rule.index) return false;
     return old->is_dormant || rows_match_column(rule.table, rule.column, old) < old->dormant_count;
 }
@@ -351,7 +356,7 @@ int builds_begin_deploy(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
     struct rule rule;
-    assert(fsm->is_deploying);
+    assert(fsm_is_deploying(fsm));
     for (struct rule_cursor at = {0}; next_rule(fsm, &at, &rule);) {
         const struct build build = build_of(fsm, rule);
         if (build.stage != RULE_READY && build.touched == entry_number(fsm) &&
@@ -367,7 +372,7 @@ int builds_end_deploy(lua_State *L)
     struct fsm *fsm = fsm_of(L);
     struct rule rule;
     char name[NAME_LENGTH];
-    assert(fsm->is_deploying);
+    assert(fsm_is_deploying(fsm));
     for (struct rule_cursor at = {0}; next_rule(fsm, &at, &rule);) {
         struct build build = build_of(fsm, rule);
         if (build.stage != RULE_DEPLOYING) continue;
@@ -412,7 +417,7 @@ bool builds_next_unproven(void *context, size_t *position, struct unproven_rule 
         name_of(rule, found->name);
         if (!rule.index) {
             found->column = &rule.table->columns[rule.column];
-            found->parent = rows_find_table(&fsm->tables, found->column->references);
+            found->parent = rows_find_table(&fsm->app->tables, found->column->references);
         }
         return true;
     }
@@ -479,7 +484,7 @@ enum error_code builds_step(void *context, const struct machine_entry *entry)
     const enum error_code code = fsm_run(fsm, step, &(struct fsm_call){.fsm = fsm}, FSM_IDLE);
     assert(!rows_are_pending(fsm)); /* A step only reads rows. */
     fsm_end_transaction(fsm, code == ERROR_OK);
-    record_end_call(&fsm->rows.record, code == ERROR_TIMEOUT);
+    record_end_call(&fsm->rows->record, code == ERROR_TIMEOUT);
     fsm_set_limits(fsm, &fsm->settings);
     fsm->entry = last;
     return code;

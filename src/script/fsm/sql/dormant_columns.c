@@ -17,7 +17,7 @@ static struct slice stored_value(lua_State *L, struct buffer *out, const struct 
 static bool has_new_input(lua_State *L, const struct sql_table *table, struct mp_reader inputs,
                           const struct mp_item *values, const struct mp_item *old_values)
 {
-    struct buffer *temporary = fsm_of(L)->rows.temporary;
+    struct buffer *temporary = fsm_of(L)->sql->temporary;
     for (struct slice name; mp_read_string(&inputs, &name);) {
         const uint32_t at = rows_find_column(table, name);
         const struct sql_column *input = &table->columns[at];

@@ -16,6 +16,10 @@
  */
 #include "script/fsm/sql/rows.h"
 
+#include "script/fsm/calls/calls.h"
+#include "script/fsm/core/app.h"
+#include "script/fsm/core/system_root.h"
+#include "script/fsm/core/transaction.h"
 #include "script/values.h"
 
 #include <assert.h>
@@ -83,7 +87,7 @@ static const char *name_of(struct fill fill, char name[NAME_LENGTH])
 static struct fill find_fill(const struct fsm *fsm, struct slice wanted)
 {
     char name[NAME_LENGTH];
-    for (struct fill fill = {0}; next_fill(&fsm->tables, &fill);) {
+    for (struct fill fill = {0}; next_fill(&fsm->app->tables, &fill);) {
         if (slice_is(wanted, name_of(fill, name))) return fill;
     }
     return (struct fill){0};
@@ -242,7 +246,7 @@ void fills_strip(lua_State *L)
     lua_insert(L, -2);
     strip(L, path, "", lua_gettop(L) - 1);
     lua_insert(L, -2);
-    fsm_of(L)->fills = luaL_ref(L, LUA_REGISTRYINDEX);
+    app_keep(L, APP_FILLS);
 }
 
 /* ---- calling the function ---- */
@@ -250,7 +254,7 @@ void fills_strip(lua_State *L)
 static void push_function(lua_State *L, struct fill fill)
 {
     char name[NAME_LENGTH];
-    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm_of(L)->fills);
+    app_push(L, APP_FILLS);
     value_push_text(L, slice_text(name_of(fill, name)));
     lua_rawget(L, -2);
     lua_remove(L, -2);
@@ -368,8 +372,8 @@ static void note_gap(struct fsm *fsm, struct fill fill, struct slice row)
 {
     struct pass pass = pass_of(fsm, fill);
     if (pass.gap.size > 0 || !column_of(fill)->optional) return;
-    key_of_row(&fsm->rows.temporary[0], fill.table, row);
-    pass.gap = without_name(&fsm->rows.temporary[0], fill);
+    key_of_row(&fsm->sql->temporary[0], fill.table, row);
+    pass.gap = without_name(&fsm->sql->temporary[0], fill);
     save(fsm, fill, pass);
 }
 
@@ -429,7 +433,7 @@ void fills_complete(lua_State *L, const struct sql_table *table, struct mp_item 
                     const bool *is_set, struct slice *old)
 {
     struct fsm *fsm = fsm_of(L);
-    struct buffer *bytes = &fsm->rows.temporary[0];
+    struct buffer *bytes = &fsm->sql->temporary[0];
     /* The write may leave a filled column as it is: with a value, or without one during a pass. */
     bool needs_old = system_root_table(fsm, PART_FILLS) != NULL;
     buffer_clear(bytes);
@@ -444,12 +448,12 @@ void fills_complete(lua_State *L, const struct sql_table *table, struct mp_item 
     const struct slice row = push_copy(L, buffer_slice(bytes));
     struct slice replaced = *old = push_copy(L, *old);
     row_values(table, row, values);
-    if (needs_old && replaced.size == 0 && !fsm->rows.is_importing)
+    if (needs_old && replaced.size == 0 && fsm->purpose != FSM_IMPORT)
         replaced = push_copy(L, rows_read_row_of(L, table, values));
     for (struct fill fill = {table, 0}; fill.column < table->column_count; fill.column++) {
         if (!column_of(fill)->is_filled) continue;
         const bool lacks = lacks_value(table, values, fill.column);
-        if (lacks && fsm->rows.is_importing && column_of(fill)->optional) {
+        if (lacks && fsm->purpose == FSM_IMPORT && column_of(fill)->optional) {
             begin_pass_again(fsm, fill);
             continue;
         }
@@ -459,7 +463,7 @@ void fills_complete(lua_State *L, const struct sql_table *table, struct mp_item 
         push_model(L, fill);
         const int function = lua_gettop(L) - 1;
         const bool is_untouched =
-            replaced.size > 0 && !fsm->rows.is_importing && !(is_set && is_set[fill.column]) &&
+            replaced.size > 0 && fsm->purpose != FSM_IMPORT && !(is_set && is_set[fill.column]) &&
             slice_equal(bytes_of(row, fill.column), bytes_of(replaced, fill.column));
         if (is_untouched ? !is_outdated(L, fill, row, replaced, lacks, function) : !lacks) continue;
         values[fill.column] = compute(L, fill, row, function);
@@ -515,7 +519,7 @@ static struct slice scan(lua_State *L, struct batch *batch, struct row_page *pag
 
 static size_t bytes_used(const struct fsm *fsm)
 {
-    return fsm->rows.record.bytes.size + fsm->rows.overlay.changes.size;
+    return fsm->rows->record.bytes.size + fsm->rows->overlay.changes.size;
 }
 
 /* Each row has the steps of a command, so the size of a batch does not depend on steps. */
@@ -614,7 +618,7 @@ static enum error_code take_step(struct fsm *fsm, struct fill fill,
         code = try_batch(fsm, &batch, batch.count);
     }
     if (code == ERROR_OK) save_batch(fsm, &batch, without_name(&failed_key, fill), error);
-    record_end_call(&fsm->rows.record, code == ERROR_TIMEOUT);
+    record_end_call(&fsm->rows->record, code == ERROR_TIMEOUT);
     fsm->entry = last;
     buffer_deinit(&failed_key);
     buffer_deinit(&message);
@@ -639,7 +643,7 @@ static struct fill match(const struct buffer *own, struct fill fill, const struc
  * rollback keeps the input as a dormant column, and its app has worked without those values. */
 static enum error_code admit(const struct fsm *fsm, struct fill old, struct error *error)
 {
-    const struct fill next = match(fsm->old_tables, old, &fsm->tables);
+    const struct fill next = match(fsm->old_tables, old, &fsm->app->tables);
     const struct pass pass = pass_of(fsm, old);
     char name[NAME_LENGTH];
     if (!next.table || !is_declared(next.table, next.column)) return ERROR_OK;
@@ -671,8 +675,8 @@ static enum error_code admit(const struct fsm *fsm, struct fill old, struct erro
 
 static struct pass inherit(const struct fsm *fsm, struct fill fill)
 {
-    const struct fill old = match(&fsm->tables, fill, fsm->old_tables);
-    const bool is_new_table = !rows_match_table(&fsm->tables, fill.table, fsm->old_tables);
+    const struct fill old = match(&fsm->app->tables, fill, fsm->old_tables);
+    const bool is_new_table = !rows_match_table(&fsm->app->tables, fill.table, fsm->old_tables);
     if (is_new_table || (old.table && !column_of(old)->optional))
         return (struct pass){.stage = ENDED};
     if (!old.table || !column_of(old)->is_filled) return (struct pass){.stage = RUNNING};
@@ -727,8 +731,8 @@ static enum error_code reject_rule(const struct fsm *fsm, struct fill fill, stru
  * rollback only continues a pass, its app has already run with those rows and without the rule. */
 static enum error_code admit_rules(const struct fsm *fsm, struct fill fill, struct error *error)
 {
-    const struct sql_table *old = rows_match_table(&fsm->tables, fill.table, fsm->old_tables);
-    const struct fill was = match(&fsm->tables, fill, fsm->old_tables);
+    const struct sql_table *old = rows_match_table(&fsm->app->tables, fill.table, fsm->old_tables);
+    const struct fill was = match(&fsm->app->tables, fill, fsm->old_tables);
     if (inherit(fsm, fill).stage == ENDED || old->is_dormant) return ERROR_OK;
     if (fsm->entry.is_rollback && was.table && column_of(was)->is_filled) return ERROR_OK;
     for (uint32_t i = 0; i < fill.table->named_count; i++) {
@@ -746,11 +750,11 @@ enum error_code fills_follow_schema(struct fsm *fsm, struct error *error)
     for (struct fill old = {0}; next_fill(fsm->old_tables, &old);) {
         if (admit(fsm, old, error) != ERROR_OK) return ERROR_SCRIPT;
     }
-    for (struct fill fill = {0}; next_fill(&fsm->tables, &fill);) {
+    for (struct fill fill = {0}; next_fill(&fsm->app->tables, &fill);) {
         if (admit_rules(fsm, fill, error) != ERROR_OK) return ERROR_SCRIPT;
     }
     struct state_table *passes = state_build(true);
-    for (struct fill fill = {0}; next_fill(&fsm->tables, &fill);)
+    for (struct fill fill = {0}; next_fill(&fsm->app->tables, &fill);)
         put(NULL, passes, fill, inherit(fsm, fill));
     if (state_count(passes) > 0) {
         system_root_extend(fsm, PART_FILLS);
@@ -782,7 +786,7 @@ enum error_code fills_step(void *context, const struct machine_entry *entry,
     }
     struct fill chosen = {0};
     uint64_t oldest = UINT64_MAX;
-    for (struct fill fill = {0}; !entry->no_growth && next_fill(&fsm->tables, &fill);) {
+    for (struct fill fill = {0}; !entry->no_growth && next_fill(&fsm->app->tables, &fill);) {
         const struct pass pass = pass_of(fsm, fill);
         if ((pass.stage != RUNNING && !may_be_repaired(fsm, pass)) || pass.touched >= oldest)
             continue;
@@ -817,7 +821,7 @@ void fsm_write_fills(const struct fsm *fsm, struct buffer *out)
 {
     struct mp_map all = mp_map_begin(out);
     char name[NAME_LENGTH];
-    for (struct fill fill = {0}; next_fill(&fsm->tables, &fill);) {
+    for (struct fill fill = {0}; next_fill(&fsm->app->tables, &fill);) {
         const struct pass pass = pass_of(fsm, fill);
         if (pass.stage == ENDED) continue;
         mp_write_text(mp_put_pair(&all), name_of(fill, name));
@@ -840,7 +844,7 @@ static int list_failures(lua_State *L)
 {
     char name[NAME_LENGTH];
     lua_newtable(L);
-    for (struct fill fill = {0}; next_fill(&fsm_of(L)->tables, &fill);) {
+    for (struct fill fill = {0}; next_fill(&fsm_of(L)->app->tables, &fill);) {
         const struct pass pass = pass_of(fsm_of(L), fill);
         budget_charge(L, FSM_ITEM_STEPS);
         value_push_text(L, slice_text(name_of(fill, name)));
@@ -869,7 +873,7 @@ static int describe_failure(lua_State *L)
     lua_pushinteger(L, (lua_Integer)pass.failures);
     lua_pushinteger(L, (lua_Integer)system_root_replicated_ms(fsm, pass.failed_ms));
     value_push_text(L, pass.error);
-    key_decode(with_name(&fsm->rows.temporary[0], fill, pass.low), &key);
+    key_decode(with_name(&fsm->sql->temporary[0], fill, pass.low), &key);
     lua_newtable(L);
     for (unsigned i = 0; i < key.count; i++) {
         value_push_text(L, fill.table->columns[fill.table->key[i]].name);
@@ -885,7 +889,7 @@ static int describe_failure(lua_State *L)
 /* (name, whether to leave the row without a value) */
 static int resume(lua_State *L)
 {
-    struct buffer *low = &fsm_of(L)->rows.temporary[0];
+    struct buffer *low = &fsm_of(L)->sql->temporary[0];
     struct fill fill;
     struct pass pass = check_failed(L, &fill);
     pass.stage = RUNNING;

@@ -6,6 +6,7 @@
  */
 #include "script/fsm/sql/rows.h"
 
+#include "script/fsm/core/app.h"
 #include "script/values.h"
 
 #include <assert.h>
@@ -27,20 +28,21 @@ void rows_raise_unknown_table(lua_State *L)
     const struct fsm *fsm = fsm_of(L);
     const struct sql_table *old =
         fsm->old_tables ? rows_find_table(fsm->old_tables, value_text(L, 1)) : NULL;
-    if (old == NULL || rows_find_table(&fsm->tables, old->name) != NULL) { /* It may be dormant. */
+    if (old == NULL ||
+        rows_find_table(&fsm->app->tables, old->name) != NULL) { /* It may be dormant. */
         luaL_error(L, "fsm.sql.tables has no table '%s'", lua_tostring(L, 1));
         return;
     }
-    const struct sql_table *table = rows_match_table(fsm->old_tables, old, &fsm->tables);
+    const struct sql_table *table = rows_match_table(fsm->old_tables, old, &fsm->app->tables);
     raise_old_name(L, "the table ", lua_tostring(L, 1), table ? &table->name : NULL);
 }
 
 /* Returns a table as it was before the running deploy, or null. */
 static const struct sql_table *old_table(const struct fsm *fsm, const struct sql_table *table)
 {
-    assert(fsm->old_tables == NULL || fsm->is_deploying);
-    assert(fsm->old_tables != NULL || !fsm->is_migrating);
-    return fsm->old_tables ? rows_match_table(&fsm->tables, table, fsm->old_tables) : NULL;
+    assert(fsm->old_tables == NULL || fsm_is_deploying(fsm));
+    assert(fsm->old_tables != NULL || fsm->purpose != FSM_MIGRATION);
+    return fsm->old_tables ? rows_match_table(&fsm->app->tables, table, fsm->old_tables) : NULL;
 }
 
 /* Gets a row and a key that the row lacks. Its upvalue is the row's table. */
@@ -84,7 +86,7 @@ void rows_guard_old_columns(lua_State *L, const struct sql_table *table)
 {
     const struct sql_table *old = old_table(fsm_of(L), table);
     if (old == NULL || keeps_all_names(old, table)) return;
-    if (fsm_of(L)->is_migrating) reject_dropped_columns(L, old, table);
+    if (fsm_of(L)->purpose == FSM_MIGRATION) reject_dropped_columns(L, old, table);
     lua_pushlightuserdata(L, (void *)(uintptr_t)table);
     lua_pushcclosure(L, check_missing_column, 1);
     value_check_missing_keys(L, -2);

@@ -9,6 +9,9 @@
 #include "script/fsm/sql/rows.h"
 
 #include "base/level.h"
+#include "script/fsm/core/app.h"
+#include "script/fsm/core/system_root.h"
+#include "script/fsm/core/transaction.h"
 #include "script/values.h"
 #include "state/readers.h"
 
@@ -35,7 +38,7 @@ enum { ITERATOR = 1, LOW, HIGH, RETURNED };
 /* Interrupts the running call, because it cannot get a row now. Raises. */
 static void postpone(lua_State *L)
 {
-    fsm_of(L)->rows.record.is_replayed = false;
+    fsm_of(L)->rows->record.is_replayed = false;
     budget_of(L)->stop = BUDGET_INTERRUPTED;
     budget_end(L, BUDGET_INTERRUPTED);
 }
@@ -49,36 +52,36 @@ static enum overlay_result read_for_entry(lua_State *L, const struct row_read *r
                                           struct slice *row)
 {
     struct fsm *fsm = fsm_of(L);
-    struct read_record *record = &fsm->rows.record;
+    struct read_record *record = &fsm->rows->record;
     record_begin(record, fsm->entry.index);
     if (record->bytes.size > RECORD_BYTES_MAX)
         sandbox_raise(L, "a command may read at most 256 MiB of rows");
     const int64_t hash = system_root_integer(fsm, PART_ROWS_HASH);
-    return record_find(record, &fsm->rows.overlay, read, (uint64_t)hash, row);
+    return record_find(record, &fsm->rows->overlay, read, (uint64_t)hash, row);
 }
 
-/* Makes a live query run again when the row in rows.row changes. A write does not know the index
+/* Makes a live query run again when the row in sql->row changes. A write does not know the index
  * keys that the row had before, so only the primary key reveals that it has left a range. */
 static void depend_on_row(struct fsm *fsm, const struct sql_table *table)
 {
     if (!state_reading) return;
-    key_of_row(&fsm->rows.value, table, buffer_slice(&fsm->rows.row));
-    state_read_key(state_system_root(fsm->state), state_key_string(buffer_slice(&fsm->rows.value)));
+    key_of_row(&fsm->sql->value, table, buffer_slice(&fsm->sql->row));
+    state_read_key(state_system_root(fsm->state), state_key_string(buffer_slice(&fsm->sql->value)));
 }
 
-/* Returns the first row between rows.low and rows.high, as a copy in rows.row. */
+/* Returns the first row between sql->low and sql->high, as a copy in sql->row. */
 static struct slice read_row(lua_State *L, struct iterator *scan)
 {
     struct fsm *fsm = fsm_of(L);
     struct slice row = {0};
-    if (fsm->checks_health) sandbox_raise(L, "a health function cannot read rows");
+    if (fsm->purpose == FSM_HEALTH) sandbox_raise(L, "a health function cannot read rows");
     budget_charge(L, READ_STEPS);
     const struct row_read read = {
-        .tables = &fsm->tables,
+        .tables = &fsm->app->tables,
         .table = scan->table,
         .index = scan->index,
-        .low = &fsm->rows.low,
-        .high = &fsm->rows.high,
+        .low = &fsm->sql->low,
+        .high = &fsm->sql->high,
         .reverse = scan->reverse,
         .page = &scan->page,
         .may_block = !fsm_in_foreground(fsm),
@@ -86,31 +89,31 @@ static struct slice read_row(lua_State *L, struct iterator *scan)
         .context = L,
     };
     const enum overlay_result result = fsm_has_query_limits(fsm)
-                                           ? overlay_find(&fsm->rows.overlay, &read, &row)
+                                           ? overlay_find(&fsm->rows->overlay, &read, &row)
                                            : read_for_entry(L, &read, &row);
     if (result == OVERLAY_NO_FILE)
         sandbox_raise(L, "the rows of the SQL tables are not available here");
     if (result != OVERLAY_DONE) postpone(L);
     budget_charge_bytes(L, row.size);
-    buffer_clear(&fsm->rows.row);
-    buffer_append_slice(&fsm->rows.row, row);
+    buffer_clear(&fsm->sql->row);
+    buffer_append_slice(&fsm->sql->row, row);
     if (scan->index != NULL && row.size > 0) depend_on_row(fsm, scan->table);
-    return buffer_slice(&fsm->rows.row);
+    return buffer_slice(&fsm->sql->row);
 }
 
-/* Returns the row with the primary key in rows.low, which is not moved. */
+/* Returns the row with the primary key in sql->low, which is not moved. */
 static struct slice read_one_key(lua_State *L, const struct sql_table *table)
 {
-    struct fsm_rows *rows = &fsm_of(L)->rows;
-    key_set(&rows->high, buffer_slice(&rows->low));
-    buffer_append_byte(&rows->high, KEY_ABOVE);
+    struct sql_buffers *sql = fsm_of(L)->sql;
+    key_set(&sql->high, buffer_slice(&sql->low));
+    buffer_append_byte(&sql->high, KEY_ABOVE);
     return read_row(L, &(struct iterator){table, .page.size = 1});
 }
 
 struct slice rows_read_key(lua_State *L, const struct sql_table *table, struct slice key)
 {
     assert(key.size > table->name.size);
-    key_set(&fsm_of(L)->rows.low, key);
+    key_set(&fsm_of(L)->sql->low, key);
     return read_one_key(L, table);
 }
 
@@ -123,26 +126,26 @@ struct slice rows_read_first(lua_State *L, const struct sql_table *table,
 struct slice rows_scan(lua_State *L, const struct sql_table *table, const struct sql_index *index,
                        struct key_range range, struct row_page *page, bool reverse)
 {
-    struct fsm_rows *rows = &fsm_of(L)->rows;
+    struct sql_buffers *sql = fsm_of(L)->sql;
     assert(range.low.size > table->name.size); /* A bound begins with the table's name. */
     assert(range.high.size > table->name.size);
-    key_set(&rows->low, range.low);
-    key_set(&rows->high, range.high);
+    key_set(&sql->low, range.low);
+    key_set(&sql->high, range.high);
     struct iterator scan = {table, index, .page = *page, .reverse = reverse};
     const struct slice row = read_row(L, &scan);
     *page = scan.page;
     return row;
 }
 
-/* Makes a live query run again when a row changes whose key begins with rows.low. A change of many
+/* Makes a live query run again when a row changes whose key begins with sql->low. A change of many
  * rows is announced under the name of the table (notify_readers in core/transaction.c). */
 static void depend_on_prefix(struct fsm *fsm, const struct sql_table *table)
 {
     if (!state_reading) return;
-    fsm->rows.has_live_readers = true;
+    fsm->rows->has_live_readers = true;
     state_read_key(state_system_root(fsm->state), state_key_string(table->name));
     state_read_range(state_system_root(fsm->state),
-                     &(struct state_range){.prefix = buffer_slice(&fsm->rows.low)});
+                     &(struct state_range){.prefix = buffer_slice(&fsm->sql->low)});
 }
 
 int rows_push_row(lua_State *L, const struct sql_table *table, struct slice row)
@@ -178,24 +181,24 @@ static void ignore_steps(void *context, uint64_t steps)
 bool fsm_first_row(struct fsm *fsm, struct slice low, struct slice high, struct slice *key,
                    struct slice *row)
 {
-    struct fsm_rows *rows = &fsm->rows;
+    struct sql_buffers *sql = fsm->sql;
     struct key_parts parts;
     key_decode(low, &parts);
-    key_set(&rows->low, low);
-    key_set(&rows->high, high);
+    key_set(&sql->low, low);
+    key_set(&sql->high, high);
     const struct row_read read = {
-        .tables = &fsm->tables,
-        .table = rows_find_table(&fsm->tables, parts.table),
-        .low = &rows->low,
-        .high = &rows->high,
+        .tables = &fsm->app->tables,
+        .table = rows_find_table(&fsm->app->tables, parts.table),
+        .low = &sql->low,
+        .high = &sql->high,
         .page = &(struct row_page){.size = 2}, /* the smallest page of a range */
         .may_block = true,
         .expect = ignore_steps,
     };
-    if (!read.table || overlay_find(&rows->overlay, &read, row) != OVERLAY_DONE) return false;
-    buffer_clear(&rows->low);
-    if (row->size > 0) key_of_row(&rows->low, read.table, *row);
-    *key = buffer_slice(&rows->low);
+    if (!read.table || overlay_find(&fsm->rows->overlay, &read, row) != OVERLAY_DONE) return false;
+    buffer_clear(&sql->low);
+    if (row->size > 0) key_of_row(&sql->low, read.table, *row);
+    *key = buffer_slice(&sql->low);
     return true;
 }
 
@@ -205,7 +208,7 @@ bool fsm_first_row(struct fsm *fsm, struct slice low, struct slice high, struct 
 static struct mp_item checked_value(lua_State *L, const struct sql_column *column,
                                     struct mp_item value)
 {
-    struct buffer *checked = &fsm_of(L)->rows.value;
+    struct buffer *checked = &fsm_of(L)->sql->value;
     buffer_clear(checked);
     rows_write_value(L, checked, 0, column, value);
     mp_read(&(struct mp_reader){checked->data, checked->data + checked->size}, &value);
@@ -233,7 +236,7 @@ static void write_key(lua_State *L, struct buffer *key, const struct sql_table *
 struct slice rows_read_row_of(lua_State *L, const struct sql_table *table,
                               const struct mp_item *values)
 {
-    write_key(L, &fsm_of(L)->rows.low, table, values, table->key_count);
+    write_key(L, &fsm_of(L)->sql->low, table, values, table->key_count);
     return read_one_key(L, table);
 }
 
@@ -242,12 +245,12 @@ struct slice rows_read_row_of(lua_State *L, const struct sql_table *table,
 static uint32_t read_prefix(lua_State *L, const struct sql_table *table, struct mp_reader *reader,
                             struct mp_item *values, bool is_range)
 {
-    struct fsm_rows *rows = &fsm_of(L)->rows;
+    struct sql_buffers *sql = fsm_of(L)->sql;
     rows_read_columns(L, table, reader, values, false);
     const uint32_t count = rows_check_key(L, table, values, is_range);
     assert(is_range == (count < table->key_count));
-    write_key(L, &rows->low, table, values, count);
-    key_set(&rows->high, buffer_slice(&rows->low));
+    write_key(L, &sql->low, table, values, count);
+    key_set(&sql->high, buffer_slice(&sql->low));
     depend_on_prefix(fsm_of(L), table);
     return count;
 }
@@ -257,7 +260,7 @@ static struct slice read_by_key(lua_State *L, const struct sql_table *table,
 {
     struct mp_item values[ROWS_COLUMNS_MAX];
     read_prefix(L, table, reader, values, false);
-    buffer_append_byte(&fsm_of(L)->rows.high, KEY_ABOVE);
+    buffer_append_byte(&fsm_of(L)->sql->high, KEY_ABOVE);
     return read_row(L, &(struct iterator){table, .page.size = 1});
 }
 
@@ -282,11 +285,11 @@ static void append_to_bound(lua_State *L, struct buffer *bound, const struct ite
     key_append_indexed(bound, scan->table, scan->index, position, checked_value(L, &column, value));
 }
 
-/* Sets rows.low to the values of the first `count` columns in the order of a scan. */
+/* Sets sql->low to the values of the first `count` columns in the order of a scan. */
 static void write_bound(lua_State *L, const struct iterator *scan, const struct mp_item *values,
                         uint32_t count)
 {
-    struct buffer *bound = &fsm_of(L)->rows.low;
+    struct buffer *bound = &fsm_of(L)->sql->low;
     const uint32_t indexed = indexed_count(scan);
     assert(count <= indexed + scan->table->key_count);
     scan->index ? key_begin_index(bound, scan->table, scan->index) : key_begin(bound, scan->table);
@@ -336,7 +339,7 @@ static uint32_t read_index_prefix(lua_State *L, const struct iterator *scan,
                        value_push_text(L, name));
     }
     write_bound(L, scan, values, count);
-    key_set(&fsm->rows.high, buffer_slice(&fsm->rows.low));
+    key_set(&fsm->sql->high, buffer_slice(&fsm->sql->low));
     depend_on_prefix(fsm, scan->table);
     return count;
 }
@@ -349,7 +352,7 @@ static struct iterator begin_read(lua_State *L, int count, struct mp_reader *rea
     struct slice name = lua_type(L, 1) == LUA_TSTRING ? value_text(L, 1) : slice_text("");
     const struct slice table_name = slice_split(&name, '.');
     const struct sql_table *table =
-        name.size > 0 ? rows_find_table(&fsm_of(L)->tables, table_name) : NULL;
+        name.size > 0 ? rows_find_table(&fsm_of(L)->app->tables, table_name) : NULL;
     if (table == NULL || table->named_count == 0 || table->is_dormant)
         return (struct iterator){.table = rows_begin_call(L, false, count, reader)};
     const struct sql_index *index = rows_find_index(table, name);
@@ -393,7 +396,7 @@ static bool finds_all(const struct sql_index *index, const struct sql_index *via
            (via->where.size == 0 || slice_equal(via->where, index->where));
 }
 
-/* Looks for the values in rows.low, whose index is being built, in the indexes that it replaces.
+/* Looks for the values in sql->low, whose index is being built, in the indexes that it replaces.
  * Ends the call if they have two such rows, or cannot tell. The stack keeps the result. */
 static struct slice read_replaced(lua_State *L, const struct iterator *scan,
                                   const struct mp_item *values)
@@ -402,14 +405,14 @@ static struct slice read_replaced(lua_State *L, const struct iterator *scan,
     const struct sql_table *table = scan->table;
     if (state_reading) /* The built index may show a duplicate. */
         state_read_key(state_system_root(fsm->state), state_key_integer(PART_BUILDS));
-    value_push_text(L, buffer_slice(&fsm->rows.low));
+    value_push_text(L, buffer_slice(&fsm->sql->low));
     struct detour detour = {table, scan->index, .wanted = value_text(L, -1)};
     for (uint32_t i = 0; i < table->named_count; i++) {
         detour.via = &table->named[i];
         const uint32_t count = detour.via->was_unique ? count_shared(scan->index, detour.via) : 0;
         if (count == 0) continue;
         write_bound(L, &(struct iterator){table, .index = detour.via}, values, count);
-        value_push_text(L, buffer_slice(&fsm->rows.low));
+        value_push_text(L, buffer_slice(&fsm->sql->low));
         detour.via_prefix = value_text(L, -1);
         const struct slice found = rows_find_by_detour(L, &detour);
         if (found.size == 0 && finds_all(scan->index, detour.via)) return found;
@@ -418,8 +421,8 @@ static struct slice read_replaced(lua_State *L, const struct iterator *scan,
             continue;
         }
         value_push_text(L, found);
-        key_of_row(&fsm->rows.low, table, value_text(L, -1));
-        value_push_text(L, buffer_slice(&fsm->rows.low));
+        key_of_row(&fsm->sql->low, table, value_text(L, -1));
+        value_push_text(L, buffer_slice(&fsm->sql->low));
         detour.except = value_text(L, -1);
         if (rows_find_by_detour(L, &detour).size == 0) return value_text(L, -2);
         break;
@@ -443,7 +446,7 @@ static struct slice read_by_index(lua_State *L, const struct iterator *scan,
     }
     if (rows_index_stage(fsm_of(L), scan->table, index) == RULE_BUILDING)
         return read_replaced(L, scan, values);
-    buffer_append_byte(&fsm_of(L)->rows.high, KEY_ABOVE);
+    buffer_append_byte(&fsm_of(L)->sql->high, KEY_ABOVE);
     const struct slice row = read_row(L, &(struct iterator){scan->table, index, .page.size = 2});
     return row.size > 0 ? require_unique(L, scan, row) : row;
 }
@@ -491,7 +494,7 @@ static const bool *find_set_columns(lua_State *L, const struct sql_table *table,
 
 static int update(lua_State *L)
 {
-    struct fsm_rows *rows = &fsm_of(L)->rows;
+    struct sql_buffers *sql = fsm_of(L)->sql;
     struct mp_reader reader;
     struct mp_item values[ROWS_COLUMNS_MAX];
     struct sql_table *table = rows_begin_call(L, true, 2, &reader);
@@ -501,19 +504,19 @@ static int update(lua_State *L)
     const struct mp_reader changes = reader;
     bool is_set[ROWS_COLUMNS_MAX];
     rows_read_columns(L, table, &reader, values, true);
-    write_key(L, &rows->high, table, values, table->key_count);
-    if (!slice_equal(buffer_slice(&rows->low), buffer_slice(&rows->high)))
+    write_key(L, &sql->high, table, values, table->key_count);
+    if (!slice_equal(buffer_slice(&sql->low), buffer_slice(&sql->high)))
         luaL_error(L, "%s: an update cannot change the key", lua_tostring(L, 1));
     rows_write(L, table, ROWS_PUT, values, row,
                table->has_fills ? find_set_columns(L, table, changes, is_set) : NULL);
     return 0;
 }
 
-/* Moves one of the iterator's bounds past the key in rows.low, unless it is past that key already.
+/* Moves one of the iterator's bounds past the key in sql->low, unless it is past that key already.
  */
 static void advance(lua_State *L, int bound, bool reverse)
 {
-    struct buffer *key = &fsm_of(L)->rows.low;
+    struct buffer *key = &fsm_of(L)->sql->low;
     if (!reverse) buffer_append_byte(key, KEY_ABOVE);
     if ((slice_compare(buffer_slice(key), value_text(L, bound)) < 0) != reverse) return;
     value_push_text(L, buffer_slice(key));
@@ -523,18 +526,18 @@ static void advance(lua_State *L, int bound, bool reverse)
 /* Returns the first row between the iterator's bounds, and moves them past it. */
 static struct slice take_row(lua_State *L, struct iterator *scan)
 {
-    struct fsm_rows *rows = &fsm_of(L)->rows;
-    key_set(&rows->low, value_text(L, lua_upvalueindex(LOW)));
-    key_set(&rows->high, value_text(L, lua_upvalueindex(HIGH)));
-    budget_charge_bytes(L, rows->low.size + rows->high.size);
+    struct sql_buffers *sql = fsm_of(L)->sql;
+    key_set(&sql->low, value_text(L, lua_upvalueindex(LOW)));
+    key_set(&sql->high, value_text(L, lua_upvalueindex(HIGH)));
+    budget_charge_bytes(L, sql->low.size + sql->high.size);
     /* The page is kept only if the bounds move with it, which a spent budget may prevent. */
     struct iterator next = *scan;
     const struct slice row = read_row(L, &next);
     if (row.size > 0) {
         if (scan->index != NULL)
-            index_key_of_row(&rows->low, scan->table, scan->index, row);
+            index_key_of_row(&sql->low, scan->table, scan->index, row);
         else
-            key_of_row(&rows->low, scan->table, row);
+            key_of_row(&sql->low, scan->table, row);
         advance(L, lua_upvalueindex(scan->reverse ? HIGH : LOW), scan->reverse);
     }
     *scan = next;
@@ -547,8 +550,8 @@ static bool note_row(lua_State *L, const struct iterator *scan, struct slice row
 {
     struct fsm *fsm = fsm_of(L);
     if (scan->index == NULL || fsm->mode == FSM_QUERY) return true;
-    key_of_row(&fsm->rows.low, scan->table, row);
-    value_push_text(L, buffer_slice(&fsm->rows.low));
+    key_of_row(&fsm->sql->low, scan->table, row);
+    value_push_text(L, buffer_slice(&fsm->sql->low));
     lua_pushvalue(L, -1);
     const bool is_new = lua_rawget(L, lua_upvalueindex(RETURNED)) == LUA_TNIL;
     lua_pop(L, 1);
@@ -576,7 +579,7 @@ static int next_row(lua_State *L)
 static struct slice read_options(lua_State *L, struct mp_reader *reader, struct iterator *scan,
                                  uint32_t count)
 {
-    struct fsm_rows *rows = &fsm_of(L)->rows;
+    struct sql_buffers *sql = fsm_of(L)->sql;
     assert(count < indexed_count(scan) + scan->table->key_count);
     struct slice after = {0};
     for (uint32_t left = rows_open_fields(L, reader); left > 0; left--) {
@@ -588,7 +591,7 @@ static struct slice read_options(lua_State *L, struct mp_reader *reader, struct 
             slice_is(name, value.number < 0 ? "from" : "to"))
             continue;
         if (slice_is(name, "from") || slice_is(name, "to"))
-            append_option(L, slice_is(name, "from") ? &rows->low : &rows->high, scan, count, value);
+            append_option(L, slice_is(name, "from") ? &sql->low : &sql->high, scan, count, value);
         else if (slice_is(name, "after"))
             after = bytes;
         else if (slice_is(name, "limit") && value.type == MP_INTEGER && value.integer >= 0)
@@ -604,7 +607,7 @@ static struct slice read_options(lua_State *L, struct mp_reader *reader, struct 
 
 static int range(lua_State *L)
 {
-    struct fsm_rows *rows = &fsm_of(L)->rows;
+    struct sql_buffers *sql = fsm_of(L)->sql;
     struct mp_reader reader;
     struct mp_item values[ROWS_COLUMNS_MAX];
     const bool is_all = lua_type(L, 2) == LUA_TSTRING && slice_is(value_text(L, 2), "all");
@@ -627,9 +630,9 @@ static int range(lua_State *L)
     *scan = (struct iterator){table, order.index, .page.size = FIRST_PAGE_ROWS, .left = INT64_MAX};
     struct mp_reader after = mp_reader_of(read_options(L, &reader, scan, count)), head = after;
     if (scan->left <= ONE_PAGE_LIMIT) scan->page.size = ONE_PAGE_LIMIT;
-    buffer_append_byte(&rows->high, KEY_ABOVE);
-    value_push_text(L, buffer_slice(&rows->low));
-    value_push_text(L, buffer_slice(&rows->high));
+    buffer_append_byte(&sql->high, KEY_ABOVE);
+    value_push_text(L, buffer_slice(&sql->low));
+    value_push_text(L, buffer_slice(&sql->high));
     if (!mp_at_end(&after)) { /* It is a row, or the value of the key's next column. */
         struct mp_item value;
         mp_read(&head, &value);
@@ -638,7 +641,7 @@ static int range(lua_State *L)
             write_bound(L, scan, values, indexed_count(scan) + table->key_count);
         } else {
             write_bound(L, scan, values, count);
-            append_option(L, &rows->low, scan, count, value);
+            append_option(L, &sql->low, scan, count, value);
         }
         advance(L, lua_gettop(L) - !scan->reverse, scan->reverse);
     }

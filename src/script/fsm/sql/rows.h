@@ -5,11 +5,31 @@
 #define MOONCLAVE_SCRIPT_FSM_SQL_ROWS_H
 
 #include "rows/keys.h"
-#include "script/fsm/internal.h"
+#include "rows/overlay.h"
+#include "script/fsm/sql/sql.h"
 
 /* This is far below SQLite's own limit, even for a row with an index. */
 #define ROW_BYTES_MAX (16 << 20)
 #define TOO_LARGE     "%s: a row has at most 16 MiB"
+
+/* These stand in for local buffers, which a Lua error would leak, and which each row would have to
+ * allocate. */
+struct sql_buffers {
+    /* These four are private to reads.c. */
+    struct buffer low, high, row; /* the bounds and the result of the current read */
+    struct buffer value;          /* a column of a key, while it is checked */
+    /* Any function of rules.c and builds.c may overwrite these keys. A read does not. */
+    struct buffer temporary[3];
+    struct buffer change, old_row; /* the copies of rows_check_put and rows_check_delete */
+    struct fsm_child_scan {        /* the variables of search_column in rules.c */
+        struct buffer low, high;   /* the bounds of the rows that it has not visited yet */
+        struct buffer key;         /* the primary key of the current row */
+        struct buffer parent;      /* the key of the last parent that was found to exist */
+        /* the tables of the running delete, and of the last child that it has found, if any */
+        const struct sql_table *deleted, *children;
+        int64_t steps_before; /* budget.steps_left when that delete began */
+    } child_scan;
+};
 
 /* ---- builds.c ---- */
 /* The stage of an index or a reference. These numbers are stored. From RULE_VALIDATING on, writes
@@ -88,7 +108,7 @@ void rows_check_imported(lua_State *L);
 struct slice rows_find_duplicate(lua_State *L, const struct sql_table *table,
                                  const struct sql_index *index, struct slice row);
 /* A search for rows of an index by way of another, which may find them before the index is built.
- * The keys are borrowed, and must not be in the buffers of fsm->rows. */
+ * The keys are borrowed, and must not be in the buffers of fsm->sql. */
 struct detour {
     const struct sql_table *table;
     const struct sql_index *index, *via;

@@ -23,6 +23,9 @@
 #include "script/fsm/sql/rows.h"
 
 #include "base/level.h"
+#include "script/fsm/core/app.h"
+#include "script/fsm/core/locks.h"
+#include "script/fsm/core/transaction.h"
 #include "script/values.h"
 
 #include <assert.h>
@@ -117,7 +120,8 @@ static struct buffer *begin_message(struct fsm *fsm, const struct sql_table *tab
                                     struct slice key)
 {
     struct buffer *text = &fsm->scratch;
-    const bool is_for_operator = !fsm->loaded || fsm->is_deploying || fsm->rows.is_importing;
+    const bool is_for_operator =
+        !fsm->loaded || fsm_is_deploying(fsm) || fsm->purpose == FSM_IMPORT;
     buffer_clear(text);
     buffer_append_text(text, is_for_operator ? "the row " : "a row");
     if (is_for_operator) rows_describe_key(text, table, key);
@@ -171,7 +175,7 @@ static bool write_unique_prefix(struct buffer *key, const struct sql_table *tabl
 struct slice rows_find_duplicate(lua_State *L, const struct sql_table *table,
                                  const struct sql_index *index, struct slice row)
 {
-    struct buffer *temporary = fsm_of(L)->rows.temporary;
+    struct buffer *temporary = fsm_of(L)->sql->temporary;
     struct buffer *high = &temporary[0], *own = &temporary[1], *found = &temporary[2];
     if (!write_unique_prefix(high, table, index, row)) return (struct slice){0};
     buffer_append_byte(high, KEY_ABOVE);
@@ -189,7 +193,7 @@ struct slice rows_find_duplicate(lua_State *L, const struct sql_table *table,
 
 struct slice rows_find_by_detour(lua_State *L, const struct detour *detour)
 {
-    struct buffer *temporary = fsm_of(L)->rows.temporary;
+    struct buffer *temporary = fsm_of(L)->sql->temporary;
     struct buffer *low = &temporary[0], *high = &temporary[1], *found = &temporary[2];
     struct row_page page = {.size = 2};
     key_set(low, detour->via_prefix);
@@ -216,7 +220,7 @@ static const struct sql_table *write_parent_key(const struct fsm *fsm, struct bu
                                                 const struct sql_column *column, struct slice row)
 {
     struct mp_item values[ROWS_COLUMNS_MAX];
-    const struct sql_table *parent = rows_find_table(&fsm->tables, column->references);
+    const struct sql_table *parent = rows_find_table(&fsm->app->tables, column->references);
     assert(parent != NULL);
     assert(parent->key_count == 1);
     row_values(table, row, values);
@@ -229,7 +233,7 @@ bool rows_has_parent(lua_State *L, const struct sql_table *table, const struct s
                      struct slice row)
 {
     struct fsm *fsm = fsm_of(L);
-    struct buffer *key = &fsm->rows.temporary[0], *own = &fsm->rows.temporary[1];
+    struct buffer *key = &fsm->sql->temporary[0], *own = &fsm->sql->temporary[1];
     const struct sql_table *parent = write_parent_key(fsm, key, table, column, row);
     return parent == NULL || slice_equal(buffer_slice(key), write_primary_key(own, table, row)) ||
            rows_read_key(L, parent, buffer_slice(key)).size > 0;
@@ -239,7 +243,7 @@ bool rows_has_parent(lua_State *L, const struct sql_table *table, const struct s
 static bool keeps_unique_values(struct fsm *fsm, const struct sql_table *table,
                                 const struct sql_index *index, struct slice row, struct slice old)
 {
-    struct buffer *before = &fsm->rows.temporary[0], *after = &fsm->rows.temporary[1];
+    struct buffer *before = &fsm->sql->temporary[0], *after = &fsm->sql->temporary[1];
     return old.size > 0 && write_unique_prefix(before, table, index, old) &&
            write_unique_prefix(after, table, index, row) &&
            slice_equal(buffer_slice(before), buffer_slice(after));
@@ -248,7 +252,7 @@ static bool keeps_unique_values(struct fsm *fsm, const struct sql_table *table,
 static bool keeps_parent(struct fsm *fsm, const struct sql_table *table,
                          const struct sql_column *column, struct slice row, struct slice old)
 {
-    struct buffer *before = &fsm->rows.temporary[0], *after = &fsm->rows.temporary[1];
+    struct buffer *before = &fsm->sql->temporary[0], *after = &fsm->sql->temporary[1];
     return old.size > 0 && write_parent_key(fsm, before, table, column, old) &&
            write_parent_key(fsm, after, table, column, row) &&
            slice_equal(buffer_slice(before), buffer_slice(after));
@@ -259,7 +263,7 @@ static bool breaks_both(lua_State *L, const struct sql_table *table, const struc
                         const struct sql_index *via, struct slice row, struct slice old)
 {
     struct fsm *fsm = fsm_of(L);
-    struct buffer *keys = fsm->rows.temporary;
+    struct buffer *keys = fsm->sql->temporary;
     budget_charge(L, table->column_count);
     if (keeps_unique_values(fsm, table, index, row, old) &&
         keeps_unique_values(fsm, table, via, row, old))
@@ -303,7 +307,7 @@ static void check_unique(lua_State *L, const struct sql_table *table, struct sli
     for (uint32_t i = 0; i < table->named_count; i++) {
         const struct sql_index *index = &table->named[i];
         if (!index->unique || !is_duplicate(L, table, index, row, old)) continue;
-        const struct slice key = write_primary_key(&fsm->rows.temporary[0], table, row);
+        const struct slice key = write_primary_key(&fsm->sql->temporary[0], table, row);
         buffer_append_format(begin_message(fsm, table, key),
                              " would be a duplicate in the unique index %.*s",
                              SLICE_PRINTF(index->name));
@@ -320,10 +324,10 @@ static void check_parents(lua_State *L, const struct sql_table *table, struct sl
         if (column->references.size == 0) continue;
         budget_charge(L, table->column_count);
         if (keeps_parent(fsm, table, column, row, old)) continue;
-        if (fsm->obeys_locks && write_parent_key(fsm, &fsm->rows.temporary[0], table, column, row))
+        if (fsm->obeys_locks && write_parent_key(fsm, &fsm->sql->temporary[0], table, column, row))
             locks_check_rows(L, column->references);
         if (rows_has_parent(L, table, column, row)) continue;
-        const struct slice key = write_primary_key(&fsm->rows.temporary[0], table, row);
+        const struct slice key = write_primary_key(&fsm->sql->temporary[0], table, row);
         buffer_append_format(begin_message(fsm, table, key),
                              " refers to a missing row of %.*s in its column %.*s",
                              SLICE_PRINTF(column->references), SLICE_PRINTF(column->name));
@@ -356,21 +360,21 @@ static struct slice take_change(struct overlay *overlay, size_t start, struct bu
 
 bool rows_check_put(lua_State *L, const struct sql_table *table, size_t start, struct slice old)
 {
-    struct fsm_rows *rows = &fsm_of(L)->rows;
+    struct fsm *fsm = fsm_of(L);
     struct row_change change;
-    const struct slice taken = take_change(&rows->overlay, start, &rows->change, &change);
+    const struct slice taken = take_change(&fsm->rows->overlay, start, &fsm->sql->change, &change);
     assert(change.kind == ROWS_PUT || change.kind == ROWS_ADD);
     assert(change.kind == ROWS_PUT || old.size == 0);
     budget_charge_bytes(L, taken.size);
-    old = copy_to(&rows->old_row, old); /* The next read overwrites the original. */
+    old = copy_to(&fsm->sql->old_row, old); /* The next read overwrites the original. */
     if (change.kind == ROWS_ADD) {
-        const struct slice key = write_primary_key(&rows->temporary[0], table, change.values);
+        const struct slice key = write_primary_key(&fsm->sql->temporary[0], table, change.values);
         if (rows_read_key(L, table, key).size > 0) return false;
     }
     check_unique(L, table, change.values, old);
-    if (!rows->is_importing) check_parents(L, table, change.values, old);
-    assert(rows->overlay.changes.size == start); /* The checks only read. */
-    buffer_append_slice(&rows->overlay.changes, taken);
+    if (fsm->purpose != FSM_IMPORT) check_parents(L, table, change.values, old);
+    assert(fsm->rows->overlay.changes.size == start); /* The checks only read. */
+    buffer_append_slice(&fsm->rows->overlay.changes, taken);
     return true;
 }
 
@@ -414,7 +418,7 @@ static bool is_deleted(lua_State *L, const struct search *search, struct slice k
 /* Adds a key to the cascade. Returns false instead if its row is already among the deleted ones. */
 static bool add_to_cascade(lua_State *L, struct search *search, struct slice key)
 {
-    assert(!fsm_of(L)->rows.is_importing); /* An import never cascades. */
+    assert(fsm_of(L)->purpose != FSM_IMPORT); /* An import never cascades. */
     if (is_deleted(L, search, key)) return false;
     value_push_text(L, key);
     lua_pushvalue(L, -1);
@@ -463,7 +467,7 @@ static void add_to_nulled(lua_State *L, const struct search *search, const struc
 static bool is_orphan(lua_State *L, const struct child *child, struct buffer *known_parent)
 {
     struct fsm *fsm = fsm_of(L);
-    struct buffer *key = &fsm->rows.temporary[0];
+    struct buffer *key = &fsm->sql->temporary[0];
     const struct sql_table *parent =
         write_parent_key(fsm, key, child->table, child->column, child->row);
     assert(parent != NULL);
@@ -497,8 +501,9 @@ static void visit_child(lua_State *L, struct search *search, const struct child 
 /* Lets the error of a command that runs out of steps name a large delete. */
 static void blame_children(struct fsm *fsm)
 {
-    const struct fsm_child_scan *scan = &fsm->rows.child_scan;
-    if (fsm->settings.level < LEVEL_REPAIRS || fsm->rows.is_importing || !scan->children) return;
+    const struct fsm_child_scan *scan = &fsm->sql->child_scan;
+    if (fsm->settings.level < LEVEL_REPAIRS || fsm->purpose == FSM_IMPORT || !scan->children)
+        return;
     budget_blame(&fsm->budget, scan->steps_before,
                  "a delete from %.*s has many children in the table '%.*s'",
                  SLICE_PRINTF(scan->deleted->name), SLICE_PRINTF(scan->children->name));
@@ -508,7 +513,7 @@ static void search_column(lua_State *L, struct search *search, const struct pare
                           const struct sql_table *table, uint32_t column)
 {
     locks_check_rows(L, table->name); /* An import may still bring children. */
-    struct fsm_child_scan *scan = &fsm_of(L)->rows.child_scan;
+    struct fsm_child_scan *scan = &fsm_of(L)->sql->child_scan;
     const struct sql_index *index = index_of_children(L, table, column);
     struct row_page page = {.size = 2}; /* It grows with each lookup. */
     buffer_clear(&scan->parent);
@@ -537,7 +542,7 @@ static void search_children(lua_State *L, struct search *search, const struct pa
 {
     const bool is_whole_table = parents->from.type == MP_NIL && parents->to.type == MP_NIL;
     const struct sql_table *table;
-    for (size_t i = 0; (table = rows_table_at(&fsm_of(L)->tables, i)) != NULL; i++) {
+    for (size_t i = 0; (table = rows_table_at(&fsm_of(L)->app->tables, i)) != NULL; i++) {
         if (!table->has_rules || (is_whole_table && table == parents->table)) continue;
         budget_charge(L, table->column_count);
         for (uint32_t j = 0; j < table->column_count; j++) {
@@ -557,8 +562,8 @@ static void search_all(lua_State *L, struct search *search, const struct parents
     for (lua_Integer i = 1; i <= search->count; i++) {
         struct key_parts key;
         read_cascade(L, search, i, &key);
-        const struct parents next = {rows_find_table(&fsm_of(L)->tables, key.table), key.values[0],
-                                     key.values[0]};
+        const struct parents next = {rows_find_table(&fsm_of(L)->app->tables, key.table),
+                                     key.values[0], key.values[0]};
         if (next.table->is_parent) search_children(L, search, &next);
     }
 }
@@ -585,7 +590,7 @@ static int update_nulled(lua_State *L)
         struct key_parts key;
         struct mp_item values[ROWS_COLUMNS_MAX];
         key_decode(value_text(L, KEY), &key);
-        struct sql_table *table = rows_find_table(&fsm_of(L)->tables, key.table);
+        struct sql_table *table = rows_find_table(&fsm_of(L)->app->tables, key.table);
         value_push_text(L, table->name);
         lua_replace(L, TABLE_NAME);
         lua_pushvalue(L, KEY);
@@ -607,7 +612,7 @@ static int update_nulled(lua_State *L)
 static void set_nulls(lua_State *L, const struct search *search, size_t start)
 {
     struct fsm *fsm = fsm_of(L);
-    const uint64_t puts = fsm->rows.puts;
+    const uint64_t puts = fsm->rows->puts;
     lua_pushcfunction(L, update_nulled);
     lua_pushvalue(L, search->nulled);
     const int status = lua_pcall(L, 1, 0, 0);
@@ -619,16 +624,16 @@ static void set_nulls(lua_State *L, const struct search *search, size_t start)
 
 void rows_check_delete(lua_State *L, const struct sql_table *table, size_t start)
 {
-    struct fsm_rows *rows = &fsm_of(L)->rows;
-    if (rows->is_importing) return;
-    rows->child_scan.deleted = table;
-    rows->child_scan.children = NULL;
-    rows->child_scan.steps_before = budget_of(L)->steps_left;
+    struct fsm *fsm = fsm_of(L);
+    if (fsm->purpose == FSM_IMPORT) return;
+    fsm->sql->child_scan.deleted = table;
+    fsm->sql->child_scan.children = NULL;
+    fsm->sql->child_scan.steps_before = budget_of(L)->steps_left;
     struct row_change change;
-    const struct slice taken = take_change(&rows->overlay, start, &rows->change, &change);
+    const struct slice taken = take_change(&fsm->rows->overlay, start, &fsm->sql->change, &change);
     const struct parents parents = parents_of_change(table, change);
-    value_push_text(L, write_bound(&rows->temporary[0], table, NULL, parents.from, false));
-    value_push_text(L, write_bound(&rows->temporary[0], table, NULL, parents.to, true));
+    value_push_text(L, write_bound(&fsm->sql->temporary[0], table, NULL, parents.from, false));
+    value_push_text(L, write_bound(&fsm->sql->temporary[0], table, NULL, parents.to, true));
     lua_newtable(L);
     lua_pushnil(L);
     struct search search = {.purpose = FIND_CASCADE,
@@ -640,14 +645,14 @@ void rows_check_delete(lua_State *L, const struct sql_table *table, size_t start
     search.purpose = FIND_REMAINING;
     search_all(L, &search, &parents);
     assert(search.count == collected);
-    assert(rows->overlay.changes.size == start); /* The search only reads. */
+    assert(fsm->rows->overlay.changes.size == start); /* The search only reads. */
 
     /* From here on, only set_nulls raises an error. */
-    buffer_append_slice(&rows->overlay.changes, taken);
+    buffer_append_slice(&fsm->rows->overlay.changes, taken);
     for (lua_Integer i = 1; i <= search.count; i++) {
         struct key_parts key;
         read_cascade(L, &search, i, &key);
-        write_delete(&rows->overlay.changes, &key);
+        write_delete(&fsm->rows->overlay.changes, &key);
     }
     if (!lua_isnil(L, search.nulled)) set_nulls(L, &search, start);
     lua_pop(L, 4);
@@ -658,13 +663,13 @@ void rows_check_delete(lua_State *L, const struct sql_table *table, size_t start
 void rows_check_imported(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
-    assert(fsm->rows.is_importing);
+    assert(fsm->purpose == FSM_IMPORT);
     if (!rows_are_pending(fsm)) return;
-    const struct overlay *overlay = &fsm->rows.overlay;
+    const struct overlay *overlay = &fsm->rows->overlay;
     struct mp_reader changes =
         mp_reader_of(buffer_from(&overlay->changes, overlay->committed_size));
     for (struct row_change change; change_read(&changes, &change);) {
-        const struct sql_table *table = rows_find_table(&fsm->tables, change.table);
+        const struct sql_table *table = rows_find_table(&fsm->app->tables, change.table);
         if (change.kind == ROWS_DELETE && table->is_parent) {
             const struct parents parents = parents_of_change(table, change);
             search_children(L, &(struct search){.purpose = FIND_ORPHANS}, &parents);

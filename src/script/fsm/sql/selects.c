@@ -3,9 +3,11 @@
  * knows them by name, checks their declared arguments as for any query, and keeps their statistics.
  * The check of a SELECT runs as the Lua query of that name.
  */
-#include "script/fsm/internal.h"
+#include "script/fsm/sql/sql.h"
 
 #include "protocol/request.h"
+#include "script/fsm/calls/calls.h"
+#include "script/fsm/core/app.h"
 #include "script/values.h"
 
 #include <assert.h>
@@ -85,7 +87,7 @@ void fsm_mark_checks(lua_State *L)
     struct slice name;
     struct mp_reader reader = mp_get_pairs(fsm_sql(fsm_of(L)), "queries");
     while (mp_read_string(&reader, &name) && mp_skip(&reader, NULL)) {
-        struct fsm_function *query = fsm_find(&fsm_of(L)->queries, name);
+        struct fsm_function *query = fsm_find(&fsm_of(L)->app->queries, name);
         assert(query != NULL); /* fsm_add_selects has added it. */
         lua_rawgeti(L, LUA_REGISTRYINDEX, query->reference);
         query->is_check = lua_tocfunction(L, -1) != return_arguments;
@@ -137,7 +139,7 @@ static bool find_select(void *context, struct slice body, struct select_query *s
     (void)mp_read(&reader, &(struct mp_item){0});
     while (mp_read_string(&reader, &name) && mp_read_string(&reader, &sql)) {
         if (!slice_equal(name, call.name)) continue;
-        const struct fsm_function *query = fsm_find(&fsm->queries, name);
+        const struct fsm_function *query = fsm_find(&fsm->app->queries, name);
         select->sql = sql;
         select->watch = find_watch(fsm, name);
         select->declared = query && query->rule;
@@ -149,7 +151,7 @@ static bool find_select(void *context, struct slice body, struct select_query *s
 
 static void count_select(void *context, struct slice name, const struct select_outcome *outcome)
 {
-    struct fsm_function *query = fsm_find(&((const struct fsm *)context)->queries, name);
+    struct fsm_function *query = fsm_find(&((const struct fsm *)context)->app->queries, name);
     const bool is_rejected =
         outcome && (outcome->code == ERROR_BAD_REQUEST || outcome->code == ERROR_CURSOR_EXPIRED ||
                     outcome->code == ERROR_REJECTED);

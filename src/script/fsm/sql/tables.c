@@ -7,20 +7,47 @@
  */
 #include "script/fsm/sql/rows.h"
 
+#include "base/memory.h"
+#include "script/fsm/core/app.h"
+#include "script/fsm/core/system_root.h"
+#include "script/fsm/core/transaction.h"
+#include "script/fsm/handles/handles.h"
 #include "script/values.h"
 
 #include <assert.h>
+
+struct sql_buffers *sql_buffers_new(void)
+{
+    return memory_zero(1, sizeof(struct sql_buffers));
+}
+
+void sql_buffers_free(struct sql_buffers *buffers)
+{
+    for (size_t i = 0; i < sizeof buffers->temporary / sizeof *buffers->temporary; i++)
+        buffer_deinit(&buffers->temporary[i]);
+    buffer_deinit(&buffers->low);
+    buffer_deinit(&buffers->high);
+    buffer_deinit(&buffers->row);
+    buffer_deinit(&buffers->value);
+    buffer_deinit(&buffers->change);
+    buffer_deinit(&buffers->old_row);
+    buffer_deinit(&buffers->child_scan.low);
+    buffer_deinit(&buffers->child_scan.high);
+    buffer_deinit(&buffers->child_scan.key);
+    buffer_deinit(&buffers->child_scan.parent);
+    memory_free(buffers);
+}
 
 /* ---- the declaration ---- */
 
 static size_t table_count(const struct fsm *fsm)
 {
-    return fsm->tables.size / sizeof(struct sql_table);
+    return fsm->app->tables.size / sizeof(struct sql_table);
 }
 
 static struct sql_table *table_at(const struct fsm *fsm, size_t position)
 {
-    return (struct sql_table *)(void *)fsm->tables.data + position;
+    return (struct sql_table *)(void *)fsm->app->tables.data + position;
 }
 
 void fsm_take_sql(lua_State *L, int module)
@@ -30,11 +57,11 @@ void fsm_take_sql(lua_State *L, int module)
     if (lua_getfield(L, module, "sql") == LUA_TNIL) return;
     fills_strip(L);
     fsm_strip_checks(L);
-    fsm_encode_plain(L, lua_gettop(L), &fsm->sql);
-    if (!fsm_convert(fsm, "moonclave/sandbox/schema.lua", "declare", &fsm->sql, &name))
+    fsm_encode_plain(L, lua_gettop(L), &fsm->app->sql);
+    if (!fsm_convert(fsm, "moonclave/sandbox/schema.lua", "declare", &fsm->app->sql, &name))
         luaL_error(L, "%s", value_push_text(L, name));
-    rows_parse_schema(fsm_schema(fsm), &fsm->tables);
-    rows_note_rules(&fsm->tables);
+    rows_parse_schema(fsm_schema(fsm), &fsm->app->tables);
+    rows_note_rules(&fsm->app->tables);
 }
 
 /* ---- the changes of an entry ---- */
@@ -42,24 +69,24 @@ void fsm_take_sql(lua_State *L, int module)
 static size_t machine_follow_rows(void *context, const struct row_source *file)
 {
     struct fsm *fsm = context;
-    return overlay_follow(&fsm->rows.overlay, file);
+    return overlay_follow(&fsm->rows->overlay, file);
 }
 
 static struct slice machine_replaced_schema(void *context)
 {
     const struct fsm *fsm = context;
-    return overlay_replaced_schema(&fsm->rows.overlay);
+    return overlay_replaced_schema(&fsm->rows->overlay);
 }
 
 static struct slice machine_changes(void *context, uint64_t index)
 {
     const struct fsm *fsm = context;
-    return overlay_changes_of(&fsm->rows.overlay, index);
+    return overlay_changes_of(&fsm->rows->overlay, index);
 }
 
 static struct slice machine_reads(void *context, uint64_t index)
 {
-    const struct read_record *record = &((const struct fsm *)context)->rows.record;
+    const struct read_record *record = &((const struct fsm *)context)->rows->record;
     return record->index == index ? buffer_slice(&record->bytes) : (struct slice){0};
 }
 
@@ -106,14 +133,14 @@ static void move_marks(struct fsm *fsm, const struct sql_table *was, const struc
 /* Rows that have no mark, because their table had no keep_ms, count as written now. */
 void rows_change_schema(struct fsm *fsm, const struct fsm *before)
 {
-    overlay_end_schema(&fsm->rows.overlay, before ? fsm_schema(before) : (struct slice){0});
+    overlay_end_schema(&fsm->rows->overlay, before ? fsm_schema(before) : (struct slice){0});
     change_write_schema(rows_begin_change(fsm, fsm->entry.index), rows_schema_map(fsm));
     for (size_t i = 0; i < table_count(fsm); i++)
         table_at(fsm, i)->needs_mark = true;
     for (size_t i = 0; before && i < table_count(before); i++) {
         const struct sql_table *was = table_at(before, i);
         if (was->keep_ms > 0)
-            move_marks(fsm, was, rows_match_table(&before->tables, was, &fsm->tables));
+            move_marks(fsm, was, rows_match_table(&before->app->tables, was, &fsm->app->tables));
     }
 }
 
@@ -123,7 +150,7 @@ void rows_declare(struct fsm *fsm)
     assert(!rows_are_pending(fsm)); /* Other changes would escape the hash. */
     if (table_count(fsm) == 0) return;
     change_write_schema(rows_begin_change(fsm, fsm->entry.index), rows_schema_map(fsm));
-    overlay_commit(&fsm->rows.overlay);
+    overlay_commit(&fsm->rows->overlay);
 }
 
 /* ---- retention ---- */

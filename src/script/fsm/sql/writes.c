@@ -4,6 +4,11 @@
  * later.
  */
 #include "script/fsm/sql/rows.h"
+
+#include "script/fsm/core/app.h"
+#include "script/fsm/core/locks.h"
+#include "script/fsm/core/transaction.h"
+#include "script/fsm/handles/handles.h"
 #include "script/values.h"
 
 #include <assert.h>
@@ -14,7 +19,7 @@ struct sql_table *rows_begin_call(lua_State *L, bool writes, int count, struct m
     struct fsm *fsm = fsm_of(L);
     if (writes && fsm->mode == FSM_QUERY) sandbox_raise(L, "a query cannot write rows");
     luaL_argexpected(L, lua_type(L, 1) == LUA_TSTRING, 1, "the name of a table");
-    struct sql_table *table = rows_find_table(&fsm->tables, value_text(L, 1));
+    struct sql_table *table = rows_find_table(&fsm->app->tables, value_text(L, 1));
     if (table && !table->is_dormant)
         rows_encode_arguments(L, table, table->key[0], count, reader);
     else
@@ -122,7 +127,7 @@ void rows_write(lua_State *L, struct sql_table *table, enum rows_change kind,
     assert(kind == ROWS_PUT || kind == ROWS_ADD);
     change_begin_row(out, kind, table->name, table->column_count);
     mp_write_u64(out, fsm->entry.index + fsm->entry.fence_offset);
-    mp_write_u64(out, fsm->rows.committed_puts + fsm->rows.puts + 1);
+    mp_write_u64(out, fsm->rows->committed_puts + fsm->rows->puts + 1);
     for (uint32_t i = 0; i < table->column_count; i++)
         rows_write_value(L, out, start, &table->columns[i], values[i]);
     if (out->size - start > ROW_BYTES_MAX) { /* Updates can enlarge one column after another. */
@@ -130,7 +135,7 @@ void rows_write(lua_State *L, struct sql_table *table, enum rows_change kind,
         luaL_error(L, TOO_LARGE, lua_tostring(L, 1));
     }
     if (table->has_rules && !rows_check_put(L, table, start, old)) return;
-    fsm->rows.puts++;
+    fsm->rows->puts++;
     table->needs_mark = true;
     budget_charge_bytes(L, out->size - start);
 }
