@@ -205,7 +205,10 @@ static const char *check_fields(lua_State *L, const struct fsm_rule *rule,
             if (field->required && !missing) missing = field;
             /* Without the tag, an empty table would be a list. */
             if (field->initial.size > 0) value_set_tag(L, table, VALUE_OBJECT);
-            field->initial.size > 0 ? push_declared(L, field->initial) : lua_pushnil(L);
+            if (field->initial.size > 0)
+                push_declared(L, field->initial);
+            else
+                lua_pushnil(L);
         }
         const char *wrong =
             lua_isnil(L, -1) ? NULL : check(L, field, &(struct place){place, field->name, 0});
@@ -249,7 +252,10 @@ static const char *check_range(lua_State *L, const struct fsm_rule *rule, const 
 {
     const int value = lua_gettop(L), measure = value + 1;
     const bool has_length = lua_type(L, value) != LUA_TNUMBER;
-    has_length ? lua_pushinteger(L, length_of(L)) : lua_pushvalue(L, value);
+    if (has_length)
+        lua_pushinteger(L, length_of(L));
+    else
+        lua_pushvalue(L, value);
     bool fits = !value_push_bytes(L, rule->min) || lua_compare(L, -1, measure, LUA_OPLE);
     fits = fits && (!value_push_bytes(L, rule->max) || lua_compare(L, measure, -1, LUA_OPLE));
     lua_settop(L, fits ? value : measure);

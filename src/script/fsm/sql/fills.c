@@ -218,7 +218,10 @@ static void strip(lua_State *L, const char *const *path, const char *prefix, int
     luaL_checkstack(L, 8, NULL);
     if (*path == NULL) {
         const bool is_function = lua_isfunction(L, -1);
-        is_function ? lua_setfield(L, functions, prefix + 1) : lua_pop(L, 1);
+        if (is_function)
+            lua_setfield(L, functions, prefix + 1);
+        else
+            lua_pop(L, 1);
         lua_pushboolean(L, is_function);
         return;
     }
@@ -441,9 +444,10 @@ void fills_complete(lua_State *L, const struct sql_table *table, struct mp_item 
     mp_write_u64(bytes, 0); /* `_number` */
     for (uint32_t i = 0; i < table->column_count; i++) {
         needs_old |= table->columns[i].is_filled && values[i].type != MP_NIL;
-        lacks_value(table, values, i)
-            ? mp_write_nil(bytes)
-            : rows_write_value(L, bytes, 0, &table->columns[i], values[i]);
+        if (lacks_value(table, values, i))
+            mp_write_nil(bytes);
+        else
+            rows_write_value(L, bytes, 0, &table->columns[i], values[i]);
     }
     const struct slice row = push_copy(L, buffer_slice(bytes));
     struct slice replaced = *old = push_copy(L, *old);
@@ -848,8 +852,10 @@ static int list_failures(lua_State *L)
         const struct pass pass = pass_of(fsm_of(L), fill);
         budget_charge(L, FSM_ITEM_STEPS);
         value_push_text(L, slice_text(name_of(fill, name)));
-        pass.stage == FAILED ? lua_pushinteger(L, (lua_Integer)pass.checked + 1)
-                             : lua_pushboolean(L, false);
+        if (pass.stage == FAILED)
+            lua_pushinteger(L, (lua_Integer)pass.checked + 1);
+        else
+            lua_pushboolean(L, false);
         lua_rawset(L, -3);
     }
     return 1;

@@ -292,7 +292,10 @@ static void write_bound(lua_State *L, const struct iterator *scan, const struct 
     struct buffer *bound = &fsm_of(L)->sql->low;
     const uint32_t indexed = indexed_count(scan);
     assert(count <= indexed + scan->table->key_count);
-    scan->index ? key_begin_index(bound, scan->table, scan->index) : key_begin(bound, scan->table);
+    if (scan->index)
+        key_begin_index(bound, scan->table, scan->index);
+    else
+        key_begin(bound, scan->table);
     for (uint32_t i = 0; i < count; i++) {
         const uint32_t column =
             i < indexed ? scan->index->columns[i] : scan->table->key[i - indexed];

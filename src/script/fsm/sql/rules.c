@@ -400,8 +400,14 @@ static struct slice write_bound(struct buffer *key, const struct sql_table *tabl
                                 const struct sql_index *index, struct mp_item value, bool is_high)
 {
     const bool skips_null = index != NULL && value.type == MP_NIL && !is_high;
-    index != NULL ? key_begin_index(key, table, index) : key_begin(key, table);
-    skips_null ? key_append_indexed(key, table, index, 0, value) : key_append(key, value);
+    if (index != NULL)
+        key_begin_index(key, table, index);
+    else
+        key_begin(key, table);
+    if (skips_null)
+        key_append_indexed(key, table, index, 0, value);
+    else
+        key_append(key, value);
     if (is_high || skips_null) buffer_append_byte(key, KEY_ABOVE);
     return buffer_slice(key);
 }

@@ -230,9 +230,12 @@ int rows_delete(lua_State *L)
     struct buffer *out = rows_begin_change(fsm, fsm->entry.index);
     const size_t start = out->size;
     change_begin_delete(out, table->name, count);
-    for (int i = 0; i < 2; i++)
-        bounds[i].type == MP_NIL ? mp_write_nil(out)
-                                 : rows_write_value(L, out, start, next, bounds[i]);
+    for (int i = 0; i < 2; i++) {
+        if (bounds[i].type == MP_NIL)
+            mp_write_nil(out);
+        else
+            rows_write_value(L, out, start, next, bounds[i]);
+    }
     for (uint32_t i = 0; i < count; i++)
         rows_write_value(L, out, start, &table->columns[table->key[i]], values[table->key[i]]);
     budget_charge_bytes(L, out->size - start);
