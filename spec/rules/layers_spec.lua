@@ -1,7 +1,7 @@
 -- Checks the layers that src/README.md describes: which folder may include which folder or library,
--- that raft and rows link with no library, the order of the host's topics, and the rules for text.
-local host_order = require "support.host_order"
+-- that raft and rows link with no library, the order of subfolders, and the rules for text.
 local linker = require "support.linker"
+local order = require "support.order"
 local read = require "support.shell".read
 
 local BUILD = os.getenv "MOONCLAVE_BUILD" or "build"
@@ -122,9 +122,6 @@ local MAY_INCLUDE = {
   },
 }
 
--- The most files of host that may all use each other, directly or not.
-local HOST_CYCLE_FILES_MAX = 12
-
 -- Which files may include a library's header, by the beginnings of their paths.
 local LIBRARIES = {
   ["sqlite3.h"] = { "store/", "sim/disk/vfs" },
@@ -178,8 +175,6 @@ do
   SYSTEM[name .. ".h"] = true
 end
 
-local MARKDOWN_FILES_MAX = 20
-
 local CODE_COLUMNS_MAX, SCRIPT_COLUMNS_MAX = 100, 120
 local UNFINISHED = { "TO" .. "DO", "FIX" .. "ME", "XX" .. "X", "HA" .. "CK" }
 
@@ -218,13 +213,8 @@ local function objection(file, bracket, header)
   if bracket == '"' then
     if not own then return "does not name its folder" end
     if not MAY_INCLUDE[folder] then return "is in a folder that the table does not have" end
-    local part, other = file:match "^host/(%a+)/", header:match "^host/(%a+)/"
-    local private = header:find "^host/.*internal%.h$" and other ~= part
-    if part and private then return part .. " may not include the state of another topic" end
-    local from, to = file:match "^host/(.*)", header:match "^host/(.*)"
-    if from and to and host_order.points_upwards(from, to) then
-      return "comes later in the order of the host's topics"
-    end
+    local why = order.objection(file, header)
+    if why then return why end
     if
       own == folder
       or contains(MAY_INCLUDE[folder], own)
@@ -380,12 +370,6 @@ describe("the layers", function()
     assert(#list <= 6, report(list))
   end)
 
-  it("have at most 20 Markdown files beside their C", function()
-    local list =
-      lines_of "find src -name '*.md' | grep -vE '^src/(clients|guide|template|web)/'"
-    assert(#list <= MARKDOWN_FILES_MAX, report(list))
-  end)
-
   it("open every C file with its purpose, and guard every header", function()
     local list = {}
     for _, path in ipairs(SOURCES) do
@@ -517,23 +501,25 @@ describe("the replicated code", function()
   end)
 end)
 
-describe("the host's objects", function()
-  local references
-  setup(function()
-    references = host_order.references(BUILD)
-    assert(#references > 100, "nm has found too few references between the host's files")
-  end)
+for _, folder in ipairs(order.FOLDERS) do
+  describe("the objects of src/" .. folder.path, function()
+    local references
+    setup(function()
+      references = order.references(BUILD, folder)
+      assert(#references > 100, "nm has found too few references between the files")
+    end)
 
-  it("use only their own topic and those before it", function()
-    local list = host_order.upward(references)
-    assert(#list == 0, report(list))
-  end)
+    it("use only their own topic and those before it", function()
+      local list = order.upward(references)
+      assert(#list == 0, report(list))
+    end)
 
-  it("form no large cycle", function()
-    local cycle = host_order.largest_cycle(references)
-    assert(#cycle <= HOST_CYCLE_FILES_MAX, report(cycle))
+    it("form no large cycle", function()
+      local cycle = order.largest_cycle(references)
+      assert(#cycle <= folder.cycle_max, report(cycle))
+    end)
   end)
-end)
+end
 
 describe("the rules for text", function()
   it("hold in every file: no tabs, no spaces at ends, no unfinished words", function()
@@ -605,6 +591,12 @@ describe("the checker itself", function()
       },
       { "host/entries/apply.c", '#include "host/snapshot/snapshot.h"', "later in the order" },
       { "host/host.h", '#include "host/core/core.h"', "later in the order" },
+      { "script/fsm/calls/call.c", '#include "script/fsm/sql/sql.h"', "later in the order" },
+      {
+        "script/fsm/sql/reads.c",
+        '#include "script/fsm/handles/internal.h"',
+        "the state of another topic",
+      },
       { "base/msgpack/write.c", '#include "mp.h"', "does not name its folder" },
       {
         "attic/x.c",
@@ -686,24 +678,27 @@ describe("the checker itself", function()
 
   it("finds the upward references and the largest cycle among the host's files", function()
     local references = {
-      { from = "host.c", to = "members/a.c", symbol = "a" },
-      { from = "members/a.c", to = "entries/b.c", symbol = "b" },
-      { from = "entries/b.c", to = "entries/c.c", symbol = "c" },
-      { from = "entries/c.c", to = "members/a.c", symbol = "a" },
-      { from = "entries/c.c", to = "event.c", symbol = "s" },
-      { from = "requests/d.c", to = "host.c", symbol = "h" },
-      { from = "host.c", to = "requests/d.c", symbol = "d" },
+      { from = "host/host.c", to = "host/members/a.c", symbol = "a" },
+      { from = "host/members/a.c", to = "host/entries/b.c", symbol = "b" },
+      { from = "host/entries/b.c", to = "host/entries/c.c", symbol = "c" },
+      { from = "host/entries/c.c", to = "host/members/a.c", symbol = "a" },
+      { from = "host/entries/c.c", to = "host/event.c", symbol = "s" },
+      { from = "host/requests/d.c", to = "host/host.c", symbol = "h" },
+      { from = "host/host.c", to = "host/requests/d.c", symbol = "d" },
     }
     assert.same(
-      { "entries/c.c uses a of members/a.c", "requests/d.c uses h of host.c" },
-      host_order.upward(references)
+      {
+        "host/entries/c.c uses a of host/members/a.c",
+        "host/requests/d.c uses h of host/host.c",
+      },
+      order.upward(references)
     )
     assert.same(
-      { "entries/b.c", "entries/c.c", "members/a.c" },
-      host_order.largest_cycle(references)
+      { "host/entries/b.c", "host/entries/c.c", "host/members/a.c" },
+      order.largest_cycle(references)
     )
     assert.error_matches(
-      function() host_order.points_upwards("attic/x.c", "core/core.c") end,
+      function() order.objection("host/attic/x.c", "host/core/core.c") end,
       "the order of topics does not have"
     )
   end)

@@ -1,6 +1,6 @@
 /*
- * The body of an import, which writes to the state without the app (script/fsm/features/import.c). These
- * bytes are in logs, so they are frozen.
+ * The body of an import, which writes to the state without the app (script/fsm/features/import.c).
+ * These bytes are in logs, so they are frozen.
  *
  * The body of a call is a msgpack array. The body of an import is the map {IMPORT_NAME: writes}. So
  * no name of a command can make an import. Only the RPC method state/import does, which needs the
@@ -12,10 +12,10 @@
  *                            `fence` is 0, the fence offset (replica/offsets.h) rises above
  *                            it. New ids are above `last_id`. The reply is {index, last_id}: the
  *                            log index of the command, and the number above which ids continue.
- *                            It also has `unfinished` if script/fsm/features/unfinished.c has records.
- *   {abandons, fence, since} is the same for the empty import of `--abandon`, from level 3 on. An
- *                            import that still runs then learns why it has ended.
- *   {since}                  continues the import that began at the log index `since`.
+ *                            It also has `unfinished` if script/fsm/features/unfinished.c has
+ * records. {abandons, fence, since} is the same for the empty import of `--abandon`, from level 3
+ * on. An import that still runs then learns why it has ended. {since}                  continues
+ * the import that began at the log index `since`.
  */
 #ifndef MOONCLAVE_PROTOCOL_IMPORT_H
 #define MOONCLAVE_PROTOCOL_IMPORT_H

@@ -1,6 +1,6 @@
 /*
- * Keys, values and ranges of the state tree in Lua. The state machine (fsm/handles/state.c) and the specs
- * share these functions, and each has its own kind of handle to a table.
+ * Keys, values and ranges of the state tree in Lua. The state machine (fsm/handles/state.c) and the
+ * specs share these functions, and each has its own kind of handle to a table.
  */
 #ifndef MOONCLAVE_SCRIPT_TREE_H
 #define MOONCLAVE_SCRIPT_TREE_H

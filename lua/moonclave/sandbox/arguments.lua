@@ -1,6 +1,6 @@
 -- Checks the declarations in fsm.arguments, and turns them into the rules that
--- src/script/fsm/calls/arguments.c applies to each call. It runs in a Lua state of its own while an app
--- loads, on every node, so nothing here may depend on the order of a table. `object` is
+-- src/script/fsm/calls/arguments.c applies to each call. It runs in a Lua state of its own while an
+-- app loads, on every node, so nothing here may depend on the order of a table. `object` is
 -- moonclave.object.
 local object = ...
 local declaration = require "moonclave.sandbox.declaration"

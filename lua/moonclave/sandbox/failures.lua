@@ -1,6 +1,6 @@
 -- Lists, retries and dismisses background work that has failed. This runs in the app's sandbox, as
--- a query or a command (src/script/fsm/features/failures.c). guide/reference/http.md describes the arguments
--- and the results.
+-- a query or a command (src/script/fsm/features/failures.c). guide/reference/http.md describes the
+-- arguments and the results.
 --
 -- A *kind* of work is "timer:" and the name of a command, "fill:" and TABLE.COLUMN, or the name of
 -- a module. `modules` has the `failures` of each module by name, with the module's `ctx`

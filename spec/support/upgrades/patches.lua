@@ -11,7 +11,11 @@ return {
       "(level_newest%(void%))%s*%b{}",
       "%1 { return " .. LEVEL + 1 .. "; }",
     },
-    { "src/script/pure.c", '#include "script/pure.h"', '%0\n#include "script/fsm/core/core.h"' },
+    {
+      "src/script/pure.c",
+      '#include "script/pure.h"',
+      '%0\n#include "script/fsm/core/core.h"',
+    },
     {
       "src/script/pure.c",
       '"the text is not JSON"',
@@ -34,7 +38,9 @@ return {
       "moonclave.stop is valid only",
     },
   },
-  removed_function = { { "src/script/fsm/calls/savepoints.c", '{"stoppable",', '{"abortable",' } },
+  removed_function = {
+    { "src/script/fsm/calls/savepoints.c", '{"stoppable",', '{"abortable",' },
+  },
 
   -- Nodes with and without these changes can work together.
   forward_field = {

@@ -9,7 +9,7 @@ local M = {}
 
 local RECORD_MAX, RECORD_DEPTH = 8, 2
 local SHOWN_MAX = 10
-local EXPIRIES = 3 -- the position of that part of the system root (src/script/fsm/core/system_root.c)
+local EXPIRIES = 3 -- the position of that part of the system root (fsm/core/system_root.c)
 local ENCODED_MAX = 8192 -- for a larger table only the number of its keys is shown
 
 -- A *side* is the position of the walk in one table. Its `count` is nil unless the value at that

@@ -1,4 +1,4 @@
--- Describes dormant data (src/script/fsm/dormant.c), for the commands that mention it.
+-- Describes dormant data (src/script/fsm/features/dormant.c), for the commands that mention it.
 local plural = require "moonclave.cli.base.format".plural
 local schema = require "moonclave.sandbox.schema"
 local sorted_keys = require "moonclave.cli.printer".sorted_keys
