@@ -55,7 +55,7 @@
  *   contents:roots() -> state, system, timers
  *       Returns pointers for machine:scan (fsm.c), which are valid until contents:close(). They
  *       point to the app's state, the host's tree (replica/system.h), and the table with the
- *       timers (script/fsm/core/system_root.c). The last is missing if there is no such table.
+ *       timers (script/fsm/core/system_root.c). The last is false if there is no such table.
  */
 #include "base/format.h"
 #include "base/hash.h"
@@ -223,7 +223,7 @@ static int get_roots(lua_State *L)
     struct state_table *timers = state_system_root(trees->state);
     lua_pushlightuserdata(L, state_root(trees->state));
     lua_pushlightuserdata(L, state_root(trees->system.tree));
-    if (timers == NULL) return 2;
+    if (timers == NULL) return 2 + push_boolean(L, false);
     lua_pushlightuserdata(L, timers);
     return 3;
 }

@@ -238,7 +238,7 @@ describe("random commands on lists of records", function()
     twin:advance { time = 2000 }
     assert.same(
       { 0, machine:hash() },
-      { require("moonclave.cli.deploy.changes").expiries(machine), twin:hash() }
+      { require("moonclave.cli.stored.system_root").count_expiries(machine), twin:hash() }
     )
   end)
 end)

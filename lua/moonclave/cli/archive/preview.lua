@@ -1,86 +1,28 @@
 -- Says what a restore changes besides the data, and what the restored state does as soon as it
 -- runs. The replicated time does not go back, so everything that has become due since the backup
 -- happens at once. Work that was open in the backup is done again.
-local core = require "moonclave.simcore"
 local fsm = require "moonclave.fsm"
 local iso8601 = require "moonclave.cli.base.iso8601"
 local offline = require "moonclave.cli.archive.offline"
 local plural = require "moonclave.cli.base.format".plural
 local printer = require "moonclave.cli.printer"
+local system_root = require "moonclave.cli.stored.system_root"
+local tree = require "moonclave.cli.stored.tree"
 
 local M = {}
 
--- The positions of the parts of the system root (src/script/fsm/core/system_root.c).
-local QUEUE, SHIFT, MARKS, IMPORTS = 1, 5, 7, 12
--- In the queue, the key of a timer begins with its time, and the key of an expiry has a letter and
--- a time before its path. A stored timer has two times before the list of its command and argument.
-local PATH_AT, CALL_AT = 10, 17
 local JUMP_MS_MAX = 30 * 86400000 -- as in src/replica/clock.c
 local GROUPS_SHOWN = 10
 
 M.plural = plural
 
--- Decodes the first value of some msgpack, which is an integer or a string.
-local function first_key(bytes, at)
-  local first = bytes:byte(at)
-  if first >= 0xa0 and first < 0xc0 then return bytes:sub(at + 1, at + first - 0xa0) end
-  local width = ({ [0xc4] = 1, [0xc5] = 2, [0xc6] = 4, [0xd9] = 1, [0xda] = 2, [0xdb] = 4 })[first]
-  if width then return (string.unpack(">s" .. width, bytes, at + 1)) end
-  local size = first >= 0xcc and first <= 0xd3 and 1 << (first & 3) or 0
-  return core.unpack(bytes:sub(at, at + size))
-end
-
--- Returns the value at a path below a table, which is a pointer for machine:scan or nil. For a
--- nested table, returns such a pointer and its number of keys.
-local function find(machine, parent, key, ...)
-  if not parent then return nil, nil end
-  for name, value, count in machine:scan(parent) do
-    if name == key then
-      if not ... then return value, count end
-      return find(machine, count and value, ...)
-    end
+-- Returns the result of system_root.overdue as JSON objects, with paths as the keys of `expiries`.
+local function find_overdue(...)
+  local due, expiries = system_root.overdue(...), fsm.object {}
+  for top, count in pairs(due.expiries) do
+    expiries[printer.path { "state", top }] = count
   end
-  return nil, nil
-end
-
--- Returns an iterator over the table at a path, which yields nothing if there is no such table.
-local function entries(machine, ...)
-  local found, count = find(machine, ...)
-  return count and machine:scan(found) or function() end
-end
-
--- Returns what is due at `now_ms`:
---   timers     the number of timers, by command
---   expiries   the number of keys, by the table at the top of the state
---   rows       { written_before_ms, index, all } for each SQL table with rows beyond its keep_ms
-local function find_overdue(machine, timers, sql_tables, now_ms)
-  local overdue = { timers = fsm.object {}, expiries = fsm.object {}, rows = fsm.object {} }
-  local shift, names = find(machine, timers, SHIFT) or 0, {}
-  for key, timer in entries(machine, timers, QUEUE) do
-    local is_expiry = timer == true
-    if string.unpack(">i8", key, is_expiry and 2 or 1) - shift <= now_ms then
-      local counts, name = overdue.timers, not is_expiry and first_key(timer, CALL_AT + 1)
-      if is_expiry then
-        local top = first_key(key, PATH_AT)
-        names[top] = names[top] or printer.path { "state", top }
-        counts, name = overdue.expiries, names[top]
-      end
-      counts[name] = (counts[name] or 0) + 1
-    elseif is_expiry then
-      break -- The expiries come after all timers.
-    end
-  end
-  for name, declared in pairs(sql_tables) do
-    for time_ms, index in entries(machine, timers, MARKS, name) do
-      local found = overdue.rows[name]
-      if time_ms - shift + declared.keep_ms > now_ms then
-        if found then found.all = false end
-        break
-      end
-      overdue.rows[name] = { written_before_ms = time_ms - shift, index = index, all = true }
-    end
-  end
-  return overdue
+  return { timers = fsm.object(due.timers), expiries = expiries, rows = fsm.object(due.rows) }
 end
 
 -- For each bundled module that acts on the outside world: the keys by which its table is
@@ -100,9 +42,11 @@ local OPEN_WORKFLOWS = { "running", "compensating" }
 -- Returns a list of { module, kind, count } for the open work in the tables of modules.
 local function find_open_work(machine, state)
   local list = {}
-  for name in entries(machine, state, "_modules") do
-    local module, is_table = find(machine, state, name)
-    local function count(...) return (select(2, find(machine, is_table and module, ...))) end
+  for name in tree.entries(machine, state, "_modules") do
+    local module, is_table = tree.get(machine, state, name)
+    local function count(...)
+      return (select(2, tree.get(machine, is_table ~= nil and module, ...)))
+    end
     for _, row in ipairs(MODULES) do
       local open = count(row[2])
       for _, key in ipairs(row[1]) do
@@ -127,8 +71,8 @@ end
 -- because clients may repeat a start that the restore has undone.
 local function find_workflow_modules(machine, state)
   local names = fsm.array {}
-  for name in entries(machine, state, "_modules") do
-    if find(machine, state, name, "runs") and find(machine, state, name, "lanes") then
+  for name in tree.entries(machine, state, "_modules") do
+    if tree.get(machine, state, name, "runs") and tree.get(machine, state, name, "lanes") then
       table.insert(names, name)
     end
   end
@@ -155,8 +99,8 @@ function M.make(reader, about, status, app, without_rows)
   local machine, revoked = offline.load_app(reader, about), fsm.array {}
   local sql_tables = not without_rows and (machine:sql() or {}).tables or {}
   local now_ms = math.max(status.wall_ms, status.time_ms, about.time_ms)
-  local state, system, timers = reader:roots()
-  for name in entries(machine, system, "revoked") do
+  local state, system, root = reader:roots()
+  for name in tree.entries(machine, system, "revoked") do
     table.insert(revoked, name)
   end
   return {
@@ -166,9 +110,9 @@ function M.make(reader, about, status, app, without_rows)
       workflows = find_workflow_modules(machine, state),
     } or nil,
     erased = status.cluster == about.cluster and status.purge_index > about.index,
-    importing = select(2, find(machine, timers, IMPORTS)) and true,
+    importing = system_root.is_importing(machine, root) or nil,
     old = now_ms > about.time_ms + JUMP_MS_MAX or nil,
-    overdue = find_overdue(machine, timers, sql_tables, now_ms),
+    overdue = find_overdue(machine, root, sql_tables, now_ms),
     repeats = fsm.array(find_open_work(machine, state)),
     revoked = revoked,
     tasks = has_tasks(reader),
@@ -177,8 +121,8 @@ end
 
 -- Returns the result of find_overdue for the state in `reader` and `about`, at the time `now_ms`.
 function M.overdue(reader, about, now_ms)
-  local machine, _, _, timers = offline.load_app(reader, about), reader:roots()
-  return find_overdue(machine, timers, (machine:sql() or {}).tables or {}, now_ms)
+  local machine, _, _, root = offline.load_app(reader, about), reader:roots()
+  return find_overdue(machine, root, (machine:sql() or {}).tables or {}, now_ms)
 end
 
 -- Calls show(name, count) for the largest counts. Returns the sum of the others.

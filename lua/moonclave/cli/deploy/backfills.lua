@@ -5,6 +5,7 @@ local fail = require "moonclave.cli.base.errors".fail
 local printer = require "moonclave.cli.printer"
 local rows = require "moonclave.cli.deploy.rows"
 local schema = require "moonclave.sandbox.schema"
+local system_root = require "moonclave.cli.stored.system_root"
 local timers = require "moonclave.cli.deploy.timers"
 
 local M = {}
@@ -86,11 +87,11 @@ local function run_chain(machines, timer, entry, written)
     local due = timer
     entry = first
     for _ = 1, RUNS_MAX do
-      local last_id, ran = timers.last_id(machine), due
+      local last_id, ran = system_root.last_id(machine), due
       entry, due = after(entry, ran.time), nil
       check_outcome(machine:try_timer(entry, ran.key))
       rows.note_writes(written, machine, entry.index, rows.schema(machine))
-      for _, later in ipairs(timers.set_since(machine, last_id, ran.id)) do
+      for _, later in ipairs(system_root.timers_since(machine, last_id, ran.id)) do
         if later.command == timer.command and later.time <= first.time + DELAY_MS_MAX then
           due = later
         end

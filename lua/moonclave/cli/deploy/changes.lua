@@ -5,11 +5,12 @@
 -- Items are counted and shown. An item is a value that is not a table, an empty table, or a record:
 -- a table of at most RECORD_MAX plain values, two or more levels below the root. So `items.k1` is
 -- one item with all its fields, and so is each key of a flat `settings`.
+local system_root = require "moonclave.cli.stored.system_root"
+
 local M = {}
 
 local RECORD_MAX, RECORD_DEPTH = 8, 2
 local SHOWN_MAX = 10
-local EXPIRIES = 3 -- the position of that part of the system root (fsm/core/system_root.c)
 local ENCODED_MAX = 8192 -- for a larger table only the number of its keys is shown
 
 -- A *side* is the position of the walk in one table. Its `count` is nil unless the value at that
@@ -152,16 +153,6 @@ function compare_tables(found, path, old, new)
   path[depth] = nil
 end
 
----Returns the number of keys in a machine's state that will expire.
-function M.expiries(machine)
-  local root = machine:system_root()
-  if not root then return 0 end
-  for position, _, count in machine:scan(root) do
-    if position == EXPIRIES then return count end
-  end
-  return 0
-end
-
 ---Compares the states of two machines. The result has these fields:
 ---  added, removed, changed          numbers of items
 ---  expiries_before, expiries_after  the expiries of the old and the new machine
@@ -179,8 +170,8 @@ function M.between(old, new, back)
     changed = 0,
     first = {},
     more = false,
-    expiries_before = M.expiries(old),
-    expiries_after = M.expiries(new),
+    expiries_before = system_root.count_expiries(old),
+    expiries_after = system_root.count_expiries(new),
   }
   compare_tables(found, {}, begin(old), begin(new))
   return found

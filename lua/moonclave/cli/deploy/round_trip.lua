@@ -13,6 +13,7 @@ local changes = require "moonclave.cli.deploy.changes"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.base.errors".fail
 local rows = require "moonclave.cli.deploy.rows"
+local system_root = require "moonclave.cli.stored.system_root"
 local timers = require "moonclave.cli.deploy.timers"
 
 local M = {}
@@ -85,11 +86,11 @@ local function run_timers(trip, run)
       trip.unfinished = busiest
       return
     end
-    local last_id = timers.last_id(machine)
+    local last_id = system_root.last_id(machine)
     entry.index, entry.time = entry.index + 1, math.max(entry.time, timer.time)
     check_outcome(machine:try_timer(entry, timer.key))
     rows.note_writes(trip.written, machine, entry.index, tables)
-    for _, later in ipairs(timers.set_since(machine, last_id, timer.id)) do
+    for _, later in ipairs(system_root.timers_since(machine, last_id, timer.id)) do
       if follow(trip, run, later) then
         local at = #queue
         while at > count and queue[at].key > later.key do
@@ -106,13 +107,13 @@ end
 -- Deploys a bundle and runs its timers. Returns the reason if the bundle is rejected.
 local function deploy(trip, run, bundle)
   local machine, entry = run.machine, run.entry
-  local tables, last_id = rows.schema(machine), timers.last_id(machine)
+  local tables, last_id = rows.schema(machine), system_root.last_id(machine)
   entry.index = entry.index + 1
   local code, text = machine:upgrade(bundle, entry)
   check_outcome(code)
   if code ~= "ok" then return text end
   rows.note_writes(trip.written, machine, entry.index, tables)
-  for _, timer in ipairs(timers.set_since(machine, last_id)) do
+  for _, timer in ipairs(system_root.timers_since(machine, last_id)) do
     follow(trip, run, timer)
   end
   if not trip.unfinished then run_timers(trip, run) end

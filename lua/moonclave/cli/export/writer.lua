@@ -1,5 +1,6 @@
 -- Turns the data of a backup into JSON lines. The data is three trees in msgpack
 -- (src/host/snapshot/restore.c), of which the last is the state. Only a window of it is in memory.
+local system_root = require "moonclave.cli.stored.system_root"
 local to_json = require "moonclave.archive".to_json
 local fail = require "moonclave.cli.base.errors".fail
 local pack = require "moonclave.channel".pack
@@ -15,10 +16,6 @@ local LINE_BYTES = 65536 -- a table with more bytes of msgpack gets a line for e
 local LINE_LEVELS = 6
 local HEAD_BYTES = 9 -- the longest head of a msgpack value
 local LINES_HELD = 1024
--- The positions of the parts of the system root (src/script/fsm/core/system_root.c).
-local QUEUE, TIMERS, EXPIRIES, SHIFT, FAILURES, IMPORTS = 1, 2, 3, 5, 9, 12
--- The offset of a timer's command name, which follows two times and the head of a list.
-local TIMER_COMMAND_AT = 18
 
 local QUOTE, DOLLAR = byte('"$', 1, 2)
 local UNDECIDED = '{"$table":"undecided"}'
@@ -120,20 +117,20 @@ function writer:need(count)
   self.bytes, self.at = concat(pieces), 1
 end
 
--- Reads the head of the next value. Returns its kind and its number; of a string, its bytes.
+-- Reads the head of the next value. Returns its number, or the bytes of a string, and its kind.
 function writer:next()
   self:need(HEAD_BYTES)
   local kind, number, at = head(self.bytes, self.at)
   self.at = at
-  if kind ~= "string" then return kind, number end
+  if kind ~= "string" then return number, kind end
   self:need(number)
   self.at = self.at + number
-  return kind, sub(self.bytes, self.at - number, self.at - 1)
+  return sub(self.bytes, self.at - number, self.at - 1), kind
 end
 
 function writer:skip(count)
   while count > 0 do
-    local kind, number = self:next()
+    local number, kind = self:next()
     count = count - 1 + (kind == "map" and 2 * number or kind == "array" and number or 0)
   end
 end
@@ -200,7 +197,7 @@ end
 -- Writes the wanted table, which is `depth` levels below the next value, and skips everything else.
 function writer:find(path, depth)
   if depth > #self.wanted then return self:value(path, path == "" and 2 or 1) end
-  local kind, number = self:next()
+  local number, kind = self:next()
   for i = 1, (kind == "map" or kind == "array") and number or 0 do
     local key = self:key(kind, i)
     if key == self.wanted[depth] then
@@ -211,62 +208,31 @@ function writer:find(path, depth)
   end
 end
 
--- Reads an item of the queue, and counts it if it is the timer of a module.
-function writer:queue_item()
-  self:skip(1)
-  local kind, timer = self:next()
-  if kind ~= "string" then return end
-  local _, size, at = head(timer, TIMER_COMMAND_AT)
-  local module, counts =
-    sub(timer, at, at + size - 1):match "^([%w_]+)%.", self.counts.module_timers
-  if module then counts[module] = (counts[module] or 0) + 1 end
-end
-
--- Counts the failed timers of some commands. Like pending timers, they are not exported.
-function writer:failed_timers(commands)
-  local modules = self.counts.module_timers
-  for _ = 1, commands do
-    local module = select(2, self:next()):match "^([%w_]+)%."
-    local _, count = self:next()
-    self:skip(2 * count)
-    self.counts.timers = self.counts.timers + count
-    if module then modules[module] = (modules[module] or 0) + count end
-  end
-end
-
 -- The expiry times depend on the shift, which comes after them in the data, so they are spooled to
 -- a temporary file.
 function writer:system_root()
   local function check(done, why)
     return done or fail("io_error", "a temporary file cannot be written: %s", why)
   end
-  local held <close>, shift = check(io.tmpfile()), 0
+  local held <close>, counts = check(io.tmpfile()), self.counts
   local prefix = concat(self.wanted, ",") .. (self.wanted[1] and "," or "")
-  for part = 1, select(2, self:next()) do
-    local kind, count = self:next()
-    if part == TIMERS then self.counts.timers = count end
-    if part == SHIFT then shift = count end
-    if part == IMPORTS then self.counts.imports = count end
-    if part == FAILURES then
-      self:failed_timers(count)
-    elseif part ~= QUEUE and part ~= EXPIRIES and kind == "map" then
-      self:skip(2 * count)
+  local function count_timers(command, count)
+    local module, by_module = command:match "^([%w_]+)%.", counts.module_timers
+    counts.timers = counts.timers + count
+    if module then by_module[module] = (by_module[module] or 0) + count end
+  end
+  local function hold_expiry(keys, time)
+    local path, at = "", 1
+    while at <= #keys do
+      local key, after = to_json(keys, at, #keys)
+      path, at = path .. key .. ",", after
     end
-    for _ = 1, part == QUEUE and count or 0 do
-      self:queue_item()
-    end
-    for _ = 1, part == EXPIRIES and count or 0 do
-      local keys, path, at = select(2, self:next()), "", 1
-      while at <= #keys do
-        local key, after = to_json(keys, at, #keys)
-        path, at = path .. key .. ",", after
-      end
-      local _, time = self:next()
-      if sub(path, 1, #prefix) == prefix then
-        check(held:write(time, " ", sub(path, 1, -2), "\n"))
-      end
+    if sub(path, 1, #prefix) == prefix then
+      check(held:write(time, " ", sub(path, 1, -2), "\n"))
     end
   end
+  local shift, imports = system_root.read(self, count_timers, hold_expiry)
+  counts.imports = imports
   check(held:flush())
   held:seek "set"
   for line in held:lines() do
@@ -277,9 +243,9 @@ end
 
 -- Reads the first tree (src/replica/system.h), and keeps only its fence offset.
 function writer:system_tree()
-  for _ = 1, select(2, self:next()) do
-    if select(2, self:next()) == "fence_offset" then
-      self.counts.fence_offset = select(2, self:next())
+  for _ = 1, self:next() do
+    if self:next() == "fence_offset" then
+      self.counts.fence_offset = self:next()
     else
       self:skip(1)
     end
