@@ -102,26 +102,20 @@ local function waiting_lines()
   return found
 end
 
--- Returns the names under which the app uses moonclave.workflows, and the lines at which workflows
--- can wait. Returns nil if the app has no workflows.
-local function workflows_of(queries)
-  local modules = {}
-  for _, name in ipairs(queries) do
-    local module = name:match "^(.+)%.list$"
-    if module and (find("queries", name) or ""):find "/moonclave/workflows/" then
-      modules[#modules + 1] = module
-    end
+-- Adds these fields to `result`, from the declarations of the app's modules:
+--   modules    the version of each module, by name
+--   workloads  the field `sim` of each module, by which the tools recognise a shipped module
+--   workflows  the names under which the app uses moonclave.workflows, and the lines at which
+--              workflows can wait; nil if the app has no workflows
+local function add_modules(result, list)
+  local workflows = {}
+  result.modules, result.workloads = {}, object()
+  for _, module in ipairs(list) do
+    result.modules[module.name], result.workloads[module.name] = module.version, module.sim
+    if module.api == "moonclave.workflows.api" then table.insert(workflows, module.name) end
   end
-  return modules[1] and { modules = modules, lines = waiting_lines() }
-end
-
--- Returns the versions of the app's modules by name, or nil if it has none.
-local function versions_of(modules)
-  local versions = {}
-  for _, module in ipairs(modules and modules.list or {}) do
-    versions[module.name] = module.version
-  end
-  return next(versions) and versions
+  table.sort(workflows)
+  result.workflows = workflows[1] and { modules = workflows, lines = waiting_lines() }
 end
 
 -- Returns the help for all commands and queries. The help for a SELECT is its statement.
@@ -141,9 +135,8 @@ return function(names, types, sql, api, version)
     types = types,
     sql = sql,
     version = version,
-    modules = versions_of(names.modules),
-    workflows = workflows_of(names.queries),
   }
+  if names.modules then add_modules(result, names.modules.list) end
   if not api and (files["api.lua"] or result.modules) then result.roles_unknown = true end
   for pattern, rule in pairs(rules.routes or {}) do
     if rule ~= "internal" then result.access.routes[pattern] = rule end

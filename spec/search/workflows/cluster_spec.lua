@@ -72,15 +72,15 @@ describe("the source lines that /v1/app shows for workflows", function()
       ["api.lua"] = 'require "bank"',
       ["bank.lua"] = 'bank:call("login", "password")',
     }
-    local function find() return "lua_modules/share/lua/5.4/moonclave/workflows/init.lua" end
+    local modules = { list = { { name = "flows", api = "moonclave.workflows.api" } } }
     local about = assert(loadfile "lua/moonclave/worker/about.lua")(
-      find,
+      nil,
       function() return {} end,
       files
     )
     assert.same(
       { ["parts/trip.lua:1"] = 'flow:wait "go"' },
-      about({ commands = {}, queries = { "flows.list" } }, {}).workflows.lines
+      about({ commands = {}, queries = {}, modules = modules }, {}).workflows.lines
     )
   end)
 end)

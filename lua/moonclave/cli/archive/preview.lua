@@ -3,6 +3,7 @@
 -- happens at once. Work that was open in the backup is done again.
 local fsm = require "moonclave.fsm"
 local iso8601 = require "moonclave.cli.base.iso8601"
+local modules = require "moonclave.cli.stored.modules"
 local offline = require "moonclave.cli.archive.offline"
 local plural = require "moonclave.cli.base.format".plural
 local printer = require "moonclave.cli.printer"
@@ -25,58 +26,25 @@ local function find_overdue(...)
   return { timers = fsm.object(due.timers), expiries = expiries, rows = fsm.object(due.rows) }
 end
 
--- For each bundled module that acts on the outside world: the keys by which its table is
--- recognised, the key of its open work, and what happens to that work.
-local MODULES = {
-  { { "runs", "lanes" }, "calls", "call", "of workflows will be made, even if made since" },
-  { { "lanes", "dead" }, "calls", "job", "will run, even if completed since" },
-  {
-    { "failing", "waiting" },
-    "schedules",
-    "schedule",
-    "will continue, and each that is overdue runs at once",
-  },
-}
-local OPEN_WORKFLOWS = { "running", "compensating" }
-
--- Returns a list of { module, kind, count } for the open work in the tables of modules.
+-- Returns a list of { module, kind, count } for the open work of the shipped modules that act on
+-- the outside world.
 local function find_open_work(machine, state)
-  local list = {}
-  for name in tree.entries(machine, state, "_modules") do
-    local module, is_table = tree.get(machine, state, name)
-    local function count(...)
-      return (select(2, tree.get(machine, is_table ~= nil and module, ...)))
-    end
-    for _, row in ipairs(MODULES) do
-      local open = count(row[2])
-      for _, key in ipairs(row[1]) do
-        open = count(key) and open
-      end
-      if open and open > 0 then
-        list[#list + 1] = { module = name, kind = row[3], count = open }
-      end
-    end
-    local workflows = 0
-    for _, status in ipairs(OPEN_WORKFLOWS) do
-      workflows = workflows + (count "lanes" and count("runs", status) or 0)
-    end
-    if workflows > 0 then
-      list[#list + 1] = { module = name, kind = "workflow", count = workflows }
-    end
+  local list = fsm.array {}
+  local function add(name, kind, count)
+    if count > 0 then list[#list + 1] = { module = name, kind = kind, count = count } end
+  end
+  local function count(...) return tree.count(machine, state, ...) end
+  for _, name in ipairs(modules.named(machine, "scheduler")) do
+    add(name, "schedule", count(name, "schedules"))
+  end
+  for _, name in ipairs(modules.named(machine, "workflows")) do
+    add(name, "call", count(name, "calls"))
+    add(name, "workflow", count(name, "runs", "running") + count(name, "runs", "compensating"))
+  end
+  for _, name in ipairs(modules.named(machine, "queue")) do
+    add(name, "job", count(name, "calls"))
   end
   return list
-end
-
--- Returns the names of the modules that run workflows. Those without an open workflow count too,
--- because clients may repeat a start that the restore has undone.
-local function find_workflow_modules(machine, state)
-  local names = fsm.array {}
-  for name in tree.entries(machine, state, "_modules") do
-    if tree.get(machine, state, name, "runs") and tree.get(machine, state, name, "lanes") then
-      table.insert(names, name)
-    end
-  end
-  return names
 end
 
 local function has_tasks(reader)
@@ -86,8 +54,9 @@ end
 -- Looks at the backup in `reader` and `about` (../backups.lua), and at the cluster with this status
 -- and this response to the method `app`. Returns { code, erased, overdue, repeats, revoked,
 -- tasks }:
---   code      { before, after }, each with the app's hash and version, and `workflows`, the result
---             of find_workflow_modules; nil if the app is the same
+--   code      { before, after }, each with the app's hash and version, and `workflows`, the names
+--             of the modules that run workflows; nil if the app is the same. A module without open
+--             workflows counts too, because clients may repeat a start that the restore has undone
 --   erased    true if the backup is of this cluster, and older than its last purge
 --   overdue   the result of find_overdue
 --   old       true if the backup is so old that overdue work makes the cluster hold its time
@@ -107,13 +76,13 @@ function M.make(reader, about, status, app, without_rows)
     code = app and status.app.hash ~= about.app and {
       before = { hash = status.app.hash, version = app.version },
       after = { hash = about.app, version = machine:version() },
-      workflows = find_workflow_modules(machine, state),
+      workflows = fsm.array(modules.named(machine, "workflows")),
     } or nil,
     erased = status.cluster == about.cluster and status.purge_index > about.index,
     importing = system_root.is_importing(machine, root) or nil,
     old = now_ms > about.time_ms + JUMP_MS_MAX or nil,
     overdue = find_overdue(machine, root, sql_tables, now_ms),
-    repeats = fsm.array(find_open_work(machine, state)),
+    repeats = find_open_work(machine, state),
     revoked = revoked,
     tasks = has_tasks(reader),
   }
@@ -174,10 +143,12 @@ function M.describe_overdue(overdue, note)
   end
 end
 
-local CONSEQUENCES = { workflow = "will continue from the backup, and repeat later steps" }
-for _, row in ipairs(MODULES) do
-  CONSEQUENCES[row[3]] = row[4]
-end
+local CONSEQUENCES = {
+  call = "of workflows will be made, even if made since",
+  job = "will run, even if completed since",
+  schedule = "will continue, and each that is overdue runs at once",
+  workflow = "will continue from the backup, and repeat later steps",
+}
 
 -- Returns the lines that describe the result of M.make.
 function M.lines(preview)

@@ -4,6 +4,7 @@ local fail = require "moonclave.cli.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
 local format = require "moonclave.cli.base.format"
+local module_versions = require "moonclave.cli.stored.modules".versions
 local offline = require "moonclave.cli.archive.offline"
 local order = require "moonclave.cli.export.order"
 local parse_path = require "moonclave.cli.export.path"
@@ -75,10 +76,7 @@ local function read_backup(backup, options, begin, feed)
   local selected = select_tables(backup.sql_tables, options)
   if selected[1] then backup:check_rows() end
   backup.rows:protect()
-  local modules = {}
-  for _, module in ipairs((backup.machine:names().modules or {}).list or {}) do
-    modules[module.name] = module.version
-  end
+  local modules = module_versions(backup.machine)
   begin(
     backup.about.cluster,
     backup.about.index,

@@ -12,6 +12,7 @@
 local changes = require "moonclave.cli.deploy.changes"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.base.errors".fail
+local modules = require "moonclave.cli.stored.modules"
 local rows = require "moonclave.cli.deploy.rows"
 local system_root = require "moonclave.cli.stored.system_root"
 local timers = require "moonclave.cli.deploy.timers"
@@ -27,18 +28,10 @@ local RUNS_MAX, RUNS_S = 10000, 60 -- for the timers after each deploy
 --   skipped    a timer was set for them, and was not run
 -- A *run* is { machine, entry }, where `entry` is the machine's newest entry.
 
-local function module_versions(machine)
-  local versions = {}
-  for _, module in ipairs((machine:names().modules or {}).list or {}) do
-    versions[module.name] = module.version
-  end
-  return versions
-end
-
 -- Returns true if the app of `new`, or one of its modules, has a lower version than in `old`.
 function M.is_rollback(old, new)
-  local before = module_versions(old)
-  for name, version in pairs(module_versions(new)) do
+  local before = modules.versions(old)
+  for name, version in pairs(modules.versions(new)) do
     if version < (before[name] or version) then return true end
   end
   return new:version() < old:version()
@@ -202,8 +195,8 @@ end
 --   skipped     the set of the commands whose timers were not run
 function M.run(trip)
   trip.recurring, trip.steady_modules = {}, {}
-  local before = module_versions(trip.old)
-  for name, version in pairs(module_versions(trip.new)) do
+  local before = modules.versions(trip.old)
+  for name, version in pairs(modules.versions(trip.new)) do
     trip.steady_modules[name] = version == before[name]
   end
   local found = attempt(trip)

@@ -2,37 +2,21 @@
 -- wait for an action that its api.lua no longer has. The latter is only a warning, because the
 -- action may have moved to a worker outside the cluster.
 local fsm = require "moonclave.fsm"
+local modules = require "moonclave.cli.stored.modules"
 local sorted_keys = require "moonclave.cli.printer".sorted_keys
 local source = require "moonclave.cli.check.source"
+local tree = require "moonclave.cli.stored.tree"
 
 local M = {}
 
 local NAMED_MAX = 10
 
--- Returns the value of a key in a table of the machine's state, as machine:scan gives it.
-local function field(machine, table, wanted)
-  for key, value in machine:scan(table) do
-    if key == wanted then return value end
-  end
-end
-
--- Returns the list of the tables `name` in the states of all modules that are moonclave.workflows.
-local function tables_of(machine, name)
-  local tables = {}
-  for _, module in ipairs((machine:names().modules or {}).list or {}) do
-    if module.api == "moonclave.workflows.api" then
-      tables[#tables + 1] = field(machine, field(machine, nil, module.name), name)
-    end
-  end
-  return tables
-end
-
 -- Returns the set of the actions that have open calls (lua/moonclave/modules/runner/calls.lua).
 local function awaited(machine)
   local actions = {}
-  for _, calls in ipairs(tables_of(machine, "calls")) do
-    for _, call in machine:scan(calls) do
-      actions[fsm.ranges.unkey(field(machine, call, "lane"))] = true
+  for _, name in ipairs(modules.named(machine, "workflows")) do
+    for _, call in tree.entries(machine, nil, name, "calls") do
+      actions[fsm.ranges.unkey(machine:get(call, "lane"))] = true
     end
   end
   return actions
@@ -43,8 +27,8 @@ end
 -- nil.
 function M.unfit(machine)
   local found = { count = 0, first = {} }
-  for _, unfit in ipairs(tables_of(machine, "unfit")) do
-    for id, problem in machine:scan(unfit) do
+  for _, name in ipairs(modules.named(machine, "workflows")) do
+    for id, problem in tree.entries(machine, nil, name, "unfit") do
       found.count = found.count + 1
       if found.count <= NAMED_MAX then
         found.first[found.count] = { id = id, problem = problem }

@@ -82,6 +82,7 @@ function M.new(cluster, options, file_name)
     is_ahead = false, -- whether an export may have numbers that the cluster has not passed
     omitted_timers = 0, -- the app's own timers that were pending in the export
     needed_timers = 0, -- those of them that belong to the imported data
+    app = app,
     version = app.version,
     module_versions = app.modules or {},
     exported = {}, -- the fields of the export's first line
@@ -412,8 +413,8 @@ end
 -- unless the line belongs to an export of the module's whole table, which counts its timers.
 local function check_module(self, module)
   self.written_modules[module] = true
-  if self.is_open and self.root_depth == 1 or self.untimed == module then return end
-  if timers.are_used_by(self.existing, module) then
+  if self.is_open and self.root_depth == 1 then return end
+  if timers.are_used_by(self.app, module) then
     error(
       (
         "%s belongs to a module that depends on timers, so only a complete export of it can be "
@@ -422,7 +423,6 @@ local function check_module(self, module)
       0
     )
   end
-  self.untimed = module
 end
 
 local function add_last_line(self, ending)

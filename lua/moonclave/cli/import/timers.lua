@@ -1,19 +1,17 @@
 -- An export has no timers. These checks keep an import from writing data that would wait for them.
 local fail = require "moonclave.cli.base.errors".fail
+local modules = require "moonclave.cli.stored.modules"
 local printer = require "moonclave.cli.printer"
-
--- The table of each bundled module that sets timers has one of these keys.
-local TIMED_KEYS = { "lanes", "schedules", "leases" }
 
 local M = {}
 
--- Returns true if the cluster's module of this name runs workflows, jobs, schedules or locks.
--- `existing` comes from existing.lua.
-function M.are_used_by(existing, module)
-  for _, key in ipairs(TIMED_KEYS) do
-    if existing:page({ module, key }, { limit = 1 }) then return true end
-  end
-  return false
+-- Returns true if the cluster's module of this name is a shipped module that sets timers, which all
+-- but the limiter do. `app` is the response to the method `app`. A node of release 0.5.0 or earlier
+-- does not say which modules are shipped, so each of its modules counts.
+function M.are_used_by(app, name)
+  if not app.workloads then return (app.modules or {})[name] ~= nil end
+  local kind = modules.kind_of(app.workloads[name])
+  return kind ~= nil and kind ~= "limiter"
 end
 
 -- Takes the value in the last line of an export, after the plan has seen its other lines. Raises
