@@ -47,10 +47,6 @@ local function find_open_work(machine, state)
   return list
 end
 
-local function has_tasks(reader)
-  return (fsm.files(reader:system().bundle)["api.lua"] or ""):find "%f[%w_]tasks%f[^%w_]" ~= nil
-end
-
 -- Looks at the backup in `reader` and `about` (../backups.lua), and at the cluster with this status
 -- and this response to the method `app`. Returns { code, erased, overdue, repeats, revoked,
 -- tasks }:
@@ -63,7 +59,8 @@ end
 --   repeats   the result of find_open_work
 --   importing true if an import was unfinished when the backup was made
 --   revoked   the names of the tokens that the backup has revoked
---   tasks     true if the backup's api.lua mentions tasks
+--   tasks     true if the backup's app has an api.lua. Only running that file would show whether
+--             it has tasks, and it must not run here, because it has no sandbox
 function M.make(reader, about, status, app, without_rows)
   local machine, revoked = offline.load_app(reader, about), fsm.array {}
   local sql_tables = not without_rows and (machine:sql() or {}).tables or {}
@@ -84,7 +81,7 @@ function M.make(reader, about, status, app, without_rows)
     overdue = find_overdue(machine, root, sql_tables, now_ms),
     repeats = find_open_work(machine, state),
     revoked = revoked,
-    tasks = has_tasks(reader),
+    tasks = fsm.files(reader:system().bundle)["api.lua"] ~= nil,
   }
 end
 
@@ -198,7 +195,9 @@ function M.lines(preview)
       CONSEQUENCES[work.kind]
     )
   end
-  if preview.tasks then note "repeats:  the tasks of api.lua will act on the restored state" end
+  if preview.tasks then
+    note "repeats:  if api.lua has tasks, they will act on the restored state"
+  end
   if is_overdue or preview.repeats[1] then
     note "note:     for a way around this, see `moonclave help recover-data`"
   end
