@@ -1,5 +1,5 @@
 -- Formats the differences between two states or two tables, for the reports of deploys and of
--- one-off transactions. deploy/changes.lua describes a difference.
+-- one-off transactions. stored/changes.lua describes a difference.
 local printer = require "moonclave.cli.printer"
 
 local M = {}

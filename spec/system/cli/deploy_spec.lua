@@ -152,7 +152,7 @@ describe("moonclave deploy", function()
         end,
       })
     end
-    local changes = require "moonclave.cli.deploy.changes".between(machine(1), machine(2))
+    local changes = require "moonclave.cli.stored.changes".between(machine(1), machine(2))
     assert.same({ 1, { "other", "a" } }, { changes.changed, changes.first[1].path })
     assert.equal(4, scans) -- the root and `other`, in both states
   end)
@@ -168,7 +168,7 @@ describe("moonclave deploy", function()
     end
     local old = machine "state.ids = moonclave.object { 1, 2 } expire(state.ids, 1, 10)"
     local changes =
-      require "moonclave.cli.deploy.changes".between(old, machine "state.ids = { 1, 2 }")
+      require "moonclave.cli.stored.changes".between(old, machine "state.ids = { 1, 2 }")
     local bundle = fsm.bundle { ["fsm.lua"] = "" }
     local found = {
       report = { warnings = {} },

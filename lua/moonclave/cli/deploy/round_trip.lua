@@ -9,7 +9,7 @@
 -- `present`, whose own backfill may be unfinished. In that case the rollback may also convert
 -- values that the backfill has not reached. Those differ in `again`, but not after a round trip
 -- that begins when the backfill has finished.
-local changes = require "moonclave.cli.deploy.changes"
+local changes = require "moonclave.cli.stored.changes"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.base.errors".fail
 local modules = require "moonclave.cli.stored.modules"
@@ -188,7 +188,7 @@ end
 -- Returns a table with some of these fields:
 --   rejected    why the running version could not be deployed again
 --   unchecked   the limit that has ended the test, as a text
---   differs     { state, rows }: what the round trip changes, as in changes.lua and rows.lua
+--   differs     { state, rows }: what the round trip changes (../stored/changes.lua, rows.lua)
 --   twice       the part of `differs` that is migrated twice
 --   early       the part of `differs` that the rollback would spare after the running backfill
 --   doubled     the result of doubled_timers

@@ -114,7 +114,8 @@ local function change_of(job, key, before, after)
   return not after and "removed" or nil
 end
 
--- Returns a difference in the form of changes.lua. Its path is the table, the key and the column.
+-- Returns a difference in the form of ../stored/changes.lua. Its path is the table, the key and
+-- the column.
 local function describe(job, change, column, before, after)
   local function record(side, row)
     if not row then return nil end
@@ -160,7 +161,7 @@ end
 -- that `new` lacks are left out. Returns a sorted list of the tables that differ, each with:
 --   table                    its name in `new`
 --   added, removed, changed  numbers of rows
---   first                    a list with the first difference, as in changes.lua
+--   first                    a list with the first difference, as in ../stored/changes.lua
 --   incomplete               true if the comparison has stopped at ROWS_MAX or BYTES_MAX
 function M.between(written, cache, old, new, back)
   local list, tables = {}, M.schema(new)

@@ -3,7 +3,7 @@
 -- log, since a version whose code does not fit the state may load without errors, and then fail in
 -- every write.
 local backfills = require "moonclave.cli.deploy.backfills"
-local changes = require "moonclave.cli.deploy.changes"
+local changes = require "moonclave.cli.stored.changes"
 local channel = require "moonclave.channel"
 local dormant = require "moonclave.cli.deploy.dormant"
 local fail = require "moonclave.cli.base.errors".fail
@@ -277,7 +277,7 @@ end
 -- Returns { had_app, from, to, took_ms, logged }. If the cluster would reject the version, the
 -- result also has `rejected` and `traceback`. Otherwise it also has:
 --   before, after              the names that each version serves
---   changes                    the differences between the states, as in changes.lua
+--   changes                    the differences between the states, as in ../stored/changes.lua
 --   bytes_before, bytes_after  the sizes of the states
 --   commands                   the result of try_commands
 --   timers                     the result of timers.try
