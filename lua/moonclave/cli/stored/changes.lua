@@ -1,10 +1,12 @@
--- The differences between the states of two machines. Both trees are walked side by side in the
--- order of their keys. Tables with equal hashes are skipped, so the time depends only on the sizes
--- of the tables that differ.
+-- The differences between two states. Both trees are walked side by side in the order of their
+-- keys. In the states of machines, tables with equal hashes are skipped, so the time depends only
+-- on the sizes of the tables that differ.
 --
 -- Items are counted and shown. An item is a value that is not a table, an empty table, or a record:
 -- a table of at most RECORD_MAX plain values, two or more levels below the root. So `items.k1` is
 -- one item with all its fields, and so is each key of a flat `settings`.
+local null = require "moonclave.channel".null
+local printer = require "moonclave.cli.printer"
 local system_root = require "moonclave.cli.stored.system_root"
 
 local M = {}
@@ -21,8 +23,9 @@ local function advance(side)
   return side
 end
 
-local function begin(machine, pointer)
-  return advance { machine = machine, next = machine:scan(pointer) }
+-- Returns the side for the first key of the table at which `side` is.
+local function begin(side)
+  return advance { machine = side.machine, next = side.machine:scan(side.value) }
 end
 
 -- `depth` is the number of keys in the path of the side's value.
@@ -33,7 +36,7 @@ end
 
 local function count_items(side, depth)
   if is_item(side, depth) then return 1 end
-  local count, inner = 0, begin(side.machine, side.value)
+  local count, inner = 0, begin(side)
   while inner.key do
     count = count + count_items(inner, depth + 1)
     advance(inner)
@@ -61,6 +64,24 @@ local function are_equal(old, new)
     return ("d"):pack(old.value) == ("d"):pack(new.value)
   end
   return old.value == new.value
+end
+
+-- Calls visit(path, old side, new side) for each key whose values differ between two tables. The
+-- side of a missing key is false. If `visit` returns true, both values must be tables, and the walk
+-- enters them. `path` has the keys of the two tables, and is modified during the walk.
+local function walk(path, old, new, visit)
+  local depth = #path + 1
+  old, new = begin(old), begin(new)
+  while old.key or new.key do
+    local before, after = not precedes(new, old) and old, not precedes(old, new) and new
+    path[depth] = (before or after).key
+    if not (before and after and are_equal(old, new)) and visit(path, before, after) then
+      walk(path, old, new, visit)
+    end
+    if before then advance(old) end
+    if after then advance(new) end
+  end
+  path[depth] = nil
 end
 
 -- ---- a third machine ----
@@ -119,38 +140,19 @@ local function note(found, path, change, old, new)
   return difference
 end
 
-local compare_tables
-
--- Two tables are compared as items only if both are items: one may have just become too large for a
--- record.
-local function compare_values(found, path, old, new)
-  if are_equal(old, new) then return end
-  if old.count and new.count and not (is_item(old, #path) and is_item(new, #path)) then
+-- Notes a difference, or returns true if its two tables must be compared key by key. They are
+-- compared as items only if both are items: one may have just become too large for a record.
+local function visit_item(found, path, old, new)
+  if not (old and new) then
+    note(found, path, old and "removed" or "added", old, new)
+  elseif old.count and new.count and not (is_item(old, #path) and is_item(new, #path)) then
     -- Clients notice when an object becomes an array, even if its items stay the same.
     local difference = old.is_object ~= new.is_object and note(found, path, "changed")
     if difference then difference.becomes = new.is_object and "object" or "array" end
-    compare_tables(found, path, begin(old.machine, old.value), begin(new.machine, new.value))
+    return true
   else
     note(found, path, "changed", old, new)
   end
-end
-
-function compare_tables(found, path, old, new)
-  local depth = #path + 1
-  while old.key or new.key do
-    local removed, added = precedes(old, new), precedes(new, old)
-    path[depth] = added and new.key or old.key
-    if removed then
-      note(found, path, "removed", old, nil)
-    elseif added then
-      note(found, path, "added", nil, new)
-    else
-      compare_values(found, path, old, new)
-    end
-    if not added then advance(old) end
-    if not removed then advance(new) end
-  end
-  path[depth] = nil
 end
 
 ---Compares the states of two machines. The result has these fields:
@@ -173,8 +175,45 @@ function M.between(old, new, back)
     expiries_before = system_root.count_expiries(old),
     expiries_after = system_root.count_expiries(new),
   }
-  compare_tables(found, {}, begin(old), begin(new))
+  walk(
+    {},
+    { machine = old },
+    { machine = new },
+    function(...) return visit_item(found, ...) end
+  )
   return found
+end
+
+-- ---- decoded values ----
+
+-- Stands in for a machine, so that the walk can read Lua tables. They have no hashes, so a table is
+-- skipped only if both sides have the very same one. The number of their keys is not needed.
+local decoded = {}
+
+function decoded.table_hash(_, value) return value end
+
+function decoded.scan(_, value)
+  local keys, i = printer.sorted_keys(value), 0
+  return function()
+    i = i + 1
+    local inner = value[keys[i]]
+    return keys[i], inner, type(inner) == "table" and inner ~= null and 0 or nil
+  end
+end
+
+---Compares two decoded values at the path `keys`, apart from the JSON types of their tables.
+---Appends { keys, before, after } to `list` for each difference, and returns the list. A missing
+---value is nil, and a new or removed table is one difference.
+function M.between_values(keys, before, after, list)
+  -- Each value is wrapped in a table, whose key the reported paths omit.
+  local function wrapped(value) return { machine = decoded, value = { value } } end
+  walk({}, wrapped(before), wrapped(after), function(path, old, new)
+    old, new = old or {}, new or {}
+    if old.count and new.count then return true end
+    local whole = table.move(path, 2, #path, #keys + 1, { table.unpack(keys) })
+    list[#list + 1] = { keys = whole, before = old.value, after = new.value }
+  end)
+  return list
 end
 
 return M

@@ -1,9 +1,9 @@
 -- A copy of a replica's state (moonclave.replica), from which `inspect replay` learns the values
 -- that an entry has replaced. An update reads only the keys that were written. A change is { keys,
 -- before, after }, where nil means no value.
+local between_values = require "moonclave.cli.stored.changes".between_values
 local null = require "moonclave.channel".null
 local path_hash = require "moonclave.replica".path_hash
-local printer = require "moonclave.cli.printer"
 
 local M = {}
 M.__index = M
@@ -14,28 +14,6 @@ local function below(keys, key)
   local longer = { table.unpack(keys) }
   longer[#longer + 1] = key
   return longer
-end
-
--- Compares two values as the state does: 1 and 1.0 differ, so do 0.0 and -0.0, and there is one
--- NaN.
-local function same(a, b)
-  if type(a) ~= "number" or type(b) ~= "number" then return a == b end
-  return math.type(a) == math.type(b) and (a == b and 1 / a == 1 / b or a ~= a and b ~= b)
-end
-
--- Appends the changes from one value to another to `list`, and returns it.
-function M.compare(keys, before, after, list)
-  if is_table(before) and is_table(after) then
-    for _, key in ipairs(printer.sorted_keys(before)) do
-      M.compare(below(keys, key), before[key], after[key], list)
-    end
-    for _, key in ipairs(printer.sorted_keys(after)) do
-      if before[key] == nil then M.compare(below(keys, key), nil, after[key], list) end
-    end
-  elseif not same(before, after) then
-    list[#list + 1] = { keys = keys, before = before, after = after }
-  end
-  return list
 end
 
 local function child(value, key)
@@ -104,7 +82,7 @@ function M:update(written)
   for _, write in ipairs(writes) do
     local keys, count = write.keys, #changes
     local before, after = self:get(keys), self.replica:get(keys)
-    if #M.compare(keys, before, after, changes) > count then
+    if #between_values(keys, before, after, changes) > count then
       record_paths(self.paths, write.at, before)
       record_paths(self.paths, write.at, after, keys)
       if keys[1] then

@@ -1,5 +1,6 @@
 local backups = require "moonclave.cli.backups"
 local calls = require "moonclave.kit.observe.calls"
+local between_values = require "moonclave.cli.stored.changes".between_values
 local channel = require "moonclave.channel"
 local debuggers = require "moonclave.cli.observe.debugger"
 local fail = require "moonclave.cli.base.errors".fail
@@ -501,7 +502,7 @@ function Run:compare(entry, outcome, changes, other)
   local differences = {}
   for _, list in ipairs { changes, self.next_copy:update(other.written) } do
     for _, change in ipairs(list) do
-      mirror.compare(
+      between_values(
         change.keys,
         self.copy:get(change.keys),
         self.next_copy:get(change.keys),
@@ -619,7 +620,7 @@ end
 function Run:print_gap(index)
   local before = self.copy
   self.copy = mirror.new(self.real)
-  local changes = self:select(mirror.compare({}, before:get {}, self.copy:get {}, {}))
+  local changes = self:select(between_values({}, before:get {}, self.copy:get {}, {}))
   if not self.options.json then return self:print_changes(changes, " -> ") end
   io.write(printer.json { type = "gap", index = index, changes = changes }, "\n")
 end
