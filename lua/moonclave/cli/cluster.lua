@@ -65,13 +65,7 @@ end
 
 -- Raises the error from a call of `method`, with an explanation if the node lacks that method.
 function cluster.explain_call(err, method)
-  local unknown = err.code == "no_such_command"
-      and err.rejected == nil
-      and not method:find "^[cq]%a+/"
-    or err.code == "bad_request"
-      and method:find "^admin/"
-      and tostring(err.message):find "no action"
-  if unknown then
+  if err.code == "no_such_command" and err.rejected == nil and not method:find "^[cq]%a+/" then
     fail("no_such_command", "this node does not know `%s` (%s)", method, err.message)
   end
   error(errors.of(err), 0)

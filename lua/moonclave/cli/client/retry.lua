@@ -185,16 +185,6 @@ local function try(client, call, address, deadline)
   if request.err == nil then return true, request.result end
   local answer = errors.of(request.err)
   if answer.code == "unauthorized" and client:renew(request.connection) then return false end
-  if
-    call.wait
-    and answer.code == "no_such_command"
-    and answer.message:find('"live/', 1, true)
-  then
-    answer = errors.new(
-      "unavailable",
-      address .. " runs a program without live queries: upgrade that node"
-    )
-  end
   local final, err = handle_error(client, call, address, answer)
   return final, nil, err
 end
