@@ -472,7 +472,7 @@ end
 -- Asks each address once, until one answers.
 ---@private
 function client:contact_any(addresses, deadline)
-  local reasons, denied = {}, nil
+  local reasons, reason, denied = {}, nil, nil
   local _, unreadable = credentials.get(self.credentials)
   if unreadable then return nil, errors.new("unauthorized", unreadable) end
   self.refreshed_at = channel.clock() -- this call asks for the members itself
@@ -492,15 +492,18 @@ function client:contact_any(addresses, deadline)
       self:learn(members)
       return true
     end
-    reasons[i] = address .. ": " .. (call.reasons[address] or tostring(err))
+    reason = call.reasons[address] or tostring(err)
+    reasons[i] = address .. ": " .. reason
     if err.code == "unauthorized" then denied = err end
     if (self.connections[address] or {}).unauthorized then
       denied = errors.new("unauthorized", reasons[i])
     end
   end
   if denied then return nil, denied end
-  return nil,
+  local err =
     errors.new("unavailable", ("no node responds (%s)"):format(table.concat(reasons, "; ")))
+  err.reason = reason -- why the last address has failed
+  return nil, err
 end
 
 -- Closes the session, so that it no longer counts towards sessions_max. Waits up to `wait_s`

@@ -11,7 +11,7 @@ local function call(cluster, how, name, arguments)
   local result, err =
     cluster.client[how](cluster.client, name, arguments, { timeout = cluster:left() })
   if not err then return result end
-  if err.code == "no_such_command" and err.message:find "%$failures" then
+  if err.code == "no_such_command" and cluster:rpc "status".level < 3 then
     err.message = "this cluster does not keep failed work yet: upgrade all nodes, and run "
       .. "`moonclave upgrade finalize`"
   end

@@ -119,6 +119,15 @@ local function withdraw(job, code, why)
   fail(code, "%s. Nothing was imported%s", why, advice)
 end
 
+-- Returns the end of the error message of an import that has stopped halfway.
+local function warning_of(job, is_abandoned)
+  if not job.plan:replaces() then return "" end
+  local text, record = ". Until then, the replaced tables may be incomplete", job.record
+  if not (record and (record.keys or record.tables)) then return text end
+  if is_abandoned then return text .. ", and are no longer locked" end
+  return text .. ", and commands cannot use them. `moonclave import --abandon` unlocks them"
+end
+
 -- Raises an error that says which lines were imported. `first` is the first line that is not known
 -- to be imported. If `unsure` is given, the lines from `first` to `unsure` may have been imported.
 local function stop(job, code, why, first, unsure)
@@ -133,21 +142,19 @@ local function stop(job, code, why, first, unsure)
     done = done .. ", and no others"
   end
   if not done then withdraw(job, code, why) end
-  fail(code, "%s. %s. To continue, add --from %d%s", why, done, first, job.warning)
+  fail(code, "%s. %s. To continue, add --from %d%s", why, done, first, warning_of(job))
 end
 
 -- Raises the error of an import that another operation has ended (src/replica/import.c).
 -- `progress` says which lines were sent.
 local function fail_ended(job, err, progress)
-  local why, warning = err.message, job.warning
-  if why:find("--abandon", 1, true) then
-    warning = warning:gsub(", and commands cannot.*", ", and are no longer locked")
-  elseif not job.record and why:find "^another import" then -- Level 2 cannot tell these apart.
+  local why = err.message
+  if not job.record and why:find "^another import" then -- Level 2 cannot tell these apart.
     why = why .. ", or an operator has run `moonclave import --abandon`"
   end
   local text = "%s. %s may have been changed or discarded since. "
     .. "Check the data, and import the whole file again%s"
-  fail("conflict", text, why, progress, warning)
+  fail("conflict", text, why, progress, warning_of(job, err.message:find "%-%-abandon"))
 end
 
 local function report_wait(job, number)
@@ -349,13 +356,6 @@ local function abandon(options, cluster)
     lines[1] and table.concat(lines, "\n") or "no import is unfinished"
 end
 
-local function warning_of(plan, record)
-  if not plan:replaces() then return "" end
-  local text = ". Until then, the replaced tables may be incomplete"
-  if not (record and (record.keys or record.tables)) then return text end
-  return text .. ", and commands cannot use them. `moonclave import --abandon` unlocks them"
-end
-
 return {
   summary = "write JSON lines, or the keys of a Redis, into the state",
   usage = "FILE|redis://HOST:PORT [--table PATH] [--addr HOST:PORT] [--yes] [flags]",
@@ -473,8 +473,7 @@ This needs the role `admin`.
     local job = new_job(cluster, options)
     local record = plan.status.level >= 3 and unfinished.record(plan, name, options.table)
       or nil
-    job.plan, job.name, job.progress, job.warning =
-      plan, name, progress, warning_of(plan, record)
+    job.plan, job.name, job.progress = plan, name, progress
     response.last_id = begin(job, plan, record)
     check_gap(job, plan)
     send_all(job, plan)

@@ -41,6 +41,7 @@ local RETRYABLE = {
 local function ask(job, ...)
   while true do
     if process.take_signal() then
+      job.is_interrupted = true
       return nil, { code = "unavailable", message = "interrupted: the cluster is as it was" }
     end
     local left = job.answered_at + job.timeout - channel.clock()
@@ -159,7 +160,7 @@ local function commit(job)
   fail(
     err.code,
     "%s; the cluster may or may not have switched: check with `%s status`",
-    err.message:match "^interrupted" or err.message,
+    job.is_interrupted and "interrupted" or err.message,
     arg[0]
   )
 end
@@ -289,10 +290,8 @@ local function try_on_members(cluster, app, timeout)
     fail(err.code, "%s; --force restores it anyway", err.message)
   elseif err then
     -- A leader with release 0.4.0 cannot try an app with another config.
-    local why = err.message:find "no argument `config`" and "the leader's release is too old"
-    cluster:print(
-      "warning:  the nodes have not tried the backup's app: " .. (why or err.message)
-    )
+    local why = err.code == "bad_request" and "the leader's release may be too old: " or ""
+    cluster:print("warning:  the nodes have not tried the backup's app: " .. why .. err.message)
   elseif response.untried[1] then
     cluster:print(
       ("warning:  the backup's app was not tried on %s, which the leader cannot reach"):format(

@@ -44,8 +44,7 @@ local function open(address, seconds)
   if err.code == "unauthorized" then
     return nil, err.message, cluster.explain_rejection(err, address)
   end
-  local why = err.message:match "^no node responds %((.*)%)$" or err.message
-  return nil, why:sub(1, #address + 2) == address .. ": " and why:sub(#address + 3) or why
+  return nil, err.reason or err.message
 end
 
 -- Connects to the first node that answers. A node that has not joined a cluster is used only if no

@@ -97,7 +97,7 @@ local function ask(about, peer)
   if not status then
     peer.rejection = err.code == "unauthorized"
       and cluster.explain_rejection(err, peer.address).message
-    peer.why = err.message:match "^no node responds %(.-: (.*)%)$" or err.message
+    peer.why = err.reason or err.message
     return peer
   end
   peer.id, peer.status = status.id, status
