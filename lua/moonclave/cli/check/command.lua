@@ -14,6 +14,7 @@ local replay = require "moonclave.cli.check.replay"
 local selects = require "moonclave.cli.check.selects"
 local source = require "moonclave.cli.check.source"
 local tallies = require "moonclave.kit.sim.tally"
+local texts = require "moonclave.cli.base.texts"
 
 local M = {}
 
@@ -47,9 +48,8 @@ end
 -- Adds an error of the sandbox that no arguments excuse, once for each line. Returns false for any
 -- other error.
 local function forbidden(text, findings)
-  local is_missing = text:find " not available in a state machine"
-    or text:find " was not loaded with the app"
-  local rule = text:find " outside the state" and "kept outside" or is_missing and "not there"
+  local is_missing = text:find(texts.NOT_AVAILABLE) or text:find(texts.NOT_LOADED)
+  local rule = text:find(texts.OUTSIDE_STATE) and "kept outside" or is_missing and "not there"
   if not rule then return false end
   local finding = finding_of("fsm.lua", rule, text)
   for _, one in ipairs(findings) do

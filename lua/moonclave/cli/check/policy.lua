@@ -3,6 +3,7 @@
 -- policy also gets views in which one member joins, waits for its vote, stops or dies.
 local channel = require "moonclave.channel"
 local scripts = require "moonclave.scripts"
+local texts = require "moonclave.cli.base.texts"
 
 local M = {}
 
@@ -95,7 +96,9 @@ function M.find_mistake(bundle)
   if not scripts.check_policy(bundle) then return nil end
   for _, situation in ipairs(situations(made_up_view())) do
     local _, why = decide(bundle, situation.view)
-    if why and (why:find " has no field `" or why:find " must return ") then return why end
+    if why and (why:find(texts.POLICY_FIELD) or why:find(texts.POLICY_RESULT)) then
+      return why
+    end
   end
 end
 

@@ -24,6 +24,7 @@ local selects = require "moonclave.cli.check.selects"
 local source = require "moonclave.cli.check.source"
 local space = require "moonclave.cli.deploy.space"
 local stored_schema = require "moonclave.sandbox.dormant".stored_schema
+local texts = require "moonclave.cli.base.texts"
 local trials = require "moonclave.cli.deploy.trial"
 local workflows = require "moonclave.cli.deploy.workflows"
 
@@ -165,12 +166,14 @@ end
 
 -- The state machine and the app's modules advise --keep-data at every level.
 local function with_advice(found, rejection)
-  if found.is_rollback and rejection:find "fsm%.lua: sql" then
+  if found.is_rollback and rejection:find(texts.INVALID_SQL) then
     return rejection
       .. ". After that change, go back by deploying the previous app's files with "
       .. "`moonclave deploy --keep-data`"
   end
-  if found.status.level >= 3 or not rejection:find "%-%-keep%-data" then return rejection end
+  if found.status.level >= 3 or not rejection:find(texts.ADVISES_KEEP_DATA) then
+    return rejection
+  end
   return rejection .. ". But " .. KEEP_NEEDS_LEVEL
 end
 

@@ -14,6 +14,7 @@ local redis = require "moonclave.cli.redis.copy"
 local rules = require "moonclave.cli.import.rules"
 local sleep = require "moonclave.cli.cluster".sleep
 local summary = require "moonclave.cli.import.summary"
+local texts = require "moonclave.cli.base.texts"
 local tty = require "moonclave.tty"
 local unfinished = require "moonclave.cli.import.unfinished"
 local process = require "moonclave.process"
@@ -25,7 +26,6 @@ local DIVISIBLE = { too_large = true, command_failed = true, state_full = true }
 
 -- With the mode "missing", a row that is rejected with one of these codes is skipped.
 local CONFLICTS = { duplicate = true, missing_parent = true }
-local KEY_CONFLICT = "a command has written this key" -- from src/script/fsm/features/import.c
 
 -- A node collects somewhat more changes than this before it writes them (src/rows/file/writes.c).
 local UNWRITTEN_BYTES, WRITE_WAIT_S = 3 << 19, 2
@@ -149,12 +149,18 @@ end
 -- `progress` says which lines were sent.
 local function fail_ended(job, err, progress)
   local why = err.message
-  if not job.record and why:find "^another import" then -- Level 2 cannot tell these apart.
+  if not job.record and why:find(texts.IMPORT_REPLACED) then -- Level 2 cannot tell these apart.
     why = why .. ", or an operator has run `moonclave import --abandon`"
   end
   local text = "%s. %s may have been changed or discarded since. "
     .. "Check the data, and import the whole file again%s"
-  fail("conflict", text, why, progress, warning_of(job, err.message:find "%-%-abandon"))
+  fail(
+    "conflict",
+    text,
+    why,
+    progress,
+    warning_of(job, err.message:find(texts.IMPORT_ABANDONED))
+  )
 end
 
 local function report_wait(job, number)
@@ -169,7 +175,7 @@ end
 local function may_skip(plan, number, err)
   if plan.mode ~= "missing" then return false end
   return CONFLICTS[err.code]
-    or err.message:find(KEY_CONFLICT) and not plan.opening_lines[number]
+    or err.message:find(texts.IMPORT_KEY_CONFLICT) and not plan.opening_lines[number]
 end
 
 -- Lists the line or group at a position of the batch as skipped.

@@ -3,6 +3,7 @@ local channel = require "moonclave.channel"
 local fsm = require "moonclave.fsm"
 local modules = require "moonclave.cli.deploy.modules"
 local plural = require "moonclave.cli.base.format".plural
+local texts = require "moonclave.cli.base.texts"
 local trials = require "moonclave.cli.deploy.trial"
 
 local M = {}
@@ -12,7 +13,7 @@ local function add(list, text, ...) list[#list + 1] = text:format(...) end
 -- Only migrate gets an error for a dropped column. Its timers would read nil instead.
 local function add_backfills(list, trial)
   for _, dropped in ipairs(trial.sql.drops) do
-    if trial.backfills[1] and dropped:find "^the column " then
+    if trial.backfills[1] and dropped:find(texts.DROPPED_COLUMN) then
       add(
         list,
         "%s is dropped before the new timers of %s run, so they would read it as nil: "

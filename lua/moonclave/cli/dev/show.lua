@@ -1,6 +1,7 @@
 -- What `moonclave dev` prints: errors with their source lines, and the app's part of the nodes'
 -- logs.
 local fsm = require "moonclave.fsm"
+local texts = require "moonclave.cli.base.texts"
 local tty = require "moonclave.tty"
 
 local show = {}
@@ -80,15 +81,13 @@ end
 
 -- Returns the label for a line of a log, or nil if the line is not shown.
 function show:label_of(node, level, component, text)
-  if text == "the app is loaded" then return end
+  if text:find(texts.LOG_APP_LOADED) then return end
   -- This warning compares the files with the first version in the log, which may be long replaced.
-  if text:find "^the local app .* differs from the cluster's" then return end
+  if text:find(texts.LOG_APP_DIFFERS) then return end
   -- The reloader is about to deploy the files.
-  if text:find "^the app in .* is not the cluster's" and not self.options.no_reload then
-    return
-  end
+  if text:find(texts.LOG_APP_UNUSED) and not self.options.no_reload then return end
   -- Skip the timer's line, because the command's own line has a traceback.
-  if text:find "^timer .*: command_failed: " then return end
+  if text:find(texts.LOG_TIMER_FAILED) then return end
   if level == "ERROR" or level == "DEBUG" and component == "fsm" then return "error" end
   local is_app = component == "fsm" or component == "app"
   if not is_app and LEVELS[level:lower()] < LEVELS[self.options.log_level or "warn"] then

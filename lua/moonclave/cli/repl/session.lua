@@ -20,6 +20,7 @@ local reader = require "moonclave.cli.repl.reader"
 local shell = require "moonclave.cli.repl.shell"
 local sql = require "moonclave.cli.repl.sql"
 local state = require "moonclave.cli.repl.state"
+local texts = require "moonclave.cli.base.texts"
 
 local session = setmetatable({}, { __index = cluster })
 session.__index = session
@@ -347,7 +348,7 @@ function session:inside(text)
   local result, err = self:eval_on_node(text, INSIDE_S)
   if err and err.code == "command_failed" then
     -- Raise the error as if it had happened in this process.
-    local message = tostring(err.message):gsub("there is no name ([%w_]+)$", function(name)
+    local message = tostring(err.message):gsub(texts.NO_NAME, function(name)
       local meant = not rawget(self.environment, name) and advice(name, help.INSIDE)
       return ("there is no name %s: %s"):format(
         name,

@@ -15,6 +15,7 @@ local lookups = require "moonclave.cli.rows.lookups"
 local program = require "moonclave.program"
 local replicas = require "moonclave.replica"
 local storages = require "moonclave.cli.storage"
+local texts = require "moonclave.cli.base.texts"
 
 local PENDING_BYTES = 1 << 20
 local NEEDS_TABLES = "%s reads rows, and this replay lacks the SQL tables as of index %d: "
@@ -193,7 +194,7 @@ end
 function M:upgrade(bundle)
   local done, from, to, changes = pcall(call, self, "upgrade", bundle)
   if not done then
-    local need = from.code and from.message:match "^(.* needs level %d+), "
+    local need = from.code and from.message:match(texts.NEEDS_LEVEL)
     if need then fail(from.code, NEEDS_LEVEL, need, self.index) end
     error(from, 0)
   end

@@ -7,13 +7,13 @@ local errors = require "moonclave.cli.base.errors"
 local json = require "moonclave.json"
 local names = require "moonclave.cli.base.names"
 local secret = require "moonclave.secret"
+local texts = require "moonclave.cli.base.texts"
 
 local M = {}
 
 local LEVELS = { [0] = "debug", "info", "warn", "error" }
 local TOKEN_UNTIL_S = 7258118400 -- the year 2200
 local STEP_S = 0.001 -- how often to check for an event of a stream, in virtual time
-local NOT_SERVED = '"message":"the test kit does not serve'
 
 local REQUEST = {
   method = "string",
@@ -296,7 +296,7 @@ function told:closed(node, number)
   end
   exchange.done, exchange.response, exchange.parts = true, read_head(head), nil
   exchange.response.body = body
-  if exchange.response.status == 404 and body:find(NOT_SERVED, 1, true) then
+  if exchange.response.status == 404 and body:find(texts.NOT_SERVED) then
     error(
       ("%s: %s: use the methods of the cluster, such as status and deploy"):format(
         exchange.name,

@@ -1,12 +1,11 @@
 -- Finds commands and queries that always failed, with their first error. A run in which all writes
 -- fail cannot find bugs, and proves nothing.
 local meaning_of = require "moonclave.cli.client.errors".meaning
+local texts = require "moonclave.cli.base.texts"
 
 local M = {}
 
 local TRIES_MIN = 5 -- a request with fewer attempts is not reported as always failing
--- The message that the host adds to an error without one.
-local NO_MESSAGE = "the state machine rejected the command"
 local RAISED = { command_failed = true, bad_request = true }
 
 ---@class moonclave.sim.tried
@@ -33,7 +32,7 @@ function M.note(tally, kind, name, err)
     one.raised = one.raised or tostring(err.message or err.code)
   else
     one.rejected = one.rejected
-      or tostring(err.message ~= NO_MESSAGE and err.message or err.code)
+      or tostring(not tostring(err.message):find(texts.NO_MESSAGE) and err.message or err.code)
   end
   local status = err and err.status
   if

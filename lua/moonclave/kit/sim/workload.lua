@@ -6,6 +6,7 @@ local model_checker = require "moonclave.kit.linearizable.model"
 local names = require "moonclave.cli.base.names"
 local randoms = require "moonclave.kit.sim.random"
 local tallies = require "moonclave.kit.sim.tally"
+local texts = require "moonclave.cli.base.texts"
 
 local M = {}
 M.__index = M
@@ -56,7 +57,7 @@ local function state_check(invariants)
     for _, problem in ipairs(problems) do
       if problem.code == "health_failed" then
         -- The simulator has injected this failure. The invariants would get incomplete problems.
-        if problem.detail:find("the system has no memory", 1, true) then return true end
+        if problem.detail:find(texts.NO_MEMORY) then return true end
         self.broken = "health"
         return false, ("%s: %s"):format(problem.text, problem.detail)
       end

@@ -3,6 +3,7 @@ local fail = require "moonclave.cli.base.errors".fail
 local format = require "moonclave.cli.base.format"
 local previews = require "moonclave.cli.archive.preview"
 local sql = require "moonclave.cli.sql"
+local texts = require "moonclave.cli.base.texts"
 
 -- A held time is behind the clocks, so setting it back would repair nothing.
 local function check_not_held(report)
@@ -18,7 +19,7 @@ end
 local function consequence(report)
   local ahead = "ahead"
   for _, problem in ipairs(report.problems) do
-    if problem.code == "time" then ahead = problem.text:match "is (.- ahead)" or ahead end
+    if problem.code == "time" then ahead = problem.text:match(texts.TIME_AHEAD) or ahead end
   end
   return string.format(
     "a replicated time that is %s goes back to the clocks of a majority (%s has %s)",
