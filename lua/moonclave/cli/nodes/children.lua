@@ -90,6 +90,7 @@ function children:explain(node, ending)
       "news",
       ('%s ended %s; start "%s" starts it again%s'):format(node.id, how, node.id, why)
     )
+    self.mailbox:send("ended", node.id)
   else
     self.status = 1
     io.stdout:flush()

@@ -4,13 +4,14 @@
 --   requests   from the REPL: a name and the ids of nodes, as in "kill n2"
 --   replies    to the REPL, one for each request: "done TEXT" or "failed TEXT"
 --   news       to the REPL: lines to display
+--   ended      to the REPL: the id of each node that has ended by itself
 local mailbox = {}
 mailbox.__index = mailbox
 
 -- Opens the files in a folder. For each file, the mailbox has a field with a handle for appending.
 function mailbox.open(folder)
   local self = setmetatable({ readers = {}, begun = {} }, mailbox)
-  for _, name in ipairs { "requests", "replies", "news" } do
+  for _, name in ipairs { "requests", "replies", "news", "ended" } do
     self[name] = assert(io.open(folder .. "/" .. name, "a"))
     self.readers[name], self.begun[name] = assert(io.open(folder .. "/" .. name)), ""
   end

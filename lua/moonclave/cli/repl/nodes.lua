@@ -105,15 +105,25 @@ function M.install(session, env, folder)
     env[name] = function(...) ask(name, ids_of(name, ...)) end
   end
 
+  -- Returns the set of the nodes that have ended by themselves since the last call.
+  local function take_ended()
+    local ended = {}
+    for id in mailbox:lines "ended" do
+      ended[id] = true
+    end
+    return ended
+  end
+
   function env.start(...)
     local ids, deadline = ids_of("start", ...), channel.clock() + START_S
+    take_ended()
     ask("start", ids)
     for _, id in ipairs(ids) do
       local address = session.local_addresses[tonumber(id:sub(2))]
       while not session.client:rpc("status", nil, { address = address, timeout = ASK_S }) do
-        local text = news(mailbox)
-        show(text)
-        if channel.clock() > deadline or text and text:find(id .. " ended ", 1, true) then
+        local has_ended = take_ended()[id]
+        show(news(mailbox))
+        if channel.clock() > deadline or has_ended then
           fail("unavailable", "%s does not respond after its start", id)
         end
         cluster.sleep(POLL_S)
