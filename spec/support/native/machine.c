@@ -69,6 +69,14 @@ static int machine_steps(lua_State *L)
     return push_u64(L, self->machine.take_peaks(self->fsm).steps);
 }
 
+/* machine:rewind(back_ms): tells the machine that the replicated time was set back */
+static int machine_rewind(lua_State *L)
+{
+    struct machine_object *self = check_machine(L, 1);
+    self->machine.rewind(self->fsm, (uint64_t)luaL_checkinteger(L, 2));
+    return 0;
+}
+
 static int machine_has(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
@@ -274,6 +282,7 @@ int luaopen_native_machine(lua_State *L)
         {"configure", machine_configure},
         {"apply_bytes", machine_apply_bytes},
         {"bytes", machine_bytes},
+        {"rewind", machine_rewind},
         {"steps", machine_steps},
         {"build", machine_build},
         {"has", machine_has},
