@@ -12,6 +12,7 @@
 --   print(text)       prints a message
 --   wait_text(text)   shows what the operation waits for; nil removes the text
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local errors = require "moonclave.cli.base.errors"
 local credentials = require "moonclave.cli.client.credentials"
 local fail = require "moonclave.cli.base.errors".fail
@@ -274,10 +275,8 @@ end
 -- if the entry revokes this client's token, in which case a member that rejects the client has
 -- applied the entry.
 local function lagging(self, members, index, own)
-  local addresses, rest = {}, {}
-  for i, member in ipairs(members) do
-    addresses[i] = member.address
-  end
+  local rest = {}
+  local addresses = collections.pluck(members, "address")
   for i, response in ipairs(self.client:ask_each(addresses, "status", LEADER_S)) do
     local status, err = response.result, response.err
     local applied = status and status.id == members[i].id and status.applied_index >= index
@@ -301,16 +300,13 @@ function cluster:revoke(name)
     if #members == 0 then return result end
     sleep(POLL_S)
   until channel.clock() > deadline
-  for i, member in ipairs(members) do
-    members[i] = member.id
-  end
   fail(
     "timeout",
     "tokens of %s are revoked, but %s did not confirm it. A node accepts them until it "
       .. "has caught up: "
       .. "see `moonclave health`, and repeat this command",
     name,
-    table.concat(members, ", ")
+    table.concat(collections.pluck(members, "id"), ", ")
   )
 end
 
@@ -324,10 +320,8 @@ function cluster:await_applied(index)
   local unconfirmed, statuses, applied = {}, {}, {}
   local deadline, patience = channel.clock() + self:left(), channel.clock() + APPLY_S
   while waited[1] do
-    local addresses, rest = {}, {}
-    for i, member in ipairs(waited) do
-      addresses[i] = member.address
-    end
+    local rest = {}
+    local addresses = collections.pluck(waited, "address")
     for i, response in ipairs(self.client:ask_each(addresses, "status", LEADER_S)) do
       local member, status = waited[i], response.result
       if

@@ -7,6 +7,7 @@
 -- the previous version. A snapshot is therefore uploaded under a temporary name and then renamed.
 -- That would double the cost of the log files, which follow.lua repairs instead.
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local fail = require "moonclave.cli.base.errors".fail
 local program = require "moonclave.program"
 local process = require "moonclave.process"
@@ -143,10 +144,7 @@ local function run(self, bytes, verb, ...)
 end
 
 function command:list()
-  local names = {}
-  for line in run(self, 0, "lsf", self.place):gmatch "[^\n]+" do
-    names[#names + 1] = line
-  end
+  local names = collections.matches(run(self, 0, "lsf", self.place), "[^\n]+")
   table.sort(names)
   return names
 end

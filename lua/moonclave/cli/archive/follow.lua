@@ -5,6 +5,7 @@
 local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local fail = require "moonclave.cli.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local folders = require "moonclave.folders"
@@ -204,10 +205,8 @@ end
 -- committed }, with the leader last. Also returns the leader's commit index, or nil and the reasons
 -- that the other nodes gave.
 function Archiver:report()
-  local addresses, nodes, reasons, goal = {}, {}, {}, nil
-  for i, node in ipairs(self.client:nodes()) do
-    addresses[i] = node.address
-  end
+  local nodes, reasons, goal = {}, {}, nil
+  local addresses = collections.pluck(self.client:nodes(), "address")
   local age_ms = self.complete_at and math.ceil((channel.clock() - self.complete_at) * 1000)
   -- An interrupted upload can destroy the file that it replaces, so the nodes keep its entries.
   local keep_after = self.options.via and self:may_rewrite() and self.open.first - 1

@@ -3,6 +3,7 @@
 -- `backup --verify` also checks the file in such a folder.
 local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local fail = require "moonclave.cli.base.errors".fail
 local lines = require "moonclave.lines"
 local program = require "moonclave.program"
@@ -136,10 +137,8 @@ end
 -- Calls visit(row) for each row of a table, when the file is complete.
 function rows:each(name, declared, visit)
   each_page(self, name, declared, function(bytes)
-    local page, last = channel.unpack(bytes)[1], {}
-    for column, value in pairs(page[#page] or {}) do
-      last[column] = value
-    end
+    local page = channel.unpack(bytes)[1]
+    local last = collections.merge({}, page[#page])
     for _, row in ipairs(page) do
       visit(without_position(row))
     end

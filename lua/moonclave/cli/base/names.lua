@@ -1,4 +1,5 @@
 -- Lists of names, and suggestions for mistyped ones.
+local collections = require "moonclave.cli.base.collections"
 local program = require "moonclave.program"
 
 local M = {}
@@ -34,10 +35,7 @@ function M.check(what, options, known, level)
   if options ~= nil and type(options) ~= "table" then
     error(what .. ": options must be a table", level)
   end
-  local set = {}
-  for _, name in ipairs(known) do
-    set[name] = true
-  end
+  local set = collections.set(known)
   for name in pairs(options or {}) do
     if not set[name] then
       error(("%s has no option %s%s"):format(what, tostring(name), M.hint(name, known)), level)

@@ -2,6 +2,7 @@
 -- reads the flags and calls main.
 local access = require "moonclave.cli.check.access"
 local apps = require "moonclave.kit.sim.app"
+local collections = require "moonclave.cli.base.collections"
 local core = require "moonclave.simcore"
 local fsm = require "moonclave.fsm"
 local health = require "moonclave.cli.check.health"
@@ -68,9 +69,7 @@ local function check_loading(bundle, files, findings, unhealthy)
   local code, text = machine:load(bundle, {}, { index = 1, term = 1 })
   if code == "ok" then
     health.run(unhealthy, machine, replay.START_MS, false)
-    for _, finding in ipairs(selects.check(machine, files)) do
-      findings[#findings + 1] = finding
-    end
+    collections.append(findings, selects.check(machine, files))
   elseif not forbidden(text, findings) then
     findings[#findings + 1] = finding_of("fsm.lua", "loading", (text:gsub("^fsm%.lua: ", "")))
   end

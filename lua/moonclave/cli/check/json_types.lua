@@ -1,5 +1,7 @@
 -- Finds results whose JSON type depends on the data. In Lua an empty list and an empty map look the
 -- same, and a map with integer keys may happen to have the keys 1..n.
+local collections = require "moonclave.cli.base.collections"
+
 local M = {}
 
 -- A table with more string keys is a map of data, and all its values share one path.
@@ -27,11 +29,7 @@ local function type_of(t, count)
 end
 
 local function visit(self, name, path, t)
-  local keys = {}
-  for key in pairs(t) do
-    keys[#keys + 1] = key
-  end
-  table.sort(keys, function(a, b) return tostring(a) < tostring(b) end)
+  local keys = collections.keys(t, function(a, b) return tostring(a) < tostring(b) end)
   local seen = self.seen[name .. " " .. path] or {}
   self.seen[name .. " " .. path] = seen
   local json_type, ambiguous = type_of(t, #keys)

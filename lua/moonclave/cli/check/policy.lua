@@ -2,19 +2,14 @@
 -- `moonclave deploy`. In a healthy cluster, only some functions of a policy are called. So the
 -- policy also gets views in which one member joins, waits for its vote, stops or dies.
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local scripts = require "moonclave.scripts"
 local texts = require "moonclave.cli.base.texts"
 
 local M = {}
 
 local function with(original, changes)
-  local copy = {}
-  for _, fields in ipairs { original, changes } do
-    for name, value in pairs(fields) do
-      copy[name] = value
-    end
-  end
-  return copy
+  return collections.merge(collections.merge({}, original), changes)
 end
 
 -- Returns a copy of the view in which member `at` is replaced, or is removed if `member` is nil.

@@ -1,6 +1,7 @@
 -- Says what to do about a SELECT that reads a whole table. SQLite's plan does not give the reason,
 -- so this looks at how the statement's text uses the table's columns.
 local by_name = require "moonclave.sandbox.declaration".by_name
+local collections = require "moonclave.cli.base.collections"
 local names = require "moonclave.cli.base.names"
 
 local M = {}
@@ -107,8 +108,8 @@ local function for_search(text, declared, column, name)
     name,
     table.concat(declared.key, ", ")
   )
-  for _, searched in ipairs(declared.search or {}) do
-    if searched == column.name then return "to find words, " .. join end
+  if collections.contains(declared.search, column.name) then
+    return "to find words, " .. join
   end
   return ('to find words, add "%s" to the table\'s `search`, and %s'):format(column.name, join)
 end

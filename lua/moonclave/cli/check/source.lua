@@ -2,6 +2,7 @@
 -- policy.lua. For `moonclave check` and `moonclave deploy`.
 local access = require "moonclave.worker.access"
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local fsm = require "moonclave.fsm"
 local names = require "moonclave.cli.base.names"
 local scripts = require "moonclave.scripts"
@@ -209,7 +210,7 @@ function M.check(files, findings)
       local text = files[path]
       local found = of_fsm[path] and rules.check(path, text, ask)
         or rules.check_api(path, text, shared)
-      table.move(found, 1, #found, #findings + 1, findings)
+      collections.append(findings, found)
     end
   end
   check_actions(files, of_fsm, of_api, findings)

@@ -1,6 +1,7 @@
 -- Validates the arguments of the client's methods before anything is sent. Misuse raises an error
 -- at the script's line. The error for an unknown option lists the valid options.
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 
 local M = {}
 
@@ -120,14 +121,7 @@ M.EVENTS = {
   timeout = SECONDS,
 }
 
-local function names_of(rows)
-  local list = {}
-  for name in pairs(rows) do
-    list[#list + 1] = name
-  end
-  table.sort(list)
-  return table.concat(list, ", ")
-end
+local function names_of(rows) return table.concat(collections.keys(rows), ", ") end
 
 -- Checks `options` against `rows` and returns them, or an empty table if they are nil. `what` is
 -- the name of the calling function, for error messages.

@@ -1,5 +1,6 @@
 -- The client's public functions. They check their arguments (misuse raises at the script's line)
 -- and send requests through retry.lua.
+local collections = require "moonclave.cli.base.collections"
 local retry = require "moonclave.cli.client.retry"
 local address_book = require "moonclave.cli.client.addresses"
 local channel = require "moonclave.channel"
@@ -152,10 +153,7 @@ local function target_of(self, options)
   self:members { timeout = options.timeout }
   node = self.address_book:by_id(options.node)
   if node then return node.address end
-  local ids = {}
-  for _, known in ipairs(self.address_book:list()) do
-    ids[#ids + 1] = known.id
-  end
+  local ids = collections.pluck(self.address_book:list(), "id")
   return nil,
     errors.new(
       "not_found",

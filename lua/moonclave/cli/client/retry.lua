@@ -5,6 +5,7 @@
 -- executed is retried only if it is `safe` to repeat: a query, or a command with a session or an
 -- idempotency key. The deadline applies to the whole call.
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local errors = require "moonclave.cli.base.errors"
 local meaning_of = require "moonclave.cli.client.errors".meaning
 
@@ -32,10 +33,8 @@ end
 
 local function params_of(call, seconds)
   if not call.options then return call.params end
-  local options = { timeout = node_timeout(seconds), user = call.user }
-  for name, value in pairs(call.options) do
-    options[name] = value
-  end
+  local options =
+    collections.merge({ timeout = node_timeout(seconds), user = call.user }, call.options)
   return "\x92" .. call.arguments .. channel.pack(options)
 end
 

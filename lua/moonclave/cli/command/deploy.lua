@@ -10,6 +10,7 @@
 -- the hash that it `replaces`, and the option `rollback` or `drop_dormant`.
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local dormant = require "moonclave.cli.deploy.dormant"
 local fail = require "moonclave.cli.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
@@ -89,7 +90,7 @@ end
 local function check_source(found)
   local fine, lines = pcall(source.lines, found.contents)
   if not fine then lines = { "the source cannot be checked: " .. tostring(lines) } end
-  table.move(lines, 1, #lines, #found.report.warnings + 1, found.report.warnings)
+  collections.append(found.report.warnings, lines)
 end
 
 -- The leader would reject an invalid SELECT, so even --force does not send it.

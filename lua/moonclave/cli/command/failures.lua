@@ -1,3 +1,4 @@
+local collections = require "moonclave.cli.base.collections"
 local errors = require "moonclave.cli.base.errors"
 local flags = require "moonclave.cli.shell.flags"
 local plural = require "moonclave.cli.base.format".plural
@@ -76,7 +77,7 @@ local function change_all(cluster, name, options, total)
     local is_done, page = pcall(call, cluster, "command", name, asked)
     if is_done then
       total.count = total.count + page.count
-      table.move(page.rejected, 1, #page.rejected, #total.rejected + 1, total.rejected)
+      collections.append(total.rejected, page.rejected)
       cluster:wait_text(page.after and ("%d so far"):format(total.count))
       asked.after = page.after
       asked = page.after and asked

@@ -1,4 +1,5 @@
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local health = require "moonclave.node.monitor.health"
 local remedies = require "moonclave.node.monitor.remedies"
 local view = require "moonclave.cli.shell.view"
@@ -190,7 +191,7 @@ The exit code describes the result. During a rolling restart, it is safe to stop
     local report = examine(cluster)
     local lines = { report.text, table.unpack(problem_lines(report, HELP)) }
     local releases = view.releases(report.servers)
-    if releases[2] then table.move(releases, 1, #releases, #lines + 1, lines) end
+    if releases[2] then collections.append(lines, releases) end
     lines[#lines + 1] = view.keys(report)
     return report, table.concat(lines, "\n"), STATUS[report.state]
   end,

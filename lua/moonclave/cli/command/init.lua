@@ -28,6 +28,7 @@
 --
 -- A group is a table with `summary`, `help` and `subcommands`, the list of their names. If a group
 -- is `unstable`, so are its subcommands.
+local collections = require "moonclave.cli.base.collections"
 local errors = require "moonclave.cli.base.errors"
 local flags = require "moonclave.cli.shell.flags"
 local program = require "moonclave.program"
@@ -85,20 +86,11 @@ See `moonclave help stability`.
 -- Words that users try as commands, and the subcommands to suggest for them.
 local LIKELY_MEANT = { members = "member list", voters = "member set-voters" }
 
-local function contains(list, wanted)
-  for _, name in ipairs(list) do
-    if name == wanted then return true end
-  end
-  return false
-end
-
-local function append(list, more) return table.move(more, 1, #more, #list + 1, list) end
-
 local BUILT_IN = {}
 for _, section in ipairs(SECTIONS) do
-  append(BUILT_IN, section)
+  collections.append(BUILT_IN, section)
 end
-append(BUILT_IN, M.UNLISTED)
+collections.append(BUILT_IN, M.UNLISTED)
 
 local CONNECTION_FLAGS = {
   {
@@ -146,7 +138,7 @@ local function find_custom()
   end
   for _, file in ipairs(files) do
     local name = file:match "^(%a[%w-]*)%.lua$"
-    if name and not contains(BUILT_IN, name) then
+    if name and not collections.contains(BUILT_IN, name) then
       custom[#custom + 1], custom[name] = name, folder .. "/" .. file
     end
   end
@@ -172,8 +164,9 @@ end
 
 local function is_built_in(name)
   local first, second = name:match "^(%S+) (%S+)$"
-  if not first then return contains(BUILT_IN, name) end
-  return contains(BUILT_IN, first) and contains(M.load(first).subcommands or {}, second)
+  if not first then return collections.contains(BUILT_IN, name) end
+  return collections.contains(BUILT_IN, first)
+    and collections.contains(M.load(first).subcommands, second)
 end
 
 local loaded = {}
@@ -202,15 +195,17 @@ end
 
 -- Returns the sections of the help. Each is a list of names with a `heading`.
 function M.sections()
-  local sections = append({}, SECTIONS)
+  local sections = collections.append({}, SECTIONS)
   if find_custom()[1] then
-    sections[#sections + 1] = append({ heading = "Your own commands" }, custom)
+    sections[#sections + 1] = collections.append({ heading = "Your own commands" }, custom)
   end
   return sections
 end
 
 -- Returns the words that can follow `moonclave`, in the order of the help.
-function M.first_words() return append(append({}, BUILT_IN), find_custom()) end
+function M.first_words()
+  return collections.append(collections.append({}, BUILT_IN), find_custom())
+end
 
 -- Returns the full names of all commands and groups. Each group is followed by its subcommands.
 function M.names()

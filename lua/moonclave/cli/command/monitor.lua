@@ -1,5 +1,6 @@
 -- The alert rules are made from the table of alerts in guide/appendix/monitoring-tools.md, and
 -- the Grafana board from the metrics in monitor/metrics.lua.
+local collections = require "moonclave.cli.base.collections"
 local flags = require "moonclave.cli.shell.flags"
 local json = require "moonclave.cli.printer".json
 local metric_groups = require "moonclave.node.monitor.metrics"
@@ -10,11 +11,7 @@ local function rows_of(heading)
   local page, rows =
     require "moonclave.library".read "src/guide/appendix/monitoring-tools.md", {}
   for line in page:match("\n## " .. heading .. "\n.-\n|%-[-|]+\n(.-\n)\n"):gmatch "[^\n]+" do
-    local cells = {}
-    for cell in line:gmatch " ([^|]*) |" do
-      cells[#cells + 1] = cell
-    end
-    rows[#rows + 1] = cells
+    rows[#rows + 1] = collections.matches(line, " ([^|]*) |")
   end
   return rows
 end

@@ -1,6 +1,7 @@
 -- The nodes do the work by themselves (src/host/entries/purge.c). This command starts it, and
 -- follows their status.
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local dormant = require "moonclave.cli.deploy.dormant"
 local fail = require "moonclave.cli.base.errors".fail
 local progress = require "moonclave.node.monitor.purge"
@@ -47,10 +48,8 @@ end
 -- Returns a report { id, state, reason } for each member. The state is "purged", "partial",
 -- "pending" or "down".
 local function ask(cluster, members, index)
-  local addresses, nodes = {}, {}
-  for i, member in ipairs(members) do
-    addresses[i] = member.address
-  end
+  local nodes = {}
+  local addresses = collections.pluck(members, "address")
   for i, response in ipairs(cluster.client:ask_each(addresses, "status", RESPONSE_S)) do
     local id, status = members[i].id, response.result
     if not status then

@@ -1,4 +1,5 @@
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local config = require "moonclave.cli.shell.config"
 local flags = require "moonclave.cli.shell.flags"
 local program = require "moonclave.program"
@@ -155,10 +156,7 @@ local function read_origins(options)
 end
 
 local function read_proxies(options)
-  local list = {}
-  for proxy in (options.trusted_proxies or ""):gmatch "[^,%s]+" do
-    list[#list + 1] = proxy
-  end
+  local list = collections.matches(options.trusted_proxies or "", "[^,%s]+")
   if #list > PROXIES_MAX then
     usage("--trusted-proxies takes at most %d items: use ranges, as in 10.0.0.0/8", PROXIES_MAX)
   end

@@ -1,3 +1,4 @@
+local collections = require "moonclave.cli.base.collections"
 local dormant = require "moonclave.cli.deploy.dormant"
 local format = require "moonclave.cli.base.format"
 local health = require "moonclave.node.monitor.health"
@@ -164,11 +165,10 @@ local function describe(status, members, leader)
   add_tasks(lines, leader)
   add_warnings(lines, status)
   lines[#lines + 1] = view.members(members)
-  local releases = view.releases(health.servers(leader))
   if (status.level or 0) > 0 then
     lines[#lines + 1] = "the cluster runs level " .. status.level
   end
-  table.move(releases, 1, #releases, #lines + 1, lines)
+  collections.append(lines, view.releases(health.servers(leader)))
   return table.concat(lines, "\n")
 end
 

@@ -6,6 +6,7 @@
 -- space.check. `is_from_cluster` says that the cluster has kept the bundle, and `is_rollback` that
 -- it is the previous one.
 local access = require "moonclave.cli.check.access"
+local collections = require "moonclave.cli.base.collections"
 local differences = require "moonclave.cli.differences"
 local dormant = require "moonclave.cli.deploy.dormant"
 local files = require "moonclave.cli.deploy.files"
@@ -27,10 +28,8 @@ local UNIQUE_UNCHECKED = "the unique index %s works at once, except for a `get` 
 -- ---- the table ----
 
 local function missing(of, without)
-  local there, list = {}, {}
-  for _, name in ipairs(without) do
-    there[name] = true
-  end
+  local list = {}
+  local there = collections.set(without)
   for _, name in ipairs(of) do
     list[#list + 1] = not there[name] and name or nil
   end
@@ -93,9 +92,7 @@ end
 
 local function add_backfills(report, trial)
   report.fills = trial.fills
-  for _, text in ipairs(trial.fill_warnings or {}) do
-    table.insert(report.warnings, text)
-  end
+  collections.append(report.warnings, trial.fill_warnings)
   for _, fill in ipairs(trial.fills or {}) do
     fill.first = differences.texts(fill)
     if fill.error then
@@ -160,9 +157,7 @@ function M.complete(found)
   for _, text in ipairs(sql.revived) do
     table.insert(sql.adds, text .. ", with its dormant data")
   end
-  for _, text in ipairs(trial.cleared or {}) do
-    table.insert(report.warnings, text)
-  end
+  collections.append(report.warnings, trial.cleared)
   report.dormant = trial.dormant and dormant.list(trial.dormant)
   if sql.adds[1] or sql.renames[1] or sql.changes[1] or sql.drops[1] then
     report.sql =
@@ -371,7 +366,7 @@ end
 local function add_access(lines, report)
   for _, label in ipairs { "opens", "closes" } do
     local changes = access.change_lines(label, report[label], report.access)
-    table.move(changes, 1, #changes, #lines + 1, lines)
+    collections.append(lines, changes)
   end
 end
 

@@ -11,6 +11,7 @@
 -- that begins when the backfill has finished.
 local changes = require "moonclave.cli.stored.changes"
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local fail = require "moonclave.cli.base.errors".fail
 local modules = require "moonclave.cli.stored.modules"
 local rows = require "moonclave.cli.deploy.rows"
@@ -38,10 +39,7 @@ function M.is_rollback(old, new)
 end
 
 local function begin_run(trip)
-  local entry = {}
-  for field, value in pairs(trip.entry) do
-    entry[field] = value
-  end
+  local entry = collections.merge({}, trip.entry)
   -- The next upgrade may need --drop-data, although the rollback does not.
   entry.index, entry.may_drop = entry.index - 1, true
   return { machine = trip.copy_old(), entry = entry }

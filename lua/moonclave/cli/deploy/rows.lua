@@ -3,6 +3,7 @@
 --
 -- `written` has those keys: for each name of a table, a map from the low bound of a range to its
 -- high bound. The bounds lack the table's name, which a deploy may change.
+local collections = require "moonclave.cli.base.collections"
 local printer = require "moonclave.cli.printer"
 local row_formats = require "moonclave.rows"
 local schema = require "moonclave.sandbox.schema"
@@ -17,10 +18,8 @@ function M.schema(machine) return (machine:sql() or {}).tables or {} end
 
 -- Returns the names of the SELECTs that have a check in the machine `old`, and none in `new`.
 function M.unchecked(old, new)
-  local after, is_checked, found = new:sql() or { queries = {} }, {}, {}
-  for _, name in ipairs(after.checked or {}) do
-    is_checked[name] = true
-  end
+  local after, found = new:sql() or { queries = {} }, {}
+  local is_checked = collections.set(after.checked)
   for _, name in ipairs((old:sql() or {}).checked or {}) do
     if after.queries[name] and not is_checked[name] then found[#found + 1] = name end
   end
@@ -72,12 +71,8 @@ end
 -- Calls visit(key, old row, new row) for each key in the ranges that has a row on either side, in
 -- order. Stops and returns true if `visit` returns true.
 local function each_pair(ranges, old, new, visit)
-  local lows, reached = {}, ""
-  for low in pairs(ranges) do
-    lows[#lows + 1] = low
-  end
-  table.sort(lows)
-  for _, low in ipairs(lows) do
+  local reached = ""
+  for _, low in ipairs(collections.keys(ranges)) do
     local from, high = low > reached and low or reached, ranges[low]
     local old_key, old_row = first_row(old, from, high)
     local new_key, new_row = first_row(new, from, high)

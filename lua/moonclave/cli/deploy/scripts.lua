@@ -2,6 +2,7 @@
 -- needs.
 local access = require "moonclave.cli.check.access"
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local printer = require "moonclave.cli.printer"
 local scripts = require "moonclave.scripts"
 local source = require "moonclave.cli.check.source"
@@ -13,10 +14,8 @@ local RESPONSE_S = 2
 -- Adds to report.problems each secret that a node lacks, because that node could not load api.lua.
 function M.check_secrets(report, cluster, secrets)
   if not secrets[1] then return end
-  local members, addresses = cluster:members(), {}
-  for i, member in ipairs(members) do
-    addresses[i] = member.address
-  end
+  local members = cluster:members()
+  local addresses = collections.pluck(members, "address")
   for _, name in ipairs(secrets) do
     local lacking, silent = {}, {}
     for i, response in ipairs(cluster.client:ask_each(addresses, "secret/" .. name, RESPONSE_S)) do
@@ -95,9 +94,7 @@ function M.check(found, cluster, config, machine, list)
   found.report.access = rules
   found.report.opens = access.opened(running, rules)
   found.report.closes = access.closed(running, rules)
-  for _, warning in ipairs(access.undeclared(rules, machine:types())) do
-    table.insert(found.report.warnings, warning)
-  end
+  collections.append(found.report.warnings, access.undeclared(rules, machine:types()))
 end
 
 return M

@@ -1,6 +1,7 @@
 -- Estimates the disk space and the time that a change of the SQL tables needs. A node cannot reject
 -- a committed deploy, and writes no rows until it has made the change.
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local format = require "moonclave.cli.base.format"
 local index_changes = require "moonclave.sandbox.index_changes"
 local schema = require "moonclave.sandbox.schema"
@@ -125,10 +126,8 @@ end
 -- if there are none. `what` needs that space. Adds a warning for each member that does not respond.
 function M.shortage(cluster, what, needed, warnings)
   local needs = ("%s needs about %s of free disk space"):format(what, format.bytes(needed))
-  local members, addresses, short = cluster:members(), {}, {}
-  for i, member in ipairs(members) do
-    addresses[i] = member.address
-  end
+  local members, short = cluster:members(), {}
+  local addresses = collections.pluck(members, "address")
   for i, response in ipairs(cluster.client:ask_each(addresses, "status", RESPONSE_S)) do
     local free = response.result and response.result.disk_free_bytes
     if not free then
@@ -158,10 +157,7 @@ function M.check(cluster, tables, report, timeout)
   end
   if not measured or not builds[1] then return nil end
   report.builds = builds
-  local needed = 0
-  for _, build in ipairs(builds) do
-    needed = needed + build.bytes
-  end
+  local needed = collections.sum(builds, "bytes")
   return M.shortage(cluster, "the change of the SQL tables", needed, report.warnings)
 end
 

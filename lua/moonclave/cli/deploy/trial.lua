@@ -5,6 +5,7 @@
 local backfills = require "moonclave.cli.deploy.backfills"
 local changes = require "moonclave.cli.stored.changes"
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local dormant = require "moonclave.cli.deploy.dormant"
 local fail = require "moonclave.cli.base.errors".fail
 local failures = require "moonclave.modules.failures"
@@ -36,13 +37,7 @@ local function check_outcome(code)
   if code == "internal" or code == "timeout" then check("", code, "a row cannot be read") end
 end
 
-local function lines_of(text)
-  local lines = {}
-  for line in text:gmatch "[^\n]+" do
-    lines[#lines + 1] = line
-  end
-  return lines
-end
+local function lines_of(text) return collections.matches(text, "[^\n]+") end
 
 -- ---- the state ----
 
@@ -312,10 +307,8 @@ end
 -- Returns the commands that worked before and always fail with the new version. Commands that the
 -- new version does not have were removed on purpose.
 function M.broken(trial)
-  local there, list = {}, {}
-  for _, name in ipairs(trial.after.commands) do
-    there[name] = true
-  end
+  local list = {}
+  local there = collections.set(trial.after.commands)
   for _, one in ipairs(trial.commands) do
     if there[one.name] and one.after == one.tried and one.before < one.tried then
       list[#list + 1] = one

@@ -1,6 +1,7 @@
 -- The topics of the guide, their sections, and the search in them. A topic is the file
 -- src/guide/PART/TOPIC.md, and its name is unique among all parts. The guide's README.md
 -- lists the topics in the order of reading.
+local collections = require "moonclave.cli.base.collections"
 local markdown = require "moonclave.cli.docs.markdown"
 
 local M = {}
@@ -62,14 +63,11 @@ end
 function M.entries(name)
   local blocks, found = {}, {}
   for _, topic in ipairs { "lua-api", "redis-scripts", "rpc-client" } do
-    local page = M.blocks(topic) or {}
-    table.move(page, 1, #page, #blocks + 1, blocks)
+    collections.append(blocks, M.blocks(topic))
   end
   for i, block in ipairs(blocks) do
     if block.level == 3 and (block.text == name or block.text:match "[%w_]+$" == name) then
-      for _, part in ipairs(section(blocks, i, 3)) do
-        found[#found + 1] = part
-      end
+      collections.append(found, section(blocks, i, 3))
     end
   end
   return found[1] and found

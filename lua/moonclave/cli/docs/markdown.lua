@@ -1,6 +1,8 @@
 -- Reads the part of GitHub's Markdown that the guide uses: headings, paragraphs, fenced and
 -- indented code, lists, quotes and tables; code spans, links, images, *emphasis* and **strong
 -- emphasis**. HTML is text.
+local collections = require "moonclave.cli.base.collections"
+
 local M = {}
 
 -- ---- within a line ----
@@ -136,11 +138,8 @@ end
 --   quote      blocks
 --   list       start, items
 function M.parse(source)
-  local lines, seen = {}, {}
-  for line in source:gmatch "([^\n]*)\n" do
-    lines[#lines + 1] = line
-  end
-  local blocks = blocks_of(lines)
+  local seen = {}
+  local blocks = blocks_of(collections.matches(source, "([^\n]*)\n"))
   for _, block in ipairs(blocks) do
     if block.kind == "heading" then
       local anchor = M.plain(block.text):lower():gsub("[^%w _-]", ""):gsub(" ", "-")

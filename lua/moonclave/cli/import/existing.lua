@@ -2,6 +2,7 @@
 -- meanwhile, so a response may be out of date when the import writes. The writes of `--mode
 -- missing` therefore check again when they are applied (src/script/fsm/features/import.c).
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local plural = require "moonclave.cli.base.format".plural
 local printer = require "moonclave.cli.printer"
 local sql = require "moonclave.cli.sql"
@@ -36,9 +37,7 @@ function M:keys(path)
   local keys = {}
   repeat
     local page = self:page(path, { after = keys[#keys], limit = PAGE_KEYS })
-    for _, item in ipairs(page and page.items or {}) do
-      keys[#keys + 1] = item.key
-    end
+    collections.append(keys, collections.pluck(page and page.items or {}, "key"))
   until not (page and page.more)
   return keys
 end

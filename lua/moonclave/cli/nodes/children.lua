@@ -2,6 +2,7 @@
 -- REPL when all are ready, and stops them. Each node stops when its standard input ends. That input
 -- is a pipe from this process, so no node outlives this process, even if this process is killed.
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local credentials = require "moonclave.cli.client.credentials"
 local faults = require "moonclave.cli.nodes.faults"
 local mailboxes = require "moonclave.cli.nodes.mailbox"
@@ -179,10 +180,7 @@ function children:await()
   self.all_ready = true
   self.ready()
   if not self.has_repl then return end
-  local addresses = {}
-  for i, node in ipairs(self.nodes) do
-    addresses[i] = node.address
-  end
+  local addresses = collections.pluck(self.nodes, "address")
   self.repl = process.run(program.path(), {
     arg[0],
     "repl",

@@ -1,6 +1,7 @@
 -- The faults that the REPL can inject into a local cluster (children.lua). Each action receives the
 -- cluster and the named nodes. It returns a message for the user, or nil and the reason for
 -- failure.
+local collections = require "moonclave.cli.base.collections"
 local relay = require "moonclave.cli.nodes.relay"
 
 local M = {}
@@ -10,13 +11,7 @@ local function signal(node, name)
   os.execute(("kill -s %s -- -%d 2>/dev/null"):format(name, node.child:pid()))
 end
 
-local function ids_of(nodes)
-  local ids = {}
-  for i, node in ipairs(nodes) do
-    ids[i] = node.id
-  end
-  return table.concat(ids, ", ")
-end
+local function ids_of(nodes) return table.concat(collections.pluck(nodes, "id"), ", ") end
 
 local function resume(node)
   if node.is_paused and not node.over then signal(node, "CONT") end

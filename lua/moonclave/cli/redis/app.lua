@@ -2,6 +2,7 @@
 -- same batches that the Redis port uses (src/redis/machine/batch.h). A batch that writes has an
 -- idempotency key.
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local fail = require "moonclave.cli.base.errors".fail
 
 local M = { DATABASES = 16 }
@@ -39,9 +40,7 @@ local function size_of(request)
 end
 
 local function runs_redis(cluster)
-  for _, name in ipairs(cluster:rpc "app".commands or {}) do
-    if name == "XSETID" then return true end
-  end
+  return collections.contains(cluster:rpc "app".commands, "XSETID")
 end
 
 -- Returns the side for a cluster (../cluster.lua). `timeout` is the longest wait for a batch, in

@@ -1,6 +1,7 @@
 -- Copies the keys of one side to another (README.md), and then compares the two.
 local app = require "moonclave.cli.redis.app"
 local backups = require "moonclave.cli.backups"
+local collections = require "moonclave.cli.base.collections"
 local fail = require "moonclave.cli.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local plural = require "moonclave.cli.base.format".plural
@@ -108,18 +109,11 @@ local function plan(job, from, to)
   return databases
 end
 
-local function sum(job, field)
-  local total = 0
-  for _, database in ipairs(job.databases) do
-    total = total + database[field]
-  end
-  return total
-end
-
 -- Fails if the target has keys and the user has not chosen a mode. Also fails for an empty source,
 -- which is most likely a mistake.
 local function check_target(job)
-  local keys, their_keys = sum(job, "keys"), sum(job, "their_keys")
+  local keys, their_keys =
+    collections.sum(job.databases, "keys"), collections.sum(job.databases, "their_keys")
   if keys == 0 then fail("not_found", "%s has no keys to copy", job.source.name) end
   if their_keys == 0 then return end
   if not job.mode then

@@ -1,5 +1,6 @@
 -- A Redis Cluster as one side of a copy (README.md). Each request goes to the master that has the
 -- slot of its key.
+local collections = require "moonclave.cli.base.collections"
 local fail = require "moonclave.cli.base.errors".fail
 local remote = require "moonclave.cli.redis.remote"
 
@@ -74,7 +75,7 @@ local function ask_all(masters, request)
   for _, master in ipairs(masters) do
     local reply = master.scan { request }[1]
     if type(reply) == "table" and reply.err then return reply end
-    all = type(reply) == "table" and table.move(reply, 1, #reply, #all + 1, all) or reply
+    all = type(reply) == "table" and collections.append(all, reply) or reply
   end
   return all
 end

@@ -1,5 +1,6 @@
 -- Copies and compares one key, in pieces. These functions run in a coroutine of rounds.each, and
 -- may raise a problem.
+local collections = require "moonclave.cli.base.collections"
 local groups = require "moonclave.cli.redis.groups"
 local rounds = require "moonclave.cli.redis.rounds"
 
@@ -25,14 +26,6 @@ local function size_of(value)
     bytes = bytes + size_of(value[i])
   end
   return bytes
-end
-
-local function is_equal(a, b)
-  if type(a) ~= "table" or type(b) ~= "table" or #a ~= #b then return a == b end
-  for i = 1, #a do
-    if not is_equal(a[i], b[i]) then return false end
-  end
-  return true
 end
 
 -- ---- reading ----
@@ -252,7 +245,7 @@ end
 local function has_same_sequence(source, target, name, kind)
   local next_theirs = items_of(target, name, kind)
   for item in items_of(source, name, kind) do
-    if not is_equal(item, next_theirs()) then return false end
+    if not collections.equal(item, next_theirs()) then return false end
   end
   return next_theirs() == nil
 end

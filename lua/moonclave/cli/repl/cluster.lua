@@ -3,6 +3,7 @@
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
+local collections = require "moonclave.cli.base.collections"
 local exec = require "moonclave.cli.exec"
 local fail = require "moonclave.cli.base.errors".fail
 local help = require "moonclave.cli.repl.help"
@@ -44,10 +45,8 @@ end
 
 -- Asks every member, and returns a row for each.
 local function health_rows(session, members)
-  local rows, says, furthest, addresses = {}, {}, 0, {}
-  for i, member in ipairs(members) do
-    addresses[i] = member.address
-  end
+  local rows, says, furthest = {}, {}, 0
+  local addresses = collections.pluck(members, "address")
   local responses = session.client:ask_each(addresses, "status", RESPONSE_S)
   local healths = session.client:ask_each(addresses, "health", RESPONSE_S)
   for i, member in ipairs(members) do
@@ -218,7 +217,7 @@ function M.install(session, env)
     end
     local report = health.examine(session)
     local problems = health.problem_lines(report, 'help "troubleshoot"')
-    table.move(problems, 1, #problems, #remarks + 1, remarks)
+    collections.append(remarks, problems)
     session:hint(rows, { columns = HEALTH_COLUMNS, note = report.text, remarks = remarks })
     return rows
   end

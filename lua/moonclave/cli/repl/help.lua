@@ -1,5 +1,6 @@
 -- The help texts: a row for each function and command of the REPL. Help for the app's commands and
 -- queries comes from the node.
+local collections = require "moonclave.cli.base.collections"
 local printer = require "moonclave.cli.printer"
 
 local M = {}
@@ -636,20 +637,11 @@ function M.topic(name, app, width)
 end
 
 function M.topics(app)
-  local names = { "repl" }
-  for _, row in ipairs(M.functions) do
-    names[#names + 1] = row[1]
-  end
-  for _, list_of in ipairs {
-    app and app.commands or {},
-    app and app.queries or {},
-    app and app.workflows and app.workflows.modules or {},
-  } do
-    for _, name in ipairs(list_of) do
-      names[#names + 1] = name
-    end
-  end
-  return names
+  local names = collections.append({ "repl" }, collections.pluck(M.functions, 1))
+  if not app then return names end
+  collections.append(names, app.commands)
+  collections.append(names, app.queries)
+  return collections.append(names, app.workflows and app.workflows.modules)
 end
 
 return M

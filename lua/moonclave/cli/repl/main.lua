@@ -2,6 +2,7 @@
 -- or a pipe.
 local batch = require "moonclave.cli.repl.batch"
 local cluster = require "moonclave.cli.cluster"
+local collections = require "moonclave.cli.base.collections"
 local follower = require "moonclave.cli.repl.follower"
 local moonclave = require "moonclave"
 local sessions = require "moonclave.cli.repl.session"
@@ -16,11 +17,7 @@ local SOCKET = "control.sock"
 -- the second result is the control socket.
 local function parse_target(where)
   if not where:find "/" and where:find ":%d+$" then
-    local list = {}
-    for address in where:gmatch "[^,%s]+" do
-      list[#list + 1] = address
-    end
-    return list
+    return collections.matches(where, "[^,%s]+")
   end
   local path = where:gsub("^unix:", "")
   if not path:find "%.sock$" then path = path:gsub("/+$", "") .. "/" .. SOCKET end

@@ -2,6 +2,7 @@
 -- process that runs the nodes does the work (../nodes/faults.lua).
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
+local collections = require "moonclave.cli.base.collections"
 local fail = require "moonclave.cli.base.errors".fail
 local help = require "moonclave.cli.repl.help"
 local mailboxes = require "moonclave.cli.nodes.mailbox"
@@ -136,7 +137,7 @@ function M.install(session, env, folder)
   function env.reset() ask("reset", {}) end
 
   session.local_addresses = session.addresses
-  table.move(ROWS, 1, #ROWS, #help.functions + 1, help.functions)
+  collections.append(help.functions, ROWS)
 end
 
 return M

@@ -9,6 +9,7 @@
 -- session.is_inside is set, they run on the node whose control socket is attached (session.socket).
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
+local collections = require "moonclave.cli.base.collections"
 local errors = require "moonclave.cli.base.errors"
 local functions = require "moonclave.cli.repl.cluster"
 local help = require "moonclave.cli.repl.help"
@@ -58,10 +59,6 @@ local function new_environment()
     "tostring",
     "type",
     "xpcall",
-  } do
-    env[name] = _G[name]
-  end
-  for _, name in ipairs {
     "coroutine",
     "debug",
     "io",
@@ -169,14 +166,10 @@ function session.new(options)
   functions.install(self, env)
   state.install(self, env)
   if options.nodes then require "moonclave.cli.repl.nodes".install(self, env, options.nodes) end
-  for name, f in pairs(state.ranges) do
-    fallbacks[name] = f
-  end
+  collections.merge(fallbacks, state.ranges)
   env.shell, env.command, env.query = self.shell, {}, {}
-  self.reserved = {} -- the globals of Lua and of the REPL, before the app's names replace any
-  for name, value in pairs(env) do
-    self.reserved[name] = value
-  end
+  -- The globals of Lua and of the REPL, before the app's names replace any.
+  self.reserved = collections.merge({}, env)
   env.repl = setmetatable({}, { __index = self.reserved })
   for name, value in pairs(fallbacks) do
     if self.reserved[name] == nil then env.repl[name] = value end
@@ -204,10 +197,8 @@ end
 -- Sends a command with a new idempotency key, so that it is applied once even if it is retried.
 function session:command(name, arguments, options)
   self.commands_sent = self.commands_sent + 1
-  local given = { key = self.tag .. self.commands_sent, user = self.user }
-  for key, value in pairs(options or {}) do
-    given[key] = value
-  end
+  local given =
+    collections.merge({ key = self.tag .. self.commands_sent, user = self.user }, options)
   local result, err
   arguments = state.plain(arguments)
   if self.target then
@@ -226,10 +217,7 @@ end
 
 function session:query(name, arguments, options)
   self.lacks_result = false
-  local given = { node = self.target, user = self.user }
-  for key, value in pairs(options or {}) do
-    given[key] = value
-  end
+  local given = collections.merge({ node = self.target, user = self.user }, options)
   local result, err = self.client:query(name, state.plain(arguments), given)
   if err then raise(err) end
   local declared = self.app_known and self.app_known.sql
@@ -491,9 +479,7 @@ function session:error_fields(problem)
   local err = problem.err
   local fields = {}
   if type(err) == "table" and err.code ~= nil then
-    for key, value in pairs(err) do
-      fields[key] = value
-    end
+    collections.merge(fields, err)
     fields.message = fields.message or tostring(err.code)
   else
     fields.code, fields.message = "lua_error", (self:explain(problem))

@@ -1,5 +1,6 @@
 -- SQL that is typed at the prompt: tells it from Lua, finds its end, completes its names, and
 -- describes tables. A `schema` is a map of tables by name (src/rows/schema.h).
+local collections = require "moonclave.cli.base.collections"
 local contents_of = require "moonclave.sandbox.indexes".contents_of
 local describe_search = require "moonclave.sandbox.indexes".describe_search
 local printer = require "moonclave.cli.printer"
@@ -125,8 +126,7 @@ function M.columns_of(statement, rows)
       columns[#columns + 1], present[name] = name, nil
     end
   end
-  local rest = printer.sorted_keys(present)
-  return table.move(rest, 1, #rest, #columns + 1, columns)
+  return collections.append(columns, printer.sorted_keys(present))
 end
 
 -- Returns the word before the cursor, and the names that could stand there. These are the tables
@@ -148,9 +148,7 @@ function M.candidates(schema, text, cursor)
   local names = {}
   for _, name in ipairs(mentioned[1] and mentioned or tables) do
     if not qualifier then names[#names + 1] = name end
-    for _, column in ipairs(schema[name].columns) do
-      names[#names + 1] = column.name
-    end
+    collections.append(names, collections.pluck(schema[name].columns, "name"))
   end
   return word, names
 end

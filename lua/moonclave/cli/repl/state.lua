@@ -3,6 +3,7 @@
 -- (src/server/browse.c).
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
+local collections = require "moonclave.cli.base.collections"
 local core = require "moonclave.simcore"
 local fail = require "moonclave.cli.base.errors".fail
 local json = require "moonclave.json"
@@ -190,10 +191,8 @@ end
 -- Returns up to 200 keys of the table at a path such as "state.items", limited to identifiers that
 -- begin with `prefix`. The timeout is short, because this is used for Tab completion.
 function M.names_at(session, text, prefix)
-  local path, list = {}, {}
-  for key in text:gmatch "%.([^.]+)" do
-    path[#path + 1] = key
-  end
+  local list = {}
+  local path = collections.matches(text, "%.([^.]+)")
   local response = session.client:rpc(
     "state/page",
     { path = path, prefix = prefix, limit = 200 },

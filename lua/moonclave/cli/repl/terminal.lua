@@ -1,6 +1,7 @@
 -- The REPL at a terminal: reads inputs, runs them and shows the results. The prompt follows the
 -- leader meanwhile.
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local commands = require "moonclave.cli.repl.commands"
 local completer = require "moonclave.cli.editor.completer"
 local confirm = require "moonclave.cli.base.prompt".confirm
@@ -270,12 +271,8 @@ local function context_of(console)
       return declared and argument == "id" and workflows.ids(session, app, name, prefix, IDS_S)
     end,
     ids = function()
-      local members, ids =
-        session.client:members { timeout = IDS_S } or console.follower.members, {}
-      for i, member in ipairs(members) do
-        ids[i] = member.id
-      end
-      return ids
+      local members = session.client:members { timeout = IDS_S } or console.follower.members
+      return collections.pluck(members, "id")
     end,
   }
 end

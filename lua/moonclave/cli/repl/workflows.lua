@@ -1,6 +1,7 @@
 -- Displays workflows in the REPL. The functions are those of the app's module, and return its
 -- answers unchanged; this file only formats the answers. `app` is the answer of the RPC method
 -- `app`.
+local collections = require "moonclave.cli.base.collections"
 local printer = require "moonclave.cli.printer"
 
 local M = {}
@@ -12,8 +13,8 @@ local APP_S = 2.0 -- how long to wait for the app's lines; then the last known o
 -- other.
 local function split(app, name)
   local module, own = name:match "^(.-)%.(.+)$"
-  for _, one in ipairs(app.workflows and app.workflows.modules or {}) do
-    if one == module then return module, own end
+  if collections.contains(app.workflows and app.workflows.modules, module) then
+    return module, own
   end
 end
 
@@ -80,10 +81,7 @@ local function list_text(module, app, query, page, style)
     width = style.width,
   }) or "no workflows"
   if not page.after then return text end
-  local rest = {}
-  for name, value in pairs(query) do
-    rest[name] = value
-  end
+  local rest = collections.merge({}, query)
   rest.after = page.after
   return ("%s\nnext page: %s.list%s"):format(
     text,

@@ -18,6 +18,7 @@
 local archive = require "moonclave.archive"
 local btrees = require "moonclave.cli.rows.btrees"
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local fail = require "moonclave.cli.base.errors".fail
 local record_sets = require "moonclave.cli.rows.records"
 local row_formats = require "moonclave.rows"
@@ -167,9 +168,7 @@ local function read_frames(wal)
     local number, pages_after_commit = (">I4I4"):unpack(frame)
     open[number] = offset + FRAME_HEAD_BYTES
     if pages_after_commit > 0 then
-      for page, at in pairs(open) do
-        frames[page] = at
-      end
+      collections.merge(frames, open)
       open = {}
     end
   end

@@ -21,6 +21,7 @@
 -- A row that is found nowhere gets a placeholder with a negative `_number`, which later entries
 -- replace or delete like any row. The placeholders that remain are exactly the lost rows.
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local databases = require "moonclave.cli.rows.database"
 local lookups = require "moonclave.cli.rows.lookups"
 local printer = require "moonclave.cli.printer"
@@ -452,9 +453,7 @@ function M.build(plan, scratch)
     records = {},
     unfilled = {},
   }
-  for index, record in pairs(plan.records) do
-    job.records[index] = record
-  end
+  collections.merge(job.records, plan.records)
   local function replay(to)
     local done, err = pcall(
       plan.sources.replay,
@@ -479,7 +478,7 @@ function M.build(plan, scratch)
     replay(file.at)
     local differs = file.hash and file.hash ~= job.replica:hash()
     if differs and plan.uncertain then -- The file has the true rows, and the replay has not.
-      table.move(job.added, 1, #job.added, #job.old_files + 1, job.old_files)
+      collections.append(job.old_files, job.added)
       begin(job)
       add_file(job, file)
     elseif differs then

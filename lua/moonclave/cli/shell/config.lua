@@ -1,5 +1,6 @@
 -- Reads a node's config file: a Lua file that returns a table. The file is meant as data: it runs
 -- once, with string, table, math and os.getenv, and its steps are limited.
+local collections = require "moonclave.cli.base.collections"
 local errors = require "moonclave.cli.base.errors"
 local credentials = require "moonclave.cli.client.credentials"
 
@@ -34,10 +35,7 @@ local function environment()
     globals[name] = _G[name]
   end
   for _, name in ipairs { "string", "table", "math" } do
-    globals[name] = {}
-    for key, value in pairs(_G[name]) do
-      globals[name][key] = value
-    end
+    globals[name] = collections.merge({}, _G[name])
   end
   globals._G = globals
   return globals

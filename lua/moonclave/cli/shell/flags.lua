@@ -15,6 +15,7 @@
 --   list       true if the flag may be repeated; its value is then a list
 --   missing    the error message for a flag without its value
 --   hidden     true if the help does not show the flag
+local collections = require "moonclave.cli.base.collections"
 local errors = require "moonclave.cli.base.errors"
 local program = require "moonclave.program"
 
@@ -67,13 +68,11 @@ local function is_setting(command, name)
 end
 
 local function unknown(name, command, flag)
-  local names = {}
-  for i, row in ipairs(command.flags or {}) do
-    names[i] = row[1]
-  end
-  for _, row in ipairs(command.settings and program.settings() or {}) do
-    names[#names + 1] = row.name
-  end
+  local names = collections.pluck(command.flags or {}, 1)
+  collections.append(
+    names,
+    collections.pluck(command.settings and program.settings() or {}, "name")
+  )
   local bare = flag:gsub("^%-+", "")
   local meant = program.nearest(bare:match "^[^=]*", names)
   if bare == flag then flag = "--" .. flag end
@@ -89,9 +88,7 @@ local function value_of(row, text)
     if text == "false" then return false end
     usage("--%s=%s: must be true or false, or have no value", row[1], text)
   end
-  for _, word in ipairs(row.one_of or {}) do
-    if word == text then return text end
-  end
+  if collections.contains(row.one_of, text) then return text end
   if row.one_of then
     usage("--%s %s: must be %s", row[1], text:sub(1, 32), table.concat(row.one_of, " or "))
   end

@@ -1,6 +1,7 @@
 -- The cluster (../cluster.lua) of a command in a shell. It connects to one of the addresses in
 -- --addr, and asks the user for confirmation if there is a terminal.
 local cluster = require "moonclave.cli.cluster"
+local collections = require "moonclave.cli.base.collections"
 local errors = require "moonclave.cli.base.errors"
 local fail = require "moonclave.cli.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
@@ -82,10 +83,7 @@ function terminal.alone(options) return setmetatable({ json = options.json }, te
 -- Connects to the cluster. `options` are the command's: addr, json, timeout and, if it has that
 -- flag, yes.
 function terminal.connect(options)
-  local addresses = {}
-  for address in options.addr:gmatch "[^,%s]+" do
-    addresses[#addresses + 1] = address
-  end
+  local addresses = collections.matches(options.addr, "[^,%s]+")
   if not addresses[1] then fail("usage", "--addr: no address given") end
   local client, address = open_any(addresses)
   return setmetatable({

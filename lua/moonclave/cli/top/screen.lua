@@ -1,5 +1,6 @@
 -- The screen of `moonclave top`: draws the cluster, and reads keys. Each frame is written in one
 -- piece, to avoid flicker.
+local collections = require "moonclave.cli.base.collections"
 local format = require "moonclave.cli.base.format"
 local tty = require "moonclave.tty"
 local view = require "moonclave.cli.shell.view"
@@ -259,10 +260,7 @@ function screen:draw(top, question)
   draw_head(self, top)
   draw_nodes(self, top)
   if top.nodes[top.selected] then draw_chosen(self, top.nodes[top.selected]) end
-  local message = {}
-  for text in (top.message or ""):gmatch "[^\n]+" do
-    message[#message + 1] = text
-  end
+  local message = collections.matches(top.message or "", "[^\n]+")
   draw_app(self, top, EVENT_ROWS + #message)
   draw_events(self, top, message)
   while #self.lines < self.limit do

@@ -1,5 +1,7 @@
 -- Tracks the expectations of the remaining operations: the values that they must find, must not
 -- find, and can still produce. The search in linearizable.lua uses this to skip hopeless orders.
+local collections = require "moonclave.cli.base.collections"
+
 local M = {}
 
 local NOTHING = {} -- stands for nil where a table's key is needed
@@ -63,7 +65,7 @@ end
 ---@param unknown moonclave.operation[]  of unknown outcome
 function M.new(completed, unknown)
   local ops = table.move(completed, 1, #completed, 1, {})
-  table.move(unknown, 1, #unknown, #ops + 1, ops)
+  collections.append(ops, unknown)
 
   local finds, misses = {}, {} -- of each operation: the value it must find, or must not
   local begins = {} -- for each value: its prefixes

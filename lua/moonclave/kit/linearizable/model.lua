@@ -10,6 +10,7 @@
 --   * queries and rejected commands change nothing, so they are taken as soon as they fit;
 --   * an operation with an unknown outcome is taken last, and only if it changes the state;
 --   * among equal operations with unknown outcomes, only the oldest is tried.
+local collections = require "moonclave.cli.base.collections"
 local names = require "moonclave.cli.base.names"
 local searches = require "moonclave.kit.linearizable.search"
 local values = require "moonclave.kit.linearizable.values"
@@ -122,10 +123,7 @@ local function normal(op)
     error("an operation is a command or a query: " .. tostring(kind), 0)
   end
   if outcome == "failed" or (outcome == "unknown" and kind == "query") then return nil end
-  local copy = {}
-  for name, value in pairs(op) do
-    copy[name] = value
-  end
+  local copy = collections.merge({}, op)
   copy.kind, copy.outcome = kind, outcome
   if outcome == "unknown" then
     copy.unknown, copy.returned, copy.result, copy.error = true, nil, nil, nil
@@ -248,7 +246,7 @@ end
 -- are compared as text, or by the model's `hash` and `equal`.
 local function memory(model)
   local seen = {}
-  local equal = model.equal or values.equal
+  local equal = model.equal or collections.equal
   return function(done, state)
     if not model.hash and not model.equal then
       local text = done .. "|" .. values.text(state)
@@ -283,7 +281,7 @@ end
 
 -- Returns true; or false and an explanation; or nil and a text if the search took too long.
 local function search(model, key, completed, unknown, steps_max)
-  local equal = model.equal or values.equal
+  local equal = model.equal or collections.equal
   local found, best = searches.run(completed, unknown, {
     state = first_state(model),
     observes = observes,

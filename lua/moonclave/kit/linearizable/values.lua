@@ -1,5 +1,7 @@
--- Helpers for plain Lua values in the model checker: copying, comparison, a canonical string for
+-- Helpers for plain Lua values in the model checker: copying, a canonical string for
 -- use as a table key, and a readable string.
+local collections = require "moonclave.cli.base.collections"
+
 local M = {}
 
 local KINDS =
@@ -18,14 +20,7 @@ end
 
 ---Returns the table's keys, sorted.
 ---@param t table
-function M.keys(t)
-  local keys = {}
-  for key in pairs(t) do
-    keys[#keys + 1] = key
-  end
-  table.sort(keys, before)
-  return keys
-end
+function M.keys(t) return collections.keys(t, before) end
 
 ---Returns a deep copy.
 function M.copy(value)
@@ -35,19 +30,6 @@ function M.copy(value)
     copy[key] = M.copy(inner)
   end
   return copy
-end
-
----Returns true if two values are deeply equal. As in Lua, 1 equals 1.0.
-function M.equal(a, b)
-  if a == b then return true end
-  if type(a) ~= "table" or type(b) ~= "table" then return false end
-  for key, value in pairs(a) do
-    if not M.equal(value, b[key]) then return false end
-  end
-  for key in pairs(b) do
-    if a[key] == nil then return false end
-  end
-  return true
 end
 
 local function write(value, out, depth)

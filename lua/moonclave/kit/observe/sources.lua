@@ -3,6 +3,7 @@
 -- A file has `path` and `lines`, the list of its lines. A file that is not a part of the app, such
 -- as the text of a `load`, has no lines. A function has `file`, `defined` (its first line; 0: the
 -- main chunk), `name` and `place`.
+local collections = require "moonclave.cli.base.collections"
 local fsm = require "moonclave.fsm"
 
 local M = {}
@@ -40,13 +41,7 @@ function M.of(bundle)
 end
 
 -- Returns a copy of a result of M.of that has one more file.
-function M.with(app, path, text)
-  local all = { [path] = file_of(path, text) }
-  for other, file in pairs(app) do
-    all[other] = file
-  end
-  return all
-end
+function M.with(app, path, text) return collections.merge({ [path] = file_of(path, text) }, app) end
 
 -- Returns a file without lines.
 function M.unknown(path) return file_of(path) end

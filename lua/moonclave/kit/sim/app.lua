@@ -4,6 +4,7 @@
 --
 -- sim.lua is loaded again for each run, so that its variables start fresh. It is ordinary Lua with
 -- all libraries, and `require` finds files in its folder, and the rocks in lua_modules.
+local collections = require "moonclave.cli.base.collections"
 local fields = require "moonclave.kit.sim.fields"
 local fsm = require "moonclave.fsm"
 local model_checker = require "moonclave.kit.linearizable.model"
@@ -222,10 +223,7 @@ end
 -- Checks a table of argument generators. Each must be named after a request that the app serves.
 local function check_served(where, t, served)
   check_functions(where, t)
-  local known = {}
-  for _, name in ipairs(served) do
-    known[name] = true
-  end
+  local known = collections.set(served)
   for name in pairs(t) do
     if not known[name] then
       error(

@@ -8,6 +8,7 @@
 local app_health = require "moonclave.node.monitor.app"
 local apps = require "moonclave.kit.sim.app"
 local callers = require "moonclave.kit.sim.callers"
+local collections = require "moonclave.cli.base.collections"
 local core = require "moonclave.simcore"
 local errors = require "moonclave.cli.base.errors"
 local fronts = require "moonclave.kit.sim.front"
@@ -467,10 +468,7 @@ end
 ---@return table? report
 ---@return moonclave.error? err
 function cluster:exec(code, options)
-  local request = { code = code }
-  for name, value in pairs(options or {}) do
-    request[name] = value
-  end
+  local request = collections.merge({ code = code }, options)
   return self:command("$exec", request, { caller = { role = "admin", name = "test" } })
 end
 
@@ -638,7 +636,7 @@ function cluster:history()
   for i, op in ipairs(self.operations) do
     history[i] = op
   end
-  table.move(self.served, 1, #self.served, #history + 1, history)
+  collections.append(history, self.served)
   return history
 end
 

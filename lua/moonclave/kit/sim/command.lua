@@ -1,6 +1,7 @@
 -- `moonclave sim`: runs seeds of an app on every core, and shrinks the first failure.
 -- command/sim.lua reads the flags and calls main.
 local apps = require "moonclave.kit.sim.app"
+local collections = require "moonclave.cli.base.collections"
 local core = require "moonclave.simcore"
 local coverages = require "moonclave.kit.observe.coverage"
 local format = require "moonclave.cli.base.format"
@@ -190,10 +191,7 @@ local function story_of(options, app, run, jobs, failing)
   if options.no_shrink or options.replay then
     -- There is no result yet if the process was aborted.
     if failing.result.violation.invariant == "process_ended" then
-      local again = { seed = failing.seed }
-      for name, value in pairs(run) do
-        again[name] = value
-      end
+      local again = collections.merge({ seed = failing.seed }, run)
       failing.result = pool.run(app, again) or failing.result
     end
     return { trim = run.trim, result = failing.result, runs = 0 }

@@ -6,6 +6,7 @@
 -- A policy cannot see the state machine, so the nodes run an empty one, whose idle time is skipped.
 -- No event takes away the majority, because a policy runs only on a leader.
 local clusters = require "moonclave.kit.sim.cluster"
+local collections = require "moonclave.cli.base.collections"
 local complete_view = require "moonclave.node.policy.view"
 local fsm = require "moonclave.fsm"
 local names = require "moonclave.cli.base.names"
@@ -115,10 +116,8 @@ end
 
 -- Returns whether a majority of the voters works without these nodes.
 local function can_spare(self, nodes)
-  local gone, voters, left = {}, 0, 0
-  for _, name in ipairs(nodes) do
-    gone[name] = true
-  end
+  local voters, left = 0, 0
+  local gone = collections.set(nodes)
   for name, role in pairs(self.cluster:roles()) do
     if role == "voter" then
       voters = voters + 1
@@ -340,9 +339,7 @@ local function start(self, bundle, seed, random, record)
     -- The real election timeout decides when a member is unhealthy. Few heartbeats save time.
     settings = { election_timeout_ms = 1000, heartbeat_ms = 333 },
   }
-  for name, value in pairs(self.scenario.settings or {}) do
-    options.settings[name] = value
-  end
+  collections.merge(options.settings, self.scenario.settings)
   self.cluster = clusters.create(fsm.bundle(policy_only(bundle)), #options.labels, options, {
     view = function(view, actions) observe(self, view, actions) end,
     moment = record and function(...) record:moment(...) end,

@@ -6,6 +6,7 @@
 --
 -- Keys, errors and log lines of the run are untrusted text. They are escaped, as HTML or within
 -- JSON, and the page's script inserts them only as text.
+local collections = require "moonclave.cli.base.collections"
 local fsm = require "moonclave.fsm"
 
 local M = {}
@@ -60,12 +61,7 @@ local function json(value)
     end
     return "[" .. table.concat(parts, ",") .. "]"
   end
-  local names = {}
-  for name in pairs(value) do
-    names[#names + 1] = name
-  end
-  table.sort(names)
-  for i, name in ipairs(names) do
+  for i, name in ipairs(collections.keys(value)) do
     parts[i] = json_string(name) .. ":" .. json(value[name])
   end
   return "{" .. table.concat(parts, ",") .. "}"

@@ -1,6 +1,7 @@
 -- Runs many seeds in child processes, one for each core. If an assert aborts a process, only that
 -- seed fails, with the violation "process_ended".
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local core = require "moonclave.simcore"
 local seeds = require "moonclave.kit.sim.seed"
 local tallies = require "moonclave.kit.sim.tally"
@@ -26,10 +27,7 @@ local function start_list(app, list, from, stride, wanted)
   return process.start(function(send)
     for i = from, #list, stride do
       send(core.pack { begins = i })
-      local given = {}
-      for name, value in pairs(list[i]) do
-        given[name] = value
-      end
+      local given = collections.merge({}, list[i])
       given.report = function(what) send(core.pack(what)) end
       local fine, result = pcall(seeds.run, app, given)
       if fine and wanted(result) then
@@ -79,11 +77,7 @@ function M.first(app, list, jobs, wanted, deadline)
       { child = start_list(app, list, i, jobs, wanted), at = i, strikes = {}, asks = {} }
   end
   while #running > 0 do
-    local handles = {}
-    for i, job in ipairs(running) do
-      handles[i] = job.child
-    end
-    process.wait(handles, 0.2)
+    process.wait(collections.pluck(running, "child"), 0.2)
     for i = #running, 1, -1 do
       local job = running[i]
       local before = job.at
@@ -143,10 +137,7 @@ local function start_job(app, search, from)
     child = process.start(function(send)
       for seed = from, search.last, search.jobs do
         send(core.pack { begins = seed })
-        local options = { seed = seed }
-        for name, value in pairs(search.options) do
-          options[name] = value
-        end
+        local options = collections.merge({ seed = seed }, search.options)
         local fine, result = pcall(run_counted, app, options, search.coverage)
         if not fine then
           send(core.pack { problem = tostring(result) })
@@ -239,11 +230,7 @@ function M.search(app, search, progress)
     return search.all or #state.violations == 0 or seed < state.violations[1].seed
   end
   while #jobs > 0 do
-    local list = {}
-    for i, job in ipairs(jobs) do
-      list[i] = job.child
-    end
-    process.wait(list, 0.2)
+    process.wait(collections.pluck(jobs, "child"), 0.2)
     state.seconds = channel.clock() - began
     local out_of_time = search.seconds and state.seconds >= search.seconds
     for i = #jobs, 1, -1 do

@@ -1,4 +1,6 @@
 -- The random generator for an app's sim.lua. The same seed gives the same numbers on every machine.
+local collections = require "moonclave.cli.base.collections"
+
 local M = {}
 
 local KEYS = { "a", "b", "c", "d", "e", "f", "g", "h" }
@@ -78,11 +80,7 @@ function random:reseed(seed) self.state = seed end
 ---Returns a random element of the list, with a probability proportional to its `weight`.
 ---@param list { weight: number }[] The tables to choose from, each with a `weight` field.
 function random:weighted(list)
-  local weights = 0
-  for _, one in ipairs(list) do
-    weights = weights + one.weight
-  end
-  local at = self() * weights
+  local at = self() * collections.sum(list, "weight")
   for _, one in ipairs(list) do
     at = at - one.weight
     if at < 0 then return one end

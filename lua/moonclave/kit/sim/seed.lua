@@ -4,6 +4,7 @@
 -- If the app has a membership policy, a run of membership.lua comes first. A trim that was shrunk
 -- from one of the two runs selects that run.
 local callers = require "moonclave.kit.sim.callers"
+local collections = require "moonclave.cli.base.collections"
 local membership = require "moonclave.kit.sim.membership"
 local records = require "moonclave.kit.sim.record"
 local trims = require "moonclave.kit.sim.trim"
@@ -54,10 +55,7 @@ end
 -- Calls report() for each fault and request, except for requests that are left out of the run.
 local function report_live(given, report)
   local struck, next_request, number = given.struck, given.next, 0
-  local made = {}
-  for _, one in ipairs(given.asks or {}) do
-    made[one] = true
-  end
+  local made = collections.set(given.asks)
   function given.struck(...)
     struck(...)
     local at, kind, time_us, what = ...

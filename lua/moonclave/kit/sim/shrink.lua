@@ -3,9 +3,11 @@
 -- removes single faults and requests (Zeller and Hildebrandt's ddmin). Attempts run in child
 -- processes, several at a time, since each may be aborted.
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local membership = require "moonclave.kit.sim.membership"
 local pool = require "moonclave.kit.sim.pool"
 local trims = require "moonclave.kit.sim.trim"
+local words = require "moonclave.kit.sim.words"
 
 local M = {}
 
@@ -15,10 +17,7 @@ shrinker.__index = shrinker
 local function out_of_time(self) return channel.clock() >= self.deadline end
 
 local function run_options(self, trim)
-  local options = { seed = self.seed, trim = trim }
-  for name, value in pairs(self.options) do
-    options[name] = value
-  end
+  local options = collections.merge({ seed = self.seed, trim = trim }, self.options)
   options.trim = trim
   return options
 end
@@ -77,12 +76,7 @@ local function fewer_nodes(self)
 end
 
 local function fewer_clients(self)
-  local candidates, clients, count = {}, {}, 0
-  for _, ask in ipairs(self.best.result.asks or {}) do
-    if not clients[ask.client] then
-      clients[ask.client], count = true, count + 1
-    end
-  end
+  local candidates, count = {}, words.client_count(self.best.result.asks or {})
   for _, fewer in ipairs { 1, 2, 4, 8 } do
     if fewer < count then
       candidates[#candidates + 1] = with(self, function(trim) trim.clients = fewer end)
@@ -117,16 +111,8 @@ local function shorter(self)
   end
 end
 
-local function set_of(list)
-  local set = {}
-  for _, name in ipairs(list) do
-    set[name] = true
-  end
-  return set
-end
-
 local function all_of(self, field, list)
-  return try(self, { with(self, function(trim) trim[field] = set_of(list) end) })
+  return try(self, { with(self, function(trim) trim[field] = collections.set(list) end) })
 end
 
 -- Tries to remove all disturbances except the deploy of the next version, which is the likely

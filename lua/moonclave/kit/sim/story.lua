@@ -1,5 +1,6 @@
 -- The report of a failing seed: the invariant, the schedule, and the command that repeats exactly
 -- this run.
+local collections = require "moonclave.cli.base.collections"
 local format = require "moonclave.cli.base.format"
 local trims = require "moonclave.kit.sim.trim"
 local words = require "moonclave.kit.sim.words"
@@ -69,9 +70,7 @@ function M.lines(failing, found, options)
     )
   end
   lines[#lines + 1] = "schedule:"
-  for _, line in ipairs(words.schedule(found.result)) do
-    lines[#lines + 1] = line
-  end
+  collections.append(lines, words.schedule(found.result))
   if found.result.violation.detail ~= violation.detail then
     lines[#lines + 1] = indent(found.result.violation.detail)
   end

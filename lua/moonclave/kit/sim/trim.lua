@@ -12,6 +12,7 @@
 --   events         runs only the test of the membership policy, and keeps only these of its events
 --
 -- `all` and `none` may replace a list.
+local collections = require "moonclave.cli.base.collections"
 local core = require "moonclave.simcore"
 local names = require "moonclave.cli.base.names"
 
@@ -33,14 +34,7 @@ M.fault_names, M.calm_names = core.faults(), core.calms()
 function M.copy(trim)
   local copy = {}
   for name, value in pairs(trim) do
-    if type(value) == "table" then
-      local inner = {}
-      for key, one in pairs(value) do
-        inner[key] = one
-      end
-      value = inner
-    end
-    copy[name] = value
+    copy[name] = type(value) == "table" and collections.merge({}, value) or value
   end
   return copy
 end
@@ -141,10 +135,8 @@ local function parse_numbers(text, field)
 end
 
 local function parse_set(text, known, field)
-  local set, is_known = {}, {}
-  for _, name in ipairs(known) do
-    is_known[name] = true
-  end
+  local set = {}
+  local is_known = collections.set(known)
   if text == "all" then return is_known end
   for name in text:gmatch "[^,]+" do
     if not is_known[name] then
@@ -192,10 +184,8 @@ end
 ---@param list string
 ---@return table<string, true>
 function M.kinds_left_out(list)
-  local known, chosen, left_out, positive = {}, {}, {}, false
-  for _, name in ipairs(M.fault_names) do
-    known[name] = true
-  end
+  local chosen, left_out, positive = {}, {}, false
+  local known = collections.set(M.fault_names)
   for word in list:gmatch "[^,%s]+" do
     local minus, name = word:match "^(%-?)(.*)$"
     name = name:gsub("-", "_")

@@ -1,12 +1,22 @@
 -- Describes a run in words: faults and requests in the order of virtual time, similar requests in
 -- one line.
 local DIVERGED_AT = require "moonclave.cli.base.texts".DIVERGED_AT
+local collections = require "moonclave.cli.base.collections"
 local plural = require "moonclave.cli.base.format".plural
 local values = require "moonclave.kit.linearizable.values"
 
 local M = {}
 
 local SHORT = 12 -- at most this many lines of requests between two faults, or else a summary
+
+---Returns the number of different clients that have sent the requests.
+function M.client_count(asks)
+  local count = 0
+  for _ in pairs(collections.set(collections.pluck(asks, "client"))) do
+    count = count + 1
+  end
+  return count
+end
 
 ---Formats a virtual time in seconds, or in hours if it is long.
 function M.time(us)
@@ -57,13 +67,10 @@ end
 
 -- Summarizes requests, as in "43 x get, 12 x put by 3 clients".
 local function sums_of(asks)
-  local counts, list, clients, client_count = {}, {}, {}, 0
+  local counts, list, client_count = {}, {}, M.client_count(asks)
   for _, ask in ipairs(asks) do
     if not counts[ask.name] then list[#list + 1] = ask.name end
     counts[ask.name] = (counts[ask.name] or 0) + 1
-    if not clients[ask.client] then
-      clients[ask.client], client_count = true, client_count + 1
-    end
   end
   table.sort(list, function(a, b)
     if counts[a] ~= counts[b] then return counts[a] > counts[b] end

@@ -1,6 +1,7 @@
 -- Workflows in the simulator. The simulated clients start, signal and cancel workflows, and send
 -- the requests of unreliable workers (../sim/workers). guide/reference/testing.md describes the
 -- settings.
+local collections = require "moonclave.cli.base.collections"
 local crypto = require "moonclave.kit.sim.crypto"
 local fronts = require "moonclave.kit.sim.front"
 local history = require "moonclave.workflows.history"
@@ -99,10 +100,10 @@ local function actions_of(settings)
     ):format(what)
     error(problem, 0)
   end
-  local actions = settings.http and actions_of_api(settings.http, missing) or {}
-  for name, action in pairs(settings.actions or {}) do
-    actions[name] = action
-  end
+  local actions = collections.merge(
+    settings.http and actions_of_api(settings.http, missing) or {},
+    settings.actions
+  )
   return actions, function() return problem and error(problem, 0) end
 end
 

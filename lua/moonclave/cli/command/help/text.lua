@@ -1,5 +1,6 @@
 -- Makes the help texts from the commands' tables: the overview, the help of a command or group, and
 -- the settings.
+local collections = require "moonclave.cli.base.collections"
 local commands = require "moonclave.cli.command"
 local guide = require "moonclave.cli.docs.guide"
 local settings = require "moonclave.cli.command.help.settings"
@@ -68,7 +69,7 @@ function M.search(words, width, colours, how)
   if names[1] then
     lines[#lines + 1] = (lines[1] and "\n" or "") .. "Commands whose help has these words:"
   end
-  return lines[1] and table.concat(table.move(names, 1, #names, #lines + 1, lines), "\n")
+  return lines[1] and table.concat(collections.append(lines, names), "\n")
 end
 
 local function add_commands(lines, heading, names, prefix)

@@ -3,6 +3,7 @@
 -- folder, and the other nodes send it all data. If they may not have all data, the advice is to
 -- salvage it first. No step deletes a file.
 local cluster = require "moonclave.cli.cluster"
+local collections = require "moonclave.cli.base.collections"
 local fail = require "moonclave.cli.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local folders = require "moonclave.folders"
@@ -464,10 +465,8 @@ local function text_of(case, meaning, steps)
 end
 
 local function answer_of(case, meaning, steps)
-  local about, members, peers = case.about, {}, {}
-  for i, server in ipairs(about.servers) do
-    members[i] = server.id
-  end
+  local about, peers = case.about, {}
+  local members = collections.pluck(about.servers, "id")
   for i, peer in ipairs(case.peers) do
     local status = peer.status or {}
     peers[i] = {

@@ -1,6 +1,7 @@
 -- `moonclave repair recover` recovers only one survivor. The logs of several survivors may differ,
 -- and whichever became the leader would decide what is kept. The other survivors rejoin with empty
 -- folders.
+local collections = require "moonclave.cli.base.collections"
 local fail = require "moonclave.cli.base.errors".fail
 local folders = require "moonclave.folders"
 local moonclave = require "moonclave"
@@ -158,10 +159,7 @@ local COMPARE = [[
 ]]
 
 local function explain(about, others, compared)
-  local ids = {}
-  for i, server in ipairs(others) do
-    ids[i] = server.id
-  end
+  local ids = collections.pluck(others, "id")
   print(view.describe(about))
   print((CONSEQUENCES:gsub("$compare", compared and "" or COMPARE):gsub("$(%a+)", {
     id = about.id,

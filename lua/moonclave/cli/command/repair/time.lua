@@ -1,4 +1,5 @@
 local backups = require "moonclave.cli.backups"
+local collections = require "moonclave.cli.base.collections"
 local fail = require "moonclave.cli.base.errors".fail
 local format = require "moonclave.cli.base.format"
 local previews = require "moonclave.cli.archive.preview"
@@ -29,14 +30,6 @@ local function consequence(report)
   )
 end
 
-local function sum(counts)
-  local total = 0
-  for _, count in pairs(counts) do
-    total = total + count
-  end
-  return total
-end
-
 -- Prints what is due at `now_ms`, and returns the totals as a sentence. Only the state knows when
 -- keys and rows are due, so this downloads it. The rows themselves are counted by a node.
 local function count_overdue(cluster, now_ms)
@@ -51,8 +44,8 @@ local function count_overdue(cluster, now_ms)
   previews.describe_overdue(overdue, function(text, ...) cluster:print(text:format(...)) end)
   return ("This deletes %s and %s, and runs %s"):format(
     previews.plural(rows, "row"),
-    previews.plural(sum(overdue.expiries), "key"),
-    previews.plural(sum(overdue.timers), "timer")
+    previews.plural(collections.sum(overdue.expiries), "key"),
+    previews.plural(collections.sum(overdue.timers), "timer")
   )
 end
 

@@ -1,6 +1,7 @@
 -- A simulated process of api.lua, for the workers of seeded runs (runners.lua). It has coroutines
 -- that sleep on virtual time, and loads the same files as a node does: worker/attempts.lua and
 -- worker/runner. Each process has its own copies of them.
+local collections = require "moonclave.cli.base.collections"
 local json = require "moonclave.json"
 
 local M = {}
@@ -27,11 +28,8 @@ end
 
 -- The order of Lua's own `pairs` differs between runs, so a seed could not be repeated with it.
 local function sorted_pairs(subject)
-  local keys, position = {}, 0
-  for name in pairs(subject) do
-    keys[#keys + 1] = name
-  end
-  table.sort(keys, precedes)
+  local position = 0
+  local keys = collections.keys(subject, precedes)
   return function()
     repeat
       position = position + 1

@@ -1,0 +1,79 @@
+-- Functions on lists and maps that Lua's `table` library lacks.
+local M = {}
+
+-- Adds the items of `more`, which may be nil, to the end of `list`. Returns `list`.
+function M.append(list, more)
+  return more and table.move(more, 1, #more, #list + 1, list) or list
+end
+
+-- Sets the keys of `more`, which may be nil, in `map`. Returns `map`.
+function M.merge(map, more)
+  for key, value in pairs(more or {}) do
+    map[key] = value
+  end
+  return map
+end
+
+-- Returns a list with one field of each item. Items that lack the field are left out.
+function M.pluck(list, field)
+  local values = {}
+  for _, item in ipairs(list) do
+    values[#values + 1] = item[field]
+  end
+  return values
+end
+
+-- Returns a list of all matches of a pattern, or of its first capture.
+function M.matches(text, pattern)
+  local values = {}
+  for value in text:gmatch(pattern) do
+    values[#values + 1] = value
+  end
+  return values
+end
+
+-- Returns a table that maps each item of `list`, which may be nil, to true.
+function M.set(list)
+  local set = {}
+  for _, item in ipairs(list or {}) do
+    set[item] = true
+  end
+  return set
+end
+
+-- Returns true if `list`, which may be nil, has the item.
+function M.contains(list, item) return M.set(list)[item] == true end
+
+-- Returns the keys of a map, sorted by `<` or by the function `is_before`.
+function M.keys(map, is_before)
+  local keys = {}
+  for key in pairs(map) do
+    keys[#keys + 1] = key
+  end
+  table.sort(keys, is_before)
+  return keys
+end
+
+-- Returns the sum of the values of a list or map, or of one field of those values.
+function M.sum(values, field)
+  local total = 0
+  for _, value in pairs(values) do
+    total = total + (field and value[field] or value)
+  end
+  return total
+end
+
+-- Returns true if two values are deeply equal. As in Lua, 1 equals 1.0.
+function M.equal(a, b)
+  if a == b then return true end
+  if type(a) ~= "table" or type(b) ~= "table" then return false end
+  for key, value in pairs(a) do
+    if not M.equal(value, b[key]) then return false end
+  end
+  for key in pairs(b) do
+    if a[key] == nil then return false end
+  end
+  return true
+end
+
+return M
