@@ -1,7 +1,7 @@
 -- Formats values: as pretty Lua or as tables with aligned columns for people, as JSON for programs.
 -- Keys are sorted (integers, then strings), so that the same value always gives the same text.
 local channel = require "moonclave.channel"
-local errors = require "moonclave.cli.base.errors"
+local fail = require "moonclave.cli.base.errors".fail
 
 local null = channel.null
 
@@ -408,9 +408,7 @@ local function base64(bytes)
   )
 end
 
-local function not_json(what)
-  error(errors.new("bad_request", what .. " cannot be shown as JSON"), 0)
-end
+local function not_json(what) fail("bad_request", "%s cannot be shown as JSON", what) end
 
 local function json_string(text)
   local escaped = text:gsub(

@@ -45,12 +45,9 @@ function M.describe(schema)
     }
   end
   if not list[1] then
-    error(
-      errors.new(
-        "not_found",
-        "the app has no SQL tables: `moonclave help guide/sql` says how to declare them"
-      ),
-      0
+    errors.fail(
+      "not_found",
+      "the app has no SQL tables: `moonclave help guide/sql` says how to declare them"
     )
   end
   table.sort(list, function(a, b) return a.table < b.table end)
@@ -63,10 +60,7 @@ function M.schema(cluster, name)
   if not name or schema[name] then return schema end
   local names = next(schema) and table.concat(printer.sorted_keys(schema), ", ")
     or "no SQL tables"
-  error(
-    errors.new("not_found", ("there is no table %s: the app has %s"):format(name, names)),
-    0
-  )
+  errors.fail("not_found", "there is no table %s: the app has %s", name, names)
 end
 
 -- Returns the result of M.describe for the app's tables.

@@ -29,7 +29,6 @@
 -- A group is a table with `summary`, `help` and `subcommands`, the list of their names. If a group
 -- is `unstable`, so are its subcommands.
 local collections = require "moonclave.cli.base.collections"
-local errors = require "moonclave.cli.base.errors"
 local flags = require "moonclave.cli.shell.flags"
 local program = require "moonclave.program"
 
@@ -133,9 +132,7 @@ local function find_custom()
   local folder = os.getenv "MOONCLAVE_COMMANDS"
   if not folder or folder == "" then return custom end
   local files, why = program.folder(folder)
-  if not files then
-    error(errors.new("usage", ("MOONCLAVE_COMMANDS: %s: %s"):format(folder, why)), 0)
-  end
+  if not files then flags.usage("MOONCLAVE_COMMANDS: %s: %s", folder, why) end
   for _, file in ipairs(files) do
     local name = file:match "^(%a[%w-]*)%.lua$"
     if name and not collections.contains(BUILT_IN, name) then
@@ -153,7 +150,7 @@ local function load_custom(file)
     problem = file .. ": it must return a table with a function `run`"
   end
   if problem then
-    command = { summary = problem, run = function() error(errors.new("usage", problem), 0) end }
+    command = { summary = problem, run = function() flags.usage("%s", problem) end }
   end
   command.summary, command.usage = command.summary or file, command.usage or ""
   command.help, command.subcommands = command.help or command.summary, nil

@@ -1,3 +1,4 @@
+local fail = require "moonclave.cli.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local program = require "moonclave.program"
 
@@ -33,13 +34,11 @@ local TYPES = {
   "kit.linearizable.model",
 }
 
-local function fail(text, ...) error({ code = "io_error", message = text:format(...) }, 0) end
-
 local function make_folder(path)
   local made, why, number = program.make_folder(path)
   local exists = number == program.EEXIST
   if exists then flags.usage("%s exists already: choose another name, or remove it", path) end
-  if not made then fail("%s cannot be created: %s", path, why) end
+  if not made then fail("io_error", "%s cannot be created: %s", path, why) end
 end
 
 local function make_file(path, text)
@@ -54,7 +53,7 @@ local function make_file(path, text)
     file:close()
   end
   if not written then
-    fail("%s cannot be written: %s", path, why:match "[^:]+$":gsub("^ ", ""))
+    fail("io_error", "%s cannot be written: %s", path, why:match "[^:]+$":gsub("^ ", ""))
   end
 end
 

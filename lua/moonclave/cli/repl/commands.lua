@@ -1,19 +1,15 @@
 -- The commands that begin with a backslash. Each gets the console (of terminal.lua or batch.lua)
 -- and the rest of its line, and raises { code = "usage", message } if that is wrong.
 local describe = require "moonclave.cli.repl.sql".describe
-local errors = require "moonclave.cli.base.errors"
 local help = require "moonclave.cli.repl.help"
 local printer = require "moonclave.cli.printer"
 local reader = require "moonclave.cli.repl.reader"
 local sql = require "moonclave.cli.sql"
+local usage = require "moonclave.cli.shell.flags".usage
 
 local M = {}
 
 local commands = {}
-
-local function usage(text, ...)
-  error(errors.of { code = "usage", message = text:format(...) }, 0)
-end
 
 function commands.help(console, rest)
   local app = console.session:app()

@@ -1,11 +1,11 @@
 -- Interprets inputs from new users who do not yet know that the REPL is Lua, such as `exit`,
 -- `status`, `?` and `put a 1`. If the meaning is clear, the input is executed. Otherwise the error
 -- says how to write it.
-local errors = require "moonclave.cli.base.errors"
 local help = require "moonclave.cli.repl.help"
 local reader = require "moonclave.cli.repl.reader"
 local schema_of = require "moonclave.cli.sql".schema
 local sql = require "moonclave.cli.repl.sql"
+local usage = require "moonclave.cli.shell.flags".usage
 
 local M = {}
 
@@ -26,10 +26,6 @@ function M.ends(environment, text)
     and ENDS[word]
     and (call == "" or call == "()")
     and (before ~= "" or not lookup(environment, word))
-end
-
-local function usage(text, ...)
-  error(errors.of { code = "usage", message = text:format(...) }, 0)
 end
 
 local function needs_nothing(row) return row[2] == row[1] .. "()" or row[1] == "help" end

@@ -299,10 +299,7 @@ local function edit(text)
   })
   assert(assert(io.open(path, "w")):write(text, "\n")):close()
   if not os.execute(("%s %s"):format(editor_command(), format.shell_word(path))) then
-    error(
-      errors.new("command_failed", "the editor has failed: set EDITOR to choose another"),
-      0
-    )
+    errors.fail("command_failed", "the editor has failed: set EDITOR to choose another")
   end
   local saved <close> = assert(io.open(path))
   return (saved:read "a":gsub("%s+$", ""))

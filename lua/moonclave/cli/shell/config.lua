@@ -1,8 +1,8 @@
 -- Reads a node's config file: a Lua file that returns a table. The file is meant as data: it runs
 -- once, with string, table, math and os.getenv, and its steps are limited.
 local collections = require "moonclave.cli.base.collections"
-local errors = require "moonclave.cli.base.errors"
 local credentials = require "moonclave.cli.client.credentials"
+local fail = require "moonclave.cli.base.errors".fail
 
 local M = {}
 
@@ -61,7 +61,7 @@ end
 -- Returns the file's table. Errors name the file and the line.
 function M.read(path)
   local file, why = io.open(path)
-  if not file then error(errors.new("not_found", "cannot read the config file " .. why), 0) end
+  if not file then fail("not_found", "cannot read the config file %s", why) end
   local text = file:read "a" or ""
   file:close()
   local done, response = pcall(run, path)
@@ -74,9 +74,7 @@ function M.read(path)
       .. "table, and names the secret's file in secret_file"
     ):format(path)
   end
-  if not done then
-    error(errors.new("script_error", "the config file is not valid: " .. tostring(response)), 0)
-  end
+  if not done then fail("script_error", "the config file is not valid: %s", response) end
   return response
 end
 

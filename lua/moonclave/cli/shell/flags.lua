@@ -16,7 +16,7 @@
 --   missing    the error message for a flag without its value
 --   hidden     true if the help does not show the flag
 local collections = require "moonclave.cli.base.collections"
-local errors = require "moonclave.cli.base.errors"
+local fail = require "moonclave.cli.base.errors".fail
 local program = require "moonclave.program"
 
 local M = {}
@@ -33,7 +33,7 @@ M.CONFIG =
 M.EXPERIMENTAL =
   { "experimental", "allow experimental settings, which any release may change or remove" }
 
-function M.usage(text, ...) error(errors.new("usage", text:format(...)), 0) end
+function M.usage(text, ...) fail("usage", text, ...) end
 
 -- Raises a usage error unless `text` has the form HOST:PORT.
 function M.check_address(text)
@@ -122,7 +122,7 @@ function M.set(name, command, options, flag, text)
   end
   if setting then
     local value, problem = program.setting(flag, text)
-    if not value then error(errors.new("usage", problem), 0) end
+    if not value then usage("%s", problem) end
     local key = flag:gsub("-", "_")
     options.settings[key], options.defaults[key] =
       text ~= "default" and value or nil, text == "default" or nil
@@ -157,7 +157,7 @@ end
 -- Raises an error if the settings (name -> value) are inconsistent with each other.
 function M.check_settings(values)
   local valid, problem = program.check(values)
-  if not valid then error(errors.new("usage", problem), 0) end
+  if not valid then usage("%s", problem) end
 end
 
 local function short(command, letter)

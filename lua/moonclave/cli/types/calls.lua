@@ -11,7 +11,7 @@ local ANY = { type = "any" }
 -- fsm.feed adds these arguments to its SELECT, and the client libraries supply them.
 local CURSOR = { epoch = true, index = true, number = true, checked = true, limit = true }
 
-local function fail(message) error(errors.new("script", message), 0) end
+local function fail(message) errors.fail("script", "%s", message) end
 
 -- Declares all arguments as one table, which a caller may omit unless a field is required.
 local function arguments_of(fields)
