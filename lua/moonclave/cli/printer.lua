@@ -1,5 +1,6 @@
 -- Formats values: as pretty Lua or as tables with aligned columns for people, as JSON for programs.
 -- Keys are sorted (integers, then strings), so that the same value always gives the same text.
+local base64 = require "moonclave.base64"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.base.errors".fail
 
@@ -54,7 +55,8 @@ end
 
 -- ---- keys and scalars ----
 
-local function key_before(a, b)
+-- The order of keys, as in the state: numbers come before strings.
+function M.key_before(a, b)
   local ta, tb = math.type(a) or type(a), math.type(b) or type(b)
   if ta == tb and (ta == "integer" or ta == "string" or ta == "float") then return a < b end
   if type(a) == "number" and type(b) == "number" then return a < b end
@@ -67,7 +69,7 @@ function M.sorted_keys(t)
   for key in next, t do
     keys[#keys + 1] = key
   end
-  table.sort(keys, key_before)
+  table.sort(keys, M.key_before)
   return keys
 end
 
@@ -142,6 +144,9 @@ function M.path(keys)
   end
   return path
 end
+
+-- Formats the keys of a place in the state, as in state.items.a.
+function M.state_path(keys) return M.path { "state", table.unpack(keys) } end
 
 -- ---- pretty Lua ----
 
@@ -393,21 +398,6 @@ local JSON_ESCAPES = {
   ["\t"] = "\\t",
 }
 
-local BASE64 = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
-
-local function base64(bytes)
-  return (
-    bytes:gsub("..?.?", function(group)
-      local bits, letters = string.unpack(">I3", group .. "\0\0"), ""
-      for i = 0, #group do
-        local digit_at = (bits >> 18 - 6 * i & 63) + 1
-        letters = letters .. BASE64:sub(digit_at, digit_at)
-      end
-      return letters .. ("="):rep(3 - #group)
-    end)
-  )
-end
-
 local function not_json(what) fail("bad_request", "%s cannot be shown as JSON", what) end
 
 local function json_string(text)
@@ -420,7 +410,7 @@ end
 
 local function json_key(key)
   if type(key) ~= "string" then return json_string(scalar(key)) end
-  return json_string(utf8.len(key) and key or "$bytes:" .. base64(key))
+  return json_string(utf8.len(key) and key or "$bytes:" .. base64.encode(key))
 end
 
 -- Returns true if moonclave.object has marked the table as a map.
@@ -434,7 +424,8 @@ local function json(value, is_object, seen)
   if kind == "nil" or value == null then return "null" end
   if kind == "boolean" then return tostring(value) end
   if kind == "string" then
-    return utf8.len(value) and json_string(value) or '{"$bytes":"' .. base64(value) .. '"}'
+    return utf8.len(value) and json_string(value)
+      or '{"$bytes":"' .. base64.encode(value) .. '"}'
   end
   if kind == "number" then
     if value ~= value then return '{"$float":"nan"}' end

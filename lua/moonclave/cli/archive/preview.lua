@@ -15,8 +15,6 @@ local M = {}
 local JUMP_MS_MAX = 30 * 86400000 -- as in src/replica/clock.c
 local GROUPS_SHOWN = 10
 
-M.plural = plural
-
 -- Returns the result of system_root.overdue as JSON objects, with paths as the keys of `expiries`.
 local function find_overdue(...)
   local due, expiries = system_root.overdue(...), fsm.object {}

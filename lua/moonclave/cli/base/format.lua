@@ -1,9 +1,10 @@
--- Formats counts, sizes, durations and times for people to read.
+-- Formats counts, sizes, durations, times and text for people to read.
 local M = {}
 
 -- The units of durations with their lengths in seconds, from the longest to the shortest.
 local UNITS =
   { { "d", 86400 }, { "h", 3600 }, { "min", 60 }, { "s", 1 }, { "ms", 1e-3 }, { "us", 1e-6 } }
+local ENTITIES = { ["&"] = "&amp;", ["<"] = "&lt;", [">"] = "&gt;", ['"'] = "&quot;" }
 
 -- Returns "1 row" or "3 rows". `many` is the plural, unless that is `one` followed by "s".
 function M.plural(count, one, many)
@@ -38,5 +39,38 @@ function M.utc(ms) return os.date("!%F %T UTC", ms // 1000) end
 
 -- Quotes a word for the system's shell.
 function M.shell_word(word) return "'" .. word:gsub("'", "'\\''") .. "'" end
+
+-- Escapes text for an HTML element, or for an attribute in double quotes.
+function M.html(text) return (text:gsub('[&<>"]', ENTITIES)) end
+
+-- Makes text valid UTF-8: other bytes become \xNN.
+function M.utf8(text)
+  text = tostring(text)
+  local parts, at = {}, 1
+  while true do
+    local length, bad = utf8.len(text, at)
+    if length then break end
+    parts[#parts + 1] = text:sub(at, bad - 1) .. ("\\x%02x"):format(text:byte(bad))
+    at = bad + 1
+  end
+  return table.concat(parts) .. text:sub(at)
+end
+
+-- Returns the number of characters, without colour codes, or of bytes if the text is not UTF-8.
+function M.width(text) return utf8.len((text:gsub("\27%[%d+m", ""))) or #text end
+
+-- Returns a list of lines of at most `width` characters. A longer word gets a line of its own.
+function M.wrap(text, width)
+  local lines, used = {}, 0
+  for word in text:gmatch "%S+" do
+    used = used + 1 + M.width(word)
+    if lines[1] and used <= width then
+      lines[#lines] = lines[#lines] .. " " .. word
+    else
+      lines[#lines + 1], used = word, M.width(word)
+    end
+  end
+  return lines
+end
 
 return M

@@ -1,5 +1,6 @@
 -- The guide as web pages, for src/server/http/static.c. They have no script, and all their links
 -- are relative.
+local escape = require "moonclave.cli.base.format".html
 local guide = require "moonclave.cli.docs.guide"
 local markdown = require "moonclave.cli.docs.markdown"
 
@@ -22,9 +23,6 @@ $body</main>
 <footer>$footer</footer>
 ]]
 
-local ESCAPES = { ["&"] = "&amp;", ["<"] = "&lt;", [">"] = "&gt;", ['"'] = "&quot;" }
-
-local function escape(text) return (text:gsub('[&<>"]', ESCAPES)) end
 local function tag(name, inner, more)
   return "<" .. name .. (more or "") .. ">" .. inner .. "</" .. name .. ">"
 end

@@ -1,4 +1,5 @@
 -- Blocks of the guide as text for a terminal. Code is never wrapped, so that it can be copied.
+local format = require "moonclave.cli.base.format"
 local guide = require "moonclave.cli.docs.guide"
 local markdown = require "moonclave.cli.docs.markdown"
 
@@ -6,24 +7,9 @@ local M = {}
 
 local COLUMN_MIN = 18 -- a table that would need narrower columns is shown as a list
 
-local function width_of(text) return utf8.len((text:gsub("\27%[%d+m", ""))) end
-
 -- Each word has its own colour codes, so that lines can break anywhere.
 local function paint(colours, code, text)
   return colours and text:gsub("%S+", "\27[" .. code .. "m%0\27[0m") or text
-end
-
-local function wrap(text, width)
-  local lines, used = {}, math.huge
-  for word in text:gmatch "%S+" do
-    used = used + 1 + width_of(word)
-    if used <= width then
-      lines[#lines] = lines[#lines] .. " " .. word
-    else
-      lines[#lines + 1], used = word, width_of(word)
-    end
-  end
-  return lines
 end
 
 local function hang(head, text)
@@ -32,7 +18,7 @@ end
 
 -- Returns `text` after `head`, wrapped and indented.
 function M.entry(head, text, width)
-  return hang(head, table.concat(wrap(text, width - #head), "\n"))
+  return hang(head, table.concat(format.wrap(text, width - #head), "\n"))
 end
 
 -- Formats a link for readers who cannot click.
@@ -62,9 +48,9 @@ local function widths_of(rows, width)
   for i in ipairs(rows[1]) do
     widths[i], widths_min[i] = 0, COLUMN_MIN
     for _, row in ipairs(rows) do
-      widths[i] = math.max(widths[i], width_of(row[i]))
+      widths[i] = math.max(widths[i], format.width(row[i]))
       for word in row[i]:gmatch "%S+" do
-        widths_min[i] = math.max(widths_min[i], width_of(word))
+        widths_min[i] = math.max(widths_min[i], format.width(word))
       end
     end
     total = total + widths[i] + 2
@@ -83,9 +69,9 @@ end
 local function add_row(lines, row, widths)
   local before, column = #lines, 0
   for i, cell in ipairs(row) do
-    for n, part in ipairs(wrap(cell, widths[i])) do
+    for n, part in ipairs(format.wrap(cell, widths[i])) do
       local line = lines[before + n] or ""
-      lines[before + n] = line .. (" "):rep(column - width_of(line)) .. part
+      lines[before + n] = line .. (" "):rep(column - format.width(line)) .. part
     end
     column = column + widths[i] + 2
   end

@@ -42,11 +42,6 @@ function M:keys(path)
   return keys
 end
 
-local function is_before(a, b)
-  if type(a) ~= type(b) then return type(a) == "number" end
-  return a < b
-end
-
 -- Returns { key, value, count } for the key at `path`, or nil if that key has no value. A table has
 -- a `count`. The last page is cached, so looking up the keys of a table in their order is fast.
 function M:find(path)
@@ -54,8 +49,8 @@ function M:find(path)
   local id, cached = channel.pack(parent), self.cached
   local is_cached = cached
     and cached.id == id
-    and not is_before(key, cached.first)
-    and not (cached.last and is_before(cached.last, key))
+    and not printer.key_before(key, cached.first)
+    and not (cached.last and printer.key_before(cached.last, key))
   if not is_cached then
     local page = self:page(parent, { from = key, limit = PAGE_KEYS }) or { items = {} }
     cached = { id = id, first = key, items = {} }
@@ -100,7 +95,7 @@ function M:find_filled()
   end
   for _, path in ipairs(self.empty_paths) do
     local page = self:page(path, { limit = 1 })
-    if page and page.items[1] then return printer.path { "state", table.unpack(path) } end
+    if page and page.items[1] then return printer.state_path(path) end
   end
 end
 

@@ -52,9 +52,7 @@ function M:add_value(number, line, may_repeat)
     note_key(self, key)
   end
   local earlier = not may_repeat and find_earlier(self, channel.pack(line.path), number)
-  if earlier then
-    reject_duplicate(printer.path { "state", table.unpack(line.path) }, earlier)
-  end
+  if earlier then reject_duplicate(printer.state_path(line.path), earlier) end
   note_inner_keys(self, line.value)
 end
 

@@ -42,7 +42,7 @@ local function spooled(done, why)
     or fail("io_error", "a temporary file cannot be written, and nothing was imported: %s", why)
 end
 
-local function name_of(path) return printer.path { "state", table.unpack(path) } end
+local name_of = printer.state_path
 
 -- Returns a string that identifies the first `depth` keys of a path.
 local function id_of(path, depth) return channel.pack { table.unpack(path, 1, depth or #path) } end

@@ -6,7 +6,7 @@ local M = {}
 
 local ID_LEAD_MAX = 1 << 31 -- as in src/replica/import.c
 
-local function name_of(path) return printer.path { "state", table.unpack(path) } end
+local name_of = printer.state_path
 
 local function describe_additions(plan, note)
   for i, addition in ipairs(plan.additions) do

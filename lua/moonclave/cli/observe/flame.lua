@@ -1,5 +1,6 @@
 -- Flame graphs. Both functions take the steps of each stack, whose names have `;` between them
 -- (profile.lua).
+local escape = require "moonclave.cli.base.format".html
 local printer = require "moonclave.cli.printer"
 
 local M = {}
@@ -26,10 +27,6 @@ function M.folded(stacks)
     lines[i] = ("%s %d\n"):format(stack, stacks[stack])
   end
   return table.concat(lines)
-end
-
-local function escape(text)
-  return (text:gsub("[&<>]", { ["&"] = "&amp;", ["<"] = "&lt;", [">"] = "&gt;" }))
 end
 
 local function as_utf8(text) return utf8.len(text) and text or (text:gsub("[\128-\255]", "?")) end

@@ -1,6 +1,7 @@
 -- The help texts: a row for each function and command of the REPL. Help for the app's commands and
 -- queries comes from the node.
 local collections = require "moonclave.cli.base.collections"
+local format = require "moonclave.cli.base.format"
 local printer = require "moonclave.cli.printer"
 
 local M = {}
@@ -405,17 +406,7 @@ local CALLS = 24 -- the width of the column that shows how to call something
 
 -- Wraps text to lines of at most `width`; all but the first begin with `margin`.
 function M.wrap(text, width, margin)
-  local lines, line = {}, nil
-  for word in text:gmatch "%S+" do
-    local longer = line and line .. " " .. word or word
-    if line and (utf8.len(longer) or #longer) > width then
-      lines[#lines + 1] = line
-      longer = word
-    end
-    line = longer
-  end
-  lines[#lines + 1] = line
-  return table.concat(lines, "\n" .. (margin or ""))
+  return table.concat(format.wrap(text, width), "\n" .. (margin or ""))
 end
 
 local wrap = M.wrap

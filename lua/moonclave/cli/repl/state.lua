@@ -26,7 +26,7 @@ local handle = {}
 local function is_handle(value) return type(value) == "table" and rawget(value, ABOUT) ~= nil end
 M.is_handle = is_handle
 
-local function name_of(about) return printer.path { "state", table.unpack(about.path) } end
+local function name_of(about) return printer.state_path(about.path) end
 
 local function page(about, options)
   local session = about.session
@@ -55,11 +55,6 @@ end
 
 local function copy_of(about) return about.input == about.session.inputs and about.copy or nil end
 
-local function is_before(a, b)
-  if type(a) ~= type(b) then return type(a) == "number" end
-  return a < b
-end
-
 -- Iterates over the keys and values of a range, page by page.
 local function scan(about, range)
   local asked = {
@@ -70,8 +65,10 @@ local function scan(about, range)
     whole = true,
   }
   local left, after, items, at, more = range.limit or math.maxinteger, range.after, {}, 0, true
-  if after and range.reverse and range.to and is_before(range.to, after) then after = nil end
-  if after and not range.reverse and range.from and is_before(after, range.from) then
+  if after and range.reverse and range.to and printer.key_before(range.to, after) then
+    after = nil
+  end
+  if after and not range.reverse and range.from and printer.key_before(after, range.from) then
     after = nil
   end
   return function()

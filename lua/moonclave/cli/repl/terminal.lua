@@ -247,8 +247,7 @@ local function context_of(console)
   local arguments, takes_table = {}, { config = true }
   for _, kind in ipairs { "query", "command" } do
     for _, name in ipairs(app and (kind == "query" and app.queries or app.commands) or {}) do
-      arguments[name] = app.arguments and app.arguments[kind] and app.arguments[kind][name]
-        or {}
+      arguments[name] = help.fields(app, kind, name)
     end
   end
   arguments["member.set_voters"] = {}

@@ -6,8 +6,9 @@
 --
 -- Keys, errors and log lines of the run are untrusted text. They are escaped, as HTML or within
 -- JSON, and the page's script inserts them only as text.
-local collections = require "moonclave.cli.base.collections"
+local format = require "moonclave.cli.base.format"
 local fsm = require "moonclave.fsm"
+local records = require "moonclave.kit.sim.record"
 
 local M = {}
 
@@ -19,52 +20,13 @@ local M = {}
 
 -- ---- text ----
 
--- Makes text valid UTF-8: other bytes become \xNN.
-local function clean(text)
-  text = tostring(text)
-  local parts, at = {}, 1
-  while true do
-    local length, bad = utf8.len(text, at)
-    if length then break end
-    parts[#parts + 1] = text:sub(at, bad - 1) .. ("\\x%02x"):format(text:byte(bad))
-    at = bad + 1
-  end
-  return table.concat(parts) .. text:sub(at)
-end
-
-local entities =
-  { ["&"] = "&amp;", ["<"] = "&lt;", [">"] = "&gt;", ['"'] = "&quot;", ["'"] = "&#39;" }
-
 local function escape(text)
-  return (clean(text):gsub("[&<>\"']", entities):gsub("[\0-\8\11\12\14-\31\127]", "\u{fffd}"))
-end
-
--- Returns a JSON string that is safe inside a script element.
-local function json_string(text)
-  text = clean(text):gsub(
-    "[\0-\31\127\"\\<>&']",
-    function(byte) return ("\\u%04x"):format(byte:byte()) end
+  return (
+    format
+      .html(format.utf8(text))
+      :gsub("'", "&#39;")
+      :gsub("[\0-\8\11\12\14-\31\127]", "\u{fffd}")
   )
-  return '"' .. text:gsub("\u{2028}", "\\u2028"):gsub("\u{2029}", "\\u2029") .. '"'
-end
-
-local function json(value)
-  local kind = type(value)
-  if kind == "string" then return json_string(value) end
-  if kind == "number" then return ("%.17g"):format(value) end
-  if kind == "boolean" then return tostring(value) end
-  if kind ~= "table" then return "null" end
-  local parts = {}
-  if value[1] ~= nil then
-    for i, item in ipairs(value) do
-      parts[i] = json(item)
-    end
-    return "[" .. table.concat(parts, ",") .. "]"
-  end
-  for i, name in ipairs(collections.keys(value)) do
-    parts[i] = json_string(name) .. ":" .. json(value[name])
-  end
-  return "{" .. table.concat(parts, ",") .. "}"
 end
 
 -- 12345678 -> "12,345,678"
@@ -129,16 +91,16 @@ local function about(result, options)
   local violation, schedule = result.violation, {}
   for i, item in ipairs(options.schedule or {}) do
     schedule[i] = type(item) == "table"
-        and { text = item.text, step = item.step, time_us = item.time_us }
-      or { text = item }
+        and { text = format.utf8(item.text), step = item.step, time_us = item.time_us }
+      or { text = format.utf8(item) }
   end
-  return json {
+  return records.json {
     ok = result.ok,
     election_us = result.election_us,
     virtual_us = result.virtual_us,
     violation = violation and {
-      invariant = violation.invariant,
-      detail = violation.detail,
+      invariant = format.utf8(violation.invariant),
+      detail = violation.detail and format.utf8(violation.detail),
       step = violation.step,
       time_us = violation.time_us,
     } or false,

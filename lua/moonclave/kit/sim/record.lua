@@ -13,6 +13,8 @@
 -- preceded by rows that give the state at that time.
 local bodies = require "moonclave.kit.sim.body"
 local core = require "moonclave.simcore"
+local format = require "moonclave.cli.base.format"
+local printer = require "moonclave.cli.printer"
 
 local M = {}
 
@@ -64,23 +66,18 @@ function M.new(rows_max)
   }, record)
 end
 
--- Returns a JSON string that is safe inside a script element. Bytes that are not UTF-8 are shown as
--- \xNN.
-local function json_string(text)
-  text = text:gsub("[%c\"\\<>&']", function(char) return ("\\u%04x"):format(char:byte()) end)
-  if utf8.len(text) then
-    text = text:gsub("\u{2028}", "\\u2028"):gsub("\u{2029}", "\\u2029") -- they end lines in scripts
-  else
-    text = text:gsub("[\128-\255]", function(char) return ("\\\\x%02x"):format(char:byte()) end)
-  end
-  return '"' .. text .. '"'
+-- Returns JSON that is safe inside a script element. The strings in `value` must be valid UTF-8.
+function M.json(value)
+  local function escape(char) return ("\\u%04x"):format(utf8.codepoint(char)) end
+  -- The second pattern matches U+2028 and U+2029, which end lines in scripts.
+  return (printer.json(value):gsub("[<>&']", escape):gsub("\xe2\x80[\xa8\xa9]", escape))
 end
 
 function record:intern(text)
   local position = self.positions[text]
   if not position then
     position = #self.strings
-    self.positions[text], self.strings[position + 1] = position, json_string(text)
+    self.positions[text], self.strings[position + 1] = position, M.json(format.utf8(text))
   end
   return position
 end

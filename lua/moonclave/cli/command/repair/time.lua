@@ -43,9 +43,9 @@ local function count_overdue(cluster, now_ms)
   end
   previews.describe_overdue(overdue, function(text, ...) cluster:print(text:format(...)) end)
   return ("This deletes %s and %s, and runs %s"):format(
-    previews.plural(rows, "row"),
-    previews.plural(collections.sum(overdue.expiries), "key"),
-    previews.plural(collections.sum(overdue.timers), "timer")
+    format.plural(rows, "row"),
+    format.plural(collections.sum(overdue.expiries), "key"),
+    format.plural(collections.sum(overdue.timers), "timer")
   )
 end
 
