@@ -16,6 +16,7 @@ local collections = require "moonclave.cli.base.collections"
 local errors = require "moonclave.cli.base.errors"
 local credentials = require "moonclave.cli.client.credentials"
 local fail = require "moonclave.cli.base.errors".fail
+local moonclave = require "moonclave"
 local prompt = require "moonclave.cli.base.prompt"
 local voters = require "moonclave.cli.voters"
 
@@ -81,6 +82,15 @@ function cluster.explain_rejection(err, address)
     address
       .. " asks for the cluster's secret: add --secret-file FILE, or set MOONCLAVE_SECRET_FILE"
   )
+end
+
+-- Returns the status of the node at `address`, which need not be in a working cluster, or nil and
+-- an error. Waits up to `seconds` for a connection of its own, and as long again for the response.
+function cluster.probe(address, seconds)
+  local client <close>, err =
+    moonclave.connect { addresses = { address }, timeout = seconds, session = false }
+  if not client then return nil, err end
+  return client:rpc("status", nil, { address = address, timeout = seconds })
 end
 
 function cluster:rpc(method, params, seconds)

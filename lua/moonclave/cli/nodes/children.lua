@@ -6,7 +6,7 @@ local collections = require "moonclave.cli.base.collections"
 local credentials = require "moonclave.cli.client.credentials"
 local faults = require "moonclave.cli.nodes.faults"
 local mailboxes = require "moonclave.cli.nodes.mailbox"
-local moonclave = require "moonclave"
+local probe = require "moonclave.cli.cluster".probe
 local program = require "moonclave.program"
 local setup = require "moonclave.cli.nodes.setup"
 local process = require "moonclave.process"
@@ -165,10 +165,7 @@ function children:launch(node)
 end
 
 local function is_ready(node)
-  local client <close> =
-    moonclave.connect { addresses = { node.address }, timeout = ASK_S, session = false }
-  local status = client
-    and client:rpc("status", nil, { address = node.address, timeout = ASK_S })
+  local status = probe(node.address, ASK_S)
   return status and status.ready
 end
 

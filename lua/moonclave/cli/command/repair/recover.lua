@@ -4,7 +4,7 @@
 local collections = require "moonclave.cli.base.collections"
 local fail = require "moonclave.cli.base.errors".fail
 local folders = require "moonclave.folders"
-local moonclave = require "moonclave"
+local probe = require "moonclave.cli.cluster".probe
 local view = require "moonclave.cli.shell.folder"
 local tty = require "moonclave.tty"
 
@@ -101,14 +101,7 @@ end
 -- Compares the log with that of each other member that is still running.
 local function compare_running(about, others)
   for _, server in ipairs(others) do
-    local client <close> = server.address
-      and moonclave.connect {
-        addresses = { server.address },
-        timeout = RESPONSE_S,
-        session = false,
-      }
-    local status = client
-      and client:rpc("status", nil, { address = server.address, timeout = RESPONSE_S })
+    local status = server.address and probe(server.address, RESPONSE_S)
     if status and status.cluster == about.cluster then
       check_not_ahead(
         ("%s, which runs at %s,"):format(status.id, server.address),

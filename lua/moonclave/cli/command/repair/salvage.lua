@@ -7,8 +7,8 @@ local fail = require "moonclave.cli.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
 local folders = require "moonclave.folders"
-local moonclave = require "moonclave"
 local printer = require "moonclave.cli.printer"
+local probe = require "moonclave.cli.cluster".probe
 local program = require "moonclave.program"
 local rows = require "moonclave.cli.salvage.rows"
 local sources_of = require "moonclave.cli.salvage.sources"
@@ -276,14 +276,7 @@ end
 -- that. So even --force does not pass a member that is known to have them.
 local function check_running(sources)
   for _, server in ipairs(sources.folders[1].servers) do
-    local client <close> = server.address
-      and moonclave.connect {
-        addresses = { server.address },
-        timeout = RESPONSE_S,
-        session = false,
-      }
-    local status = client
-      and client:rpc("status", nil, { address = server.address, timeout = RESPONSE_S })
+    local status = server.address and probe(server.address, RESPONSE_S)
     if status and status.cluster == sources.cluster and status.tables == "ok" then
       fail(
         "conflict",
