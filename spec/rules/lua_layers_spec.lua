@@ -26,8 +26,9 @@ end
 local function violations(ranks, path, source)
   local own, list = part_of(path), {}
   if not ranks[own] then return { own .. " is not in the order" } end
-  for before, name in source:gmatch "(%a*)[%s(,]*[\"'[](moonclave[%w_./]*)" do
-    local other = (before == "require" or not ENTRY_POINTS[name]) and part_of(name)
+  for at, name in source:gmatch "()[\"'[](moonclave[%w_./]*)" do
+    local is_required = source:sub(math.max(at - 16, 1), at - 1):find "require%A*$"
+    local other = (is_required or not ENTRY_POINTS[name]) and part_of(name)
     if other and (ranks[other] or math.huge) > ranks[own] then
       list[#list + 1] = ("%s may not require %s"):format(own, other)
     end
