@@ -10,7 +10,7 @@
 --   INDEX.gap           an empty file: no node had the entry at INDEX when the archiver needed it
 --   INDEX.level         an empty file: the entry at INDEX has raised the level. It reminds a
 --                       restarted archiver to take a snapshot; a restore does not need it
---   lock, owner         exclude a second archiver (storage.lua)
+--   lock, owner         exclude a second archiver (../storage.lua)
 --
 -- An open archive has `storage`, `cluster` (nil without a cluster-ID file), and the lists
 -- `snapshots`, `logs`, `skips`, `rewinds`, `gaps` and `levels` of { name, index }. Snapshots and

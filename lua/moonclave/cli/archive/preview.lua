@@ -45,7 +45,7 @@ local function find_open_work(machine, state)
   return list
 end
 
--- Looks at the backup in `reader` and `about` (../backups.lua), and at the cluster with this status
+-- Looks at the backup in `reader` and `about` (../backups/), and at the cluster with this status
 -- and this response to the method `app`. Returns { code, erased, overdue, repeats, revoked,
 -- tasks }:
 --   code      { before, after }, each with the app's hash and version, and `workflows`, the names

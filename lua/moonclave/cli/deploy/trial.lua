@@ -265,7 +265,7 @@ local function run(reader, about, bundle, log, options, cache)
   return trial
 end
 
--- Tries `bundle` on the backup in `reader` and `about` (../backups.lua), and then tries the
+-- Tries `bundle` on the backup in `reader` and `about` (../backups/), and then tries the
 -- commands in `log`. `options` are those of `moonclave deploy`. `select`
 -- reads the cluster's rows (../rows/lookups.lua).
 --
