@@ -330,13 +330,13 @@ local function sql_transactions()
   local function row(title, value, unit)
     table.insert(rows, { title, kit.number(value) .. unit })
   end
-  local setup = {
-    flags = options.flags,
-    branches = options.branches,
-    against = "",
-    without = absent.postgres and "postgres",
+  measured.accounts = accounts {
+    scale = kit.shrunk(options.branches),
+    flags = kit.split(options.flags),
+    with_postgres = not absent.postgres,
+    round_seconds = 5 * options.seconds,
+    row = row,
   }
-  measured.accounts = accounts(setup, row, 5 * options.seconds).accounts()
 end
 
 local function import()

@@ -1,7 +1,5 @@
--- `make bench WHAT=workflows`: orders while leaders are killed, three steps beside Restate,
--- the cost of three calls, sleeping workflows, and large branches and maps (README.md).
-local callgrind = require "support.callgrind"
-local channel = require "moonclave.channel"
+-- `make bench WHAT=workflows`: orders while leaders are killed, and three steps beside Restate
+-- (README.md).
 local cluster = require "support.cluster"
 local kit = require "scripts.bench.support.kit"
 local restate_cluster = require "scripts.bench.workflows.restate"
@@ -12,18 +10,17 @@ local uv = require "luv"
 
 local options = kit.options {
   { "kills", 30, "how often the leader is killed in `orders`" },
-  { "rounds", 3, "how often each system is started and measured in `restate` and `cost`" },
-  { "against", "", "another moonclave program, which `cost` measures too" },
+  { "rounds", 3, "how often each system is started and measured in `restate`" },
   { "clients", 256, "how many workflows are under way at once in `orders` and `restate`" },
 }
 local APP, PACKAGES = "scripts/bench/workflows", "build/workflows/node_modules"
 local NODE = uv.fs_realpath "build/workflows/node/bin/node" or "node"
-local notes, details, costs = { { "", "measured" } }, {}, {}
+local notes, details = { { "", "measured" } }, {}
 
 local function note(title, figure) table.insert(notes, { title, figure }) end
 
-local function moonclave(app, program)
-  return systems.moonclave { app = app, program = program, flags = kit.split(options.flags) }
+local function moonclave(app)
+  return systems.moonclave { app = app, flags = kit.split(options.flags) }
 end
 
 local function in_parallel(count, body)
@@ -134,22 +131,19 @@ local serial = 0
 
 -- Each client runs one workflow after another. The time counts until the last has ended.
 local function drive(c, run, clients, seconds)
-  local times, began, server = {}, kit.now(), kit.processor_seconds(c)
+  local count, began, server = 0, kit.now(), kit.processor_seconds(c)
   in_parallel(clients, function(i)
     local connection = c:client(c.names[i % #c.names + 1])
     local _ <close> = setmetatable({}, { __close = function() connection:close() end })
     repeat
-      local sent = kit.now()
       serial = serial + 1
       run(connection, "w" .. serial)
-      times[#times + 1] = (kit.now() - sent) * 1000
+      count = count + 1
     until kit.now() - began >= seconds
   end)
-  table.sort(times)
   return {
-    rate = #times / (kit.now() - began),
-    times = times,
-    server_us = (kit.processor_seconds(c) - server) * 1e6 / #times,
+    rate = count / (kit.now() - began),
+    server_us = (kit.processor_seconds(c) - server) * 1e6 / count,
   }
 end
 
@@ -309,156 +303,6 @@ local function restate()
   end
 end
 
--- ---- the cost of three calls ----
-
-local BATCH, BATCHES = 32, 4
-
--- Sends a command once for each item of `list`, in one write. Returns the last result.
-local function send_all(socket, name, list)
-  local requests, bytes = {}, ""
-  for i, arguments in ipairs(list) do
-    requests[i] = channel.pack { 0, i, name, { arguments } }
-  end
-  local replies = cluster.await(function(resume)
-    socket:read_start(function(_, more)
-      if not more then return resume() end
-      bytes = bytes .. more
-      local is_whole, all, count = pcall(channel.unpack, bytes)
-      if is_whole and count == #list then resume(all) end
-    end)
-    socket:write(table.concat(requests))
-  end)
-  socket:read_stop()
-  return assert(replies, "the node has closed the connection")[#list][4]
-end
-
--- Runs BATCH workflows together, as their client and as their worker.
-local function run_batch(socket)
-  local starts, work = {}, { actions = { "plus" }, take = BATCH, supervised = true }
-  for i = 1, BATCH do
-    serial = serial + 1
-    starts[i] = { id = "w" .. serial, name = "in_node", input = 0 }
-  end
-  send_all(socket, "flows.start", starts)
-  repeat
-    local calls = send_all(socket, "flows.work", { work }).calls
-    work.answers = {}
-    for i, call in ipairs(calls) do
-      work.answers[i] = { key = call.key, token = call.token, result = call.input + 1 }
-    end
-  until not calls[1]
-end
-
--- Returns the instructions of one node for a workflow, without those of the worker.
-local function instructions(program)
-  local c <close> = callgrind.cluster(program)
-  c.app, c.names = uv.fs_realpath(APP), { "n1" }
-  local port, socket = c.nodes[callgrind.start(c)].port, uv.new_tcp()
-  assert(not cluster.await(function(resume) socket:connect("127.0.0.1", port, resume) end))
-  run_batch(socket)
-  local total = callgrind.count(c, function()
-    for _ = 1, BATCHES do
-      run_batch(socket)
-    end
-  end)
-  assert(send_all(socket, "flows.counts", { {} }).done == (BATCHES + 1) * BATCH)
-  socket:close()
-  return total / (BATCHES * BATCH)
-end
-
-local function cost()
-  local builds, run = { { name = "this build" } }, on_moonclave "in_lua"
-  if options.against ~= "" then
-    builds[2] = { name = "the other build", program = assert(uv.fs_realpath(options.against)) }
-  end
-  local rounds = kit.alternate(builds, function(build)
-    local c <close> = moonclave(APP, build.program)
-    drive(c:start(), run, 3, 0)
-    local times = drive(c, run, 1, options.seconds).times
-    return { spaced = latencies(c, run, 2 * options.seconds), serial = times[(#times + 1) // 2] }
-  end)
-  costs[1] =
-    { "three calls", "instructions of a node", "p50 ms: one every 50 ms", "one after another" }
-  for i, build in ipairs(builds) do
-    local function median(field) return (kit.median(rounds[build.name], field)) end
-    costs[i + 1] = { build.name, instructions(build.program), median "spaced", median "serial" }
-  end
-end
-
--- ---- sleeping ----
-
-local function sleeping()
-  local count = kit.shrunk(1000000)
-  local c <close> = moonclave(APP)
-  local function state_bytes() return tonumber(c:status(c:leader()):match '"state_bytes":(%d+)') end
-  c.over_http = true
-  function c.requests(key)
-    return systems.http(
-      "POST",
-      "/v1/command/flows.start",
-      ('{"id":"%s","name":"reminder","input":{"user":"ann@example.com"}}'):format(key)
-    )
-  end
-  kit.settle(c:start())
-  local empty = {
-    percent = idle_percent(c, 5 * options.seconds),
-    resident = kit.resident(c),
-    state = state_bytes(),
-  }
-  local began = kit.now()
-  kit.fill(c, count, 0)
-  note("sleeping: workflows", count)
-  note("sleeping: started in a second", count / (kit.now() - began))
-  local counts = c:http(c:leader(), "GET", "/v1/query/flows.counts").body
-  assert(counts:find('"running":' .. count .. ","), counts)
-  -- a node that has become idle takes a snapshot within 10 s
-  cluster.sleep(math.ceil(options.seconds * 11000))
-  kit.settle(c)
-  note("sleeping: resident bytes each", (kit.resident(c) - empty.resident) / count)
-  note("sleeping: state_bytes each", (state_bytes() - empty.state) / count)
-  note("sleeping: % of a core for a node without them", empty.percent)
-  note(
-    "sleeping: % of a core more with them",
-    idle_percent(c, 5 * options.seconds) - empty.percent
-  )
-end
-
--- ---- branches and maps ----
-
-local function parallel()
-  local c <close> = moonclave(APP)
-  kit.settle(c:start())
-  -- Runs a workflow to its end. Returns the processor time of a node and the real time, in seconds.
-  local function run(name, input)
-    serial = serial + 1
-    local leader, before, began = c:leader(), kit.processor_seconds(c), kit.now()
-    local start = ('{"id":"w%d","name":"%s","input":%s}'):format(serial, name, input)
-    assert(c:http(leader, "POST", "/v1/command/flows.start", start).status == 200)
-    local seconds = kit.time_until(name .. " has ended", began, function()
-      local body = c:http(leader, "GET", "/v1/query/flows.result?id=w" .. serial).body
-      assert(not body:find '"error"', body)
-      return body:find '"status":"done"'
-    end)
-    return (kit.processor_seconds(c) - before) / #c.names, seconds
-  end
-  for _, apart_ms in ipairs { 0, 1 } do
-    local count = kit.shrunk(500)
-    local seconds = run("sleeps", ('{"count":%d,"apart_ms":%d}'):format(count, apart_ms))
-    note(
-      ("parallel: flow:all of %d sleeps %d ms apart, a node's ms"):format(count, apart_ms),
-      seconds * 1000
-    )
-  end
-  for _, count in ipairs { kit.shrunk(1000), kit.shrunk(10000) } do
-    local processor_seconds, seconds = run("map", ('{"count":%d}'):format(count))
-    note(
-      ("parallel: flow:map of %d calls, a node's µs each"):format(count),
-      processor_seconds * 1e6 / count
-    )
-    note(("parallel: flow:map of %d calls, seconds"):format(count), seconds)
-  end
-end
-
 -- Restate calls its makers. So the script starts again in a network namespace that has only the
 -- loopback interface.
 local function isolate()
@@ -480,12 +324,8 @@ if options.only == "" or options.only:find "restate" then isolate() end
 kit.main({
   { "orders", orders },
   { "restate", restate },
-  { "cost", cost },
-  { "sleeping", sleeping },
-  { "parallel", parallel },
 }, function()
   print(kit.machine() .. ".")
   kit.markdown(notes)
-  if costs[1] then kit.markdown(costs) end
   if details[1] then kit.markdown(details) end
 end)

@@ -150,16 +150,6 @@ function M.by_role(c, leader, used, count)
   }
 end
 
--- Resident bytes of the largest node.
-function M.resident(c)
-  local max = 0
-  for _, name in ipairs(c.names) do
-    local status = cluster.read_file(("/proc/%d/status"):format(c.nodes[name].process.pid))
-    max = math.max(max, status:match "VmRSS:%s*(%d+)" * 1024)
-  end
-  return max
-end
-
 -- Waits until background work, such as a snapshot, cannot disturb the next measurement.
 function M.settle(c)
   cluster.eventually("the nodes are idle", function()
@@ -248,8 +238,7 @@ function M.fill(c, keys, size)
 end
 
 -- work: { clients, keys, size, pipeline, gets, seconds }. Returns { count, rate, p50_ms, p99_ms,
--- max_ms, server_us, leader_us, follower_us, client_us, resident }; the processor times are per
--- operation.
+-- max_ms, server_us, leader_us, follower_us, client_us }; the processor times are per operation.
 function M.measure(c, work)
   local leader = c:leader()
   local load <close> = connect(c, work)
@@ -262,7 +251,7 @@ function M.measure(c, work)
     local figures = select(2, run(load, "measure", seconds))[operation]
   until figures.succeeded + figures.failed > 0 or M.now() - began > LIMIT_S
   seconds, client = M.now() - began, os.clock() - client
-  local used, resident = stop(), M.resident(c)
+  local used = stop()
   run(load, "drain", 30)
   local state = load:close()
   for _, row in ipairs(state.errors) do
@@ -290,7 +279,6 @@ function M.measure(c, work)
     leader_us = us.leader,
     follower_us = us.follower,
     client_us = client * 1e6 / count,
-    resident = resident,
   }
 end
 

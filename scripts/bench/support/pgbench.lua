@@ -37,46 +37,28 @@ end
 
 -- ---- Moonclave ----
 
--- options: flags, tls, nodes, program; history and accounts, which say where the app keeps those;
--- and indexed, which adds an index on the accounts' branch. The result also has call(path, body,
--- seconds), which posts to the leader and returns the response's body, or raises an error.
+-- options: flags, tls; and in_sql, which keeps the accounts and the history in SQL tables.
 function M.moonclave(scale, options)
   local c = systems.moonclave {
     app = "scripts/bench/apps/tpcb",
     secret = options.tls,
-    nodes = options.nodes,
-    program = options.program,
     flags = { "--state-bytes-max=0", table.unpack(options.flags) },
   }
-  if options.history then
+  if options.in_sql then
+    local text = shell.read(c.app .. "/fsm.lua"):gsub("IN_SQL = false", "IN_SQL = true")
     c.app = c.folder .. "/tpcb.lua"
-    cluster.write_file(
-      c.app,
-      (
-        cluster
-          .read_file "scripts/bench/apps/tpcb/fsm.lua"
-          :gsub("INDEXED = false", ("INDEXED = %s"):format(options.indexed or false))
-          :gsub('HISTORY = "state"', ("HISTORY = %q"):format(options.history))
-          :gsub(
-            'ACCOUNTS_IN = "state"',
-            ("ACCOUNTS_IN = %q"):format(options.accounts or "state")
-          )
-      )
-    )
+    shell.write(c.app, text)
   end
   local function post(name, path, body)
-    local answer = assert(c:http(name, "POST", path, body or "{}", { limit_ms = 610000 }))
+    local answer = assert(c:http(name, "POST", path, body, { limit_ms = 610000 }))
     assert(answer.status == 200, answer.body)
     return answer.body
   end
-  local function call(path, body, seconds)
-    return post(c:leader(), path .. "?timeout=" .. (seconds or 60), body)
-  end
+  local function call(path, body) return post(c:leader(), path .. "?timeout=60", body) end
   local function applied(name) return tonumber(c:status(name):match '"applied_index":(%d+)') end
-  c.call = call
   function c.transactions() return (select(2, c.sum("history", "delta"))) end
   function c.wait_until_written()
-    if options.accounts == "sql" then
+    if options.in_sql then
       local last = applied(c:leader())
       for _, name in ipairs(c.names) do
         kit.time_until(
@@ -116,7 +98,7 @@ function M.moonclave(scale, options)
     return kit.measure(c, { clients = clients, keys = 1, size = 0, seconds = seconds })
   end
   function c.sum(name, column)
-    if options[name] == "sql" then
+    if options.in_sql and (name == "accounts" or name == "history") then
       local sum, rows = call(
         "/v1/sql",
         ('{"sql":"SELECT coalesce(sum(%s), 0) AS a, count(*) AS b FROM %s"}'):format(

@@ -1,5 +1,4 @@
 -- Measures what the nodes of a system use, with all their threads and child processes (proc(5)).
-local cluster = require "support.cluster"
 local kit = require "scripts.bench.support.kit"
 local shell = require "support.shell"
 local uv = require "luv"
@@ -70,23 +69,6 @@ function M.meter(c)
       keep_max("switches", switches)
     end
     return used
-  end
-end
-
--- Returns the most resident memory in MB that a node has had since its start or `reset_peak`.
-function M.peak_mb(c)
-  local max = 0
-  for _, name in ipairs(c.names) do
-    max =
-      math.max(max, proc("%d/status", c.nodes[name].process.pid):match "VmHWM:%s*(%d+)" * 1024)
-  end
-  return max / 1e6
-end
-
--- Lowers each node's peak to the memory that the node has now.
-function M.reset_peak(c)
-  for _, name in ipairs(c.names) do
-    cluster.write_file(("/proc/%d/clear_refs"):format(c.nodes[name].process.pid), "5")
   end
 end
 

@@ -12,22 +12,15 @@ local M = {}
 local Load = {}
 Load.__index = Load
 
-local function timed_call(load, path, arguments)
-  local began = uv.hrtime()
-  local result = load.service:call(path, arguments)
-  load.longest_ms = math.max(load.longest_ms, (uv.hrtime() - began) / 1e6)
-  return result
-end
-
 local function use_register(load, client)
   local op = { client = client, kind = KINDS[math.random(#KINDS)], key = "k" .. math.random(3) }
   op.invoked = uv.hrtime()
   if op.kind == "read" then
-    op.result = timed_call(load, "query/read", { key = op.key }).value
+    op.result = load.service:call("query/read", { key = op.key }).value
   else
     load.changes = load.changes + 1
     op.value = load.changes .. ";"
-    timed_call(load, "command/change", { kind = op.kind, key = op.key, value = op.value })
+    load.service:call("command/change", { kind = op.kind, key = op.key, value = op.value })
   end
   op.returned = uv.hrtime()
   table.insert(load.history, op)
@@ -38,8 +31,7 @@ local function start_workflow(load, waits)
   load.workflows = load.workflows + 1
   local id = "w" .. load.workflows
   if waits then table.insert(load.waiting, id) end
-  timed_call(
-    load,
+  load.service:call(
     "command/flows.start",
     { id = id, name = "order", input = { waits = waits } }
   )
@@ -68,12 +60,11 @@ local function audit(load)
 end
 
 -- Calls body(load) while the clients run. Then raises an error unless the history is linearizable,
--- and each change, timer and workflow has taken effect once on every node. `load.longest_ms` is the
--- longest time that a request has taken with its retries, and the body may reset it.
+-- and each change, timer and workflow has taken effect once on every node.
 function M.during(service, body)
   local load =
     setmetatable({ service = service, history = {}, waiting = {}, rounds = {} }, Load)
-  load.changes, load.workflows, load.longest_ms = 0, 0, 0
+  load.changes, load.workflows = 0, 0
   cluster.with_clients(CLIENTS, function(client, going)
     while going() do
       use_register(load, client)

@@ -69,28 +69,6 @@ describe("the benchmarks #extra", function()
     end
   )
 
-  it("compare the costs of indexes in six pairs", function()
-    cluster.in_folder(function(folder)
-      local text = expect.exit(0, run("indexes", folder, "--against=" .. cluster.program))
-      assert.equal(6, select(2, text:gsub("| [%d,.]+ to [%d,.]+ ", "")), text)
-    end)
-  end)
-
-  it("compare the client libraries with bare requests", function()
-    cluster.in_folder(function(folder)
-      local text = expect.exit(0, run("clients", folder, ""))
-      assert.equal(2, select(2, text:gsub("| client +| %d", "")), text)
-    end)
-  end)
-
-  it("compare a declared backfill with a chain of timers", function()
-    cluster.in_folder(
-      function(folder)
-        assert.matches("| [%d,.]+ to [%d,.]+ ", (expect.exit(0, run("fills", folder, ""))))
-      end
-    )
-  end)
-
   it("compare work on whole tables, and notice an import that loses a line", function()
     cluster.in_folder(function(folder)
       local lossy = folder .. "/lossy"
@@ -137,34 +115,12 @@ describe("the benchmarks #extra", function()
     )
   end
 
-  it("measure a large SQL table, and pgbench's history in one", function()
+  it("measure pgbench with its accounts in an SQL table", function()
     cluster.in_folder(function(folder)
-      local text = expect.exit(
-        0,
-        run("tables", folder, "--rows=5000000 --without=postgres --against=" .. cluster.program)
-      )
-      assert.matches("\n| rows +| 1,000 ", text)
-      for _, title in ipairs {
-        "elections meanwhile",
-        "the same against no history",
-        "processor time of a transaction",
-        "this program against the other program",
-        "context switches",
-        "with the index against without",
-        "processor time of a backfill per row: the other program",
-        "the most memory under pgbench's load",
-        "start with SQL against the state",
-        "the most memory with 4,000 ids",
-      } do
-        assert.matches("\n| " .. title .. "[^|]*| %d", text)
-      end
-    end)
-  end)
-
-  it("print a table for each dimension that grows", function()
-    cluster.in_folder(function(folder)
-      local text = expect.exit(0, run("scale", folder, "--steps=1"))
-      assert.equal(4, select(2, text:gsub("\n|" .. (" [%d.,]+ +|"):rep(9), "")), text)
+      local flags = "--only=accounts --without=tarantool,etcd,postgres"
+      local text = expect.exit(0, run("peers", folder, flags))
+      assert.matches("\n| processor time of a transaction on three nodes[^|]*| %d", text)
+      assert.matches("\n| context switches[^|]*| %d", text)
     end)
   end)
 
@@ -187,13 +143,10 @@ describe("the benchmarks #extra", function()
     end
   )
 
-  it("measure the memory of sleeping workflows", function()
+  it("account for each order while a leader is killed", function()
     cluster.in_folder(function(folder)
-      local text = expect.exit(0, run("workflows", folder, "--only=sleeping"))
-      assert.matches(
-        "\n| sleeping: workflows +| 200 .*\n| sleeping: state_bytes each +| %d%d%d ",
-        text
-      )
+      local text = expect.exit(0, run("workflows", folder, "--only=orders --kills=1"))
+      assert.matches("\n| orders: ended as they should[^|]*| 20 ", text)
     end)
   end)
 
@@ -207,37 +160,16 @@ describe("the benchmarks #extra", function()
     end)
   end)
 
-  with_valgrind("measure the instructions and the latency of a workflow", function()
-    cluster.in_folder(function(folder)
-      local text = expect.exit(0, run("workflows", folder, "--only=cost"))
-      assert.matches("\n| this build +| [%d,]+ +| [%d.]+ +| [%d.]+ ", text)
-    end)
-  end)
-
-  it("measure branches and maps of workflows", function()
-    cluster.in_folder(function(folder)
-      local text = expect.exit(0, run("workflows", folder, "--only=parallel"))
-      assert.matches("\n| parallel: flow:map of 2 calls, seconds +| %d", text)
-    end)
-  end)
-
-  it("measure the longest wait in an upgrade and in an ordinary restart", function()
-    cluster.in_folder(function(folder)
-      local text = expect.exit(0, run("upgrade", folder, ""))
-      assert.matches("\n| ordinary restart +| %d.*\n| upgrade +| %d.*\n| finalize +| %d", text)
-    end)
-  end)
-
   it("reject invalid options, and report a section that failed", function()
     cluster.in_folder(function(folder)
-      assert.matches("no section putts", expect.exit(2, run("scale", folder, "--only=putts")))
+      assert.matches("no section putts", expect.exit(2, run("peers", folder, "--only=putts")))
       assert.matches(
         "not a valid option",
-        expect.exit(2, run("scale", folder, "--rounds=many"))
+        expect.exit(2, run("peers", folder, "--rounds=many"))
       )
       assert.matches(
-        "section nodes failed",
-        expect.exit(1, run("scale", folder, "--only=nodes --flags=--nonsense"))
+        "section failover failed",
+        expect.exit(1, run("peers", folder, "--only=failover --flags=--nonsense"))
       )
     end)
   end)

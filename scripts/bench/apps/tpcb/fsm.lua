@@ -4,12 +4,10 @@ local fsm = require "moonclave.app" { version = 1 }
 
 local ACCOUNTS, TELLERS = 100000, 10 -- of each branch
 local FILLER = (" "):rep(84) -- pgbench fills this column only in the accounts
-local HISTORY = "state" -- where the history is: "state", "sql" or "none"
-local ACCOUNTS_IN = "state" -- or "sql", which needs the history in SQL too
-local INDEXED = false -- whether the accounts in SQL have an index on their branch
+local IN_SQL = false -- whether the accounts and the history are in SQL tables
 local LOADED_AT_ONCE = 20000
 
-if HISTORY == "sql" then
+if IN_SQL then
   fsm.sql = {
     tables = {
       history = {
@@ -25,13 +23,9 @@ if HISTORY == "sql" then
       },
     },
   }
-end
-
-if ACCOUNTS_IN == "sql" then
   fsm.sql.tables.accounts = {
     key = { "id" },
     columns = { id = "integer", branch = "integer", balance = "integer", filler = "string" },
-    indexes = INDEXED and { { "branch" } } or nil,
   }
 end
 
@@ -52,7 +46,7 @@ function fsm.commands.load(state, command, ctx)
     state.tellers[id] = { branch = branch, balance = 0 }
   end
   for id = state.loaded + 1, state.loaded + count do
-    if ACCOUNTS_IN == "sql" then
+    if IN_SQL then
       ctx.sql.put("accounts", { id = id, branch = branch, balance = 0, filler = FILLER })
     else
       accounts[id] = { branch = branch, balance = 0, filler = FILLER }
@@ -63,19 +57,17 @@ function fsm.commands.load(state, command, ctx)
 end
 
 local function account_of(state, id, ctx)
-  return ACCOUNTS_IN == "sql" and ctx.sql.get("accounts", { id = id }) or state.accounts[id]
+  return IN_SQL and ctx.sql.get("accounts", { id = id }) or state.accounts[id]
 end
-
-function fsm.queries.balance(state, query, ctx) return account_of(state, query.id, ctx).balance end
 
 function fsm.commands.transact(state, command, ctx)
   local account, delta = account_of(state, command.account, ctx), command.delta
   local teller, branch = state.tellers[command.teller], state.branches[command.branch]
   account.balance = account.balance + delta
-  if ACCOUNTS_IN == "sql" then ctx.sql.put("accounts", account) end
+  if IN_SQL then ctx.sql.put("accounts", account) end
   teller.balance = teller.balance + delta
   branch.balance = branch.balance + delta
-  if HISTORY == "state" then
+  if not IN_SQL then
     table.insert(state.history, {
       teller = command.teller,
       branch = command.branch,
@@ -83,7 +75,7 @@ function fsm.commands.transact(state, command, ctx)
       delta = delta,
       time = ctx.time,
     })
-  elseif HISTORY == "sql" then
+  else
     ctx.sql.put("history", {
       id = ctx.new_id(),
       teller = command.teller,
