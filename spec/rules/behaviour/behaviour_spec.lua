@@ -70,6 +70,7 @@ describe("the records of a level", function()
 
   it("have no exception for a file or a constant that is not replicated", function()
     local files, names = "\n" .. table.concat(source.files(), "\n"), {}
+    files = files .. "\n" .. table.concat(source.lua_files(), "\n")
     for _, path in ipairs(source.files()) do
       for _, constant in ipairs(source.constants(shell.read(path))) do
         names[constant.name] = true
@@ -80,6 +81,21 @@ describe("the records of a level", function()
       assert(not path or files:find("\n" .. path, 1, true), line)
       assert(not name or names[name], line)
     end
+  end)
+
+  it("have a hash of each Lua file of the sandbox", function()
+    local recorded = shell.read(("spec/rules/behaviour/level-%d.txt"):format(channel.level_max))
+    for path in shell.must("ls lua/moonclave/sandbox/*.lua"):gmatch "[^\n]+" do
+      assert(recorded:find("\ncode " .. path, 1, true), path .. " has no record")
+    end
+  end)
+
+  it("leave out the comments of Lua code, but not the code after a string with --", function()
+    local code = [==[f("\"--a", '--', [[--]], t[1] - 2)]==]
+    assert.equal(
+      code .. "\n\n g()",
+      source.without_lua_comments(code .. " -- it's\n--[[a\nb]] g()")
+    )
   end)
 
   it("do not depend on comments, or on how a text is split", function()

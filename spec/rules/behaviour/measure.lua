@@ -174,6 +174,26 @@ function kinds.tables(level, code)
   return table.concat(outcomes, ", with drop_data ")
 end
 
+local LIMIT_APP = [[
+local n, t = %d, { key = { "k" }, columns = { k = "integer" }, indexes = {} }
+local fsm = { commands = { run = print }, sql = { tables = { t = t } } }
+local function columns(count)
+  local names = {}
+  for i = 1, count do names[i], t.columns["c" .. i] = "c" .. i, "integer" end
+  return names
+end
+%s
+return fsm]]
+
+-- Loads an app that is exactly at a limit, and one that exceeds it by one.
+function kinds.limit(level, code)
+  local limit, declaration = code:match "^(%d+) (.*)"
+  local function verdict(n)
+    return (fsm.new({}, level):load(bundle(LIMIT_APP:format(n, declaration))))
+  end
+  return ("%s, then %s"):format(verdict(limit), verdict(limit + 1))
+end
+
 -- The app of measure.lua comes back after a deploy of this one with keep_data, which has run `run`.
 function kinds.dormant(level, code)
   local machine = fsm.new({}, level)

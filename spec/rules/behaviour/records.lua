@@ -13,8 +13,8 @@ this change alters the replicated behaviour of level %d, which is frozen:
 %s
 Nodes of two releases would reach different states from the same log. Keep the old behaviour at this
 level, and add a level for the new one: see CONTRIBUTING.md, "Changing replicated behaviour".
-Advice for an error belongs in src/base/advice.c, and needs no level. If a text or a constant cannot
-affect any outcome, see spec/rules/behaviour/README.md.]]
+Advice for an error belongs in src/base/advice.c, and needs no level. If a text, a constant or an edit
+of a Lua file cannot affect any outcome, see spec/rules/behaviour/README.md.]]
 local STALE = [[
 the records of level %d are out of date:
 %s
@@ -49,7 +49,7 @@ function M.survey(level)
   local exceptions = source.exceptions()
   for _, lines in ipairs { current, recorded } do
     for line in pairs(lines) do
-      local key = line:match "^constant %S+" or line:match "^text .*" or line:match "^code .*"
+      local key = line:match "^constant %S+" or line:match "^text .*"
       if exceptions[key] then current[line] = recorded[line] end
     end
   end

@@ -8,14 +8,9 @@ local M = {}
 local BUILD = os.getenv "MOONCLAVE_BUILD" or "build"
 -- The code in these folders is replicated, and so is everything that it links to or includes.
 local ROOTS = "src/replica src/script/fsm"
--- Commands run these files, so each instruction is a step. The value says whether errors can name
--- the file's lines.
-local LUA = {
-  ["lua/moonclave/sandbox/dates.lua"] = true,
-  ["lua/moonclave/sandbox/exec.lua"] = false,
-  ["lua/moonclave/sandbox/failures.lua"] = false,
-  ["lua/moonclave/sandbox/log.lua"] = true,
-}
+local SANDBOX = "lua/moonclave/sandbox/"
+-- A script can catch errors that name the lines of these files.
+local HAS_LINES = { [SANDBOX .. "dates.lua"] = true, [SANDBOX .. "log.lua"] = true }
 
 ---Returns the FNV-1a hash of a string as 8 hexadecimal digits.
 function M.digest(text)
@@ -44,7 +39,7 @@ function M.exceptions()
   return exceptions
 end
 
----Returns true if `kind`, which is "texts" or "constants", is not recorded for this file.
+---Returns true if `kind`, which is "texts", "constants" or "code", is not recorded for a file.
 function M.is_excepted(kind, path)
   for slash in path:gmatch "()/" do
     if M.exceptions()[("%s in %s"):format(kind, path:sub(1, slash))] then return true end
@@ -130,6 +125,63 @@ function M.constant_records()
   return records
 end
 
+---Returns the list of the Lua files that are in the sandbox's folder, or that the replicated C code
+---names. A file may be listed twice.
+function M.lua_files()
+  local paths = {}
+  for path in shell.must("find %s -name '*.lua'", SANDBOX):gmatch "[^\n]+" do
+    paths[#paths + 1] = path
+  end
+  for _, path in ipairs(M.files()) do
+    for name in without_comments(shell.read(path)):gmatch '"(moonclave/[%w_/]+%.lua)"' do
+      paths[#paths + 1] = "lua/" .. name
+    end
+  end
+  return paths
+end
+
+-- Returns the position after the long bracket, such as [=[ ... ]=], that opens at `at`, or nil.
+local function after_long_bracket(code, at)
+  return select(2, code:match("^%[(=*)%[.-%]%1%]()", at))
+end
+
+local function after_string(code, at)
+  local quote = code:sub(at, at)
+  repeat
+    at = at + (code:sub(at, at) == "\\" and 2 or 1)
+  until at > #code or code:sub(at, at) == quote
+  return at + 1
+end
+
+---Returns Lua code without its comments. Each line keeps its number.
+function M.without_lua_comments(code)
+  local parts, copied, at = {}, 1, 1
+  while true do
+    local start, mark = code:match("()([\"'[-])", at)
+    if not start then return table.concat(parts) .. code:sub(copied) end
+    if code:find("^%-%-", start) then
+      at = after_long_bracket(code, start + 2) or code:match("^[^\n]*()", start)
+      parts[#parts + 1] = code:sub(copied, start - 1):gsub(" +$", "")
+      parts[#parts + 1], copied = code:sub(start, at - 1):gsub("[^\n]", ""), at
+    elseif mark == '"' or mark == "'" then
+      at = after_string(code, start)
+    else
+      at = after_long_bracket(code, start) or start + 1
+    end
+  end
+end
+
+local function code_record(path)
+  local code = M.without_lua_comments(shell.read(path))
+  if not HAS_LINES[path] then code = ("\n" .. code):gsub("\n+", "\n") end
+  local record = ("code %s %s"):format(path, M.digest(code))
+  for line in pairs(M.exceptions()) do
+    local edited, recorded = line:match "^(code .*) replaces (%x+)$"
+    if edited == record then return ("code %s %s"):format(path, recorded) end
+  end
+  return record
+end
+
 ---Returns the set of the source's records.
 function M.records()
   local records = M.constant_records()
@@ -139,10 +191,8 @@ function M.records()
       records['text "' .. text .. '"'] = true
     end
   end
-  for path, has_lines in pairs(LUA) do
-    local text = shell.read(path):gsub(" *%-%-[^\n]*", "")
-    if not has_lines then text = ("\n" .. text):gsub("\n+", "\n") end
-    records[("code %s %s"):format(path, M.digest(text))] = true
+  for _, path in ipairs(M.lua_files()) do
+    if not M.is_excepted("code", path) then records[code_record(path)] = true end
   end
   return records
 end
