@@ -6,8 +6,18 @@ local request, state, ctx, host, is_dry_run = ...
 local SHOWN_MAX = 10 -- differences in the state, and in each SQL table
 local SHOWN_BYTES_MAX, SHOWN_KEYS_MAX = 200, 20 -- of one value in a difference
 local SAME_BYTES_MAX, CONTEXT_BYTES = 60, 20 -- before the first difference between two strings
--- The names of the parts of the system root that a report has (src/script/fsm/core/system_root.c).
-local SYSTEM_PARTS = { [2] = "timers", [3] = "expiries", [9] = "timers", [10] = "timers" }
+-- The parts of the system root (system_root.c) that a report counts, and its names for them. Lua
+-- replaces a constant that has its own statement while it compiles, so these cost no steps.
+local PART_TIMERS <const> = 2
+local PART_EXPIRIES <const> = 3
+local PART_FAILURES <const> = 9
+local PART_DORMANT <const> = 10
+local SYSTEM_PARTS = {
+  [PART_TIMERS] = "timers",
+  [PART_EXPIRIES] = "expiries",
+  [PART_FAILURES] = "timers",
+  [PART_DORMANT] = "timers",
+}
 -- This has no newline, so that the lines of the code keep their numbers. The to-be-closed variable
 -- prevents tail calls, after which an error could not name the line.
 local LOCALS = "local state, ctx, command, query, cursor, print = ...; local _exec <close>; "
