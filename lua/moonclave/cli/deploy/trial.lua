@@ -123,11 +123,12 @@ end
 local function try_commands(old, new, log, last)
   local list, rejected, deadline =
     { tried = 0, before = 0, after = 0 }, {}, channel.clock() + TRY_S
+  local by_name = {}
   apply_each(new, log, last, function(i, name, code, reply)
-    local one = list[name]
+    local one = by_name[name]
     if not one then
       one = { name = name, tried = 0, before = 0, after = 0 }
-      list[#list + 1], list[name] = one, one
+      list[#list + 1], by_name[name] = one, one
     end
     list.tried, one.tried, rejected[i] = i, one.tried + 1, code == "rejected"
     if code ~= "ok" and not rows.awaits_index(code, reply) then
@@ -146,7 +147,7 @@ local function try_commands(old, new, log, last)
   end
   if sum "after" == 0 then return list end
   apply_each(old, log, last, function(i, name, code)
-    local one = list[name]
+    local one = by_name[name]
     if code == "rejected" then
       one.after = one.after - (rejected[i] and 1 or 0)
     elseif code ~= "ok" then

@@ -245,13 +245,14 @@ local function context_of(console)
   if session.is_inside then return inside_context(session) end
   local app = session:app()
   local arguments, takes_table = {}, { config = true }
+  arguments["member.set_voters"] = {}
+  arguments["member.add"] = { "id", "address", "learner", "labels" }
+  -- The app's names replace those of the REPL, as they do in the environment.
   for _, kind in ipairs { "query", "command" } do
     for _, name in ipairs(app and (kind == "query" and app.queries or app.commands) or {}) do
       arguments[name] = help.fields(app, kind, name)
     end
   end
-  arguments["member.set_voters"] = {}
-  arguments["member.add"] = { "id", "address", "learner", "labels" }
   return {
     environment = session.environment,
     arguments = arguments,
