@@ -35,6 +35,7 @@ M.crypto = require "moonclave.kit.sim.crypto"
 ---@field steps? integer      ends the run after so many core steps, without checking progress
 ---@field app? string a folder or file; its sim.lua defines the clients' requests. Only Moonclave's
 ---  own specs run without an app (spec/support/native/sim); the fields marked * are for those specs
+---@field config? table       the app's config, which fsm.init and api.start get
 ---@field deploy? string      the app's next version, deployed at some moment of the run
 ---@field replay? string      what to leave out of the run, as printed after a failure
 ---@field machine? "c"|"lua"  * "lua": the app follows the contract of spec/support/native/sim/workload.c
@@ -93,7 +94,7 @@ M.null = core.null
 local known = {}
 for name in
   (
-    "seed nodes duration steps machine app deploy replay disk policy outcome_only poison "
+    "seed nodes duration steps machine app config deploy replay disk policy outcome_only poison "
     .. "restores purges copies late frequent small_disks slow_links long_calls divergence "
     .. "lost_writes levels holds deploys trace record "
     .. "record_rows"
@@ -126,7 +127,7 @@ local function faults_mask(list)
 end
 
 local function run_app(options)
-  local app = assert(require("moonclave.kit.sim.app").load(options.app))
+  local app = assert(require("moonclave.kit.sim.app").load(options.app, options.config))
   if options.deploy then app = assert(app:followed_by(options.deploy)) end
   local trim = require("moonclave.kit.sim.trim").parse(options.replay or "")
   trim.nodes = options.nodes or trim.nodes
@@ -179,6 +180,7 @@ function M.run(options)
     error("machine 'lua' and an app belong together", 2)
   end
   if options.replay then error("replay belongs to an app without a machine", 2) end
+  if options.config then error("config belongs to an app without a machine", 2) end
   if options.deploy then error("deploy belongs to an app without a machine", 2) end
   local page = page_of(options)
   local result = require("moonclave.kit.sim.record").run({
@@ -270,6 +272,7 @@ function M.cluster(options) return require("moonclave.kit.sim.cluster").new(opti
 ---@field first? integer  the first seed; default 1
 ---@field nodes? integer
 ---@field faults? string  "crash,partition", "-pause": see the flag of `moonclave sim`
+---@field config? table   the app's config, which fsm.init and api.start get
 ---@field deploy? string the folder or file of the app's next version, which each seed deploys
 ---@field jobs? integer   number of processes; default: one for each core
 ---@field shrink_seconds? number  how long to shrink a failure; default 10; 0 disables shrinking

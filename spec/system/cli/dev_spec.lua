@@ -149,6 +149,22 @@ describe("moonclave dev", function()
     end)
   end)
 
+  cluster.it("checks a saved app with the app_config of its config file #extra", function()
+    session(function(author)
+      shell.write(author.folder .. "/node.lua", "return { app_config = { shop = true } }")
+      author.start("--nodes=1", "--no-open", "--config=node.lua")
+      author.sees(author.url .. "/ui/")
+      -- The check reaches the health function only if init has succeeded.
+      author.edit(
+        "fsm.lua",
+        "return fsm",
+        "local init = fsm.init function fsm.init(config) assert(config.shop) return init() end\n"
+          .. "function fsm.health() return 1 end return fsm"
+      )
+      author.sees "[health]"
+    end)
+  end)
+
   cluster.it(
     "starts and reloads with a secret in its config, and has a REPL that kills nodes #extra",
     function()

@@ -20,7 +20,6 @@ local texts = require "moonclave.cli.base.texts"
 local M = {}
 
 local DONE, FOUND = 0, 1
-local EMPTY_MAP = "\x80"
 local MADE_UP = ". Its arguments are made up: write real ones in a sim.lua"
 local finding_of = source.finding_of
 
@@ -64,18 +63,22 @@ end
 
 -- Loads each file in the VM that runs it on a node. Returns whether fsm.lua loads, and the access
 -- rules if api.lua loads too. Runs the health functions on the first state.
-local function check_loading(bundle, files, findings, unhealthy)
+local function check_loading(bundle, config, files, findings, unhealthy)
   local machine = fsm.new()
-  local code, text = machine:load(bundle, {}, { index = 1, term = 1 })
+  local code, text = machine:load(bundle, config or {}, { index = 1, term = 1 })
   if code == "ok" then
     health.run(unhealthy, machine, replay.START_MS, false)
     collections.append(findings, selects.check(machine, files))
   elseif not forbidden(text, findings) then
-    findings[#findings + 1] = finding_of("fsm.lua", "loading", (text:gsub("^fsm%.lua: ", "")))
+    findings[#findings + 1] = finding_of(
+      "fsm.lua",
+      "loading",
+      text:gsub("^fsm%.lua: ", "") .. apps.config_advice(bundle, config)
+    )
   end
   local _, rules = source.load_scripts(
     bundle,
-    EMPTY_MAP,
+    core.pack(config or core.object {}),
     code == "ok" and machine:names() or nil,
     {},
     function(file, why) findings[#findings + 1] = finding_of(file, "loading", why) end
@@ -184,7 +187,7 @@ local function check_json_types(app, results, findings)
 end
 
 local function check_replay(path, rules, options, findings, unhealthy)
-  local app, problem = apps.load(path)
+  local app, problem = apps.load(path, options.app_config)
   if not app then
     local file = path:match "%.lua$" and "fsm.lua" or "sim.lua"
     if problem:sub(1, #path + 2) == path .. ": " then problem = problem:sub(#path + 3) end
@@ -276,13 +279,13 @@ local function report(path, options, findings, files, entries, rules)
 end
 
 -- Returns the findings, the app's files, how many entries were replayed, and the access rules if
--- the app loads.
+-- the app loads. `options` has app, entries, seed and optionally app_config.
 function M.find(bundle, options)
   local files = fsm.files(bundle)
   local findings, entries, unhealthy = {}, 0, {}
   local loads, rules
   if source.check(files, findings) then
-    loads, rules = check_loading(bundle, files, findings, unhealthy)
+    loads, rules = check_loading(bundle, options.app_config, files, findings, unhealthy)
   end
   if loads and options.entries > 0 then
     entries = check_replay(options.app, rules, options, findings, unhealthy)

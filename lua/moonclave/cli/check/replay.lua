@@ -23,7 +23,7 @@ M.START_MS = INIT.time
 -- Returns a machine that has loaded the app and created its first state.
 local function loaded(app)
   local machine = fsm.new()
-  local code, text = machine:load(app.bundle, {}, INIT)
+  local code, text = machine:load(app.bundle, app.config or {}, INIT)
   if code ~= "ok" then error(text, 0) end
   return machine
 end

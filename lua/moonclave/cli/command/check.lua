@@ -1,3 +1,5 @@
+local config = require "moonclave.cli.shell.config"
+
 return {
   summary = "find mistakes in an app",
   usage = "APP [flags]",
@@ -34,6 +36,7 @@ that may well be correct, so they do not affect the exit code.
 ]],
   arguments = { "APP" },
   flags = {
+    config.APP_FLAG,
     {
       "entries",
       "how many commands to replay (2000; 0: none)",
@@ -58,6 +61,7 @@ that may well be correct, so they do not affect the exit code.
         "which app? `%s check APP`, a folder with an fsm.lua or a .lua file",
         arg[0]
       )
+    options.app_config = config.read_app_config(options.config)
     return nil, nil, require "moonclave.cli.check.command".main(options)
   end,
 }

@@ -1,3 +1,5 @@
+local config = require "moonclave.cli.shell.config"
+
 return {
   summary = "test an app in simulated clusters with faults",
   usage = "APP [flags]",
@@ -34,6 +36,7 @@ an invalid command line.
 ]],
   arguments = { "APP" },
   flags = {
+    config.APP_FLAG,
     { "seeds", "number of seeds (100; 1 with --seed)", value = "N", min = 1, max = 1000000000 },
     { "seed", "the first seed (1)", value = "S", min = 0, max = math.maxinteger - 1000000000 },
     { "minutes", "run seeds for this long", value = "M", min = 1, max = 100000 },
@@ -66,6 +69,7 @@ an invalid command line.
   },
   run = function(options)
     options.app = options[1]
+    options.app_config = config.read_app_config(options.config)
     return nil, nil, require "moonclave.kit.sim.command".main(options)
   end,
 }

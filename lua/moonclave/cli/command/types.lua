@@ -1,11 +1,13 @@
+local config = require "moonclave.cli.shell.config"
+
 return {
   summary = "print an app's types for TypeScript or Python",
-  usage = "APP [--language NAME]",
+  usage = "APP [flags]",
   help = [[
 Prints the types of an app's commands, queries and feeds for a client library. A type checker then
 rejects a misspelled name or a wrong argument. The types come from fsm.arguments and api.results.
-Names that api.access makes internal are left out. The command loads the app as `moonclave check`
-does, and needs no cluster.
+Names that api.access makes internal are left out. The command needs no cluster. It does not run
+fsm.init, but it does run api.start, which gets the app_config of --config.
 
   moonclave types examples/warehouse >warehouse.d.ts
   moonclave types examples/warehouse --language python >warehouse.py
@@ -15,6 +17,7 @@ does, and needs no cluster.
   arguments = { "APP" },
   needs = 1,
   flags = {
+    config.APP_FLAG,
     {
       "language",
       "typescript (the default) or python",
@@ -24,7 +27,8 @@ does, and needs no cluster.
     },
   },
   run = function(options)
-    local calls = require "moonclave.cli.types.calls".of(options[1])
+    local calls =
+      require "moonclave.cli.types.calls".of(options[1], config.read_app_config(options.config))
     return nil, require("moonclave.cli.types." .. options.language).source(calls)
   end,
 }

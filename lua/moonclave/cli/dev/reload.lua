@@ -15,8 +15,11 @@ local ENTRIES = 300 -- how many entries a check replays
 
 -- In a reloader, `bundle` is the app as last saved (nil if it cannot be read), and `running` is the
 -- cluster's app. `deploy` takes the options of `moonclave deploy`, and returns its response.
-function reload.new(app, show, deploy)
-  return setmetatable({ app = app, show = show, deploy = deploy, read_at = 0 }, reload)
+function reload.new(app, app_config, show, deploy)
+  return setmetatable(
+    { app = app, app_config = app_config, show = show, deploy = deploy, read_at = 0 },
+    reload
+  )
 end
 
 -- Returns true if the app has changed. Two consecutive reads must agree, because an editor may be
@@ -79,7 +82,7 @@ function reload:work(addresses, send)
   end
   send(result.same and "same " or "reloaded " .. summary(result))
   if result.left_out then send("omitted " .. result.left_out) end
-  local flags = { app = self.app, entries = ENTRIES, seed = 1 }
+  local flags = { app = self.app, app_config = self.app_config, entries = ENTRIES, seed = 1 }
   for _, one in ipairs((require "moonclave.cli.check.command".find(self.bundle, flags))) do
     local position = one.line > 0 and one.file .. ":" .. one.line or one.file
     if not one.note then send(("finding %s: %s [%s]"):format(position, one.text, one.rule)) end

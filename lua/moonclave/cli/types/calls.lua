@@ -1,4 +1,5 @@
 -- Lists what clients can call in an app, with the declared arguments and results.
+local channel = require "moonclave.channel"
 local errors = require "moonclave.cli.base.errors"
 local fsm = require "moonclave.fsm"
 local names = require "moonclave.cli.base.names"
@@ -6,7 +7,6 @@ local source = require "moonclave.cli.check.source"
 
 local M = {}
 
-local EMPTY_MAP = "\x80"
 local ANY = { type = "any" }
 -- fsm.feed adds these arguments to its SELECT, and the client libraries supply them.
 local CURSOR = { epoch = true, index = true, number = true, checked = true, limit = true }
@@ -38,15 +38,21 @@ end
 ---Loads the app at `path`, and returns { commands, queries, feeds }. Each is a list of
 ---{ name, args, result }, sorted by name; a feed has `row` instead of `result`. The declarations
 ---are in their long form (sandbox/arguments.lua), and have the type "any" if the app has none.
----Raises { code, message } if the app does not load.
-function M.of(path)
+---`config` is for api.start, and may be nil. Raises { code, message } if the app does not load.
+function M.of(path, config)
   local bundle, _, problem = fsm.bundle(path)
   if not bundle then fail(problem) end
   local machine = fsm.new()
-  local code, text = machine:load(bundle, {}, { index = 1, term = 1 })
+  local code, text = machine:restore_begin(bundle) -- This loads the app without running init.
   if code ~= "ok" then fail(text) end
   local function reject(_, why) fail(why) end
-  local _, rules, results = source.load_scripts(bundle, EMPTY_MAP, machine:names(), {}, reject)
+  local _, rules, results = source.load_scripts(
+    bundle,
+    channel.pack(config or channel.object {}),
+    machine:names(),
+    {},
+    reject
+  )
   local types, selects = machine:types(), (machine:sql() or {}).queries or {}
   local calls = { commands = {}, queries = {}, feeds = {} }
   for _, kind in ipairs { "commands", "queries" } do

@@ -83,6 +83,7 @@ local GLOBALS = setmetatable({}, {
 ---@class moonclave.sim.app
 ---@field path string
 ---@field bundle string
+---@field config? table  for fsm.init and api.start
 ---@field names { commands: string[], queries: string[], types: table<string, table<string, string>>
 ---  }
 ---@field users? fun(random: moonclave.sim.random): table generates users; nil if the app does not
@@ -145,15 +146,21 @@ local function scenario_path(path)
   return exists(beside) and beside or nil
 end
 
+---Returns the text to append to the error of an app that did not load with `config`. It is empty
+---unless `config` is nil and the error came from creating the first state.
+---@param bundle string
+---@param config? table
+---@return string
+function M.config_advice(bundle, config)
+  if config or fsm.new():restore_begin(bundle) ~= "ok" then return "" end
+  return ". If fsm.init needs an app_config, add --config FILE, or the option `config` in a test"
+end
+
 -- Loads the app as a node does. Returns the names that it serves, or nil and an error message.
 local function served_by(bundle, config)
   local machine = fsm.new()
-  local code, why = machine:load(
-    bundle,
-    next(config or {}) and config or fsm.object {},
-    { index = 1, term = 1 }
-  )
-  if code ~= "ok" then return nil, why end
+  local code, why = machine:load(bundle, config or fsm.object {}, { index = 1, term = 1 })
+  if code ~= "ok" then return nil, why .. M.config_advice(bundle, config) end
   local served = machine:names()
   served.types = machine:types()
   return served
@@ -169,10 +176,13 @@ function M.load(path, config)
   if not bundle then return nil, problem end
   local served, why = served_by(bundle, config)
   if not served then return nil, path .. ": " .. why end
-  local self = setmetatable(
-    { path = path, bundle = bundle, names = served, users = fields.users(fsm.files(bundle)) },
-    app
-  )
+  local self = setmetatable({
+    path = path,
+    bundle = bundle,
+    config = config,
+    names = served,
+    users = fields.users(fsm.files(bundle)),
+  }, app)
   self.scenario_path = scenario_path(path)
   if self.scenario_path then
     local file = assert(io.open(self.scenario_path, "rb"))
@@ -359,7 +369,7 @@ end
 function app:followed_by(path)
   local bundle, _, problem = fsm.bundle(path)
   if not bundle then return nil, problem end
-  local served, why = served_by(bundle)
+  local served, why = served_by(bundle, self.config)
   if not served then return nil, path .. ": " .. why end
   if bundle == self.bundle then
     return nil, path .. ": this is the same app: there is nothing to deploy"
@@ -388,7 +398,8 @@ function app:scenario()
     scenario,
     used,
     not given,
-    used[1] and fsm.files(self.bundle)
+    used[1] and fsm.files(self.bundle),
+    self.config or {}
   )
   check(self.scenario_path or self.path, {
     commands = scenario.commands,

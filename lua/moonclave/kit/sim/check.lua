@@ -16,6 +16,7 @@ local OPTIONS = {
   faults = true,
   jobs = true,
   deploy = true,
+  config = true,
   shrink_seconds = true,
 }
 
@@ -23,7 +24,7 @@ local OPTIONS = {
 ---@param options moonclave.sim.check_options
 function M.run(path, options)
   names.check("sim.check", options, names.of(OPTIONS), 3)
-  local app, problem = apps.load(path)
+  local app, problem = apps.load(path, options.config)
   if app and options.deploy then
     app, problem = app:followed_by(options.deploy)
   end
@@ -42,7 +43,11 @@ function M.run(path, options)
     failing,
     { seconds = options.shrink_seconds or 10, jobs = jobs, run = run }
   )
-  local lines = story.lines(failing, found, { app = path, deploy = options.deploy })
+  local lines = story.lines(
+    failing,
+    found,
+    { app = path, deploy = options.deploy, config = options.config }
+  )
   error(table.concat(lines, "\n"), 0)
 end
 

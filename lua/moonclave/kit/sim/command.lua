@@ -290,7 +290,7 @@ function M.main(options)
   if options.replay and not options.seed then
     return fail(USAGE, "--replay needs the --seed that it belongs to")
   end
-  local app, problem = apps.load(options.app)
+  local app, problem = apps.load(options.app, options.app_config)
   if app and options.deploy then
     app, problem = app:followed_by(options.deploy)
   end

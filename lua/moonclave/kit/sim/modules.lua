@@ -29,10 +29,11 @@ local function add_requests(scenario, prefix, part)
   end
 end
 
-local function add_module(scenario, module, settings, sends, files)
+local function add_module(scenario, module, settings, sends, files, config)
   local make = require(module.sim)
   if settings == true then settings = {} end
-  local part = type(make) == "function" and make(module.name, module.options, settings, files)
+  local part = type(make) == "function"
+    and make(module.name, module.options, settings, files, config)
   if type(part) ~= "table" then
     error(module.sim .. " must return a function that returns a table", 0)
   end
@@ -54,7 +55,8 @@ end
 ---@param modules table[]
 ---@param sends_all boolean clients also send the requests of the modules that sim.lua does not list
 ---@param files table<string, string>  the app's files
-function M.add(scenario, modules, sends_all, files)
+---@param config table  the app's config
+function M.add(scenario, modules, sends_all, files, config)
   local listed, known = scenario.modules or {}, {}
   for _, module in ipairs(modules) do
     local settings = listed[module.name]
@@ -65,7 +67,8 @@ function M.add(scenario, modules, sends_all, files)
         module,
         settings or nil,
         settings or settings == nil and sends_all,
-        files
+        files,
+        config
       )
     end
   end

@@ -3,6 +3,7 @@
 --
 -- If the app has a membership policy, a run of membership.lua comes first. A trim that was shrunk
 -- from one of the two runs selects that run.
+local core = require "moonclave.simcore"
 local callers = require "moonclave.kit.sim.callers"
 local collections = require "moonclave.cli.base.collections"
 local membership = require "moonclave.kit.sim.membership"
@@ -88,6 +89,7 @@ local function run_clients(app, options)
   local given = {
     seed = options.seed,
     bundle = app.bundle,
+    config = app.config and core.pack(app.config),
     disk = options.disk,
     trace = options.trace,
     steps = options.steps,

@@ -11,7 +11,8 @@ local function plain(text)
   return text:find "^[%w_./@%%+=:,-]+$" and text or format.shell_word(text)
 end
 
----@param options { app: string, deploy?: string, program?: string }
+---@param options { app: string, deploy?: string, config?: string|table, program?: string }
+---   config: the path of a config file, or the table of a test, for which the command has FILE
 ---   program: the name of the executable in the returned command
 ---@param seed integer
 ---@param trim moonclave.sim.trim
@@ -19,6 +20,10 @@ function M.replay_command(options, seed, trim)
   local parts =
     { options.program or "moonclave", "sim", plain(options.app), "--seed", tostring(seed) }
   if options.deploy then parts[#parts + 1] = "--deploy " .. plain(options.deploy) end
+  if options.config then
+    local path = type(options.config) == "string" and options.config or "FILE"
+    parts[#parts + 1] = "--config " .. plain(path)
+  end
   local text = trims.text(trim)
   if text ~= "" then parts[#parts + 1] = "--replay " .. format.shell_word(text) end
   return table.concat(parts, " ")

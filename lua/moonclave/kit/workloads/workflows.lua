@@ -55,7 +55,7 @@ local function crypto_module(missing)
 end
 
 -- Returns api.actions. `missing(name)` is called if api.lua uses a function that needs a real node.
-local function actions_of_api(http, missing)
+local function actions_of_api(http, config, missing)
   local function absent(name)
     return setmetatable({}, {
       __index = function(_, field)
@@ -85,13 +85,13 @@ local function actions_of_api(http, missing)
     return loaded[name] or require(name)
   end
   local api = globals.require "api"
-  if api.start then api.start {} end
+  if api.start then api.start(config) end
   return api.actions or {}
 end
 
 -- Returns the actions, and a function that raises an error if one of them has needed a real node.
 -- To the worker, that error is only a failed attempt.
-local function actions_of(settings)
+local function actions_of(settings, config)
   local problem
   local function missing(what)
     problem = (
@@ -101,7 +101,7 @@ local function actions_of(settings)
     error(problem, 0)
   end
   local actions = collections.merge(
-    settings.http and actions_of_api(settings.http, missing) or {},
+    settings.http and actions_of_api(settings.http, config, missing) or {},
     settings.actions
   )
   return actions, function() return problem and error(problem, 0) end
@@ -237,10 +237,10 @@ end
 
 -- ---- clients ----
 
-return function(name, options, settings, files)
+return function(name, options, settings, files, config)
   settings = settings or {}
   names.check(("modules.%s of sim.lua"):format(name), settings, SETTINGS, 0)
-  local actions, raise_missing = actions_of(settings)
+  local actions, raise_missing = actions_of(settings, config)
   local open, after = {}, nil -- the last page of running workflows that a client has seen
   local function some_id(random) return open[1] and random:choice(open).id or "none" end
   local function sender(makers, field, id_of)

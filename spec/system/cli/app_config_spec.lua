@@ -1,0 +1,83 @@
+-- The tools that load an app without a cluster, on an app that needs its `app_config`.
+local expect = require "support.expect"
+local shell = require "support.shell"
+local sim = require "moonclave.sim"
+
+local FSM = [[
+local fsm = require "moonclave.app" { version = 1 }
+local flows = fsm.use("flows", require "moonclave.workflows")
+function flows.define.greet(flow) return flow:call "greet" end
+function fsm.init(config) return { n = config.shop.first } end
+function fsm.commands.add(state) state.n = state.n + 1 end
+return fsm]]
+local API = [[
+return { start = function(config) assert(config.shop) end,
+  actions = { greet = function() return 1 end } }]]
+local SIM = [[
+return { commands = { add = function() return {} end }, settings = { duration = 1, clients = 2 },
+  modules = { flows = { http = function() end, start = { greet = function() return 1 end } } },
+  invariants = { configured = function(state) return state.n >= 1000 end } }]]
+
+describe("an app that needs its app_config #extra", function()
+  local folder
+  local function run(code, arguments)
+    return (
+      expect.exit(code, shell.run("cd '%s' && '%s' %s", folder.path, shell.program, arguments))
+    )
+  end
+
+  lazy_setup(function()
+    folder = shell.folder()
+    shell.write_files(folder.path, {
+      ["app/fsm.lua"] = FSM,
+      ["app/api.lua"] = API,
+      ["app/sim.lua"] = SIM,
+      ["next.lua"] = FSM .. " -- the next version",
+      ["node.lua"] = "return { id = 'n1', app_config = { shop = { first = 1000 } } }",
+      ["low.lua"] = "return { app_config = { shop = { first = 0 } } }",
+      ["bad.lua"] = "return { app_config = { shop = type } }",
+    })
+  end)
+  lazy_teardown(function() folder.remove() end)
+
+  it(
+    "passes check with --config",
+    function()
+      assert.matches(
+        "0 findings; 200 entries",
+        run(0, "check app --config node.lua --entries 200")
+      )
+    end
+  )
+
+  it("has types, which need --config only for api.start", function()
+    assert.matches("add", run(0, "types next.lua"))
+    assert.matches("add", run(0, "types app --config node.lua"))
+  end)
+
+  it(
+    "is simulated with --config, which is also in the command that repeats a failure",
+    function()
+      run(0, "sim app --seeds 1 --config node.lua --deploy next.lua")
+      assert.matches(
+        "sim app --seed 1 --config low.lua",
+        run(1, "sim app --seeds 1 --config low.lua --no-shrink"),
+        1,
+        true
+      )
+    end
+  )
+
+  it("is simulated by sim.check and sim.run with the option config", function()
+    local app, config = folder.path .. "/app", { shop = { first = 1000 } }
+    assert.equal(1, sim.check(app, { seeds = 1, jobs = 1, config = config }).seeds)
+    assert.is_true(sim.run { app = app, seed = 1, config = config }.ok)
+  end)
+
+  it("gets advice from check and sim if the config is missing or invalid", function()
+    for _, command in ipairs { "check", "sim" } do
+      assert.matches("fsm.lua:4: .*%-%-config", run(1, command .. " app"))
+      assert.matches("bad.lua: app_config.shop", run(2, command .. " app --config bad.lua"))
+    end
+  end)
+end)
