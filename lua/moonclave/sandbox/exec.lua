@@ -1,6 +1,7 @@
 -- Runs the code of a one-off transaction in the app's sandbox, and reports its effects.
 -- src/script/fsm/features/exec.c provides `host`, and guide/reference/http.md describes the request
--- and the result. luacheck: read globals copy moonclave
+-- and the result.
+-- luacheck: read globals copy moonclave
 local request, state, ctx, host, is_dry_run = ...
 
 local SHOWN_MAX = 10 -- differences in the state, and in each SQL table
