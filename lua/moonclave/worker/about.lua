@@ -104,14 +104,13 @@ end
 
 -- Adds these fields to `result`, from the declarations of the app's modules:
 --   modules    the version of each module, by name
---   workloads  the field `sim` of each module, by which the tools recognise a shipped module
 --   workflows  the names under which the app uses moonclave.workflows, and the lines at which
 --              workflows can wait; nil if the app has no workflows
 local function add_modules(result, list)
   local workflows = {}
-  result.modules, result.workloads = {}, object()
+  result.modules = {}
   for _, module in ipairs(list) do
-    result.modules[module.name], result.workloads[module.name] = module.version, module.sim
+    result.modules[module.name] = module.version
     if module.api == "moonclave.workflows.api" then table.insert(workflows, module.name) end
   end
   table.sort(workflows)

@@ -346,6 +346,16 @@ describe("an import", function()
     assert.same({ 1, 2 }, { count(), post("query/flows.counts").running })
   end)
 
+  cluster.it(
+    "writes a part of a module only if it knows that the module has no timers",
+    function()
+      says(0, "1 line", import('{"path":["quota","leases"],"value":1}', "--mode=replace"))
+      local old_node = 'do return nil, { code = "no_such_command" } end'
+      shell.write(path "lines", '{"path":["quota","lanes"],"value":1}')
+      says(1, "only a complete export", intercept("import", "app/bundles", old_node))
+    end
+  )
+
   cluster.it("of one table says that the app's own timers are left out", function()
     post "command/remind"
     must("export", path "items", "--table=items")

@@ -82,7 +82,7 @@ function M.new(cluster, options, file_name)
     is_ahead = false, -- whether an export may have numbers that the cluster has not passed
     omitted_timers = 0, -- the app's own timers that were pending in the export
     needed_timers = 0, -- those of them that belong to the imported data
-    app = app,
+    timed_modules = app.modules and timers.timed_modules(node or cluster, status.level) or {},
     version = app.version,
     module_versions = app.modules or {},
     exported = {}, -- the fields of the export's first line
@@ -414,7 +414,7 @@ end
 local function check_module(self, module)
   self.written_modules[module] = true
   if self.is_open and self.root_depth == 1 then return end
-  if timers.are_used_by(self.app, module) then
+  if self.timed_modules[module] then
     error(
       (
         "%s belongs to a module that depends on timers, so only a complete export of it can be "

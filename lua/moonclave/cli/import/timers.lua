@@ -1,17 +1,29 @@
 -- An export has no timers. These checks keep an import from writing data that would wait for them.
 local fail = require "moonclave.cli.base.errors".fail
+local fsm = require "moonclave.fsm"
 local modules = require "moonclave.cli.stored.modules"
 local printer = require "moonclave.cli.printer"
 
 local M = {}
 
--- Returns true if the cluster's module of this name is a shipped module that sets timers, which all
--- but the limiter do. `app` is the response to the method `app`. A node of release 0.5.0 or earlier
--- does not say which modules are shipped, so each of its modules counts.
-function M.are_used_by(app, name)
-  if not app.workloads then return (app.modules or {})[name] ~= nil end
-  local kind = modules.kind_of(app.workloads[name])
-  return kind ~= nil and kind ~= "limiter"
+local TIMED_KINDS = { "leases", "locks", "queue", "scheduler", "workflows" }
+
+-- Returns a table whose keys are the names under which the app of `node` uses the shipped modules
+-- that set timers. `level` is the cluster's. All modules count if the app cannot be examined: a
+-- node of release 0.4.0 cannot send it, and it may not load within the default limits.
+function M.timed_modules(node, level)
+  local bundles, err = node.client:rpc("app/bundles", nil, node:where())
+  if err and err.code ~= "no_such_command" then error(err, 0) end
+  local machine, timed = fsm.new(nil, level), {}
+  if err or machine:restore_begin(bundles.running) ~= "ok" then
+    return node:rpc "app".modules or {}
+  end
+  for _, kind in ipairs(TIMED_KINDS) do
+    for _, name in ipairs(modules.named(machine, kind)) do
+      timed[name] = true
+    end
+  end
+  return timed
 end
 
 -- Takes the value in the last line of an export, after the plan has seen its other lines. Raises

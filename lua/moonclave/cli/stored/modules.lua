@@ -1,10 +1,6 @@
 -- Recognises an app's modules by their declarations (lua/moonclave/modules/app.lua).
 local M = {}
 
--- Returns the name of the shipped module, such as "queue", that declares `sim` as its workload for
--- the simulator. Returns nil for any other module. The modules of all releases declare this field.
-function M.kind_of(sim) return sim and sim:match "^moonclave%.kit%.workloads%.(.*)" end
-
 local function declared(machine) return ipairs((machine:names().modules or {}).list or {}) end
 
 -- Returns the versions of the modules of a machine's app, by the names that the app gives them.
@@ -17,11 +13,12 @@ function M.versions(machine)
 end
 
 -- Returns the list of the names under which a machine's app uses the shipped module `kind`. Each
--- name is also the key of that module's table in the state.
+-- name is also the key of that module's table in the state. In all releases, a shipped module is
+-- recognised by the workload that it declares for the simulator.
 function M.named(machine, kind)
   local names = {}
   for _, module in declared(machine) do
-    if M.kind_of(module.sim) == kind then names[#names + 1] = module.name end
+    if module.sim == "moonclave.kit.workloads." .. kind then names[#names + 1] = module.name end
   end
   return names
 end
