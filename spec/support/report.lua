@@ -1,9 +1,20 @@
 -- A busted output handler: prints one line for each spec file, and failures in full. Writes the
 -- counts for scripts/test to the file MOONCLAVE_COUNTS: "passed failed skipped".
+
+local TICKS_PER_SECOND = 100 -- Linux's USER_HZ
+
+-- Returns the processor time, in seconds, of this process and of the descendants that have been
+-- waited for, such as stopped nodes. These are the fields 14 to 17 in proc_pid_stat(5).
+local function processor_seconds()
+  local file <close> = assert(io.open "/proc/self/stat")
+  local times = ".*%)" .. (" %S+"):rep(11) .. (" (%d+)"):rep(4)
+  local user, system, children_user, children_system = file:read("a"):match(times)
+  return (user + system + children_user + children_system) / TICKS_PER_SECOND
+end
+
 return function(options)
   local busted = require "busted"
   local handler = require "busted.outputHandlers.base"()
-  local clock = require "system".monotime
   local file_began, file_tests, file_failures = 0, 0, 0
 
   local function out(...)
@@ -12,7 +23,7 @@ return function(options)
   end
 
   function handler.fileStart()
-    file_began, file_tests, file_failures = clock(), 0, 0
+    file_began, file_tests, file_failures = processor_seconds(), 0, 0
     return nil, true
   end
 
@@ -25,11 +36,11 @@ return function(options)
   function handler.fileEnd(element)
     out(
       string.format(
-        "%-56s %4d tests  %3d failed  %6.1f s\n",
+        "%-56s %4d tests  %3d failed  %6.1f s CPU\n",
         element.name,
         file_tests,
         file_failures,
-        clock() - file_began
+        processor_seconds() - file_began
       )
     )
     return nil, true
