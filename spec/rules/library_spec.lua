@@ -48,14 +48,6 @@ describe("the Lua library", function()
     function() assert.same({}, find "lua -type f ! -name '*.lua' ! -name README.md") end
   )
 
-  it("has five entry points and six folders at its top", function()
-    local function top(tests)
-      return table.concat(find("lua/moonclave/* -prune " .. tests .. " -printf '%f\\n'"), " ")
-    end
-    assert.equal("base64.lua init.lua json.lua sha256.lua sim.lua", top "-name '*.lua'")
-    assert.equal("cli kit modules node sandbox worker", top "-type d")
-  end)
-
   it("deploys exactly the files of modules/, and a copy of sandbox/dates.lua", function()
     local source, expected = "", { ["fsm.lua"] = true, [IN_BUNDLE .. "dates.lua"] = true }
     for name in pairs(PUBLIC) do

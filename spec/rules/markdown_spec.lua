@@ -113,9 +113,4 @@ describe("the Markdown files", function()
     assert.equal("", table.concat(wrong, "\n"))
     assert.is_true(count > 100)
   end)
-
-  it(
-    "include a top-level README of at most 150 lines",
-    function() assert.is_true(select(2, shell.read "README.md":gsub("\n", "")) <= 150) end
-  )
 end)

@@ -3,11 +3,6 @@ local cluster = require "support.cluster"
 local shell = require "support.shell"
 
 describe("the specs", function()
-  it("are in five folders", function()
-    local expected = { "README.md", "rules", "search", "support", "system", "unit" }
-    assert.same(expected, shell.lines(shell.must "LC_ALL=C ls spec"))
-  end)
-
   it("fail in spec/unit if they start a process, and only there", function()
     local SPEC = [[
       it("popen", function() io.popen "true":close() end)

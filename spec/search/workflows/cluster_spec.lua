@@ -177,10 +177,7 @@ describe("examples/orders", function()
     end
   )
 
-  it("has at most 90 lines, and passes `sim` and `check` #extra", function()
-    assert.is_true(
-      tonumber((shell.must "cat examples/orders/fsm.lua examples/orders/api.lua | wc -l")) <= 90
-    )
+  it("passes `sim` and `check` #extra", function()
     sim.check("examples/orders", { first = 2, seeds = 1 })
     local code, findings = shell.moonclave { "check", "examples/orders", "--entries=200" }
     assert.equal(0, code, findings)

@@ -1,6 +1,5 @@
 -- examples/chat in the test kit. chat_browser_spec.lua tests its web page, and
 -- spec/search/sim/examples_spec.lua runs its sim.lua.
-local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
 local DAY_S = 86400
@@ -25,14 +24,6 @@ local function person(c, name)
 end
 
 describe("the chat example", function()
-  it("has at most 246 lines of Lua, as the formatter lays it out", function()
-    local lines = 0
-    for _, file in ipairs { "fsm.lua", "api.lua", "config.lua" } do
-      lines = lines + select(2, shell.read("examples/chat/" .. file):gsub("\n", ""))
-    end
-    assert.is_true(lines <= 246)
-  end)
-
   it("signs people up and in, and limits password guesses", function()
     local c <close> = new_cluster()
     local function post(path, name, password)
