@@ -220,11 +220,7 @@ unexport LUA_PATH_5_4 LUA_CPATH_5_4
 release:
 	./scripts/package/release
 
-# The specs that start no process, the rules, and a quick search of simulated clusters.
-check:
-	@BUILD=$(BUILD) ./scripts/test spec/unit spec/rules spec/search/sim/seeds_spec.lua
-
-test:
+check test:
 	@BUILD=$(BUILD) ./scripts/test
 
 # Every spec under AddressSanitizer and UndefinedBehaviorSanitizer.
@@ -332,8 +328,7 @@ help:
 	@echo '  make release        archives, packages and the rockspec in build/release, each tested'
 	@echo '  make clean          remove $(BUILD)'
 	@echo 'Change'
-	@echo '  make check          the unit specs, the rules and 20 simulated seeds: about two minutes'
-	@echo '  make test           every feature on real processes (./scripts/test)'
+	@echo '  make check, test    a selection of the specs, in about two minutes (./scripts/test)'
 	@echo '  make format         format the C with clang-format, and the Lua with StyLua'
 	@echo '  make lint           luacheck, cppcheck, and a check of the format'
 	@echo '  make reference      write the reference of the guide, after a change in lua/moonclave/kit/meta or of a metric'

@@ -20,6 +20,49 @@ describe("the specs", function()
   end)
 end)
 
+describe("scripts/test", function()
+  -- Runs the script in a tree that has two spec files and nothing to install or build. Its runner
+  -- only prints the name of each file. Returns the exit code and the output.
+  local function run(selection, arguments)
+    local folder <close> = shell.folder()
+    shell.write_files(folder.path, {
+      ["Makefile"] = ".DEFAULT:\n\t@:\n",
+      ["scripts/deps"] = "#!/bin/sh\n",
+      ["scripts/test"] = shell.read "scripts/test",
+      ["spec/support/run"] = '#!/bin/sh\necho "${2:-$1}"; echo 1 0 0 >>"$MOONCLAVE_COUNTS"\n',
+      ["spec/selection.txt"] = selection,
+      ["spec/a_spec.lua"] = "",
+      ["spec/b_spec.lua"] = "",
+    })
+    shell.must("chmod -R +x '%s'", folder.path)
+    return shell.run(
+      "env -u LD_PRELOAD -u MAKEFLAGS '%s/scripts/test' %s",
+      folder.path,
+      arguments
+    )
+  end
+
+  it("runs the selection, unless it is given files or --all", function()
+    local function output(arguments)
+      return select(2, run("# A comment.\n\nspec/a_spec.lua\n", arguments))
+    end
+    assert.equal("spec/a_spec.lua\n1 passed, 0 failed, 0 skipped\n", output "")
+    assert.equal("spec/b_spec.lua\n1 passed, 0 failed, 0 skipped\n", output "spec/b_spec.lua")
+    assert.matches("\n2 passed, 0 failed, 0 skipped\n$", output "--all")
+  end)
+
+  it("fails if an entry of the selection is not a spec file", function()
+    for _, entry in ipairs { "spec/renamed_spec.lua", "spec/support" } do
+      for _, arguments in ipairs { "", "--all" } do
+        local code, text = run("spec/a_spec.lua\n" .. entry, arguments)
+        assert.equal(1, code)
+        assert.matches("selection.txt lists " .. entry .. ", which is not a spec file", text)
+        assert.matches("\n0 passed, 1 failed, 0 skipped\n$", text)
+      end
+    end
+  end)
+end)
+
 describe("MOONCLAVE_DEPTH", function()
   local function run(setting, code)
     code = shell.quote("package.path = 'spec/?.lua' depth = require 'support.depth' " .. code)

@@ -104,7 +104,7 @@ local MISTAKES = {
   },
 }
 
--- The default run simulates these apps, and `scripts/test --all` also the others.
+-- Without `--all`, only these apps are simulated.
 local QUICK = { bank = true, locks = true, redis = true }
 
 describe("under the simulator's faults", function()

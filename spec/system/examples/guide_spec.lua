@@ -4,7 +4,7 @@ local reader = require "support.reader"
 local shell = require "support.shell"
 local uv = require "luv"
 
--- The default run follows these pages, and `scripts/test --all` also the others.
+-- Without `--all`, only these pages are followed.
 local QUICK = { README = true, tutorial = true, workflows = true, ["back-up"] = true }
 
 -- Follows one page, or several pages that continue each other's example.

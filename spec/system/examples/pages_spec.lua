@@ -4,8 +4,8 @@ local cluster = require "support.cluster"
 local reader = require "support.reader"
 local uv = require "luv"
 
--- The default run follows these READMEs, and `scripts/test --all` also the others.
-local QUICK = { locks = true, orders = true, queue = true }
+-- Without `--all`, only these READMEs are followed.
+local QUICK = { consul = true, locks = true, orders = true, queue = true }
 
 describe("the commands of", function()
   cluster.it("the installation guide print the version that it describes", function()
