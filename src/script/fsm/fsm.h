@@ -52,8 +52,8 @@ void fsm_collect(struct fsm *fsm);
 void fsm_machine(struct fsm *fsm, struct machine *machine);
 
 /* For the dry run of a deploy: runs a timer out of turn, as a command of `entry`, whose time must
- * not be before the timer's. `key` is its key in the queue (timers.c). Returns NOT_FOUND, without a
- * reply, if there is no such timer. */
+ * not be before the timer's. `key` is its key in the queue (features/timers.c). Returns NOT_FOUND,
+ * without a reply, if there is no such timer. */
 enum error_code fsm_try_timer(struct fsm *fsm, const struct machine_entry *entry, struct slice key,
                               struct buffer *reply);
 /* For the dry run of a deploy: finds the first row from the key `low` on and below `high`
@@ -151,7 +151,7 @@ struct slice fsm_dormant(const struct fsm *fsm);
  *
  *   {"builds"?: as from fsm_write_builds,
  *    "failed_timers": {COMMAND: {"count", "due_ms", "failed_ms", "lost", "pending", "waits"}},
- *    "fills"?: as from fsm_write_fills, "imports"?: the records of unfinished.c,
+ *    "fills"?: as from fsm_write_fills, "imports"?: the records of features/unfinished.c,
  *    "functions": {MODULE: {"result" or "error"}}, "kept_timers"?: {COMMAND: count}, "time_ms"}
  *
  * The MODULE "" is the app itself. Only a level that keeps failed timers has `kept_timers`.

@@ -10,7 +10,9 @@ enum error_code fsm_apply(struct fsm *fsm, const struct machine_entry *entry, st
                           uint64_t before, struct buffer *reply);
 
 /* ---- vm.c ---- */
-void fsm_reset(struct fsm *fsm);          /* Makes a new VM and an empty state. */
+/* Makes a new VM and an empty state. This frees the app and the rows, so nothing that was borrowed
+ * from them stays valid. */
+void fsm_reset(struct fsm *fsm);
 void fsm_take_successor(struct fsm *fsm); /* Replaces the VM by its successor, if there is one. */
 
 /* ---- load.c ---- */

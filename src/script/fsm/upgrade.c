@@ -20,11 +20,11 @@
  * runs at the deploy's own index, so it also sees the timers that were set after a dry run. It is
  * left out if the names and the declared arguments have not changed.
  *
- * Dormant modules and timers (dormant.c) return before migrate runs. Modules also become dormant
- * before it, because it may replace the whole state.
+ * Dormant modules and timers (features/dormant.c) return before migrate runs. Modules also become
+ * dormant before it, because it may replace the whole state.
  *
  * Loading and replacing an app are rare and may be long, so they make no attempt in the foreground
- * (background.c).
+ * (core/background.c).
  */
 #include "script/fsm/internal.h"
 

@@ -1,7 +1,7 @@
 /*
- * Calls within a call: savepoints, a stop that no pcall catches, and the functions
- * from which lua/moonclave/modules/app.lua builds fsm.use. Each protected call here has the
- * arguments and the results of xpcall.
+ * Calls within a call: savepoints, a stop that no pcall catches, and the functions from which
+ * lua/moonclave/modules/app.lua builds fsm.use. Each protected call here has the arguments and the
+ * results of xpcall.
  */
 #include "script/fsm/calls/calls.h"
 

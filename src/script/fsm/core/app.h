@@ -27,8 +27,8 @@ struct fsm_functions {
     size_t count;
 };
 
-/* The Lua values that the machine keeps. All that they can reach is frozen when the app has loaded.
- */
+/* The Lua values that the machine keeps. Everything that they can reach is frozen when the app has
+ * loaded. */
 enum app_value {
     APP_COMMANDS,
     APP_QUERIES,
@@ -37,7 +37,7 @@ enum app_value {
     APP_LOADED_MODULES, /* the results of `require` by name */
     APP_CONTEXT,        /* ctx */
     /* A list of names, each followed by its health function. The first name is "", for the app
-       itself, whose function may be nil. The others are the names of modules. */
+     * itself, whose function may be nil. The others are the names of modules. */
     APP_HEALTH,
     APP_ON_DEPLOY, /* only if moonclave.app has built the app */
     APP_FAILURES,  /* the modules' `failures` by name */

@@ -65,7 +65,7 @@ struct fsm {
     const struct buffer *old_tables;
 
     /* The running call. */
-    const struct fsm_call *call;
+    const struct fsm_call *call; /* null outside of fsm_run */
     enum fsm_mode mode;
     enum fsm_purpose purpose;
     const struct machine_timer *timer; /* The timer whose command it is, or null. */

@@ -251,8 +251,7 @@ void fsm_write_refusal(struct fsm *fsm, struct buffer *reply)
  * limit, unless its command overdraws. Such an entry cannot put rows into SQL tables either.
  *
  * Until it ends, a transaction keeps everything that it has put or replaced in memory. So it may
- * add at most state_bytes_max, whatever it deletes. This rule
- * applies only if there is a limit.
+ * add at most state_bytes_max, whatever it deletes. This rule applies only if there is a limit.
  */
 
 bool fsm_exceeds_limit(const struct fsm *fsm)

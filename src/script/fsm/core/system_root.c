@@ -2,8 +2,8 @@
  * The system root holds the replicated data that the machine keeps beside the app's state. It is a
  * list, and each element is one part. Snapshots contain it, so its format must not change:
  *
- *   1  queue      time, 'T', id -> due, period, [command, argument] (timers.c);
- *                 'K', time, path -> true (expiry.c)
+ *   1  queue      time, 'T', id -> due, period, [command, argument] (features/timers.c);
+ *                 'K', time, path -> true (handles/expiry.c)
  *   2  timers     -id -> time
  *   3  expiries   path -> time
  *   4  the last id, of a timer or from ctx.new_id
@@ -12,10 +12,11 @@
  *   6  the hash of all changes of SQL tables, if the app has ever had any (sql/tables.c)
  *   7  marks      table -> time -> index, with 6
  *   8  builds     the indexes and references that are not ready, if there are any (sql/builds.c)
- *   9  failures   command -> id -> a timer that has failed, if one ever has (failures.c)
- *  10  dormant    the data that the running app does not know, if there ever was any (dormant.c)
+ *   9  failures   command -> id -> a timer that has failed, if one ever has (features/failures.c)
+ *  10  dormant    the data that the running app does not know, if there ever was any
+ *                 (features/dormant.c)
  *  11  fills      the filled columns in which rows may lack a value, if there are any (sql/fills.c)
- *  12  imports    the imports that have not ended, if there are any (unfinished.c)
+ *  12  imports    the imports that have not ended, if there are any (features/unfinished.c)
  *
  * A part that is missing before a later one is 0. Numbers in strings have 8 bytes, big-endian. A
  * state has no system root until a part is needed.

@@ -69,7 +69,7 @@ static void set_mark(struct fsm *fsm, const struct sql_table *table)
 }
 
 /* Notifies the live queries that have read a key which the open transaction changes. They depend on
- * the keys that they read, and on the name of the table (reads.c). */
+ * the keys that they read, and on the name of the table (sql/reads.c). */
 static void notify_readers(void *state, struct slice key)
 {
     state_readers_touch(state, state_system_root(state), state_key_string(key));

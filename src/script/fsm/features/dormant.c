@@ -3,11 +3,11 @@
  * not know, and that a deploy with keep_data has set aside. They return with a version that knows
  * them.
  *
- * The system root (system_root.c) has a map with these keys, each only while it is needed:
+ * The system root (core/system_root.c) has a map with these keys, each only while it is needed:
  *
  *   schema     the stored schema (rows/schema.h), if it differs from the declared one
  *   modules    name -> {data, downtime_ms, expiries, since_ms, version}. The two times are those of
- *              the deploy, and `expiries` has the bytes of fsm->expiries->carried (expiry.c)
+ *              the deploy, and `expiries` has the bytes of fsm->expiries->carried
  *   timers     command -> id -> the time in the queue, followed by the timer (timers.c)
  *   downtime   name -> the time for which a module has been dormant, which its ctx.downtime adds
  *

@@ -10,8 +10,8 @@ enum error_code dormant_extend_schema(struct fsm *fsm, struct fsm *next, struct 
 /* Computes and records the stored schema of a cluster's first app. May raise an error. */
 void dormant_store_first_schema(lua_State *L);
 /* A protected call of a deploy, before its migration. Brings back the modules and timers that the
- * app knows, or drops all. With entry.keeps_data, the modules that it does not use become dormant.
- */
+ * app knows, or drops all. With entry.keeps_data, the modules that it does not use become
+ * dormant. */
 int dormant_begin_deploy(lua_State *L);
 void dormant_end_deploy(struct fsm *fsm); /* Stores the schema, in the open transaction. */
 /* Gives a VM that has loaded the running app the stored schema from the state of `owner`. */

@@ -3,9 +3,10 @@
  * with which an operator lists, retries and dismisses them and the failed work of the modules.
  * lua/moonclave/sandbox/failures.lua implements those calls, and describes their arguments.
  *
- * The system root (system_root.c) maps the name of a command to its failed timers, by id. So the
- * number of each command's failures is known without a walk over them. Each failure is the msgpack
- * array [count, time, code, message, timer], where `timer` has the bytes that the queue had.
+ * The system root (core/system_root.c) maps the name of a command to its failed timers, by id. So
+ * the number of each command's failures is known without a walk over them. Each failure is the
+ * msgpack array [count, time, code, message, timer], where `timer` has the bytes that the queue
+ * had.
  */
 #include "script/fsm/features/failures.h"
 

@@ -4,7 +4,7 @@
  * (protocol/import.h) are a string with a msgpack list of maps:
  *
  *   {path, value}     assigns the value to the key at that path, which is a list of keys
- *   {path}            assigns an undecided table (assign.c), which msgpack cannot express
+ *   {path}            assigns an undecided table (handles/assign.c), which msgpack cannot express
  *   {path, expires}   calls expire for that key, if it exists; the map may also have a value
  *   {absent, path}    fails if that key has a value, so that the next writes replace nothing
  *   {row, table}      puts a row into an SQL table; with `absent`, only if no row has its key

@@ -1,6 +1,7 @@
 /*
  * Timers (ctx.at, ctx.after, ctx.every and ctx.cancel) and unique ids (ctx.new_id). Timers share
- * one queue with the expiries (expiry.c), in the system root of the state (system_root.c).
+ * one queue with the expiries (handles/expiry.c), in the system root of the state
+ * (core/system_root.c).
  *
  * In the keys of that queue, the first byte of a time is 0. So the queue has all timers, by time
  * and then by id, and after them all expiries, by time. Keys can therefore expire on time while

@@ -1,10 +1,10 @@
 /*
  * Keys that expire: expire(t, key, time) and expires(t, key).
  *
- * The system root (system_root.c) has each expiry under the path of its key: all keys from the root
- * on, as msgpack. So the expiries within a table are those whose paths begin with the table's path.
- * When a table moves or is copied, they are copied to fsm->expiries->carried, and then set under
- * the new path.
+ * The system root (core/system_root.c) has each expiry under the path of its key: all keys from the
+ * root on, as msgpack. So the expiries within a table are those whose paths begin with the table's
+ * path. When a table moves or is copied, they are copied to fsm->expiries->carried, and then set
+ * under the new path.
  *
  * A table that a command has taken out of the state may come back. Meanwhile its expiries are in
  * fsm->expiries->detached, under a path that begins with the table's address.

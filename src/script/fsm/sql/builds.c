@@ -16,8 +16,8 @@
  * table. One pass over the keys that existed at its start proves the rule, and a pass that has
  * stopped at an offending row continues from that row.
  *
- * The system root (system_root.c) maps the name of each rule that is not ready to the fields of
- * its struct build, as consecutive msgpack values.
+ * The system root (core/system_root.c) maps the name of each rule that is not ready to the fields
+ * of its struct build, as consecutive msgpack values.
  */
 #include "script/fsm/sql/rows.h"
 

@@ -10,7 +10,7 @@
  *
  * A batch keeps the `_index` and `_number` of each row, on which keep_ms and feeds depend.
  *
- * The system root (system_root.c) maps "TABLE.COLUMN" to the fields of a struct pass, as
+ * The system root (core/system_root.c) maps "TABLE.COLUMN" to the fields of a struct pass, as
  * consecutive msgpack values. A filled column that is not listed has a value in every row, and only
  * such a column may become required.
  */

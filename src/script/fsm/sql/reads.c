@@ -515,8 +515,7 @@ static int update(lua_State *L)
     return 0;
 }
 
-/* Moves one of the iterator's bounds past the key in sql->low, unless it is past that key already.
- */
+/* Moves one of the iterator's bounds past the key in sql->low, unless it is past it already. */
 static void advance(lua_State *L, int bound, bool reverse)
 {
     struct buffer *key = &fsm_of(L)->sql->low;

@@ -109,7 +109,7 @@ void rows_write_value(lua_State *L, struct buffer *out, size_t start,
         out->size = start;
         const bool is_out_of_range =
             rows_is_unfit_number(value) && strcmp(column->type->name, "number") == 0;
-        /* mistakes.c recognizes this text. */
+        /* calls/mistakes.c recognizes this text. */
         luaL_error(L, "%s.%s must be %s, but it is %s%s", lua_tostring(L, 1),
                    value_push_text(L, column->name), column->type->wanted,
                    push_description(L, value), is_out_of_range ? ", which is out of range" : "");
