@@ -1,6 +1,6 @@
 -- The beginning of every app: `local fsm = require "moonclave.app" { version = 1 }`. This file runs
 -- in the state machine, and is deployed with the app. When fsm.lua has returned, the host calls
--- __assemble (src/script/fsm/modules.c), which adds the commands, queries and tables of the app's
+-- __assemble (src/script/fsm/load.c), which adds the commands, queries and tables of the app's
 -- modules (guide/reference/modules.md) to its own. If the app has no modules, the host calls its
 -- migrate and rollback functions directly, and the state has only the app's own keys.
 local failures = require "moonclave.failures"
@@ -529,8 +529,8 @@ local function failures_of(mounts)
   return all
 end
 
--- Returns the list for src/script/fsm/health.c: the name of each module that has a health function,
--- followed by that function. The host fills the first two places for the app itself.
+-- Returns the list for src/script/fsm/features/health.c: the name of each module that has a health
+-- function, followed by that function. The host fills the first two places for the app itself.
 local function health_of(mounts)
   local list = { false, false }
   for _, mount in ipairs(mounts) do
