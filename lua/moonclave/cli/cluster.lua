@@ -193,11 +193,25 @@ end
 
 -- ---- operations ----
 
+-- Asks for confirmation of the text that `describe` returns, and returns both of its results.
+-- Raises `conflict` if it returns another text after the user has answered.
+function cluster:confirm_unchanged(describe)
+  local what, detail = describe()
+  self:confirm(what)
+  local now = self.yes and what or describe()
+  if now ~= what then
+    local text = "not done: the cluster has changed since the question. Now %s. "
+      .. "Repeat the command, or add --yes to skip the question"
+    fail("conflict", text, now)
+  end
+  return what, detail
+end
+
 -- Asks for confirmation, and returns whether to force the change. The cluster rejects a change that
 -- loses the quorum unless it is forced. A user who reads that warning and agrees forces the change,
 -- but `yes` does not.
-local function confirm_change(self, options, what, loses_quorum)
-  self:confirm(what)
+local function confirm_change(self, options, describe)
+  local _, loses_quorum = self:confirm_unchanged(describe)
   return options and options.force or loses_quorum and not self.yes or false
 end
 
@@ -258,27 +272,21 @@ end
 
 function cluster:remove(id, options)
   check_majority(self)
-  return self:admin("remove", {
-    id = id,
-    force = confirm_change(self, options, voters.consequence("removing", id, self:members())),
-  })
+  local function describe() return voters.consequence("removing", id, self:members()) end
+  return self:admin("remove", { id = id, force = confirm_change(self, options, describe) })
 end
 
 function cluster:demote(id, options)
   check_majority(self)
-  return self:admin("demote", {
-    id = id,
-    force = confirm_change(self, options, voters.consequence("demoting", id, self:members())),
-  })
+  local function describe() return voters.consequence("demoting", id, self:members()) end
+  return self:admin("demote", { id = id, force = confirm_change(self, options, describe) })
 end
 
 -- Makes exactly these nodes the voters.
 function cluster:set_voters(ids, options)
   check_majority(self)
-  return self:admin("set", {
-    voters = ids,
-    force = confirm_change(self, options, voters.consequence_of_all(ids, self:members())),
-  })
+  local function describe() return voters.consequence_of_all(ids, self:members()) end
+  return self:admin("set", { voters = ids, force = confirm_change(self, options, describe) })
 end
 
 -- Returns the members that have not applied the entry at `index`, or do not respond. `own` is true

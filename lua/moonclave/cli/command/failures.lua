@@ -89,7 +89,7 @@ local function change_all(cluster, name, options, total)
   end
 end
 
-local function confirm_dismissal(cluster, options)
+local function describe_dismissal(cluster, options)
   local count = not options.all and #options - 1
     or call(cluster, "query", "$failures", { kind = options[1], limit = 1 }).count
   local text = ("this gives up %s of %s"):format(plural(count, "item"), options[1])
@@ -100,11 +100,13 @@ local function confirm_dismissal(cluster, options)
       module
     )
   end
-  cluster:confirm(text)
+  return text
 end
 
 local function change(cluster, action, options)
-  if action == "dismiss" and not options.yes then confirm_dismissal(cluster, options) end
+  if action == "dismiss" and not options.yes then
+    cluster:confirm_unchanged(function() return describe_dismissal(cluster, options) end)
+  end
   local total = { count = 0, rejected = {} }
   local apply = options.all and change_all or change_each
   apply(cluster, "$failures." .. action, options, total)
