@@ -76,7 +76,8 @@ function form(app, kind, name, signal) {
   const rejection = lacks(rule === "user" && kind === "command" ? "write" : rule?.role ?? rule);
   const user = field("Call as user", { type: "string", text: "id, or a JSON object with an id" });
   const offersUser = (rule === "user" || rule === "public") && !lacks("admin");
-  const fields = app.arguments[kind][name].map(argument => field(argument, app.types[name]?.[argument]));
+  const types = new Map(Object.hasOwn(app.types, name) ? Object.entries(app.types[name]) : []);
+  const fields = app.arguments[kind][name].map(argument => field(argument, types.get(argument)));
   const raw = h("textarea", { rows: 3, "aria-label": "Arguments as JSON" }, "{}"), curl = h("pre.soft");
   const run = h("button.primary", { disabled: !!rejection }, "Run"), watch = h("button", {}, "Watch");
   let stream;

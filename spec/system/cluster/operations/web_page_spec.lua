@@ -431,6 +431,25 @@ describe("the dashboard #extra", function()
     end, app)
   end)
 
+  cluster.it("shows the form of a command named constructor #extra", function()
+    local app = [[
+      local fsm = { commands = {} }
+      function fsm.commands.constructor(state, args)
+        state.last = args.caller
+      end
+      return fsm]]
+    with_cluster(1, function(c, token)
+      c:leader()
+      local page <close> =
+        browser.open(c.folder, ("http://127.0.0.1:%d/#/app"):format(c.nodes.n1.http_port))
+      page:sees("#login", "needs a token")
+      page:type(token "write")
+      page:press "Enter"
+      page:sees("#call", "constructor.*caller")
+      assert.same({}, page.errors)
+    end, app)
+  end)
+
   cluster.it("adds, demotes and promotes a node", function()
     local c <close> = cluster.started { nodes = 1 }
     c.nodes.nobody = { port = cluster.free_port(c.claims) }
