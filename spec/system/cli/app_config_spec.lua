@@ -1,4 +1,5 @@
--- The tools that load an app without a cluster, on an app that needs its `app_config`.
+-- The tools that load an app without a cluster's state, on an app that needs its `app_config`.
+local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
@@ -72,6 +73,16 @@ describe("an app that needs its app_config #extra", function()
     local app, config = folder.path .. "/app", { shop = { first = 1000 } }
     assert.equal(1, sim.check(app, { seeds = 1, jobs = 1, config = config }).seeds)
     assert.is_true(sim.run { app = app, seed = 1, config = config }.ok)
+  end)
+
+  cluster.it("is deployed with --skip-dry-run, which says what it could not check", function()
+    local c <close> = cluster.started {
+      nodes = 1,
+      app = folder.path .. "/next.lua",
+      flags = { "--config=" .. folder.path .. "/node.lua" },
+    }
+    local report = run(0, "deploy app --skip-dry-run --yes --addr " .. c:address "n1")
+    assert.matches("empty app_config.*access rules", (report:gsub("%s+", " ")))
   end)
 
   it("gets advice from check and sim if the config is missing or invalid", function()

@@ -162,6 +162,13 @@ local function check_without_state(options, cluster, found)
   }, found.status.level)
   if fits and not options.force then check_space(options, cluster, found, tables) end
   scripts.check(found, cluster, {}, machine, found.report.warnings)
+  if not found.report.access then
+    table.insert(
+      found.report.warnings,
+      "without the dry run, api.lua is checked with an empty app_config, so it may still load on "
+        .. "the nodes. Changes to its access rules are not shown"
+    )
+  end
   check_source(found)
 end
 
