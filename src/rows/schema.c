@@ -78,8 +78,7 @@ struct sql_table *rows_table_at(const struct buffer *tables, size_t position)
 
 struct sql_table *rows_find_table(const struct buffer *tables, struct slice name)
 {
-    struct sql_table *table;
-    for (size_t i = 0; (table = rows_table_at(tables, i)) != NULL; i++) {
+    FOR_EACH_TABLE (table, tables) {
         if (slice_equal(table->name, name)) return table;
     }
     return NULL;

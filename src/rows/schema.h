@@ -131,6 +131,10 @@ struct sql_table {
 void rows_parse_schema(struct slice schema, struct buffer *tables);
 /* Returns the table at this position from 0, or null after the last one. */
 struct sql_table *rows_table_at(const struct buffer *tables, size_t position);
+/* Loops over the tables in the order of their names. It declares the variable `table`. */
+#define FOR_EACH_TABLE(table, tables) \
+    for (struct sql_table *table = rows_table_at(tables, 0); table != NULL; \
+         table = (uint8_t *)(table + 1) < (tables)->data + (tables)->size ? table + 1 : NULL)
 struct sql_table *rows_find_table(const struct buffer *tables, struct slice name); /* or null */
 /* Returns column_count if there is no such column. */
 uint32_t rows_find_column(const struct sql_table *table, struct slice name);

@@ -31,7 +31,7 @@ static int push_of_entry(lua_State *L, uint64_t value)
 
 static int push_index(lua_State *L)
 {
-    return push_of_entry(L, fsm_of(L)->entry.index + fsm_of(L)->entry.fence_offset);
+    return push_of_entry(L, fsm_index(fsm_of(L)));
 }
 
 static int push_term(lua_State *L)

@@ -169,7 +169,7 @@ static void make_first_state(lua_State *L, int module, struct slice config)
     if (!fsm_push_arguments(L, config, false)) luaL_error(L, "the config is not plain data");
     app_push(L, APP_CONTEXT);
     if (app_has(fsm, APP_ON_DEPLOY)) {
-        fsm_push_table(fsm, state_root(fsm->state));
+        fsm_push_state(L);
         lua_call(L, 3, 0);
         fsm_resolve_links(L);
         return;

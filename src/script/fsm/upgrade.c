@@ -120,7 +120,7 @@ struct conversion {
  * function. It returns the state that it was given, or a table that replaces it. */
 static int replace_state(lua_State *L, int count)
 {
-    fsm_push_table(fsm_of(L), state_root(fsm_of(L)->state));
+    fsm_push_state(L);
     lua_insert(L, -1 - count);
     lua_call(L, 1 + count, 1);
     if (!sandbox_is_handle(L, -1) && !lua_istable(L, -1)) {

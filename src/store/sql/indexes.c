@@ -40,9 +40,8 @@ int sql_drop_folded(sqlite3 *db, struct slice schema)
 {
     int result = SQLITE_OK;
     struct buffer tables = {0};
-    const struct sql_table *table;
     rows_parse_schema(schema, &tables);
-    for (size_t at = 0; (table = rows_table_at(&tables, at)) != NULL; at++) {
+    FOR_EACH_TABLE (table, &tables) {
         for (uint32_t i = 0; result == SQLITE_OK && i < table->named_count; i++) {
             char name[SQL_INDEX_NAME_MAX], sql[2 * SQL_INDEX_NAME_MAX];
             if (!table->named[i].ignore_case) continue;

@@ -273,18 +273,17 @@ int store_sql_migrate(sqlite3 *db, struct slice from, struct slice to)
 {
     struct migration migration = {.db = db};
     struct buffer before = {0}, after = {0};
-    const struct sql_table *table;
     rows_parse_schema(from, &before);
     rows_parse_schema(to, &after);
     migration.last_index = find_last_index(&migration);
     sql_search_write_drops(&migration.sql, &before, &after);
-    for (size_t i = 0; (table = rows_table_at(&before, i)) != NULL; i++) {
+    FOR_EACH_TABLE (table, &before) {
         if (rows_match_table(&before, table, &after) == NULL)
             buffer_append_format(&migration.sql,
                                  "DROP TABLE " NAME "; DELETE FROM _expired WHERE name = '%.*s';",
                                  SLICE_PRINTF(table->name), SLICE_PRINTF(table->name));
     }
-    for (size_t i = 0; (table = rows_table_at(&after, i)) != NULL; i++) {
+    FOR_EACH_TABLE (table, &after) {
         const struct sql_table *old = rows_match_table(&after, table, &before);
         if (old == NULL)
             create_table(&migration.sql, table);

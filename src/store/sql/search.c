@@ -124,9 +124,8 @@ static void expand(struct buffer *sql, const char *text, const struct sql_table 
 static void expand_for_all(struct buffer *sql, const char *text, struct slice schema)
 {
     struct buffer tables = {0};
-    const struct sql_table *table;
     rows_parse_schema(schema, &tables);
-    for (size_t i = 0; (table = rows_table_at(&tables, i)) != NULL; i++)
+    FOR_EACH_TABLE (table, &tables)
         expand(sql, text, table);
     buffer_deinit(&tables);
 }
@@ -145,8 +144,7 @@ static int execute_and_free(sqlite3 *db, struct buffer *sql)
 static void expand_for_changed(struct buffer *sql, const char *text, const struct buffer *own,
                                const struct buffer *other)
 {
-    const struct sql_table *table;
-    for (size_t i = 0; (table = rows_table_at(own, i)) != NULL; i++) {
+    FOR_EACH_TABLE (table, own) {
         struct buffer here = {0}, there = {0};
         expand(&here, create_template, table);
         expand(&there, create_template, rows_match_table(own, table, other));
@@ -171,9 +169,8 @@ void sql_search_write_creates(struct buffer *sql, const struct buffer *before,
 int sql_search_make_portable(sqlite3 *db, struct slice schema)
 {
     struct buffer tables = {0}, sql = {0};
-    const struct sql_table *table;
     rows_parse_schema(schema, &tables);
-    for (size_t i = 0; (table = rows_table_at(&tables, i)) != NULL; i++) {
+    FOR_EACH_TABLE (table, &tables) {
         if (table->tokenizer != TOKENIZER_UNACCENTED) continue;
         struct sql_table portable = *table;
         portable.tokenizer = TOKENIZER_PORTABLE;

@@ -174,7 +174,7 @@ static int run_named(lua_State *L)
         return reject(call, ERROR_NO_SUCH_COMMAND, lua_tostring(L, -1));
     }
     lua_rawgeti(L, LUA_REGISTRYINDEX, function->reference);
-    fsm_push_table(fsm, state_root(fsm->state));
+    fsm_push_state(L);
     fsm_charge_unpacked(L, call->arguments);
     const char *objection = fsm_push_declared_arguments(L, function, call->arguments);
     if (objection) return reject(call, ERROR_BAD_REQUEST, objection);

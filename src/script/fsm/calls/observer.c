@@ -172,7 +172,7 @@ static int run_inside(lua_State *L)
         return lua_error(L);
     value_push_data(L, &reader);
     luaopen_debug(L);
-    fsm_push_table(fsm_of(L), state_root(fsm_of(L)->state));
+    fsm_push_state(L);
     app_push(L, APP_CONTEXT);
     lua_call(L, 4, 1);
     buffer_clear(message);

@@ -33,7 +33,7 @@ void fsm_call_rollback_hooks(lua_State *L, int skipped)
         budget_charge(L, SAVEPOINT_STEPS);
         lua_getfield(L, LUA_REGISTRYINDEX, ROLLBACK_HOOKS);
         lua_rawgeti(L, -1, i);
-        fsm_push_table(fsm, state_root(fsm->state));
+        fsm_push_state(L);
         lua_call(L, 1, 0);
         lua_pop(L, 1);
     }
@@ -206,7 +206,7 @@ int fsm_prepare_call(lua_State *L)
     lua_settop(L, 3);
     buffer_clear(&fsm->scratch);
     fsm_encode_charged(L, 3, &fsm->scratch);
-    fsm_push_table(fsm, state_root(fsm->state));
+    fsm_push_state(L);
     fsm_charge_unpacked(L, buffer_slice(&fsm->scratch));
     const char *objection = fsm_push_declared_arguments(L, function, buffer_slice(&fsm->scratch));
     if (!objection) return 2;

@@ -96,6 +96,12 @@ static inline struct fsm *fsm_of(lua_State *L)
     return (struct fsm *)budget_of(L);
 }
 
+/* Returns ctx.index: the index of the current entry, which also grows through a restore. */
+static inline uint64_t fsm_index(const struct fsm *fsm)
+{
+    return fsm->entry.index + fsm->entry.fence_offset;
+}
+
 /* Returns true while a query runs that is not a part of a log entry. */
 static inline bool fsm_has_query_limits(const struct fsm *fsm)
 {

@@ -29,6 +29,11 @@ void fsm_end_transaction(struct fsm *fsm, bool commits)
         state_rollback(fsm->state);
 }
 
+uint64_t rows_hash(const struct fsm *fsm)
+{
+    return (uint64_t)system_root_integer(fsm, PART_ROWS_HASH);
+}
+
 struct buffer *rows_begin_change(struct fsm *fsm, uint64_t index)
 {
     assert(fsm->mode != FSM_QUERY);
@@ -65,7 +70,7 @@ static void set_mark(struct fsm *fsm, const struct sql_table *table)
     struct state_table *marks = state_make_table(fsm->state, system_root_table(fsm, PART_MARKS),
                                                  state_key_string(table->name));
     state_put(fsm->state, marks, state_key_integer((int64_t)time_ms),
-              state_integer((int64_t)(fsm->entry.index + fsm->entry.fence_offset)));
+              state_integer((int64_t)fsm_index(fsm)));
 }
 
 /* Notifies the live queries that have read a key which the open transaction changes. They depend on
@@ -84,7 +89,7 @@ void rows_end(struct fsm *fsm, bool commits)
         assert(fsm->mode == FSM_IDLE); /* No script can commit its own transaction. */
         assert(rows_are_pending(fsm));
         system_root_extend(fsm, PART_MARKS);
-        uint64_t hash = (uint64_t)system_root_integer(fsm, PART_ROWS_HASH);
+        uint64_t hash = rows_hash(fsm);
         const struct slice added =
             buffer_from(&rows->overlay.changes, rows->overlay.committed_size);
         hash = hash_seeded(added.data, added.size, hash);
@@ -96,8 +101,7 @@ void rows_end(struct fsm *fsm, bool commits)
     } else {
         rows_truncate(rows, rows->overlay.committed_size);
     }
-    struct sql_table *table;
-    for (size_t i = 0; (table = rows_table_at(&fsm->app->tables, i)) != NULL; i++) {
+    FOR_EACH_TABLE (table, &fsm->app->tables) {
         if (commits && table->needs_mark && table->keep_ms > 0) set_mark(fsm, table);
         table->needs_mark = false;
     }

@@ -19,6 +19,7 @@ struct fsm_rows {
 void fsm_rows_free(struct fsm_rows *rows);
 /* Commits or rolls back the state and the rows. */
 void fsm_end_transaction(struct fsm *fsm, bool commits);
+uint64_t rows_hash(const struct fsm *fsm); /* Returns the hash of all committed changes of rows. */
 /* Returns the buffer to which the caller appends one change of the entry at `index`. */
 struct buffer *rows_begin_change(struct fsm *fsm, uint64_t index);
 /* Returns whether the open transaction has changed an SQL table. */

@@ -38,7 +38,7 @@ static int evaluate(lua_State *L)
     if (!library_push(L, "moonclave/node/console.lua"))
         return luaL_error(L, "moonclave/node/console.lua was not found");
     value_push_bytes(L, request);
-    fsm_push_table(call->fsm, state_root(call->fsm->state));
+    fsm_push_state(L);
     lua_pushcfunction(L, path_of);
     app_push(L, APP_CONTEXT);
     lua_call(L, 4, 1);

@@ -353,8 +353,7 @@ void dormant_adopt(struct fsm *fsm, const struct fsm *owner)
 
 static void write_columns(const struct fsm *fsm, struct mp_map map)
 {
-    const struct sql_table *table;
-    for (size_t i = 0; (table = rows_table_at(&fsm->app->tables, i)) != NULL; i++) {
+    FOR_EACH_TABLE (table, &fsm->app->tables) {
         if (table->dormant_count == 0) continue;
         mp_write_string(mp_put_pair(&map), table->name);
         mp_write_array(map.out, table->dormant_count);
@@ -366,8 +365,7 @@ static void write_columns(const struct fsm *fsm, struct mp_map map)
 
 static void write_tables(const struct fsm *fsm, struct mp_map map)
 {
-    const struct sql_table *table;
-    for (size_t i = 0; (table = rows_table_at(&fsm->app->tables, i)) != NULL; i++) {
+    FOR_EACH_TABLE (table, &fsm->app->tables) {
         if (!table->is_dormant) continue;
         mp_write_string(mp_put_pair(&map), table->name);
         mp_write_boolean(map.out, true);
@@ -392,8 +390,7 @@ static void write_part(const struct fsm *fsm, struct mp_map *summary, const char
 void dormant_summarize(struct fsm *fsm)
 {
     bool has_any = count_of(find_part(fsm, "modules")) + count_of(find_part(fsm, "timers")) > 0;
-    const struct sql_table *table;
-    for (size_t i = 0; (table = rows_table_at(&fsm->app->tables, i)) != NULL; i++)
+    FOR_EACH_TABLE (table, &fsm->app->tables)
         has_any |= table->is_dormant || table->dormant_count > 0;
     buffer_clear(&fsm->app->dormant);
     if (!has_any) return;

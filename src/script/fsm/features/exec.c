@@ -335,7 +335,7 @@ static int run(lua_State *L)
     fsm_push_library(L, "moonclave/sandbox/exec.lua");
     fsm_charge_unpacked(L, exec->call.arguments);
     if (!fsm_push_arguments(L, exec->call.arguments, false)) lua_pushnil(L);
-    fsm_push_table(fsm, state_root(fsm->state));
+    fsm_push_state(L);
     app_push(L, APP_CONTEXT);
     lua_newtable(L);
     lua_pushvalue(L, 1);

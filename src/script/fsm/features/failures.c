@@ -252,7 +252,7 @@ int failures_run(lua_State *L)
     value_push_text(L, call->name);
     fsm_charge_unpacked(L, call->arguments);
     if (!fsm_push_arguments(L, call->arguments, false)) lua_pushnil(L);
-    fsm_push_table(fsm, state_root(fsm->state));
+    fsm_push_state(L);
     app_push(L, APP_CONTEXT);
     luaL_newlib(L, timers);
     lua_pushcfunction(L, share_of);

@@ -56,7 +56,7 @@ static int call_function(lua_State *L)
     struct health_call *health = lua_touserdata(L, 1);
     struct fsm *fsm = fsm_of(L);
     push_listed(fsm, health->position);
-    fsm_push_table(fsm, state_root(fsm->state));
+    fsm_push_state(L);
     app_push(L, APP_CONTEXT);
     lua_call(L, 2, 2);
     if (!lua_toboolean(L, -2) && !lua_isnil(L, -1)) return lua_error(L); /* return nil, err */

@@ -30,7 +30,7 @@
 void unfinished_add(lua_State *L, int at)
 {
     struct fsm *fsm = fsm_of(L);
-    const int64_t id = (int64_t)(fsm->entry.index + fsm->entry.fence_offset);
+    const int64_t id = (int64_t)fsm_index(fsm);
     lua_pushinteger(L, id);
     lua_setfield(L, at, "id");
     lua_pushinteger(L, (lua_Integer)fsm->entry.time_ms);
@@ -105,13 +105,12 @@ enum error_code unfinished_admit_deploy(const struct fsm *fsm, const struct fsm 
                                         struct error *error)
 {
     struct slice module;
-    const struct sql_table *table;
     if (!locks_exist(fsm)) return ERROR_OK;
     if (next->app->version != fsm->app->version)
         return reject_change(error, "the version", slice_text(""));
     if (find_converted_module(fsm, next, &module))
         return reject_change(error, "the version of the module ", module);
-    for (size_t i = 0; (table = rows_table_at(&fsm->app->tables, i)) != NULL; i++) {
+    FOR_EACH_TABLE (table, &fsm->app->tables) {
         const struct sql_table *match =
             rows_match_table(&fsm->app->tables, table, &next->app->tables);
         if (match && !slice_equal(match->name, table->name) && locks_cover_rows(fsm, table->name))

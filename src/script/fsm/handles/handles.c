@@ -213,6 +213,11 @@ void fsm_push_table(struct fsm *fsm, struct state_table *table)
     lua_replace(L, -2);
 }
 
+void fsm_push_state(lua_State *L)
+{
+    fsm_push_table(fsm_of(L), state_root(fsm_of(L)->state));
+}
+
 /* ---- adopting Lua tables ---- */
 
 /* Adopts the tables within the Lua table at `at`, in the order of the copy's keys. If a table

@@ -8,6 +8,7 @@
 /* Pushes the table's handle. This may end other handles, and so invalidate pointers to records that
  * have none. */
 void fsm_push_table(struct fsm *fsm, struct state_table *table);
+void fsm_push_state(lua_State *L);             /* Pushes the handle of the state's root. */
 void fsm_end_handles(struct fsm *fsm);         /* Ends all handles, after a command or query. */
 struct fsm_handles *handles_new(lua_State *L); /* Call it in protected mode. */
 void handles_free(struct fsm_handles *handles);

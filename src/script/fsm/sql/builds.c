@@ -156,16 +156,6 @@ static void save(struct fsm *fsm, struct rule rule, const struct build *build)
     if (state_count(builds) == 0) system_root_remove(fsm, PART_BUILDS);
 }
 
-static uint64_t rows_hash(const struct fsm *fsm)
-{
-    return (uint64_t)system_root_integer(fsm, PART_ROWS_HASH);
-}
-
-static uint64_t entry_number(const struct fsm *fsm)
-{
-    return fsm->entry.index + fsm->entry.fence_offset;
-}
-
 /* ---- for commands and queries ---- */
 
 enum rule_stage rows_index_stage(const struct fsm *fsm, const struct sql_table *table,
@@ -303,12 +293,12 @@ static struct build inherit(const struct fsm *fsm, struct rule rule)
     if (!old.table) return (struct build){.stage = RULE_READY};
     if (!match_rule(fsm, rule, &old))
         return (struct build){rule.index ? RULE_BUILDING : RULE_VALIDATING,
-                              .touched = entry_number(fsm)};
+                              .touched = fsm_index(fsm)};
     const struct build build = build_of(fsm, old);
     if (build.stage == RULE_BUILDING || needs_validation(rule) == needs_validation(old))
         return build;
     return (struct build){needs_validation(rule) ? RULE_VALIDATING : RULE_READY,
-                          .touched = entry_number(fsm)};
+                          .touched = fsm_index(fsm)};
 }
 
 bool builds_follow_schema(struct fsm *fsm)
@@ -359,7 +349,7 @@ int builds_begin_deploy(lua_State *L)
     assert(fsm_is_deploying(fsm));
     for (struct rule_cursor at = {0}; next_rule(fsm, &at, &rule);) {
         const struct build build = build_of(fsm, rule);
-        if (build.stage != RULE_READY && build.touched == entry_number(fsm) &&
+        if (build.stage != RULE_READY && build.touched == fsm_index(fsm) &&
             !was_dormant(fsm, rule) && is_small(L, rule.table))
             save(fsm, rule,
                  &(struct build){.stage = needs_validation(rule) ? RULE_DEPLOYING : RULE_READY});
@@ -464,7 +454,7 @@ static int step(lua_State *L)
     if (!chosen.table || !uses_batches(fsm)) return 0;
     struct build build = build_of(fsm, chosen);
     check_batch(L, chosen, &build);
-    build.touched = entry_number(fsm);
+    build.touched = fsm_index(fsm);
     build.rows_hash = rows_hash(fsm);
     save(fsm, chosen, &build);
     return 0;

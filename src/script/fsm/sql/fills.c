@@ -587,11 +587,11 @@ static void save_batch(struct fsm *fsm, const struct batch *batch, struct slice 
     struct pass pass = pass_of(fsm, batch->fill);
     const bool has_failed = failed_key.size > 0;
     pass.stage = has_failed ? FAILED : batch->has_ended ? ENDED : RUNNING;
-    pass.touched = fsm->entry.index + fsm->entry.fence_offset;
+    pass.touched = fsm_index(fsm);
     pass.checked += batch->count;
     pass.failures = has_failed + (slice_equal(failed_key, pass.low) ? pass.failures : 0);
     pass.failed_ms = has_failed ? system_root_stored_ms(fsm, fsm->entry.time_ms) : 0;
-    pass.rows_hash = (uint64_t)system_root_integer(fsm, PART_ROWS_HASH);
+    pass.rows_hash = rows_hash(fsm);
     pass.low = has_failed ? failed_key : without_name(&batch->low, batch->fill);
     pass.high = without_name(&batch->high, batch->fill);
     if (pass.gap.size == 0) pass.gap = without_name(&batch->gap, batch->fill);
@@ -774,8 +774,7 @@ enum error_code fills_follow_schema(struct fsm *fsm, struct error *error)
 
 static bool may_be_repaired(const struct fsm *fsm, struct pass pass)
 {
-    return pass.stage == FAILED &&
-           pass.rows_hash != (uint64_t)system_root_integer(fsm, PART_ROWS_HASH);
+    return pass.stage == FAILED && pass.rows_hash != rows_hash(fsm);
 }
 
 /* The step goes to the indexes, which need only one after a deploy, or else to the fill that has

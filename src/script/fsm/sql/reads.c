@@ -56,8 +56,7 @@ static enum overlay_result read_for_entry(lua_State *L, const struct row_read *r
     record_begin(record, fsm->entry.index);
     if (record->bytes.size > RECORD_BYTES_MAX)
         sandbox_raise(L, "a command may read at most 256 MiB of rows");
-    const int64_t hash = system_root_integer(fsm, PART_ROWS_HASH);
-    return record_find(record, &fsm->rows->overlay, read, (uint64_t)hash, row);
+    return record_find(record, &fsm->rows->overlay, read, rows_hash(fsm), row);
 }
 
 /* Makes a live query run again when the row in sql->row changes. A write does not know the index

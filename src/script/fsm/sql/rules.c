@@ -65,8 +65,7 @@ struct search {
 
 void rows_note_rules(struct buffer *tables)
 {
-    struct sql_table *table;
-    for (size_t i = 0; (table = rows_table_at(tables, i)) != NULL; i++) {
+    FOR_EACH_TABLE (table, tables) {
         for (uint32_t j = 0; j < table->named_count; j++)
             table->has_rules |= table->named[j].unique;
         for (uint32_t j = 0; j < table->column_count; j++) {
@@ -547,8 +546,7 @@ static void search_column(lua_State *L, struct search *search, const struct pare
 static void search_children(lua_State *L, struct search *search, const struct parents *parents)
 {
     const bool is_whole_table = parents->from.type == MP_NIL && parents->to.type == MP_NIL;
-    const struct sql_table *table;
-    for (size_t i = 0; (table = rows_table_at(&fsm_of(L)->app->tables, i)) != NULL; i++) {
+    FOR_EACH_TABLE (table, &fsm_of(L)->app->tables) {
         if (!table->has_rules || (is_whole_table && table == parents->table)) continue;
         budget_charge(L, table->column_count);
         for (uint32_t j = 0; j < table->column_count; j++) {

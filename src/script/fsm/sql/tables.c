@@ -40,16 +40,6 @@ void sql_buffers_free(struct sql_buffers *buffers)
 
 /* ---- the declaration ---- */
 
-static size_t table_count(const struct fsm *fsm)
-{
-    return fsm->app->tables.size / sizeof(struct sql_table);
-}
-
-static struct sql_table *table_at(const struct fsm *fsm, size_t position)
-{
-    return (struct sql_table *)(void *)fsm->app->tables.data + position;
-}
-
 void fsm_take_sql(lua_State *L, int module)
 {
     struct fsm *fsm = fsm_of(L);
@@ -94,7 +84,7 @@ static struct slice machine_reads(void *context, uint64_t index)
 
 struct slice rows_schema_map(const struct fsm *fsm)
 {
-    return table_count(fsm) > 0 ? fsm_schema(fsm) : slice_text("\x80");
+    return fsm->app->tables.size > 0 ? fsm_schema(fsm) : slice_text("\x80");
 }
 
 bool rows_schema_differs(struct fsm *fsm, struct fsm *next)
@@ -135,10 +125,10 @@ void rows_change_schema(struct fsm *fsm, const struct fsm *before)
 {
     overlay_end_schema(&fsm->rows->overlay, before ? fsm_schema(before) : (struct slice){0});
     change_write_schema(rows_begin_change(fsm, fsm->entry.index), rows_schema_map(fsm));
-    for (size_t i = 0; i < table_count(fsm); i++)
-        table_at(fsm, i)->needs_mark = true;
-    for (size_t i = 0; before && i < table_count(before); i++) {
-        const struct sql_table *was = table_at(before, i);
+    FOR_EACH_TABLE (table, &fsm->app->tables)
+        table->needs_mark = true;
+    if (!before) return;
+    FOR_EACH_TABLE (was, &before->app->tables) {
         if (was->keep_ms > 0)
             move_marks(fsm, was, rows_match_table(&before->app->tables, was, &fsm->app->tables));
     }
@@ -148,7 +138,7 @@ void rows_change_schema(struct fsm *fsm, const struct fsm *before)
 void rows_declare(struct fsm *fsm)
 {
     assert(!rows_are_pending(fsm)); /* Other changes would escape the hash. */
-    if (table_count(fsm) == 0) return;
+    if (fsm->app->tables.size == 0) return;
     change_write_schema(rows_begin_change(fsm, fsm->entry.index), rows_schema_map(fsm));
     overlay_commit(&fsm->rows->overlay);
 }
@@ -166,8 +156,7 @@ static struct state_table *marks_of(const struct fsm *fsm, const struct sql_tabl
 static uint64_t first_due(const struct fsm *fsm, const struct sql_table **first)
 {
     uint64_t first_ms = MACHINE_NEVER;
-    for (size_t i = 0; i < table_count(fsm); i++) {
-        const struct sql_table *table = table_at(fsm, i);
+    FOR_EACH_TABLE (table, &fsm->app->tables) {
         const struct state_table *marks = table->keep_ms > 0 ? marks_of(fsm, table) : NULL;
         if (!marks || state_count(marks) == 0) continue;
         uint64_t due_ms = system_root_replicated_ms(fsm, (uint64_t)state_key_at(marks, 0).integer +

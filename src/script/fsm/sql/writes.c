@@ -126,7 +126,7 @@ void rows_write(lua_State *L, struct sql_table *table, enum rows_change kind,
     const size_t start = out->size;
     assert(kind == ROWS_PUT || kind == ROWS_ADD);
     change_begin_row(out, kind, table->name, table->column_count);
-    mp_write_u64(out, fsm->entry.index + fsm->entry.fence_offset);
+    mp_write_u64(out, fsm_index(fsm));
     mp_write_u64(out, fsm->rows->committed_puts + fsm->rows->puts + 1);
     for (uint32_t i = 0; i < table->column_count; i++)
         rows_write_value(L, out, start, &table->columns[i], values[i]);
