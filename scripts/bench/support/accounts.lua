@@ -88,8 +88,8 @@ local function warm(c)
   row("bytes in write calls during the warm-up: " .. c.name, used.call_bytes, "")
 end
 
--- `setup` has scale, flags, with_postgres, round_seconds, and row(title, value, unit), which reports
--- a figure. Returns the rounds of this program and of Postgres, each with the FIGURES.
+-- `setup` has scale, flags, with_postgres, round_seconds, and row(title, value, unit), which
+-- reports a figure. Returns the rounds of this program and of Postgres, each with the FIGURES.
 return function(setup)
   row, round_seconds = setup.row, setup.round_seconds
   local group <close>, scale = kit.group(), setup.scale
