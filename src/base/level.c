@@ -6,16 +6,16 @@
 
 uint32_t level_oldest(void)
 {
-    return LEVEL_INDEXES;
+    return LEVEL_REPAIRS;
 }
 
 uint32_t level_newest(void)
 {
-    return LEVEL_REPAIRS;
+    return LEVEL_EXPLICIT;
 }
 
 /* For each level that this program no longer runs, the release that can raise it. */
-static const char *const upgraders[] = {[LEVEL_FIRST] = "0.4.0"};
+static const char *const upgraders[] = {[LEVEL_FIRST] = "0.4.0", [LEVEL_INDEXES] = "0.5.0"};
 
 enum error_code level_check(uint64_t level, uint32_t min, uint32_t max, const char *what,
                             struct error *error)

@@ -17,6 +17,8 @@ enum level {
     LEVEL_FIRST = 1,
     LEVEL_INDEXES = 2, /* SQL tables have named indexes, references and text search. */
     LEVEL_REPAIRS = 3, /* Failed timers are kept, and an operator can retry them. */
+    /* A fill runs once, a deploy drops no data, and failures are kept unless they are expected. */
+    LEVEL_EXPLICIT = 4,
 };
 
 /* These two return the range of the levels that this program runs. */
