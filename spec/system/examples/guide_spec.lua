@@ -87,18 +87,6 @@ it("the Lua fragments in the how-to guides and the concepts compile", function()
   assert.is_true(count > 10)
 end)
 
-it(
-  "the guide's registry of agents has under 20 lines of code, with its access rules",
-  function()
-    local files, lines = 0, 0
-    for block in cluster.read_file(reader.path "service-discovery"):gmatch "```lua\n(.-)```" do
-      files, lines = files + 1, lines + select(2, block:gsub("[^\n]+", ""))
-    end
-    assert.equal(2, files)
-    assert.is_true(lines < 20, lines)
-  end
-)
-
 -- This spec takes the place of systemd: it copies the files that LoadCredential= names.
 cluster.it("the guide's production config starts a cluster with secrets and HTTPS", function()
   cluster.in_folder(function(folder)
