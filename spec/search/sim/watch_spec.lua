@@ -30,6 +30,10 @@ fsm.sql = {
     optional = cards(":v IS NULL OR board = :v", { board = ":v" }),
     mine = cards("board = :v AND owner = :user", { board = ":v", owner = ":user" }),
     starred = cards("board = :v AND id IN (SELECT id FROM stars)", { board = ":v" }),
+    joined = {
+      sql = "SELECT cards.id FROM cards, stars WHERE cards.board = :v AND stars.id = :v",
+      watch = { cards = { board = ":v" }, stars = { id = ":v" } },
+    },
     checked = cards("board = :v", { board = ":v" }),
   },
 }
@@ -187,6 +191,19 @@ describe("a live SELECT with watch", function()
     assert.equal(1, runs_after { "delete", "cards", { lane = 1, id = 1 } })
     assert.equal(1, runs_after(put(1, 3)))
     assert.equal(1, runs_after { "delete", "cards", {}, { lane = "all" } })
+  end)
+
+  it("sees a change in either of two watched tables", function()
+    local c <close> = start { nodes = 1, seed = 1 }
+    local check = follow(c, "joined", 1)
+    for id = 1, 3 do
+      write(c, { "put", "stars", { id = 1 } })
+      check "after a new star"
+      write(c, put(id, 1))
+      check "after a new card"
+      write(c, { "delete", "stars", { id = 1 } })
+      check "after a deleted star"
+    end
   end)
 
   it("sees rows expire, on every node", function()
