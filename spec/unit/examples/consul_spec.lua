@@ -41,6 +41,15 @@ describe("examples/consul", function()
     end
   )
 
+  it("lets only the session that holds a lock release it", function()
+    local holder, other = create(), create()
+    assert.equal("true", acquire("a", holder))
+    assert.equal("false", put("kv/a?release=" .. other).body)
+    assert.equal("false", acquire("a", other))
+    assert.equal("true", put("kv/a?release=" .. holder).body)
+    assert.equal("true", acquire("a", other))
+  end)
+
   it("does not count an outage towards a TTL", function()
     local path = "session/info/" .. create '{"TTL":"10s"}'
     c:crash "n1"
