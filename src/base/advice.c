@@ -14,9 +14,6 @@
     "a restart would lose the change. Keep the value in `state`, or in a local of the command. " \
     "If a library keeps it, make the library's object in the command, or fill its cache by a " \
     "call at the top of fsm.lua"
-#define FAILURES_ADVICE \
-    ": the list of failed work needs level 3: upgrade all nodes, and run " \
-    "`moonclave upgrade finalize`"
 #define BATCHES_ADVICE \
     "Make a large change in batches, with `moonclave exec --batches`: the code handles the items " \
     "after `cursor`, and returns the last key. `moonclave help repair-data` has an example"
@@ -48,17 +45,9 @@ static const struct row {
     {"the index ", " is not ready",
      ". Deploy the index or reference first, and the code that needs it when `moonclave health` "
      "no longer lists it"},
-    /* The failed work below LEVEL_REPAIRS. A node that lags cannot know the cluster's level, so it
-     * passes these calls on. */
-    {"the app has no query", " '$failures'", FAILURES_ADVICE},
-    {"the app has no command", " '$failures.retry'", FAILURES_ADVICE},
-    {"the app has no command", " '$failures.dismiss'", FAILURES_ADVICE},
     /* One-off transactions. */
     {"exec:", "(command_steps_max)", ENDLESS_LOOP BATCHES_ADVICE},
     {"exec:", "changes too much at once", ". " BATCHES_ADVICE},
-    {"the app has no command", " '$exec'",
-     ": one-off transactions need level 3: upgrade all nodes, and run `moonclave upgrade "
-     "finalize`"},
     /* Globals and libraries. */
     {"", "os.time()" UNAVAILABLE, ": use ctx.time"},
     {"", "os.date without a time" UNAVAILABLE, ": use ctx.time"},

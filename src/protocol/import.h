@@ -13,9 +13,10 @@
  *                            it. New ids are above `last_id`. The reply is {index, last_id}: the
  *                            log index of the command, and the number above which ids continue.
  *                            It also has `unfinished` if script/fsm/features/unfinished.c has
- * records. {abandons, fence, since} is the same for the empty import of `--abandon`, from level 3
- * on. An import that still runs then learns why it has ended. {since}                  continues
- * the import that began at the log index `since`.
+ *                            records.
+ *   {abandons, fence, since} is the same for the empty import of `--abandon`. An import that still
+ *                            runs then learns why it has ended.
+ *   {since}                  continues the import that began at the log index `since`.
  */
 #ifndef MOONCLAVE_PROTOCOL_IMPORT_H
 #define MOONCLAVE_PROTOCOL_IMPORT_H

@@ -16,10 +16,10 @@
  * have. Sessions and idempotency keys are kept. The system tree gets the new bundle and the stamps
  * of this entry, with which the app is loaded again from a snapshot.
  *
- * From LEVEL_REPAIRS on, the system tree keeps the bundle that a deploy has replaced. `keep_data`
- * makes the data dormant that the new app does not know. So does `rollback`, which also forgets the
- * previous bundle, so that a second rollback cannot undo the first. `drop_dormant` deploys the
- * running bundle again, and deletes what is dormant.
+ * The system tree keeps the bundle that a deploy has replaced. `keep_data` makes the data dormant
+ * that the new app does not know. So does `rollback`, which also forgets the previous bundle, so
+ * that a second rollback cannot undo the first. `drop_dormant` deploys the running bundle again,
+ * and deletes what is dormant.
  *
  * LEVEL raises the compatibility level (base/level.h) by one. Its payload is {"level": n}. It loads
  * the app again, so that the app behaves as on a node that has started from a later snapshot. If
@@ -196,7 +196,7 @@ enum error_code deploy_returned(struct replica *replica, enum error_code code)
     const struct machine_entry stamps = entry_stamps(replica);
     struct deploy_payload deploy = {0};
     deploy_read_flags(replica->entry.payload.bytes, &deploy);
-    if (replica->system.level >= LEVEL_REPAIRS && replica->app_loaded && !deploy.drop_dormant)
+    if (replica->app_loaded && !deploy.drop_dormant)
         system_set_previous(&replica->system, !deploy.rollback);
     system_deploy(&replica->system, &stamps, call->bundle);
     replica_log(replica, LOG_LEVEL_INFO,

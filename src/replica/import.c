@@ -44,9 +44,9 @@ enum error_code import_admit(struct replica *replica)
         header.fence = header.last_id;
     if (header.fence >= IMPORT_FENCE_LIMIT)
         return reject(replica, ERROR_COMMAND_FAILED, "an import's fence must be below 2^52");
-    const bool abandons = header.abandons && replica->system.level >= LEVEL_REPAIRS;
     if (header.begins)
-        system_set_import(&replica->system, abandons ? ABANDONED_INDEX : replica->entry.index);
+        system_set_import(&replica->system,
+                          header.abandons ? ABANDONED_INDEX : replica->entry.index);
     if (header.fence > 0) {
         system_pass_fence(&replica->system, header.fence);
         replica->invalidations++; /* ctx.epoch has changed. */

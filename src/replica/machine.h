@@ -65,10 +65,6 @@ struct machine_timer {
 /* Counts the indexes and references of SQL tables that are not ready, by their stage. */
 struct machine_builds {
     uint64_t building, validating, failed;
-    bool needs_step; /* One that has not failed waits for a step of machine.build. */
-    /* These two are for the batches below LEVEL_REPAIRS. */
-    uint64_t checked_rows;
-    bool may_be_repaired; /* Rows have changed since one of them has failed. */
 };
 
 /* What the leader has found when it checked all rows for a struct unproven_rule. */
@@ -77,11 +73,11 @@ struct machine_verdict {
     struct slice offenders; /* a text with keys of rows; empty: all rows obey the rule */
 };
 
-/* Counts the fills of columns that have not finished. The fields are like those above. */
+/* Counts the fills of columns that have not finished. */
 struct machine_fills {
     uint64_t running, failed;
     uint64_t checked_rows;
-    bool may_be_repaired;
+    bool may_be_repaired; /* Rows have changed since one of them has failed. */
 };
 
 struct machine_pending {
@@ -220,8 +216,8 @@ struct machine {
      */
     size_t (*follow_rows)(void *context, const struct row_source *file);
     /* Takes one short step for the indexes, references and fills that `pending` counts, and regards
-     * all indexes as built. From LEVEL_REPAIRS on, a step validates nothing. A call with a
-     * `verdict`, which may be null, then only makes that rule ready or failed, if it is unproven.
+     * all indexes as built. A step validates nothing. A call with a `verdict`, which may be null,
+     * only makes that rule ready or failed, if it is unproven.
      * Run limits and INTERNAL are as for apply. Null if `reads` is. */
     enum error_code (*build)(void *context, const struct machine_entry *entry,
                              const struct machine_verdict *verdict);

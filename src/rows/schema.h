@@ -19,25 +19,24 @@
  * An index that a deploy has replaced may stay in the stored schema, with a name such as `_1`. If
  * it was unique, it has "was_unique": true instead (lua/moonclave/sandbox/retired.lua).
  *
- * A CONDITION is a list of the values that the column may have, or "null" if it must be NULL. From
- * LEVEL_REPAIRS on, {"except": one of those two} selects all other values, but never NULL.
+ * A CONDITION is a list of the values that the column may have, or "null" if it must be NULL.
+ * {"except": one of those two} selects all other values, but never NULL.
  *
- * Named indexes, references and `search` need LEVEL_INDEXES. Named indexes are sorted by name, and
- * no two of a table have the same columns, `ignore_case` and `where`. The values of `where` are
- * sorted, and are not nil. A column refers to a table without `keep_ms`, possibly its own, whose
- * key is one column of the same type. It is the first column of the key, or of a named index
- * without `ignore_case` and `where`. If the app declares no such index, it has the name `_COLUMN`.
+ * Named indexes are sorted by name, and no two of a table have the same columns, `ignore_case` and
+ * `where`. The values of `where` are sorted, and are not nil. A column refers to a table without
+ * `keep_ms`, possibly its own, whose key is one column of the same type. It is the first column of
+ * the key, or of a named index without `ignore_case` and `where`. If the app declares no such
+ * index, it has the name `_COLUMN`.
  *
- * From LEVEL_REPAIRS on, the *stored* schema may have more than the app declares
- * (script/fsm/features/dormant.c). A dormant table has "dormant": true. A dormant column has
+ * The *stored* schema may have more than the app declares (script/fsm/features/dormant.c).
+ * A dormant table has "dormant": true. A dormant column has
  * ROWS_DORMANT_PREFIX before its name, so it comes before the other columns, and its own name is
  * the first of its former names. If it was filled, "cleared_by" lists its inputs.
  *
- * `tokenizer` needs LEVEL_REPAIRS. The option ignore_accents declares "unaccented". All other
- * search indexes get "symbols" in the stored schema, when an app is first loaded or deployed at
- * that level.
+ * The option ignore_accents declares the `tokenizer` "unaccented". All other search indexes get
+ * "symbols" in the stored schema. An index of LEVEL_INDEXES has none until the next deploy.
  *
- * `fill` needs LEVEL_REPAIRS, and matters only to the machine (script/fsm/sql/fills.c). So does
+ * `fill` matters only to the machine (script/fsm/sql/fills.c). So does
  * "set_null", whose column is optional and has no `fill`.
  *
  * `renamed_from` lists the former names of a table or a column. Among the tables of a schema, and

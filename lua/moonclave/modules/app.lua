@@ -722,8 +722,8 @@ return function(app)
   local function assemble(assembly, ctx, prepare, read_only, level, module_context)
     for _, mount in ipairs(mounts) do
       check_level(mount, level)
-      -- From level 3 on, the ctx.downtime of a module includes the time for which it was dormant.
-      mount.ctx = context_of(mount, calls, module_context and module_context(mount.name) or ctx)
+      -- The ctx.downtime of a module includes the time for which it was dormant.
+      mount.ctx = context_of(mount, calls, module_context(mount.name))
       add_module(app, mount, assembly)
       for own, check in pairs(mount.module.checks or {}) do
         host.checks[mount.name .. "." .. own] = check

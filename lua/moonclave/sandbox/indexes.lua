@@ -11,7 +11,6 @@ local INDEXES_MAX = 32 -- with a name, and as many without
 local WHERE_COLUMNS_MAX, WHERE_VALUES_MAX = 8, 32
 local REFERRING_NAME_BYTES_MAX = 62 -- The name of its index has one more byte.
 local SEARCHED_NAME_BYTES_MAX = 48 -- FTS5 makes tables such as NAME_search_docsize.
-local TOKENIZER_LEVEL = 3
 
 M.INDEXES_MAX = INDEXES_MAX
 
@@ -95,11 +94,10 @@ local function values_of(place, declared, column)
 end
 
 -- Returns the result of values_of, or { except = such a result }.
-local function condition_of(place, declared, column, level)
+local function condition_of(place, declared, column)
   if type(declared) ~= "table" or declared.except == nil then
     return values_of(place, declared, column)
   end
-  declaration.check_level(place .. ".except", level, 3)
   if #(names_of(declared) or {}) ~= 1 then
     fail(place, ' must have nothing beside `except`, as in { except = { "a", "b" } }')
   end
@@ -111,7 +109,7 @@ local function condition_of(place, declared, column, level)
   return { except = values_of(place .. ".except", declared.except, column) }
 end
 
-local function where_of(place, declared, columns, level)
+local function where_of(place, declared, columns)
   if declared == nil then return nil end
   local names, where = names_of(declared) or {}, {}
   if not names[1] or #names > WHERE_COLUMNS_MAX then
@@ -123,7 +121,7 @@ local function where_of(place, declared, columns, level)
   end
   for _, name in ipairs(names) do
     if not columns[name] then fail(place, ": the table has no column `%s`", name) end
-    where[name] = condition_of(place .. "." .. name, declared[name], columns[name], level)
+    where[name] = condition_of(place .. "." .. name, declared[name], columns[name])
   end
   return where
 end
@@ -140,7 +138,7 @@ local function has_string(names, columns)
   return false
 end
 
-local function named_index_of(place, name, declared, columns, level)
+local function named_index_of(place, name, declared, columns)
   declaration.check_name(place, name)
   local options, list = split(type(declared) == "table" and declared or {})
   declaration.check_options(place, options, "unique, ignore_case and where")
@@ -149,7 +147,7 @@ local function named_index_of(place, name, declared, columns, level)
     columns = list_of(place, list, columns),
     unique = flag_of(place .. ".unique", options.unique),
     ignore_case = flag_of(place .. ".ignore_case", options.ignore_case),
-    where = where_of(place .. ".where", options.where, columns, level),
+    where = where_of(place .. ".where", options.where, columns),
   }
   if index.ignore_case and not has_string(index.columns, columns) then
     fail(place, '.ignore_case has no effect without a column of the type "string": remove it')
@@ -196,10 +194,10 @@ function M.contents_of(index)
   )
 end
 
-local function named_indexes_of(place, declared, columns, level)
+local function named_indexes_of(place, declared, columns)
   local indexes, seen = {}, {}
   for i, name in ipairs(names_of(declared)) do
-    indexes[i] = named_index_of(place .. "." .. name, name, declared[name], columns, level)
+    indexes[i] = named_index_of(place .. "." .. name, name, declared[name], columns)
     local contents = M.contents_of(indexes[i])
     if seen[contents] then
       fail(
@@ -216,8 +214,7 @@ end
 
 -- ---- references ----
 
-local function check_set_null(place, options, column, level)
-  declaration.check_level(place, level, 3)
+local function check_set_null(place, options, column)
   if not column.optional then
     fail(place, ' needs an optional column: declare its type as "%s?"', column.type)
   end
@@ -227,12 +224,12 @@ local function check_set_null(place, options, column, level)
 end
 
 -- Sets `references` and `on_delete` in a column of the schema, from its declared options.
-function M.declare_reference(place, options, column, level)
+function M.declare_reference(place, options, column)
   local parent, on_delete = options.references, options.on_delete
   if parent == nil and on_delete == nil then return end
   if type(parent) ~= "string" then fail(place, ".references must be the name of a table") end
   if on_delete == "set_null" then
-    check_set_null(place .. '.on_delete = "set_null"', options, column, level)
+    check_set_null(place .. '.on_delete = "set_null"', options, column)
   elseif on_delete ~= nil and on_delete ~= "reject" and on_delete ~= "cascade" then
     fail(place, '.on_delete must be "reject", "cascade" or "set_null"')
   end
@@ -342,17 +339,15 @@ function M.check_searches(tables)
 end
 
 -- Sets `search` and `tokenizer` in `result`, a table of the schema that has its columns.
-local function declare_search(place, declared, result, level)
+local function declare_search(place, declared, result)
   if declared == nil then return end
   local columns, options, list = by_name(result.columns), {}, declared
   if type(declared) == "table" then
     options, list = split(declared)
   end
   declaration.check_options(place, options, "ignore_accents")
-  if options.ignore_accents ~= nil then
-    local option = place .. ".ignore_accents"
-    declaration.check_level(option, level or TOKENIZER_LEVEL, TOKENIZER_LEVEL)
-    if type(options.ignore_accents) ~= "boolean" then fail(option, " must be true or false") end
+  if options.ignore_accents ~= nil and type(options.ignore_accents) ~= "boolean" then
+    fail(place .. ".ignore_accents", " must be true or false")
   end
   local search = list_of(place, list, columns)
   for _, name in ipairs(search) do
@@ -363,10 +358,9 @@ local function declare_search(place, declared, result, level)
   result.search, result.tokenizer = search, options.ignore_accents and "unaccented" or nil
 end
 
--- Gives the search indexes of a stored schema the default tokenizer of the cluster's level. The
--- declared schema cannot have it, because that must not change when the level is raised.
-function M.add_tokenizers(tables, level)
-  if level < TOKENIZER_LEVEL then return end
+-- Gives the search indexes of a stored schema the default tokenizer. The declared schema cannot
+-- have it, because an index of level 2 keeps its tokenizer until the next deploy.
+function M.add_tokenizers(tables)
   for _, stored in pairs(tables) do
     if stored.search then stored.tokenizer = stored.tokenizer or "symbols" end
   end
@@ -382,13 +376,13 @@ end
 
 -- Sets `indexes`, `named_indexes` and `search` in `result`, a table of the schema that has its
 -- columns and its key. `declared` is the table's declaration.
-function M.declare(place, declared, result, level)
+function M.declare(place, declared, result)
   local columns, with_name, without_name = by_name(result.columns), {}, declared.indexes
   if declared.indexes == nil or type(declared.indexes) == "table" then
     with_name, without_name = split(declared.indexes or {})
   end
   result.indexes = unnamed_indexes_of(place .. ".indexes", without_name, columns)
-  local named = named_indexes_of(place .. ".indexes", with_name, columns, level)
+  local named = named_indexes_of(place .. ".indexes", with_name, columns)
   add_reference_indexes(named, result)
   if #named > INDEXES_MAX then
     fail(
@@ -398,7 +392,7 @@ function M.declare(place, declared, result, level)
     )
   end
   result.named_indexes = named[1] and named
-  declare_search(place .. ".search", declared.search, result, level)
+  declare_search(place .. ".search", declared.search, result)
 end
 
 return M

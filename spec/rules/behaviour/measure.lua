@@ -197,7 +197,6 @@ end
 -- The app of measure.lua comes back after a deploy of this one with keep_data, which has run `run`.
 function kinds.dormant(level, code)
   local machine = fsm.new({}, level)
-  if level < 3 then return "needs level 3" end
   local function deploy(app, index)
     local entry = { index = index, term = 1, time = 1000, keeps_data = true }
     return machine:upgrade(bundle(app), entry)
@@ -231,7 +230,7 @@ function kinds.build(level, code)
   assert(machine:load(bundle(app:format(before or "", count, command))) == "ok")
   local verdict = machine:upgrade(bundle(app:format(change, count, command)), ENTRY)
   if verdict ~= "ok" then return verdict end
-  -- The leader first reports offending rows, and then none. Level 2 takes these as plain steps.
+  -- The leader first reports offending rows, and then none.
   local function verdict_at(step)
     local offenders = ({ [5] = "{ n = 1 }", [7] = "" })[step]
     local rule = change:find "references" and "t(v)" or change:find "unique" and "t.i"

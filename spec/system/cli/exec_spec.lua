@@ -46,9 +46,7 @@ local function apply(code, ...)
 end
 local function all() return json.decode(c:http("n1", "GET", "/v1/query/all").body) end
 
-local function start(nodes, ...)
-  c = cluster.started { nodes = nodes, app = path "app", flags = { ... } }
-end
+local function start(nodes) c = cluster.started { nodes = nodes, app = path "app" } end
 
 before_each(function()
   folder = shell.folder()
@@ -171,14 +169,6 @@ describe("moonclave exec", function()
     must("restore", path "backup", address(), "--yes")
     cluster.wait(batches)
     assert.equal("0AAA", all())
-  end)
-
-  cluster.it("asks for `upgrade finalize` at level 2", function()
-    start(1, "--initial-level=2")
-    has(expect.exit(1, exec(REPAIR, "--yes")), "need level 3", "moonclave upgrade finalize")
-    must("upgrade", "finalize", address(), "--yes")
-    apply(REPAIR)
-    assert.equal("2BAA", all())
   end)
 end)
 

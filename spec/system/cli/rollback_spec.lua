@@ -175,21 +175,4 @@ describe("moonclave rollback", function()
       )
     end
   end)
-
-  cluster.it("needs level 3", function()
-    local c <close> =
-      cluster.started { nodes = 1, app = file("first", FIRST), flags = { "--initial-level=2" } }
-    has(
-      must(c, "deploy", file("second", SECOND), "--yes"),
-      "NOT possible: the cluster keeps no previous"
-    )
-    has(run(c, "rollback", "--yes"), "the cluster has no previous app")
-    has(run(c, "deploy", file("first", FIRST), "--keep-data", "--yes"), "needs level 3")
-    for _, flag in ipairs { "--dry-run", "--skip-dry-run" } do
-      has(
-        run(c, "deploy", file("first", FIRST), "--yes", flag),
-        "But --keep-data needs level 3"
-      )
-    end
-  end)
 end)

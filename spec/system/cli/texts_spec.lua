@@ -38,7 +38,6 @@ local APP = [[return { commands = {
 
 describe("the pattern #extra", function()
   for name, provoke in pairs {
-    ADVISES_KEEP_DATA = function() return rejected_deploy "" end,
     INVALID_SQL = function() return rejected_deploy 'a = "integer"' end,
     DROPPED_COLUMN = function()
       local old, new =
@@ -95,8 +94,6 @@ describe("the patterns for a running node #extra", function()
       import({ path = { "k" }, value = 1 }, { absent = true, path = { "k" } })
     )
     local first = begin()
-    begin()
-    check("IMPORT_REPLACED", import { since = first })
     begin(true)
     check("IMPORT_ABANDONED", import { since = first })
   end)

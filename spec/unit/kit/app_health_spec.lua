@@ -1,6 +1,4 @@
 -- The problems that an app reports about itself, in the test kit and in seeded runs.
-local monitor = require "moonclave.node.monitor.app"
-local fsm = require "native.machine"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
@@ -123,76 +121,6 @@ describe("an app's own problems", function()
     local problems = c:health()
     assert.same({ 20, "app.worst" }, { #problems, problems[1].code })
     assert.equal("app:  [2J ?" .. ("x"):rep(394) .. "...", problems[2].text)
-  end)
-
-  describe("at level 2, which does not keep failed timers,", function()
-    local APP = [[
-      local commands = {}
-      function commands.set(state, values) state.mended, state.error = values.mended, values.error end
-      function commands.tick(state) assert(state.mended, state.error or "broken") end
-      function commands.every(_, _, ctx) ctx.every(900000, "tick") end
-      function commands.once(_, _, ctx) ctx.after(1, "tick") end
-      return { commands = commands }]]
-
-    -- Returns a stand-in for a cluster of the test kit, which always runs the newest level.
-    local function start_at_level_2()
-      local machine, entry = fsm.new({}, 2), { index = 1, term = 1, time = 0 }
-      assert.equal("ok", machine:load(fsm.bundle { ["fsm.lua"] = APP }))
-      local c = {}
-      function c.command(_, ...) machine:apply(entry, ...) end
-      function c.run(_, seconds)
-        entry.time = entry.time + 1000 * seconds
-        machine:advance(entry)
-      end
-      function c.health()
-        return monitor.problems {
-          ready = true,
-          time_ms = entry.time,
-          wall_ms = entry.time,
-          timers = { late_ms = 0 },
-          tasks = {},
-          app_health = machine:health(entry.time),
-        }
-      end
-      return c
-    end
-
-    it("include a periodic timer from its failure until it succeeds", function()
-      local c = start_at_level_2()
-      c:command "every"
-      c:run(900)
-      c:run(800)
-      assert.equal("timer_failed warning 1", codes(c))
-      assert.matches("command tick has failed %d+ s ago: ", c:health()[1].text)
-      c:command("set", { mended = true })
-      c:run(101)
-      assert.equal("", codes(c))
-    end)
-
-    it(
-      "include a failed single timer after ten minutes, even if other timers succeed",
-      function()
-        local c = start_at_level_2()
-        c:command "once"
-        c:run(1)
-        c:command("set", { mended = true })
-        c:command "once"
-        c:run(610)
-        assert.matches("that timer does not run again", c:health()[1].text)
-        assert.equal("timer_failed warning 1", codes(c))
-      end
-    )
-
-    it("include a rejected single timer, as a note after ten minutes", function()
-      local c = start_at_level_2()
-      c:command("set", { error = { code = "already_paid" } })
-      c:command "once"
-      c:run(1)
-      c:run(590)
-      assert.equal("timer_failed warning 1", codes(c))
-      c:run(20)
-      assert.equal("timer_failed note 1", codes(c))
-    end)
   end)
 
   it("include a task that keeps failing, also between its failures", function()

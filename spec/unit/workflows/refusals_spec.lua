@@ -2,7 +2,6 @@
 local problems = require "support.problems"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
-local workflows = require "support.workflows"
 
 local FSM = [[
 local fsm = require "moonclave.app" { version = 1 }
@@ -220,19 +219,5 @@ describe("a workflow whose step is refused", function()
     repair()
     assert.same({ undo_find = 1, undo_busy = 1, end_find = 1, end_busy = 1 }, done())
     assert.same({ "cancelled", "done" }, { get("undo_busy").status, get("end_busy").status })
-  end)
-end)
-
-describe("a workflow at level 2, which lacks moonclave.refusable,", function()
-  it("runs its commands, and waits for a compensation that is refused", function()
-    local source = [[function flows.define.main(flow)
-      flow:command("note", { text = "step" })
-      flow:add_compensation("note", { text = "undo", reject = "overloaded" })
-      error { code = "no" }
-    end]]
-    local app = workflows.new(source, nil, nil, 2)
-    app:start "w"
-    app:pass(5000)
-    assert.same({ "compensating", "step" }, { app:get("w").status, app:notes() })
   end)
 end)

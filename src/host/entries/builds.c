@@ -1,7 +1,7 @@
 /*
  * Paces the indexes and references that a deploy has added to large SQL tables, and the fills of
- * columns. The machine takes one step for each NOOP_BUILD entry (replica/commands.c). From
- * LEVEL_REPAIRS on, requests/validation.c checks the existing rows, which takes no steps.
+ * columns. The machine takes one step for each NOOP_BUILD entry (replica/commands.c).
+ * requests/validation.c checks the existing rows, which takes no steps.
  *
  * The leader proposes a step only when its own file has that app's indexes, so that no command has
  * to wait for one. The step does nothing if another deploy has come first. After each step the
@@ -42,8 +42,8 @@ uint64_t builds_poll(struct host *host)
     /* A fill writes rows, so it waits while the disk is almost full. */
     struct machine_fills fills = {0};
     if (!host->space.below) fills = machine_figures(host).pending.fills;
-    const bool is_active = left.needs_step || fills.running > 0;
-    if (!is_active && !left.may_be_repaired && !fills.may_be_repaired) return 0;
+    const bool is_active = left.building > 0 || fills.running > 0;
+    if (!is_active && !fills.may_be_repaired) return 0;
     const uint64_t due_us = builds->ended_us + duty_cycle_rest(BUILD_CYCLE, builds->took_us) +
                             (is_active ? 0 : RECHECK_US);
     if (host->now_us < due_us) return due_us;

@@ -1,7 +1,7 @@
 /*
  * Checks the existing rows of a large table against a new rule, which is a unique index or a
- * reference (script/fsm/sql/builds.c). From LEVEL_REPAIRS on, the leader runs one SELECT for each
- * rule, and proposes its verdict. The other nodes trust it, since all nodes compare their rows.
+ * reference (script/fsm/sql/builds.c). The leader runs one SELECT for each rule, and proposes its
+ * verdict. The other nodes trust it, since all nodes compare their rows.
  *
  * The SELECT sees some version of the rows in which the rule was already enforced. If that version
  * has no offending row, no later one has. Only a deploy or a restore can end the enforcement, so a
@@ -36,9 +36,8 @@ void validation_stop(struct host *host)
 static bool may_validate(const struct host *host)
 {
     return !host->dead && host->role == RAFT_LEADER && host->replica.has_sql &&
-           host->replica.settings.level >= LEVEL_REPAIRS && !host->replica.is_loading &&
-           host->replica.applied_term == host->term && host->stop.stage == STOP_NONE &&
-           state_trusted(host);
+           !host->replica.is_loading && host->replica.applied_term == host->term &&
+           host->stop.stage == STOP_NONE && state_trusted(host);
 }
 
 static bool is_current(const struct host *host)

@@ -69,9 +69,8 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
     if (timers_first(fsm, &key) == MACHINE_NEVER) return ERROR_OK;
     timers_take(fsm, key, skip ? MACHINE_NEVER : entry->time_ms, timer);
     if (skip) {
-        if (fsm_keeps_failures(fsm))
-            failures_keep(fsm, timer, entry->time_ms, slice_text(error_name(ERROR_COMMAND_FAILED)),
-                          slice_text("an operator skipped the entry in which this timer was due"));
+        failures_keep(fsm, timer, entry->time_ms, slice_text(error_name(ERROR_COMMAND_FAILED)),
+                      slice_text("an operator skipped the entry in which this timer was due"));
         reply_write_error(reply, ERROR_COMMAND_FAILED,
                           "an operator skipped the entry, which ends this timer");
         return ERROR_COMMAND_FAILED;

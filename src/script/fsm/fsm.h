@@ -20,7 +20,7 @@ struct state;
 #define FSM_CONSOLE_HEAD "\x81\xa8" FSM_CONSOLE_NAME
 
 /* The names of the query that lists failed work, and of the commands that retry and dismiss it.
- * They are called like the app's own, but are for operators only, and need fsm_keeps_failures. */
+ * They are called like the app's own, but are for operators only. */
 #define FSM_FAILURES_NAME "$failures"
 #define FSM_RETRY_NAME    FSM_FAILURES_NAME ".retry"
 #define FSM_DISMISS_NAME  FSM_FAILURES_NAME ".dismiss"
@@ -37,8 +37,6 @@ static inline bool fsm_names_repair(struct slice name)
 {
     return fsm_names_failures(name) || slice_is(name, FSM_EXEC_NAME);
 }
-/* Returns true if the compatibility level keeps failed timers. */
-bool fsm_keeps_failures(const struct fsm *fsm);
 
 /* `log` receives the lines of the script's log(...); may be null. Of the settings, it uses the
  * limits of commands, queries and the state. Free it with fsm_free. */
@@ -123,7 +121,7 @@ struct fsm_key_counts fsm_count_keys(struct fsm *fsm, const char *name);
 
 /* Appends a msgpack map of the indexes and references that are not ready:
  *
- *   {"TABLE.INDEX" or "TABLE(COLUMN)": {"checked_rows", "offenders", "stage"}}
+ *   {"TABLE.INDEX" or "TABLE(COLUMN)": {"offenders", "stage"}}
  *
  * The stage is "building", "validating" or "failed". `offenders` is a text with keys of rows. */
 void fsm_write_builds(const struct fsm *fsm, struct buffer *out);
@@ -150,14 +148,13 @@ struct slice fsm_dormant(const struct fsm *fsm);
 /* Runs the app's health functions with `time_ms` as ctx.time, and appends the msgpack map
  *
  *   {"builds"?: as from fsm_write_builds,
- *    "failed_timers": {COMMAND: {"count", "due_ms", "failed_ms", "lost", "pending", "waits"}},
+ *    "failed_timers": {COMMAND: {"count", "due_ms", "failed_ms", "pending", "waits"}},
  *    "fills"?: as from fsm_write_fills, "imports"?: the records of features/unfinished.c,
- *    "functions": {MODULE: {"result" or "error"}}, "kept_timers"?: {COMMAND: count}, "time_ms"}
+ *    "functions": {MODULE: {"result" or "error"}}, "kept_timers": {COMMAND: count}, "time_ms"}
  *
- * The MODULE "" is the app itself. Only a level that keeps failed timers has `kept_timers`.
+ * The MODULE "" is the app itself.
  * `failed_timers` counts the rejections and failures that were not kept. `pending` is true if the
- * last such timer will run again, and `waits` if it was refused for the moment. `lost` counts the
- * timers that will not run again, and whose error was not a rejection.
+ * last such timer will run again, and `waits` if it was refused for the moment.
  * The map is empty if no app is loaded, or if it is being replaced. This changes nothing, and takes
  * at most a few milliseconds for each function. Call it only when a query could run. */
 void fsm_health(struct fsm *fsm, uint64_t time_ms, struct buffer *out);

@@ -130,9 +130,8 @@ static int assemble(lua_State *L, int app)
     lua_pushcfunction(L, fsm_prepare_call);
     lua_pushcfunction(L, fsm_call_read_only);
     lua_pushinteger(L, (lua_Integer)fsm_of(L)->settings.level);
-    const bool has_dormant_data = fsm_of(L)->settings.level >= LEVEL_REPAIRS;
-    if (has_dormant_data) lua_pushcfunction(L, fsm_module_context);
-    lua_call(L, 5 + has_dormant_data, 0);
+    lua_pushcfunction(L, fsm_module_context);
+    lua_call(L, 6, 0);
     lua_getfield(L, assembly, "on_deploy");
     app_keep(L, APP_ON_DEPLOY);
     return assembly;
@@ -190,7 +189,6 @@ static int load_app(lua_State *L)
     struct slice source;
     bool found = bundle_file(call->bundle, "fsm.lua", &source);
     assert(found); /* bundle_verify has checked that the file exists. */
-    fsm_add_level_functions(L);
     sandbox_run_file(L, "fsm", "fsm.lua", source);
     fsm_require_ahead(L);
     int module = lua_gettop(L);
@@ -224,10 +222,7 @@ static int load_app(lua_State *L)
     lua_getfield(L, hooks, "rollback");
     app_keep(L, APP_ROLLBACK);
     fsm_take_health(L, checked, assembly);
-    if (fsm_keeps_failures(fsm))
-        lua_getfield(L, assembly, "failures");
-    else
-        lua_pushnil(L);
+    lua_getfield(L, assembly, "failures");
     app_keep(L, APP_FAILURES);
     freeze(L, module);
     if (call->config)

@@ -33,7 +33,6 @@
 #include "script/fsm/core/system_root.h"
 #include "script/fsm/core/transaction.h"
 #include "script/fsm/features/dormant.h"
-#include "script/fsm/features/health.h"
 #include "script/fsm/features/import.h"
 #include "script/fsm/features/timers.h"
 #include "script/fsm/handles/handles.h"
@@ -305,7 +304,6 @@ static enum error_code machine_reload(void *context, const struct machine_entry 
         (next->app->version != fsm->app->version || rows_schema_differs(fsm, next)))
         code = error_set(error, ERROR_SCRIPT, "it would have another version or other SQL tables");
     next->entry = fsm->entry;
-    if (code == ERROR_OK) fsm_carry_lost_timers(fsm, next);
     return conclude(fsm, next, code);
 }
 

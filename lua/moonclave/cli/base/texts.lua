@@ -2,11 +2,9 @@
 -- a node's wording anywhere else. spec/system/cli/texts_spec.lua checks the patterns.
 return {
   -- These texts of the replicated code are frozen, so they can get a code only with a new level.
-  ADVISES_KEEP_DATA = "%-%-keep%-data",
   DROPPED_COLUMN = "^the column ",
   IMPORT_ABANDONED = "%-%-abandon",
   IMPORT_KEY_CONFLICT = "a command has written this key",
-  IMPORT_REPLACED = "^another import",
   INVALID_SQL = "fsm%.lua: sql",
   NEEDS_LEVEL = "^(.* needs level %d+), ",
   NOT_AVAILABLE = " not available in a state machine",

@@ -30,8 +30,6 @@ local trials = require "moonclave.cli.deploy.trial"
 local workflows = require "moonclave.cli.deploy.workflows"
 
 local PAUSE_S = 0.2
-local KEEP_NEEDS_LEVEL =
-  "--keep-data needs level 3: upgrade all nodes, and run `moonclave upgrade finalize`"
 local INDEXES_NOTE = "\nnew indexes are being built or checked%s: "
   .. "`moonclave health` shows the progress"
 local MAY_FAIL = ", and commands that read them can fail until then"
@@ -80,7 +78,6 @@ local function begin_report(options, cluster)
       "nothing was sent: no node can confirm the cluster's app and level: see `moonclave health`"
     )
   end
-  if options.keep_data and found.status.level < 3 then fail("version", KEEP_NEEDS_LEVEL) end
   if options.drop_dormant then report.drops_dormant = dormant.list(found.status.dormant) end
   return found
 end
@@ -179,10 +176,7 @@ local function with_advice(found, rejection)
       .. ". After that change, go back by deploying the previous app's files with "
       .. "`moonclave deploy --keep-data`"
   end
-  if found.status.level >= 3 or not rejection:find(texts.ADVISES_KEEP_DATA) then
-    return rejection
-  end
-  return rejection .. ". But " .. KEEP_NEEDS_LEVEL
+  return rejection
 end
 
 -- Prints the report. Raises an error if the app must not be sent.
@@ -441,7 +435,7 @@ is never applied twice.
     local report, text = describe_result(found, response, unconfirmed)
     report.indexes = statuses[1] and statuses[1].tables_indexes
     if report.indexes then
-      local are_usable = report.indexes.building == 0 and found.status.level >= 3
+      local are_usable = report.indexes.building == 0
       text = text .. INDEXES_NOTE:format(are_usable and "" or MAY_FAIL)
     end
     return add_load_errors(statuses, report, text)

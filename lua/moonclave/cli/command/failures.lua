@@ -12,10 +12,6 @@ local function call(cluster, how, name, arguments)
   local result, err =
     cluster.client[how](cluster.client, name, arguments, { timeout = cluster:left() })
   if not err then return result end
-  if err.code == "no_such_command" and cluster:rpc "status".level < 3 then
-    err.message = "this cluster does not keep failed work yet: upgrade all nodes, and run "
-      .. "`moonclave upgrade finalize`"
-  end
   error(errors.of(err), 0)
 end
 

@@ -123,7 +123,7 @@ end
 local function warning_of(job, is_abandoned)
   if not job.plan:replaces() then return "" end
   local text, record = ". Until then, the replaced tables may be incomplete", job.record
-  if not (record and (record.keys or record.tables)) then return text end
+  if not (record.keys or record.tables) then return text end
   if is_abandoned then return text .. ", and are no longer locked" end
   return text .. ", and commands cannot use them. `moonclave import --abandon` unlocks them"
 end
@@ -148,16 +148,12 @@ end
 -- Raises the error of an import that another operation has ended (src/replica/import.c).
 -- `progress` says which lines were sent.
 local function fail_ended(job, err, progress)
-  local why = err.message
-  if not job.record and why:find(texts.IMPORT_REPLACED) then -- Level 2 cannot tell these apart.
-    why = why .. ", or an operator has run `moonclave import --abandon`"
-  end
   local text = "%s. %s may have been changed or discarded since. "
     .. "Check the data, and import the whole file again%s"
   fail(
     "conflict",
     text,
-    why,
+    err.message,
     progress,
     warning_of(job, err.message:find(texts.IMPORT_ABANDONED))
   )
@@ -205,7 +201,7 @@ local function send(job, batch, first, last)
   end
   local writes = table.concat(batch.writes, "", first, last)
   local header, passed = { since = job.since }, job.passed + #writes
-  if job.record and passed < job.plan.bytes then -- --from must leave something to import
+  if passed < job.plan.bytes then -- --from must leave something to import
     header.line = math.min(batch.ends[last] + 1, job.plan.number)
   end
   local _, err =
@@ -275,7 +271,7 @@ end
 -- With --from, an import may skip one rejected line on purpose. A larger gap would unlock tables
 -- that lack data. The mode "missing" sends only some of the lines, so a gap means nothing there.
 local function check_gap(job, plan)
-  if not job.record or plan.from == 1 then return end
+  if plan.from == 1 then return end
   local line, has_locks = unfinished.stopped_at(job.earlier, job.record.name)
   if not line then
     local text =
@@ -296,22 +292,22 @@ end
 
 -- Begins the import (src/protocol/import.h), and returns the number above which ids continue. The
 -- ids move before any line is written, so no command gets an id that a later line overwrites.
--- `record` is from unfinished.lua, or nil below level 3.
+-- `record` is from unfinished.lua.
 local function begin(job, plan, record)
   local header = {
     fence = plan.fence,
     last_id = plan.key_check.largest,
     since = plan.status.applied_index,
   }
-  local reply, err = submit(job, channel.pack { header, record and { unfinished = record } })
-  if err and record and meaning_of(err) == "unknown" then
+  local reply, err = submit(job, channel.pack { header, { unfinished = record } })
+  if err and meaning_of(err) == "unknown" then
     local text = "%s. Nothing was imported, but the import may have begun and locked its tables: "
       .. "repeat the command, or run `moonclave import --abandon`"
     fail(err.code, text, err.message)
   end
   if err then fail(err.code, "%s. Nothing was imported", err.message) end
   job.since, job.earlier = reply.index, reply.unfinished or {}
-  job.record = record and table.remove(job.earlier)
+  job.record = table.remove(job.earlier)
   local filled = not plan.mode and plan.existing:find_filled()
   if filled then
     local why = "a client has written to %s, which was empty when the file was checked"
@@ -324,7 +320,7 @@ end
 local function finish(job)
   local records = { job.record }
   for _, old in ipairs(job.earlier) do
-    if job.record and unfinished.completes(job.record, old) then
+    if unfinished.completes(job.record, old) then
       table.insert(records, old)
     else
       job.cluster:print(
@@ -345,18 +341,13 @@ local function abandon(options, cluster)
     cluster:confirm "this ends all unfinished imports, and lets commands use their partial data"
   end
   local job, status = new_job(cluster, options), cluster:current_status()
-  local header =
-    { fence = 0, since = status.applied_index, abandons = status.level >= 3 or nil }
+  local header = { fence = 0, since = status.applied_index, abandons = true }
   local reply, err = submit(job, channel.pack { header })
   local records, lines = reply and reply.unfinished or {}, {}
   err = err or remove_records(job, records)
   if err then fail(err.code, "%s. Repeat the command", err.message) end
   for i, record in ipairs(records) do
     lines[i] = "abandoned " .. unfinished.describe(record)
-  end
-  if status.level < 3 then
-    lines[1] = "any running import has ended. Below level 3, a cluster does not remember "
-      .. "unfinished imports and locks nothing, so check the data yourself"
   end
   return { abandoned = #records },
     lines[1] and table.concat(lines, "\n") or "no import is unfinished"
@@ -477,8 +468,7 @@ This needs the role `admin`.
     if not options.yes then cluster:confirm(("this writes %s into the state"):format(lines)) end
     local progress <close> = backups.progress(cluster, "import", plan.bytes)
     local job = new_job(cluster, options)
-    local record = plan.status.level >= 3 and unfinished.record(plan, name, options.table)
-      or nil
+    local record = unfinished.record(plan, name, options.table)
     job.plan, job.name, job.progress = plan, name, progress
     response.last_id = begin(job, plan, record)
     check_gap(job, plan)

@@ -1,8 +1,8 @@
 local deploy = require "moonclave.cli.command.deploy"
 local fail = require "moonclave.cli.base.errors".fail
 
-local NO_PREVIOUS = "the cluster has no previous app. It keeps one from the first deploy at "
-  .. "level 3, and none after a rollback. To go back further, deploy the files with --keep-data"
+local NO_PREVIOUS = "the cluster has no previous app. It keeps one after a deploy, but not "
+  .. "after a rollback. To go back further, deploy the files with --keep-data"
 
 return {
   summary = "return to the previous version of the app",

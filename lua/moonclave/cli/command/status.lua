@@ -60,10 +60,9 @@ end
 local function add_indexes(lines, status)
   local new = status.tables_indexes
   if not new then return end
-  local text = "new indexes: %d building, %d validating, %d failed%s "
+  local text = "new indexes: %d building, %d validating, %d failed "
     .. "(`moonclave health` has details)"
-  local checked = new.checked_rows > 0 and ("; %d rows checked"):format(new.checked_rows) or ""
-  lines[#lines + 1] = text:format(new.building, new.validating, new.failed, checked)
+  lines[#lines + 1] = text:format(new.building, new.validating, new.failed)
 end
 
 local function add_fills(lines, status)

@@ -145,7 +145,7 @@ function M.complete(found)
     table.insert(report.warnings, text:format(name))
   end
   for _, name in ipairs(printer.sorted_keys(trial.builds or {})) do
-    local is_usable = trial.builds[name].stage ~= "building" and found.about.level >= 3
+    local is_usable = trial.builds[name].stage ~= "building"
     local text = name:find "%(" and "the reference %s will be checked after the deploy"
       or is_usable and UNIQUE_UNCHECKED
       or name:find "%._" and "until the index %s is built, deleting a parent is rejected"

@@ -164,10 +164,7 @@ end
 
 -- Returns { possible, why }: whether `moonclave rollback` could undo the deploy. `new` is the
 -- machine after the deploy and the tried commands, and then runs the old app.
-local function try_rollback(new, app, about, last)
-  if about.level < 3 then
-    return { possible = false, why = "the cluster keeps no previous app before level 3" }
-  end
+local function try_rollback(new, app, last)
   local entry = {
     index = last.index + TRIED_ENTRIES_MAX,
     term = last.term,
@@ -240,9 +237,7 @@ local function run(reader, about, bundle, log, options, cache)
   rows.note_writes(written, new, entry.index, rows.schema(old))
   trial.rows = rows.between(written, cache, old, new)
   trial.dormant, trial.cleared = new:dormant(), dormant.warnings(rows.schema(new))
-  function trial.try_rollback()
-    return trial.had_app and try_rollback(new, app, about, entry) or nil
-  end
+  function trial.try_rollback() return trial.had_app and try_rollback(new, app, entry) or nil end
   trial.machine, trial.unfit = new, workflows.unfit(new)
   each_piece(new, function(bytes) trial.bytes_after = trial.bytes_after + #bytes end)
   if trial.had_app and round_trip.is_rollback(old, new) then

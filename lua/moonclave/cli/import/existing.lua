@@ -77,7 +77,7 @@ function M:count_rows(name)
   return ("%s%s"):format(count == COUNTED_ROWS_MAX and "at least " or "", plural(count, "row"))
 end
 
--- Returns the number of failed timers. The cluster must be at level 3 or above.
+-- Returns the number of failed timers.
 function M:count_failed_timers()
   local result, err = self.cluster.client:query("$failures", {})
   if err then self.cluster.explain_call(err, "query/$failures") end

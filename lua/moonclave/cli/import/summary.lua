@@ -114,8 +114,7 @@ local function describe_replacements(plan, note, needs_mode)
       plural(plan.cluster_timers, "pending timer")
     )
   end
-  local keeps_failures = plan.status.level >= 3
-  local failed = plan.is_whole and keeps_failures and plan.existing:count_failed_timers() or 0
+  local failed = plan.is_whole and plan.existing:count_failed_timers() or 0
   if failed > 0 then
     needs_mode(
       "keeps: the cluster's %s, which a retry would run on the imported state, except for those "

@@ -1,4 +1,4 @@
--- Makes and compares the records that a cluster keeps of its unfinished imports, from level 3 on.
+-- Makes and compares the records that a cluster keeps of its unfinished imports.
 -- src/script/fsm/features/unfinished.c describes their fields, and enforces their locks.
 local printer = require "moonclave.cli.printer"
 

@@ -376,8 +376,7 @@ function moonclave.limited(steps, f, handler, ...) end
 
 ---Calls a function in a [savepoint](#moonclavesavepoint), and lets the command continue if the
 ---function needs an index that is not ready, or a table that an import has locked. The function's
----changes are then rolled back, and the caller should try again later. This function needs
----compatibility level 3, and is nil before.
+---changes are then rolled back, and the caller should try again later.
 ---@param f function The function to call.
 ---@param handler fun(err: any): any The handler for errors that `f` raises.
 ---@param ... any The arguments to pass to `f`.

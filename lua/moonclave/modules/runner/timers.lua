@@ -12,10 +12,9 @@ function M.is_pending(ctx, timer)
 end
 
 ---Takes the error of ctx.try in a timer's command. If it only refuses the work for the moment, this
----raises it, so that the timer waits. Below level 3, which lacks moonclave.refusable, that would
----end the timer instead.
+---raises it, so that the timer waits.
 function M.wait_if_refused(err)
-  if moonclave.refusable and values.is_refusal(err) then error(err) end
+  if values.is_refusal(err) then error(err) end
 end
 
 return M

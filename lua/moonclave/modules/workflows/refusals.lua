@@ -59,10 +59,8 @@ local function results_of(returned, ...)
 end
 
 ---Calls ctx.try or ctx.query, and returns its results. If the code needs an index that is not
----ready or a locked table, returns nil, that rejection, false and true. Below level 3, such code
----ends the whole command instead, and its timer or its client repeats it.
+---ready or a locked table, returns nil, that rejection, false and true.
 function M.call(call, name, arguments)
-  if not moonclave.refusable then return call(name, arguments) end
   return results_of(moonclave.refusable(call, pass_on, name, arguments))
 end
 

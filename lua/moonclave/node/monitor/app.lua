@@ -167,9 +167,6 @@ local function add_builds(problems, app_health)
       add(problems, "index_failed", "warning", 1, text:format(subject, cause), detail)
     else
       local progress = build.stage == "building" and " is being built" or " is being validated"
-      if build.checked_rows > 0 then -- Only level 2 counts them.
-        progress = ("%s: %d rows are checked"):format(progress, build.checked_rows)
-      end
       add(problems, "index_building", "note", 1, subject .. progress)
     end
   end
@@ -233,21 +230,6 @@ local function add_kept_timers(problems, app_health)
   end
 end
 
--- Describes timers that have failed at level 2, which does not keep them. A node only counts them,
--- until the next deploy or restart.
-local function describe_unkept(command, failed, age_ms)
-  local is_warning = failed.pending or failed.lost > 0 or age_ms <= TIMER_FAILURE_MS
-  local text = ("a timer's command %s has failed %s%d s ago%s"):format(
-    command,
-    failed.count > 1 and failed.count .. " times, last " or "",
-    age_ms // 1000,
-    failed.pending and "" or ", and that timer does not run again"
-  )
-  local remedy = ": `moonclave events --type timer_failed` and the log have the error"
-    .. (failed.lost > 0 and ". Deploy a correction, and repeat the lost work" or "")
-  return is_warning and "warning" or "note", text .. remedy
-end
-
 -- Describes timers that wait after a refusal, or that the app has rejected a short time ago.
 local function describe_rejected(command, failed, age_ms)
   local text = "timers of the command %s %s: `moonclave events --type timer_failed` shows why"
@@ -262,10 +244,8 @@ end
 local function add_failed_timers(problems, app_health)
   for _, command in ipairs(sorted_keys(app_health.failed_timers)) do
     local failed = app_health.failed_timers[command]
-    local describe = app_health.kept_timers and failed.lost == 0 and describe_rejected
-      or describe_unkept
     local age_ms = math.abs(app_health.time_ms - failed.failed_ms)
-    local severity, text = describe(printable(command), failed, age_ms)
+    local severity, text = describe_rejected(printable(command), failed, age_ms)
     if severity then add(problems, "timer_failed", severity, failed.count, text) end
   end
 end

@@ -159,21 +159,4 @@ describe("background work that fails", function()
       assert.equal(404, ask("operate", "POST", "/v1/failures/retry", item).status)
     end)
   end)
-
-  cluster.it("needs level 3, and a timer that was lost before stays a problem", function()
-    local c <close> = cluster.started { nodes = 1, app = APP, flags = { "--initial-level=2" } }
-    has(run(c, "failures"), "run `moonclave upgrade finalize`")
-    -- The reply is the machine's, because a node that lags does not know the cluster's level.
-    local advice = "': the list of failed work needs level 3"
-    has(c:http("n1", "GET", "/v1/failures").body, "no query '$failures" .. advice)
-    has(c:http("n1", "POST", "/v1/failures/retry", "{}").body, "'$failures.retry" .. advice)
-    run(c, "export", c.folder .. "/export") -- An import must not ask for the failed timers.
-    has(run(c, "import", c.folder .. "/export", "--mode=replace", "--yes"), "imported ")
-    c:http("n1", "POST", "/v1/command/begin", "{}")
-    local function reports_loss() return run(c, "health"):find "repeat the lost work" end
-    cluster.eventually("the timer is lost", reports_loss)
-    run(c, "upgrade", "finalize", "--yes")
-    await_kinds(c, "cron flows jobs leases outbox")
-    assert.truthy(reports_loss())
-  end)
 end)

@@ -15,7 +15,7 @@ local REFERS =
   "t.columns.p = { type = 'integer?', references = 'parents', on_delete = 'cascade' } "
 local DELETE = "sql.delete('parents', { id = 1 }) return sql.get('t', { id = 1 }) == nil"
 
-local machine, index, level
+local machine, index
 
 local function app(text) return fsm.bundle { ["fsm.lua"] = APP:format(text) } end
 
@@ -32,13 +32,13 @@ local function import(write)
   return reply.code or code
 end
 
--- From level 3 on, this stands in for the leader, whose verdict ends a validation.
+-- This stands in for the leader, whose verdict ends a validation.
 local function build_until(name, stage)
   for _ = 1, 20 do
     local now = (machine:builds()[name] or { stage = "ready" }).stage
     if now == stage then return end
     assert.equal("ok", machine:build(entry()))
-    if now ~= "building" and level >= 3 then
+    if now ~= "building" then
       assert.equal("ok", machine:build(entry(), name, stage == "failed" and "some rows" or ""))
     end
   end
@@ -46,13 +46,12 @@ local function build_until(name, stage)
 end
 
 describe("a new rule on a large table", function()
-  local function start(at_level)
-    machine, index, level = fsm.new({}, at_level), 0, at_level
+  before_each(function()
+    machine, index = fsm.new(), 0
     assert.equal("ok", machine:load(app "", {}, entry()))
     run [[sql.put('parents', { id = 1 })
       for i = 1, 1010 do sql.put('t', { id = i, v = i, p = i == 1 and 1 or nil }) end]]
-  end
-  before_each(function() start(3) end)
+  end)
 
   it("is validated only by a verdict, which counts only while the rule is unproven", function()
     deploy(UNIQUE)
@@ -109,8 +108,7 @@ describe("a new rule on a large table", function()
     assert.is_true(run(DELETE))
   end)
 
-  it("finds a duplicate that was imported early at level 2, and rejects later ones", function()
-    start(2)
+  it("lets an import add a duplicate only while its index is built", function()
     deploy(UNIQUE)
     assert.equal("ok", import { table = "t", row = { id = 2000, v = 600 } })
     for _, stage in ipairs { "validating", "failed" } do
@@ -137,7 +135,7 @@ describe("a new rule on a large table", function()
   end)
 
   for _, stage in ipairs { "building", "validating", "failed" } do
-    local function roll_back_and_deploy()
+    it("is removed by a rollback in the stage " .. stage .. ", and then begins anew", function()
       local second = UNIQUE .. "fsm.version, fsm.rollback = 2, { [2] = fsm.migrate }"
       run "sql.put('t', { id = 2000, v = 600 })"
       deploy(second)
@@ -153,14 +151,6 @@ describe("a new rule on a large table", function()
       run "sql.put('t', { id = 2000, v = 1 })"
       deploy(second)
       assert.equal("building", machine:builds()["t.by_v"].stage)
-    end
-
-    it("is removed by a rollback in the stage " .. stage .. ", and then begins anew", function()
-      roll_back_and_deploy()
-      start(2)
-      roll_back_and_deploy()
-      build_until("t.by_v", "failed")
-      assert.equal("{ id = 1 } like { id = 2000 }", machine:builds()["t.by_v"].offenders)
     end)
   end
 end)
@@ -177,7 +167,7 @@ describe("a unique index that a deploy replaces on a large table", function()
   end
 
   local function start(text)
-    machine, index, level = fsm.new(), 0, 3
+    machine, index = fsm.new(), 0
     assert.equal(
       "ok",
       machine:load(app(COLUMNS .. "t.indexes = { old = " .. text .. " }"), {}, entry())

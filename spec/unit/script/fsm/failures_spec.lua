@@ -89,21 +89,3 @@ describe("the list of failed work", function()
     assert.equal("x" .. ("é"):rep(999) .. "...", items[3].error)
   end)
 end)
-
-describe("at level 2, where a refused timer does not wait, the scheduler", function()
-  it("records the refusal as the failure of the run", function()
-    local app = [[local fsm = require "moonclave.app" { version = 1 }
-      fsm.use("cron", require "moonclave.scheduler", { commands = { "work" } })
-      function fsm.commands.work() error { code = "busy", status = 429, message = "not now" } end
-      return fsm]]
-    machine = fsm.new({}, 2)
-    assert.equal("ok", (machine:load(fsm.bundle { ["fsm.lua"] = app })))
-    machine:apply({ time = 1 }, "cron.set", { name = "a", cron = "@hourly", command = "work" })
-    machine:advance { time = 3600000 }
-    machine:advance { time = 3600001 }
-    assert.equal(
-      "not now",
-      result_of(machine:query("cron.get", { name = "a" })).failed_runs.failure
-    )
-  end)
-end)

@@ -367,15 +367,6 @@ describe("a column with a fill", function()
       assert.matches(why, try_deploy(text), 1, true)
     end
   end)
-
-  it("is unknown at level 2", function()
-    begin(nil, 2)
-    assert.matches("not plain data", try_deploy(CENTS))
-    assert.matches(
-      "no option `fill`",
-      try_deploy "t.columns.a = { type = 'integer?', fill = true }"
-    )
-  end)
 end)
 
 describe("a filled column", function()

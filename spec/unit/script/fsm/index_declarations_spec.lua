@@ -127,8 +127,7 @@ describe("the declaration of a table", function()
     end
   end)
 
-  it("can have set_null from level 3 on, which the tools show", function()
-    assert.matches('p.on_delete = "set_null" needs level 3, .* finalize', declare(SET_NULL, 2))
+  it("can have set_null, which the tools show", function()
     local tables = declare(SET_NULL)
     assert.matches("references p (set_null),", sql.describe(tables)[2].columns, 1, true)
     assert.matches("t.p -> p (set_null)", repl_sql.describe(tables, "p"), 1, true)
@@ -138,10 +137,9 @@ describe("the declaration of a table", function()
     )
   end)
 
-  it("can leave values out of an index from level 3 on, which the tools show", function()
+  it("can leave values out of an index, which the tools show", function()
     local edit =
       WHERE:format "b = { except = false }, p = { except = null }, x = { except = { 2, 1, 2 } }"
-    assert.matches("where.b.except needs level 3, .* finalize", declare(edit, 2))
     assert.equal(
       "i: (s) where b is not false, p is not null, x is not 1 or 2",
       sql.describe(declare(edit))[2].indexes

@@ -44,15 +44,13 @@ bool fsm_reject_mistake(struct fsm_call *call);
 /* ---- savepoints.c ---- */
 /* Calls the functions that moonclave.on_rollback has registered, except the first `skipped`. */
 void fsm_call_rollback_hooks(lua_State *L, int skipped);
-/* savepoint, limited, as_app, on_rollback, stoppable, stop and pure of `moonclave` */
+/* savepoint, limited, as_app, on_rollback, stoppable, stop, pure and refusable of `moonclave` */
 extern const luaL_Reg fsm_control_functions[];
 /* Works like xpcall, but the function can only do what a query can. */
 int fsm_call_read_only(lua_State *L);
 /* (is_query, name, arguments) -> the state, and the arguments as if a client had sent them; or nil,
  * and what is wrong with them */
 int fsm_prepare_call(lua_State *L);
-/* Adds the functions that depend on the level to `moonclave`. Call it before the app loads. */
-void fsm_add_level_functions(lua_State *L);
 
 /* ---- observer.c: a call is being observed while budget.until_tick is not 0 ---- */
 extern struct fsm_observer *fsm_observer; /* null, except in tools, which have one thread */

@@ -171,19 +171,9 @@ static int pure(lua_State *L)
 }
 
 const luaL_Reg fsm_control_functions[] = {
-    {"savepoint", savepoint},     {"limited", limited}, {"as_app", as_app},
-    {"stoppable", stoppable},     {"stop", stop},       {"pure", pure},
-    {"on_rollback", on_rollback}, {NULL, NULL}};
-
-void fsm_add_level_functions(lua_State *L)
-{
-    if (fsm_of(L)->settings.level < LEVEL_REPAIRS) return;
-    lua_getglobal(L, "moonclave");
-    luaL_getmetafield(L, -1, "__index"); /* Scripts see the library through a proxy. */
-    lua_pushcfunction(L, refusable);
-    lua_setfield(L, -2, "refusable");
-    lua_pop(L, 2);
-}
+    {"savepoint", savepoint},     {"limited", limited},     {"as_app", as_app},
+    {"stoppable", stoppable},     {"stop", stop},           {"pure", pure},
+    {"on_rollback", on_rollback}, {"refusable", refusable}, {NULL, NULL}};
 
 /* ---- for lua/moonclave/modules/app.lua ---- */
 

@@ -13,10 +13,9 @@ struct fsm_function {
     const struct fsm_rule *rule;
     struct stats stats;
     /* The failures of timers that ran this command, with the id and the replicated time of the
-     * last one. They are forgotten when that timer runs again and succeeds, unless any are `lost`:
-     * those have failed without a rejection, and do not run again. */
+     * last one. They are forgotten when that timer runs again and succeeds. */
     struct fsm_failed_timers {
-        uint64_t count, lost, last_id, last_ms;
+        uint64_t count, last_id, last_ms;
         uint64_t last_due_ms;
         bool last_waits; /* The last one was refused for the moment. */
     } failed_timers;

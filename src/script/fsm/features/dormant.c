@@ -89,11 +89,10 @@ static void use_schema(struct fsm *fsm, struct slice schema)
     rows_note_rules(&app->tables);
 }
 
-/* Returns true if the stored schema must give a search index the tokenizer of the current level. */
+/* Returns true if the stored schema must give a search index the default tokenizer. */
 static bool lacks_tokenizer(const struct fsm *fsm)
 {
     const struct sql_table *table;
-    if (fsm->settings.level < LEVEL_REPAIRS) return false;
     for (size_t i = 0; (table = rows_table_at(&fsm->app->tables, i)) != NULL; i++) {
         if (table->search.at != table->search.end && table->tokenizer == TOKENIZER_ORIGINAL)
             return true;
@@ -103,7 +102,7 @@ static bool lacks_tokenizer(const struct fsm *fsm)
 
 enum error_code dormant_extend_schema(struct fsm *fsm, struct fsm *next, struct error *error)
 {
-    const bool may_retire = fsm->settings.level >= LEVEL_REPAIRS && rows_schema_differs(fsm, next);
+    const bool may_retire = rows_schema_differs(fsm, next);
     if (!fsm->app->has_stored_schema && !next->entry.keeps_data && !may_retire &&
         !lacks_tokenizer(next))
         return ERROR_OK;

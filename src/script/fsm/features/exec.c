@@ -390,7 +390,7 @@ static void add_output(struct exec *exec, size_t reply_start)
 
 bool exec_is_call(const struct fsm *fsm, struct slice name)
 {
-    return slice_is(name, FSM_EXEC_NAME) && fsm->loaded && fsm->settings.level >= LEVEL_REPAIRS;
+    return slice_is(name, FSM_EXEC_NAME) && fsm->loaded;
 }
 
 /* Saving an old value may take long and cannot be interrupted, so there is no attempt in the

@@ -267,11 +267,5 @@ int failures_run(lua_State *L)
 
 bool failures_is_call(const struct fsm *fsm, struct slice name, bool is_query)
 {
-    return fsm_names_failures(name) && fsm->loaded && fsm_keeps_failures(fsm) &&
-           is_query == slice_is(name, FSM_FAILURES_NAME);
-}
-
-bool fsm_keeps_failures(const struct fsm *fsm)
-{
-    return fsm->settings.level >= LEVEL_REPAIRS;
+    return fsm_names_failures(name) && fsm->loaded && is_query == slice_is(name, FSM_FAILURES_NAME);
 }

@@ -115,25 +115,14 @@ void fsm_note_timer(struct fsm *fsm, const struct machine_timer *timer, uint64_t
     if (!command) return;
     struct fsm_failed_timers *failed = &command->failed_timers;
     if (code == ERROR_OK) {
-        if (failed->last_id == timer->id && failed->lost == 0) failed->count = 0;
+        if (failed->last_id == timer->id) failed->count = 0;
         return;
     }
     failed->count++;
-    failed->lost += code != ERROR_REJECTED && !is_pending(fsm, timer->id);
     failed->last_id = timer->id;
     failed->last_ms = time_ms;
     failed->last_due_ms = timer->due_ms;
     failed->last_waits = waits;
-}
-
-void fsm_carry_lost_timers(const struct fsm *fsm, struct fsm *next)
-{
-    for (size_t i = 0; i < fsm->app->commands.count; i++) {
-        struct fsm_function *command =
-            fsm_find(&next->app->commands, fsm->app->commands.all[i].name);
-        if (command && fsm->app->commands.all[i].failed_timers.lost > 0)
-            command->failed_timers = fsm->app->commands.all[i].failed_timers;
-    }
 }
 
 static void write_failed_timers(const struct fsm *fsm, struct mp_map commands)
@@ -146,7 +135,6 @@ static void write_failed_timers(const struct fsm *fsm, struct mp_map commands)
         mp_put_u64(&map, "count", failed->count);
         mp_put_u64(&map, "due_ms", failed->last_due_ms);
         mp_put_u64(&map, "failed_ms", failed->last_ms);
-        mp_put_u64(&map, "lost", failed->lost);
         mp_put_boolean(&map, "pending", is_pending(fsm, failed->last_id));
         mp_put_boolean(&map, "waits", failed->last_waits);
     }
@@ -168,6 +156,6 @@ void fsm_health(struct fsm *fsm, uint64_t time_ms, struct buffer *out)
     fsm->purpose = FSM_ORDINARY;
     fsm->entry.time_ms = applied_ms;
     if (system_root_table(fsm, PART_IMPORTS)) unfinished_write(fsm, mp_put(&map, "imports"));
-    if (fsm_keeps_failures(fsm)) failures_write_counts(fsm, mp_put_map(&map, "kept_timers"));
+    failures_write_counts(fsm, mp_put_map(&map, "kept_timers"));
     mp_put_u64(&map, "time_ms", time_ms);
 }

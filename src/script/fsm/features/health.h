@@ -9,7 +9,5 @@ void fsm_take_health(lua_State *L, int module, int assembly);
 /* Records the outcome of a timer's command, which has run at `time_ms`. */
 void fsm_note_timer(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
                     enum error_code code, bool waits);
-/* Gives a VM of the same app at another level the failures that are `lost`. */
-void fsm_carry_lost_timers(const struct fsm *fsm, struct fsm *next);
 
 #endif

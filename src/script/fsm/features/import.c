@@ -12,7 +12,7 @@
  *   {cancel}          cancels the timers of the commands whose names begin with this string
  *   {since, ...}      the header; with `last_id`, it moves the counter of ctx.new_id
  *
- * From level 3 on, these writes keep the record of an import (unfinished.c):
+ * These writes keep the record of an import (unfinished.c):
  *
  *   {unfinished}      adds this record
  *   {since, line}     a header that also notes the line at which the import can be resumed
@@ -38,7 +38,7 @@
 
 /* A write is an array of these fields, each as msgpack. A field that it lacks has no bytes. */
 enum { PATH, VALUE, EXPIRES, ABSENT, ROW, TABLE, RANGE, CANCEL, SINCE, FENCE, LAST_ID };
-enum { UNFINISHED = LAST_ID + 1, LINE, FINISHED, ABANDONS, FIELDS }; /* from level 3 on */
+enum { UNFINISHED = LAST_ID + 1, LINE, FINISHED, ABANDONS, FIELDS };
 static const char *const field_names[FIELDS] = {
     "path",  "value", "expires", "absent",     "row",  "table",    "range",   "cancel",
     "since", "fence", "last_id", "unfinished", "line", "finished", "abandons"};
@@ -56,17 +56,16 @@ static void check_form(lua_State *L, bool is_valid)
 
 static void read_write(lua_State *L, struct mp_reader *reader, struct slice *write)
 {
-    const uint32_t fields = fsm_of(L)->settings.level >= LEVEL_REPAIRS ? FIELDS : UNFINISHED;
     uint32_t count = 0;
     bool is_map;
-    check_form(L, mp_try_container(reader, &is_map, &count) && is_map && count <= fields);
+    check_form(L, mp_try_container(reader, &is_map, &count) && is_map && count <= FIELDS);
     while (count-- > 0) {
         struct slice name;
         uint32_t field = 0;
         check_form(L, mp_try_string(reader, &name));
-        while (field < fields && !slice_equal(name, slice_text(field_names[field])))
+        while (field < FIELDS && !slice_equal(name, slice_text(field_names[field])))
             field++;
-        check_form(L, field < fields && mp_skip(reader, &write[field]));
+        check_form(L, field < FIELDS && mp_skip(reader, &write[field]));
     }
 }
 

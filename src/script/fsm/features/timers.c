@@ -286,8 +286,7 @@ static void retry_later(struct fsm *fsm, const struct machine_timer *timer, uint
     const uint64_t retry_ms = system_root_stored_ms(fsm, now_ms + pause_ms);
     const struct state_value next =
         state_get(system_root_table(fsm, PART_TIMERS), state_key_integer(-(int64_t)timer->id));
-    const bool is_old = fsm_keeps_failures(fsm) &&
-                        now_ms - timer->due_ms >= get_big_endian(fsm->fired->stored.data + 8);
+    const bool is_old = now_ms - timer->due_ms >= get_big_endian(fsm->fired->stored.data + 8);
     if (fired_is_periodic(fsm) &&
         (next.type == STATE_NIL || (!is_old && (uint64_t)next.integer <= retry_ms)))
         return;
@@ -300,11 +299,8 @@ static void retry_later(struct fsm *fsm, const struct machine_timer *timer, uint
 void timers_settle(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
                    const struct reply *reply)
 {
-    const bool is_refused = fsm->budget.stop == BUDGET_REFUSED, keeps = fsm_keeps_failures(fsm);
-    const bool waits =
-        keeps ? !reply_is_final(reply)
-              : is_refused || (reply->code == ERROR_STATE_FULL && !fired_is_periodic(fsm));
-    const bool is_kept = keeps && !waits && failures_is_failure(reply);
+    const bool is_refused = fsm->budget.stop == BUDGET_REFUSED, waits = !reply_is_final(reply);
+    const bool is_kept = !waits && failures_is_failure(reply);
     if (waits) retry_later(fsm, timer, time_ms);
     if (is_kept) {
         struct slice code = slice_text(""), message = code;

@@ -12,10 +12,6 @@
  * reference has nothing to build, so it begins at VALIDATING, and deleting a parent needs the index
  * of its children.
  *
- * Below LEVEL_REPAIRS, each step checks a batch of rows instead, as a deploy does for a small
- * table. One pass over the keys that existed at its start proves the rule, and a pass that has
- * stopped at an offending row continues from that row.
- *
  * The system root (core/system_root.c) maps the name of each rule that is not ready to the fields
  * of its struct build, as consecutive msgpack values.
  */
@@ -50,9 +46,8 @@ struct rule {
 
 struct build {
     uint64_t stage;
-    uint64_t touched;   /* the ctx.index of the deploy that added the rule, or of the last batch */
-    uint64_t checked;   /* the number of rows that have passed */
-    uint64_t rows_hash; /* PART_ROWS_HASH at the last batch */
+    uint64_t touched;            /* the ctx.index of the deploy that added the rule */
+    uint64_t checked, rows_hash; /* unused, but part of the stored form */
     /* The bounds of the unchecked keys, without the table's name, which a deploy may change. They
      * are empty before the first batch. */
     struct slice low, high;
@@ -262,7 +257,6 @@ static void check_batch(lua_State *L, struct rule rule, struct build *build)
         next = keep_bound(L, NEXT, rule.table, row, true);
         if (build->stage == RULE_FAILED) continue;
         build->low = keep_bound(L, LOW, rule.table, row, passes);
-        build->checked += passes;
         if (!passes) build->stage = RULE_FAILED;
     }
     build->offenders = value_text(L, OFFENDERS);
@@ -381,11 +375,6 @@ int builds_end_deploy(lua_State *L)
 
 /* ---- for the host ---- */
 
-static bool uses_batches(const struct fsm *fsm)
-{
-    return fsm->settings.level < LEVEL_REPAIRS;
-}
-
 static bool is_unproven(struct build build)
 {
     return build.stage == RULE_VALIDATING || build.stage == RULE_FAILED;
@@ -420,7 +409,6 @@ void builds_take_verdict(struct fsm *fsm, const struct machine_verdict *verdict)
                                 .offenders = verdict->offenders};
     struct rule rule;
     char name[NAME_LENGTH];
-    assert(!uses_batches(fsm));
     state_begin(fsm->state);
     for (struct rule_cursor at = {0}; next_rule(fsm, &at, &rule);) {
         if (slice_is(verdict->rule, name_of(rule, name)) && is_unproven(build_of(fsm, rule)))
@@ -429,38 +417,21 @@ void builds_take_verdict(struct fsm *fsm, const struct machine_verdict *verdict)
     fsm_end_transaction(fsm, true);
 }
 
-static bool may_be_repaired(const struct fsm *fsm, const struct build *build)
-{
-    return uses_batches(fsm) && build->stage == RULE_FAILED && build->rows_hash != rows_hash(fsm);
-}
-
-/* Ends the building of all rules. A batch, if any, goes to the rule that has waited longest. */
+/* Ends the building of all rules. */
 static int step(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
-    struct rule rule, chosen = {0};
-    uint64_t oldest = UINT64_MAX;
+    struct rule rule;
     for (struct rule_cursor at = {0}; next_rule(fsm, &at, &rule);) {
         struct build build = build_of(fsm, rule);
-        if (build.stage == RULE_BUILDING) {
-            build.stage = needs_validation(rule) ? RULE_VALIDATING : RULE_READY;
-            save(fsm, rule, &build);
-        } else if ((build.stage == RULE_VALIDATING || may_be_repaired(fsm, &build)) &&
-                   build.touched < oldest) {
-            oldest = build.touched;
-            chosen = rule;
-        }
+        if (build.stage != RULE_BUILDING) continue;
+        build.stage = needs_validation(rule) ? RULE_VALIDATING : RULE_READY;
+        save(fsm, rule, &build);
     }
-    if (!chosen.table || !uses_batches(fsm)) return 0;
-    struct build build = build_of(fsm, chosen);
-    check_batch(L, chosen, &build);
-    build.touched = fsm_index(fsm);
-    build.rows_hash = rows_hash(fsm);
-    save(fsm, chosen, &build);
     return 0;
 }
 
-/* A batch has its own limits, so neither the limits of commands nor a full state can stop it. */
+/* Neither the limits of commands nor a full state can stop a step. */
 enum error_code builds_step(void *context, const struct machine_entry *entry)
 {
     struct fsm *fsm = context;
@@ -472,7 +443,7 @@ enum error_code builds_step(void *context, const struct machine_entry *entry)
     budget_begin_work(&fsm->budget);
     state_begin(fsm->state);
     const enum error_code code = fsm_run(fsm, step, &(struct fsm_call){.fsm = fsm}, FSM_IDLE);
-    assert(!rows_are_pending(fsm)); /* A step only reads rows. */
+    assert(!rows_are_pending(fsm));
     fsm_end_transaction(fsm, code == ERROR_OK);
     record_end_call(&fsm->rows->record, code == ERROR_TIMEOUT);
     fsm_set_limits(fsm, &fsm->settings);
@@ -489,10 +460,7 @@ struct machine_builds builds_count(const struct fsm *fsm)
         sum.building += build.stage == RULE_BUILDING;
         sum.validating += build.stage == RULE_VALIDATING;
         sum.failed += build.stage == RULE_FAILED;
-        sum.checked_rows += build.checked;
-        sum.may_be_repaired |= may_be_repaired(fsm, &build);
     }
-    sum.needs_step = sum.building > 0 || (sum.validating > 0 && uses_batches(fsm));
     return sum;
 }
 
@@ -505,7 +473,6 @@ void fsm_write_builds(const struct fsm *fsm, struct buffer *out)
         const struct build build = decode(state_get(builds, name).string);
         mp_write_string(mp_put_pair(&all), name.string);
         struct mp_map map = mp_map_begin(out);
-        mp_put_u64(&map, "checked_rows", build.checked);
         mp_write_string(mp_put(&map, "offenders"), build.offenders);
         mp_put_text(&map, "stage",
                     build.stage == RULE_BUILDING ? "building"

@@ -244,7 +244,6 @@ static void strip(lua_State *L, const char *const *path, const char *prefix, int
 void fills_strip(lua_State *L)
 {
     static const char *const path[] = {"tables", "*", "columns", "*", "fill", NULL};
-    if (fsm_of(L)->settings.level < LEVEL_REPAIRS) return;
     lua_newtable(L);
     lua_insert(L, -2);
     strip(L, path, "", lua_gettop(L) - 1);
@@ -783,7 +782,7 @@ enum error_code fills_step(void *context, const struct machine_entry *entry,
                            const struct machine_verdict *verdict)
 {
     struct fsm *fsm = context;
-    if (verdict && fsm->settings.level >= LEVEL_REPAIRS) {
+    if (verdict) {
         builds_take_verdict(fsm, verdict);
         return ERROR_OK;
     }
@@ -796,7 +795,7 @@ enum error_code fills_step(void *context, const struct machine_entry *entry,
         oldest = pass.touched;
         chosen = fill;
     }
-    if (!chosen.table || builds_count(fsm).needs_step) return builds_step(context, entry);
+    if (!chosen.table || builds_count(fsm).building > 0) return builds_step(context, entry);
     return take_step(fsm, chosen, entry);
 }
 

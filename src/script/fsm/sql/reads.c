@@ -438,9 +438,10 @@ static struct slice read_by_index(lua_State *L, const struct iterator *scan,
 {
     const struct sql_index *index = scan->index;
     struct mp_item values[ROWS_COLUMNS_MAX];
-    if (!index->unique || fsm_of(L)->settings.level < LEVEL_REPAIRS)
-        rows_require_index(L, scan->table, index, index->unique);
-    if (!index->unique) luaL_error(L, "%s is not a unique index", lua_tostring(L, 1));
+    if (!index->unique) {
+        rows_require_index(L, scan->table, index, false);
+        luaL_error(L, "%s is not a unique index", lua_tostring(L, 1));
+    }
     read_index_prefix(L, scan, reader, values, index->column_count);
     for (uint32_t i = 0; i < index->column_count; i++) {
         if (values[index->columns[i]].type == MP_NIL)

@@ -507,8 +507,7 @@ static void visit_child(lua_State *L, struct search *search, const struct child 
 static void blame_children(struct fsm *fsm)
 {
     const struct fsm_child_scan *scan = &fsm->sql->child_scan;
-    if (fsm->settings.level < LEVEL_REPAIRS || fsm->purpose == FSM_IMPORT || !scan->children)
-        return;
+    if (fsm->purpose == FSM_IMPORT || !scan->children) return;
     budget_blame(&fsm->budget, scan->steps_before,
                  "a delete from %.*s has many children in the table '%.*s'",
                  SLICE_PRINTF(scan->deleted->name), SLICE_PRINTF(scan->children->name));
