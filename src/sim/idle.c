@@ -50,8 +50,7 @@ static bool has_only_live_queries(const struct host *host)
 static bool is_idle(struct sim *sim, uint64_t quiet_us)
 {
     if (sim->plan.drop > 0 || !sim_settled(sim)) return false;
-    for (unsigned n = 0; n < sim->plan.nodes; n++) {
-        const struct sim_node *node = &sim->nodes[n];
+    FOR_EACH_NODE (node, sim) {
         if (has_fault(node) || (node_up(node) && !has_only_live_queries(node->host))) return false;
     }
     const struct host *leader = node_leading(sim)->host;
@@ -109,8 +108,7 @@ void sim_skip_idle(struct sim *sim, uint64_t quiet_us, uint64_t max_us)
     const uint64_t ms = (free_us - MARGIN_US) / 1000;
     postpone_routine_events(&sim->world, ms);
     sim->world.now_us += ms * 1000;
-    for (unsigned n = 0; n < sim->plan.nodes; n++) {
-        struct sim_node *node = &sim->nodes[n];
+    FOR_EACH_NODE (node, sim) {
         node->clock_born_us += ms * 1000;
         if (!node_up(node)) continue;
         shift_host(node->host, ms);

@@ -51,6 +51,11 @@ struct sim {
     bool over;
 };
 
+/* Loops over all nodes of the run, whether they are up or down, in the order of their numbers.
+ * Declares `node` as a pointer. */
+#define FOR_EACH_NODE(node, sim) \
+    for (struct sim_node *node = (sim)->nodes; node < (sim)->nodes + (sim)->plan.nodes; node++)
+
 /* Counts a situation of SIM_COVERAGE_TABLE. */
 #define COVER(sim, what) ((sim)->result.coverage.what++)
 
@@ -58,8 +63,8 @@ struct sim {
 
 void sim_begin(struct sim *sim);                           /* starts the clients and the faults */
 void sim_handle(struct sim *sim, struct sim_event *event); /* calls the handler of its kind */
-void sim_end(struct sim *sim);             /* ends all processes, and frees the nodes */
-uint64_t sim_steps(const struct sim *sim); /* the raft_step calls of all nodes so far */
+void sim_end(struct sim *sim);       /* ends all processes, and frees the nodes */
+uint64_t sim_steps(struct sim *sim); /* the raft_step calls of all nodes so far */
 
 /* ---- phases.c ---- */
 

@@ -10,15 +10,14 @@
 
 /* Returns how long a phase may take: time for several elections, and for every entry to travel
  * alone. */
-static uint64_t patience_us(const struct sim *sim)
+static uint64_t patience_us(struct sim *sim)
 {
     const struct sim_plan *plan = &sim->plan;
     uint64_t trip = 2 * plan->latency_max_us + plan->write_max_us + plan->report_max_us +
                     4 * plan->iteration_max_us + 100;
     raft_index longest = sim->history.applied;
-    for (unsigned n = 0; n < plan->nodes; n++) {
-        if (sim->nodes[n].disk.intended.count > longest)
-            longest = sim->nodes[n].disk.intended.count;
+    FOR_EACH_NODE (node, sim) {
+        if (node->disk.intended.count > longest) longest = node->disk.intended.count;
     }
     uint64_t state = sim->snapshot_bytes; /* a snapshot may have to be sent in chunks */
     uint64_t pieces = state / plan->settings.snapshot_chunk_bytes + (state > 0 ? 10 : 0);
@@ -79,9 +78,9 @@ void phases_begin_convergence(struct sim *sim)
     sim->phase = PHASE_CONVERGENCE;
     sim->clients.quiet = true;
     memset(sim->network.blocked, 0, sizeof sim->network.blocked);
-    for (unsigned n = 0; n < sim->plan.nodes; n++) {
-        sim->network.calm[n] = true;
-        sim->extension->heal(&sim->nodes[n]);
+    FOR_EACH_NODE (node, sim) {
+        sim->network.calm[node->number] = true;
+        sim->extension->heal(node);
     }
     TRACE(sim, NULL, "--- convergence phase");
     sim->clients.phase_us = sim->world.now_us;
@@ -94,8 +93,8 @@ void phases_begin_convergence(struct sim *sim)
 static bool still_progresses(struct sim *sim)
 {
     raft_index applied = 0;
-    for (unsigned n = 0; n < sim->plan.nodes; n++) {
-        if (sim->nodes[n].host) applied += host_applied(sim->nodes[n].host).index;
+    FOR_EACH_NODE (node, sim) {
+        if (node->host) applied += host_applied(node->host).index;
     }
     bool more = applied > sim->late_applied && sim->late_times < 2;
     sim->late_applied = applied;
@@ -129,8 +128,8 @@ static uint32_t draw_healthy(struct sim *sim)
 {
     unsigned nodes = sim->plan.nodes;
     uint32_t healthy = (1u << nodes) - 1;
-    for (unsigned n = 0; n < nodes; n++) {
-        if (!sim->nodes[n].disk.configuration) return healthy;
+    FOR_EACH_NODE (node, sim) {
+        if (!node->disk.configuration) return healthy;
     }
     for (uint64_t left_out = draw(sim, STREAM_FAULTS, (nodes + 1) / 2); left_out > 0; left_out--)
         healthy &= ~(1u << draw(sim, STREAM_FAULTS, nodes));

@@ -124,9 +124,9 @@ void record_changes(struct sim *sim)
     if (!recording(sim)) return;
     observe_phase(sim);
     observe_cuts(sim);
-    for (unsigned n = 0; n < sim->plan.nodes; n++) {
-        observe_faults(&sim->nodes[n]);
-        record_state(&sim->nodes[n]);
+    FOR_EACH_NODE (node, sim) {
+        observe_faults(node);
+        record_state(node);
     }
     sim->recorder.begun = true;
 }

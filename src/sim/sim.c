@@ -107,11 +107,11 @@ bool sim_advance(struct sim *sim, uint64_t until_us)
 
 void sim_end(struct sim *sim)
 {
-    for (unsigned n = 0; n < sim->plan.nodes; n++) {
-        if (sim->nodes[n].host) node_end_process(&sim->nodes[n]);
+    FOR_EACH_NODE (node, sim) {
+        if (node->host) node_end_process(node);
     }
-    for (unsigned n = 0; n < sim->plan.nodes; n++)
-        node_deinit(&sim->nodes[n]);
+    FOR_EACH_NODE (node, sim)
+        node_deinit(node);
 }
 
 void sim_finish(struct sim *sim, struct sim_result *result)
@@ -155,11 +155,10 @@ const struct sim_result *sim_so_far(struct sim *sim)
     return result;
 }
 
-uint64_t sim_steps(const struct sim *sim)
+uint64_t sim_steps(struct sim *sim)
 {
     uint64_t steps = 0;
-    for (unsigned n = 0; n < sim->plan.nodes; n++) {
-        const struct sim_node *node = &sim->nodes[n];
+    FOR_EACH_NODE (node, sim) {
         steps += node->earlier_steps + (node->host ? host_counters(node->host).steps : 0);
     }
     return steps;

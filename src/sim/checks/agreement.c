@@ -105,9 +105,8 @@ void agreement_check_end(struct sim *sim, uint32_t members)
 {
     struct buffer first = {0}, other = {0};
     const struct sim_node *reference = NULL;
-    for (unsigned n = 0; n < sim->plan.nodes; n++) {
-        struct sim_node *node = &sim->nodes[n];
-        if (!(members >> n & 1)) continue;
+    FOR_EACH_NODE (node, sim) {
+        if (!(members >> node->number & 1)) continue;
         sim->extension->check_indexes(node);
         struct buffer *out = reference ? &other : &first;
         buffer_clear(out);

@@ -30,8 +30,8 @@ void clocks_on_jump(struct sim *sim, struct sim_event *event)
     int64_t jump_ms = jumps_ms[draw(sim, STREAM_CLOCKS, sizeof jumps_ms / sizeof *jumps_ms)];
     if (chance(sim, STREAM_CLOCKS, RIGHT)) jump_ms = 0;
     COVER(sim, clocks_set);
-    for (unsigned n = 0; n < sim->plan.nodes; n++) {
-        if (all || n == one) clocks_set(&sim->nodes[n], jump_ms);
+    FOR_EACH_NODE (node, sim) {
+        if (all || node->number == one) clocks_set(node, jump_ms);
     }
     clocks_begin(sim);
 }

@@ -86,8 +86,7 @@ void strike_crash_all(struct sim *sim)
 {
     COVER(sim, crashes_all);
     bool midway = chance(sim, STREAM_FAULTS, 500);
-    for (unsigned n = 0; n < sim->plan.nodes; n++) {
-        struct sim_node *node = &sim->nodes[n];
+    FOR_EACH_NODE (node, sim) {
         uint64_t calls = 1 + draw(sim, STREAM_FAULTS, 12);
         if (midway && node->host) node->crash_after = calls;
         if (!midway) node_crash(node);

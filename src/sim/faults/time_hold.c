@@ -54,10 +54,10 @@ uint64_t holds_rewind_ms(const struct sim_node *node)
     return node->host->replica.system.rewind_ms;
 }
 
-static bool has_clock_ahead(const struct sim *sim)
+static bool has_clock_ahead(struct sim *sim)
 {
-    for (unsigned n = 0; n < sim->plan.nodes; n++) {
-        if (sim->nodes[n].wall_offset_ms > 0) return true;
+    FOR_EACH_NODE (node, sim) {
+        if (node->wall_offset_ms > 0) return true;
     }
     return false;
 }
@@ -65,8 +65,8 @@ static bool has_clock_ahead(const struct sim *sim)
 static void correct(struct sim *sim)
 {
     TRACE(sim, NULL, "an operator corrects the clocks");
-    for (unsigned n = 0; n < sim->plan.nodes; n++)
-        clocks_set(&sim->nodes[n], 0);
+    FOR_EACH_NODE (node, sim)
+        clocks_set(node, 0);
 }
 
 static void confirm(struct sim_node *node)

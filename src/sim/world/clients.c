@@ -485,8 +485,7 @@ void clients_check_end(struct sim *sim)
                     "command %zu was acknowledged and is not in the state", i + 1);
     }
     struct sim_node *newest = NULL;
-    for (unsigned n = 0; n < sim->plan.nodes; n++) {
-        struct sim_node *node = &sim->nodes[n];
+    FOR_EACH_NODE (node, sim) {
         if (node->host && (!newest || node->machine.applied > newest->machine.applied))
             newest = node;
     }

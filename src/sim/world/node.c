@@ -346,8 +346,8 @@ static void set_join(const struct sim_node *node, struct host_options *options,
     options->peer_count = 0;
     options->join = addresses;
     options->labels = buffer_slice(&node->labels);
-    for (unsigned n = 0; n < node->sim->plan.nodes; n++) {
-        if (n != node->number) addresses[options->join_count++] = node->sim->nodes[n].address;
+    FOR_EACH_NODE (other, node->sim) {
+        if (other != node) addresses[options->join_count++] = other->address;
     }
 }
 
@@ -519,8 +519,8 @@ void node_clock_rate(struct sim_node *node, uint64_t rate_ppm)
 
 struct sim_node *node_find(struct sim *sim, const struct raft_id *id)
 {
-    for (unsigned n = 0; n < sim->plan.nodes; n++) {
-        if (raft_id_equal(&sim->nodes[n].id, id)) return &sim->nodes[n];
+    FOR_EACH_NODE (node, sim) {
+        if (raft_id_equal(&node->id, id)) return node;
     }
     return NULL;
 }
@@ -528,8 +528,7 @@ struct sim_node *node_find(struct sim *sim, const struct raft_id *id)
 struct sim_node *node_leading(struct sim *sim)
 {
     struct sim_node *leader = NULL;
-    for (unsigned n = 0; n < sim->plan.nodes; n++) {
-        struct sim_node *node = &sim->nodes[n];
+    FOR_EACH_NODE (node, sim) {
         if (!node_up(node) || node->role != RAFT_LEADER) continue;
         if (!leader || node->term > leader->term) leader = node;
     }
@@ -541,8 +540,8 @@ struct sim_node *node_draw(struct sim *sim, enum sim_stream stream,
 {
     struct sim_node *found[SIM_NODES_MAX];
     size_t count = 0;
-    for (unsigned n = 0; n < sim->plan.nodes; n++) {
-        if (suits(&sim->nodes[n])) found[count++] = &sim->nodes[n];
+    FOR_EACH_NODE (node, sim) {
+        if (suits(node)) found[count++] = node;
     }
     return count > 0 ? found[draw(sim, stream, count)] : NULL;
 }
