@@ -363,15 +363,14 @@ struct handle {
     struct vfs_lossy *disk;
     struct lossy_file *file;
     uint64_t epoch;
-    int lock;
     bool syncs_names; /* the next sync covers the folder */
 };
 
 static int file_unlock(sqlite3_file *base, int level)
 {
     struct handle *handle = (struct handle *)base;
-    if (handle->file->locker != handle || level >= handle->lock) return SQLITE_OK;
-    handle->file->lock = handle->lock = level;
+    if (handle->file->locker != handle || level >= handle->file->lock) return SQLITE_OK;
+    handle->file->lock = level;
     if (level == SQLITE_LOCK_NONE) handle->file->locker = NULL;
     return SQLITE_OK;
 }
@@ -488,9 +487,9 @@ static int file_lock(sqlite3_file *base, int level)
     struct handle *handle = (struct handle *)base;
     if (dead(handle)) return SQLITE_IOERR_LOCK;
     if (handle->file->locker && handle->file->locker != handle) return SQLITE_BUSY;
-    if (level <= handle->lock) return SQLITE_OK;
+    if (level <= handle->file->lock) return SQLITE_OK;
     handle->file->locker = handle;
-    handle->file->lock = handle->lock = level;
+    handle->file->lock = level;
     return SQLITE_OK;
 }
 
