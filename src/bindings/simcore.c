@@ -176,11 +176,6 @@ static int simulation_skip_idle(lua_State *L)
     return 0;
 }
 
-static int simulation_nodes(lua_State *L)
-{
-    return push_u64(L, sim_nodes(check_simulation(L)->sim));
-}
-
 static int simulation_so_far(lua_State *L)
 {
     struct simulation *self = check_simulation(L);
@@ -395,7 +390,6 @@ int luaopen_moonclave_simcore(struct lua_State *L)
         {"finish", simulation_finish},
         {"now", simulation_now},
         {"skip_idle", simulation_skip_idle},
-        {"nodes", simulation_nodes},
         {"so_far", simulation_so_far},
         {"violated", simulation_violated},
         {"ask", simulation_ask},
