@@ -252,7 +252,7 @@ static int decode_meta(lua_State *L)
 static int check_format(lua_State *L)
 {
     struct error error;
-    uint64_t version = (uint64_t)luaL_checkinteger(L, 1);
+    uint64_t version = check_u64(L, 1);
     return push_outcome(L, format_check(version, "the backup", &error), &error);
 }
 
@@ -324,8 +324,8 @@ static int read_packed(lua_State *L)
     const struct sql_job job = {.kind = SQL_READ_PACKED,
                                 .copy = 1,
                                 .checksum = packing->checksum,
-                                .offset = (uint64_t)luaL_checkinteger(L, 2),
-                                .size = (uint64_t)luaL_checkinteger(L, 3)};
+                                .offset = check_u64(L, 2),
+                                .size = check_u64(L, 3)};
     struct sql_report report;
     luaL_argcheck(L, packing->tables != NULL, 1, "it is closed");
     store_sql_run(packing->tables, &job, &report);
@@ -352,7 +352,7 @@ static int checksum(lua_State *L)
 static int check_log(lua_State *L)
 {
     struct slice bytes = check_slice(L, 1);
-    uint64_t index = (uint64_t)luaL_checkinteger(L, 2), chain = (uint64_t)luaL_optinteger(L, 3, 0);
+    uint64_t index = check_u64(L, 2), chain = (uint64_t)luaL_optinteger(L, 3, 0);
     bool chained = !lua_isnoneornil(L, 3), foreign = false;
     struct error error = {0};
     struct raft_entry entry;

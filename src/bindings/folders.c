@@ -149,8 +149,7 @@ static int about(lua_State *L)
     lua_createtable(L, 0, 16);
     set_text(L, "folder", overview->folder);
     set_boolean(L, "exposed", store_is_exposed(overview->folder));
-    lua_pushstring(L, store_why_volatile(overview->folder));
-    lua_setfield(L, -2, "volatile");
+    set_text(L, "volatile", store_why_volatile(overview->folder));
     if (overview->has[STORE_META_IDENTITY]) {
         set_text(L, "id", overview->meta.identity.id);
         set_u64(L, "incarnation", overview->meta.identity.incarnation);

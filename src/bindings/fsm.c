@@ -240,9 +240,8 @@ static int machine_fills(lua_State *L)
 static int machine_try_fill(lua_State *L)
 {
     const struct machine_entry entry = check_entry(L, 2);
-    lua_pushstring(L,
-                   error_name(fsm_try_fill(check_machine(L, 1)->fsm, &entry, check_slice(L, 3))));
-    return 1;
+    return push_text(L,
+                     error_name(fsm_try_fill(check_machine(L, 1)->fsm, &entry, check_slice(L, 3))));
 }
 
 /* machine:builds(): the indexes and references that are not ready, as from fsm_write_builds */
@@ -259,7 +258,7 @@ static int machine_builds(lua_State *L)
 static int machine_health(lua_State *L)
 {
     struct buffer out = {0};
-    fsm_health(check_machine(L, 1)->fsm, (uint64_t)luaL_checkinteger(L, 2), &out);
+    fsm_health(check_machine(L, 1)->fsm, check_u64(L, 2), &out);
     value_push_bytes(L, buffer_slice(&out));
     buffer_deinit(&out);
     return 1;
@@ -329,7 +328,7 @@ static int machine_dormant(lua_State *L)
 static int machine_changes(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
-    struct slice bytes = self->machine.changes(self->fsm, (uint64_t)luaL_checkinteger(L, 2));
+    struct slice bytes = self->machine.changes(self->fsm, check_u64(L, 2));
     lua_newtable(L);
     for (struct mp_reader reader = mp_reader_of(bytes); value_push_data(L, &reader);)
         append_item(L);
@@ -340,7 +339,7 @@ static int machine_changes(lua_State *L)
 static int machine_reads(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
-    return push_slice(L, self->machine.reads(self->fsm, (uint64_t)luaL_checkinteger(L, 2)));
+    return push_slice(L, self->machine.reads(self->fsm, check_u64(L, 2)));
 }
 
 /* machine:follow_rows(read, index): the function `read` (common/lookups.h) has the rows as of this
@@ -348,7 +347,7 @@ static int machine_reads(lua_State *L)
 static int machine_follow_rows(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
-    const uint64_t index = (uint64_t)luaL_checkinteger(L, 3);
+    const uint64_t index = check_u64(L, 3);
     const struct row_source file = check_row_source(L, 2, index, index);
     self->machine.follow_rows(self->fsm, &file);
     return 0;
@@ -449,7 +448,7 @@ static int machine_restore_finish(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
     struct machine_entry entry = check_entry(L, 2);
-    uint64_t hash = (uint64_t)luaL_checkinteger(L, 3);
+    uint64_t hash = check_u64(L, 3);
     struct error error;
     return push_error(L, self->machine.restore_finish(self->fsm, &entry, hash, &error), &error);
 }

@@ -83,7 +83,7 @@ static int format(lua_State *L)
     const struct setting_row *row = settings_find(luaL_checkstring(L, 1));
     char text[SETTING_TEXT_MAX];
     if (row == NULL) return 0;
-    return push_text(L, settings_format(row, (uint64_t)luaL_checkinteger(L, 2), text));
+    return push_text(L, settings_format(row, check_u64(L, 2), text));
 }
 
 static int check(lua_State *L)
@@ -95,8 +95,7 @@ static int check(lua_State *L)
     lua_settop(L, 1);
     enum error_code code = ERROR_OK;
     for (lua_pushnil(L); code == ERROR_OK && lua_next(L, 1); lua_pop(L, 1))
-        code = settings_set(&values, luaL_checkstring(L, 2), (uint64_t)luaL_checkinteger(L, 3),
-                            &error);
+        code = settings_set(&values, luaL_checkstring(L, 2), check_u64(L, 3), &error);
     if (code == ERROR_OK) code = settings_check(&values, &error);
     if (code != ERROR_OK) return push_reason(L, error.text);
     return push_boolean(L, true);
@@ -256,8 +255,7 @@ static int real_path(lua_State *L)
 static int is_special(lua_State *L)
 {
     struct stat file;
-    lua_pushboolean(L, stat(luaL_checkstring(L, 1), &file) == 0 && !S_ISREG(file.st_mode));
-    return 1;
+    return push_boolean(L, stat(luaL_checkstring(L, 1), &file) == 0 && !S_ISREG(file.st_mode));
 }
 
 int luaopen_moonclave_program(lua_State *L)

@@ -296,8 +296,7 @@ static void check_follows(struct replay *replay, const struct raft_entry *entry)
 static int follow_rows(lua_State *L)
 {
     const struct replica *replica = &check_replay(L)->replica;
-    const struct row_source file =
-        check_row_source(L, 2, replica->applied, (uint64_t)luaL_checkinteger(L, 3));
+    const struct row_source file = check_row_source(L, 2, replica->applied, check_u64(L, 3));
     replica->machine.follow_rows(replica->machine.context, &file);
     return 0;
 }
@@ -444,8 +443,7 @@ static int advance(lua_State *L)
     struct replay *replay = check_replay(L);
     struct replica *replica = &replay->replica;
     struct slice bytes = check_slice(L, 2);
-    uint64_t last = (uint64_t)luaL_checkinteger(L, 3),
-             before_ms = (uint64_t)luaL_checkinteger(L, 4);
+    uint64_t last = check_u64(L, 3), before_ms = check_u64(L, 4);
     raft_index timed_after = (raft_index)luaL_checkinteger(L, 5);
     const char *folder = luaL_checkstring(L, 6);
     struct buffer rows = {0};
@@ -500,8 +498,7 @@ static int write_changes(lua_State *L)
 
 static int get_epoch(lua_State *L)
 {
-    lua_pushinteger(L, (lua_Integer)check_replay(L)->replica.system.fence_offset);
-    return 1;
+    return push_u64(L, check_replay(L)->replica.system.fence_offset);
 }
 
 static int get_schema(lua_State *L)
@@ -578,8 +575,8 @@ static int get_system(lua_State *L)
 
 static int check_hash(lua_State *L)
 {
-    const bool matches = compare_hash(check_replay(L), (raft_index)luaL_checkinteger(L, 2),
-                                      (uint64_t)luaL_checkinteger(L, 3));
+    const bool matches =
+        compare_hash(check_replay(L), (raft_index)luaL_checkinteger(L, 2), check_u64(L, 3));
     check_replay(L);
     return push_boolean(L, matches);
 }

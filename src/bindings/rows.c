@@ -113,15 +113,14 @@ static int schema_change(lua_State *L)
 static int expired_change(lua_State *L)
 {
     struct buffer out = {0};
-    change_write_set_expired(&out, check_slice(L, 1), (uint64_t)luaL_checkinteger(L, 2),
-                             (uint64_t)luaL_checkinteger(L, 3));
+    change_write_set_expired(&out, check_slice(L, 1), check_u64(L, 2), check_u64(L, 3));
     return push_buffer(L, &out);
 }
 
 static int record_change(lua_State *L)
 {
     struct buffer out = {0};
-    change_write_record(&out, (uint64_t)luaL_checkinteger(L, 1), check_slice(L, 2));
+    change_write_record(&out, check_u64(L, 1), check_slice(L, 2));
     return push_buffer(L, &out);
 }
 
@@ -187,10 +186,8 @@ static void set_bounds(lua_State *L, const struct sql_table *table, const struct
     struct buffer low = {0}, high = {0};
     change_bounds(table, change, &low, &high);
     set_slice(L, "table", change->table);
-    push_buffer(L, &low);
-    lua_setfield(L, -2, "low");
-    push_buffer(L, &high);
-    lua_setfield(L, -2, "high");
+    set_buffer(L, "low", &low);
+    set_buffer(L, "high", &high);
 }
 
 static int list_changes(lua_State *L, void (*describe)(lua_State *L, const struct sql_table *table,
@@ -321,8 +318,7 @@ static int index_keys(lua_State *L)
 
 static int is_well_formed(lua_State *L)
 {
-    lua_pushboolean(L, store_sql_is_well_formed(luaL_checkstring(L, 1)));
-    return 1;
+    return push_boolean(L, store_sql_is_well_formed(luaL_checkstring(L, 1)));
 }
 
 int luaopen_moonclave_rows(lua_State *L)

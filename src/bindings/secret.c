@@ -41,7 +41,7 @@ static int push_token(lua_State *L, const char *path, const char *identity)
 
 static int token(lua_State *L)
 {
-    struct access access = {.until_s = (uint64_t)luaL_checkinteger(L, 4)};
+    struct access access = {.until_s = check_u64(L, 4)};
     struct slice name = check_slice(L, 3);
     struct error error;
     char identity[ACCESS_IDENTITY_MAX + 1];

@@ -115,7 +115,7 @@ static void close_simulation(struct simulation *self, struct sim_result *result)
 static int simulation_advance(lua_State *L)
 {
     struct simulation *self = enter(L);
-    bool on = sim_advance(self->sim, (uint64_t)luaL_checkinteger(L, 2));
+    bool on = sim_advance(self->sim, check_u64(L, 2));
     leave(L, self);
     return push_boolean(L, on);
 }
@@ -171,8 +171,7 @@ static int simulation_now(lua_State *L)
 /* skip_idle(quiet, max): see sim_skip_idle */
 static int simulation_skip_idle(lua_State *L)
 {
-    sim_skip_idle(check_simulation(L)->sim, (uint64_t)luaL_checkinteger(L, 2),
-                  (uint64_t)luaL_checkinteger(L, 3));
+    sim_skip_idle(check_simulation(L)->sim, check_u64(L, 2), check_u64(L, 3));
     return 0;
 }
 
@@ -209,7 +208,7 @@ static int simulation_live(lua_State *L)
     unsigned node = check_node(L, self, 2);
     buffer_clear(&self->ask);
     buffer_append_slice(&self->ask, check_slice(L, 3));
-    live_body_end(&self->ask, check_slice(L, 4), (uint64_t)luaL_checkinteger(L, 5));
+    live_body_end(&self->ask, check_slice(L, 4), check_u64(L, 5));
     enter(L);
     bool taken = sim_live(self->sim, node, buffer_slice(&self->ask));
     leave(L, self);
@@ -230,8 +229,8 @@ static int simulation_live_reply(lua_State *L)
 static int simulation_send_bytes(lua_State *L)
 {
     struct simulation *self = check_simulation(L);
-    return push_boolean(L, simulation_send(self->sim, check_node(L, self, 2),
-                                           (uint64_t)luaL_checkinteger(L, 3), check_slice(L, 4)));
+    return push_boolean(
+        L, simulation_send(self->sim, check_node(L, self, 2), check_u64(L, 3), check_slice(L, 4)));
 }
 
 /* inject(name, node, amount): see SIM_INJECTION_TABLE */

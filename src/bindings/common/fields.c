@@ -23,6 +23,11 @@ void *new_object(lua_State *L, const char *type, size_t size, int user_values)
     return object;
 }
 
+uint64_t check_u64(lua_State *L, int argument)
+{
+    return (uint64_t)luaL_checkinteger(L, argument);
+}
+
 struct slice check_slice(lua_State *L, int argument)
 {
     luaL_checkstring(L, argument);
@@ -113,7 +118,7 @@ void append_item(lua_State *L)
 uint64_t field_u64(lua_State *L, int table, const char *name)
 {
     lua_getfield(L, table, name);
-    uint64_t value = lua_isnil(L, -1) ? 0 : (uint64_t)luaL_checkinteger(L, -1);
+    uint64_t value = lua_isnil(L, -1) ? 0 : check_u64(L, -1);
     lua_pop(L, 1);
     return value;
 }

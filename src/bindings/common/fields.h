@@ -21,6 +21,8 @@ void *new_object(lua_State *L, const char *type, size_t size, int user_values);
 
 /* Returns the bytes of a string argument. They are valid while the string is on the stack. */
 struct slice check_slice(lua_State *L, int argument);
+/* Returns an integer argument as the unsigned number with the same bits. */
+uint64_t check_u64(lua_State *L, int argument);
 
 /* ---- results; a function that returns an int returns the number of values that it has pushed
  * ---- */

@@ -40,8 +40,7 @@ void read_settings(lua_State *L, int at, struct settings *settings)
     if (!lua_istable(L, at)) return;
     struct error error;
     for (lua_pushnil(L); lua_next(L, at); lua_pop(L, 1)) {
-        if (settings_set(settings, lua_tostring(L, -2), (uint64_t)luaL_checkinteger(L, -1),
-                         &error) != ERROR_OK)
+        if (settings_set(settings, lua_tostring(L, -2), check_u64(L, -1), &error) != ERROR_OK)
             luaL_error(L, "%s", error.text);
     }
 }
