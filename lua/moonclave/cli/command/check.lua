@@ -50,7 +50,6 @@ that may well be correct, so they do not affect the exit code.
       "the seed they are drawn from (1)",
       value = "S",
       min = 0,
-      max = math.maxinteger,
       default = 1,
     },
     { "json", "one JSON object: {files, entries, findings, access}" },

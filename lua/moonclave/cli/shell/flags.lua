@@ -8,7 +8,8 @@
 --   { "timeout", "how long to wait (60)", value = "SECONDS" }
 --
 -- A flag may also have these fields:
---   min, max   the value is a whole number within these limits; SECONDS may also have a unit
+--   min, max   the value is a whole number within these limits, of which `max` is optional;
+--              SECONDS may also have a unit
 --   one_of     the value is a word of this list
 --   default    the value if the flag is not given
 --   short      a letter: with "e", -e is the same flag
@@ -103,8 +104,9 @@ local function value_of(row, text)
       )
   end
   if not number then usage("--%s %s: not a whole number", row[1], text) end
-  if number < row.min or number > row.max then
-    usage("--%s %s: must be %d to %d", row[1], text, row.min, row.max)
+  local max = row.max or math.maxinteger
+  if number < row.min or number > max then
+    usage("--%s %s: must be %d to %d", row[1], text, row.min, max)
   end
   return number
 end

@@ -822,15 +822,13 @@ examples. --query also works on a backup that has no history.
       "show entries from this index on",
       value = "INDEX",
       min = 1,
-      max = math.maxinteger,
     },
-    { "to", "stop after this index", value = "INDEX", min = 1, max = math.maxinteger },
+    { "to", "stop after this index", value = "INDEX", min = 1 },
     {
       "last",
       "only the newest N commands; with --key, its newest N changes",
       value = "N",
       min = 1,
-      max = math.maxinteger,
     },
     { "key", "only changes at or below this key of the state", value = "PATH" },
     {
