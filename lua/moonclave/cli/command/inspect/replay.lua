@@ -19,6 +19,7 @@ local row_formats = require "moonclave.rows"
 local tty = require "moonclave.tty"
 
 local SHOWN = 20 -- how many changes of one entry are shown without --all
+local NO_PROGRESS = { wait_text = function() end } -- a display that shows no progress bar
 
 -- Splits a path like prices.7, list[3] or items["a.b"] into a list of texts.
 local function parse_key(path)
@@ -76,24 +77,19 @@ end
 
 -- Returns a function that calls write(bytes) with each piece of a backup's SQL tables.
 local function tables_of(path)
-  return function(write)
-    local _ <close> = backups.read({ wait_text = function() end }, path, write, true)
-  end
+  return function(write) local _ <close> = backups.read(NO_PROGRESS, path, write, true) end
 end
 
 local function read_backup(path, first, last)
   local reader <close>, pieces, about = readers.new(), {}, nil
-  backups.each_piece({ wait_text = function() end }, "reading", path, function(bytes)
+  backups.each_piece(NO_PROGRESS, "reading", path, function(bytes)
     local result, code, text
     if bytes then
       result, code, text = reader:feed(bytes)
+      if result ~= "" then pieces[#pieces + 1] = result end
     else
       result, code, text = reader:finish(true) -- Read records may replace the rows.
-    end
-    if not bytes then
       about = result
-    elseif result ~= "" then
-      pieces[#pieces + 1] = result
     end
     return result, code, text
   end)
@@ -161,8 +157,7 @@ end
 -- a query that needs no entries.
 local function read_history(path, options)
   local for_query = options.query
-  local reader <close>, about =
-    backups.read({ wait_text = function() end }, path, nil, for_query)
+  local reader <close>, about = backups.read(NO_PROGRESS, path, nil, for_query)
   local is_at_tables = about.tables and (options.to or about.index) == about.index
   if for_query and (not reader.history or is_at_tables) then return nil, about end
   local bytes = reader.history
@@ -212,7 +207,7 @@ end
 local function read_archived(kept, file)
   local reader <close>, pieces = readers.new(true), {}
   local base = kept:read_snapshot(
-    { wait_text = function() end },
+    NO_PROGRESS,
     file,
     reader,
     function(data) pieces[#pieces + 1] = data end
@@ -220,7 +215,7 @@ local function read_archived(kept, file)
   base.name, base.pieces, base.skips = "the snapshot", pieces, kept:skips_after(base.index)
   function base.copy(write)
     local again <close> = readers.new(true)
-    kept:read_snapshot({ wait_text = function() end }, file, again, nil, write)
+    kept:read_snapshot(NO_PROGRESS, file, again, nil, write)
   end
   return base
 end
@@ -346,6 +341,13 @@ function Run:print_changes(changes, between)
       "\n"
     )
   end
+end
+
+-- Prints changes that no single entry has made. `kind` is "migrate" or "gap".
+function Run:print_transition(kind, index, changes)
+  changes = self:select(changes)
+  if not self.options.json then return self:print_changes(changes, " -> ") end
+  io.write(printer.json { type = kind, index = index, changes = changes }, "\n")
 end
 
 -- Returns the list of an outcome's changes of SQL tables.
@@ -492,9 +494,7 @@ function Run:migrate(index)
   self:note("the next app takes over after entry %d (version %d to %d)", index, from, to)
   if not copy then return end
   self.next_copy = copy
-  local changes = self:select(copy:update())
-  if not self.options.json then return self:print_changes(changes, " -> ") end
-  io.write(printer.json { type = "migrate", index = index, changes = changes }, "\n")
+  self:print_transition("migrate", index, copy:update())
 end
 
 -- Compares the responses, the rows, and the values that either app has changed.
@@ -620,9 +620,7 @@ end
 function Run:print_gap(index)
   local before = self.copy
   self.copy = mirror.new(self.real)
-  local changes = self:select(between_values({}, before:get {}, self.copy:get {}, {}))
-  if not self.options.json then return self:print_changes(changes, " -> ") end
-  io.write(printer.json { type = "gap", index = index, changes = changes }, "\n")
+  self:print_transition("gap", index, between_values({}, before:get {}, self.copy:get {}, {}))
 end
 
 -- Applies the entries of `source` that follow the base, up to `self.to`.
