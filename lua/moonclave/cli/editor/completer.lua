@@ -89,10 +89,8 @@ end
 
 local function raw(t, key)
   for _ = 1, 8 do
-    if type(t) ~= "table" then
-      if type(t) ~= "string" then return nil end
-      t = string
-    end
+    if type(t) == "string" then t = string end
+    if type(t) ~= "table" then return nil end
     local value = rawget(t, key)
     if value ~= nil then return value end
     local meta = debug.getmetatable(t)
@@ -122,7 +120,6 @@ end
 local function value_of(environment, path)
   local value = environment
   for part in path:gmatch "[^%.:]+" do
-    if value == nil then return nil end
     value = raw(value, part)
   end
   return value

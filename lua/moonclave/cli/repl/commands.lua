@@ -1,5 +1,6 @@
 -- The commands that begin with a backslash. Each gets the console (of terminal.lua or batch.lua)
 -- and the rest of its line, and raises { code = "usage", message } if that is wrong.
+local collections = require "moonclave.cli.base.collections"
 local describe = require "moonclave.cli.repl.sql".describe
 local help = require "moonclave.cli.repl.help"
 local printer = require "moonclave.cli.printer"
@@ -142,11 +143,7 @@ function commands.watch(console, rest)
   console.watch(seconds, text)
 end
 
-M.names = {}
-for name in pairs(commands) do
-  M.names[#M.names + 1] = name
-end
-table.sort(M.names)
+M.names = collections.keys(commands)
 
 function M.run(console, name, rest)
   local command = commands[name]

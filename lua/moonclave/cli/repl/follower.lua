@@ -3,6 +3,7 @@
 -- nodes fail. Follows other nodes' hints to the leader. If the node does not respond, tries all
 -- known nodes in turn.
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local credentials = require "moonclave.cli.client.credentials"
 
 local EVERY_S = 0.25 -- the pause between two polls
@@ -19,8 +20,8 @@ follower.__index = follower
 -- socket. `cluster` is the id of the cluster to follow; without it, the first that responds is
 -- followed.
 function follower.new(addresses, fixed, cluster)
-  local self = setmetatable({
-    addresses = {},
+  return setmetatable({
+    addresses = collections.append({}, addresses),
     members = {},
     next_at = 0,
     next_address = 0,
@@ -30,10 +31,6 @@ function follower.new(addresses, fixed, cluster)
     failures = {},
     set = channel.set(),
   }, follower)
-  for i, address in ipairs(addresses) do
-    self.addresses[i] = address
-  end
-  return self
 end
 
 local function disconnect(self)

@@ -415,15 +415,10 @@ function cluster:wait(op)
   if op.error == nil and op.outcome ~= "unknown" then
     return op.result == nil and op.kind == "command" and core.null or op.result
   end
-  local fields = {}
-  for key, value in
-    pairs(op.error or {
-      code = "timeout",
-      message = op.node .. " went down: it may or may not have been applied",
-    })
-  do
-    fields[key] = value
-  end
+  local fields = collections.merge({}, op.error or {
+    code = "timeout",
+    message = op.node .. " went down: it may or may not have been applied",
+  })
   return nil, new_error(fields, op.outcome == "unknown")
 end
 
@@ -622,22 +617,15 @@ function cluster:token(role, name) return front_of(self):token(role, name or rol
 ---Returns the lines that api.lua and policy.lua have logged, including the output of `print` and
 ---the errors of handlers and tasks. For example: "n1 error: GET /a failed: api.lua:3: ...".
 ---@return string[]
-function cluster:log()
-  local lines = front_of(self).lines
-  return table.move(lines, 1, #lines, 1, {})
-end
+function cluster:log() return collections.append({}, front_of(self).lines) end
 
 ---Returns all requests and the model, for assert.linearizable. Commands that came over HTTP or from
 ---api.lua are listed last, each with the time at which it was applied. Queries from those sources
 ---are omitted.
 ---@return moonclave.model.operation[]
 function cluster:history()
-  local history = { model = self.model }
-  for i, op in ipairs(self.operations) do
-    history[i] = op
-  end
-  collections.append(history, self.served)
-  return history
+  local history = collections.append({ model = self.model }, self.operations)
+  return collections.append(history, self.served)
 end
 
 -- ---- faults ----
@@ -852,18 +840,6 @@ end
 
 local ADMIN_ACTIONS = { "demote", "labels", "priority", "promote", "remove", "set", "transfer" }
 
-local function operate(self, action, arguments)
-  local node = any_node(self)
-  if not (node and self.box:operate(node, { action, core.object(arguments or {}) })) then
-    return nil, new_error { code = "unavailable", message = "no node is up" }
-  end
-  until_true(self, function() return self.box:admin_done() end, action .. " was not answered")
-  local reply = self.box:admin_done()
-  if reply.result then return reply.result end
-  local fields = reply.error or { code = "timeout", message = "the node went down" }
-  return nil, new_error(fields, fields.code == "timeout" or fields.code == "commit_unknown")
-end
-
 ---Changes the members as an operator does with POST /v1/admin/ACTION, and waits for the response.
 ---@param action "demote"|"labels"|"priority"|"promote"|"remove"|"set"|"transfer"
 ---@param arguments? table  for example { id = "n2", labels = { zone = "a" } }
@@ -874,10 +850,18 @@ function cluster:admin(action, arguments)
   if arguments ~= nil and type(arguments) ~= "table" then
     error('admin takes an action and a table of arguments, such as { id = "n2" }', 2)
   end
-  for _, known in ipairs(ADMIN_ACTIONS) do
-    if action == known then return operate(self, action, arguments) end
+  if not collections.contains(ADMIN_ACTIONS, action) then
+    error(("admin has no action %s%s"):format(action, names.hint(action, ADMIN_ACTIONS)), 2)
   end
-  error(("admin has no action %s%s"):format(action, names.hint(action, ADMIN_ACTIONS)), 2)
+  local node = any_node(self)
+  if not (node and self.box:operate(node, { action, core.object(arguments or {}) })) then
+    return nil, new_error { code = "unavailable", message = "no node is up" }
+  end
+  until_true(self, function() return self.box:admin_done() end, action .. " was not answered")
+  local reply = self.box:admin_done()
+  if reply.result then return reply.result end
+  local fields = reply.error or { code = "timeout", message = "the node went down" }
+  return nil, new_error(fields, fields.code == "timeout" or fields.code == "commit_unknown")
 end
 
 ---Returns the role of each member by name, as the leader knows it. Waits until there is a leader.

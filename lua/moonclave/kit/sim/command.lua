@@ -221,9 +221,7 @@ local function report(options, app, run, jobs, state)
     print(json_of(state, jobs, options, story))
   else
     if failing then
-      for _, line in ipairs(stories.lines(failing, story, options)) do
-        print(line)
-      end
+      print(table.concat(stories.lines(failing, story, options), "\n"))
       for i = 2, math.min(#state.violations, 20) do
         local other = state.violations[i]
         print(
