@@ -11,13 +11,10 @@ local words = require "moonclave.kit.sim.words"
 
 local M = {}
 
-local shrinker = {}
-shrinker.__index = shrinker
-
 local function out_of_time(self) return channel.clock() >= self.deadline end
 
 local function run_options(self, trim)
-  local options = collections.merge({ seed = self.seed, trim = trim }, self.options)
+  local options = collections.merge({ seed = self.seed }, self.options)
   options.trim = trim
   return options
 end
@@ -59,28 +56,19 @@ local function try(self, candidates)
   return true
 end
 
-local function with(self, change)
-  local trim = trims.copy(self.best.trim)
-  change(trim)
+-- Returns a copy of the best run's trim with one field replaced. Trims share their lists and sets,
+-- so those must not be changed.
+local function with(self, field, value)
+  local trim = collections.merge({}, self.best.trim)
+  trim[field] = value
   return trim
 end
 
-local function fewer_nodes(self)
+-- Tries those numbers of nodes or clients in `counts` that are below the present number.
+local function fewer(self, field, counts, present)
   local candidates = {}
-  for _, nodes in ipairs { 1, 3, 5 } do
-    if nodes < (self.best.result.nodes or 0) then
-      candidates[#candidates + 1] = with(self, function(trim) trim.nodes = nodes end)
-    end
-  end
-  try(self, candidates)
-end
-
-local function fewer_clients(self)
-  local candidates, count = {}, words.client_count(self.best.result.asks or {})
-  for _, fewer in ipairs { 1, 2, 4, 8 } do
-    if fewer < count then
-      candidates[#candidates + 1] = with(self, function(trim) trim.clients = fewer end)
-    end
+  for _, count in ipairs(counts) do
+    if count < present then candidates[#candidates + 1] = with(self, field, count) end
   end
   try(self, candidates)
 end
@@ -103,7 +91,7 @@ local function shorter(self)
         and us ~= last
         and not (us > length * 19 // 20 and self.best.trim.us)
       then
-        candidates[#candidates + 1] = with(self, function(trim) trim.us = us end)
+        candidates[#candidates + 1] = with(self, "us", us)
         last = us
       end
     end
@@ -112,7 +100,7 @@ local function shorter(self)
 end
 
 local function all_of(self, field, list)
-  return try(self, { with(self, function(trim) trim[field] = collections.set(list) end) })
+  return try(self, { with(self, field, collections.set(list)) })
 end
 
 -- Tries to remove all disturbances except the deploy of the next version, which is the likely
@@ -130,12 +118,7 @@ local function each_of(self, field, list)
   for _, name in ipairs(list) do
     local left_out = self.best.trim[field]
     if not (left_out and left_out[name]) then
-      try(self, {
-        with(self, function(trim)
-          trim[field] = trim[field] or {}
-          trim[field][name] = true
-        end),
-      })
+      try(self, { with(self, field, collections.merge({ [name] = true }, left_out)) })
     end
   end
 end
@@ -163,24 +146,21 @@ local function without(list, from, to)
   return rest
 end
 
--- Sets the trim's list to the faults or requests that actually occurred in the best run.
-local function name_the_rest(self, field) self.best.trim[field] = numbers_of(self, field) end
-
 local function minimize(self, field)
   local list = numbers_of(self, field)
   if #list == 0 and not self.best.trim[field] then return end
-  if try(self, { with(self, function(trim) trim[field] = {} end) }) then return end
+  if try(self, { with(self, field, {}) }) then return end
   local parts = 2
   while #list > 0 and not out_of_time(self) do
     local size = math.max(1, #list // parts)
     local candidates = {}
     for from = 1, #list, size do
       local rest = without(list, from, from + size - 1)
-      candidates[#candidates + 1] = with(self, function(trim) trim[field] = rest end)
+      candidates[#candidates + 1] = with(self, field, rest)
     end
     if try(self, candidates) then
-      name_the_rest(self, field)
-      list = self.best.trim[field]
+      list = numbers_of(self, field) -- only those that actually occurred in the new best run
+      self.best.trim[field] = list
       parts = math.max(2, parts - 1)
     elseif size == 1 then
       return
@@ -193,23 +173,20 @@ end
 -- Returns false if the failure is not in the test of the membership policy. Otherwise leaves out
 -- one of its few events at a time, for as long as the run still fails.
 local function fewer_events(self)
-  local function keeping(list)
-    return with(self, function(trim) trim.events = list end)
-  end
   local all = {}
   for number = 1, membership.EVENTS do
     all[number] = number
   end
   -- The result of an aborted process does not say which of the seed's two runs has failed.
   local is_policy = self.best.result.happened
-    or self.app.has_policy and try(self, { keeping(all) })
+    or self.app.has_policy and try(self, { with(self, "events", all) })
   if not is_policy then return false end
-  try(self, { keeping {} })
+  try(self, { with(self, "events", {}) })
   repeat
     local list, candidates = self.best.result.happened or self.best.trim.events, {}
     self.best.trim.events = list
     for i = 1, #list do
-      candidates[i] = keeping(without(list, i, i))
+      candidates[i] = with(self, "events", without(list, i, i))
     end
   until not try(self, candidates)
   return true
@@ -227,8 +204,8 @@ local function fewer_faults_and_requests(self)
   local no_faults = all_of(self, "kinds", trims.fault_names)
   shorter(self)
   local calm = all_of(self, "calm", trims.calm_names) or calm_but_for_the_deploy(self)
-  fewer_nodes(self)
-  fewer_clients(self)
+  fewer(self, "nodes", { 1, 3, 5 }, self.best.result.nodes or 0)
+  fewer(self, "clients", { 1, 2, 4, 8 }, words.client_count(self.best.result.asks or {}))
   shorter(self)
   if not no_faults then each_of(self, "kinds", trims.fault_names) end
   local before
@@ -240,10 +217,9 @@ local function fewer_faults_and_requests(self)
     shorter(self)
   until measure(self) >= before or out_of_time(self)
   if not calm then each_of(self, "calm", trims.calm_names) end
-  local trim = trims.copy(self.best.trim)
+  local trim = with(self, "faults", numbers_of(self, "faults"))
   -- The faults are listed by number, so their kinds need not be named.
   trim.kinds = nil
-  trim.faults = numbers_of(self, "faults")
   return trim
 end
 
@@ -255,7 +231,7 @@ end
 ---@return { trim: moonclave.sim.trim, result: table, runs: integer, seconds: number, whole: table }
 function M.shrink(app, failing, options)
   local began = channel.clock()
-  local self = setmetatable({
+  local self = {
     app = app,
     seed = failing.seed,
     options = options.run,
@@ -263,9 +239,9 @@ function M.shrink(app, failing, options)
     runs = 0,
     invariant = failing.result.violation.invariant,
     deadline = began + options.seconds,
-    best = { trim = trims.copy(options.run.trim or {}), result = failing.result },
+    best = { trim = collections.merge({}, options.run.trim), result = failing.result },
     early = failing.result.safety_us and is_early(failing.result),
-  }, shrinker)
+  }
   -- First repeat the run unchanged. This yields the faults and requests of an aborted process, and
   -- detects failures that are not reproducible because sim.lua uses another source of randomness.
   if not try(self, { self.best.trim }) then

@@ -30,15 +30,6 @@ local M = {}
 
 M.fault_names, M.calm_names = core.faults(), core.calms()
 
----@param trim moonclave.sim.trim
-function M.copy(trim)
-  local copy = {}
-  for name, value in pairs(trim) do
-    copy[name] = type(value) == "table" and collections.merge({}, value) or value
-  end
-  return copy
-end
-
 local function mask(set, list)
   local bits = 0
   for i, name in ipairs(list) do
@@ -153,9 +144,9 @@ local parsers = {
   us = function(text) return parse_integer(text, 1, 1 << 50, "us") end,
   kinds = function(text) return parse_set(text, M.fault_names, "kinds") end,
   calm = function(text) return parse_set(text, M.calm_names, "calm") end,
-  faults = function(text) return parse_numbers(text, "faults") end,
-  asks = function(text) return parse_numbers(text, "asks") end,
-  events = function(text) return parse_numbers(text, "events") end,
+  faults = parse_numbers,
+  asks = parse_numbers,
+  events = parse_numbers,
 }
 
 ---Parses a trim. Raises if the text is not valid.
@@ -174,7 +165,7 @@ function M.parse(text)
         0
       )
     end
-    trim[field] = parsers[field](value)
+    trim[field] = parsers[field](value, field)
   end
   return trim
 end
