@@ -23,8 +23,9 @@ end
 -- ---- finding the first run with a wanted result ----
 
 -- Starts a process that executes the runs `from`, `from + stride` ... until a result is `wanted`.
+-- Returns a job for `hear`.
 local function start_list(app, list, from, stride, wanted)
-  return process.start(function(send)
+  local child = process.start(function(send)
     for i = from, #list, stride do
       send(core.pack { begins = i })
       local given = collections.merge({}, list[i])
@@ -37,6 +38,7 @@ local function start_list(app, list, from, stride, wanted)
     end
     send(core.pack { done = true })
   end)
+  return { child = child, at = from, strikes = {}, asks = {} }
 end
 
 -- Reads a process's messages, which report its current run and the wanted result. Returns true if
@@ -52,7 +54,7 @@ local function hear(job)
     job.result, job.done = job.result or what.result, job.done or what.done
   end
   local ending = job.child:ended()
-  if ending and not job.result and not job.done and job.at then
+  if ending and not job.result and not job.done then
     job.result =
       { ok = false, violation = process_ended(ending), strikes = job.strikes, asks = job.asks }
   end
@@ -73,8 +75,7 @@ end
 function M.first(app, list, jobs, wanted, deadline)
   local running, best, tried = {}, nil, 0
   for i = 1, math.min(jobs, #list) do
-    running[i] =
-      { child = start_list(app, list, i, jobs, wanted), at = i, strikes = {}, asks = {} }
+    running[i] = start_list(app, list, i, jobs, wanted)
   end
   while #running > 0 do
     process.wait(collections.pluck(running, "child"), 0.2)
@@ -88,12 +89,7 @@ function M.first(app, list, jobs, wanted, deadline)
         if job.result and wanted(job.result) and not (best and best.index < job.at) then
           best = { index = job.at, result = job.result }
         elseif job.result and not wanted(job.result) and job.at + jobs <= #list then
-          running[#running + 1] = {
-            child = start_list(app, list, job.at + jobs, jobs, wanted),
-            at = job.at + jobs,
-            strikes = {},
-            asks = {},
-          }
+          running[#running + 1] = start_list(app, list, job.at + jobs, jobs, wanted)
         end
         table.remove(running, i)
       elseif (best and best.index < job.at) or (deadline and channel.clock() >= deadline) then
@@ -175,7 +171,7 @@ local function listen(state, job)
   for message in job.child.take, job.child do
     local what = core.unpack(message)
     if what.begins then job.seed = what.begins end
-    if what.problem then state.problem = state.problem or what.problem end
+    state.problem = state.problem or what.problem
     if what.done then job.done = true end
     if what.result then
       add(state.sums, what.result)
@@ -251,11 +247,7 @@ function M.search(app, search, progress)
     end
     if progress then progress(state) end
   end
-  if not search.all then
-    for i = #state.violations, 2, -1 do
-      state.violations[i] = nil
-    end
-  end
+  if not search.all then state.violations = { state.violations[1] } end
   state.seconds = channel.clock() - began
   return state
 end
