@@ -584,6 +584,17 @@ local function check_level(mount, level)
   )
 end
 
+-- Returns ctx.is_expected for the modules. The host reports a list that is not valid. Level 3 does
+-- not know the field, so it is removed there, and an app can declare it before an upgrade.
+local function take_expected_errors(app, level)
+  if level < 4 then app.expected_errors = nil end
+  local codes = {}
+  for _, code in ipairs(type(app.expected_errors) == "table" and app.expected_errors or {}) do
+    if type(code) == "string" then codes[code] = true end
+  end
+  return function(err) return codes[err.code] == true end
+end
+
 -- ---- fsm.feed ----
 
 local FEED_OPTIONS =
@@ -720,10 +731,12 @@ return function(app)
   end
 
   local function assemble(assembly, ctx, prepare, read_only, level, module_context)
+    local is_expected = take_expected_errors(app, level)
     for _, mount in ipairs(mounts) do
       check_level(mount, level)
       -- The ctx.downtime of a module includes the time for which it was dormant.
       mount.ctx = context_of(mount, calls, module_context(mount.name))
+      mount.ctx.is_expected = is_expected
       add_module(app, mount, assembly)
       for own, check in pairs(mount.module.checks or {}) do
         host.checks[mount.name .. "." .. own] = check

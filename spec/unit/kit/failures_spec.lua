@@ -8,6 +8,8 @@ local fsm = require "moonclave.app" { version = 1 }
 fsm.use("cron", require "moonclave.scheduler", { commands = { "work", "flows.start" } })
 local flows = fsm.use("flows", require "moonclave.workflows")
 fsm.use("leases", require "moonclave.leases", { on_end = "work" })
+fsm.expected_errors = { "already_paid", "busy" }
+fsm.use("jobs", require "moonclave.queue")
 fsm.sql = { tables = { rows = { columns = { id = "integer" }, key = { "id" } } } }
 function fsm.init() return { runs = {} } end
 function fsm.commands.set(state, values) state.how = values.how end
@@ -152,15 +154,15 @@ describe("failed background work", function()
       assert.same({ 1, 0 }, { #c:query "runs", c:status("n1").timers.pending })
     end)
 
-    it("does not include a rejection with a code of the app", function()
-      local c <close> = start { code = "already_paid" }
-      c:command "after"
-      c:run(1)
-      assert.same({ "", 0 }, { kinds(c), c:status("n1").timers.pending })
-      assert.equal("timer_failed note 1", problems(c))
-      c:run(600)
-      assert.equal("", problems(c))
-    end)
+    for _, err in ipairs { { code = "bank_down", status = 500 }, { code = "not_found" } } do
+      it(("includes the rejection %s, which health offers to declare"):format(err.code), function()
+        local c <close> = start(err)
+        c:command "after"
+        c:run(1)
+        assert.equal("timer:work 1", kinds(c))
+        assert.matches(('add "%s" to fsm.expected_errors'):format(err.code), c:health()[1].text)
+      end)
+    end
 
     it("includes a rejection that means a mistake of the app", function()
       local c <close> = start "insert"
@@ -182,20 +184,33 @@ describe("failed background work", function()
     end)
   end)
 
-  describe("does not include work that is refused for the moment:", function()
+  describe("does not include work that is refused for the moment, or an expected error:", function()
     local BEGIN = {
       ["a timer"] = { "after" },
       ["a scheduled run"] = { "cron.set", { name = "a", cron = "0 0 * * *", command = "work" } },
       ["the on_end of a lease"] = { "leases.grant", { ttl_ms = 1 } },
     }
     for name, call in pairs(BEGIN) do
-      it(name .. " waits, and then runs once", function()
-        local c <close> = start { code = "busy", status = 429 }
+      local function begin(how)
+        local c = start(how)
         if call[1] == "cron.set" then
           call[2].cron = os.date("!%S %M %H * * *", c:time() // 1000 + 2)
         end
         assert(c:command(table.unpack(call)))
         c:run(20)
+        return c
+      end
+
+      it(name .. " ends with an expected error", function()
+        local c <close> = begin { code = "already_paid" }
+        assert.same({ "", "" }, { kinds(c), problems(c) })
+        correct(c)
+        c:run(70)
+        assert.same({}, c:query "runs")
+      end)
+
+      it(name .. " waits, and then runs once", function()
+        local c <close> = begin { code = "busy", status = 429 }
         assert.not_matches("warning", problems(c))
         c:run(180)
         assert.equal("", kinds(c))
@@ -205,6 +220,17 @@ describe("failed background work", function()
         assert.same({ 1, "" }, { #c:query "runs", problems(c) })
       end)
     end
+  end)
+
+  it("of a queue does not include a job that ends with an expected error", function()
+    local c <close> = start()
+    for _, code in ipairs { "already_paid", "no_stock" } do
+      c:command("jobs.push", {})
+      local job = c:command("jobs.work", {}).calls[1]
+      local answer = { key = job.key, token = job.token, error = { code = code } }
+      assert(c:command("jobs.work", { answers = { answer } }))
+    end
+    assert.same({ "jobs 1", "no_stock" }, { kinds(c), c:failures()[1].error })
   end)
 
   describe("of a schedule", function()

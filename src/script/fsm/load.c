@@ -33,6 +33,7 @@ static const struct field {
 } fields[] = {
     {"arguments", LUA_TTABLE, NULL},
     {"commands", LUA_TTABLE, "a table of functions"},
+    {"expected_errors", LUA_TTABLE, "a list of codes"},
     {"health", LUA_TFUNCTION, "a function"},
     {"init", LUA_TFUNCTION, "a function"},
     {"migrate", LUA_TFUNCTION, "a function"},
@@ -113,6 +114,27 @@ static void take_functions(lua_State *L, int module, enum app_value value, const
         mp_write_string(names, value_text(L, -1));
     lua_settop(L, taken);
     app_keep(L, value);
+}
+
+static void take_expected_errors(lua_State *L, int checked)
+{
+    if (lua_getfield(L, checked, "expected_errors") == LUA_TNIL) return;
+    const int list = lua_gettop(L);
+    if (fsm_of(L)->settings.level < LEVEL_EXPLICIT)
+        luaL_error(L, "fsm.lua: `expected_errors` needs level 4: upgrade all nodes, and run "
+                      "`moonclave upgrade finalize`");
+    const lua_Integer count = (lua_Integer)sandbox_push_keys(L, list);
+    for (lua_Integer i = 1; i <= count; i++, lua_pop(L, 1)) {
+        if (lua_geti(L, list, i) != LUA_TSTRING)
+            luaL_error(L, "fsm.lua: `expected_errors` must be a list of codes, such as "
+                          "{ \"already_paid\" }");
+        if (slice_is_listed(value_text(L, -1), "bad_request, command_failed, no_such_command"))
+            luaL_error(L,
+                       "fsm.lua: `expected_errors` cannot have %s, which also reports bugs: "
+                       "reject with a code of your own",
+                       lua_tostring(L, -1));
+        mp_write_string(&fsm_of(L)->app->expected_errors, value_text(L, -1));
+    }
 }
 
 /* Pushes a new table, and returns its index. If lua/moonclave/modules/app.lua has built the app,
@@ -202,6 +224,9 @@ static int load_app(lua_State *L)
         return luaL_error(
             L,
             "fsm.lua: `on_deploy` needs this beginning: local fsm = require \"moonclave.app\" {}");
+    const int top = lua_gettop(L);
+    take_expected_errors(L, checked);
+    lua_settop(L, top);
     fsm_take_sql(L, checked);
     buffer_clear(&app->names);
     struct mp_map map = mp_map_begin(&app->names);

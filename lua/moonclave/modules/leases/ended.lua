@@ -55,8 +55,8 @@ end
 function M.run(state, id, ctx)
   local _, err = ctx.try(ctx.options.on_end, arguments_of(id, find_for_timer(state, id, ctx)))
   if not state.ended[id] then return end -- The command has dismissed its own lease.
-  if not err then return forget(state, id, ctx) end
-  timers.wait_if_refused(err)
+  if err then timers.wait_if_refused(err) end
+  if not err or ctx.is_expected(err) then return forget(state, id, ctx) end
   if not state.failing[id] then
     log(
       ("warning: %s has failed for the lease %d: %s"):format(

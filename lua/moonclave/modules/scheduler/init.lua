@@ -269,12 +269,12 @@ function commands.run(state, command, ctx)
     _, err = workflows.start(command.name, schedule, ctx)
   end
   if not state.schedules[command.name] then return end -- The command has deleted its schedule.
-  local failure = err and tostring(err.message)
   if err then timers.wait_if_refused(err) end
+  local failure = err and not ctx.is_expected(err) and tostring(err.message) or nil
   if not (command.task and schedule.run_timer) then
     record(state, command.name, failure, ctx)
   end
-  if not err then return end
+  if not failure then return end
   note_failed_run(state, command.name, ctx.due, failure, command.task)
   log(("the schedule %s has failed: %s"):format(command.name, failure))
 end

@@ -67,7 +67,7 @@ function M.check(run, ctx)
   local outcome, err = ctx.query(workflow.module .. ".result", { id = workflow.id })
   if not outcome and not err then
     ctx.after(pause_for(workflow, ctx, CHECK_PAUSE_MAX_MS), "check", run)
-  elseif outcome and outcome.status == "failed" then
+  elseif outcome and outcome.status == "failed" and not ctx.is_expected(outcome.error) then
     return ("the workflow %s has failed: %s"):format(workflow.id, outcome.error.code)
   end
 end

@@ -25,6 +25,8 @@ local ZONES_SHOWN = 5
 
 local FIELDS = { code = true, count = true, detail = true, message = true, severity = true }
 local SEVERITIES = { note = true, warning = true, critical = true }
+local UNSPECIFIC_CODES =
+  { bad_request = true, command_failed = true, no_such_command = true, rejected = true }
 
 -- Returns the text as one line of valid UTF-8 with a limited length, which is safe for a terminal.
 local function printable(text)
@@ -217,6 +219,13 @@ end
 
 -- ---- timers and tasks ----
 
+-- Returns a sentence about declaring an error code, or "" if the code is not suitable for that.
+local function advice_to_declare(code)
+  local is_name = code and #code <= CODE_BYTES_MAX and code:find "^%a[%w_]*$"
+  if not is_name or UNSPECIFIC_CODES[code] then return "" end
+  return ('. If the app intends this error, add "%s" to fsm.expected_errors'):format(code)
+end
+
 -- A module needs its timers, so an operator should not dismiss those.
 local function add_kept_timers(problems, app_health)
   for _, command in ipairs(sorted_keys(app_health.kept_timers)) do
@@ -226,7 +235,8 @@ local function add_kept_timers(problems, app_health)
       .. (command:find "%." and "" or ", or dismiss")
     text = total == 1 and text:format("a timer", shown, "has", shown)
       or text:format(total .. " timers", shown, "have", shown)
-    add(problems, "timer_failed", "warning", total, text)
+    local advice = advice_to_declare((app_health.kept_codes or {})[command])
+    add(problems, "timer_failed", "warning", total, text .. advice)
   end
 end
 

@@ -18,8 +18,8 @@ function fsm.commands.note(state, what, ctx) table.insert(state.notes, what .. "
   }
 end
 
-local function new(settings, more)
-  local machine = fsm.new(settings)
+local function new(settings, more, level)
+  local machine = fsm.new(settings, level)
   assert.same({ "ok" }, { machine:load(bundle(more), {}, INIT) })
   return machine
 end
@@ -408,6 +408,22 @@ describe("a timer that has failed", function()
     )
     assert.equal("the app has no command old: deploy it again, or dismiss", err.message)
     assert.matches("broken$", select(2, machine:query "$failures").kinds[1].error)
+  end)
+
+  it("is not kept at level 3 if the app has rejected it with a code of its own", function()
+    machine = new(nil, nil, 3)
+    run [[ctx.after(1, "run", "error { code = 'bank_down' }")]]
+    assert.same({ 1, {} }, { #machine:advance { time = 2000 }, items() })
+  end)
+
+  it("cannot be hidden by a wrong declaration of expected_errors", function()
+    for list, text in pairs {
+      ["'paid'"] = "must be a list of codes",
+      ["{ paid = true }"] = "must be a list of codes",
+      ["{ 'paid', 'bad_request' }"] = "cannot have bad_request",
+    } do
+      assert.matches(text, select(2, fsm.new():load(bundle("fsm.expected_errors = " .. list))))
+    end
   end)
 
   it("is cancelled by an import that replaces the data of its module", function()

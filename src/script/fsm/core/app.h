@@ -56,7 +56,8 @@ struct fsm_app {
     struct buffer tables;   /* The SQL tables, from rows_parse_schema. */
     bool has_stored_schema; /* Those two have the stored schema, which is not the declared one. */
     struct buffer dormant;  /* The result of fsm_dormant. */
-    struct buffer dispatching; /* The result of fsm_dispatching. */
+    struct buffer expected_errors; /* The codes of fsm.expected_errors, as msgpack strings. */
+    struct buffer dispatching;     /* The result of fsm_dispatching. */
     struct buffer places; /* Where the commands and queries are defined (features/describe.c). */
 };
 

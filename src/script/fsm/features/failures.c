@@ -65,13 +65,24 @@ static void remove_failure(struct fsm *fsm, struct slice command, int64_t id)
                   state_nil());
 }
 
-bool failures_is_failure(const struct reply *reply)
+static bool is_expected(const struct fsm *fsm, struct slice code)
+{
+    if (fsm->settings.level < LEVEL_EXPLICIT)
+        return !slice_is_listed(
+            code, "bad_request, duplicate, has_children, missing_parent, no_such_command");
+    struct mp_reader codes = mp_reader_of(buffer_slice(&fsm->app->expected_errors));
+    for (struct slice expected; mp_read_string(&codes, &expected);) {
+        if (slice_equal(code, expected)) return true;
+    }
+    return false;
+}
+
+bool failures_is_failure(const struct fsm *fsm, const struct reply *reply)
 {
     struct slice code = {0};
     if (reply->code != ERROR_REJECTED) return reply->code != ERROR_OK;
     mp_get_string(reply->body, "code", &code);
-    return slice_is_listed(code,
-                           "bad_request, duplicate, has_children, missing_parent, no_such_command");
+    return !is_expected(fsm, code);
 }
 
 void failures_keep(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
@@ -144,6 +155,20 @@ void failures_write_counts(const struct fsm *fsm, struct mp_map counts)
         const struct state_key command = state_key_at(all, i);
         mp_write_string(mp_put_pair(&counts), command.string);
         mp_write_u64(counts.out, state_count(state_get_table(all, command)));
+    }
+}
+
+void failures_write_codes(const struct fsm *fsm, struct mp_map codes)
+{
+    const struct state_table *all = system_root_table(fsm, PART_FAILURES);
+    for (uint64_t i = 0; all && i < state_count(all); i++) {
+        const struct slice command = state_key_at(all, i).string;
+        const struct state_table *failures = failures_of(fsm, command);
+        const int64_t newest = state_key_at(failures, state_count(failures) - 1).integer;
+        const struct slice code = read_failure(fsm, command, newest).code;
+        if (code.size > FSM_MESSAGE_MAX) continue;
+        mp_write_string(mp_put_pair(&codes), command);
+        mp_write_string(codes.out, code);
     }
 }
 

@@ -6,9 +6,8 @@
 
 struct mp_map;
 struct reply;
-/* Returns true if a final reply of a timer's command is a failure. A rejection is the app's answer,
- * unless its code means that the app has made a mistake. */
-bool failures_is_failure(const struct reply *reply);
+/* Returns true if a final reply of a timer's command is an error that the app does not expect. */
+bool failures_is_failure(const struct fsm *fsm, const struct reply *reply);
 /* Keeps the timer in fsm->fired as failed, in a transaction of its own. */
 void failures_keep(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
                    struct slice code, struct slice message);
@@ -19,6 +18,8 @@ void failures_cancel_prefixed(struct fsm *fsm, struct slice prefix);
 void failures_end_repetition(lua_State *L, int64_t id);
 /* Adds the number of failed timers of each command to a map. */
 void failures_write_counts(const struct fsm *fsm, struct mp_map counts);
+/* Adds the error code of each command's newest failed timer to a map. */
+void failures_write_codes(const struct fsm *fsm, struct mp_map codes);
 /* Returns true if a call by this name is for failures_run, which is an fsm_call's `run`. */
 bool failures_is_call(const struct fsm *fsm, struct slice name, bool is_query);
 int failures_run(lua_State *L);

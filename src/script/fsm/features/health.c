@@ -156,6 +156,8 @@ void fsm_health(struct fsm *fsm, uint64_t time_ms, struct buffer *out)
     fsm->purpose = FSM_ORDINARY;
     fsm->entry.time_ms = applied_ms;
     if (system_root_table(fsm, PART_IMPORTS)) unfinished_write(fsm, mp_put(&map, "imports"));
+    if (fsm->settings.level >= LEVEL_EXPLICIT)
+        failures_write_codes(fsm, mp_put_map(&map, "kept_codes"));
     failures_write_counts(fsm, mp_put_map(&map, "kept_timers"));
     mp_put_u64(&map, "time_ms", time_ms);
 }

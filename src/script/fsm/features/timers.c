@@ -300,7 +300,7 @@ void timers_settle(struct fsm *fsm, const struct machine_timer *timer, uint64_t 
                    const struct reply *reply)
 {
     const bool is_refused = fsm->budget.stop == BUDGET_REFUSED, waits = !reply_is_final(reply);
-    const bool is_kept = !waits && failures_is_failure(reply);
+    const bool is_kept = !waits && failures_is_failure(fsm, reply);
     if (waits) retry_later(fsm, timer, time_ms);
     if (is_kept) {
         struct slice code = slice_text(""), message = code;
@@ -308,8 +308,9 @@ void timers_settle(struct fsm *fsm, const struct machine_timer *timer, uint64_t 
         mp_get_string(reply->body, "code", &code);
         failures_keep(fsm, timer, time_ms, code, message);
     }
+    const bool is_noted = waits || (!is_kept && fsm->settings.level < LEVEL_EXPLICIT);
     /* The health report names the index or the import instead of the timers that wait for it. */
-    if (!is_refused) fsm_note_timer(fsm, timer, time_ms, is_kept ? ERROR_OK : reply->code, waits);
+    if (!is_refused) fsm_note_timer(fsm, timer, time_ms, is_noted ? reply->code : ERROR_OK, waits);
 }
 
 void timers_free(struct fired_timer *fired)
