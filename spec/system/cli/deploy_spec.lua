@@ -516,7 +516,7 @@ fsm.commands.later = %s]]
     local renamed = version("notify", "1")
     for _, flag in ipairs { "--force", "--skip-dry-run" } do
       local _, complaint = expect.exit(1, deploy(renamed, "-y", flag))
-      assert.matches("50 of the pending timers would fail.*no command 'remind'", complaint)
+      assert.matches("50 of the pending timers cannot run.*no command 'remind'", complaint)
     end
     local printed, complaint =
       expect.exit(1, deploy(version("remind", "command.user.id"), "-y"))
@@ -525,7 +525,7 @@ fsm.commands.later = %s]]
     printed = expect.exit(0, deploy(version("remind", "command.who + 1"), "-y"))
     assert.matches("\ntimers    50 pending; 10 tried: none breaks\n", printed)
     printed = expect.exit(0, deploy(renamed, "-y", "--drop-data"))
-    assert.matches("\ntimers    50 %-> 0 pending; 0 tried\n", printed)
+    assert.matches("\ntimers    50 pending; 10 tried\n +! remind  10 of 10", printed)
   end)
 
   it("is rejected if somebody else has deployed since the dry run", function()

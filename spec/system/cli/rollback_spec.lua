@@ -19,7 +19,7 @@ function fsm.on_deploy(_, ctx)
   ctx.at(1 << 50, "star")
 end
 ]]
-local DORMANT = "the table stars, the column items.note, the module cron, 1 timer of star"
+local DORMANT = "the table stars, the column items.note, the module cron"
 
 local function has(text, part) assert.matches(part, text, 1, true) end
 
@@ -112,7 +112,7 @@ describe("moonclave rollback", function()
     has(must(c, "dormant"), "nothing is dormant")
     must(c, "deploy", file("second", SECOND), "--yes")
     assert.equal('[{"id":1}]', all(c))
-    has(must(c, "status"), "timers: 2 pending")
+    has(must(c, "status"), "timers: 3 pending")
     put(c, '{"id":2}')
     must(c, "deploy", file("first", FIRST), "--keep-data", "--yes")
     assert.not_matches("\nbuilds", must(c, "rollback", "--skip-dry-run", "--yes"))
@@ -129,7 +129,7 @@ describe("moonclave rollback", function()
     end
   )
 
-  cluster.it("stops if the next deploy would start a dormant repeating timer again", function()
+  cluster.it("stops if the next deploy would start a repeating timer a second time", function()
     local c <close> = cluster.started { nodes = 1, app = file("first", FIRST) }
     must(
       c,

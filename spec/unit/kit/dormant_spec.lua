@@ -235,17 +235,56 @@ describe("a deploy with keep_data", function()
 
   local RING = "function fsm.commands.ring(state) state.rung = state.rung + 1 end"
 
-  it("stops the timers of a missing command, which the app can still cancel", function()
-    start(app(RING))
-    local id = run [[ctx.after(5000, "ring") return ctx.after(5000, "ring")]]
+  for what, older in pairs {
+    command = "",
+    argument = RING .. " fsm.arguments.ring = { times = 'integer' }",
+  } do
+    it(
+      ("keeps timers with an unknown %s pending, and lists them when due"):format(what),
+      function()
+        start(app(RING))
+        run [[ctx.after(5000, "ring", { loud = true }) return ctx.after(60000, "ring", { loud = true })]]
+        keep(older)
+        c:run(10)
+        restart_from_snapshot()
+        assert.same({ 1, 1 }, { c:status("n1").timers.pending, #c:failures "timer:ring" })
+        assert.equal("timer_failed", c:health()[1].code)
+        assert(c:deploy(app(RING)))
+        c:retry "timer:ring"
+        c:run(60)
+        assert.equal(2, c:state("n1").rung)
+      end
+    )
+  end
+
+  it("reports the waiting work of dormant modules, which continues when they return", function()
+    local WORKING = [[fsm.use("jobs", require "moonclave.queue")
+      fsm.use("idle", require "moonclave.queue")
+      fsm.use("leases", require "moonclave.leases")
+      local flows = fsm.use("flows", require "moonclave.workflows")
+      function flows.define.nap(flow) flow:sleep(5000) end]]
+    start(app(WORKING))
+    assert(c:command("jobs.push", {}))
+    assert(c:command("jobs.push", { delay_ms = 5000 }))
+    assert(c:command("leases.grant", { ttl_ms = 5000 }))
+    assert(c:command("flows.start", { id = "a", name = "nap" }))
     keep()
     c:run(10)
-    restart_from_snapshot()
-    assert.is_true(run("return ctx.cancel(" .. id .. ")"))
-    assert.same({}, c:failures())
-    assert(c:deploy(app(RING)))
+    local reported = {}
+    for i, problem in ipairs(c:health()) do
+      reported[i] = problem.severity .. " " .. problem.text:match "^the module (.-):"
+    end
+    table.sort(reported)
+    assert.same({
+      "note idle is dormant, so it does no work",
+      "warning flows is dormant, so its jobs or workflows (1) wait",
+      "warning jobs is dormant, so its jobs or workflows (2) wait",
+      "warning leases is dormant, so its timers (1) wait",
+    }, reported)
+    assert(c:deploy(app(WORKING)))
     c:run(1)
-    assert.equal(1, c:state("n1").rung)
+    assert.same({ 1, 2 }, { c:query("flows.counts").done, c:query("jobs.counts").ready })
+    assert.same({}, c:failures())
   end)
 
   local MODULES = [[fsm.use("leases", require "moonclave.leases")

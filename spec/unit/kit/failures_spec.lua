@@ -141,27 +141,35 @@ describe("failed background work", function()
       assert.equal("", kinds(c))
     end)
 
-    it("is retried only once if a deploy has deleted its repeating timer", function()
-      local c <close> = start "broken"
+    it("repeats while its command is missing, until its failure is dismissed", function()
+      local c <close> = start()
+      local dismissed = c:command "every"
       c:command "every"
-      c:run(11)
       local renamed = APP:gsub("work%f[%W]", "other")
       assert(c:deploy({ ["fsm.lua"] = renamed }, { drop_data = true }))
+      c:run(25)
+      assert.same({ "timer:work 2", 2 }, { kinds(c), c:failures("timer:work")[1].count })
+      assert.equal(1, c:dismiss("timer:work", dismissed))
       assert(c:deploy { ["fsm.lua"] = APP })
-      correct(c)
-      assert.equal(1, c:retry "timer:work")
-      c:run(30)
-      assert.same({ 1, 0 }, { #c:query "runs", c:status("n1").timers.pending })
+      assert.equal(1, c:dismiss "timer:work")
+      c:run(10)
+      assert.same({ 1, 1 }, { #c:query "runs", c:status("n1").timers.pending })
     end)
 
     for _, err in ipairs { { code = "bank_down", status = 500 }, { code = "not_found" } } do
-      it(("includes the rejection %s, which health offers to declare"):format(err.code), function()
-        local c <close> = start(err)
-        c:command "after"
-        c:run(1)
-        assert.equal("timer:work 1", kinds(c))
-        assert.matches(('add "%s" to fsm.expected_errors'):format(err.code), c:health()[1].text)
-      end)
+      it(
+        ("includes the rejection %s, which health offers to declare"):format(err.code),
+        function()
+          local c <close> = start(err)
+          c:command "after"
+          c:run(1)
+          assert.equal("timer:work 1", kinds(c))
+          assert.matches(
+            ('add "%s" to fsm.expected_errors'):format(err.code),
+            c:health()[1].text
+          )
+        end
+      )
     end
 
     it("includes a rejection that means a mistake of the app", function()
@@ -184,49 +192,55 @@ describe("failed background work", function()
     end)
   end)
 
-  describe("does not include work that is refused for the moment, or an expected error:", function()
-    local BEGIN = {
-      ["a timer"] = { "after" },
-      ["a scheduled run"] = { "cron.set", { name = "a", cron = "0 0 * * *", command = "work" } },
-      ["the on_end of a lease"] = { "leases.grant", { ttl_ms = 1 } },
-    }
-    for name, call in pairs(BEGIN) do
-      local function begin(how)
-        local c = start(how)
-        if call[1] == "cron.set" then
-          call[2].cron = os.date("!%S %M %H * * *", c:time() // 1000 + 2)
+  describe(
+    "does not include work that is refused for the moment, or an expected error:",
+    function()
+      local BEGIN = {
+        ["a timer"] = { "after" },
+        ["a scheduled run"] = {
+          "cron.set",
+          { name = "a", cron = "0 0 * * *", command = "work" },
+        },
+        ["the on_end of a lease"] = { "leases.grant", { ttl_ms = 1 } },
+      }
+      for name, call in pairs(BEGIN) do
+        local function begin(how)
+          local c = start(how)
+          if call[1] == "cron.set" then
+            call[2].cron = os.date("!%S %M %H * * *", c:time() // 1000 + 2)
+          end
+          assert(c:command(table.unpack(call)))
+          c:run(20)
+          return c
         end
-        assert(c:command(table.unpack(call)))
-        c:run(20)
-        return c
+
+        it(name .. " ends with an expected error", function()
+          local c <close> = begin { code = "already_paid" }
+          assert.same({ "", "" }, { kinds(c), problems(c) })
+          correct(c)
+          c:run(70)
+          assert.same({}, c:query "runs")
+        end)
+
+        it(name .. " waits, and then runs once", function()
+          local c <close> = begin { code = "busy", status = 429 }
+          assert.not_matches("warning", problems(c))
+          c:run(180)
+          assert.equal("", kinds(c))
+          assert.matches("timer_failed warning", problems(c))
+          correct(c)
+          c:run(70)
+          assert.same({ 1, "" }, { #c:query "runs", problems(c) })
+        end)
       end
-
-      it(name .. " ends with an expected error", function()
-        local c <close> = begin { code = "already_paid" }
-        assert.same({ "", "" }, { kinds(c), problems(c) })
-        correct(c)
-        c:run(70)
-        assert.same({}, c:query "runs")
-      end)
-
-      it(name .. " waits, and then runs once", function()
-        local c <close> = begin { code = "busy", status = 429 }
-        assert.not_matches("warning", problems(c))
-        c:run(180)
-        assert.equal("", kinds(c))
-        assert.matches("timer_failed warning", problems(c))
-        correct(c)
-        c:run(70)
-        assert.same({ 1, "" }, { #c:query "runs", problems(c) })
-      end)
     end
-  end)
+  )
 
   it("of a queue does not include a job that ends with an expected error", function()
     local c <close> = start()
     for _, code in ipairs { "already_paid", "no_stock" } do
       c:command("jobs.push", {})
-      local job = c:command("jobs.work", {}).calls[1]
+      local job = c:command("jobs.work", { actions = { "job" } }).calls[1]
       local answer = { key = job.key, token = job.token, error = { code = code } }
       assert(c:command("jobs.work", { answers = { answer } }))
     end

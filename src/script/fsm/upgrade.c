@@ -20,7 +20,7 @@
  * runs at the deploy's own index, so it also sees the timers that were set after a dry run. It is
  * left out if the names and the declared arguments have not changed.
  *
- * Dormant modules and timers (features/dormant.c) return before migrate runs. Modules also become
+ * Dormant modules (features/dormant.c) return before migrate runs. Modules also become
  * dormant before it, because it may replace the whole state.
  *
  * Loading and replacing an app are rare and may be long, so they make no attempt in the foreground
@@ -233,13 +233,54 @@ static bool accepts_same_calls(const struct fsm *a, const struct fsm *b)
     return slice_equal(fsm_names(a), fsm_names(b)) && slice_equal(fsm_types(a), fsm_types(b));
 }
 
+static bool allows_unfit_timers(const struct fsm *next)
+{
+    return next->entry.keeps_data || next->entry.may_drop;
+}
+
+/* Lists the timers that the running app cannot run either. They must not hold up a correction. */
+static enum error_code list_unfit_timers(struct fsm *fsm, const struct fsm *next,
+                                         struct buffer *ids, struct error *error)
+{
+    if (next->settings.level < LEVEL_EXPLICIT || allows_unfit_timers(next) ||
+        accepts_same_calls(fsm, next))
+        return ERROR_OK;
+    const struct conversion step = {.call = {.fsm = fsm, .reply = ids}};
+    const enum error_code code = run_step(step, timers_list_unfit, NULL, error);
+    return code == ERROR_SCRIPT ? ERROR_OK : code;
+}
+
+/* If the deploy allows unfit timers, not even a lack of steps for counting them rejects it. */
+static enum error_code check_timers(struct fsm *next, struct slice exempt_ids, struct error *error)
+{
+    const struct conversion step = {.call = {.fsm = next, .arguments = exempt_ids}};
+    if (next->settings.level < LEVEL_EXPLICIT)
+        return run_step(step, timers_check_level_3, NULL, error);
+    if (allows_unfit_timers(next)) timers_follow_modules(next);
+    const enum error_code code = run_step(step, timers_check_pending, NULL, error);
+    if (code != ERROR_SCRIPT) return code;
+    const struct error found = *error;
+    if (!allows_unfit_timers(next))
+        return error_set(error, code,
+                         "%.280s. Keep a command that accepts them, or deploy with --keep-data",
+                         found.text);
+    error_set(error, code,
+              "warning: %.280s. All timers stay pending, and `moonclave failures` lists those "
+              "that cannot run when they are due",
+              found.text);
+    fsm_log(next, error->text);
+    return ERROR_OK;
+}
+
 /* Converts the state in one transaction. Rollbacks write to the old SQL tables, and migrate writes
  * to the new ones. */
 static enum error_code convert(struct fsm *fsm, struct fsm *next, struct error *error)
 {
     const struct conversion step = {{.fsm = next}, fsm->app->version};
     state_begin(fsm->state);
-    enum error_code code = roll_back(fsm, next, error);
+    struct buffer unfit_ids = {0};
+    enum error_code code = list_unfit_timers(fsm, next, &unfit_ids, error);
+    if (code == ERROR_OK) code = roll_back(fsm, next, error);
     swap_states(fsm, next);
     /* Declaring the schema also gives the rows of a rollback their marks for keep_ms. */
     if (rows_schema_differs(fsm, next) || rows_are_pending(next)) rows_change_schema(next, fsm);
@@ -258,7 +299,8 @@ static enum error_code convert(struct fsm *fsm, struct fsm *next, struct error *
     if (code == ERROR_OK && fsm->app->has_modules && !app_has(next, APP_ON_DEPLOY))
         code = reject_left_modules(next->state, error);
     if (code == ERROR_OK && state_system_root(next->state) && !accepts_same_calls(fsm, next))
-        code = run_step(step, timers_check_pending, NULL, error);
+        code = check_timers(next, buffer_slice(&unfit_ids), error);
+    buffer_deinit(&unfit_ids);
     if (code == ERROR_OK) dormant_end_deploy(next);
     next->old_tables = NULL;
     fsm_end_transaction(next, code == ERROR_OK);
@@ -299,10 +341,11 @@ static enum error_code machine_reload(void *context, const struct machine_entry 
     struct fsm *next = new_vm(fsm, level);
     enum error_code code = fsm_load(next, entry, bundle, NULL, error);
     if (code == ERROR_OK) dormant_adopt(next, fsm);
-    buffer_append_slice(&next->app->dormant, fsm_dormant(fsm));
     if (code == ERROR_OK &&
         (next->app->version != fsm->app->version || rows_schema_differs(fsm, next)))
         code = error_set(error, ERROR_SCRIPT, "it would have another version or other SQL tables");
+    if (code == ERROR_OK && level == LEVEL_EXPLICIT) dormant_convert_timers(fsm);
+    buffer_append_slice(&next->app->dormant, fsm_dormant(fsm));
     next->entry = fsm->entry;
     return conclude(fsm, next, code);
 }

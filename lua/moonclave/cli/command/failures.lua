@@ -89,6 +89,11 @@ local function describe_dismissal(cluster, options)
   local count = not options.all and #options - 1
     or call(cluster, "query", "$failures", { kind = options[1], limit = 1 }).count
   local text = ("this gives up %s of %s"):format(plural(count, "item"), options[1])
+  local command = options[1]:match "^timer:(.*)"
+  if command and cluster:rpc "status".level >= 4 then
+    local is_gone = not collections.set(cluster:rpc "app".commands)[command]
+    if is_gone then text = text .. ", and ends those of the timers that repeat" end
+  end
   local module = options[1]:match "^timer:([%w_]+)%."
   if module then
     text = ("%s. If the module %s waits for these timers, its work stops for good"):format(
@@ -137,7 +142,8 @@ backfill that has stopped at a row. With a KIND, the command lists the items of 
   moonclave failures emails 17 18 --dismiss
 
 A retry runs the work again in the background, with the app's current code. Dismissing gives the
-work up for good. The command needs the role `operate`.
+work up for good, and ends a repeating timer if the app no longer has its command. You need the role
+`operate`.
 ]],
   topic = "background-work",
   connects = true,

@@ -25,7 +25,7 @@ local function add_backfills(list, trial)
   end
 end
 
--- The previous app is expected to fail on commands that use the features of the newer one.
+-- The previous app is expected to fail on commands and timers that use the newer one's features.
 local function add_trial(list, trial, is_previous)
   local is_rollback = is_previous or trial.round_trip
   if not is_rollback then add_backfills(list, trial) end
@@ -41,16 +41,18 @@ local function add_trial(list, trial, is_previous)
       broken.error
     )
   end
-  for _, timers in ipairs(trial.timers.failing) do
-    add(
-      list,
-      "pending timers of %s fail only with the new version, %d of the %d that were tried: %s: "
-        .. "the command must still handle the arguments that the running version has stored",
-      timers.name,
-      timers.failed,
-      timers.tried,
-      timers.error
-    )
+  for _, timers in ipairs(is_previous and {} or trial.timers.failing) do
+    if not timers.is_allowed then
+      add(
+        list,
+        "pending timers of %s fail only with the new version, %d of the %d that were tried: %s: "
+          .. "the command must still handle the arguments that the running version has stored",
+        timers.name,
+        timers.failed,
+        timers.tried,
+        timers.error
+      )
+    end
   end
   -- A rollback is deliberate, and is expected to suspend the newest workflows.
   if trial.unfit and not is_rollback then

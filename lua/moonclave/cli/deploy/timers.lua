@@ -2,7 +2,9 @@
 -- that each timer still has a command that takes its arguments. Only running a timer shows whether
 -- that command also copes with them, and with the migrated state.
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local fail = require "moonclave.cli.base.errors".fail
+local modules = require "moonclave.cli.stored.modules"
 local rows = require "moonclave.cli.deploy.rows"
 local system_root = require "moonclave.cli.stored.system_root"
 
@@ -43,12 +45,27 @@ function M.started(old, new)
   return names
 end
 
+-- Returns a list of { kind, count } for the failed timers and schedules that could be retried with
+-- the machine's app. A deploy does not retry them.
+function M.retryable(machine)
+  local code, failed = machine:query "$failures"
+  local commands = collections.set(machine:names().commands)
+  local schedulers, list = collections.set(modules.named(machine, "scheduler")), {}
+  for _, one in ipairs(code == "ok" and failed.kinds or {}) do
+    if schedulers[one.kind] or commands[one.kind:match "^timer:(.*)"] then
+      list[#list + 1] = { kind = one.kind, count = one.count }
+    end
+  end
+  return list
+end
+
 -- Runs the earliest timers of each command on both machines, each at its own time, until the clock
 -- reaches `deadline`. `last` is the entry of the deploy. Returns a table with these fields:
 --   before, after  the number of pending timers with each version
 --   tried          the number of timers that were run
 --   failing        a list of { name, tried, failed, error }, for each command whose timers fail
---                  only with the new version
+--                  only with the new version. `is_allowed` is true if the new version only lacks
+--                  the command or rejects the arguments, which the deploy's options have allowed
 function M.try(old, new, last, deadline)
   local _, earliest, total = M.pending(new)
   local found = { before = select(3, M.pending(old)), after = total, tried = 0, failing = {} }
@@ -75,6 +92,8 @@ function M.try(old, new, last, deadline)
     end
     if code and code ~= "ok" and old_code == "ok" and not rows.awaits_index(code, reply) then
       if one.failed == 0 then table.insert(found.failing, one) end
+      one.is_allowed = one.is_allowed ~= false
+        and (code == "no_such_command" or code == "bad_request")
       one.failed, one.error = one.failed + 1, one.error or reply.message or reply.code
     end
   end

@@ -256,6 +256,7 @@ local function run(reader, about, bundle, log, options, cache)
   end
   trial.fill_warnings = backfills.warnings(old, new)
   trial.fills = backfills.try_fills(old, new, entry, cache)
+  trial.retryable = timers.retryable(new)
   trial.timers = timers.try(old, new, entry, channel.clock() + TRY_S)
   trial.commands = try_commands(old, new, trial.had_app and log or {}, entry)
   return trial
@@ -272,6 +273,7 @@ end
 --   bytes_before, bytes_after  the sizes of the states
 --   commands                   the result of try_commands
 --   timers                     the result of timers.try
+--   retryable                  the result of timers.retryable
 --   unfit                      the result of workflows.unfit
 --   sql                        the result of schema.compare
 --   unchecked                  the result of rows.unchecked

@@ -260,6 +260,20 @@ local function add_failed_timers(problems, app_health)
   end
 end
 
+-- A module without timers may still have work in a form that the node does not know.
+local function add_dormant_modules(problems, app_health)
+  for _, name in ipairs(sorted_keys(app_health.dormant_modules)) do
+    local work, shown = app_health.dormant_modules[name], printable(name)
+    local total = work.open > 0 and work.open or work.timers
+    local unit = work.open > 0 and "jobs or workflows" or "timers"
+    local effect = total > 0 and ("its %s (%d) wait"):format(unit, total) or "it does no work"
+    local text = "the module %s is dormant, so %s: deploy a version that uses it, or delete it "
+      .. "with `moonclave dormant`"
+    local severity = total > 0 and "warning" or "note"
+    add(problems, "module_dormant", severity, math.max(total, 1), text:format(shown, effect))
+  end
+end
+
 local function add_late_timers(problems, status)
   local late_ms = status.ready and status.timers.late_ms or 0
   if late_ms < TIMERS_LATE_MS then return end
@@ -313,6 +327,7 @@ function M.problems(status)
   add_imports(problems, app_health)
   add_kept_timers(problems, app_health)
   add_failed_timers(problems, app_health)
+  add_dormant_modules(problems, app_health)
   add_late_timers(problems, status)
   add_failed_tasks(problems, status)
   add_old_results(problems, status, app_health)

@@ -324,8 +324,8 @@ describe("a deploy with pending timers", function()
   it("is rejected if the command of a timer is gone, and no timer is lost", function()
     run "for i = 1, 50 do ctx.after(i, 'note', 'a') end ctx.after(1, 'run', '')"
     assert.matches(
-      "^50 of the pending timers would fail.* timer 1: the app has no command 'note'"
-        .. "%. `%-%-keep%-data` makes them dormant instead$",
+      "^50 of the pending timers cannot run.* timer 1: the app has no command 'note'"
+        .. "%. Keep a command that accepts them, or deploy with %-%-keep%-data$",
       deploy(RENAMED)
     )
     assert.is_true(deploy "fsm.commands.memo = fsm.commands.note")
@@ -336,7 +336,7 @@ describe("a deploy with pending timers", function()
   it("is rejected if the command of a periodic timer is gone", function()
     run "ctx.every(10, 'note', 'a')"
     assert.equal(1, #notes(1010))
-    assert.matches("^1 of the pending timers would fail", deploy(RENAMED))
+    assert.matches("^1 of the pending timers cannot run", deploy(RENAMED))
   end)
 
   it("is rejected if the declared arguments no longer accept those of a timer", function()
@@ -368,7 +368,27 @@ describe("a deploy with pending timers", function()
     assert.same({ "b 1010 1010" }, notes(1010))
   end)
 
-  it("deletes only the timers that would fail if it may drop data", function()
+  it("deletes none if it may drop data, and they do not hold up the next deploy", function()
+    run "ctx.after(1, 'run', '') ctx.after(1, 'note', 'a')"
+    assert.is_true(deploy(RENAMED, true))
+    assert.matches("1 of the pending timers cannot run.* stay pending", machine:logged())
+    assert.is_true(deploy(RENAMED .. "fsm.commands.extra = print"))
+    run "ctx.after(1, 'extra')"
+    assert.matches("^1 of .* timer 3: ", deploy(RENAMED))
+    assert.is_true(deploy "fsm.commands.extra = print")
+    assert.equal(1, #notes(2000))
+  end)
+
+  it("is accepted as a rollback, even if the timers are too many to check", function()
+    machine = new { migrate_steps_max = 1000 }
+    run "for i = 1, 2000 do ctx.after(i, 'note', 'a') end"
+    local entry = { time = 1000, keeps_data = true, is_rollback = true }
+    assert.equal("ok", machine:upgrade(bundle(RENAMED), entry))
+    assert.equal(2000, #machine:advance { time = 9000 })
+  end)
+
+  it("at level 3 deletes only the timers that would fail if it may drop data", function()
+    machine = new(nil, nil, 3)
     run [[for i = 1, 500 do
       ctx.every(i, 'note', 'a') ctx.after(i, 'run', 'state.t.n = (state.t.n or 0) + 1')
     end

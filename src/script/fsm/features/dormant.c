@@ -1,14 +1,14 @@
 /*
- * Dormant data: the SQL tables and columns, the modules and the timers that the running app does
- * not know, and that a deploy with keep_data has set aside. They return with a version that knows
- * them.
+ * Dormant data: the SQL tables, the columns and the modules that the running app does not know, and
+ * that a deploy with keep_data has set aside. They return with a version that knows them.
  *
  * The system root (core/system_root.c) has a map with these keys, each only while it is needed:
  *
  *   schema     the stored schema (rows/schema.h), if it differs from the declared one
  *   modules    name -> {data, downtime_ms, expiries, since_ms, version}. The two times are those of
  *              the deploy, and `expiries` has the bytes of fsm->expiries->carried
- *   timers     command -> id -> the time in the queue, followed by the timer (timers.c)
+ *   timers     command -> id -> the time in the queue, followed by the timer (timers.c). These are
+ *              the timers of dormant modules, and at level 3 all timers that the app cannot run
  *   downtime   name -> the time for which a module has been dormant, which its ctx.downtime adds
  *
  * A dormant module is outside the app's state, so even an app that replaces its whole state, or
@@ -284,7 +284,47 @@ bool dormant_cancel_timer(lua_State *L, int64_t id)
     return false;
 }
 
-static void revive_timers(lua_State *L)
+/* Returns the part of a command's name before its first dot, or no bytes. */
+static struct slice module_of(struct slice command)
+{
+    const uint8_t *dot = memchr(command.data, '.', command.size);
+    return slice_of(command.data, dot ? (size_t)(dot - command.data) : 0);
+}
+
+bool dormant_owns_command(const struct fsm *fsm, struct slice command)
+{
+    const struct state_table *modules = find_part(fsm, "modules");
+    return modules && state_get_table(modules, state_key_string(module_of(command))) &&
+           !fsm_has_command(fsm, command);
+}
+
+/* Puts the timers that belong to no dormant module back into the queue. */
+static void release_timers(struct fsm *fsm)
+{
+    struct state_table *all = find_part(fsm, "timers");
+    for (uint64_t left = count_of(all); left > 0; left--) {
+        const struct state_key command = state_key_at(all, left - 1);
+        if (dormant_owns_command(fsm, command.string)) continue;
+        const struct state_table *timers = state_get_table(all, command);
+        for (uint64_t i = 0; i < state_count(timers); i++) {
+            const struct state_key id = state_key_at(timers, i);
+            const struct slice stored = state_get(timers, id).string;
+            timers_put_back(fsm, (uint64_t)id.integer, get_big_endian(stored.data),
+                            slice_from(stored, 8));
+        }
+        state_put(fsm->state, all, command, state_nil());
+    }
+}
+
+void dormant_convert_timers(struct fsm *fsm)
+{
+    state_begin(fsm->state);
+    release_timers(fsm);
+    state_commit(fsm->state);
+    dormant_summarize(fsm);
+}
+
+static void revive_timers_level_3(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
     struct state_table *all = find_part(fsm, "timers");
@@ -328,7 +368,10 @@ int dormant_begin_deploy(lua_State *L)
     }
     if (fsm->entry.keeps_data) set_modules_aside(L);
     revive_modules(L);
-    revive_timers(L);
+    if (fsm->settings.level >= LEVEL_EXPLICIT)
+        release_timers(fsm);
+    else
+        revive_timers_level_3(L);
     return 0;
 }
 
@@ -398,6 +441,40 @@ void dormant_summarize(struct fsm *fsm)
     write_part(fsm, &map, "modules");
     write_tables(fsm, mp_put_map(&map, "tables"));
     write_part(fsm, &map, "timers");
+}
+
+static const struct state_table *child(const struct state_table *table, const char *key)
+{
+    return table ? state_get_table(table, state_key_text(key)) : NULL;
+}
+
+/* A dormant module's code cannot be asked, so this knows where the shipped modules keep their open
+ * workflows and jobs. Both kinds have the `lanes` of lua/moonclave/modules/runner. */
+static uint64_t count_open_work(const struct state_table *data)
+{
+    const struct state_table *runs = child(data, "runs");
+    if (!child(data, "lanes")) return 0;
+    if (!runs) return count_of(child(data, "calls")) + count_of(child(data, "dead"));
+    return count_of(child(runs, "running")) + count_of(child(runs, "compensating")) +
+           count_of(child(runs, "suspended"));
+}
+
+void dormant_write_work(const struct fsm *fsm, struct mp_map map)
+{
+    const struct state_table *modules = find_part(fsm, "modules"), *all = find_part(fsm, "timers");
+    for (uint64_t i = 0; i < count_of(modules); i++) {
+        const struct state_key name = state_key_at(modules, i);
+        uint64_t timers = 0;
+        for (uint64_t j = 0; j < count_of(all); j++) {
+            const struct state_key command = state_key_at(all, j);
+            if (slice_equal(module_of(command.string), name.string))
+                timers += state_count(state_get_table(all, command));
+        }
+        mp_write_string(mp_put_pair(&map), name.string);
+        struct mp_map work = mp_map_begin(map.out);
+        mp_put_u64(&work, "open", count_open_work(child(state_get_table(modules, name), "data")));
+        mp_put_u64(&work, "timers", timers);
+    }
 }
 
 struct slice fsm_dormant(const struct fsm *fsm)

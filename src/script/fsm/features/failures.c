@@ -221,11 +221,14 @@ static int timers_describe(lua_State *L)
     return 5 + fsm_push_arguments(L, call.arguments, true);
 }
 
-/* (command, id) */
+/* (command, id). This also ends a repeating timer whose command is gone. */
 static int timers_dismiss(lua_State *L)
 {
+    struct fsm *fsm = fsm_of(L);
     check_failure(L);
-    remove_failure(fsm_of(L), value_text(L, 1), lua_tointeger(L, 2));
+    if (fsm->settings.level >= LEVEL_EXPLICIT && !fsm_has_command(fsm, value_text(L, 1)))
+        timers_remove(fsm, lua_tointeger(L, 2));
+    remove_failure(fsm, value_text(L, 1), lua_tointeger(L, 2));
     return 0;
 }
 

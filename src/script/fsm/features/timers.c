@@ -58,8 +58,7 @@ uint64_t timers_first(const struct fsm *fsm, struct slice *key)
     return system_root_replicated_ms(fsm, get_big_endian(key->data));
 }
 
-/* Removes a timer from the queue. Returns false if it is not pending. */
-static bool remove_timer(struct fsm *fsm, int64_t id)
+bool timers_remove(struct fsm *fsm, int64_t id)
 {
     const struct state_table *timers = system_root_table(fsm, PART_TIMERS);
     const struct state_value time =
@@ -72,7 +71,7 @@ void timers_put_back(struct fsm *fsm, uint64_t id, uint64_t time_ms, struct slic
 {
     buffer_clear(&fsm->scratch);
     buffer_append_slice(&fsm->scratch, timer);
-    remove_timer(fsm, (int64_t)id);
+    timers_remove(fsm, (int64_t)id);
     store(fsm, id, time_ms, state_string(buffer_slice(&fsm->scratch)));
 }
 
@@ -175,7 +174,7 @@ int timers_cancel(lua_State *L)
     struct fsm *fsm = check_changing(L);
     const lua_Integer id = luaL_optinteger(L, 1, 0);
     failures_cancel(L, id);
-    lua_pushboolean(L, remove_timer(fsm, id) || dormant_cancel_timer(L, id));
+    lua_pushboolean(L, timers_remove(fsm, id) || dormant_cancel_timer(L, id));
     return 1;
 }
 
@@ -192,34 +191,95 @@ const char *timers_push_objection(lua_State *L, struct slice timer)
     return command->rule ? fsm_push_declared_arguments(L, command, call.arguments) : NULL;
 }
 
-/* The walk goes from the last key to the first, so a removal does not move the remaining keys. */
+/* Its slices are borrowed from the state. */
+struct pending {
+    uint64_t id, time_ms;
+    struct slice timer, command;
+};
+
+static uint64_t count_pending(const struct fsm *fsm)
+{
+    const struct state_table *timers = system_root_table(fsm, PART_TIMERS);
+    return timers ? state_count(timers) : 0;
+}
+
+/* The last position has the lowest id. A removal does not move the positions before it. */
+static struct pending pending_at(const struct fsm *fsm, uint64_t position)
+{
+    const struct state_table *timers = system_root_table(fsm, PART_TIMERS);
+    const struct state_key key = state_key_at(timers, position);
+    const uint64_t id = (uint64_t)-key.integer, time_ms = (uint64_t)state_get(timers, key).integer;
+    uint8_t bytes[TIMER_KEY];
+    const struct slice timer =
+        state_get(system_root_table(fsm, PART_QUEUE), queue_key(bytes, id, time_ms)).string;
+    struct fsm_call call = {0};
+    fsm_read_body(slice_from(timer, TIMER_HEAD), &call);
+    return (struct pending){id, time_ms, timer, call.name};
+}
+
+static void set_aside(struct fsm *fsm, struct pending pending)
+{
+    dormant_add_timer(fsm, pending.command, pending.id, pending.time_ms, pending.timer);
+    store(fsm, pending.id, pending.time_ms, state_nil());
+}
+
+void timers_follow_modules(struct fsm *fsm)
+{
+    for (uint64_t left = count_pending(fsm); left > 0; left--) {
+        const struct pending pending = pending_at(fsm, left - 1);
+        if (dormant_owns_command(fsm, pending.command)) set_aside(fsm, pending);
+    }
+}
+
+int timers_list_unfit(lua_State *L)
+{
+    const struct fsm_call *call = lua_touserdata(L, 1);
+    for (uint64_t left = count_pending(call->fsm); left > 0; left--, lua_settop(L, 1)) {
+        const struct pending pending = pending_at(call->fsm, left - 1);
+        if (timers_push_objection(L, pending.timer)) mp_write_u64(call->reply, pending.id);
+    }
+    return 0;
+}
+
 int timers_check_pending(lua_State *L)
 {
-    struct fsm *fsm = fsm_of(L);
-    const struct state_table *timers = system_root_table(fsm, PART_TIMERS);
+    const struct fsm_call *call = lua_touserdata(L, 1);
+    struct mp_reader exempt = mp_reader_of(call->arguments);
+    uint64_t exempt_id = 0;
     lua_Integer failing = 0;
-    for (uint64_t left = state_count(timers); left > 0; left--, lua_settop(L, 1)) {
-        const struct state_key key = state_key_at(timers, left - 1);
-        const uint64_t id = (uint64_t)-key.integer,
-                       time_ms = (uint64_t)state_get(timers, key).integer;
-        uint8_t bytes[TIMER_KEY];
-        const struct slice timer =
-            state_get(system_root_table(fsm, PART_QUEUE), queue_key(bytes, id, time_ms)).string;
-        const char *objection = timers_push_objection(L, timer);
+    for (uint64_t left = count_pending(call->fsm); left > 0; left--, lua_settop(L, 1)) {
+        const struct pending pending = pending_at(call->fsm, left - 1);
+        while (exempt_id < pending.id && !mp_at_end(&exempt))
+            mp_read_u64(&exempt, &exempt_id);
+        const char *objection =
+            exempt_id == pending.id ? NULL : timers_push_objection(L, pending.timer);
+        if (!objection || failing++ > 0) continue;
+        lua_pushfstring(L, "the first is timer %I: %s", (lua_Integer)pending.id, objection);
+        lua_replace(L, 1);
+    }
+    if (failing == 0) return 0;
+    return luaL_error(L, "%I of the pending timers cannot run with this version; %s", failing,
+                      lua_tostring(L, 1));
+}
+
+int timers_check_level_3(lua_State *L)
+{
+    struct fsm *fsm = fsm_of(L);
+    lua_Integer failing = 0;
+    for (uint64_t left = count_pending(fsm); left > 0; left--, lua_settop(L, 1)) {
+        const struct pending pending = pending_at(fsm, left - 1);
+        const char *objection = timers_push_objection(L, pending.timer);
         if (!objection) continue;
         if (fsm->entry.keeps_data) {
-            struct fsm_call call = {0};
-            fsm_read_body(slice_from(timer, TIMER_HEAD), &call);
-            dormant_add_timer(fsm, call.name, id, time_ms, timer);
-            store(fsm, id, time_ms, state_nil());
+            set_aside(fsm, pending);
             continue;
         }
         if (fsm->entry.may_drop) {
-            store(fsm, id, time_ms, state_nil());
-            failures_end_repetition(L, (int64_t)id);
+            store(fsm, pending.id, pending.time_ms, state_nil());
+            failures_end_repetition(L, (int64_t)pending.id);
         }
         if (failing++ > 0) continue;
-        lua_pushfstring(L, "the first is timer %I: %s", (lua_Integer)id, objection);
+        lua_pushfstring(L, "the first is timer %I: %s", (lua_Integer)pending.id, objection);
         lua_replace(L, 1);
     }
     if (failing == 0) return 0;
@@ -250,7 +310,8 @@ static void take_timer(struct fsm *fsm, struct slice key, struct slice value, ui
     mp_read_array(&reader, &count);
     mp_read_string(&reader, &timer->command);
     store(fsm, timer->id, get_big_endian(key.data), state_nil());
-    if (period_ms == 0 || now_ms == MACHINE_NEVER || !fsm_has_command(fsm, timer->command)) return;
+    if (period_ms == 0 || now_ms == MACHINE_NEVER) return;
+    if (fsm->settings.level < LEVEL_EXPLICIT && !fsm_has_command(fsm, timer->command)) return;
     uint64_t next_ms = now_ms + period_ms - (now_ms - timer->due_ms) % period_ms;
     next_ms = system_root_stored_ms(fsm, next_ms);
     put_big_endian(fsm->fired->stored.data, next_ms);
