@@ -130,7 +130,7 @@ describe("the scheduler", function()
       )
       assert.same({ loops = 1000, rejects = 1000 }, state.s.failing)
       for options, why in pairs {
-        ["{ commands = {} }"] = "no longer allow the schedule loops",
+        ["{ commands = {} }"] = "the schedule loops would fail: the option `commands`",
         ['{ commands = { "wrok" } }'] = "names wrok, which is not a command",
         ["{}"] = "needs the option",
         ["{ commands = {}, zone = 1 }"] = "has no option `zone`",

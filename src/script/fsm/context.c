@@ -79,6 +79,15 @@ static int push_due(lua_State *L)
     return fsm_of(L)->timer ? push_integer(L, fsm_of(L)->timer->due_ms) : 0;
 }
 
+static int push_is_rollback(lua_State *L)
+{
+    const struct fsm *fsm = fsm_of(L);
+    if (fsm->settings.level < LEVEL_EXPLICIT) return 0;
+    const bool deploys = fsm->purpose == FSM_DEPLOY || fsm->purpose == FSM_MIGRATION;
+    lua_pushboolean(L, deploys && fsm->entry.is_rollback);
+    return 1;
+}
+
 /* Each access makes a copy, so a script cannot change who its caller is. */
 static int push_user(lua_State *L)
 {
@@ -143,6 +152,7 @@ static const struct member {
     {"denied", .push = push_denied},
     {"publish", .function = fsm_publish},
     {"overdraw", .function = fsm_overdraw},
+    {"is_rollback", .push = push_is_rollback},
 };
 
 /* Its upvalues are ctx.sql and, in the ctx of a module, the name of that module. */

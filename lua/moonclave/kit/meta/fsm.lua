@@ -50,6 +50,8 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---  call through [the Redis port](../appendix/redis.md).
 ---@field sql? moonclave.sql The app's [SQL tables](sql.md), and the SELECT statements that read
 ---  them.
+---@field expected_errors? string[] The error codes that end background work without
+---[a failure](../concepts/background-work.md#when-background-work-fails).
 ---@field on_deploy? fun(state: table, ctx: moonclave.context): any Runs after `init` and during
 ---  every deploy. It can reject the deploy with `error { code = "...", message = "..." }`.
 ---@field health? fun(state: table, ctx: moonclave.context): (moonclave.problem|{timezones: string[]})[]?
@@ -174,6 +176,7 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---@field due? integer The time for which the running timer was set, or nil if a client sent the
 ---  command.
 ---@field timer? integer The id of the running timer, or nil if a client sent the command.
+---@field is_rollback boolean True during `moonclave rollback`.
 ---@field denied? table<string, true> The names that the client is not allowed to call. It is set
 ---  only in a Redis command that is declared with `dispatches`.
 local ctx = {}

@@ -5,6 +5,7 @@
 --
 --   state.ended[id]     { identity, caller, reason, texts, bytes }, and the ids of both timers
 --   state.failing[id]   the error of the last attempt
+--   state.lacks_on_end  true if a rollback has removed the option while leases waited for it
 local codec = require "moonclave.runner.values"
 local leasing = require "moonclave.leasing"
 local timers = require "moonclave.runner.timers"
@@ -53,7 +54,12 @@ end
 
 ---The timer that runs on_end.
 function M.run(state, id, ctx)
-  local _, err = ctx.try(ctx.options.on_end, arguments_of(id, find_for_timer(state, id, ctx)))
+  local ended = find_for_timer(state, id, ctx)
+  if not ctx.options.on_end then
+    state.failing[id] = "this version of the app lacks the option `on_end`"
+    return
+  end
+  local _, err = ctx.try(ctx.options.on_end, arguments_of(id, ended))
   if not state.ended[id] then return end -- The command has dismissed its own lease.
   if err then timers.wait_if_refused(err) end
   if not err or ctx.is_expected(err) then return forget(state, id, ctx) end
@@ -103,12 +109,14 @@ function M.failures.retry(state, id, ctx)
   schedule(state.ended[id], id, RETRY_MS_MIN, ctx)
 end
 
----Rejects a version of the app that could not run on_end.
+---Rejects a version of the app that could not run on_end, unless it is a rollback.
 function M.on_deploy(state, ctx)
   local on_end, objection = ctx.options.on_end, nil
+  local is_needed = not on_end and next(state.ended) ~= nil
+  state.lacks_on_end = is_needed and (state.lacks_on_end or ctx.is_rollback) or nil
   if on_end and ctx.has(on_end) ~= "command" then
     objection = ("names %s, which is not a command"):format(on_end)
-  elseif not on_end and next(state.ended) then
+  elseif is_needed and not state.lacks_on_end then
     objection =
       "is missing, but leases are waiting for it: first deploy a command that succeeds"
   end
@@ -129,7 +137,7 @@ function M.health(state, ctx)
     {
       code = "on_end_failed",
       count = count(state.failing),
-      message = message:format(ctx.options.on_end, ctx.name),
+      message = message:format(ctx.options.on_end or "on_end", ctx.name),
       detail = ("%d: %s"):format(id, failure),
     },
   }

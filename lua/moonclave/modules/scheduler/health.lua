@@ -78,6 +78,18 @@ local function late(state, ctx)
   }
 end
 
+local function unfit(state, ctx)
+  local names, total = select_from(state.unfit or {}, function() return true end)
+  local message = "a schedule cannot run since a rollback: deploy a version that can run it, or "
+    .. "call %s.delete"
+  return {
+    code = "schedule_unfit",
+    count = total,
+    message = message:format(ctx.name),
+    detail = names[1] and health.detail(names, total, state.unfit[names[1]]),
+  }
+end
+
 -- The node reports a problem if it has newer rules for one of these zones.
 local function zones_in_use(state)
   local names = {}
@@ -92,6 +104,7 @@ return function(state, ctx)
     failing(state, ctx),
     failed_earlier(state, ctx),
     late(state, ctx),
+    unfit(state, ctx),
     zones_in_use(state),
   }
 end

@@ -25,7 +25,8 @@ local TIMEZONES_OPTION = ("timezones = require %q"):format [[moonclave.timezones
 -- since `dismiss`, the times for which the first and the last were due, and the last error. Its
 -- `task` has the `command` and the `arguments` of the last if the schedule may have changed since,
 -- and is false once that run was retried.
--- `zones` counts the schedules in each time zone.
+-- `zones` counts the schedules in each time zone. `unfit` exists only after a rollback, and maps a
+-- name to the reason why the app cannot run that schedule.
 local function init()
   return { schedules = {}, failing = {}, waiting = {}, failed_runs = {}, zones = {} }
 end
@@ -76,6 +77,8 @@ local function objection_to_zone(zone, ctx)
   local _, err = ctx.options.timezones.check(zone)
   return err and err.message
 end
+
+local function unfit_reason(state, name) return state.unfit and state.unfit[name] end
 
 local function set_timer(name, schedule, ctx)
   schedule.timer = ctx.at(schedule.time, "wake", { name = name })
@@ -140,6 +143,7 @@ local function remove(state, name, ctx)
   note_aborted_run(state, name, ctx)
   count_zone(state, state.schedules[name].timezone, -1)
   state.schedules[name], state.failing[name], state.waiting[name] = nil, nil, nil
+  if state.unfit then state.unfit[name] = nil end
 end
 
 -- Deletes a schedule. A workflow that it has started continues.
@@ -204,6 +208,7 @@ function commands.set(state, command, ctx)
   end
   schedule.command, schedule.arguments = command.command, command.arguments
   schedule.missed, schedule.overlap = command.missed, command.overlap
+  if state.unfit then state.unfit[name] = nil end
   return schedule.time
 end
 
@@ -239,6 +244,10 @@ function commands.wake(state, command, ctx)
   if not schedule or schedule.timer ~= ctx.timer then
     reject "only the timer of a schedule calls this command"
   end
+  -- Without its zone a schedule has no next time, so it waits for on_deploy to set its timer.
+  if unfit_reason(state, command.name) and objection_to_zone(schedule.timezone, ctx) then
+    return
+  end
   -- The command may free space, so it must also run in a full state. If it needs space instead, its
   -- timer waits, and no further runs pile up behind it.
   if schedule.failure ~= NOT_ENDED then ctx.overdraw(OVERDRAFT_PERCENT) end
@@ -261,7 +270,9 @@ function commands.run(state, command, ctx)
   end
   local task = command.task or schedule
   local _, err
-  if not workflows.module_of(task.command, ctx) then
+  if unfit_reason(state, command.name) then
+    err = { message = unfit_reason(state, command.name) }
+  elseif not workflows.module_of(task.command, ctx) then
     _, err = ctx.try(task.command, task.arguments)
   elseif command.task then
     _, err = workflows.retry(command.name, task, ctx)
@@ -355,8 +366,8 @@ function queries.list(state, query, ctx)
   return { schedules = page }
 end
 
--- Rejects a version of the app under which a schedule could no longer run, and moves the schedules
--- whose zones have new rules.
+-- Rejects a version of the app under which a schedule could no longer run, unless it is a rollback.
+-- Moves the schedules whose zones have new rules.
 local function on_deploy(state, ctx)
   for _, command in ipairs(ctx.options.commands) do
     if ctx.has(command) ~= "command" then
@@ -368,26 +379,25 @@ local function on_deploy(state, ctx)
       )
     end
   end
+  local unfit = {}
   for name, schedule in pairs(state.schedules) do
-    if not is_allowed(ctx.options, schedule.command) then
-      reject(
-        ("the options of %s no longer allow the schedule %s: delete it first"):format(
-          ctx.name,
-          name
-        )
-      )
-    end
-    local unusable = objection_to_zone(schedule.timezone, ctx)
-    if unusable then reject(("the schedule %s would fail: %s"):format(name, unusable)) end
-    if times.follow_rules(schedule, ctx) then
+    local was_unfit, unusable =
+      unfit_reason(state, name), objection_to_zone(schedule.timezone, ctx)
+    local is_overdue = was_unfit and schedule.time <= ctx.time
+    if not unusable and (times.follow_rules(schedule, ctx) or is_overdue) then
       ctx.cancel(schedule.timer)
       set_timer(name, schedule, ctx)
     end
-    local objection = objection_to(name, schedule, ctx)
-    if objection then
-      reject(("the schedule %s would fail: %s: delete it first"):format(name, objection))
+    if is_allowed(ctx.options, schedule.command) then
+      unfit[name] = unusable or objection_to(name, schedule, ctx)
+    else
+      unfit[name] = ("the option `commands` of %s lacks %s"):format(ctx.name, schedule.command)
+    end
+    if unfit[name] and not (was_unfit or ctx.is_rollback) then
+      reject(("the schedule %s would fail: %s: delete it first"):format(name, unfit[name]))
     end
   end
+  state.unfit = next(unfit) and unfit
 end
 
 return function(name, options)

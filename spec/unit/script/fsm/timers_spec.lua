@@ -400,6 +400,81 @@ describe("a deploy with pending timers", function()
   end)
 end)
 
+describe("a rollback to an app that cannot do a module's work", function()
+  local now
+
+  local function app(cron_options, lease_options, more)
+    local text = [[local fsm = require "moonclave.app" { version = 1 }
+      fsm.use("cron", require "moonclave.scheduler", { %s })
+      fsm.use("leases", require "moonclave.leases", { %s })
+      function fsm.commands.work(state) state.runs = (state.runs or 0) + 1 end
+      %s return fsm]]
+    return fsm.bundle { ["fsm.lua"] = text:format(cron_options, lease_options or "", more or "") }
+  end
+
+  local function start(first)
+    machine, now = fsm.new(), 1000
+    assert.equal("ok", machine:load(first, {}, INIT))
+  end
+  local function call(...) assert.equal("ok", (machine:apply({ time = now }, ...))) end
+  local function kinds() return select(2, machine:query "$failures").kinds end
+  local function deploy(version, is_rollback)
+    return machine:upgrade(
+      version,
+      { time = now, keeps_data = true, is_rollback = is_rollback }
+    )
+  end
+  local function pass(seconds)
+    for _ = 1, seconds do
+      now = now + 1000
+      machine:advance { time = now }
+    end
+  end
+
+  local NONE, WORK = "commands = {}", "commands = { 'work' }"
+
+  it("lists the runs of a schedule as failed, and does not hold up the next deploy", function()
+    start(app(WORK))
+    call("cron.set", { name = "a", cron = "* * * * *", command = "work" })
+    assert.equal("script_error", deploy(app(NONE)))
+    assert.equal("ok", deploy(app(NONE), true))
+    pass(65)
+    assert.equal("the option `commands` of cron lacks work", kinds()[1].error)
+    assert.equal("ok", deploy(app(NONE, "", "fsm.commands.extra = print")))
+    assert.equal("ok", deploy(app(WORK)))
+    call("$failures.retry", { kind = "cron", all = true })
+    pass(60)
+    assert.same({ 2, {} }, { machine:state().runs, kinds() })
+  end)
+
+  it("lets a schedule wait for its time zone, and then catch up", function()
+    local zoned = app(WORK .. ', timezones = require "moonclave.timezones"')
+    start(zoned)
+    local schedule = { name = "a", cron = "* * * * *", command = "work", missed = "all" }
+    schedule.timezone = "Europe/Rome"
+    call("cron.set", schedule)
+    assert.equal("ok", deploy(app(WORK), true))
+    pass(125)
+    assert.equal("ok", deploy(zoned))
+    pass(10)
+    assert.same({ 2, {} }, { machine:state().runs, kinds() })
+  end)
+
+  it("keeps the leases that wait for on_end", function()
+    start(app(NONE, "on_end = 'work'", "function fsm.commands.work() error 'broken' end"))
+    call("leases.grant", { ttl_ms = 1 })
+    pass(5)
+    assert.equal("script_error", deploy(app(NONE)))
+    assert.equal("ok", deploy(app(NONE), true))
+    pass(60)
+    assert.matches("lacks the option `on_end`", kinds()[1].error)
+    assert.equal("ok", deploy(app(WORK)))
+    assert.equal("ok", deploy(app(NONE, "on_end = 'work'")))
+    pass(65)
+    assert.same({ 1, {} }, { machine:state().runs, kinds() })
+  end)
+end)
+
 describe("a timer that has failed", function()
   local ALL = { kind = "timer:run", all = true, limit = 500 }
   local function items()
