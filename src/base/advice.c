@@ -41,6 +41,12 @@ static const struct row {
      ENDLESS_LOOP "Leave a part of the work to later commands" OR_RAISE(migrate_steps_max)},
     {"", "a quarter of this node's memory",
      ". Hold fewer values at once, or give the node more memory"},
+    /* Filled and computed columns. */
+    {"", "has a fill, so it cannot be cleared",
+     ": write another value, or deploy the column without its fill"},
+    {"", "is computed, so it cannot be given another value", ": leave it out of the write"},
+    {"", "a computed column cannot use math.random", ": declare a fill instead"},
+    {"", "which is filled or computed itself", ": compute the value from other columns"},
     /* A new index on a large table. */
     {"the index ", " is not ready",
      ". Deploy the index or reference first, and the code that needs it when `moonclave health` "

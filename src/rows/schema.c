@@ -162,7 +162,9 @@ static void add_table(struct buffer *tables, struct slice name, struct slice dec
         column->former_names = elements_of(item, "renamed_from");
         column->cleared_by = elements_of(item, "cleared_by");
         table.dormant_count += column->name.size > 0 && column->name.data[0] == '_';
-        column->is_filled = mp_is_true(item, "fill");
+        column->is_computed = mp_is_true(item, "computed");
+        column->is_filled =
+            mp_is_true(item, "fill") || (column->is_computed && !mp_is_true(declared, "dormant"));
         column->fill_from = elements_of(item, "fill_from");
         table.has_fills |= column->is_filled;
         while (!slice_is(type, column->type->name))

@@ -37,7 +37,8 @@
  * "symbols" in the stored schema. An index of LEVEL_INDEXES has none until the next deploy.
  *
  * `fill` matters only to the machine (script/fsm/sql/fills.c). So does
- * "set_null", whose column is optional and has no `fill`.
+ * "set_null", whose column is optional and has no `fill`. From LEVEL_EXPLICIT on, a column may have
+ * "computed": true instead of `fill`, and "cleared_by" has no effect.
  *
  * `renamed_from` lists the former names of a table or a column. Among the tables of a schema, and
  * among the columns of a table, no name occurs twice, whether it is a present or a former one.
@@ -116,7 +117,9 @@ struct sql_table {
         struct slice name;
         struct mp_reader former_names, cleared_by, fill_from;
         const struct sql_type *type;
-        bool optional, is_filled;
+        bool optional;
+        bool is_filled; /* It has `fill` or `computed`, and its table is not dormant. */
+        bool is_computed;
         bool cascades;           /* The row is deleted with the row that it refers to. */
         bool sets_null;          /* Deleting the row that it refers to sets it to NULL. */
         struct slice references; /* the name of a table; empty: none */

@@ -5,6 +5,7 @@
 -- A column becomes dormant by a rename, so a SELECT of the app cannot confuse it with another
 -- column, and the rules of renames bring it back when a version declares it again.
 local declaration = require "moonclave.sandbox.declaration"
+local fills = require "moonclave.sandbox.fills"
 local indexes = require "moonclave.sandbox.indexes"
 local retired = require "moonclave.sandbox.retired"
 local schema = require "moonclave.sandbox.schema"
@@ -94,7 +95,7 @@ local function add_dormant_columns(name, declared, was, renamed, keeps)
   for i, column in ipairs(was.columns) do
     if is_declared[renamed.columns[i].name] then
       names[column.name] = renamed.columns[i].name
-    elseif is_dormant(column.name) or keeps(false) then
+    elseif is_dormant(column.name) or not column.computed and keeps(false) then
       reserve_names(column.name, column, by_name(was.columns), is_declared, name .. ".")
       if keeps(is_dormant(column.name)) then
         added[#added + 1] = dormant_column(name, column, was)
@@ -167,6 +168,7 @@ function M.stored_schema(change, level)
       if keeps(was.dormant) then stored[name] = dormant_table(was) end
     end
   end
+  fills.forget_inputs(stored, level)
   indexes.add_tokenizers(stored, level)
   schema.check_stored(stored)
   return stored

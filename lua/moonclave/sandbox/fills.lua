@@ -1,16 +1,19 @@
--- Checks the options `fill` and `fill_from` of columns, for schema.lua. The machine has replaced
--- each `fill` by a boolean, which says whether it was a function (src/script/fsm/sql/fills.c).
+-- Checks the options `fill`, `fill_from` and `computed` of columns, for schema.lua. The machine has
+-- replaced each `fill` and `computed` by a boolean, which says whether it was a function
+-- (src/script/fsm/sql/fills.c).
 local declaration = require "moonclave.sandbox.declaration"
 
 local fail = declaration.fail
 
 local M = {}
 
+local COMPUTED_LEVEL = 4
+
 local LEVEL = 3
 
 -- Returns the options of a column at a compatibility level, as a text for check_options.
 function M.column_options(level)
-  local own = (level or LEVEL) >= LEVEL and "fill, fill_from, " or ""
+  local own = (level or LEVEL) >= LEVEL and "fill, fill_from, computed, " or ""
   return ("type, default, %sreferences, on_delete and renamed_from"):format(own)
 end
 
@@ -19,17 +22,35 @@ local function inputs_of(place, list, declared, columns)
   for _, name in ipairs(inputs) do
     if type(declared[name]) == "table" and declared[name].fill then
       fail(place, ": the column `%s` has a fill itself, so it may have no value yet", name)
+    elseif type(declared[name]) == "table" and declared[name].computed then
+      fail(place, ": the column `%s` is computed, so it may have no value yet", name)
     end
   end
   return inputs
 end
 
+local function check_computed(place, options, level)
+  declaration.check_level(place .. ".computed", level or COMPUTED_LEVEL, COMPUTED_LEVEL)
+  if not options.computed then
+    fail(place, ".computed must be a function that gets a row, and returns the column's value")
+  end
+  for _, other in ipairs { "default", "fill", "fill_from" } do
+    if options[other] ~= nil then fail(place, " is computed, so it cannot have a %s", other) end
+  end
+  if options.on_delete == "set_null" then
+    fail(place, ' is computed, so it cannot have on_delete = "set_null"')
+  end
+end
+
 -- Adds the options of the table `declared` to `result`, which has its checked columns and key.
-function M.declare(place, declared, result)
+function M.declare(place, declared, result, level)
   local columns = declaration.by_name(result.columns)
   for _, column in ipairs(result.columns) do
     local options, at = declared.columns[column.name], place .. ".columns." .. column.name
-    if type(options) == "table" and (options.fill ~= nil or options.fill_from ~= nil) then
+    if type(options) == "table" and options.computed ~= nil then
+      check_computed(at, options, level)
+      column.computed = true
+    elseif type(options) == "table" and (options.fill ~= nil or options.fill_from ~= nil) then
       if not options.fill then
         fail(at, ".fill must be a function that gets a row, and returns the column's value")
       end
@@ -43,6 +64,31 @@ function M.declare(place, declared, result)
   end
   for _, name in ipairs(result.key) do
     if columns[name].fill then fail(place, ".key: the column `%s` cannot have a fill", name) end
+    if columns[name].computed then
+      fail(place, ".key: the column `%s` cannot be computed", name)
+    end
+  end
+end
+
+local WRITABLE = "the column %s cannot become computed, because that would overwrite the values "
+  .. "that commands have written: give the computed column another name"
+local UNCHECKED = "the computed column %s may not be current, because its table is dormant: first "
+  .. "deploy a version in which it is still computed"
+
+-- Notes a change of `computed` between `was`, a column of the table `old`, and `column`.
+function M.compare(path, old, was, column, note)
+  if was.computed == column.computed then return end
+  if column.computed then return note("rejected", WRITABLE, path) end
+  if old.dormant then return note("rejected", UNCHECKED, path) end
+  note("changes", "makes the computed column %s an ordinary one", path)
+end
+
+-- Removes `cleared_by` from a stored schema, unless the level still clears dormant values.
+function M.forget_inputs(tables, level)
+  for _, stored in pairs((level or COMPUTED_LEVEL) >= COMPUTED_LEVEL and tables or {}) do
+    for _, column in ipairs(stored.columns) do
+      column.cleared_by = nil
+    end
   end
 end
 

@@ -142,7 +142,7 @@ local function table_of(place, declared, level)
     end
   end
   local result = { columns = columns, key = key }
-  fills.declare(place, declared, result)
+  fills.declare(place, declared, result, level)
   indexes.declare(place, declared, result, level)
   if keep_ms ~= nil then
     keep_ms = math.type(keep_ms) and math.tointeger(keep_ms) or 0
@@ -302,6 +302,7 @@ local function renamed_table(old, old_name, names, table_names)
       type = column.type,
       optional = column.optional,
       fill = column.fill,
+      computed = column.computed,
       cleared_by = column.cleared_by,
       references = table_names[column.references] or column.references,
       on_delete = column.on_delete,
@@ -340,6 +341,7 @@ local function compare_columns(name, old, new, note)
     local returns = was
       and M.is_dormant_column(was.old_name)
       and not M.is_dormant_column(column.name)
+    if was then fills.compare(path, old, was, column, note) end
     if not was and (column.optional or column.default ~= nil) then
       note("adds", "the column %s", path)
     elseif not was then
@@ -361,7 +363,10 @@ local function compare_columns(name, old, new, note)
     elseif returns and was.optional and not column.optional then
       local text = 'rows written while the column %s was dormant lack it: declare it as "%s?"'
       note("rejected", text, path, column.type)
-    elseif was.type ~= column.type or was.optional and not column.optional and not was.fill then
+    elseif
+      was.type ~= column.type
+      or was.optional and not column.optional and not (was.fill or was.computed)
+    then
       note(
         "rejected",
         'the column %s cannot change from "%s" to "%s": add a column with another name',
@@ -382,7 +387,9 @@ local function compare_columns(name, old, new, note)
     end
   end
   for _, column in ipairs(old.columns) do
-    if not after[column.name] then
+    if not after[column.name] and column.computed then
+      note("changes", "discards the computed column %s.%s", name, column.name)
+    elseif not after[column.name] then
       note("drops", "the column %s.%s", name, own_name(column.name))
     end
   end
@@ -431,7 +438,8 @@ end
 
 -- `change` is { old schema, new schema, may_drop }. Returns true, or raises an error if the new
 -- schema may not replace the old.
-function M.admit(change)
+function M.admit(change, level)
+  fills.forget_inputs(change[1], level)
   local found = M.compare(change[1], change[2])
   if found.rejected[1] then fail("sql", ": %s", found.rejected[1]) end
   if found.drops[1] and not change[3] then

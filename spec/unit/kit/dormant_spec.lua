@@ -159,7 +159,7 @@ describe("a deploy with keep_data", function()
     assert.matches("items has no column '_dormant_size'", err.message)
   end)
 
-  it("fills a value again that was dormant first with its table, and then alone", function()
+  it("keeps a filled value that was dormant first with its table, and then alone", function()
     local prices = [[local columns = { id = "integer", euros = "integer" }
       fsm.sql.tables.prices = { key = { "id" }, columns = columns } ]]
     local cents = [[columns.cents =
@@ -171,7 +171,7 @@ describe("a deploy with keep_data", function()
     run [[ctx.sql.put("prices", { id = 1, euros = 2 }) return 1]]
     keep(prices .. cents)
     c:settle()
-    assert.same({ { cents = 200 } }, c:sql "SELECT cents FROM prices")
+    assert.same({ { cents = 100 } }, c:sql "SELECT cents FROM prices")
   end)
 
   it("does not let a dormant column make a SELECT of the app ambiguous", function()

@@ -137,15 +137,15 @@ describe("a one-off transaction", function()
     function() assert.equal(2, preview("ctx.publish('a', 'x') ctx.publish('a', '')").published) end
   )
 
-  it("shows the dormant values that it clears", function()
+  it("changes no dormant value with the inputs of its fill", function()
     local filled =
       'ref = "string", size = { type = "integer?", fill = function() return 2 end }'
     assert(c:deploy { ["fsm.lua"] = APP:gsub('ref = "string"', filled) })
     c:settle()
     assert(c:deploy(folder.path, { keep_data = true }))
     assert.same(
-      { change = "changed", path = { "orders", 1, "_dormant_size" }, before = 2 },
-      preview("ctx.sql.update('orders', { id = 1 }, { ref = 'B' })").rows.orders.first[1]
+      { "orders", 1, "ref" },
+      preview("ctx.sql.update('orders', { id = 1 }, { ref = 'B' })").rows.orders.first[1].path
     )
   end)
 

@@ -23,8 +23,8 @@ fsm.commands.run, fsm.queries.ask = run, run
 return fsm]]
 local DELETE = "sql.delete('users', { id = 1 }) "
 local UNIQUE = "keys.indexes = { free = { 'name', unique = true, where = { user = null } } } "
-local LABEL = [[keys.columns.label = { type = "string?", fill_from = { "user" },
-  fill = function(row) return row.user and "owned" or %s end } ]]
+local LABEL = [[keys.columns.label = { type = "string?",
+  computed = function(row) return row.user and "owned" or %s end } ]]
 
 describe("deleting the parent of rows with set_null", function()
   local c
@@ -118,13 +118,13 @@ describe("deleting the parent of rows with set_null", function()
     assert.equal("3", values("keys WHERE user NOT NULL", "id"))
   end)
 
-  it("computes the fills that read the column, and updates the search index", function()
+  it("updates the computed columns and the search index", function()
     start(LABEL:format "'free'" .. "keys.search = { 'label' }")
     run(DELETE)
     assert.equal("1 2", values("keys_search('free')", "id"))
   end)
 
-  it("keeps dormant values, except those that were filled from the column", function()
+  it("keeps dormant values, and a computed column follows when it returns", function()
     start(LABEL:format "'free'")
     deploy "keys.columns.name, keys.search = nil"
     run(DELETE)

@@ -1,4 +1,4 @@
--- Columns that declare a `fill`: writes, batches, failures, and the deploys that may follow.
+-- Columns that declare `fill` or `computed`: writes, batches, failures, and the deploys that may follow.
 local fsm = require "native.machine"
 local pack = require "moonclave.channel".pack
 
@@ -17,6 +17,11 @@ local function filled(body, options)
   return text:format(options or "", body)
 end
 
+local function computed(body) return (filled(body):gsub("fill =", "computed =")) end
+
+local COMPUTED = computed "return row.euros * 100"
+local ORDINARY = "t.columns.cents = 'integer?' "
+local UNIQUE = "t.indexes = { by_cents = { 'cents', unique = true } } "
 local CENTS = filled("return row.euros * 100", "fill_from = { 'euros' },")
 local REQUIRED = "t.columns.cents = 'integer' "
 
@@ -55,6 +60,26 @@ end
 
 local function failures(kind) return (select(2, machine:query("$failures", { kind = kind }))) end
 
+-- Works like try_deploy.
+local function try_rollback(text)
+  local rollback = { index = entry().index, keeps_data = true, is_rollback = true }
+  local code, why = machine:upgrade(app(text), rollback)
+  if code ~= "ok" then return why end
+end
+
+local function import(...)
+  local writes = {}
+  for i, row in ipairs { ... } do
+    writes[i] = { table = "t", row = row }
+  end
+  assert.equal("ok", (machine:apply_bytes(entry(), pack { ["$import"] = pack(writes) })))
+end
+
+local function complete(text)
+  deploy(text)
+  steps()
+end
+
 local function begin(settings, level)
   machine, index = fsm.new(settings, level), 0
   assert.equal("ok", machine:load(app "", {}, entry()))
@@ -73,19 +98,6 @@ describe("a column with a fill", function()
     steps()
     assert.same({}, machine:fills())
     assert.same({ 0, 100, 7, ROWS * 100 }, { missing(), cents(1), cents(900), cents(ROWS) })
-  end)
-
-  it("gets its value at once in every write of a command, also behind the cursor", function()
-    deploy(CENTS)
-    step()
-    run [[sql.put('t', { id = -1, euros = 1.0 }) sql.insert('t', { id = -2, euros = 2 })
-      sql.update('t', { id = 1000 }, { euros = 3 })
-      sql.update('t', { id = 3 }, { euros = 4, cents = null })]]
-    assert.same({ 100, 200, 300, 400 }, { cents(-1), cents(-2), cents(1000), cents(3) })
-    assert.matches("arithmetic on a nil value", run("sql.put('t', { id = 0 })").message)
-    assert.is_true(
-      run "pcall(sql.put, 't', { id = 0 }) sql.delete('t', { id = 1 }) return true"
-    )
   end)
 
   it("keeps the position and the age of each row", function()
@@ -152,7 +164,7 @@ describe("a column with a fill", function()
       run [[sql.update('t', { id = 2 }, { memo = 'x' })
       sql.put('t', { id = 2, euros = 2, memo = 'y' }) return sql.get('t', { id = 2 }).memo]]
     )
-    assert.matches("two", run("sql.update('t', { id = 1 }, { euros = 2 })").message)
+    assert.matches("two", run("sql.put('t', { id = 0, euros = 2 })").message)
   end)
 
   it("is retried by an operator, and continues with a corrected function", function()
@@ -198,7 +210,7 @@ describe("a column with a fill", function()
     ["a write"] = function()
       deploy(filled "return row.euros")
       steps()
-      run "sql.put('t', { id = 7 })"
+      run "sql.delete('t', { id = 7 }) sql.put('t', { id = 7 })"
     end,
     ["an operator"] = function()
       deploy(filled "assert(row.id ~= 7) return 1")
@@ -219,6 +231,319 @@ describe("a column with a fill", function()
       assert.equal(0, missing())
     end)
   end
+
+  it("cannot lose an input to dormancy either, until it has finished", function()
+    deploy(CENTS)
+    local without = app "t.columns.cents, t.columns.euros = 'integer?', nil"
+    local _, why = machine:upgrade(without, { index = entry().index, keeps_data = true })
+    assert.matches("needs the column euros", why)
+  end)
+
+  it("can be rolled back in the middle if the column is older than its input", function()
+    local first = "t.columns.cents = 'integer?' "
+    deploy(first)
+    deploy(filled "return row.rate" .. "t.columns.rate = { type = 'integer', default = 3 }")
+    step()
+    local rollback = { index = entry().index, keeps_data = true, is_rollback = true }
+    assert.equal("ok", machine:upgrade(app(first), rollback))
+    assert.same({ 3, {} }, { cents(1), machine:fills() })
+  end)
+
+  it("keeps its cursor when its table and its column are renamed", function()
+    deploy(CENTS)
+    step()
+    deploy(CENTS .. [[t.renamed_from, t.columns.cents.renamed_from = 't', 'cents'
+      t.columns.price, t.columns.cents, fsm.sql.tables = t.columns.cents, nil, { u = t }]])
+    step()
+    assert.same({ ["u.price"] = { checked_rows = 1000 } }, machine:fills())
+  end)
+
+  it("gives the same state and rows if its batches are interrupted and repeated", function()
+    local function play(limits)
+      begin()
+      deploy(filled "assert(row.id ~= 700) return math.random(1000)")
+      if limits then machine:set_run_limits(limits) end
+      steps()
+      return { machine:hash(), cents(699) }
+    end
+    assert.same(play(), play(5000))
+    assert.is_true(machine:set_run_limits(0) >= 2)
+  end)
+
+  it("works in the table of a module", function()
+    local module = [[fsm.use("m", {
+      sql = { tables = { t = { key = { "id" }, columns = { id = "integer", %s } } } },
+      commands = {
+        put = function(_, id, ctx) ctx.sql.put("t", { id = id }) end,
+        get = function(_, id, ctx) return ctx.sql.get("t", { id = id }).twice end,
+      },
+    })]]
+    deploy(module:format "")
+    call("m.put", 4)
+    deploy(module:format "twice = { type = 'integer?', fill = function() return 8 end }")
+    step()
+    assert.equal(8, call("m.get", 4))
+  end)
+
+  it("is rejected with a clear error if its declaration is wrong", function()
+    for text, why in pairs {
+      ["t.columns.a = { type = 'integer?', fill = 1 }"] = "a.fill must be a function",
+      ["t.columns.a = { type = 'integer?', fill = true }"] = "a.fill must be a function",
+      ["t.columns.a = { type = 'integer?', fill_from = { 'id' } }"] = "a.fill must be a function",
+      ["t.columns.a = { type = 'integer', default = 1, fill = type }"] = "a default and a fill",
+      ["t.columns.a = { type = 'integer', fill = type }"] = "existing rows have no value",
+      ["t.columns.id = { type = 'integer', fill = type }"] = "`id` cannot have a fill",
+      ["t.columns.a = { type = 'integer?', computed = 1 }"] = "a.computed must be a function",
+      [filled("", "computed = type,")] = "is computed, so it cannot have a fill",
+      ["t.columns.id = { type = 'integer', computed = type }"] = "`id` cannot be computed",
+      [filled("", "fill_from = { 'x' },")] = "has no column `x`",
+      [filled("", "fill_from = { 'cents' },")] = "`cents` has a fill itself",
+      ["local n = 0 " .. filled "n = n + 1 return n"] = "'n'",
+    } do
+      assert.matches(why, try_deploy(text), 1, true)
+    end
+  end)
+end)
+
+describe("a fill", function()
+  before_each(function() begin() end)
+
+  it("keeps a value when its input changes, and when a put names or omits it", function()
+    complete(CENTS)
+    run [[sql.update('t', { id = 1 }, { euros = 9 }) sql.put('t', { id = 2, euros = 9, cents = 200 })
+      sql.put('t', { id = 3, euros = 9 }) sql.update('t', { id = 4 }, { euros = null })
+      sql.insert('t', { id = 0, euros = 9, cents = null })]]
+    assert.same(
+      { 100, 200, 300, 400, 900 },
+      { cents(1), cents(2), cents(3), cents(4), cents(0) }
+    )
+  end)
+
+  it("uses the row as it was if a write comes before the pass", function()
+    deploy(CENTS)
+    run "sql.update('t', { id = 1 }, { euros = 9 })"
+    step()
+    run "sql.put('t', { id = 900 })"
+    import { id = 901, euros = 9 }
+    steps()
+    assert.same({ 100, 90000, 90100 }, { cents(1), cents(900), cents(901) })
+  end)
+
+  it("rejects a write that clears the column", function()
+    deploy(CENTS)
+    step()
+    for _, code in ipairs {
+      "sql.update('t', { id = 1 }, { cents = null })",
+      "sql.update('t', { id = 900 }, { id = 900, cents = null })",
+      "sql.put('t', { id = 1, euros = 1, cents = null })",
+    } do
+      assert.matches("t.cents has a fill, so it cannot be cleared", run(code).message)
+    end
+  end)
+
+  it("does not return to a row for which it gave nil, after a write or an import", function()
+    complete(filled "return row.euros > 1 and row.euros or nil")
+    run "sql.update('t', { id = 1 }, { euros = 9 })"
+    import({ id = 0, euros = 5 }, { id = 2, euros = 9 }, { id = -1 })
+    steps()
+    assert.same({ id = -1 }, failures("fill:t.cents").items[1].arguments)
+    run "sql.update('t', { id = -1 }, { euros = 4 })"
+    steps()
+    assert.same({ 1, 4, 5, 2 }, { missing(), cents(-1), cents(0), cents(2) })
+  end)
+
+  it("leaves dormant values alone, and fills only the newer rows when it returns", function()
+    complete(CENTS)
+    assert.is_nil(try_rollback "")
+    run "sql.put('t', { id = 1, euros = 9 }) sql.put('t', { id = 0, euros = 9 })"
+    complete(filled "return row.euros")
+    assert.same({ 100, 9 }, { cents(1), cents(0) })
+  end)
+
+  for name, count in pairs { finished = 3, unfinished = 1 } do
+    it(
+      ("that was %s does not replace a cleared value after a rollback"):format(name),
+      function()
+        deploy(CENTS)
+        for _ = 1, count do
+          step()
+        end
+        complete(ORDINARY)
+        run "sql.update('t', { id = 1 }, { cents = null })"
+        assert.is_nil(try_rollback(CENTS))
+        steps()
+        assert.equal(1, missing())
+        assert.matches("cannot become required", try_deploy(REQUIRED))
+      end
+    )
+  end
+end)
+
+describe("a computed column", function()
+  before_each(function()
+    begin()
+    complete(COMPUTED)
+  end)
+
+  it("follows a write that omits it, or gives the stored or the new value", function()
+    run [[sql.update('t', { id = 1 }, { euros = 9 }) sql.put('t', { id = 2, euros = 8 })
+      sql.put('t', { id = 3, euros = 7, cents = 300 }) sql.put('t', { id = 4, euros = 6, cents = 600.0 })]]
+    assert.same({ 900, 800, 700, 600 }, { cents(1), cents(2), cents(3), cents(4) })
+  end)
+
+  it("rejects any other value", function()
+    for _, code in ipairs {
+      "sql.update('t', { id = 1 }, { cents = 7 })",
+      "sql.update('t', { id = 1 }, { cents = null })",
+      "sql.put('t', { id = 1, euros = 1, cents = null })",
+      "sql.insert('t', { id = 0, euros = 1, cents = 7 })",
+    } do
+      assert.matches("t.cents is computed", run(code).message)
+    end
+  end)
+
+  it("ignores the values of an import, which a failing row does not stop", function()
+    import({ id = 1, euros = 9, cents = 7 }, { id = 2, cents = 7 })
+    steps()
+    assert.same({ 900, 1, 1 }, { cents(1), missing(), failures("fill:t.cents").count })
+  end)
+
+  it("follows a corrected helper, and writes only the rows that differ", function()
+    local text = "local function f(n) return n == 2 and %d or n * 100 end "
+      .. computed "return f(row.euros)"
+    complete(text:format(5))
+    deploy(text:format(6))
+    step()
+    assert.equal(1, #machine:changes(index))
+    assert.equal(6, cents(2))
+    assert.is_nil(try_rollback(text:format(5)))
+    steps()
+    assert.equal(5, cents(2))
+  end)
+
+  it(
+    "keeps and lists the rows for which a new function fails, and corrects the others",
+    function()
+      complete(computed "assert(row.euros ~= 2 and row.euros ~= 700) return row.euros")
+      assert.same({ 200, 3, 70000, ROWS }, { cents(2), cents(3), cents(700), cents(ROWS) })
+      assert.is_true(run "sql.update('t', { id = 2 }, { memo = 'x' }) return true")
+      for _, id in ipairs { 2, 700 } do
+        assert.same({ id = id }, failures("fill:t.cents").items[1].arguments)
+        assert.matches("until all its rows are current", try_deploy(ORDINARY))
+        run(("sql.update('t', { id = %d }, { euros = 1 })"):format(id))
+        steps()
+      end
+      deploy(REQUIRED)
+    end
+  )
+
+  it("may be required, and deployed again during a check", function()
+    deploy((COMPUTED:gsub("%?", "")))
+    complete((computed("return row.euros"):gsub("%?", "")))
+    assert.equal(ROWS, cents(ROWS))
+  end)
+
+  it("cannot use math.random", function()
+    deploy(computed "return math.random(9)")
+    assert.matches("cannot use math.random", run("sql.put('t', { id = 0 })").message)
+  end)
+
+  it("is discarded by a rollback, and computed again when it returns", function()
+    assert.is_nil(try_rollback "")
+    assert.is_nil(machine:dormant())
+    deploy(computed "return row.euros")
+    assert.equal(ROWS, missing())
+    steps()
+    assert.equal(ROWS, cents(ROWS))
+  end)
+
+  it("is computed again when its dormant table returns", function()
+    assert.is_nil(try_rollback "fsm.sql = nil")
+    steps()
+    assert.matches("still computed", try_deploy(ORDINARY))
+    complete(computed "return row.euros")
+    assert.equal(ROWS, cents(ROWS))
+  end)
+
+  for name, text in pairs { ["an ordinary column"] = ORDINARY, ["a fill"] = CENTS } do
+    it("can become " .. name .. ", but never computed again", function()
+      deploy(text)
+      assert.matches("cannot become computed", try_deploy(COMPUTED))
+      assert.matches("cannot become computed", try_rollback(COMPUTED))
+      assert.is_nil(try_rollback "")
+      assert.matches("cannot become computed", try_deploy(COMPUTED))
+    end)
+  end
+
+  it("leaves its index ready while it is checked", function()
+    complete(COMPUTED .. UNIQUE)
+    deploy(COMPUTED .. UNIQUE)
+    assert.is_true(
+      run "sql.put('t', { id = 0, euros = 0 }) return not sql.get('t.by_cents', { cents = 1 })"
+    )
+  end)
+
+  it("needs level 4", function()
+    begin(nil, 3)
+    assert.matches("computed needs level 4", try_deploy(COMPUTED))
+  end)
+end)
+
+for kind, text in pairs { fill = CENTS, ["computed column"] = COMPUTED } do
+  describe("a unique index during the first pass of a " .. kind, function()
+    local REGISTER = "sql.insert('t', { id = 0, euros = 900 })"
+    before_each(function() begin() end)
+
+    it("refuses a miss, a range and a new value, but allows other reads and writes", function()
+      for _ = 1, 2 do
+        deploy(text .. UNIQUE)
+        step()
+      end
+      for _, code in ipairs {
+        "sql.get('t.by_cents', { cents = 90000 })",
+        "sql.range('t.by_cents', 'all')",
+        REGISTER,
+      } do
+        assert.equal("index_not_ready", run(code .. " return {}").code)
+      end
+      assert.equal(
+        1,
+        run [[sql.put('t', { id = 1, euros = 1 }) sql.update('t', { id = 900 }, { memo = 'x' })
+        return sql.get('t.by_cents', { cents = 100 }).id]]
+      )
+      steps()
+      assert.equal("duplicate", run(REGISTER).code)
+    end)
+
+    it("lets a command correct the duplicate at which the pass has stopped", function()
+      run(REGISTER)
+      complete(text .. UNIQUE)
+      assert.equal(
+        "index_not_ready",
+        run("sql.put('t', { id = -1, euros = -1 }) return {}").code
+      )
+      run "sql.update('t', { id = 900 }, { euros = -1 })"
+      steps()
+      assert.same({ -100, {} }, { cents(900), machine:fills() })
+    end)
+  end)
+end
+
+describe("at level 3, a column with a fill", function()
+  before_each(function() begin(nil, 3) end)
+
+  it("gets its value at once in every write of a command, also behind the cursor", function()
+    deploy(CENTS)
+    step()
+    run [[sql.put('t', { id = -1, euros = 1.0 }) sql.insert('t', { id = -2, euros = 2 })
+      sql.update('t', { id = 1000 }, { euros = 3 })
+      sql.update('t', { id = 3 }, { euros = 4, cents = null })]]
+    assert.same({ 100, 200, 300, 400 }, { cents(-1), cents(-2), cents(1000), cents(3) })
+    assert.matches("arithmetic on a nil value", run("sql.put('t', { id = 0 })").message)
+    assert.is_true(
+      run "pcall(sql.put, 't', { id = 0 }) sql.delete('t', { id = 1 }) return true"
+    )
+  end)
 
   for _, inputs in ipairs { "fill_from = { 'euros' },", "" } do
     it("has no stale or missing value after a rollback in the middle: " .. inputs, function()
@@ -243,23 +568,6 @@ describe("a column with a fill", function()
       )
     end)
   end
-
-  it("cannot lose an input to dormancy either, until it has finished", function()
-    deploy(CENTS)
-    local without = app "t.columns.cents, t.columns.euros = 'integer?', nil"
-    local _, why = machine:upgrade(without, { index = entry().index, keeps_data = true })
-    assert.matches("needs the column euros", why)
-  end)
-
-  it("can be rolled back in the middle if the column is older than its input", function()
-    local first = "t.columns.cents = 'integer?' "
-    deploy(first)
-    deploy(filled "return row.rate" .. "t.columns.rate = { type = 'integer', default = 3 }")
-    step()
-    local rollback = { index = entry().index, keeps_data = true, is_rollback = true }
-    assert.equal("ok", machine:upgrade(app(first), rollback))
-    assert.same({ 3, {} }, { cents(1), machine:fills() })
-  end)
 
   for old, new in pairs { memo = "'memo', 'cents'", euros = "'cents'" } do
     it(("must finish before unique(%s) replaces unique(%s)"):format(new, old), function()
@@ -315,63 +623,11 @@ describe("a column with a fill", function()
       run "sql.put('t', { id = 1 }) return sql.get('t', { id = 1 })"
     )
   end)
-
-  it("keeps its cursor when its table and its column are renamed", function()
-    deploy(CENTS)
-    step()
-    deploy(CENTS .. [[t.renamed_from, t.columns.cents.renamed_from = 't', 'cents'
-      t.columns.price, t.columns.cents, fsm.sql.tables = t.columns.cents, nil, { u = t }]])
-    step()
-    assert.same({ ["u.price"] = { checked_rows = 1000 } }, machine:fills())
-  end)
-
-  it("gives the same state and rows if its batches are interrupted and repeated", function()
-    local function play(limits)
-      begin()
-      deploy(filled "assert(row.id ~= 700) return math.random(1000)")
-      if limits then machine:set_run_limits(limits) end
-      steps()
-      return { machine:hash(), cents(699) }
-    end
-    assert.same(play(), play(5000))
-    assert.is_true(machine:set_run_limits(0) >= 2)
-  end)
-
-  it("works in the table of a module", function()
-    local module = [[fsm.use("m", {
-      sql = { tables = { t = { key = { "id" }, columns = { id = "integer", %s } } } },
-      commands = {
-        put = function(_, id, ctx) ctx.sql.put("t", { id = id }) end,
-        get = function(_, id, ctx) return ctx.sql.get("t", { id = id }).twice end,
-      },
-    })]]
-    deploy(module:format "")
-    call("m.put", 4)
-    deploy(module:format "twice = { type = 'integer?', fill = function() return 8 end }")
-    step()
-    assert.equal(8, call("m.get", 4))
-  end)
-
-  it("is rejected with a clear error if its declaration is wrong", function()
-    for text, why in pairs {
-      ["t.columns.a = { type = 'integer?', fill = 1 }"] = "a.fill must be a function",
-      ["t.columns.a = { type = 'integer?', fill = true }"] = "a.fill must be a function",
-      ["t.columns.a = { type = 'integer?', fill_from = { 'id' } }"] = "a.fill must be a function",
-      ["t.columns.a = { type = 'integer', default = 1, fill = type }"] = "a default and a fill",
-      ["t.columns.a = { type = 'integer', fill = type }"] = "existing rows have no value",
-      ["t.columns.id = { type = 'integer', fill = type }"] = "`id` cannot have a fill",
-      [filled("", "fill_from = { 'x' },")] = "has no column `x`",
-      [filled("", "fill_from = { 'cents' },")] = "`cents` has a fill itself",
-      ["local n = 0 " .. filled "n = n + 1 return n"] = "'n'",
-    } do
-      assert.matches(why, try_deploy(text), 1, true)
-    end
-  end)
 end)
 
-describe("a filled column", function()
+describe("at level 3, a filled column", function()
   before_each(function()
-    begin()
+    begin(nil, 3)
     deploy(CENTS)
     steps()
   end)

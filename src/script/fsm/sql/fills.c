@@ -1,12 +1,18 @@
 /*
- * Declared backfills: a column's `fill` computes its missing values from the rest of the row.
+ * Columns whose values come from a function of the rest of the row. A `fill` gives a row its first
+ * value, and a `computed` column follows its function. Both are called filled columns here.
  *
- * A new row that lacks the column gets the value at once. So one pass over the keys that existed at
- * the deploy completes the column. The leader proposes its batches like the steps of builds.c. An
- * import must not stop halfway at the app's code, so its rows begin another pass instead.
+ * A new row gets its values at once. So one pass over the keys that existed at the deploy completes
+ * a column. The leader proposes its batches like the steps of builds.c. Any deploy may have changed
+ * a function through a helper, so each begins a *check* of the computed columns: another pass,
+ * which writes the rows that differ. Only a first pass makes the column's indexes incomplete.
  *
  *   RUNNING <-> FAILED     at a row, until that row, the function or an operator lets it continue
  *           --> ENDED
+ *           <-> PAUSED     from a deploy that removes the `fill` until the rollback of that deploy
+ *
+ * One bad row must not keep a correction from the others. So the pass of a computed column first
+ * skips the rows that fail, and then returns to the first of them.
  *
  * A batch keeps the `_index` and `_number` of each row, on which keep_ms and feeds depend.
  *
@@ -21,6 +27,7 @@
 #include "script/fsm/core/system_root.h"
 #include "script/fsm/core/transaction.h"
 #include "script/values.h"
+#include "state/readers.h"
 
 #include <assert.h>
 #include <stdio.h>
@@ -32,7 +39,7 @@
 #define PAGE_ROWS   256
 #define NAME_LENGTH (2 * ROWS_NAME_MAX) /* of a fill, with the final zero */
 
-enum stage { RUNNING, FAILED, ENDED }; /* These numbers are stored. */
+enum stage { RUNNING, FAILED, ENDED, PAUSED }; /* These numbers are stored. */
 
 struct fill {
     const struct sql_table *table;
@@ -51,6 +58,11 @@ struct pass {
     struct slice low, high;
     struct slice gap; /* the key of the first row that was left without a value, or empty */
     struct slice error;
+    /* These need LEVEL_EXPLICIT, and are stored only if one of them is set. */
+    bool is_check;
+    bool has_returned;    /* It has gone back to the rows that it had skipped. */
+    bool may_have_gaps;   /* Commands have written the column while it had no fill. */
+    struct slice skipped; /* the key of the first row that it has skipped, or empty */
 };
 
 /* ---- fills and their inputs ---- */
@@ -58,6 +70,11 @@ struct pass {
 static const struct sql_column *column_of(struct fill fill)
 {
     return &fill.table->columns[fill.column];
+}
+
+static bool is_explicit(const struct fsm *fsm)
+{
+    return fsm->settings.level >= LEVEL_EXPLICIT;
 }
 
 /* Moves *fill, which begins as zeros, to the next filled column. */
@@ -127,6 +144,11 @@ static struct pass decode(struct slice bytes)
                           mp_read_string(&in, &pass.low) && mp_read_string(&in, &pass.high) &&
                           mp_read_string(&in, &pass.gap) && mp_read_string(&in, &pass.error);
     assert(is_whole);
+    if (mp_at_end(&in)) return pass;
+    const bool has_rest =
+        mp_read_boolean(&in, &pass.is_check) && mp_read_boolean(&in, &pass.has_returned) &&
+        mp_read_boolean(&in, &pass.may_have_gaps) && mp_read_string(&in, &pass.skipped);
+    assert(has_rest);
     return pass;
 }
 
@@ -145,7 +167,8 @@ static void put(struct state *state, struct state_table *passes, struct fill fil
 {
     struct buffer bytes = {0};
     char name[NAME_LENGTH];
-    if (pass.stage == ENDED) pass = (struct pass){.stage = ENDED, .gap = pass.gap};
+    if (pass.stage == ENDED)
+        pass = (struct pass){.stage = ENDED, .gap = pass.gap, .may_have_gaps = pass.may_have_gaps};
     mp_write_u64(&bytes, pass.stage);
     mp_write_u64(&bytes, pass.touched);
     mp_write_u64(&bytes, pass.checked);
@@ -156,7 +179,13 @@ static void put(struct state *state, struct state_table *passes, struct fill fil
     mp_write_string(&bytes, pass.high);
     mp_write_string(&bytes, pass.gap);
     mp_write_string(&bytes, pass.error);
-    const bool is_complete = pass.stage == ENDED && pass.gap.size == 0;
+    if (pass.is_check || pass.has_returned || pass.may_have_gaps || pass.skipped.size > 0) {
+        mp_write_boolean(&bytes, pass.is_check);
+        mp_write_boolean(&bytes, pass.has_returned);
+        mp_write_boolean(&bytes, pass.may_have_gaps);
+        mp_write_string(&bytes, pass.skipped);
+    }
+    const bool is_complete = pass.stage == ENDED && pass.gap.size == 0 && !pass.may_have_gaps;
     state_put(state, passes, state_key_text(name_of(fill, name)),
               is_complete ? state_nil() : state_string(buffer_slice(&bytes)));
     buffer_deinit(&bytes);
@@ -172,6 +201,11 @@ static void save(struct fsm *fsm, struct fill fill, struct pass pass)
     struct state_table *passes = system_root_table(fsm, PART_FILLS);
     put(fsm->state, passes, fill, pass);
     if (state_count(passes) == 0) system_root_remove(fsm, PART_FILLS);
+}
+
+static bool is_first(struct pass pass)
+{
+    return pass.stage != ENDED && !pass.is_check;
 }
 
 /* Makes a key or a bound from its stored form, and returns it. */
@@ -212,7 +246,7 @@ static bool copy_table(lua_State *L)
 
 /* Replaces the value on top by a copy without the functions at the end of `path`, in which "*"
  * stands for any name. Puts them into the table at `functions`, under the names that have matched,
- * which so far are `prefix`. */
+ * which so far are `prefix`. The last name of the path also stands for "computed". */
 static void strip(lua_State *L, const char *const *path, const char *prefix, int functions)
 {
     luaL_checkstack(L, 8, NULL);
@@ -232,7 +266,8 @@ static void strip(lua_State *L, const char *const *path, const char *prefix, int
         if (lua_type(L, -2) != LUA_TSTRING) continue;
         const struct slice key = value_text(L, -2);
         char name[1 + NAME_LENGTH];
-        if (is_any ? key.size >= ROWS_NAME_MAX : !slice_is(key, *path)) continue;
+        const bool is_named = slice_is(key, *path) || (!path[1] && slice_is(key, "computed"));
+        if (is_any ? key.size >= ROWS_NAME_MAX : !is_named) continue;
         if (is_any) snprintf(name, sizeof name, "%s.%.*s", prefix, SLICE_PRINTF(key));
         strip(L, path + 1, is_any ? name : prefix, functions);
         lua_pushvalue(L, copy + 1);
@@ -273,9 +308,15 @@ static int check_missing_input(lua_State *L)
     const uint32_t position = rows_find_column(fill.table, value_text(L, 2));
     if (position == fill.column || (is_declared(fill.table, position) && is_input(fill, position)))
         return 0;
+    const bool is_known = is_declared(fill.table, position);
+    if (column_of(fill)->is_computed || (is_known && fill.table->columns[position].is_computed))
+        return luaL_error(L, "the function of %s reads row.%s, %s", name_of(fill, name),
+                          value_push_text(L, utf8_for_message(value_text(L, 2), ROWS_NAME_MAX)),
+                          is_known ? "which is filled or computed itself"
+                                   : "but the table has no such column");
     return luaL_error(L, "the fill of %s reads row.%s, %s", name_of(fill, name),
                       value_push_text(L, utf8_for_message(value_text(L, 2), ROWS_NAME_MAX)),
-                      !is_declared(fill.table, position) ? "but the table has no such column"
+                      !is_known ? "but the table has no such column"
                       : fill.table->columns[position].is_filled
                           ? "which has a fill too: compute the value from other columns"
                           : "so add that column to its fill_from");
@@ -320,13 +361,18 @@ static bool call_function(lua_State *L, struct fill fill, struct slice row, int 
 {
     struct fsm *fsm = fsm_of(L);
     const enum fsm_mode mode = fsm->mode;
+    const struct random random = fsm->random;
     lua_pushvalue(L, function);
     push_inputs(L, fill, row, function + 1);
     fsm->mode = FSM_QUERY;
     const int status = lua_pcall(L, 1, 1, 0);
     fsm->mode = mode;
     budget_rethrow(L, status);
-    return status == LUA_OK;
+    if (!column_of(fill)->is_computed || memcmp(&random, &fsm->random, sizeof random) == 0)
+        return status == LUA_OK;
+    lua_pop(L, 1);
+    lua_pushliteral(L, "a computed column cannot use math.random");
+    return false;
 }
 
 /* Returns the result on top of the stack, from which it borrows. Any other type becomes nil. */
@@ -342,19 +388,49 @@ static struct mp_item result_of(lua_State *L)
     return (struct mp_item){.type = MP_NIL};
 }
 
+static bool returned_nil(lua_State *L)
+{
+    return lua_isnil(L, -1) || value_is_null(L, -1);
+}
+
 /* Works like call_function, but raises the error, and returns the result. */
 static struct mp_item compute(lua_State *L, struct fill fill, struct slice row, int function)
 {
     char name[NAME_LENGTH];
     if (!call_function(L, fill, row, function)) lua_error(L);
     const struct mp_item value = result_of(L);
-    if (value.type == MP_NIL && !lua_isnil(L, -1) && !value_is_null(L, -1))
-        luaL_error(L, "the fill of %s must return %s, but it returned a %s", name_of(fill, name),
-                   column_of(fill)->type->wanted, luaL_typename(L, -1));
+    if (value.type == MP_NIL && !returned_nil(L))
+        luaL_error(L,
+                   column_of(fill)->is_computed
+                       ? "the function of %s must return %s, but it returned a %s"
+                       : "the fill of %s must return %s, but it returned a %s",
+                   name_of(fill, name), column_of(fill)->type->wanted, luaL_typename(L, -1));
     return value;
 }
 
-/* ---- writes ---- */
+/* Works like compute, but returns false if the function fails, or its result does not fit. */
+static bool try_compute(lua_State *L, struct fill fill, struct slice row, int function,
+                        struct mp_item *value)
+{
+    struct buffer *bytes = &fsm_of(L)->sql->temporary[0];
+    if (!call_function(L, fill, row, function)) return false;
+    *value = result_of(L);
+    if (returned_nil(L)) return column_of(fill)->optional;
+    buffer_clear(bytes);
+    return column_of(fill)->type->write(bytes, *value);
+}
+
+/* Pushes the function and its model, and returns the function's position for call_function. */
+static int prepare_call(lua_State *L, struct fill fill)
+{
+    luaL_checkstack(L, LUA_MINSTACK, NULL);
+    budget_charge(L, 4 * FSM_ITEM_STEPS);
+    push_function(L, fill);
+    push_model(L, fill);
+    return lua_gettop(L) - 1;
+}
+
+/* ---- rows and values ---- */
 
 /* Returns a copy that the stack keeps. A string could exceed value_bytes_max. */
 static struct slice push_copy(lua_State *L, struct slice bytes)
@@ -379,11 +455,18 @@ static void note_gap(struct fsm *fsm, struct fill fill, struct slice row)
     save(fsm, fill, pass);
 }
 
-static void begin_pass_again(struct fsm *fsm, struct fill fill)
+/* Returns true if the column stores both values alike. Raises an error if one does not fit. */
+static bool is_same(lua_State *L, const struct sql_column *column, struct mp_item a,
+                    struct mp_item b)
 {
-    const struct pass pass = pass_of(fsm, fill);
-    if (pass.stage != RUNNING || pass.high.size > 0)
-        save(fsm, fill, (struct pass){.stage = RUNNING});
+    struct buffer *bytes = &fsm_of(L)->sql->temporary[0];
+    if (a.type == MP_NIL || b.type == MP_NIL) return a.type == b.type;
+    buffer_clear(bytes);
+    rows_write_value(L, bytes, 0, column, a);
+    const size_t size = bytes->size;
+    rows_write_value(L, bytes, 0, column, b);
+    budget_charge_bytes(L, bytes->size);
+    return slice_equal(slice_of(bytes->data, size), buffer_from(bytes, size));
 }
 
 /* Returns the bytes of a column in a row. */
@@ -404,6 +487,15 @@ static bool has_new_input(lua_State *L, struct fill fill, struct slice row, stru
         at++;
     budget_charge(L, at * fill.table->column_count);
     return at < fill.table->column_count;
+}
+
+/* ---- writes below LEVEL_EXPLICIT, where a fill follows its inputs ---- */
+
+static void begin_pass_again(struct fsm *fsm, struct fill fill)
+{
+    const struct pass pass = pass_of(fsm, fill);
+    if (pass.stage != RUNNING || pass.high.size > 0)
+        save(fsm, fill, (struct pass){.stage = RUNNING});
 }
 
 /* Returns false if the function gives the same result for both rows, or fails for both. The stored
@@ -429,28 +521,15 @@ static bool is_outdated(lua_State *L, struct fill fill, struct slice row, struct
                  : has_new_result(L, fill, row, old, function);
 }
 
-/* The functions get the values as the columns store them, with their defaults. They may overwrite
- * the buffers from which the caller has borrowed. */
-void fills_complete(lua_State *L, const struct sql_table *table, struct mp_item *values,
-                    const bool *is_set, struct slice *old)
+static void follow_inputs(lua_State *L, const struct sql_table *table, struct mp_item *values,
+                          const bool *is_set, struct slice row, struct slice replaced)
 {
     struct fsm *fsm = fsm_of(L);
-    struct buffer *bytes = &fsm->sql->temporary[0];
+    if (is_set && is_set[table->key[0]]) is_set = NULL; /* The script has passed a whole row. */
     /* The write may leave a filled column as it is: with a value, or without one during a pass. */
     bool needs_old = system_root_table(fsm, PART_FILLS) != NULL;
-    buffer_clear(bytes);
-    mp_write_u64(bytes, 0); /* `_index` */
-    mp_write_u64(bytes, 0); /* `_number` */
-    for (uint32_t i = 0; i < table->column_count; i++) {
+    for (uint32_t i = 0; i < table->column_count; i++)
         needs_old |= table->columns[i].is_filled && values[i].type != MP_NIL;
-        if (lacks_value(table, values, i))
-            mp_write_nil(bytes);
-        else
-            rows_write_value(L, bytes, 0, &table->columns[i], values[i]);
-    }
-    const struct slice row = push_copy(L, buffer_slice(bytes));
-    struct slice replaced = *old = push_copy(L, *old);
-    row_values(table, row, values);
     if (needs_old && replaced.size == 0 && fsm->purpose != FSM_IMPORT)
         replaced = push_copy(L, rows_read_row_of(L, table, values));
     for (struct fill fill = {table, 0}; fill.column < table->column_count; fill.column++) {
@@ -460,11 +539,7 @@ void fills_complete(lua_State *L, const struct sql_table *table, struct mp_item 
             begin_pass_again(fsm, fill);
             continue;
         }
-        luaL_checkstack(L, LUA_MINSTACK, NULL);
-        budget_charge(L, 4 * FSM_ITEM_STEPS);
-        push_function(L, fill);
-        push_model(L, fill);
-        const int function = lua_gettop(L) - 1;
+        const int function = prepare_call(L, fill);
         const bool is_untouched =
             replaced.size > 0 && fsm->purpose != FSM_IMPORT && !(is_set && is_set[fill.column]) &&
             slice_equal(bytes_of(row, fill.column), bytes_of(replaced, fill.column));
@@ -474,43 +549,319 @@ void fills_complete(lua_State *L, const struct sql_table *table, struct mp_item 
     }
 }
 
+/* ---- writes ---- */
+
+/* The Lua stack keeps its slices and strings. */
+struct write {
+    const struct sql_table *table;
+    struct slice key;      /* without the table's name */
+    struct slice row, old; /* `old` is the row that it replaces, or empty */
+    struct mp_item *values, *old_values;
+    const bool *is_set;
+};
+
+static bool is_ahead(struct pass pass, struct slice key)
+{
+    return pass.stage != ENDED && (pass.high.size == 0 || key_is_between(key, pass.low, pass.high));
+}
+
+static bool has_failed_at(struct pass pass, struct slice key)
+{
+    return pass.stage == FAILED && slice_equal(pass.low, key);
+}
+
+/* Makes the column's pass visit this key, and as few others as possible. */
+static void extend_pass(struct fsm *fsm, struct fill fill, struct slice key)
+{
+    struct buffer *above = &fsm->sql->temporary[0];
+    struct pass pass = pass_of(fsm, fill);
+    if (is_ahead(pass, key)) return;
+    key_set(above, key);
+    buffer_append_byte(above, KEY_ABOVE);
+    if (pass.stage == ENDED || slice_compare(key, pass.low) < 0) pass.low = key;
+    if (slice_compare(key, pass.high) >= 0) pass.high = buffer_slice(above);
+    pass.is_check = !is_first(pass);
+    pass.stage = RUNNING;
+    save(fsm, fill, pass);
+}
+
+static void set_result(lua_State *L, struct write *write, struct fill fill, struct mp_item value)
+{
+    write->values[fill.column] = value;
+    if (value.type == MP_NIL) note_gap(fsm_of(L), fill, write->row);
+}
+
+/* An import should not stop halfway at the app's code. So each row has the steps of a command, and
+ * one for which the function fails is left to the pass, which lists it. */
+static void compute_imported(lua_State *L, struct write *write, struct fill fill)
+{
+    struct fsm *fsm = fsm_of(L);
+    const int function = prepare_call(L, fill);
+    const int64_t steps_left = fsm->budget.steps_left;
+    struct mp_item value;
+    fsm->budget.steps_left = (int64_t)fsm->budget.steps_max;
+    if (!column_of(fill)->optional) {
+        set_result(L, write, fill, compute(L, fill, write->row, function));
+    } else if (try_compute(L, fill, write->row, function, &value)) {
+        set_result(L, write, fill, value);
+    } else {
+        write->values[fill.column].type = MP_NIL;
+        extend_pass(fsm, fill, write->key);
+    }
+    fsm->budget.steps_left = steps_left;
+}
+
+/* The first value must not depend on how far the pass has come, so it is computed from the row as
+ * it was. But if that row fails, the write may be its correction. */
+static void fill_before_change(lua_State *L, struct write *write, struct fill fill)
+{
+    struct mp_item value;
+    if (!has_failed_at(pass_of(fsm_of(L), fill), write->key) &&
+        has_new_input(L, fill, write->row, write->old) &&
+        try_compute(L, fill, write->old, prepare_call(L, fill), &value))
+        write->values[fill.column] = write->old_values[fill.column] = value;
+}
+
+static void write_filled(lua_State *L, struct write *write, struct fill fill)
+{
+    const bool is_import = fsm_of(L)->purpose == FSM_IMPORT;
+    const struct mp_item stored = write->old_values[fill.column];
+    char name[NAME_LENGTH];
+    if (write->values[fill.column].type != MP_NIL) return;
+    /* A salvage can bring a row that lacks a required value. */
+    if (write->old.size == 0 || (stored.type == MP_NIL && !column_of(fill)->optional)) {
+        if (is_import)
+            compute_imported(L, write, fill);
+        else
+            set_result(L, write, fill, compute(L, fill, write->row, prepare_call(L, fill)));
+        return;
+    }
+    if (stored.type == MP_NIL && !is_ahead(pass_of(fsm_of(L), fill), write->key)) return;
+    if (write->is_set[fill.column] && !is_import)
+        luaL_error(L, "%s has a fill, so it cannot be cleared", name_of(fill, name));
+    write->values[fill.column] = stored;
+    if (stored.type == MP_NIL) fill_before_change(L, write, fill);
+}
+
+/* A row that is not current can still be edited, although the function fails for it, or gives it a
+ * value that may break a rule. Returns true if the write changes nothing about that. */
+static bool is_left_to_pass(lua_State *L, const struct write *write, struct fill fill, int function)
+{
+    const struct pass pass = pass_of(fsm_of(L), fill);
+    const bool is_gap = pass.gap.size > 0 && write->old_values[fill.column].type == MP_NIL;
+    struct mp_item before, after;
+    if (write->old.size == 0 || (pass.stage == ENDED && !is_gap)) return false;
+    if (!try_compute(L, fill, write->row, function, &after))
+        return !try_compute(L, fill, write->old, function, &before);
+    return write->table->has_rules && try_compute(L, fill, write->old, function, &before) &&
+           is_same(L, column_of(fill), before, after);
+}
+
+static void write_computed(lua_State *L, struct write *write, struct fill fill)
+{
+    const struct mp_item given = write->values[fill.column];
+    const struct mp_item stored = write->old_values[fill.column];
+    const bool is_given = given.type != MP_NIL || (write->is_set && write->is_set[fill.column]);
+    const bool is_changed = is_given && !is_same(L, column_of(fill), given, stored);
+    const int function = prepare_call(L, fill);
+    char name[NAME_LENGTH];
+    if (!is_changed && is_left_to_pass(L, write, fill, function)) {
+        write->values[fill.column] = stored;
+        return;
+    }
+    const struct mp_item value = compute(L, fill, write->row, function);
+    if (is_changed && !is_same(L, column_of(fill), given, value))
+        luaL_error(L, "%s is computed, so it cannot be given another value", name_of(fill, name));
+    set_result(L, write, fill, value);
+}
+
+static bool has_column(const struct sql_index *index, uint32_t column)
+{
+    for (uint32_t i = 0; i < index->column_count; i++) {
+        if (index->columns[i] == column) return true;
+    }
+    return false;
+}
+
+static bool depends_on(const struct sql_table *table, const struct sql_index *index,
+                       uint32_t column)
+{
+    char name[ROWS_NAME_MAX];
+    if (has_column(index, column)) return true;
+    if (index->where.size == 0) return false;
+    snprintf(name, sizeof name, "%.*s", SLICE_PRINTF(table->columns[column].name));
+    return mp_map_get(index->where, name, &(struct slice){0});
+}
+
+/* Returns true if a first pass may still add rows to the index. A pass that has failed at the key
+ * `except` does not count, because a write must be able to correct that row. */
+static bool is_incomplete(const struct fsm *fsm, const struct sql_table *table,
+                          const struct sql_index *index, struct slice except)
+{
+    if (!table->has_fills || !is_explicit(fsm) || !system_root_table(fsm, PART_FILLS)) return false;
+    bool has_pass = false;
+    for (uint32_t i = 0; i < table->column_count; i++) {
+        if (!table->columns[i].is_filled || !depends_on(table, index, i)) continue;
+        const struct pass pass = pass_of(fsm, (struct fill){table, i});
+        if (has_failed_at(pass, except)) return false;
+        has_pass |= is_first(pass);
+    }
+    return has_pass;
+}
+
+void fills_require_index(lua_State *L, const struct sql_table *table, const struct sql_index *index)
+{
+    if (is_incomplete(fsm_of(L), table, index, (struct slice){0}))
+        rows_refuse_index(L, table, index);
+}
+
+/* Returns true if the write gives its row new values in a unique index, now or once it is filled.
+ */
+static bool claims_values(lua_State *L, const struct write *write, const struct sql_index *index)
+{
+    const struct sql_table *table = write->table;
+    bool is_changed = false, awaits_pass = false;
+    budget_charge(L, table->column_count);
+    for (uint32_t i = 0; i < table->column_count; i++) {
+        if (!depends_on(table, index, i)) continue;
+        if (write->old.size > 0 && lacks_value(table, write->values, i) &&
+            is_ahead(pass_of(fsm_of(L), (struct fill){table, i}), write->key))
+            awaits_pass = true;
+        else if (write->values[i].type == MP_NIL && has_column(index, i))
+            return false;
+        is_changed |= !is_same(L, &table->columns[i], write->values[i], write->old_values[i]);
+    }
+    return is_changed && (awaits_pass || index_has_row(table, index, write->values));
+}
+
+/* Returns the row as its columns store it, with their defaults, and makes the values borrow from
+ * it. The stack keeps the row. */
+static struct slice push_row(lua_State *L, const struct sql_table *table, struct mp_item *values)
+{
+    struct buffer *bytes = &fsm_of(L)->sql->temporary[0];
+    buffer_clear(bytes);
+    mp_write_u64(bytes, 0); /* `_index` */
+    mp_write_u64(bytes, 0); /* `_number` */
+    for (uint32_t i = 0; i < table->column_count; i++) {
+        if (lacks_value(table, values, i))
+            mp_write_nil(bytes);
+        else
+            rows_write_value(L, bytes, 0, &table->columns[i], values[i]);
+    }
+    const struct slice row = push_copy(L, buffer_slice(bytes));
+    row_values(table, row, values);
+    return row;
+}
+
+/* A new unique value may belong to a row that the pass has not reached. The operator's own writes
+ * do not wait, because they may be what the pass needs. It lists the duplicates that they cause. */
+static void check_claims(lua_State *L, struct write *write)
+{
+    const struct fsm *fsm = fsm_of(L);
+    if (fsm->purpose != FSM_ORDINARY || slice_is(fsm->call->name, FSM_EXEC_NAME)) return;
+    for (uint32_t i = 0; i < write->table->named_count; i++) {
+        const struct sql_index *index = &write->table->named[i];
+        if (!index->unique || !is_incomplete(fsm, write->table, index, write->key)) continue;
+        luaL_checkstack(L, LUA_MINSTACK, NULL);
+        push_row(L, write->table, write->values); /* A `where` compares stored values. */
+        if (claims_values(L, write, index)) rows_refuse_index(L, write->table, index);
+    }
+}
+
+/* The functions may overwrite the buffers from which the caller has borrowed. */
+void fills_complete(lua_State *L, const struct sql_table *table, struct mp_item *values,
+                    const bool *is_set, struct slice *old)
+{
+    struct fsm *fsm = fsm_of(L);
+    struct mp_item old_values[ROWS_COLUMNS_MAX];
+    struct write write = {table, .values = values, .old_values = old_values, .is_set = is_set};
+    write.row = push_row(L, table, values);
+    write.old = *old = push_copy(L, *old);
+    if (!is_explicit(fsm)) {
+        follow_inputs(L, table, values, is_set, write.row, write.old);
+        return;
+    }
+    if (is_set && write.old.size == 0) write.old = push_copy(L, rows_read_row_of(L, table, values));
+    for (uint32_t i = 0; i < table->column_count; i++)
+        old_values[i] = (struct mp_item){.type = MP_NIL};
+    if (write.old.size > 0) row_values(table, write.old, old_values);
+    struct fill fill = {table, 0};
+    key_of_row(&fsm->sql->temporary[0], table, write.row);
+    write.key = push_copy(L, without_name(&fsm->sql->temporary[0], fill));
+    for (; fill.column < table->column_count; fill.column++) {
+        if (!column_of(fill)->is_filled) continue;
+        if (!column_of(fill)->is_computed)
+            write_filled(L, &write, fill);
+        else if (fsm->purpose == FSM_IMPORT)
+            compute_imported(L, &write, fill);
+        else
+            write_computed(L, &write, fill);
+    }
+    check_claims(L, &write);
+}
+
 /* ---- batches ---- */
 
 struct batch {
     struct fsm_call call; /* the first field, so that the protected function finds the rest */
     struct fill fill;
     uint64_t count, count_max; /* of the rows that it has passed */
-    bool is_in_row, has_ended;
+    bool may_skip, is_in_row, has_ended;
     /* While it is in a row, `low` is the key of that row. */
-    struct buffer low, high, gap, row;
+    struct buffer low, high, gap, skipped, row;
 };
 
-/* Writes the row again if it lacks the value, and the function at `function` returns one. */
+/* Writes the row again if the function at `function` gives it a first or another value. */
 static void fill_row(lua_State *L, struct batch *batch, int function)
 {
     struct fsm *fsm = fsm_of(L);
     const struct sql_table *table = batch->fill.table;
     const struct slice row = buffer_slice(&batch->row);
     struct mp_reader reader = mp_reader_of(row);
-    struct mp_item value;
+    struct mp_item stored;
     for (uint32_t i = 0; i < 2 + batch->fill.column; i++)
         mp_skip(&reader, NULL);
     const struct slice before = slice_of(row.data, (size_t)(reader.at - row.data));
-    mp_read(&reader, &value);
-    if (value.type != MP_NIL) return;
-    value = compute(L, batch->fill, row, function);
-    if (value.type == MP_NIL) {
-        if (batch->gap.size == 0) key_set(&batch->gap, buffer_slice(&batch->low));
-        return;
-    }
+    mp_read(&reader, &stored);
+    if (stored.type != MP_NIL && !column_of(batch->fill)->is_computed) return;
+    const struct mp_item value = compute(L, batch->fill, row, function);
+    if (value.type == MP_NIL && batch->gap.size == 0)
+        key_set(&batch->gap, buffer_slice(&batch->low));
+    if (is_same(L, column_of(batch->fill), value, stored)) return;
     struct buffer *out = rows_begin_change(fsm, fsm->entry.index);
     const size_t start = out->size;
     change_begin_row(out, ROWS_PUT, table->name, table->column_count);
-    rows_copy_without_dependents(out, table, before, batch->fill.column);
+    if (is_explicit(fsm))
+        buffer_append_slice(out, before);
+    else
+        rows_copy_without_dependents(out, table, before, batch->fill.column);
     rows_write_value(L, out, start, column_of(batch->fill), value);
     buffer_append_slice(out, mp_rest(&reader));
-    if (out->size - start > ROW_BYTES_MAX) luaL_error(L, TOO_LARGE, lua_tostring(L, 1));
+    if (out->size - start > ROW_BYTES_MAX) {
+        out->size = start;
+        luaL_error(L, TOO_LARGE, lua_tostring(L, 1));
+    }
     if (table->has_rules) rows_check_put(L, table, start, row);
+}
+
+enum { TABLE_NAME = 1, FUNCTION, MODEL }; /* the Lua stack of a batch */
+
+static int fill_row_protected(lua_State *L)
+{
+    fill_row(L, lua_touserdata(L, MODEL + 1), FUNCTION);
+    return 0;
+}
+
+static void fill_or_skip_row(lua_State *L, struct batch *batch)
+{
+    lua_pushcfunction(L, fill_row_protected);
+    for (int i = TABLE_NAME; i <= MODEL; i++)
+        lua_pushvalue(L, i);
+    lua_pushlightuserdata(L, batch);
+    const int status = lua_pcall(L, MODEL + 1, 0, 0);
+    budget_rethrow(L, status);
+    if (status != LUA_OK && batch->skipped.size == 0)
+        key_set(&batch->skipped, buffer_slice(&batch->low));
 }
 
 static struct slice scan(lua_State *L, struct batch *batch, struct row_page *page, bool reverse)
@@ -528,7 +879,6 @@ static size_t bytes_used(const struct fsm *fsm)
 /* Each row has the steps of a command, so the size of a batch does not depend on steps. */
 static int run_batch(lua_State *L)
 {
-    enum { TABLE_NAME = 1, FUNCTION, MODEL };
     struct batch *batch = lua_touserdata(L, 1);
     struct fsm *fsm = fsm_of(L);
     const struct sql_table *table = batch->fill.table;
@@ -555,7 +905,10 @@ static int run_batch(lua_State *L)
         key_of_row(&batch->low, table, row);
         fsm->budget.steps_left = (int64_t)fsm->budget.steps_max;
         batch->is_in_row = true;
-        fill_row(L, batch, FUNCTION);
+        if (batch->may_skip)
+            fill_or_skip_row(L, batch);
+        else
+            fill_row(L, batch, FUNCTION);
         budget_rethrow(L, LUA_OK);
         batch->is_in_row = false;
         lua_settop(L, MODEL);
@@ -572,6 +925,7 @@ static enum error_code try_batch(struct fsm *fsm, struct batch *batch, uint64_t 
     batch->count_max = count_max;
     batch->is_in_row = batch->has_ended = false;
     buffer_clear(&batch->gap);
+    buffer_clear(&batch->skipped);
     random_init(&fsm->random, fsm->entry.seed);
     state_begin(fsm->state);
     const enum error_code code = fsm_run(fsm, run_batch, &batch->call, FSM_IDLE);
@@ -595,17 +949,28 @@ static void save_batch(struct fsm *fsm, const struct batch *batch, struct slice 
     pass.high = without_name(&batch->high, batch->fill);
     if (pass.gap.size == 0) pass.gap = without_name(&batch->gap, batch->fill);
     pass.error = error;
+    const struct slice skipped = without_name(&batch->skipped, batch->fill);
+    if (skipped.size > 0 && (pass.skipped.size == 0 || slice_compare(skipped, pass.skipped) < 0))
+        pass.skipped = skipped;
+    if (pass.stage == ENDED && pass.skipped.size > 0 && !pass.has_returned) {
+        pass.stage = RUNNING;
+        pass.low = pass.skipped;
+        pass.has_returned = true;
+    }
     state_begin(fsm->state);
+    if (pass.stage == ENDED) /* Live queries may be waiting for an index. */
+        state_readers_touch(fsm->state, state_system_root(fsm->state),
+                            state_key_integer(PART_BUILDS));
     save(fsm, batch->fill, pass);
     state_commit(fsm->state);
 }
 
 /* Some errors cannot be caught. So a batch that has failed is run again, up to that row. */
 static enum error_code take_step(struct fsm *fsm, struct fill fill,
-                                 const struct machine_entry *entry)
+                                 const struct machine_entry *entry, bool may_skip)
 {
     const struct machine_entry last = fsm->entry; /* Queries must see what snapshots keep. */
-    struct batch batch = {.call = {.fsm = fsm}, .fill = fill};
+    struct batch batch = {.call = {.fsm = fsm}, .fill = fill, .may_skip = may_skip};
     struct buffer failed_key = {0}, message = {0};
     struct slice error = {0};
     assert(!rows_are_pending(fsm));
@@ -628,6 +993,7 @@ static enum error_code take_step(struct fsm *fsm, struct fill fill,
     buffer_deinit(&batch.low);
     buffer_deinit(&batch.high);
     buffer_deinit(&batch.gap);
+    buffer_deinit(&batch.skipped);
     buffer_deinit(&batch.row);
     return code;
 }
@@ -650,12 +1016,25 @@ static enum error_code admit(const struct fsm *fsm, struct fill old, struct erro
     const struct pass pass = pass_of(fsm, old);
     char name[NAME_LENGTH];
     if (!next.table || !is_declared(next.table, next.column)) return ERROR_OK;
-    if (pass.stage != ENDED && !column_of(next)->optional)
+    const bool is_computed = column_of(old)->is_computed;
+    const bool becomes_required = column_of(old)->optional && !column_of(next)->optional;
+    if (is_computed && pass.stage != ENDED && (becomes_required || !column_of(next)->is_computed))
+        return error_set(error, ERROR_SCRIPT,
+                         "the computed column %s cannot become ordinary or required until all its "
+                         "rows are current: `moonclave health` shows the progress",
+                         name_of(old, name));
+    if (pass.may_have_gaps && becomes_required)
+        return error_set(error, ERROR_SCRIPT,
+                         "the column %s cannot become required, because rows may have lost their "
+                         "values before a rollback brought its fill back. To fill them, deploy "
+                         "once without the fill, and then with it",
+                         name_of(old, name));
+    if (pass.stage != ENDED && becomes_required)
         return error_set(error, ERROR_SCRIPT,
                          "the column %s cannot become required before its fill has finished: "
                          "`moonclave health` shows the progress",
                          name_of(old, name));
-    const bool needs_inputs = pass.stage != ENDED && !fsm->entry.is_rollback;
+    const bool needs_inputs = pass.stage != ENDED && !is_computed && !fsm->entry.is_rollback;
     for (uint32_t i = 0; needs_inputs && i < old.table->column_count; i++) {
         if (is_input(old, i) &&
             !is_declared(next.table, rows_match_column(old.table, i, next.table)))
@@ -664,14 +1043,18 @@ static enum error_code admit(const struct fsm *fsm, struct fill old, struct erro
                              "that column until `moonclave health` no longer lists the fill",
                              name_of(old, name), SLICE_PRINTF(old.table->columns[i].name));
     }
-    if (pass.gap.size == 0 || column_of(next)->optional) return ERROR_OK;
+    if (pass.gap.size == 0 || !becomes_required) return ERROR_OK;
     struct buffer key = {0};
     describe_key(&key, old, pass.gap);
-    error_set(error, ERROR_SCRIPT,
-              "the column %s cannot become required, because its fill has left rows without a "
+    error_set(
+        error, ERROR_SCRIPT,
+        is_computed
+            ? "the column %s cannot become required, because rows have had no value, first %.*s. "
+              "First deploy a function that always returns one"
+            : "the column %s cannot become required, because its fill has left rows without a "
               "value, first %.*s. To fill them, deploy once without the fill, and then with one "
               "that always returns a value",
-              name_of(old, name), SLICE_PRINTF(key));
+        name_of(old, name), SLICE_PRINTF(key));
     buffer_deinit(&key);
     return ERROR_SCRIPT;
 }
@@ -680,20 +1063,32 @@ static struct pass inherit(const struct fsm *fsm, struct fill fill)
 {
     const struct fill old = match(&fsm->app->tables, fill, fsm->old_tables);
     const bool is_new_table = !rows_match_table(&fsm->app->tables, fill.table, fsm->old_tables);
-    if (is_new_table || (old.table && !column_of(old)->optional))
-        return (struct pass){.stage = ENDED};
-    if (!old.table || !column_of(old)->is_filled) return (struct pass){.stage = RUNNING};
+    if (is_new_table) return (struct pass){.stage = ENDED};
+    if (!old.table) return (struct pass){.stage = RUNNING};
     struct pass pass = pass_of(fsm, old);
-    if (pass.stage == FAILED) pass.stage = RUNNING; /* The function may have been corrected. */
+    if (column_of(fill)->is_computed)
+        return (struct pass){.stage = RUNNING,
+                             .is_check = !old.table->is_dormant && !is_first(pass)};
+    if (!column_of(old)->optional) return (struct pass){.stage = ENDED};
+    if (!column_of(old)->is_filled) {
+        const bool was_visible = !old.table->is_dormant && is_declared(old.table, old.column);
+        if (!is_explicit(fsm) || !fsm->entry.is_rollback || !was_visible)
+            return (struct pass){.stage = RUNNING};
+        pass.may_have_gaps = true; /* A value that a command has cleared must not return. */
+    }
+    if (pass.stage != ENDED) pass.stage = RUNNING; /* The function may have been corrected. */
     return pass;
 }
 
-static bool has_column(const struct sql_index *index, uint32_t column)
+/* Keeps the cursor of an unfinished fill that the deploy removes, for a rollback. */
+static void pause_pass(const struct fsm *fsm, struct fill old, struct state_table *passes)
 {
-    for (uint32_t i = 0; i < index->column_count; i++) {
-        if (index->columns[i] == column) return true;
-    }
-    return false;
+    const struct fill next = match(fsm->old_tables, old, &fsm->app->tables);
+    struct pass pass = pass_of(fsm, old);
+    if (pass.stage == ENDED || !next.table || column_of(next)->is_filled) return;
+    pass.stage = PAUSED;
+    if (!next.table->is_dormant && is_declared(next.table, next.column))
+        put(NULL, passes, next, pass);
 }
 
 /* Returns true if the deploy replaces `rule`, a unique index of the table `old`, by `index`, and
@@ -730,8 +1125,9 @@ static enum error_code reject_rule(const struct fsm *fsm, struct fill fill, stru
                      fsm->entry.is_rollback ? "declare" : "keep", SLICE_PRINTF(rule), advice);
 }
 
-/* A unique index ignores the rows that lack a value, so it cannot yet replace another one. But if a
- * rollback only continues a pass, its app has already run with those rows and without the rule. */
+/* Below LEVEL_EXPLICIT, a unique index ignores the rows that lack a value, so it cannot yet replace
+ * another one. But if a rollback only continues a pass, its app has already run with those rows and
+ * without the rule. */
 static enum error_code admit_rules(const struct fsm *fsm, struct fill fill, struct error *error)
 {
     const struct sql_table *old = rows_match_table(&fsm->app->tables, fill.table, fsm->old_tables);
@@ -754,11 +1150,13 @@ enum error_code fills_follow_schema(struct fsm *fsm, struct error *error)
         if (admit(fsm, old, error) != ERROR_OK) return ERROR_SCRIPT;
     }
     for (struct fill fill = {0}; next_fill(&fsm->app->tables, &fill);) {
-        if (admit_rules(fsm, fill, error) != ERROR_OK) return ERROR_SCRIPT;
+        if (!is_explicit(fsm) && admit_rules(fsm, fill, error) != ERROR_OK) return ERROR_SCRIPT;
     }
     struct state_table *passes = state_build(true);
     for (struct fill fill = {0}; next_fill(&fsm->app->tables, &fill);)
         put(NULL, passes, fill, inherit(fsm, fill));
+    for (struct fill old = {0}; is_explicit(fsm) && next_fill(fsm->old_tables, &old);)
+        pause_pass(fsm, old, passes);
     if (state_count(passes) > 0) {
         system_root_extend(fsm, PART_FILLS);
         system_root_put(fsm, PART_FILLS, state_of_table(passes));
@@ -796,13 +1194,15 @@ enum error_code fills_step(void *context, const struct machine_entry *entry,
         chosen = fill;
     }
     if (!chosen.table || builds_count(fsm).building > 0) return builds_step(context, entry);
-    return take_step(fsm, chosen, entry);
+    return take_step(fsm, chosen, entry,
+                     column_of(chosen)->is_computed && !pass_of(fsm, chosen).has_returned);
 }
 
 enum error_code fsm_try_fill(struct fsm *fsm, const struct machine_entry *entry, struct slice name)
 {
     const struct fill fill = find_fill(fsm, name);
-    return fill.table && pass_of(fsm, fill).stage != ENDED ? take_step(fsm, fill, entry) : ERROR_OK;
+    return fill.table && pass_of(fsm, fill).stage != ENDED ? take_step(fsm, fill, entry, false)
+                                                           : ERROR_OK;
 }
 
 struct machine_fills fills_count(const struct fsm *fsm)
@@ -811,6 +1211,7 @@ struct machine_fills fills_count(const struct fsm *fsm)
     struct machine_fills sum = {0};
     for (uint64_t i = 0; passes && i < state_count(passes); i++) {
         const struct pass pass = decode(state_get(passes, state_key_at(passes, i)).string);
+        if (pass.stage == PAUSED) continue;
         sum.running += pass.stage == RUNNING;
         sum.failed += pass.stage == FAILED;
         sum.checked_rows += pass.checked;
@@ -829,6 +1230,8 @@ void fsm_write_fills(const struct fsm *fsm, struct buffer *out)
         mp_write_text(mp_put_pair(&all), name_of(fill, name));
         struct mp_map map = mp_map_begin(out);
         mp_put_u64(&map, "checked_rows", pass.checked);
+        if (column_of(fill)->is_computed)
+            mp_put_text(&map, "computed", pass.is_check ? "again" : "first");
         if (pass.stage != FAILED) continue;
         struct buffer row = {0};
         describe_key(&row, fill, pass.low);

@@ -77,6 +77,7 @@ static void reject_dropped_columns(lua_State *L, const struct sql_table *old,
     budget_charge(L, old->column_count);
     for (uint32_t i = 0; i < old->column_count; i++) {
         if (rows_match_column(old, i, table) < table->column_count) continue;
+        if (old->columns[i].is_computed) continue; /* It had no data of its own. */
         const char *what = lua_pushfstring(L, "the column %s.", value_push_text(L, table->name));
         raise_old_name(L, what, value_push_text(L, old->columns[i].name), NULL);
     }

@@ -460,6 +460,7 @@ static int get(lua_State *L)
     const struct iterator scan = begin_read(L, 1, &reader);
     const struct slice row =
         scan.index ? read_by_index(L, &scan, &reader) : read_by_key(L, scan.table, &reader);
+    if (scan.index && row.size == 0) fills_require_index(L, scan.table, scan.index);
     return rows_push_row(L, scan.table, row);
 }
 
@@ -481,20 +482,6 @@ static int insert(lua_State *L)
     return lua_error(L);
 }
 
-/* Marks the columns in the checked `changes` of an update, and returns `is_set`. Returns null if
- * they include the key: the script has then passed a whole row that it has read, as for a put. */
-static const bool *find_set_columns(lua_State *L, const struct sql_table *table,
-                                    struct mp_reader changes, bool *is_set)
-{
-    memset(is_set, 0, table->column_count * sizeof *is_set);
-    for (uint32_t left = rows_open_fields(L, &changes); left > 0; left--) {
-        struct mp_item value;
-        struct slice bytes;
-        is_set[rows_find_column(table, rows_read_field(L, &changes, &value, &bytes))] = true;
-    }
-    return is_set[table->key[0]] ? NULL : is_set;
-}
-
 static int update(lua_State *L)
 {
     struct sql_buffers *sql = fsm_of(L)->sql;
@@ -510,8 +497,7 @@ static int update(lua_State *L)
     write_key(L, &sql->high, table, values, table->key_count);
     if (!slice_equal(buffer_slice(&sql->low), buffer_slice(&sql->high)))
         luaL_error(L, "%s: an update cannot change the key", lua_tostring(L, 1));
-    rows_write(L, table, ROWS_PUT, values, row,
-               table->has_fills ? find_set_columns(L, table, changes, is_set) : NULL);
+    rows_write(L, table, ROWS_PUT, values, row, rows_find_set_columns(L, table, changes, is_set));
     return 0;
 }
 
@@ -621,6 +607,7 @@ static int range(lua_State *L)
     const struct iterator order = begin_read(L, 2, &reader);
     const struct sql_table *table = order.table;
     if (order.index) rows_require_index(L, table, order.index, false);
+    if (order.index) fills_require_index(L, table, order.index);
     const uint32_t count = order.index
                                ? read_index_prefix(L, &order, &reader, values, is_all ? 0 : 1)
                                : read_prefix(L, table, &reader, values, true);

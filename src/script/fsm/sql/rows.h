@@ -47,6 +47,8 @@ enum rule_stage rows_index_stage(const struct fsm *fsm, const struct sql_table *
  * script can catch that, so none can mistake it for a final outcome: the whole call is retried. */
 void rows_require_index(lua_State *L, const struct sql_table *table, const struct sql_index *index,
                         bool as_unique);
+/* Ends the call in that way, whatever the stage of the index is. */
+void rows_refuse_index(lua_State *L, const struct sql_table *table, const struct sql_index *index);
 
 /* ---- fills.c ---- */
 /* Computes the filled columns of a write that are missing or outdated. The arguments are those of
@@ -54,6 +56,9 @@ void rows_require_index(lua_State *L, const struct sql_table *table, const struc
  * name of the table as argument 1. */
 void fills_complete(lua_State *L, const struct sql_table *table, struct mp_item *values,
                     const bool *is_set, struct slice *old);
+/* Works like rows_require_index while a column of the index is in its first pass. */
+void fills_require_index(lua_State *L, const struct sql_table *table,
+                         const struct sql_index *index);
 
 /* ---- tables.c ---- */
 /* Returns the schema, which is an empty map if there are no tables. */
@@ -78,6 +83,10 @@ struct slice rows_read_field(lua_State *L, struct mp_reader *reader, struct mp_i
  * that it lacks keep their values, and otherwise they become nil. */
 void rows_read_columns(lua_State *L, const struct sql_table *table, struct mp_reader *reader,
                        struct mp_item *values, bool keeps);
+/* Marks the columns that a Lua table names, which rows_read_columns has accepted. Returns `is_set`,
+ * or null if the table has no filled column. */
+const bool *rows_find_set_columns(lua_State *L, const struct sql_table *table,
+                                  struct mp_reader fields, bool *is_set);
 /* Returns how many of the key's columns have a value. That must be all of them, or with `has_range`
  * only the first ones. No other column may have a value. */
 uint32_t rows_check_key(lua_State *L, const struct sql_table *table, const struct mp_item *values,
@@ -88,7 +97,7 @@ void rows_write_value(lua_State *L, struct buffer *out, size_t start,
                       const struct sql_column *column, struct mp_item value);
 /* Adds a ROWS_PUT or ROWS_ADD to the open transaction. The values must not point into the changes.
  * It sets their filled and dormant columns. `old` is the replaced row if the caller has read it, or
- * empty. `is_set` says which columns an update names, and is null for a whole row. */
+ * empty. `is_set` says which columns the write names. It may be null for a new row. */
 void rows_write(lua_State *L, struct sql_table *table, enum rows_change kind,
                 struct mp_item *values, struct slice old, const bool *is_set);
 

@@ -45,8 +45,8 @@ bool builds_next_unproven(void *context, size_t *position, struct unproven_rule 
 struct machine_builds builds_count(const struct fsm *fsm);
 
 /* ---- fills.c ---- */
-/* Replaces fsm.sql, on top, by a copy in which each `fill` is a boolean, which says whether it was
- * a function. Sets APP_FILLS. */
+/* Replaces fsm.sql, on top, by a copy in which each `fill` and `computed` is a boolean, which says
+ * whether it was a function. Sets APP_FILLS. */
 void fills_strip(lua_State *L);
 /* Starts, continues and ends the fills after a deploy from fsm->old_tables, in the open
  * transaction. Fails with SCRIPT if the new schema does not allow a fill to finish. */

@@ -86,6 +86,19 @@ void rows_read_columns(lua_State *L, const struct sql_table *table, struct mp_re
     }
 }
 
+const bool *rows_find_set_columns(lua_State *L, const struct sql_table *table,
+                                  struct mp_reader fields, bool *is_set)
+{
+    if (!table->has_fills) return NULL;
+    memset(is_set, 0, table->column_count * sizeof *is_set);
+    for (uint32_t left = rows_open_fields(L, &fields); left > 0; left--) {
+        struct mp_item value;
+        struct slice bytes;
+        is_set[rows_find_column(table, rows_read_field(L, &fields, &value, &bytes))] = true;
+    }
+    return is_set;
+}
+
 static const char *push_description(lua_State *L, struct mp_item value)
 {
     switch (value.type) {
@@ -145,10 +158,12 @@ static int write_row(lua_State *L, enum rows_change kind)
     struct mp_reader reader;
     struct mp_item values[ROWS_COLUMNS_MAX];
     struct sql_table *table = rows_begin_call(L, true, 1, &reader);
+    const struct mp_reader fields = reader;
+    bool is_set[ROWS_COLUMNS_MAX];
     rows_read_columns(L, table, &reader, values, false);
     struct slice old = {0};
     if (table->dormant_count > 0 && kind == ROWS_PUT) old = rows_read_row_of(L, table, values);
-    rows_write(L, table, kind, values, old, NULL);
+    rows_write(L, table, kind, values, old, rows_find_set_columns(L, table, fields, is_set));
     return 0;
 }
 
