@@ -1,9 +1,11 @@
 -- A search index of level 2 counts newer symbols as letters, and cannot ignore accents.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
+local programs = require "support.upgrades.programs"
+local releases = require "support.releases"
 local services = require "support.upgrades.service"
 
-local NEW = cluster.program
+local NEW, COMMIT = cluster.program, releases.first_with(3).commit
 local APP = [[
 local t = { key = { "id" }, columns = { id = "integer", s = "string" }, search = { "s", %s } }
 local fsm = { commands = {}, sql = { tables = { t = t } } }
@@ -13,9 +15,16 @@ function fsm.commands.put(_, row, ctx)
 end
 return fsm]]
 
-describe("a search index of level 2", function()
-  cluster.it("keeps its words until the first deploy at level 3", function()
-    local service <close> = services.new(NEW, { nodes = 1, flags = { "--initial-level=2" } })
+describe("a search index of level 2 #extra", function()
+  if not programs.has_commit(COMMIT) then
+    return pending("git lacks the commit " .. COMMIT .. "; use a full clone")
+  end
+
+  local old
+  lazy_setup(function() old = programs.of_commit(COMMIT) end)
+
+  cluster.it("keeps its words through upgrades and restores, until the next deploy", function()
+    local service <close> = services.new(old, { nodes = 1, flags = { "--initial-level=2" } })
     local c = service.cluster
     local function assert_finds(expected)
       local found = {}
@@ -35,15 +44,16 @@ describe("a search index of level 2", function()
     cluster.write_file(c.app, APP:format "")
     c:start()
     service:call("command/put", { id = 1, s = "café🥰" })
-    assert.matches("needs level 3", expect.exit(1, deploy "ignore_accents = true"))
-    expect.exit(0, deploy " ")
-    assert_finds "café🥰"
     local backup = c.folder .. "/backup"
-    service:must(NEW, "backup", backup)
+    service:must(old, "backup", backup)
+    service:must(old, "upgrade", "finalize", "--yes")
+    service:snapshot "n1"
+    c.flags = { service.secret }
+    service:restart("n1", NEW)
 
     service:must(NEW, "upgrade", "finalize", "--yes")
     assert_finds "café🥰"
-    assert.matches("rebuilds the search index on t", expect.exit(0, deploy ""))
+    assert.matches("rebuilds the search index on t", expect.exit(0, deploy "  "))
     assert_finds "café🥰 café"
     service:snapshot "n1"
     service:restart("n1", NEW)
@@ -57,10 +67,10 @@ describe("a search index of level 2", function()
     assert_finds "café🥰 café cafe"
     service:must(NEW, "rollback", "--yes")
     assert_finds "café🥰 café"
-    service:must(NEW, "backup", backup .. "3")
+    service:must(NEW, "backup", backup .. "4")
     service:must(NEW, "restore", backup, "--yes")
     assert_finds "café🥰"
-    service:must(NEW, "restore", backup .. "3", "--yes")
+    service:must(NEW, "restore", backup .. "4", "--yes")
     assert_finds "café🥰 café"
   end)
 end)
