@@ -350,9 +350,9 @@ describe("an import", function()
     "writes a part of a module only if it knows that the module has no timers",
     function()
       says(0, "1 line", import('{"path":["quota","leases"],"value":1}', "--mode=replace"))
-      local old_node = 'do return nil, { code = "no_such_command" } end'
+      local unloadable = 'do return { running = "" } end'
       shell.write(path "lines", '{"path":["quota","lanes"],"value":1}')
-      says(1, "only a complete export", intercept("import", "app/bundles", old_node))
+      says(1, "only a complete export", intercept("import", "app/bundles", unloadable))
     end
   )
 

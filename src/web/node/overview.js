@@ -41,7 +41,6 @@ export function update(status, { leader, node }, detailed) {
   open();
 }
 
-// A leader of release 0.4.0 names no remedies.
 function remedy(name) {
   const href = `/ui/docs/troubleshoot#${name}`;
   return name ? [" ", h("small", {}, "Remedy: ", h("a", { href }, name))] : [];

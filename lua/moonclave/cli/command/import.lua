@@ -5,6 +5,7 @@ local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
+local level = require "moonclave.cli.deploy.level"
 local meaning_of = require "moonclave.cli.client.errors".meaning
 local parse_path = require "moonclave.cli.export.path"
 local parser = require "moonclave.cli.import.parser"
@@ -341,6 +342,7 @@ local function abandon(options, cluster)
     cluster:confirm "this ends all unfinished imports, and lets commands use their partial data"
   end
   local job, status = new_job(cluster, options), cluster:current_status()
+  level.check_supported(status)
   local header = { fence = 0, since = status.applied_index, abandons = true }
   local reply, err = submit(job, channel.pack { header })
   local records, lines = reply and reply.unfinished or {}, {}

@@ -290,9 +290,7 @@ local function try_on_members(cluster, app, timeout)
   if err and err.code == "script_error" then
     fail(err.code, "%s; --force restores it anyway", err.message)
   elseif err then
-    -- A leader with release 0.4.0 cannot try an app with another config.
-    local why = err.code == "bad_request" and "the leader's release may be too old: " or ""
-    cluster:print("warning:  the nodes have not tried the backup's app: " .. why .. err.message)
+    cluster:print("warning:  the nodes have not tried the backup's app: " .. err.message)
   elseif response.untried[1] then
     cluster:print(
       ("warning:  the backup's app was not tried on %s, which the leader cannot reach"):format(

@@ -8,17 +8,23 @@ local M = {}
 
 local function loads(bundle, level) return fsm.new(nil, level):restore_begin(bundle) == "ok" end
 
---- Raises an error if the app loads only above the cluster's level, or if this program no longer
---- runs that level, because its modules may rely on the next one. `status` is the leader's.
-function M.check(bundle, status)
-  if status.level < channel.level_min then
+--- Raises an error if this program no longer runs the level in `status`, because its modules and
+--- its requests may rely on the next one. A cluster without an app has no level yet.
+function M.check_supported(status)
+  if status.level > 0 and status.level < channel.level_min then
     fail(
       "version",
-      "nothing was sent: this program does not run the cluster's level %d: deploy with the release "
+      "nothing was sent: this program does not run the cluster's level %d: use the release "
         .. "that the nodes run, or upgrade them and run `moonclave upgrade finalize` first",
       status.level
     )
   end
+end
+
+--- Like check_supported, but also raises an error if the app loads only above the cluster's level.
+--- `status` is the leader's.
+function M.check(bundle, status)
+  M.check_supported(status)
   local needed = channel.level_max
   if status.level >= needed or loads(bundle, status.level) or not loads(bundle, needed) then
     return

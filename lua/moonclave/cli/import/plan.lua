@@ -20,6 +20,7 @@ local dormant = require "moonclave.cli.deploy.dormant"
 local existing = require "moonclave.cli.import.existing"
 local fail = require "moonclave.cli.base.errors".fail
 local key_checks = require "moonclave.cli.import.keys"
+local level = require "moonclave.cli.deploy.level"
 local line_formats = require "moonclave.lines"
 local printer = require "moonclave.cli.printer"
 local reader = require "moonclave.cli.import.reader"
@@ -64,6 +65,7 @@ end
 -- without_expiries and without_modules. Errors call the file `file_name`.
 function M.new(cluster, options, file_name)
   local status, node = cluster:current_status()
+  level.check_supported(status)
   local app = (node or cluster):rpc "app"
   local self = setmetatable({
     cluster = cluster,
@@ -433,9 +435,8 @@ local function add_last_line(self, ending)
 end
 
 -- Returns true if the cluster has counted further than an export: the export is from its own past,
--- or its numbers have jumped over the export's before. A node of release 0.4.0 reports no epoch.
+-- or its numbers have jumped over the export's before.
 local function has_passed(status, about, fence)
-  if not status.epoch then return false end
   return fence + FENCE_MARGIN <= status.epoch
     or about.cluster == status.cluster
       and fence - about.index == status.epoch

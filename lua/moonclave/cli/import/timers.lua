@@ -9,13 +9,11 @@ local M = {}
 local TIMED_KINDS = { "leases", "locks", "queue", "scheduler", "workflows" }
 
 -- Returns a table whose keys are the names under which the app of `node` uses the shipped modules
--- that set timers. `level` is the cluster's. All modules count if the app cannot be examined: a
--- node of release 0.4.0 cannot send it, and it may not load within the default limits.
+-- that set timers. `level` is the cluster's. All modules count if the app does not load within
+-- the default limits.
 function M.timed_modules(node, level)
-  local bundles, err = node.client:rpc("app/bundles", nil, node:where())
-  if err and err.code ~= "no_such_command" then error(err, 0) end
   local machine, timed = fsm.new(nil, level), {}
-  if err or machine:restore_begin(bundles.running) ~= "ok" then
+  if machine:restore_begin(node:rpc "app/bundles".running) ~= "ok" then
     return node:rpc "app".modules or {}
   end
   for _, kind in ipairs(TIMED_KINDS) do

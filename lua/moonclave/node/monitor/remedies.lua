@@ -83,8 +83,8 @@ end
 ---@return string?
 function M.advice(name) return by_name[name] and by_name[name].advice end
 
----Sets `remedy` in an evaluated health report, and in each problem that has none yet, such as those
----from a node of release 0.4.0. The report's remedy is "" if there is nothing to do.
+---Sets `remedy` in an evaluated health report, and in each problem that has none yet.
+---The report's remedy is "" if there is nothing to do.
 ---@param report table   changed in place
 ---@param reason? table  the most important of its problems
 function M.assign(report, reason)

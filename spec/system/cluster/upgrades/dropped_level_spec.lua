@@ -38,6 +38,10 @@ describe("a cluster of release " .. RELEASE.version .. " at its lower level #ext
     service:call "command/add"
     service:must_fail("finalize` first", NEW, "upgrade", "check")
     service:must_fail("nothing was sent: .*finalize", NEW, "deploy", next_app, "--yes")
+    shell.write(c.folder .. "/lines", '{"path":["m"],"value":1}')
+    for _, word in ipairs { c.folder .. "/lines", "--abandon" } do
+      service:must_fail("nothing was sent: .*finalize", NEW, "import", word, "--yes")
+    end
 
     -- Without a snapshot, only the log has the level. A node that is alone cannot commit it.
     c:kill("n1", "n2", "n3")
