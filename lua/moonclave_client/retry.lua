@@ -61,15 +61,6 @@ local error_type = {
 ---message.
 function M.error(fields) return setmetatable(fields, error_type) end
 
----Returns true for an error of this client that says that the cluster has refused a request for
----the moment. A request that has timed out may have been executed, so it was not refused.
-function M.is_refusal(err)
-  if getmetatable(err) ~= error_type then return false end
-  if not err.status then return err.code == "unavailable" end
-  return (err.status == 408 or err.status == 429 or err.status > 500)
-    and meaning_of(err) ~= "unknown"
-end
-
 local function escaped(byte) return ("%%%02X"):format(byte:byte()) end
 
 ---Returns a call for M.ask, of the kind "command" or "query". Raises an error if the arguments are

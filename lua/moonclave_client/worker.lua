@@ -93,15 +93,13 @@ local function is_rejection(err)
   return status >= 400 and status < 500 and not TEMPORARY[status]
 end
 
--- Only a module that sends `refusals` with its calls accepts the field `refused`.
-local function failure_of(err, call)
+local function failure_of(err)
   local fields = type(err) == "table" and err or {}
   local ms = tonumber(fields.retry_after_ms) or 0
   local fine, text = pcall(tostring, fields.message or fields.code or err)
   return {
     failure = fine and text or "the action's error cannot be converted to text",
     retry_after_ms = ms > 0 and math.ceil(math.min(ms, 3600000)) or nil,
-    refused = call.refusals and retry.is_refusal(err) or nil,
   }
 end
 
@@ -130,7 +128,7 @@ local function perform(self, attempt)
   local answer = (result or not err) and { result = result }
     or is_rejection(err) and { error = err }
     or attempt.verdict
-    or failure_of(err, call)
+    or failure_of(err)
   -- The answer is nested as in its request, because the depth of a request is limited.
   local is_data, text = try(json.encode, { answers = { answer } }, "work")
   if is_data and #text <= VALUE_BYTES_MAX then return answer end

@@ -14,6 +14,46 @@ end
 local ERROR = define("moonclave.error", { __tostring = error_text })
 local REJECTION = define("moonclave.rejection", { __tostring = error_text })
 
+-- The errors with which the cluster refuses a request for the moment. After a timeout, the request
+-- may have been applied, so it must not be repeated.
+local REFUSALS = {
+  disk_full = true,
+  not_leader = true,
+  overloaded = true,
+  shutting_down = true,
+  state_full = true,
+  unavailable = true,
+}
+local PAUSE_MS, PAUSE_MS_MAX = 100, 10000
+local LAST_TRY_MS = 200 -- before the action's timeout, so that its failure can name the refusal
+
+local function is_refusal(err)
+  if getmetatable(err) == ERROR then return REFUSALS[err.code] end
+  local status = native.http_status(err)
+  return status == 408 or status == 429 or status > 500
+end
+
+-- Sends a request of an action, and repeats it while it is refused, because another attempt would
+-- also repeat the action's earlier effects. The refusal is returned after the request's own
+-- timeout_ms, and raised at the action's deadline.
+registry["moonclave.action_request"] = function(send, deadline_ms, name, arguments, options)
+  local own_ms = native.now_ms() + (options and options.timeout_ms or math.huge)
+  local last_ms, pause_ms = math.min(own_ms, deadline_ms - LAST_TRY_MS), PAUSE_MS
+  while true do
+    local result, err = send(name, arguments, options)
+    if not err then return result end
+    local now_ms = native.now_ms()
+    if not is_refusal(err) or now_ms >= own_ms then return nil, err end
+    if now_ms >= last_ms then error(err) end
+    if pause_ms == PAUSE_MS then
+      native.log("warn", ("an action waits, because %s was refused: %s"):format(name, err))
+    end
+    local wanted_ms = math.max(pause_ms, tonumber(err.retry_after_ms) or 0)
+    native.sleep(math.min(wanted_ms, last_ms - now_ms))
+    pause_ms = math.min(2 * pause_ms, PAUSE_MS_MAX)
+  end
+end
+
 local cluster = {
   command = native.command,
   query = native.query,

@@ -828,11 +828,10 @@ describe("every client library #extra", function()
     end
   end)
 
-  scenario("uses up no attempt for a request that is refused for the moment", function(t)
+  scenario("counts an attempt whose request is refused for the moment", function(t)
     local refused = call(t, { ask = { code = "later", status = 503 } }, { attempts = 1 })
-    local rejected = call(t, { ask = { code = "never" } }, { attempts = 1 })
     t.start("worker", t.name)
-    assert.same({ 2, "call_failed" }, { outcome(refused), outcome(rejected).code })
+    assert.equal("call_failed", outcome(refused).code)
   end)
 
   scenario("reports an outcome whose workflow waits for an index", function(t)

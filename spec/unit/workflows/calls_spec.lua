@@ -201,6 +201,14 @@ describe("a workflow's call", function()
     )
   end)
 
+  it("keeps its only attempt if its worker answers with `refused`", function()
+    local app = caller "{ attempts = 1 }"
+    app:start "w"
+    app:answer(app:take "x"[1], { failure = "busy", refused = true })
+    app:pass(2000)
+    assert.equal(2, app:take "x"[1].attempt)
+  end)
+
   it("can be answered again after a malformed answer, but not after one too large", function()
     local app = caller "{ retry_ms = 1 }"
     app:start "w"

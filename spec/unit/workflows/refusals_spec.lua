@@ -69,7 +69,9 @@ local cluster = require "moonclave.cluster"
 return { actions = { send = function(input)
   print("attempt of " .. input.id)
   if input.raises then error(input.raises) end
-  return assert(cluster.command(input.command, input))
+  local send = coroutine.wrap(input.query and cluster.query or cluster.command)
+  local _, err = send(input.query or input.command, input, input.options)
+  if not input.ignores then return nil, err end
 end } }]]
 
 local c
@@ -118,9 +120,10 @@ describe("an action whose request is refused", function()
   before_each(start)
   after_each(function() c:close() end)
 
-  it("waits with growing pauses, is reported, and uses up no attempts", function()
+  it("waits within its attempt, and is reported", function()
     for _, body in ipairs {
       { id = "index", command = "find" },
+      { id = "read", query = "look" },
       { id = "limit", command = "busy", status = 429 },
       { id = "load", command = "busy", code = "overloaded" },
     } do
@@ -129,12 +132,32 @@ describe("an action whose request is refused", function()
     begin("call", { id = "call", command = "find" })
     begin("undo_call", { id = "undo", command = "find" })
     c:run(50)
-    assert.equal(6, attempts "index")
-    assert.matches("flows.refused 2, jobs.refused 3", (problems.of(c)))
-    assert.matches("^index_not_ready", get("call").waits[1].failure)
+    assert.matches("flows.slow 2, jobs.slow 4", (problems.of(c)))
     repair()
+    for id in ("index read limit load call undo"):gmatch "%a+" do
+      assert.equal(1, attempts(id), id)
+    end
     assert.same({ index = 1, limit = 1, load = 1, call = 1, undo = 1 }, done())
     assert.same({ "done", "failed" }, { get("call").status, get("undo").status })
+  end)
+
+  it("fails at its timeout, even if it ignores the results of its requests", function()
+    run(
+      "jobs.push",
+      { body = { id = "a", command = "find", ignores = true }, timeout_ms = 9000 }
+    )
+    c:run(8)
+    assert.equal(0, c:query("jobs.counts").dead)
+    c:run(12)
+    assert.equal(1, attempts "a")
+    assert.matches("^index_not_ready", c:query("jobs.dead").jobs[1].failure)
+  end)
+
+  it("receives the refusal after the request's own timeout_ms", function()
+    local body = { id = "a", command = "find", ignores = true, options = { timeout_ms = 2000 } }
+    run("jobs.push", { body = body })
+    c:run(3)
+    assert.equal(1, c:query("jobs.counts").done)
   end)
 
   it("uses up its attempts if the refusal is not the cluster's", function()

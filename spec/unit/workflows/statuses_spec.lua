@@ -49,25 +49,4 @@ describe("an action's error", function()
       )
     end
   )
-
-  local function cluster_answer(code, refusals)
-    local err = setmetatable({ code = code }, { __name = "moonclave.error" })
-    return (run_action(function() return nil, err end, { refusals = refusals }))
-  end
-
-  it("is a refusal if the cluster has not executed a request, and may do so later", function()
-    for code in
-      ("disk_full not_leader overloaded shutting_down state_full unavailable"):gmatch "%S+"
-    do
-      assert.same({ failure = code, refused = true }, cluster_answer(code, 0))
-    end
-    for code in ("bad_request command_failed commit_unknown timeout too_large"):gmatch "%S+" do
-      assert.same({ failure = code }, cluster_answer(code, 0))
-    end
-  end)
-
-  it(
-    "is an ordinary failure for a module of release 0.4.0, which knows no refusals",
-    function() assert.same({ failure = "state_full" }, cluster_answer "state_full") end
-  )
 end)

@@ -966,17 +966,11 @@ const SEND_APART = ["state_full", "disk_full", "index_not_ready", "importing"];
 const unsendable = ({ failure, release, final = !failure && !release }, error) =>
   ({ failure: `the result cannot be sent: ${error.message}`, final });
 
-// A request that has timed out may have been executed, so the cluster has not refused it.
-const isRefusal = error => error instanceof MoonclaveError && !mayBeExecuted(error) &&
-  (error.status ? [408, 429].includes(error.status) || error.status > 500 : error.code === "unavailable");
-
-// Only a module that sends `refusals` with its calls accepts the field `refused`.
-function failureOf(error, call) {
+function failureOf(error) {
   try {
     // A node rejects half of a surrogate pair, which the cut may leave.
     const failure = String(error?.message || error).slice(0, 1000).replace(/\p{Surrogate}/gu, "?");
-    const answer = { failure, retry_after_ms: Math.min(Math.ceil(error?.retry_after_ms) || 0, 3_600_000) };
-    return "refusals" in call && isRefusal(error) ? { ...answer, refused: true } : answer;
+    return { failure, retry_after_ms: Math.min(Math.ceil(error?.retry_after_ms) || 0, 3_600_000) };
   } catch {
     return { failure: "the action's error cannot be converted to text" };
   }
@@ -1068,7 +1062,7 @@ class Worker {
       answer = { result: await this.#actions[call.action](call.input, context) };
     } catch (error) {
       answer = error instanceof Rejection ? { error: error.fields }
-        : attempt.cancelled?.answer ?? failureOf(error, call);
+        : attempt.cancelled?.answer ?? failureOf(error);
     }
     this.#finish(attempt, answer);
   }

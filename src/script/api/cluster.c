@@ -160,9 +160,40 @@ static struct buffer *write_call(lua_State *L, const char *verb, bool for_app)
     return body;
 }
 
+static int call_cluster(lua_State *L);
+
+static int all_results(lua_State *L, int status, lua_KContext context)
+{
+    (void)status;
+    (void)context;
+    return lua_gettop(L);
+}
+
+/* Passes a checked request to worker/cluster.lua, which repeats it while it is refused. Routes do
+ * not go through that function, so their errors keep their lines, and they cost nothing more. */
+static int call_from_action(lua_State *L)
+{
+    lua_settop(L, 3);
+    lua_getfield(L, LUA_REGISTRYINDEX, ACTION_REQUEST);
+    lua_pushvalue(L, lua_upvalueindex(1));
+    lua_pushboolean(L, true);
+    lua_pushcclosure(L, call_cluster, 2);
+    lua_pushinteger(L, vm_of(L)->api->running->deadline_ms);
+    lua_rotate(L, 1, 3);
+    lua_callk(L, 5, LUA_MULTRET, 0, all_results);
+    return lua_gettop(L);
+}
+
+/* begin_action(deadline_ms): makes the refused requests of the running exchange wait */
+static int begin_action(lua_State *L)
+{
+    vm_of(L)->api->running->deadline_ms = lua_tointeger(L, 1);
+    return 0;
+}
+
 /* command(name, arguments [, {timeout_ms=, key=, term=}]), query(name, arguments [,
  * {consistency=, timeout_ms=}]) and admin(action, arguments [, {timeout_ms=}]) -> result; or nil,
- * err. The upvalue is the verb. */
+ * err. The upvalues are the verb, and true if the request must be sent only once. */
 static int call_cluster(lua_State *L)
 {
     const struct verb *verb = lua_touserdata(L, lua_upvalueindex(1));
@@ -174,6 +205,8 @@ static int call_cluster(lua_State *L)
     if (!read_options(L, &request)) return 2;
     request.body = buffer_slice(write_call(L, verb->name, request.kind != REQUEST_ADMIN));
     if (request.kind == REQUEST_COMMAND && !read_idempotency(L, &request)) return 2;
+    const bool is_sent_once = verb->kind == REQUEST_ADMIN || lua_toboolean(L, lua_upvalueindex(2));
+    if (vm_of(L)->api->running->deadline_ms != 0 && !is_sent_once) return call_from_action(L);
     return submit(L, &request, verb->name);
 }
 
@@ -323,6 +356,7 @@ static int write_events(lua_State *L)
 void cluster_add_functions(lua_State *L)
 {
     static const luaL_Reg functions[] = {
+        {"begin_action", begin_action},
         {"http_status", http_status},
         {"log", write_log},
         {"report", get_report},

@@ -33,6 +33,7 @@
 #define REQUEST_METATABLE   "moonclave.request"
 #define ERROR_METATABLE     "moonclave.error"
 #define REJECTION_METATABLE "moonclave.rejection"
+#define ACTION_REQUEST      "moonclave.action_request"
 
 /*
  * The routes of an api.lua: "GET /kv/:key", "PUT /files/:owner/:name". A last segment that begins
@@ -125,6 +126,7 @@ struct exchange {
     bool awaits_callback; /* The handler has yielded, and a callback of luv resumes it. */
     uint64_t term;        /* For a task, the fence of its commands. 0 for a handler. */
     uint64_t client;      /* as in http_request; 0 for a task */
+    int64_t deadline_ms;  /* when an action times out, by native.now_ms; 0: it is no action */
     uint32_t slot;
     struct exchange *next_free;
 };

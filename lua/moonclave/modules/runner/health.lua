@@ -126,10 +126,10 @@ function M.add_problems(problems, state, ctx, words)
         code = "slow",
         severity = "note",
         count = one.running,
-        message = ("%s have been running for up to %s: if they hang, lower timeout_ms"):format(
-          subject,
-          M.duration(ctx.time - one.running_since)
-        ),
+        message = (
+          "%s have been running for up to %s: the leader's log says whether they wait for a "
+          .. "refused request. If they hang, lower timeout_ms"
+        ):format(subject, M.duration(ctx.time - one.running_since)),
         detail = M.detail(one.running_ids, one.running),
       }
     end

@@ -5,27 +5,8 @@ local values = require "moonclave.modules.runner.values"
 -- with the same idempotency key is still running.
 local TEMPORARY = { [408] = true, [409] = true, [425] = true, [429] = true }
 
--- The errors with which the cluster refuses a request for the moment. After a timeout, the request
--- may have been applied, or may always take too long, so that is an ordinary failure.
-local REFUSALS = {
-  disk_full = true,
-  not_leader = true,
-  overloaded = true,
-  shutting_down = true,
-  state_full = true,
-  unavailable = true,
-}
-
 local function kind_of(err)
   return values.is_rejection(err) and ((getmetatable(err) or {}).__name or "plain")
-end
-
--- Returns true if the cluster has refused a request for the moment. Only the errors of
--- moonclave.cluster have these metatables, so another service's error is never taken for a refusal.
-local function is_refusal(err)
-  local kind = kind_of(err)
-  if kind == "moonclave.error" then return REFUSALS[err.code] end
-  return kind == "moonclave.rejection" and values.is_refusal(err)
 end
 
 -- Returns true if an error is a rejection, which another attempt would get again. The errors of
@@ -33,7 +14,8 @@ end
 -- a rejection.
 local function is_final(err)
   local kind = kind_of(err)
-  if not kind or kind == "moonclave.error" or is_refusal(err) then return false end
+  if not kind or kind == "moonclave.error" then return false end
+  if kind == "moonclave.rejection" and values.is_refusal(err) then return false end
   local status = tonumber(err.status)
   if not status or status == 409 and kind == "moonclave.rejection" then return true end
   return status >= 400 and status < 500 and not TEMPORARY[status]
@@ -62,8 +44,6 @@ return function(action, call)
   if not result and err ~= nil then
     if not is_final(err) then
       answer.failure, answer.retry_after_ms = values.cut(text_of(err)), retry_after_of(err)
-      -- The modules of release 0.4.0 send no `refusals`, and would reject the field `refused`.
-      answer.refused = call.refusals and is_refusal(err) or nil
       return answer, #answer.failure
     end
     field, result = "error", {}

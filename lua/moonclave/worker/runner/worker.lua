@@ -70,12 +70,11 @@ function Worker:post(running, answer, bytes)
   answer.key, answer.token = call.key, call.token
   if answer.failure then
     warn(
-      "attempt %d of %s.%s for %s %s: %s",
+      "attempt %d of %s.%s for %s failed: %s",
       call.attempt,
       self.name,
       call.action,
       call.id,
-      answer.refused and "was refused" or "failed",
       answer.failure
     )
   end
@@ -365,6 +364,7 @@ function M.task(name, actions)
     table.insert(worker.names, action)
     worker.held[action] = 0
     attempts.define(name .. "." .. action, function(call)
+      attempts.begin_action(attempts.now_ms() + call.timeout_ms)
       local answer, bytes = run_action(body, call)
       return { answer = answer, bytes = bytes }
     end)

@@ -32,16 +32,3 @@ def error_of(code: str, message: str, **fields: Any) -> MoonclaveError:
 def is_outage(error: MoonclaveError) -> bool:
     """Returns true if the client has given up on a request that may succeed later."""
     return not error.status and error.code in ("timeout", "unavailable")
-
-
-def is_refusal(error: BaseException) -> bool:
-    """Returns true if the cluster has refused a request for the moment.
-
-    A request that has timed out may have been executed, so it was not refused.
-    """
-    if not isinstance(error, MoonclaveError):
-        return False
-    if not error.status:
-        return error.code == "unavailable"
-    is_unknown = (error.status, error.code) in ((504, "timeout"), (507, "commit_unknown"))
-    return (error.status in (408, 429) or error.status > 500) and not is_unknown

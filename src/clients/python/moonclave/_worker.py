@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import Any, Callable, Mapping
 
 from ._clock import RENEW_SHARE, TRUST_SHARE, Stopwatch, stopwatch
-from ._errors import MoonclaveError, is_refusal
+from ._errors import MoonclaveError
 from ._follow import checked
 from ._transport import Transport, encode, path_of
 
@@ -81,7 +81,7 @@ class Posted:
     is_replaced: bool = False
 
 
-def failure_of(error: BaseException, call: Call) -> dict[str, Any]:
+def failure_of(error: BaseException) -> dict[str, Any]:
     try:
         text = str(error).encode(errors="replace").decode()  # File names may have surrogates.
         fields = error.fields if isinstance(error, MoonclaveError) else {}
@@ -89,10 +89,7 @@ def failure_of(error: BaseException, call: Call) -> dict[str, Any]:
     except Exception:
         text, ms = "the action's error cannot be converted to text", 0
     ms = math.ceil(min(ms, 3600000)) if isinstance(ms, (int, float)) and ms > 0 else 0
-    answer = {"failure": f"{type(error).__name__}: {text}"[:1000], "retry_after_ms": ms}
-    # Only a module that sends `refusals` with its calls accepts the field `refused`.
-    is_refused = "refusals" in call._fields and is_refusal(error)
-    return {**answer, "refused": True} if is_refused else answer
+    return {"failure": f"{type(error).__name__}: {text}"[:1000], "retry_after_ms": ms}
 
 
 def unsendable(answer: dict[str, Any], reason: object) -> dict[str, Any]:
@@ -196,7 +193,7 @@ class Worker:
         except Rejection as rejection:
             answer = {"error": rejection.fields}
         except BaseException as error:  # sys.exit() would end only this thread, and silently.
-            answer = call._verdict if call.cancelled() else failure_of(error, call)
+            answer = call._verdict if call.cancelled() else failure_of(error)
         self._finish(call, answer)
 
     def _finish(self, call: Call, answer: dict[str, Any]) -> None:

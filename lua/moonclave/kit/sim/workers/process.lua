@@ -121,6 +121,7 @@ function M.new(now_ms, files, loaded)
     spawn = function(body) return self:spawn(body) end,
     cancel = function(thread) self:cancel(thread) end,
     now_ms = function() return self.now_ms end,
+    begin_action = function() end,
     log = function(level, text) assert(level ~= "error", text) end,
   }
   local function same(value) return value end
