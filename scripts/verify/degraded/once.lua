@@ -69,7 +69,10 @@ local FAULTS = {
     cure = function(c) set_disks(c, {}) end,
     problem = "flows.not_stored",
   },
-  ["results of 300 kB, unlimited attempts"] = { order = { bytes = 300000 }, status = "failed" },
+  ["results of 300 kB, unlimited attempts"] = {
+    order = { bytes = 300000 },
+    status = "suspended",
+  },
   ["api.lua does not load"] = {
     before = function(c) cluster.write_file(c.folder .. "/broken", "") end,
     cure = function(c) os.remove(c.folder .. "/broken") end,

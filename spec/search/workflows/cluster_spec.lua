@@ -51,12 +51,12 @@ describe("api.actions", function()
     cluster:run(5)
     for id, why in pairs {
       raises = "api.lua:3: oh",
-      busy = "busy",
       host = "no_such_command",
     } do
-      assert.matches("^the last of 2 attempts of act failed: .*" .. why, get(id).error.message)
+      assert.matches("the last of 2 attempts of act failed: .*" .. why, get(id).problem)
     end
-    assert.matches("^the last of 1 attempts of act failed: .*300002", get "large".error.message)
+    assert.equal("the last of 2 attempts of act failed: busy", get "busy".error.message)
+    assert.matches("the last of 1 attempts of act failed: .*300002", get "large".problem)
     assert.same(
       { "no", 1, 20 },
       { get "rejects".error.code, get "long".result, get "slow1".result }

@@ -56,6 +56,9 @@ describe("the text of a Lua error", function()
       local flows = fsm.use("flows", require "moonclave.workflows")
       function flows.define.bug() error "private" end
       function flows.define.once(flow) return assert(flow:call("pay", {}, { attempts = 1 })) end
+      function flows.define.down(flow)
+        flow:call("pay", { code = "private", status = 503 }, { attempts = 1 })
+      end
       function flows.define.often(flow) return flow:call("pay", {}) end
       function fsm.commands.bug() error "private" end
       function fsm.commands.try() return { select(2, fsm.try "bug") } end
@@ -63,10 +66,10 @@ describe("the text of a Lua error", function()
     )
     shell.write(
       folder.path .. "/api.lua",
-      'return { actions = { pay = function() error "private" end } }'
+      'return { actions = { pay = function(err) error(err.code and err or "private") end } }'
     )
     local c <close> = sim.cluster { app = folder.path, nodes = 1 }
-    for _, name in ipairs { "bug", "once", "often" } do
+    for _, name in ipairs { "bug", "once", "down", "often" } do
       assert(c:command("flows.start", { id = name, name = name }))
     end
     c:run(2)
@@ -82,9 +85,9 @@ describe("the text of a Lua error", function()
     check(c.command, "try", {})
     check(c.command, "flows.start", { id = "bug", name = "bug" })
     check(c.command, "flows.signal", { id = "bug", name = "go" })
-    check(c.query, "flows.result", { id = "once" })
+    check(c.query, "flows.result", { id = "down" })
     check(c.query, "flows.list", {})
-    for _, id in ipairs { "bug", "once", "often" } do
+    for _, id in ipairs { "bug", "once", "down", "often" } do
       check(c.query, "flows.get", { id = id })
     end
   end)

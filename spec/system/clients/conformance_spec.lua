@@ -115,9 +115,10 @@ describe("every client library #extra", function()
   end
 
   local function outcome(id)
-    return cluster.eventually("the workflow has ended", function()
+    return cluster.eventually("the workflow has ended or is suspended", function()
       local workflow = ask("query/flows.get", { id = id })
-      return workflow.result or workflow.error, json.encode(workflow)
+      local problem = workflow.problem and { message = workflow.problem }
+      return workflow.result or workflow.error or problem, json.encode(workflow)
     end)
   end
 

@@ -10,6 +10,8 @@ local FSM = [[
 local fsm = require "moonclave.app" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows")
 function flows.define.main(flow, action) return flow:call(action, nil, { attempts = 1 }) end
+function fsm.commands.open(state) state.is_open = true return true end
+function fsm.commands.enter(state) return state.is_open or error { code = "closed", status = 503 } end
 return fsm]]
 
 local API = [[
@@ -18,6 +20,12 @@ local function note(text) io.open(FOLDER .. "notes", "a"):write(text, "\n"):clos
 local api = { actions = {}, routes = { ["GET /version"] = function() return 200, VERSION end } }
 function api.start() assert(not exists "broken", "no database") end
 function api.actions.quick() return VERSION end
+function api.actions.faulty() return assert(VERSION == "new") end
+function api.actions.enters()
+  local command = require("moonclave.cluster").command
+  note(select(2, command("enter", {}, { timeout_ms = 300 })) and "refused")
+  return command "enter"
+end
 function api.actions.waits(_, call)
   note("waits " .. call.attempt)
   repeat sleep(10) until exists "go"
@@ -107,6 +115,24 @@ describe("running attempts", function()
     start("n1", "quick")
     assert.equal("new", result_of("n1", "quick"))
     assert_finish "n1"
+  end)
+
+  cluster.it("use the new version when a deploy retries their bug #extra", function()
+    local _ <close> = begin(1, 60000)
+    start("n1", "faulty")
+    cluster.eventually("it is suspended", function() return get("n1", "faulty").problem end)
+    deploy()
+    assert.is_true(result_of("n1", "faulty"))
+    assert_finish "n1"
+  end)
+
+  cluster.it("wait for a command that is refused for the moment #extra", function()
+    local _ <close> = begin(1, 60000)
+    start("n1", "enters")
+    noted "blocks 1, refused, waits 1"
+    post("n1", "/v1/command/open", {})
+    assert.is_true(result_of("n1", "enters"))
+    go()
   end)
 
   cluster.it("are handed back after a deploy if they outlast the stop timeout", function()

@@ -216,7 +216,7 @@ describe("a workflow's call", function()
     assert.equal("bad_request", app:answer(call, { error = { message = "no code" } }))
     assert.equal("bad_request", app:answer(call, { result = 1, failure = "both" }))
     assert.equal("too_large", app:answer(call, { result = ("x"):rep(300000) }))
-    assert.matches("the result has 300002 bytes", app:get "w".error.message)
+    assert.matches("the result has 300002 bytes", app:get "w".problem)
     app:start "next"
     app:answer(app:take "x"[1], { result = false })
     assert.is_false(app:get "next".result)

@@ -111,7 +111,13 @@ describe("background work", function()
   } do
     for kind, case in pairs {
       ["a call that succeeds"] = { "flows", text(3000), name = "main", ends = "done" },
-      ["a call that fails"] = { "flows", fails, name = "main", ends = "failed" },
+      ["a call that fails"] = { "flows", fails, name = "main", ends = "suspended" },
+      ["a call that meets an outage"] = {
+        "flows",
+        function() error { code = "down", status = 503 } end,
+        name = "main",
+        ends = "failed",
+      },
       ["a long call"] = { "flows", text(1), 20000, name = "main", ends = "done" },
       ["a compensation"] = { "flows", text(3000), name = "refund", ends = "failed" },
       ["a job that fails"] = { "jobs", fails, ends = "dead" },
@@ -169,12 +175,12 @@ describe("background work", function()
       return (json.decode("[" .. ("[],"):rep(60000) .. "1]"))
     end,
   } do
-    it(("with unlimited attempts ends after the failure '%s'"):format(problem), function()
+    it(("with unlimited attempts stops after the failure '%s'"):format(problem), function()
       function rejection(bytes) return bytes > 200000 and "too_large" end
       start_worker("flows", result)
       app:start "w"
       run(5)
-      assert.matches(problem, app:get "w".error.message)
+      assert.matches(problem, app:get "w".problem)
       assert.equal(1, runs)
     end)
   end

@@ -132,7 +132,7 @@ describe("an action whose request is refused", function()
     begin("call", { id = "call", command = "find" })
     begin("undo_call", { id = "undo", command = "find" })
     c:run(50)
-    assert.matches("flows.slow 2, jobs.slow 4", (problems.of(c)))
+    assert.matches("flows.slow%? 2, jobs.slow%? 4", (problems.of(c)))
     repair()
     for id in ("index read limit load call undo"):gmatch "%a+" do
       assert.equal(1, attempts(id), id)

@@ -46,17 +46,9 @@ describe("flow:select", function()
     assert.same({}, run(c, "none", "main").result)
   end)
 
-  it("raises the errors that another attempt would get again", function()
+  it("raises the rejection of a check", function()
     local c <close> = sim.cluster { app = folder.path, nodes = 1 }
-    c:command("sell", { id = 1 })
-    for code, input in pairs {
-      bad_request = { id = "one" },
-      not_allowed = { id = 13 },
-      call_failed = { id = 1, bytes = 140000 },
-    } do
-      local ended = run(c, code, "main", input)
-      assert.same({ "failed", code }, { ended.status, (ended.error or {}).code })
-    end
+    assert.equal("not_allowed", run(c, "w", "main", { id = 13 }).error.code)
   end)
 
   it("gives the SELECT the timeout of its attempt, not that of an ordinary request", function()

@@ -140,7 +140,7 @@ local function none_forgotten(state)
   return true
 end
 
--- The indexes of listing.lua agree with the workflows and their calls.
+-- The indexes of listing.lua and kept.lua agree with the workflows and their calls.
 local function all_listed(state)
   local failing_calls = 0
   for status, runs in pairs(state.runs) do
@@ -155,6 +155,13 @@ local function all_listed(state)
     if status ~= "suspended" and failing ~= #names.of(state.failing[status] or {}) then
       return false, ("the index of the failing %s workflows differs from them"):format(status)
     end
+  end
+  local listed =
+    names.of(collections.merge(collections.merge({}, state.runs.suspended), state.kept))
+  if
+    state.listed and table.concat(names.of(state.listed), " ") ~= table.concat(listed, " ")
+  then
+    return false, "the list of failures differs from the suspended and kept workflows"
   end
   return failing_calls == #names.of(state.retrying), "the failing calls are counted wrongly"
 end

@@ -28,7 +28,8 @@
 --
 -- A function that ends a call returns its *ending*, unless the call was dropped. That is a table
 -- with the `call`, which is no longer in the state, and one of `result` and `error` (JSON text; no
--- result is nil) and `failure` (why the last permitted attempt has failed).
+-- result is nil) and `failure` (why the last permitted attempt has failed). A failure `is_bug` if
+-- the worker has said so, or if it is final, which no outage is.
 local claims = require "moonclave.runner.claims"
 local options = require "moonclave.runner.options"
 local values = require "moonclave.runner.values"
@@ -241,6 +242,27 @@ function M.end_pause(world, call_key)
   enqueue(world, call_key, call)
 end
 
+-- The module of release 0.5.0 holds no calls. After a rollback to it, this timer ends the pause.
+local function set_hold_timer(world, call_key, call)
+  call.timer = world.ctx.after(PAUSE_MS_MAX, "end_pause", call_key)
+  call.hold_timer = call.timer
+end
+
+---Returns true between M.hold and M.end_pause.
+function M.is_held(world, call_key)
+  local call = world.state.calls[call_key]
+  return call and call.timer and call.timer == call.hold_timer
+end
+
+---The timer of a pause. A held call stays held while world.holds(state, call) is true.
+function M.on_pause_timer(world, call_key)
+  local call = world.state.calls[call_key]
+  if M.is_held(world, call_key) and world.holds(world.state, call) then
+    return set_hold_timer(world, call_key, call)
+  end
+  M.end_pause(world, call_key)
+end
+
 -- ---- taking calls ----
 
 -- Returns the key in state.ready of the action's next lane, and the lane's name, or nil.
@@ -297,6 +319,7 @@ local function begin_attempt(world, batch, action, call_key, is_first)
     attempt = attempt,
     failures = call.failures,
     refusals = call.refusals or 0, -- This also tells the worker that it may answer with `refused`.
+    accepts_bug = worker.supervised,
     action = action,
     id = call.id,
     input = input,
@@ -422,19 +445,22 @@ function M.refused_pause_ms(refusals)
   return math.min(REFUSED_PAUSE_MS << math.min(refusals - 1, 15), PAUSE_MS_MAX)
 end
 
--- Ends an attempt that was at fault. The next attempt follows a pause of at least `retry_after_ms`,
--- unless the failure is final.
-local function fail(world, call_key, call, failure, retry_after_ms, is_final)
+-- Ends an attempt that was at fault. `answer` may have the fields `retry_after_ms`, `final` and
+-- `bug` of a worker's answer.
+local function fail(world, call_key, call, failure, answer)
+  answer = answer or {}
   local failures = call.failures + 1
   unlease(world, call_key, call)
   call.failures, call.refusals, failure = failures, nil, values.cut(failure)
   if
-    is_final
+    answer.final
     or call.dropped
     or call.stopping
     or failures >= option(world, call, "attempts")
   then
-    return conclude(world, call_key, call, "failure", failure)
+    local ending = conclude(world, call_key, call, "failure", failure)
+    if ending then ending.is_bug = answer.bug or answer.final end
+    return ending
   end
   note_failure(world, call_key, call, failure)
   local first_ms = option(world, call, "retry_ms")
@@ -442,7 +468,16 @@ local function fail(world, call_key, call, failure, retry_after_ms, is_final)
     first_ms << math.min(failures - 1, 15),
     math.max(first_ms * PAUSE_GROWTH_MAX, PAUSE_MS_MAX)
   )
-  pause(world, call_key, call, pause_ms, retry_after_ms)
+  pause(world, call_key, call, pause_ms, answer.retry_after_ms)
+end
+
+---Takes back the `call` of an ending, with all its attempts, and holds it until M.end_pause.
+function M.hold(world, call_key, call, failure)
+  call.leased, call.ticket, call.is_renewed, call.downtime, call.expired =
+    nil, nil, nil, nil, nil
+  call.failures, call.failure, call.failed_at = 0, failure, nil
+  set_hold_timer(world, call_key, call)
+  world.state.calls[call_key] = call
 end
 
 -- Ends an attempt of which the cluster has refused a request. The call waits, and tries again.
@@ -595,14 +630,14 @@ function M.answer(world, answer, lease_ms)
   if answer.refused and not (call.dropped or call.stopping) then
     return postpone(world, call_key, call, answer)
   end
-  if answer.failure then
-    return fail(world, call_key, call, answer.failure, answer.retry_after_ms, answer.final)
-  end
+  if answer.failure then return fail(world, call_key, call, answer.failure, answer) end
   local field = answer.error and "error" or "result"
   local text, wrong, code = values.encode(answer[field])
   if wrong then -- The action has had its effect, and would probably return the same again.
     wrong = ("the %s %s"):format(field, wrong)
-    return is_current and fail(world, call_key, call, wrong, nil, true) or nil, code, wrong
+    return is_current and fail(world, call_key, call, wrong, { final = true }) or nil,
+      code,
+      wrong
   end
   if call.leased and not is_current then -- A later attempt holds the lease until it has stopped.
     local ending = { call = shallow_copy(call), [field] = text }

@@ -19,6 +19,7 @@ local ANSWER = {
     retry_after_ms = "integer",
     final = "boolean",
     refused = "boolean",
+    bug = "boolean",
     renew = "boolean",
     waiting_for = { type = "string", one_of = { "process", "space" } },
     release = "boolean",
@@ -58,7 +59,7 @@ local function add_timers(module, world_of, on_end)
 
   function module.commands.end_pause(state, call_key, ctx)
     check_timer(ctx, timer_of(state, call_key))
-    calls.end_pause(world_of(state, ctx), call_key)
+    calls.on_pause_timer(world_of(state, ctx), call_key)
   end
 
   function module.commands.end_period(state, lane, ctx)

@@ -115,6 +115,31 @@ function M.is_refusal(err)
   return status == 408 or status == 429 or status > 500
 end
 
+-- An app may use these codes for its own rejections, so the program's are recognized by their
+-- texts, which are fixed within a compatibility level.
+local BUG_TEXTS = {
+  bad_request = {
+    "^%S+: the argument '",
+    "^%S+ has no argument '",
+    "^%S+ takes named arguments",
+    "^the arguments are malformed",
+    "^the app defines no workflow ",
+  },
+  duplicate = { "^%S+ already has a row with this key" },
+}
+local CONSTRAINTS = { duplicate = true, has_children = true, missing_parent = true }
+
+---Returns true if a rejection is not the app's own answer, but reports a Lua error, wrong
+---arguments, a missing command or a broken constraint.
+function M.is_bug(err)
+  if err.code == "command_failed" or err.code == "no_such_command" then return true end
+  if CONSTRAINTS[err.code] and err.table or err.select then return true end
+  for _, pattern in ipairs(type(err.message) == "string" and BUG_TEXTS[err.code] or {}) do
+    if err.message:find(pattern) then return true end
+  end
+  return false
+end
+
 ---Returns the text of a rejection.
 function M.text_of(err)
   return err.message and ("%s: %s"):format(err.code, err.message) or err.code

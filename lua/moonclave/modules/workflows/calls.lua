@@ -11,6 +11,7 @@ local M = {
   drop = runner.drop,
   stop = runner.stop,
   end_pause = runner.end_pause,
+  is_held = runner.is_held,
   apply_limits = runner.apply_limits,
 }
 
@@ -36,11 +37,30 @@ function M.add(world, run, step, input, given)
   runner.add(world, call_key, step.name, call, given)
 end
 
+local function key_of_call(run, call)
+  return M.key(run, { place = call.place, label = call.label, name = runner.action_of(call) })
+end
+
+---Takes back the call of an event that reports a bug, and holds it. Returns its key.
+function M.hold(world, run, event)
+  local call_key = key_of_call(run, event.call)
+  local failure = values.cut(values.text_of(values.decode(event.error)))
+  runner.hold(world, call_key, copy(event.call), failure)
+  return call_key
+end
+
+---Queues the held calls of a workflow.
+function M.release(world, run, steps)
+  for _, step in ipairs(steps) do
+    local call_key = step.kind == "call" and not step.done and M.key(run, step)
+    if call_key and M.is_held(world, call_key) then M.end_pause(world, call_key) end
+  end
+end
+
 ---Notes that the call of a compensation has failed. If flows.retry repeats it, its attempts
 ---continue with the next number, and a late result of an old attempt still counts.
 function M.note_failure(run, call)
-  local step = { place = call.place, label = call.label, name = runner.action_of(call) }
-  run.failed_call = claims.carry(call, { key = M.key(run, step) })
+  run.failed_call = claims.carry(call, { key = key_of_call(run, call) })
 end
 
 ---Returns the event that tells a workflow about the ending of its call.
@@ -55,7 +75,9 @@ function M.event_of(ending)
         ending.failure
       ),
     }
+  local is_bug = ending.is_bug or ending.error and values.is_bug(values.decode(ending.error))
   return {
+    call = is_bug and not call.is_compensation and call or nil,
     place = call.place,
     result = ending.result,
     error = err or ending.error,

@@ -5,6 +5,7 @@ local children = require "moonclave.workflows.children"
 local compensations = require "moonclave.workflows.compensations"
 local history = require "moonclave.workflows.history"
 local is_pending = require("moonclave.runner.timers").is_pending
+local kept = require "moonclave.workflows.kept"
 local listing = require "moonclave.workflows.listing"
 local rounds = require "moonclave.workflows.rounds"
 local runs = require "moonclave.workflows.runs"
@@ -235,28 +236,36 @@ end
 
 -- ---- for `moonclave failures` ----
 
--- These take the id of a suspended workflow. One command may handle hundreds of workflows, so each
--- is woken in a transaction of its own.
-local suspended = {}
+-- These take the id of a suspended or kept workflow. One command may handle hundreds of workflows,
+-- so each is woken in a transaction of its own.
+local listed = {}
 
-function suspended.describe(world, id)
-  local run = world.state.runs.suspended[id]
+function listed.describe(world, id)
+  local run = runs.get(world.state, id)
   return {
     arguments = { name = run.name, input = values.decode(run.input) },
-    error = run.problem,
+    error = run.problem or "compensated, so a retry starts it again: " .. values.text_of(
+      values.decode(run.error)
+    ),
+    failed = run.ended,
   }
 end
 
-function suspended.retry(world, id)
-  local run = world.state.runs.suspended[id]
+function listed.retry(world, id)
+  local run = runs.get(world.state, id)
   children.resume(world, run)
+  if run.ended then run = runs.begin_again(world, run, run.input) end
   end_pauses(world, run)
   runs.wake_later(world, run)
 end
 
--- Cancels the workflow. A compensation is too important to be left out along with other work.
-function suspended.dismiss(world, id)
-  local run = world.state.runs.suspended[id]
+-- Cancels an open workflow. A compensation is too important to be left out along with other work.
+function listed.dismiss(world, id)
+  local run = runs.get(world.state, id)
+  if run.ended then
+    kept.remove(world.state, run)
+    return runs.expire(world, run)
+  end
   if run.error or run.cancel then
     reject(
       "conflict",
@@ -374,7 +383,7 @@ end
 
 return {
   clients = clients,
-  suspended = suspended,
+  listed = listed,
   timers = timers,
   on_calls_ended = on_calls_ended,
 }

@@ -9,6 +9,7 @@ local calls = require "moonclave.workflows.calls"
 local compensations = require "moonclave.workflows.compensations"
 local failures = require "moonclave.failures"
 local history = require "moonclave.workflows.history"
+local kept = require "moonclave.workflows.kept"
 local refusals = require "moonclave.workflows.refusals"
 local replay = require "moonclave.workflows.replay"
 local runs = require "moonclave.workflows.runs"
@@ -152,6 +153,7 @@ return function(world)
     )
   end
   calls.apply_limits(world)
+  kept.sweep(world.state)
   refusals.sweep(world.state, runs.find)
   if next(world.state.runs.suspended) then world.ctx.after(0, "resume", {}) end
   if next(world.state.unfit) then world.ctx.after(0, "suspend_unfit") end

@@ -1,4 +1,4 @@
--- The module's health function: suspended and refused workflows, and calls that make no progress.
+-- The module's health function: suspended, kept and refused workflows, and calls that are stuck.
 local health = require "moonclave.runner.health"
 local listing = require "moonclave.workflows.listing"
 
@@ -30,6 +30,22 @@ local function add_suspended(problems, state, ctx)
   return problems
 end
 
+-- kept.lua describes state.kept.
+local function add_kept(problems, state, ctx)
+  if not (state.kept and next(state.kept)) then return end
+  local ids, total = {}, count(state.kept)
+  for id in range(state.kept, { limit = health.IDS_SHOWN }) do
+    ids[#ids + 1] = id
+  end
+  problems[#problems + 1] = {
+    code = "failed",
+    count = total,
+    message = "workflows were compensated because a step could not succeed: start them again or "
+      .. ("dismiss them with `moonclave failures %s`"):format(ctx.name),
+    detail = health.detail(ids, total),
+  }
+end
+
 -- refusals.lua describes state.refused.
 local function add_refused(problems, state, ctx)
   if not state.refused then return end
@@ -45,6 +61,7 @@ end
 
 return function(state, ctx)
   local problems = add_suspended({}, state, ctx)
+  add_kept(problems, state, ctx)
   add_refused(problems, state, ctx)
   return health.add_problems(problems, state, ctx, {
     subject = function(action) return "calls of the action " .. action end,

@@ -19,6 +19,8 @@
 --   input, options  of a compensation, or of a step that declares one; only an action has options
 --   urgent          a compensation that runs at once, because its call was abandoned
 --   calling         the call of a compensation has been queued
+--   bug             not stored: in this wake-up, the step has ended with an error that suspends the
+--                   workflow unless it is caught. Has the `step`, or the key of a call's `event`
 --
 -- `result`, `error`, `input` and `options` are JSON text.
 local json = require "moonclave.json"

@@ -4,6 +4,7 @@ local calls = require "moonclave.runner.calls"
 local commands = require "moonclave.workflows.commands"
 local deploy = require "moonclave.workflows.deploy"
 local health = require "moonclave.workflows.health"
+local kept = require "moonclave.workflows.kept"
 local options = require "moonclave.workflows.options"
 local queries = require "moonclave.workflows.queries"
 local runner = require "moonclave.runner"
@@ -73,6 +74,7 @@ return function(name, given)
       define = define,
       versions = versions,
       on_failing = runs.on_failing,
+      holds = runs.holds,
       replayed = 0,
     }
   end
@@ -104,8 +106,8 @@ return function(name, given)
       module.access[own] = "internal"
     end
   end
-  module.failures = { items = function(state) return state.runs.suspended end }
-  for action, body in pairs(commands.suspended) do
+  module.failures = { items = kept.items }
+  for action, body in pairs(commands.listed) do
     module.failures[action] = function(state, id, ctx) return body(world(state, ctx), id) end
   end
   runner.mount(module, world, commands.on_calls_ended)

@@ -209,8 +209,27 @@ end
 
 local function outcome(pass, step)
   if not step.done then stop(pass) end
-  if step.error then error(values.decode(step.error)) end
-  return values.decode(step.result)
+  if not step.error then return values.decode(step.result) end
+  local err = values.decode(step.error)
+  if step.bug and not pass.draining then
+    step.bug.message = ("%s failed: %s"):format(history.title(step), err.message or err.code)
+    step.bug.traceback = debug.traceback()
+    pass.raised = { error = err, bug = step.bug, earlier = pass.raised }
+  end
+  error(err)
+end
+
+-- Returns the bug for an uncaught error, or nil if the error makes the workflow fail.
+local function bug_of(pass, err)
+  local raised = pass.raised
+  while raised and raised.error ~= err do
+    raised = raised.earlier
+  end
+  return raised and raised.bug
+end
+
+local function is_under_way(world, call_key)
+  return calls.has_begun(world, call_key) and not calls.is_held(world, call_key)
 end
 
 local function can_be_dropped(step)
@@ -226,7 +245,7 @@ local function races_with_calls(world, run, steps, prefix)
       is_race[step.place] = step.place:sub(1, #prefix) == prefix or nil
     elseif step.kind == "call" and next(is_race) and can_be_dropped(step) then
       for _, place in ipairs(history.enclosing(step)) do
-        if is_race[place] and calls.has_begun(world, calls.key(run, step)) then
+        if is_race[place] and is_under_way(world, calls.key(run, step)) then
           races[place] = true
         end
       end
@@ -254,7 +273,7 @@ function M.drop(world, run, steps, prefix, force)
       if children.is_step(step) then
         children.cancel(world, run, step, force)
         step.dropped, kept = force or nil, kept or not force
-      elseif call_key and not force and calls.has_begun(world, call_key) then
+      elseif call_key and not force and is_under_way(world, call_key) then
         kept = true
       elseif call_key then
         compensations.abandon_call(world, run, steps, step)
@@ -356,6 +375,9 @@ local function perform(pass, step, action, ...)
   end
   local field = err and "error" or "result"
   step.done, step[field] = true, encode(pass, step, field, err or result)
+  if err and values.is_bug(err) then
+    step.bug = { step = { kind = step.kind, name = step.name, place = step.place } }
+  end
 end
 
 local function app_step(flow, kind, action, name, arguments, given, surplus)
@@ -608,6 +630,8 @@ function Flow:all(branches, given, surplus)
   end
   if not step.done and pass.dry then hold_back(pass) end
   if not step.done and M.drop(pass.world, pass.run, pass.steps, step.place .. ".") then
+    -- After this wake-up, it would be too late to continue the branches that were dropped.
+    pass.bug = bug_of(pass, results[step.decided])
     stop(pass)
   end
   step.done = true
@@ -685,6 +709,7 @@ function M.run(world, run, steps, dry)
     pass.lines and NOTING or PLAIN
   )
   local returned, value = attempt(pass, body, flow, values.decode(run.input))
+  if returned == false then pass.bug = pass.bug or bug_of(pass, value) end
   for i = 1, known do
     local step = recorded[steps[i].place]
     if step then

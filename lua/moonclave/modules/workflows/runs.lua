@@ -4,7 +4,8 @@
 --   state.busy                     set during a wake-up, whose steps may call the module's commands
 --   state.events[key(id, number)]  an unread event: { place, result, error } or { signal, result }
 --                                  ({ place, dropped } if the step's children were cancelled, and
---                                  with `unknown` if a call has ended without an answer)
+--                                  with `unknown` if a call has ended without an answer, and with
+--                                  the `call` if a bug has ended it)
 --
 -- A wake-up delivers a workflow's oldest event, and runs one pass. The workflow's decisions and the
 -- cost of a wake-up therefore do not depend on how many events are queued. A wake-up runs in one
@@ -19,6 +20,7 @@ local children = require "moonclave.workflows.children"
 local compensations = require "moonclave.workflows.compensations"
 local failures = require "moonclave.failures"
 local history = require "moonclave.workflows.history"
+local kept_runs = require "moonclave.workflows.kept"
 local listing = require "moonclave.workflows.listing"
 local refusals = require "moonclave.workflows.refusals"
 local replay = require "moonclave.workflows.replay"
@@ -79,11 +81,13 @@ function M.size(run) return #(run.steps or "") + #(run.input or "") end
 function M.add(state, run)
   state.runs[run.status][run.id] = run
   listing.add(state, run)
+  kept_runs.on_add(state, run)
 end
 
 ---Deletes the record of a workflow.
 function M.remove(state, run)
   listing.remove(state, run)
+  kept_runs.remove(state, run)
   state.runs[run.status][run.id] = nil
 end
 
@@ -91,6 +95,9 @@ end
 function M.on_failing(state, call, is_failing)
   listing.count_failing(state, M.find(state, call.id), is_failing and 1 or -1)
 end
+
+---Returns true if a held call must go on waiting for a retry of its workflow.
+function M.holds(state, call) return state.runs.suspended[call.id] ~= nil end
 
 -- Gives a workflow another status. Returns its new record.
 local function move(state, run, status)
@@ -145,9 +152,10 @@ end
 
 local function is_timer(step) return step.kind == "sleep" or step.kind == "wait" end
 
-local function complete(world, run, steps, step, event)
+local function complete(world, run, steps, step, event, position)
   if step.timer then world.ctx.cancel(step.timer) end
   history.finish(step, event)
+  if event.call then step.bug = { event = position } end
   if step.compensation and step.kind == "call" then
     compensations.settle(run, steps, step, event)
   end
@@ -158,7 +166,7 @@ local function apply_all_events(world, run, steps)
   local waiting_for = history.index(steps)
   local event, step, position = next_event(world.state, run.id, waiting_for)
   while event do
-    complete(world, run, steps, step, event)
+    complete(world, run, steps, step, event, position)
     world.state.events[position] = nil
     event, step, position = next_event(world.state, run.id, waiting_for, position)
   end
@@ -174,7 +182,7 @@ local function apply_event(world, run, steps)
   local timers, last_timer = 0, nil
   world.refusals.has_event = event ~= nil
   while event do
-    complete(world, run, steps, step, event)
+    complete(world, run, steps, step, event, position)
     state.events[position] = nil
     if is_timer(step) then
       timers, last_timer = timers + 1, step
@@ -207,7 +215,7 @@ local function deliver_batch(world, run)
   local newest = range(state.events, { prefix = key(run.id), reverse = true })()
   local event, step, position = next_event(state, run.id, waiting_for)
   while event and position ~= newest do
-    complete(world, run, steps, step, event)
+    complete(world, run, steps, step, event, position)
     state.events[position], delivered = nil, delivered + 1
     event, step, position = next_event(state, run.id, waiting_for, position)
   end
@@ -365,6 +373,7 @@ end
 local function finish(world, run, steps, status)
   local state, ctx, hook = world.state, world.ctx, world.options.on_end
   run = move(state, run, status)
+  local is_listed = kept_runs.needs_operator(run)
   run.ended, run.cancel = ctx.time, nil
   for position, event in M.events(state, run.id) do
     if event.signal then run.unread = (run.unread or 0) + 1 end
@@ -377,7 +386,11 @@ local function finish(world, run, steps, status)
     run.steps, run.length = nil, nil
     children.release(world, run)
   end
-  if not run.held then M.expire(world, run) end
+  if is_listed then
+    kept_runs.add(state, run)
+  elseif not run.held then
+    M.expire(world, run)
+  end
   -- The origin of a child contains its parent's round, so it is never used again.
   if not run.parent then rounds.remember(state, run, world.options.remembered_max) end
   if not hook then return run end
@@ -492,6 +505,7 @@ local function advance(world, run)
   end
   local was_suspended, known = run.status == "suspended", #steps
   run = move(world.state, run, "running")
+  if was_suspended and not cancel then calls.release(world, run, steps) end
   local goes_on = not cancel or replay.drop(world, run, steps, "", cancel == "force")
   local pass = goes_on and replay_event(world, run, steps) or {}
   if pass.ended and not pass.error then
@@ -549,6 +563,24 @@ local function pause_if_refused(world, run, is_rolled_back)
   return run
 end
 
+-- A retry also applies to the calls that have failed while the workflow was suspended.
+local function mark_retried(state, id)
+  for _, event in M.events(state, id) do
+    if event.call then event.is_retried = true end
+  end
+end
+
+-- Handles the uncaught bug of a call. Its event becomes a call again, for which the step still
+-- waits, because the wake-up was rolled back. Returns the workflow's new record.
+local function take_back_call(world, run, bug)
+  local event = world.state.events[bug.event]
+  local call_key, is_retried = calls.hold(world, run, event), event.is_retried
+  world.state.events[bug.event] = nil
+  if not is_retried then return M.suspend(world, run, bug) end
+  if run.status ~= "suspended" then calls.end_pause(world, call_key) end
+  return M.wake_later(world, run)
+end
+
 ---Runs a workflow until it waits again, or suspends it after a bug. Returns its new record.
 function M.wake_now(world, run)
   local state, id = world.state, run.id
@@ -557,6 +589,7 @@ function M.wake_now(world, run)
     world.ctx.cancel(run.guard)
     run.guard = nil
   end
+  if run.status == "suspended" then mark_retried(state, id) end
   state.busy = true
   refusals.begin(world, run)
   if run.batch_size then close_batch(world, run) end
@@ -569,6 +602,7 @@ function M.wake_now(world, run)
   end
   if type(outcome) == "string" then outcome = { message = M.TOO_LONG, detail = outcome } end
   if outcome.is_refusal then return pause_if_refused(world, M.find(state, id), true) end
+  if outcome.event then return take_back_call(world, M.find(state, id), outcome) end
   return M.suspend(world, M.find(state, id), outcome)
 end
 

@@ -5,6 +5,10 @@ local values = require "moonclave.modules.runner.values"
 -- with the same idempotency key is still running.
 local TEMPORARY = { [408] = true, [409] = true, [425] = true, [429] = true }
 
+-- The errors of the cluster that blame the app's code.
+local BUGS =
+  { bad_request = true, command_failed = true, no_such_command = true, too_large = true }
+
 local function kind_of(err)
   return values.is_rejection(err) and ((getmetatable(err) or {}).__name or "plain")
 end
@@ -19,6 +23,11 @@ local function is_final(err)
   local status = tonumber(err.status)
   if not status or status == 409 and kind == "moonclave.rejection" then return true end
   return status >= 400 and status < 500 and not TEMPORARY[status]
+end
+
+local function is_bug(err)
+  local kind = kind_of(err)
+  return not kind or kind == "moonclave.error" and BUGS[err.code]
 end
 
 local function retry_after_of(err)
@@ -44,6 +53,7 @@ return function(action, call)
   if not result and err ~= nil then
     if not is_final(err) then
       answer.failure, answer.retry_after_ms = values.cut(text_of(err)), retry_after_of(err)
+      answer.bug = call.accepts_bug and is_bug(err) or nil
       return answer, #answer.failure
     end
     field, result = "error", {}

@@ -86,7 +86,11 @@ local function with_faults(runner, checks, action, always_hangs)
       attempt.may_fail = true
       if math.random(2) == 1 then pcall(action, input, call) end
       if hangs then process:sleep(1 << 48) end
-      error("the simulator has made this attempt fail", 0)
+      error {
+        code = "outage",
+        status = 503,
+        message = "the simulator has made this attempt fail",
+      }
     end
     if fate > 1 - SLOW then process:sleep(math.random(0, call.timeout_ms * 3 // 4)) end
     attempt.may_fail = true
