@@ -294,6 +294,8 @@ end
 -- counts as a failed run.
 function commands.check(state, run, ctx)
   if not ctx.timer then reject "only the timer of a schedule calls this command" end
+  -- The workflow's module may be dormant, and the workflow can still fail when it returns.
+  if unfit_reason(state, run.name) then return ctx.after(PAUSE_MAX_MS, "check", run) end
   local failure = state.schedules[run.name] and workflows.check(run, ctx)
   if failure then note_failed_run(state, run.name, run.due, failure) end
 end

@@ -460,6 +460,23 @@ describe("a rollback to an app that cannot do a module's work", function()
     assert.same({ 2, {} }, { machine:state().runs, kinds() })
   end)
 
+  it("still reports a scheduled workflow that fails after its module has returned", function()
+    local FLOWS = [[local flows = fsm.use("flows", require "moonclave.workflows")
+      function flows.define.late(flow) flow:sleep(20000) error { code = "no_stock" } end]]
+    local first = app("commands = { 'flows.start' }", "", FLOWS)
+    start(first)
+    call(
+      "cron.set",
+      { name = "a", cron = "1 * * * *", command = "flows.start", arguments = { name = "late" } }
+    )
+    pass(65)
+    assert.equal("ok", deploy(app(NONE), true))
+    pass(30)
+    assert.equal("ok", deploy(first))
+    pass(65)
+    assert.matches("has failed: no_stock", kinds()[1].error)
+  end)
+
   it("keeps the leases that wait for on_end", function()
     start(app(NONE, "on_end = 'work'", "function fsm.commands.work() error 'broken' end"))
     call("leases.grant", { ttl_ms = 1 })
