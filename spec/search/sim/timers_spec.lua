@@ -137,7 +137,7 @@ describe("a cluster with timers", function()
     function()
       c:command("set", { how = "every", ms = 1 })
       local _, err = c:deploy(next_version "fsm.commands.ring = nil")
-      assert.matches("1 of the pending timers would fail", err.message)
+      assert.matches("1 of the pending timers cannot run", err.message)
       local deployed = assert(c:deploy(next_version [[
       fsm.version = 2
       function fsm.migrate(state, _, ctx)

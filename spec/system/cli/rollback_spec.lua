@@ -143,6 +143,68 @@ describe("moonclave rollback", function()
     has(run(c, "rollback", "--yes"), "timers of sync, 1 -> 2")
   end)
 
+  cluster.it("needs no --force for timers and schedules, whose failures are listed", function()
+    local older = FIRST
+      .. [[local allowed = {}
+      local cron = fsm.use("cron", require "moonclave.scheduler", { commands = allowed })
+      ]]
+    local newer = file("newer", older .. [[allowed[1] = "bill"
+      function fsm.commands.bill() end
+      function fsm.commands.begin(_, _, ctx)
+        ctx.every(200, "bill")
+        return cron.set { name = "a", cron = "@yearly", command = "bill" }
+      end]])
+    local c <close> = cluster.started { nodes = 1, app = file("older", older) }
+    must(c, "deploy", newer, "--yes")
+    assert.equal(200, c:http("n1", "POST", "/v1/command/begin", "{}").status)
+    has(must(c, "rollback", "--yes"), "1 of the pending timers cannot run")
+    cluster.eventually("health reports both", function()
+      local text = run(c, "health")
+      return text:find "failures timer:bill" and text:find "a schedule cannot run", text
+    end)
+    has(must(c, "deploy", newer, "--dry-run"), "`moonclave failures timer:bill --retry --all`")
+    has(
+      run(c, "failures", "timer:bill", "--dismiss", "--all"),
+      "ends those of the timers that repeat"
+    )
+    must(c, "failures", "timer:bill", "--dismiss", "--all", "--yes")
+    has(must(c, "status"), "timers: 1 pending")
+  end)
+
+  cluster.it(
+    "at level 3 sets timers aside, which finalizing or a restore makes pending",
+    function()
+      local first = file("first", FIRST .. [[fsm.expected_errors = { "paid" }
+      function fsm.commands.remind() error { code = "paid" } end
+      function fsm.init(_, ctx) ctx.after(0, "remind") return {} end]])
+      local second = file("second", SECOND .. [[
+      function fsm.commands.begin(_, _, ctx) ctx.every(200, "star", { n = 7 }) end]])
+      local c <close> =
+        cluster.started { nodes = 1, app = first, flags = { "--initial-level=3" } }
+      put(c, '{"id":1}')
+      has(must(c, "upgrade", "check"), 'has rejected 1 timer of remind with "paid"')
+      must(c, "deploy", second, "--yes")
+      assert.equal(200, c:http("n1", "POST", "/v1/command/begin", "{}").status)
+      must(c, "rollback", "--yes")
+      has(must(c, "dormant"), "2 timers of star")
+      must(c, "backup", folder.path .. "/backup")
+      for _, step in ipairs { { "upgrade", "finalize" }, { "restore", folder.path .. "/backup" } } do
+        must(c, step[1], step[2], "--yes")
+        cluster.eventually(
+          "the timer is listed",
+          function() return run(c, "failures", "timer:star"):find "n = 7" end
+        )
+        assert.not_matches("timers of star", must(c, "dormant"))
+        c:kill "n1"
+        c:start()
+        put(c, '{"id":1}')
+        has(must(c, "status"), "timers: 2 pending")
+        must(c, "deploy", second, "--yes")
+        has(must(c, "status"), "timers: 4 pending")
+      end
+    end
+  )
+
   cluster.it("does not report a retired index that returns as unusable", function()
     local unique = FIRST
       .. [[items.indexes = { by_name = { "name", unique = true } }
