@@ -388,7 +388,7 @@ is never applied twice.
       "even if api.lua or policy.lua does not load here, a trial fails, or a disk is too small",
     },
     { "json", "print everything as one JSON object; needs --yes or --dry-run" },
-    { "keep-data", "make the tables, columns, modules and timers dormant that the app lacks" },
+    { "keep-data", "make the tables, columns and modules dormant that the app lacks" },
     {
       "skip-dry-run",
       "do not fetch the state and try the app on it: for a state that is too large",

@@ -11,7 +11,7 @@ return {
 Deploys the app that ran before the last deploy. The cluster keeps that app, so you do not need its
 files. The command shows the same report as `moonclave deploy`, and asks for confirmation.
 
-A rollback deletes nothing. Tables, columns, modules and timers that the previous app does not know
+A rollback deletes nothing. Tables, columns and modules that the previous app does not know
 become dormant, and return when you deploy a version that knows them. If the last deploy has raised
 the app's `version`, the running app needs an fsm.rollback function that converts the state.
 

@@ -182,8 +182,8 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 local ctx = {}
 
 ---Sets a [timer](timers.md#timers) that runs a command once at the given time. Under load, the
----timer can run late. If the command fails or is rejected, the error is logged and reported as an
----event. Timers can be set in commands, `init` and `migrate`.
+---timer can run late. If the command fails or is rejected, the timer is kept as a failure.
+---Timers can be set in commands, `init` and `migrate`.
 ---@param time integer The time at which to run the command, in milliseconds since 1970.
 ---@param command string The name of the command to run.
 ---@param argument? any The arguments for the command. The timer stores a copy.
