@@ -28,6 +28,7 @@
  */
 #include "script/fsm/internal.h"
 
+#include "base/level.h"
 #include "script/fsm/calls/calls.h"
 #include "script/fsm/core/app.h"
 #include "script/fsm/core/system_root.h"
@@ -170,6 +171,16 @@ static int run_module_rollbacks(lua_State *L)
     return replace_state(L, 1);
 }
 
+/* Returns true if a full state or a low disk rejects a step that adds data. That applies only to
+ * the app's own functions, and not in the deploys with which an operator ends a shortage. */
+static bool needs_space(const struct fsm *vm, lua_CFunction step)
+{
+    if (vm->settings.level < LEVEL_EXPLICIT) return true;
+    if (vm->entry.is_rollback || vm->entry.drops_dormant) return false;
+    return step == run_migrate || step == run_on_deploy || step == run_rollback ||
+           step == run_module_rollbacks;
+}
+
 /* Runs one step of a deploy in the open transaction, with the budget of a migration. If `name` is
  * not null, an error begins with it and with the version. */
 static enum error_code run_step(struct conversion step, lua_CFunction function, const char *name,
@@ -182,9 +193,10 @@ static enum error_code run_step(struct conversion step, lua_CFunction function, 
     vm->budget.steps_max = vm->settings.migrate_steps_max;
     vm->budget.setting_prefix = "migrate";
     enum error_code code = fsm_run(vm, function, &step.call, FSM_COMMAND);
-    const char *reason = code != ERROR_OK         ? fsm_add_advice(fsm_failure_text(vm, text))
-                         : fsm_is_full(vm, bytes) ? fsm_add_advice(fsm_full_text(vm, text))
-                                                  : NULL;
+    const bool is_full = needs_space(vm, function) && fsm_is_full(vm, bytes);
+    const char *reason = code != ERROR_OK ? fsm_add_advice(fsm_failure_text(vm, text))
+                         : is_full        ? fsm_add_advice(fsm_full_text(vm, text))
+                                          : NULL;
     vm->purpose = FSM_ORDINARY;
     vm->budget.steps_max = vm->settings.command_steps_max;
     vm->budget.setting_prefix = "command";
@@ -303,6 +315,7 @@ static enum error_code convert(struct fsm *fsm, struct fsm *next, struct error *
     buffer_deinit(&unfit_ids);
     if (code == ERROR_OK) dormant_end_deploy(next);
     next->old_tables = NULL;
+    next->moved_bytes = 0;
     fsm_end_transaction(next, code == ERROR_OK);
     swap_states(fsm, next);
     record_end_call(&fsm->rows->record, code == ERROR_TIMEOUT);

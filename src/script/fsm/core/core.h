@@ -73,6 +73,7 @@ struct fsm {
     bool obeys_locks;                  /* It is a command, and an import has locked tables. */
     bool is_pure;                      /* moonclave.pure is on. */
     uint64_t overdraft_percent;        /* The argument of its ctx.overdraw, or 0. */
+    uint64_t moved_bytes;              /* The part of state_grown that a deploy has only moved. */
     int rollback_hooks;                /* How often it has called moonclave.on_rollback. */
     struct buffer scratch;             /* A temporary buffer, which a Lua error cannot leak. */
     /* Its log lines, if it may still be interrupted. Each ends with a zero byte. */

@@ -6,6 +6,7 @@
  */
 #include "script/fsm/core/core.h"
 
+#include "base/level.h"
 #include "base/advice.h"
 #include "base/error.h"
 #include "base/msgpack/mp.h"
@@ -252,6 +253,9 @@ void fsm_write_refusal(struct fsm *fsm, struct buffer *reply)
  *
  * Until it ends, a transaction keeps everything that it has put or replaced in memory. So it may
  * add at most state_bytes_max, whatever it deletes. This rule applies only if there is a limit.
+ *
+ * From LEVEL_EXPLICIT on, neither rule applies to the return to the previous app, because the
+ * running app may be the one that fills the state.
  */
 
 bool fsm_exceeds_limit(const struct fsm *fsm)
@@ -313,6 +317,10 @@ char *fsm_full_text(const struct fsm *fsm, char text[FSM_MESSAGE_MAX])
 
 void fsm_check_growth(lua_State *L, uint64_t grown)
 {
-    const uint64_t bytes_max = fsm_of(L)->settings.state_bytes_max;
-    if (bytes_max > 0 && grown > bytes_max) budget_end(L, BUDGET_STATE);
+    const struct fsm *fsm = fsm_of(L);
+    const uint64_t bytes_max = fsm->settings.state_bytes_max;
+    if (bytes_max == 0 || grown <= bytes_max) return;
+    if (fsm->settings.level >= LEVEL_EXPLICIT && fsm_is_deploying(fsm) && fsm->entry.is_rollback)
+        return;
+    budget_end(L, BUDGET_STATE);
 }

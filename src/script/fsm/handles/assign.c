@@ -158,7 +158,8 @@ void fsm_charge_written(lua_State *L, uint64_t before)
 {
     const struct fsm *fsm = fsm_of(L);
     budget_charge_bytes(L, state_written(fsm->state) - before);
-    fsm_check_growth(L, state_grown(fsm->state));
+    const uint64_t grown = state_grown(fsm->state);
+    if (grown > fsm->moved_bytes) fsm_check_growth(L, grown - fsm->moved_bytes);
 }
 
 /* Returns true for the first table.insert(t, x) or t[#t + 1] = x on an undecided table. */
