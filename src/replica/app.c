@@ -9,7 +9,7 @@
  *    "replaces": hash, "rollback"?: true}
  *
  * `replaces` is the hash of the bundle that this one follows, as a signed 64-bit integer; null:
- * any. `drop_data` allows an app that loses rows or columns of SQL tables, or pending timers.
+ * any. `drop_data` is `may_drop` of struct machine_entry.
  * Deploying the bundle that is already running changes nothing and gets the reply of its first
  * DEPLOY, so a request may be repeated. The new code takes over the state of the app, and may
  * migrate it (machine.upgrade). If the app of INIT did not load, the new one starts as INIT's would
@@ -19,7 +19,7 @@
  * The system tree keeps the bundle that a deploy has replaced. `keep_data` makes the data dormant
  * that the new app does not know. So does `rollback`, which also forgets the previous bundle, so
  * that a second rollback cannot undo the first. `drop_dormant` deploys the running bundle again,
- * and deletes what is dormant.
+ * and deletes what is dormant. From LEVEL_EXPLICIT on, it may be a string with the names.
  *
  * LEVEL raises the compatibility level (base/level.h) by one. Its payload is {"level": n}. It loads
  * the app again, so that the app behaves as on a node that has started from a later snapshot. If
@@ -83,7 +83,10 @@ void deploy_payload_encode(const struct deploy_payload *deploy, struct buffer *o
     struct mp_map map = mp_map_begin(out);
     mp_write_string(mp_put(&map, "bundle"), deploy->bundle);
     if (deploy->drop_data) mp_put_boolean(&map, "drop_data", true);
-    if (deploy->drop_dormant) mp_put_boolean(&map, "drop_dormant", true);
+    if (deploy->dropped_names.size > 0)
+        mp_write_string(mp_put(&map, "drop_dormant"), deploy->dropped_names);
+    else if (deploy->drop_dormant)
+        mp_put_boolean(&map, "drop_dormant", true);
     if (deploy->keep_data) mp_put_boolean(&map, "keep_data", true);
     if (deploy->any)
         mp_write_nil(mp_put(&map, "replaces"));
@@ -95,7 +98,9 @@ void deploy_payload_encode(const struct deploy_payload *deploy, struct buffer *o
 void deploy_read_flags(struct slice map, struct deploy_payload *deploy)
 {
     deploy->drop_data = mp_is_true(map, "drop_data");
-    deploy->drop_dormant = mp_is_true(map, "drop_dormant");
+    if (!mp_get_string(map, "drop_dormant", &deploy->dropped_names))
+        deploy->dropped_names = (struct slice){0};
+    deploy->drop_dormant = mp_is_true(map, "drop_dormant") || deploy->dropped_names.size > 0;
     deploy->keep_data = mp_is_true(map, "keep_data");
     deploy->rollback = mp_is_true(map, "rollback");
 }
@@ -140,6 +145,7 @@ static enum error_code begin_deploy(struct replica *replica, const struct deploy
     call->stamps.keeps_data = deploy->keep_data || deploy->rollback;
     call->stamps.is_rollback = deploy->rollback;
     call->stamps.drops_dormant = deploy->drop_dormant;
+    call->stamps.dropped_names = deploy->dropped_names;
     replica_log(replica, LOG_LEVEL_INFO,
                 "switches to the app %016" PRIx64 " at index %" PRIu64
                 ": commands and queries wait until that is done",

@@ -33,12 +33,16 @@ struct machine_entry {
     uint64_t sequence;
     /* disk space is short: commands that make the state larger are rejected with STATE_FULL */
     bool no_growth;
-    /* for upgrade: the new version may drop rows or columns of SQL tables, and pending timers */
+    /* for upgrade: the new version may lower keep_ms, and lack SQL tables or columns. Those become
+     * dormant. Below LEVEL_EXPLICIT they are dropped, like the timers that it does not accept */
     bool may_drop;
     /* for upgrade: tables, columns, modules and timers that it does not know become dormant */
     bool keeps_data;
     bool is_rollback;   /* for upgrade: the new version is the previous app */
-    bool drops_dormant; /* for upgrade: everything that is dormant is deleted */
+    bool drops_dormant; /* for upgrade: dormant data is deleted */
+    /* limits that to the tables, columns and modules in a list such as "cards users.fax"; empty:
+     * no limit. It is borrowed for the call of upgrade */
+    struct slice dropped_names;
 };
 
 /* The version numbers in the app's code; 0: none. */

@@ -33,6 +33,10 @@
  * ROWS_DORMANT_PREFIX before its name, so it comes before the other columns, and its own name is
  * the first of its former names. If it was filled, "cleared_by" lists its inputs.
  *
+ * From LEVEL_EXPLICIT on, a dormant reference stays in the stored schema if it has "on_delete", and
+ * so does its index. In a dormant column that is always "set_null", which gives a required column
+ * its default.
+ *
  * The option ignore_accents declares the `tokenizer` "unaccented". All other search indexes get
  * "symbols" in the stored schema. An index of LEVEL_INDEXES has none until the next deploy.
  *

@@ -23,7 +23,7 @@ local function copy_of(item)
   return copy
 end
 
--- Nothing enforces a dormant reference, and nothing fills a dormant column.
+-- Nothing fills a dormant column. add_references restores the references that still act.
 local function without_rules(column)
   local copy = copy_of(column)
   copy.references, copy.on_delete, copy.fill, copy.fill_from = nil, nil, nil, nil
@@ -40,12 +40,15 @@ local function inputs_of(column, was)
   return names
 end
 
-local function dormant_table(was)
+local function dormant_table(name, was, keeps)
   local kept = copy_of(was)
   kept.dormant, kept.columns = true, {}
-  for i, column in ipairs(was.columns) do
-    kept.columns[i] = without_rules(column)
-    kept.columns[i].cleared_by = inputs_of(column, was) -- The table may return without the column.
+  for _, column in ipairs(was.columns) do
+    if not is_dormant(column.name) or keeps(true, name, column) then
+      local copy = without_rules(column)
+      copy.cleared_by = inputs_of(column, was) -- The table may return without the column.
+      table.insert(kept.columns, copy)
+    end
   end
   return kept
 end
@@ -65,13 +68,15 @@ end
 
 local CONFLICT = ": %s%s would get the data of both its old and its new name, of which one is "
   .. "dormant or would become so: remove its renamed_from, choose another name, or first delete "
-  .. "all dormant data with `moonclave dormant --drop`"
+  .. "the dormant one with `moonclave dormant --drop`"
 
 -- Keeps each name of a stored schema unique, because renames are matched by the names. `aside` is
 -- an old table or column that is dormant or becomes so, and that none of the `declared` ones
 -- receives. `old` and `declared` are by name. A declared one that stays in place only loses the
--- former name, as when a rollback undoes the reuse of that name.
-local function reserve_names(aside_name, aside, old, declared, place)
+-- former name, as when a rollback undoes the reuse of that name. If only drop_data sets the data
+-- aside, that is an error too, because the rename may be meant to replace the declared one's data.
+local function reserve_names(aside_name, aside, old, declared, place, change)
+  local may_stay = change.keep_data or aside.dormant or is_dormant(aside_name)
   local is_reserved = { [aside_name] = true }
   for _, name in ipairs(aside.renamed_from or {}) do
     is_reserved[name] = true
@@ -81,7 +86,7 @@ local function reserve_names(aside_name, aside, old, declared, place)
     for _, former in ipairs(formers) do
       if not is_reserved[former] then free[#free + 1] = former end
     end
-    local stays = old[name] and not old[name].dormant
+    local stays = may_stay and old[name] and not old[name].dormant
     if is_reserved[name] or #free < #formers and not stays then
       fail("sql", CONFLICT, place, name)
     end
@@ -90,14 +95,14 @@ local function reserve_names(aside_name, aside, old, declared, place)
 end
 
 -- `renamed` is `was` with the names of the new version, and `keeps` says which data stays.
-local function add_dormant_columns(name, declared, was, renamed, keeps)
+local function add_dormant_columns(name, declared, was, renamed, keeps, change)
   local is_declared, names, added = by_name(declared.columns), {}, {}
   for i, column in ipairs(was.columns) do
     if is_declared[renamed.columns[i].name] then
       names[column.name] = renamed.columns[i].name
     elseif is_dormant(column.name) or not column.computed and keeps(false) then
-      reserve_names(column.name, column, by_name(was.columns), is_declared, name .. ".")
-      if keeps(is_dormant(column.name)) then
+      reserve_names(column.name, column, by_name(was.columns), is_declared, name .. ".", change)
+      if keeps(is_dormant(column.name), name, column) then
         added[#added + 1] = dormant_column(name, column, was)
         names[column.name] = added[#added].name
       end
@@ -116,6 +121,53 @@ local function add_dormant_columns(name, declared, was, renamed, keeps)
     local text = ": with its dormant columns, %s would have more than %d: drop those first"
     fail("sql", text, name, schema.COLUMNS_MAX)
   end
+end
+
+-- Returns the index that finds the children of a dormant column. It has the contents of an index
+-- of the table `was` if possible, because a delete would have to wait for a new one.
+local function index_of_children(column, was, columns, builds)
+  local kept = { name = "_" .. column.renamed_from[1], columns = { column.name } }
+  for _, index in ipairs(was.named_indexes or {}) do
+    local is_usable = retired.finds_children(index, column.name)
+      and retired.has_all(columns, index.columns)
+      and (builds[was.old_name .. "." .. index.name] or {}).stage ~= "building"
+    if is_usable then kept.columns = index.columns end
+  end
+  return kept
+end
+
+-- Gives the dormant data of the table `name` its references with on_delete, so that it cannot pass
+-- to a new parent with the same key. `was` is the old table with the names of `stored`. The row of
+-- a dormant column still belongs to the app, so a cascade only clears that column.
+local function add_references(stored, name, was, builds)
+  local kept, named, sets_null = stored[name], {}, {}
+  local before, columns = by_name(was.columns), by_name(kept.columns)
+  for _, column in ipairs(kept.columns) do
+    local old = (kept.dormant or is_dormant(column.name)) and before[column.name]
+    if old and old.on_delete and stored[old.references] then
+      column.references, column.on_delete = old.references, old.on_delete
+      if is_dormant(column.name) then
+        column.on_delete = "set_null"
+        named[#named + 1] = index_of_children(column, was, columns, builds)
+      end
+      sets_null[column.name] = column.on_delete == "set_null"
+    end
+  end
+  for _, index in ipairs(kept.named_indexes or {}) do
+    local copy = copy_of(index)
+    -- The NULL could move a row into a unique index, and the duplicate would reject the delete.
+    for column, condition in pairs(index.where or {}) do
+      if sets_null[column] and condition == "null" then copy.unique = nil end
+    end
+    if not is_dormant(index.columns[1]) then named[#named + 1] = copy end
+  end
+  if #named > indexes.INDEXES_MAX then
+    local text =
+      ": with those of its dormant references, %s would have more than %d named indexes"
+    fail("sql", text, name, indexes.INDEXES_MAX)
+  end
+  table.sort(named, function(a, b) return a.name < b.name end)
+  kept.named_indexes = named[1] and named
 end
 
 -- The renames of the previous app were complete when it ran, so its data has its present names. If
@@ -148,13 +200,17 @@ local function prepare_rollback(old, declared)
 end
 
 -- `change` has the stored schema `old` with its unfinished `builds`, the new version's schema
--- `declared`, and the flags `keep_data`, `drop_dormant` and `is_rollback` of the deploy. Returns
--- the next stored schema, which reuses `declared`, or raises an error. `level` is the cluster's.
+-- `declared`, and the deploy's `keep_data`, `drop_data`, `drop_dormant`, `dropped_names` and
+-- `is_rollback` (src/replica/machine.h). Returns the next stored schema, which reuses `declared`,
+-- or raises an error. `level` is the cluster's.
 function M.stored_schema(change, level)
   local old, stored = change.old, change.declared
-  local function keeps(was_dormant)
-    if was_dormant then return not change.drop_dormant end
-    return change.keep_data
+  local listed = change.dropped_names and " " .. change.dropped_names .. " "
+  local function keeps(was_dormant, table_name, column)
+    if not was_dormant then return change.keep_data or level >= 4 and change.drop_data end
+    if not listed then return not change.drop_dormant end
+    local name = column and table_name .. "." .. column.renamed_from[1] or table_name
+    return not listed:find(" " .. name .. " ", 1, true)
   end
   if change.is_rollback then prepare_rollback(old, stored) end
   local renamed, declared = schema.with_names_of(old, stored), copy_of(stored)
@@ -162,10 +218,16 @@ function M.stored_schema(change, level)
     local was = old[renamed[name].old_name]
     if stored[name] then
       retired.add(renamed[name], stored[name], change.builds)
-      add_dormant_columns(name, stored[name], was, renamed[name], keeps)
-    elseif was.dormant or change.keep_data then
-      reserve_names(name, was, old, declared, "")
-      if keeps(was.dormant) then stored[name] = dormant_table(was) end
+      add_dormant_columns(name, stored[name], was, renamed[name], keeps, change)
+    elseif was.dormant or keeps(false) then
+      reserve_names(name, was, old, declared, "", change)
+      if keeps(was.dormant, name) then stored[name] = dormant_table(name, was, keeps) end
+    end
+  end
+  if level >= 4 then
+    local before = schema.with_names_of(old, stored)
+    for _, name in ipairs(names_of(stored)) do
+      if before[name] then add_references(stored, name, before[name], change.builds) end
     end
   end
   fills.forget_inputs(stored, level)

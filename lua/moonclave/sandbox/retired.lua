@@ -32,6 +32,8 @@ local function finds_children(index, name)
   return index.columns[1] == name and not index.where and not index.ignore_case
 end
 
+M.has_all, M.finds_children = has_all, finds_children
+
 -- Returns true if a unique index of `new` that shares a column with `index` is not ready.
 local function precedes_rule(index, old, new, stage_of)
   if not index.unique and not index.was_unique then return false end

@@ -399,8 +399,9 @@ local function compare_tables(name, old, new, note)
   if table.concat(old.key, " ") ~= table.concat(new.key, " ") then
     return note(
       "rejected",
-      "the key of the table %s cannot change: add a table with another name",
-      name
+      "the key of the table %s cannot change: add a table with another name%s",
+      name,
+      old.dormant and ", or first drop the dormant one" or ""
     )
   end
   if new.dormant ~= old.dormant then
@@ -436,6 +437,20 @@ function M.compare(old, new)
   return found
 end
 
+-- Raises an error if a deploy without --keep-data or --drop-data lacks tables or columns.
+local function reject_removed(found)
+  local removed = {}
+  for _, text in ipairs(found.drops) do
+    if not text:find "^the rows" then removed[#removed + 1] = text end
+  end
+  if not removed[1] then return end
+  local text = "the new version lacks %s, so it needs `moonclave deploy --keep-data`, which makes "
+    .. "that data dormant%s"
+  local advice =
+    ". To rename a column or a table instead, declare the new one with renamed_from"
+  error(text:format(table.concat(removed, ", "), found.adds[1] and advice or ""), 0)
+end
+
 -- `change` is { old schema, new schema, may_drop }. Returns true, or raises an error if the new
 -- schema may not replace the old.
 function M.admit(change, level)
@@ -443,6 +458,7 @@ function M.admit(change, level)
   local found = M.compare(change[1], change[2])
   if found.rejected[1] then fail("sql", ": %s", found.rejected[1]) end
   if found.drops[1] and not change[3] then
+    if level >= 4 then reject_removed(found) end
     error(
       (
         "the new version loses data, so it needs `moonclave deploy "
@@ -450,7 +466,7 @@ function M.admit(change, level)
       ):format(
         table.concat(found.drops, ", "),
         found.drops[1]:find "^the rows" and "" or KEEP_ADVICE,
-        found.adds[1] and RENAME_ADVICE or ""
+        level < 4 and found.adds[1] and RENAME_ADVICE or ""
       ),
       0
     )

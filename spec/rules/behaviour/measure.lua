@@ -194,6 +194,36 @@ function kinds.limit(level, code)
   return ("%s, then %s"):format(verdict(limit), verdict(limit + 1))
 end
 
+local REFERRING_APP = [[
+local t = { key = { "k" }, columns = { k = "integer" } }
+local tables, parent = { t = t }, %s
+t.columns.p = parent
+tables.u = parent and t
+return {
+  sql = { tables = tables },
+  init = function(_, ctx)
+    for _, name in ipairs { "t", "u" } do
+      for k = 1, 3 do ctx.sql.put(name, { k = k, p = 1 }) end
+    end
+    return {}
+  end,
+  commands = { run = function(_, _, ctx) ctx.sql.delete("t", { k = 1 }) end },
+}]]
+
+-- Deletes the parent of a dormant column and of a dormant table, after a rollback.
+function kinds.orphans(level, code)
+  local machine = fsm.new({}, level)
+  assert(machine:load(bundle(REFERRING_APP:format(code))) == "ok")
+  local entry = { index = 2, term = 1, keeps_data = true, is_rollback = true }
+  assert(machine:upgrade(bundle(REFERRING_APP:format "nil"), entry) == "ok")
+  local ran = machine:apply({ index = 3, term = 1 }, "run")
+  return ("%s, %d steps, %s"):format(
+    ran,
+    machine:steps(),
+    source.digest(tostring(machine:hash()))
+  )
+end
+
 -- The app of measure.lua comes back after a deploy of this one with keep_data, which has run `run`.
 function kinds.dormant(level, code)
   local machine = fsm.new({}, level)

@@ -11,7 +11,7 @@ local shell = require "support.shell"
 local random = math.random
 local ROWS, ENTRIES = 2500, 12
 
--- Each version renames the table, and adds or drops a column.
+-- Each version renames the table, and adds or removes a column.
 local TABLE = [[
 local is_odd = %d %% 2 == 1
 return { name = is_odd and "u" or "renamed", declared = {
@@ -114,6 +114,10 @@ local function play(seed, counts)
     local dice, b = random(8), random(ROWS)
     if dice == 1 then return import(b, b + 1) end
     if dice == 2 then return assert.equal("ok", (machine:upgrade(next_bundle(), entry))) end
+    if dice == 3 and machine:dormant() then
+      version, entry.drops_dormant = version - 1, true
+      return assert.equal("ok", (machine:upgrade(next_bundle(), entry)))
+    end
     local program = draw_program(0, dice <= 5)
     local _, lines = machine:apply(entry, "run", program)
     assert.equal(run(program, model), lines)

@@ -177,13 +177,21 @@ local function deploy(world, entry)
   end
 end
 
+-- The model has no dormant data, so this entry follows each deploy.
+local function drop_dormant(world, entry)
+  local bundle = world.app.bundle
+  entry.drops_dormant = true
+  return function(machine) check("drop", "ok", machine:upgrade(bundle, entry)) end
+end
+
 local function next_step(world, entry)
   local model, timer, first = world.model, world.timer, nil
   model.begin(entry)
   model.expire()
   local of_timer = timer and predict(model, timer)
-  local deploys = random(world.kind == deploy and 2 or 200) == 1
-  world.timer, world.kind = nil, deploys and deploy or random(30) == 1 and import or command
+  local deploys = random(world.kind == drop_dormant and 2 or 200) == 1
+  local kind = deploys and deploy or random(30) == 1 and import or command
+  world.timer, world.kind = nil, world.kind == deploy and drop_dormant or kind
   local apply = world.kind(world, entry)
   return function(machine)
     machine:steps()

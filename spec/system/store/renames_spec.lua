@@ -157,7 +157,7 @@ describe("renamed_from", function()
     local library = assert(package.searchpath("moonclave.modules.app", package.path))
     local files =
       { ["fsm.lua"] = source, ["moonclave/app.lua"] = shell.must("cat '%s'", library) }
-    assert.equal("followed", indexed_after(fsm.bundle(files)))
+    assert.equal("contacts,followed", indexed_after(fsm.bundle(files))) -- One is dormant.
   end)
 
   it("lets later versions drop an index, and use the old names again", function()
@@ -200,8 +200,8 @@ describe("renamed_from", function()
         .. column("phone", '"name"'),
       ["both `a` and `b` are renamed from `phone`"] = column("a", '"phone"')
         .. column("b", '"phone"'),
-      ["people.phone cannot be renamed to name"] = column("name", '"phone"'),
-      ["people.phone cannot be renamed to a"] = column("a", '{ "name", "phone" }'),
+      ["people.name would get the data of both"] = column("name", '"phone"'),
+      ["people.a would get the data of both"] = column("a", '{ "name", "phone" }'),
       ["people.a cannot change from"] = 'a = { type = "integer?", renamed_from = "phone" }',
       ["renamed_from must be a name"] = column("a", "true"),
     } do
@@ -209,34 +209,24 @@ describe("renamed_from", function()
     end
   end)
 
-  it("is advised when migrate reads a column or a table that the deploy drops", function()
+  it("is advised when migrate reads a column or a table that the deploy removes", function()
     local replaced = people 'name = "string?", mobile = "string?"'
     local loop = [[for row in sql.range("people", "all") do
       row.mobile, row.phone = row.phone, nil
       sql.put("people", row)
     end]]
-    assert.matches("%-%-drop%-data.*renamed_from", ({ deploy(app(2, replaced, loop)) })[2])
-    rejects('renamed_from = "phone"', app(2, replaced, loop))
+    assert.matches("%-%-keep%-data.*renamed_from", ({ deploy(app(2, replaced, loop)) })[2])
+    rejects("the new one with renamed_from", app(2, replaced, loop))
     rejects(
-      "drops the column people.phone",
+      "makes the column people.phone dormant",
       app(2, replaced, 'state.p = copy(sql.get("people", { id = 1 })).phone')
     )
-    rejects('renamed_from = "people"', app(2, replaced:gsub("people", "other"), loop))
+    rejects("makes the table people dormant", app(2, replaced:gsub("people", "other"), loop))
     rejects(
       "renames the column people.phone to mobile",
       app(2, people(column("mobile", '"phone"') .. 'name = "string?"'), loop)
     )
     rejects("renames the table people to contacts", app(2, CONTACTS, loop))
-  end)
-
-  it("is advised when migrate would copy a row without a dropped column", function()
-    for _, use in ipairs {
-      "for name, value in pairs(row) do state[name] = value end",
-      "state.row = row",
-    } do
-      local loop = ('for row in sql.range("people", "all") do %s end'):format(use)
-      rejects("drops the column people.phone", app(2, people 'name = "string?"', loop))
-    end
   end)
 
   it("is not needed for on_deploy to read a table that has lost a column", function()

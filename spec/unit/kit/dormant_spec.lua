@@ -47,7 +47,7 @@ describe("a deploy with keep_data", function()
   it("hides columns from the app, whose writes keep their values until they return", function()
     start(app(COLUMNS), 3)
     run [[for id = 1, 3 do ctx.sql.put("items", { id = id, note = "n" .. id, size = id }) end return 1]]
-    assert.matches("With %-%-keep%-data", rejection())
+    assert.matches("deploy %-%-keep%-data", rejection())
     keep()
     restart_from_snapshot()
     assert.same({ id = 1 }, run 'return ctx.sql.get("items", { id = 1 })')

@@ -139,12 +139,12 @@ describe("deleting the parent of rows with set_null", function()
     column = "keys.columns.user = nil",
     table = "fsm.sql.tables.keys, fsm.sql.tables.nodes = nil",
   } do
-    it("does not change a dormant " .. what, function()
+    it("also changes a dormant " .. what, function()
       start()
       deploy(text)
       run(DELETE .. "sql.put('users', { id = 1 })")
       deploy ""
-      assert.equal("1 1 2", values("keys", "user"))
+      assert.equal("- - 2", values("keys", "user"))
     end)
   end
 

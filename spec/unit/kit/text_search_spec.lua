@@ -208,7 +208,7 @@ describe("text search", function()
       )
     )
     assert.same({ 1 }, find(c, "red", "words", "u"))
-    assert(deploy(c, "fsm.sql.tables = { v = t } t.search = nil"))
+    assert(deploy(c, "fsm.sql.tables = { u = t } t.search = nil"))
     assert.same({}, c:sql "SELECT name FROM sqlite_schema WHERE name LIKE '%search%'")
   end)
 

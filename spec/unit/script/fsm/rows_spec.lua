@@ -433,12 +433,12 @@ describe("a new version of an app with SQL tables", function()
   local ROLLBACK = "fsm.version = 1 "
     .. "fsm.rollback = { function(s, ctx) ctx.sql.put('log', { id = 1 }) %s return s end }"
 
-  it("cannot drop a table in a rollback unless that is allowed", function()
+  it("cannot remove a table in a rollback unless that is allowed", function()
     local machine = new()
     local newer = app(ENTRIES .. "," .. LOG:format(1000), ROLLBACK:format "")
     assert.equal("ok", machine:upgrade(newer, { index = 2 }))
     local _, text = machine:upgrade(app(ENTRIES), { index = 3 })
-    assert.matches("--drop-data`: it drops the table log", text, 1, true)
+    assert.matches("lacks the table log", text, 1, true)
     assert.equal("ok", machine:upgrade(app(ENTRIES), { index = 4, may_drop = true }))
     assert.same(
       { { PUT, "log", 4, 1, 1 }, { SCHEMA, machine:sql().tables } },
@@ -514,13 +514,14 @@ describe("a new version of an app with SQL tables", function()
     ["the rows of entries after 5 ms"] = changed("key =", "keep_ms = 5, key ="),
     ["the table entries"] = false,
   } do
-    it("drops " .. lost .. " only if the operator allows it", function()
+    it("removes " .. lost .. " only if the operator allows it", function()
       local machine = new()
       local hash, code, text = machine:hash(), machine:upgrade(app(tables), { index = 2 })
       assert.same({ "script_error", {}, hash }, { code, machine:changes(2), machine:hash() })
-      assert.matches("--drop-data`: it drops " .. lost, text, 1, true)
+      assert.matches(lost, text, 1, true)
+      assert.matches(lost:find "rows" and "--drop-data" or "--keep-data", text, 1, true)
       assert.equal("ok", machine:upgrade(app(tables), { index = 3, may_drop = true }))
-      assert.same({ { SCHEMA, tables and machine:sql().tables or {} } }, (machine:changes(3)))
+      assert.same({ { SCHEMA, machine:sql().tables } }, (machine:changes(3)))
     end)
   end
 end)

@@ -1,6 +1,6 @@
 /*
  * Dormant data: the SQL tables, the columns and the modules that the running app does not know, and
- * that a deploy with keep_data has set aside. They return with a version that knows them.
+ * that a deploy has set aside. They return with a version that knows them.
  *
  * The system root (core/system_root.c) has a map with these keys, each only while it is needed:
  *
@@ -112,7 +112,10 @@ enum error_code dormant_extend_schema(struct fsm *fsm, struct fsm *next, struct 
     uint32_t count = 0;
     fsm_write_builds(fsm, mp_put(&map, "builds"));
     mp_write_raw(mp_put(&map, "declared"), rows_schema_map(next));
+    mp_put_boolean(&map, "drop_data", next->entry.may_drop);
     mp_put_boolean(&map, "drop_dormant", next->entry.drops_dormant);
+    if (next->entry.dropped_names.size > 0)
+        mp_write_string(mp_put(&map, "dropped_names"), next->entry.dropped_names);
     mp_put_boolean(&map, "is_rollback", next->entry.is_rollback);
     mp_put_boolean(&map, "keep_data", next->entry.keeps_data);
     mp_write_raw(mp_put(&map, "old"), rows_schema_map(fsm));
@@ -346,32 +349,58 @@ static void revive_timers_level_3(lua_State *L)
 
 /* ---- deploys ---- */
 
+/* Returns true if a deploy with drops_dormant deletes the module of this name. */
+static bool is_dropped(const struct fsm *fsm, struct slice module)
+{
+    for (struct slice names = fsm->entry.dropped_names; names.size > 0;) {
+        if (slice_equal(slice_split(&names, ' '), module)) return true;
+    }
+    return fsm->entry.dropped_names.size == 0;
+}
+
+static void drop_modules(lua_State *L)
+{
+    struct state_table *modules = find_part(fsm_of(L), "modules");
+    for (uint64_t left = count_of(modules); left > 0; left--) {
+        const struct state_key name = state_key_at(modules, left - 1);
+        if (is_dropped(fsm_of(L), name.string))
+            state_put(fsm_of(L)->state, modules, name, state_nil());
+    }
+    if (count_of(modules) == 0) remove_part(fsm_of(L), "modules");
+}
+
 /* A repeating timer that has failed must not start again when an operator retries that failure. */
 static void drop_timers(lua_State *L)
 {
-    const struct state_table *all = find_part(fsm_of(L), "timers");
-    for (uint64_t i = 0; i < count_of(all); i++) {
-        const struct state_table *timers = state_get_table(all, state_key_at(all, i));
+    struct state_table *all = find_part(fsm_of(L), "timers");
+    for (uint64_t left = count_of(all); left > 0; left--) {
+        const struct state_key command = state_key_at(all, left - 1);
+        const struct state_table *timers = state_get_table(all, command);
+        if (!is_dropped(fsm_of(L), module_of(command.string))) continue;
         for (uint64_t j = 0; j < state_count(timers); j++)
             failures_end_repetition(L, state_key_at(timers, j).integer);
+        state_put(fsm_of(L)->state, all, command, state_nil());
     }
-    remove_part(fsm_of(L), "timers");
+    if (count_of(all) == 0) remove_part(fsm_of(L), "timers");
 }
 
 int dormant_begin_deploy(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
+    const uint64_t grown = state_grown(fsm->state);
     lua_settop(L, 0);
     if (fsm->entry.drops_dormant) {
-        remove_part(fsm, "modules");
+        drop_modules(L);
         drop_timers(L);
     }
     if (fsm->entry.keeps_data) set_modules_aside(L);
     revive_modules(L);
-    if (fsm->settings.level >= LEVEL_EXPLICIT)
+    if (fsm->settings.level >= LEVEL_EXPLICIT) {
         release_timers(fsm);
-    else
+        fsm->moved_bytes = state_grown(fsm->state) - grown;
+    } else {
         revive_timers_level_3(L);
+    }
     return 0;
 }
 

@@ -10,7 +10,7 @@ enum error_code dormant_extend_schema(struct fsm *fsm, struct fsm *next, struct 
 /* Computes and records the stored schema of a cluster's first app. May raise an error. */
 void dormant_store_first_schema(lua_State *L);
 /* A protected call of a deploy, before its migration. Brings back the modules and timers that the
- * app knows, or drops all. With entry.keeps_data, the modules that it does not use become
+ * app knows, or drops them. With entry.keeps_data, the modules that it does not use become
  * dormant. */
 int dormant_begin_deploy(lua_State *L);
 void dormant_end_deploy(struct fsm *fsm); /* Stores the schema, in the open transaction. */

@@ -4,6 +4,7 @@
  * the outcome of commands, so only log entries change it.
  *
  *   small table   DEPLOYING -> READY within the deploy, which an offending row rejects
+ *                           -> FAILED instead in a rollback, or if the table was dormant
  *   large table   BUILDING -> VALIDATING -> READY, in steps that the leader proposes
  *                                 <-> FAILED
  *
@@ -72,7 +73,8 @@ static bool next_rule(const struct fsm *fsm, struct rule_cursor *at, struct rule
         *rule = (struct rule){table, .column = position - table->named_count};
         if (rule->column == table->column_count)
             *at = (struct rule_cursor){.table = at->table + 1};
-        else if (table->columns[rule->column].references.size > 0)
+        else if (table->columns[rule->column].references.size > 0 &&
+                 !rows_is_dormant(table, rule->column))
             return true;
     }
     return false;
@@ -142,7 +144,8 @@ static void save(struct fsm *fsm, struct rule rule, const struct build *build)
     assert(stage_before != RULE_READY);
     assert(build->stage != RULE_BUILDING); /* A rule can only begin with that stage. */
     assert(build->stage != RULE_DEPLOYING || fsm_is_deploying(fsm));
-    assert(build->stage != RULE_FAILED || !fsm_is_deploying(fsm)); /* That rejects the deploy. */
+    assert(build->stage != RULE_FAILED || !fsm_is_deploying(fsm) ||
+           fsm->settings.level >= LEVEL_EXPLICIT);
     if (build->stage != stage_before)
         state_readers_touch(fsm->state, state_system_root(fsm->state),
                             state_key_integer(PART_BUILDS));
@@ -286,11 +289,20 @@ static bool match_rule(const struct fsm *fsm, struct rule rule, struct rule *old
            slice_equal(old->table->columns[old->column].references, parent->name);
 }
 
+/* Returns true for a reference whose table or column was dormant. The running app cannot correct
+ * its rows, so they must not reject the deploy. */
+static bool was_dormant(const struct fsm *fsm, struct rule rule)
+{
+    const struct sql_table *old = rows_match_table(&fsm->app->tables, rule.table, fsm->old_tables);
+    if (!old || rule.index) return false;
+    return rows_is_dormant(old, rows_match_column(rule.table, rule.column, old));
+}
+
 static struct build inherit(const struct fsm *fsm, struct rule rule)
 {
     struct rule old = {.table = rows_match_table(&fsm->app->tables, rule.table, fsm->old_tables)};
     if (!old.table) return (struct build){.stage = RULE_READY};
-    if (!match_rule(fsm, rule, &old))
+    if (!match_rule(fsm, rule, &old) || was_dormant(fsm, rule))
         return (struct build){rule.index ? RULE_BUILDING : RULE_VALIDATING,
                               .touched = fsm_index(fsm)};
     const struct build build = build_of(fsm, old);
@@ -332,15 +344,6 @@ static bool is_small(lua_State *L, const struct sql_table *table)
     return false;
 }
 
-/* Returns true for a reference whose table or column was dormant. The running app cannot correct
- * its rows, so they must not reject the deploy. */
-static bool was_dormant(const struct fsm *fsm, struct rule rule)
-{
-    const struct sql_table *old = rows_match_table(&fsm->app->tables, rule.table, fsm->old_tables);
-    if (!old || rule.index) return false;
-    return old->is_dormant || rows_match_column(rule.table, rule.column, old) < old->dormant_count;
-}
-
 int builds_begin_deploy(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
@@ -356,6 +359,15 @@ int builds_begin_deploy(lua_State *L)
     return 0;
 }
 
+/* Returns true if offending rows make the rule FAILED, instead of rejecting the deploy. A rollback
+ * cannot wait for their repair, and nobody can repair a dormant table. */
+static bool admits_offenders(const struct fsm *fsm, struct rule rule)
+{
+    return fsm->settings.level >= LEVEL_EXPLICIT &&
+           (fsm->entry.is_rollback ||
+            rows_match_table(&fsm->app->tables, rule.table, fsm->old_tables)->is_dormant);
+}
+
 int builds_end_deploy(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
@@ -367,13 +379,12 @@ int builds_end_deploy(lua_State *L)
         if (build.stage != RULE_DEPLOYING) continue;
         while (build.stage != RULE_READY && build.stage != RULE_FAILED)
             check_batch(L, rule, &build);
-        if (build.stage == RULE_FAILED)
+        if (build.stage == RULE_FAILED && !admits_offenders(fsm, rule))
             return luaL_error(L, "%s has %s: correct them first, or in migrate. They begin with %s",
                               name_of(rule, name),
                               rule.index ? "duplicate rows" : "rows without a parent",
                               value_push_text(L, build.offenders));
-        assert(build.stage == RULE_READY);
-        save(fsm, rule, &build);
+        save(fsm, rule, &(struct build){build.stage, .offenders = build.offenders});
     }
     return 0;
 }

@@ -7,6 +7,11 @@
 
 #include "base/level.h"
 
+bool rows_is_dormant(const struct sql_table *table, uint32_t column)
+{
+    return table->is_dormant || column < table->dormant_count;
+}
+
 /* Returns the value as its column would store it, in `out`. Raises an error if it does not fit. */
 static struct slice stored_value(lua_State *L, struct buffer *out, const struct sql_column *column,
                                  struct mp_item value)

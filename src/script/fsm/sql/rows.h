@@ -155,6 +155,8 @@ struct slice rows_read_row_of(lua_State *L, const struct sql_table *table,
 int rows_push_row(lua_State *L, const struct sql_table *table, struct slice row);
 
 /* ---- dormant_columns.c ---- */
+/* Returns true if the column at this position, or its whole table, is dormant. */
+bool rows_is_dormant(const struct sql_table *table, uint32_t column);
 /* Sets the dormant columns among the values of a row that is about to replace the row `old`. */
 void rows_keep_dormant(lua_State *L, const struct sql_table *table, struct mp_item *values,
                        struct slice old);

@@ -19,6 +19,8 @@
  *
  * An import checks references at the end of its command, so that it can write rows that refer to
  * each other. It ignores `on_delete`, because it must not change tables that are not in its file.
+ *
+ * A dormant reference (rows/schema.h) acts on a delete, but rejects no write and no import.
  */
 #include "script/fsm/sql/rows.h"
 
@@ -320,7 +322,7 @@ static void check_parents(lua_State *L, const struct sql_table *table, struct sl
     struct fsm *fsm = fsm_of(L);
     for (uint32_t i = 0; i < table->column_count; i++) {
         const struct sql_column *column = &table->columns[i];
-        if (column->references.size == 0) continue;
+        if (column->references.size == 0 || rows_is_dormant(table, i)) continue;
         budget_charge(L, table->column_count);
         if (keeps_parent(fsm, table, column, row, old)) continue;
         if (fsm->obeys_locks && write_parent_key(fsm, &fsm->sql->temporary[0], table, column, row))
@@ -550,8 +552,9 @@ static void search_children(lua_State *L, struct search *search, const struct pa
         budget_charge(L, table->column_count);
         for (uint32_t j = 0; j < table->column_count; j++) {
             const struct sql_column *column = &table->columns[j];
-            const bool is_wanted = search->purpose == FIND_ORPHANS ||
-                                   column->cascades == (search->purpose == FIND_CASCADE);
+            const bool is_wanted = search->purpose == FIND_ORPHANS
+                                       ? !rows_is_dormant(table, j)
+                                       : column->cascades == (search->purpose == FIND_CASCADE);
             if (is_wanted && slice_equal(column->references, parents->table->name))
                 search_column(L, search, parents, table, j);
         }

@@ -135,6 +135,9 @@ void rows_write(lua_State *L, struct sql_table *table, enum rows_change kind,
     struct fsm *fsm = fsm_of(L);
     if (table->has_fills) fills_complete(L, table, values, is_set, &old);
     if (table->dormant_count > 0 && old.size > 0) rows_keep_dormant(L, table, values, old);
+    for (uint32_t i = 0; is_set && i < table->dormant_count; i++) {
+        if (is_set[i]) values[i].type = MP_NIL; /* Only "set_null" names a dormant column. */
+    }
     struct buffer *out = rows_begin_change(fsm, fsm->entry.index);
     const size_t start = out->size;
     assert(kind == ROWS_PUT || kind == ROWS_ADD);
