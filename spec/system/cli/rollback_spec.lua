@@ -119,6 +119,65 @@ describe("moonclave rollback", function()
     has(must(c, "dormant"), "nothing is dormant")
   end)
 
+  cluster.it("is not needed to keep a removed column, until it is dropped by name", function()
+    local more = FIRST .. 'items.columns.a, items.columns.b = "integer?", "integer?"'
+    local c <close> = cluster.started { nodes = 1, app = file("more", more) }
+    put(c, '{"id":1,"a":1,"b":2}')
+    has(
+      must(c, "deploy", file("first", FIRST), "--drop-data", "--yes", "--skip-dry-run"),
+      "not deleted: `moonclave dormant --drop items.a items.b`"
+    )
+    has(run(c, "dormant", "--drop", "items.a", "items", "--yes"), "items is not dormant")
+    has(must(c, "dormant", "--drop", "items.a", "--yes"), "\ndrops     the column items.a\n")
+    has(must(c, "rollback", "--yes", "--skip-dry-run"), "items.b returns with its dormant data")
+    assert.equal('[{"b":2,"id":1}]', all(c))
+  end)
+
+  cluster.it("leaves references that an import ignores, and that are checked later", function()
+    local second = file(
+      "second",
+      FIRST
+        .. [[
+      local item = { type = "integer?", references = "items", on_delete = "cascade" }
+      items.columns.parent = item
+      fsm.sql.tables.stars = { key = { "id" },
+        columns = { id = "integer", item = item, other = { type = "integer?", references = "items" } } }
+      function fsm.commands.star(_, _, ctx) ctx.sql.put("stars", { id = 1, item = 2 }) end]]
+    )
+    local c <close> = cluster.started { nodes = 1, app = file("first", FIRST) }
+    put(c, '{"id":1}')
+    must(c, "export", folder.path .. "/export")
+    must(c, "deploy", second, "--yes")
+    put(c, '{"id":2}')
+    c:http("n1", "POST", "/v1/command/star", "{}")
+    put(c, '{"id":3,"parent":2}')
+    put(c, '{"id":4,"parent":3}')
+    must(c, "rollback", "--yes")
+    must(c, "exec", "-e", 'ctx.sql.delete("items", { id = 3 })', "--yes")
+    has(must(c, "sql", "SELECT count(_dormant_parent) AS n FROM items", "--json"), '"n":0')
+    must(c, "import", folder.path .. "/export", "--mode=replace", "--yes")
+    local output = must(c, "deploy", second, "--yes")
+    has(output, "stars(other) was not enforced")
+    assert.not_matches("stars(item) was not enforced", output, 1, true)
+    cluster.eventually(
+      "the orphan is listed",
+      function() return run(c, "health"):find "stars%(item%) is not ready" end
+    )
+  end)
+
+  cluster.it("reports duplicates in `health` until they are corrected", function()
+    local unique = FIRST .. 'items.indexes = { by_name = { "name", unique = true } }'
+    local c <close> = cluster.started { nodes = 1, app = file("first", unique) }
+    must(c, "deploy", file("second", FIRST), "--yes")
+    put(c, '{"id":1,"name":"ann"}')
+    put(c, '{"id":2,"name":"ann"}')
+    has(must(c, "rollback", "--yes"), "items.by_name has duplicates, first { id = 1 }")
+    local function is_listed() return run(c, "health"):find "rows are duplicates" end
+    cluster.eventually("the duplicate is listed", is_listed)
+    put(c, '{"id":2,"name":"bob"}')
+    cluster.eventually("the index is ready", function() return not is_listed() end)
+  end)
+
   cluster.it(
     "is announced as impossible by a deploy that lacks its rollback function",
     function()

@@ -231,20 +231,6 @@ describe("the dry run of a deploy", function()
     end
   )
 
-  cluster.it("objects to dropping a column that a pending backfill still reads", function()
-    local node <close> = start "rows"
-    local migrate = 'ctx.after(3000000, "convert", {}) ctx.every(3000000, "tick")'
-    local function without(column)
-      local drop = " fsm.sql.tables.%s = nil function fsm.commands.fill() end"
-      return node.app(2, migrate, "", CONVERT .. drop:format(column))
-    end
-    node.deploy(0, node.app(2, migrate, "", CONVERT))
-    local text = node.deploy(1, without "t.columns.tax", "--drop-data")
-    has(text, "the pending timers of convert may be a backfill that needs the dropped data")
-    has(text, "(3 rows, first t[1].vat 1 -> nil)")
-    node.deploy(0, without "u.columns.tax", "--drop-data")
-  end)
-
   for _, place in ipairs { "rows", "state" } do
     cluster.it(
       "objects to undoing a backfill that is not finished, in the " .. place,
@@ -261,21 +247,6 @@ describe("the dry run of a deploy", function()
       end
     )
   end
-
-  cluster.it("objects to a backfill that would find a column dropped", function()
-    local node <close> = start "rows"
-    local drop = [[fsm.sql.tables.t.columns.tax = nil
-      fsm.sql.tables.t.columns.vat = "integer?"
-      function fsm.commands.fill() end
-      function fsm.commands.convert(_, _, ctx)
-        for row in ctx.sql.range("t", "all") do row.vat = row.tax ctx.sql.put("t", row) end
-      end]]
-    has(
-      node.deploy(1, node.app(2, 'ctx.after(0, "convert")', "", drop), "--drop-data"),
-      "the column t.tax is dropped before the new timers of convert run"
-    )
-    node.deploy(0, node.app(2, "", "", drop), "--drop-data")
-  end)
 
   cluster.it("compares rows across the renames of a table and its columns", function()
     local node <close> = start "rows"

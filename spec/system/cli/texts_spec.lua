@@ -6,7 +6,6 @@ local connect = require "moonclave".connect
 local fsm = require "native.machine"
 local pack = require "moonclave.channel".pack
 local policy = require "moonclave.cli.check.policy"
-local schema = require "moonclave.sandbox.schema"
 local shell = require "support.shell"
 local support = require "support.fsm"
 local texts = require "moonclave.cli.base.texts"
@@ -39,11 +38,6 @@ local APP = [[return { commands = {
 describe("the pattern #extra", function()
   for name, provoke in pairs {
     INVALID_SQL = function() return rejected_deploy 'a = "integer"' end,
-    DROPPED_COLUMN = function()
-      local old, new =
-        support.machine(with_columns 'a = "string"'), support.machine(with_columns "")
-      return schema.compare(old:sql().tables, new:sql().tables).drops[1]
-    end,
     NEEDS_LEVEL = function()
       local app =
         'local fsm = require "moonclave.app" {} fsm.use("m", { level = 99 }) return fsm'

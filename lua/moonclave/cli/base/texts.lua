@@ -2,7 +2,6 @@
 -- a node's wording anywhere else. spec/system/cli/texts_spec.lua checks the patterns.
 return {
   -- These texts of the replicated code are frozen, so they can get a code only with a new level.
-  DROPPED_COLUMN = "^the column ",
   IMPORT_ABANDONED = "%-%-abandon",
   IMPORT_KEY_CONFLICT = "a command has written this key",
   INVALID_SQL = "fsm%.lua: sql",

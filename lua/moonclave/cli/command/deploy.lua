@@ -7,7 +7,8 @@
 -- nothing, so requests can be retried, and repeating the command resolves an unknown outcome.
 --
 -- `moonclave rollback` and `moonclave dormant --drop` call `run` with a `bundle` from the cluster,
--- the hash that it `replaces`, and the option `rollback` or `drop_dormant`.
+-- the hash that it `replaces`, and the option `rollback` or `drop_dormant`. With the latter, `drops`
+-- describes the data, and `dropped_names` is as in src/replica/machine.h.
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local collections = require "moonclave.cli.base.collections"
@@ -20,6 +21,7 @@ local lookups = require "moonclave.cli.rows.lookups"
 local objections = require "moonclave.cli.deploy.objections"
 local policy = require "moonclave.cli.check.policy"
 local reports = require "moonclave.cli.deploy.report"
+local schema = require "moonclave.sandbox.schema"
 local scripts = require "moonclave.cli.deploy.scripts"
 local selects = require "moonclave.cli.check.selects"
 local source = require "moonclave.cli.check.source"
@@ -30,6 +32,8 @@ local trials = require "moonclave.cli.deploy.trial"
 local workflows = require "moonclave.cli.deploy.workflows"
 
 local PAUSE_S = 0.2
+local DROPS_AT_ONCE = "at level 3, --drop-data deletes tables and columns at once, even if a "
+  .. "backfill still needs them: --keep-data makes them dormant"
 local INDEXES_NOTE = "\nnew indexes are being built or checked%s: "
   .. "`moonclave health` shows the progress"
 local MAY_FAIL = ", and commands that read them can fail until then"
@@ -78,7 +82,10 @@ local function begin_report(options, cluster)
       "nothing was sent: no node can confirm the cluster's app and level: see `moonclave health`"
     )
   end
-  if options.drop_dormant then report.drops_dormant = dormant.list(found.status.dormant) end
+  report.drops_dormant = options.drops
+  if options.drop_data and not (options.keep_data or options.rollback) and status.level < 4 then
+    table.insert(report.warnings, DROPS_AT_ONCE)
+  end
   return found
 end
 
@@ -151,12 +158,22 @@ local function check_without_state(options, cluster, found)
   end
   check_selects(found, machine)
   -- If the tables do not fit, the cluster says why.
+  local old = (running.sql or {}).tables or {}
   local fits, tables = pcall(stored_schema, {
-    old = (running.sql or {}).tables or {},
+    old = old,
+    builds = {},
     declared = (machine:sql() or {}).tables or {},
     keep_data = options.keep_data or options.rollback,
+    drop_data = options.drop_data,
     drop_dormant = options.drop_dormant,
+    dropped_names = options.dropped_names,
   }, found.status.level)
+  if fits then
+    for _, what in ipairs(schema.compare(old, tables).revived) do
+      table.insert(found.report.warnings, what .. " returns with its dormant data")
+    end
+    collections.append(found.report.warnings, dormant.unenforced(old, tables))
+  end
   if fits and not options.force then check_space(options, cluster, found, tables) end
   scripts.check(found, cluster, {}, machine, found.report.warnings)
   if not found.report.access then
@@ -242,7 +259,7 @@ local function send(options, cluster, found, trial_only)
     bundle = found.bundle,
     replaces = found.report.replaces,
     drop_data = options.drop_data,
-    drop_dormant = options.drop_dormant,
+    drop_dormant = options.dropped_names or options.drop_dormant,
     keep_data = options.keep_data,
     rollback = options.rollback,
     trial_only = trial_only,
@@ -357,13 +374,12 @@ The deploy needs --force in these cases, and then lists them as `forced`:
   - Only the new policy.lua fails for the cluster's members, or would if one joined or died.
   - A rollback leaves data that the next upgrade would migrate twice, or has too many rows to check.
   - A rollback would damage data, because the timers of the migration have not finished.
-  - The deploy drops data that a hand-written backfill may need, in new or in pending timers.
-  - A node lacks the disk space to add an index or to drop a column.
+  - A node lacks the disk space to add an index.
   - Built-in modules would change, and this program's release differs from the leader's.
 
 A new version may add SQL tables, indexes, and columns that are optional or have a default. If it
-lacks a table, a column, a module or the command of a pending timer, it needs --keep-data, which makes
-those dormant, or --drop-data, which deletes tables, columns and timers. Keeping rows for a shorter
+lacks a table, a column or a module, it needs --keep-data, which makes those dormant. Only
+`moonclave dormant --drop` deletes them. Keeping rows for a shorter
 time needs --drop-data. If a node lacks one of the secrets in api.secrets, nothing is sent.
 
 The line `rollback` of the report says whether `moonclave rollback` could undo the deploy.
@@ -380,7 +396,7 @@ is never applied twice.
   flags = {
     {
       "drop-data",
-      "even if the new version drops rows or columns of SQL tables, or pending timers",
+      "allow a shorter keep_ms; tables and columns that the app lacks become dormant",
     },
     { "dry-run", "only show what would change" },
     {
@@ -433,6 +449,13 @@ is never applied twice.
     local response = send(options, cluster, found)
     local unconfirmed, statuses = cluster:await_applied(response.index)
     local report, text = describe_result(found, response, unconfirmed)
+    local after = statuses[1] or found.trial or {}
+    local advice = found.status.level >= 4
+      and dormant.drop_advice(found.status.dormant, after.dormant)
+    if advice then
+      table.insert(report.warnings, advice)
+      text = text .. "\n" .. advice
+    end
     report.indexes = statuses[1] and statuses[1].tables_indexes
     if report.indexes then
       local are_usable = report.indexes.building == 0

@@ -1,26 +1,31 @@
 local deploy = require "moonclave.cli.command.deploy"
 local dormant = require "moonclave.cli.deploy.dormant"
+local fail = require "moonclave.cli.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsm"
 
-return {
-  summary = "list or drop the data that a rollback has set aside",
-  usage = "[--drop [--dry-run] [-y]] [flags]",
-  help = [[
-Lists the tables, columns, modules and timers that are dormant. They became dormant in a rollback or
-in a deploy with --keep-data, because the app that runs now does not know them. They return with a
-version that does.
+local NAME_NEEDS_LEVEL = "--drop NAME needs level 4: run `moonclave upgrade finalize`, or drop "
+  .. "everything that is dormant by giving no name"
 
-The app cannot delete dormant data, not even to erase a person. So once you know that you will not
-need it, delete all of it with --drop. That deploys the running app again, and needs the role `admin`.
+return {
+  summary = "list or drop the data that a deploy has set aside",
+  usage = "[--drop [NAME...] [--dry-run] [-y]] [flags]",
+  help = [[
+Lists the tables, columns and modules that are dormant, because a deploy or a rollback has removed
+them from the app. They return with a version that declares them.
+
+Once you know that you will not need the data, delete it with --drop. Each NAME is a table,
+TABLE.COLUMN or a module. The tables of a module have names of their own. Without a name, --drop
+deletes everything that is dormant. It deploys the running app again, and needs the role `admin`.
 
   moonclave dormant
-  moonclave dormant --drop
+  moonclave dormant --drop coupons orders.coupon
 ]],
   topic = "roll-back",
   connects = true,
+  arguments = { "NAME..." },
   flags = {
-    { "drop", "delete everything that is dormant" },
+    { "drop", "delete the named data, or everything that is dormant" },
     { "dry-run", "only show what would change" },
     { "force", "even if the dry run finds likely problems" },
     { "skip-dry-run", "do not fetch the state: for a state that is too large" },
@@ -28,18 +33,23 @@ need it, delete all of it with --drop. That deploys the running app again, and n
   },
   check = function(options)
     if options.drop then return deploy.check_flags(options) end
+    if options[1] then flags.usage "a NAME needs --drop" end
     if options.dry_run or options.force or options.skip_dry_run then
       flags.usage "--dry-run, --force and --skip-dry-run need --drop"
     end
   end,
   run = function(options, cluster)
     local status, node = cluster:current_status()
-    if not status.dormant then return fsm.object {}, "nothing is dormant" end
-    if not options.drop then
-      return status.dormant, table.concat(dormant.list(status.dormant), "\n")
+    if options[1] then
+      if status.level < 4 then fail("version", NAME_NEEDS_LEVEL) end
+      options.dropped_names = table.concat(options, " ")
     end
+    local texts = options[1] and dormant.find(status.dormant, options)
+      or dormant.list(status.dormant)
+    if not status.dormant then return fsm.object {}, "nothing is dormant" end
+    if not options.drop then return status.dormant, table.concat(texts, "\n") end
     options[1], options.bundle = "the running app", (node or cluster):rpc("app/bundles").running
-    options.drop_dormant, options.replaces = true, status.app.hash
+    options.drop_dormant, options.drops, options.replaces = true, texts, status.app.hash
     return deploy.run(options, cluster)
   end,
 }

@@ -1,17 +1,11 @@
--- What a deploy means for backfills: tries the first rows of each declared fill, and finds the
--- hand-written ones, which are pending timers, that still need data which the deploy drops.
+-- What a deploy means for backfills: tries the first rows of each declared fill.
 local by_name = require "moonclave.sandbox.declaration".by_name
 local fail = require "moonclave.cli.base.errors".fail
 local printer = require "moonclave.cli.printer"
 local rows = require "moonclave.cli.deploy.rows"
 local schema = require "moonclave.sandbox.schema"
-local system_root = require "moonclave.cli.stored.system_root"
-local timers = require "moonclave.cli.deploy.timers"
 
 local M = {}
-
-local DELAY_MS_MAX = 3600 * 1000 -- A later timer is not taken for a backfill.
-local RUNS_MAX = 20 -- for the timers of one command
 
 local function check_outcome(code)
   if code == "internal" or code == "timeout" then
@@ -19,12 +13,12 @@ local function check_outcome(code)
   end
 end
 
-local function after(entry, time_ms)
+local function after(entry)
   return {
     index = entry.index + 1,
     term = entry.term,
     fence_offset = entry.fence_offset,
-    time = math.max(entry.time, time_ms or 0),
+    time = entry.time,
     seed = entry.seed,
   }
 end
@@ -77,52 +71,6 @@ function M.warnings(old, new)
     end
   end
   return texts
-end
-
--- Runs a timer on both machines, and then the timers that it sets for its own command. Returns the
--- last entry.
-local function run_chain(machines, timer, entry, written)
-  local first, last = entry, entry
-  for _, machine in ipairs(machines) do
-    local due = timer
-    entry = first
-    for _ = 1, RUNS_MAX do
-      local last_id, ran = system_root.last_id(machine), due
-      entry, due = after(entry, ran.time), nil
-      check_outcome(machine:try_timer(entry, ran.key))
-      rows.note_writes(written, machine, entry.index, rows.schema(machine))
-      for _, later in ipairs(system_root.timers_since(machine, last_id, ran.id)) do
-        if later.command == timer.command and later.time <= first.time + DELAY_MS_MAX then
-          due = later
-        end
-      end
-      if not due then break end
-    end
-    if entry.index > last.index then last = entry end
-  end
-  return last
-end
-
--- Runs the earliest timer of each command with and without the deploy of `bundle` at `entry`, on
--- machines from copy_old(). Returns { command, rows } for the first that leaves other values in the
--- columns that both versions have, or nil. `rows` is an element of the result of rows.between.
-function M.find_starved(old, copy_old, bundle, entry, cache)
-  local seen, machines = {}, nil
-  local last_ms = entry.time + DELAY_MS_MAX
-  for _, timer in ipairs(select(2, timers.pending(old))) do
-    if timer.time <= last_ms and not seen[timer.command] then
-      seen[timer.command] = true
-      if not machines then
-        machines = { copy_old(), copy_old() }
-        check_outcome(machines[2]:upgrade(bundle, entry))
-      end
-      local written, without, with = {}, machines[1], machines[2]
-      entry = run_chain(machines, timer, entry, written)
-      for _, differs in ipairs(rows.between(written, cache, without, with, without)) do
-        if differs.first[1] then return { command = timer.command, rows = differs } end
-      end
-    end
-  end
 end
 
 return M

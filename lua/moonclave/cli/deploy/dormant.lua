@@ -1,27 +1,40 @@
 -- Describes dormant data (src/script/fsm/features/dormant.c), for the commands that mention it.
+local by_name = require "moonclave.sandbox.declaration".by_name
+local collections = require "moonclave.cli.base.collections"
+local fail = require "moonclave.cli.base.errors".fail
 local plural = require "moonclave.cli.base.format".plural
 local schema = require "moonclave.sandbox.schema"
 local sorted_keys = require "moonclave.cli.printer".sorted_keys
 
 local M = {}
 
----Returns a list of texts such as "the table coupons".
----@param dormant? table  the field `dormant` of a node's status, or the result of machine:dormant
-function M.list(dormant)
-  local texts = {}
-  local function add(format, ...) texts[#texts + 1] = format:format(...) end
-  if not dormant then return texts end
+-- Returns { name, text } for each dormant table, column and module. `dormant --drop` takes the name.
+local function items_of(dormant)
+  local items = {}
+  local function add(kind, name)
+    items[#items + 1] = { name = name, text = ("the %s %s"):format(kind, name) }
+  end
+  if not dormant then return items end
   for _, name in ipairs(sorted_keys(dormant.tables)) do
-    add("the table %s", name)
+    add("table", name)
   end
   for _, name in ipairs(sorted_keys(dormant.columns)) do
     for _, column in ipairs(dormant.columns[name]) do
-      add("the column %s.%s", name, column)
+      add("column", name .. "." .. column)
     end
   end
   for _, name in ipairs(sorted_keys(dormant.modules)) do
-    add("the module %s", name)
+    add("module", name)
   end
+  return items
+end
+
+---Returns a list of texts such as "the table coupons".
+---@param dormant? table  the field `dormant` of a node's status, or the result of machine:dormant
+function M.list(dormant)
+  local texts = collections.pluck(items_of(dormant), "text")
+  local function add(format, ...) texts[#texts + 1] = format:format(...) end
+  if not dormant then return texts end
   for _, name in ipairs(sorted_keys(dormant.timers)) do
     local count = dormant.timers[name]
     if not dormant.modules[name:match "^(.-)%."] then
@@ -50,18 +63,67 @@ function M.warnings(tables)
   return texts
 end
 
+---Returns the texts for a list of names. Raises `not_found` if one of them is not dormant.
+function M.find(dormant, names)
+  local texts = {}
+  for _, name in ipairs(names) do
+    local count = #texts
+    for _, item in ipairs(items_of(dormant)) do
+      if item.name == name then texts[#texts + 1] = item.text end
+    end
+    if #texts == count then
+      fail("not_found", "%s is not dormant: `moonclave dormant` lists the names", name)
+    end
+  end
+  return texts
+end
+
+---Returns a line with the command that deletes the data which a deploy makes dormant, or nil.
+---`before` and `after` are like the argument of M.list.
+function M.drop_advice(before, after)
+  local was_dormant, names = collections.set(M.list(before)), {}
+  for _, item in ipairs(items_of(after)) do
+    if not was_dormant[item.text] then names[#names + 1] = item.name end
+  end
+  local text =
+    "the removed data is dormant, and not deleted: `moonclave dormant --drop %s` deletes it"
+  return names[1] and text:format(table.concat(names, " "))
+end
+
+---Returns a warning for each reference of the stored schema `new` that was dormant in `old`, and
+---had no on_delete there.
+function M.unenforced(old, new)
+  local texts, before, declared = {}, schema.with_names_of(old, new), M.declared(new)
+  local text = "the reference %s(%s) was not enforced while it was dormant: if a row of %s was "
+    .. "deleted and its key used again, the new row gets the old one's children"
+  for _, name in ipairs(sorted_keys(before)) do
+    local columns = by_name(declared[name] and declared[name].columns or {})
+    for _, was in ipairs(before[name].columns) do
+      local parent = (columns[was.name] or {}).references
+      local was_dormant = before[name].dormant or schema.is_dormant_column(was.old_name)
+      if was_dormant and before[parent] and not was.references then
+        texts[#texts + 1] = text:format(name, was.name, parent)
+      end
+    end
+  end
+  return texts
+end
+
 ---Returns a stored schema without its dormant tables and columns, and whether it had any.
 function M.declared(tables)
   local declared, had_any = {}, false
   for name, stored in pairs(tables) do
-    local columns = {}
+    local columns, named = {}, {}
     for _, column in ipairs(stored.columns) do
       columns[#columns + 1] = not schema.is_dormant_column(column.name) and column or nil
     end
     had_any = had_any or stored.dormant or #columns < #stored.columns
-    declared[name] = not stored.dormant and {} or nil
-    for field, value in pairs(declared[name] and stored or {}) do
-      declared[name][field] = field == "columns" and columns or value
+    for _, index in ipairs(stored.named_indexes or {}) do
+      if not schema.is_dormant_column(index.columns[1]) then named[#named + 1] = index end
+    end
+    if not stored.dormant then
+      declared[name] = collections.merge({}, stored)
+      declared[name].columns, declared[name].named_indexes = columns, named[1] and named
     end
   end
   return declared, had_any

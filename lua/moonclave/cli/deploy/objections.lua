@@ -3,32 +3,15 @@ local channel = require "moonclave.channel"
 local fsm = require "moonclave.fsm"
 local modules = require "moonclave.cli.deploy.modules"
 local plural = require "moonclave.cli.base.format".plural
-local texts = require "moonclave.cli.base.texts"
 local trials = require "moonclave.cli.deploy.trial"
 
 local M = {}
 
 local function add(list, text, ...) list[#list + 1] = text:format(...) end
 
--- Only migrate gets an error for a dropped column. Its timers would read nil instead.
-local function add_backfills(list, trial)
-  for _, dropped in ipairs(trial.sql.drops) do
-    if trial.backfills[1] and dropped:find(texts.DROPPED_COLUMN) then
-      add(
-        list,
-        "%s is dropped before the new timers of %s run, so they would read it as nil: "
-          .. "drop it in a second deploy, or rename it with renamed_from",
-        dropped,
-        table.concat(trial.backfills, ", ")
-      )
-    end
-  end
-end
-
 -- The previous app is expected to fail on commands and timers that use the newer one's features.
 local function add_trial(list, trial, is_previous)
   local is_rollback = is_previous or trial.round_trip
-  if not is_rollback then add_backfills(list, trial) end
   for _, broken in ipairs(is_previous and {} or trials.broken(trial)) do
     add(
       list,
@@ -94,15 +77,6 @@ function M.list(found)
         .. "one would not (after the next upgrade: %s): wait until they have finished, or correct "
         .. "the running version's rollback",
       report.rollback_early
-    )
-  end
-  if report.starves then
-    add(
-      list,
-      "the pending timers of %s may be a backfill that needs the dropped data, because they would "
-        .. "leave other values (%s): wait until they have finished",
-      report.starves.command,
-      report.starves.changes
     )
   end
   if report.rollback_unchecked then

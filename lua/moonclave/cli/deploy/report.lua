@@ -24,6 +24,9 @@ local NOT_MEASURED = "busy or slower nodes can take several times as long, and r
   .. "loading api.lua and the requests that pile up add to it"
 local UNIQUE_UNCHECKED = "the unique index %s works at once, except for a `get` of a value with "
   .. "duplicates: the existing rows will be checked after the deploy"
+local UNTIL_CORRECTED = ", first %s: `moonclave health` lists them until you correct them"
+local HAS_DUPLICATES = "the unique index %s has duplicates" .. UNTIL_CORRECTED
+local HAS_ORPHANS = "the reference %s has rows without a parent" .. UNTIL_CORRECTED
 
 -- ---- the table ----
 
@@ -100,11 +103,6 @@ local function add_backfills(report, trial)
       table.insert(report.warnings, text:format(fill.column, fill.row, fill.error))
     end
   end
-  report.starves = trial.starved
-    and {
-      command = trial.starved.command,
-      changes = summary({ state = { first = {} }, rows = { trial.starved.rows } }, {}),
-    }
 end
 
 -- Returns the release of tzdata in an app's files (../../node/tzdata.lua), or nil.
@@ -151,9 +149,14 @@ function M.complete(found)
       or name:find "%._" and "until the index %s is built, deleting a parent is rejected"
       or "the index %s will not be ready at once, because its table is large: commands and "
         .. "queries that read it can fail until then, and were not tried here"
-    table.insert(report.warnings, text:format(name))
+    if trial.builds[name].stage == "failed" then
+      text = name:find "%(" and HAS_ORPHANS or HAS_DUPLICATES
+    end
+    table.insert(report.warnings, text:format(name, trial.builds[name].offenders))
   end
+  collections.append(report.warnings, trial.unenforced)
   local sql = trial.sql
+  report.revived = sql.revived[1] and sql.revived
   for _, text in ipairs(sql.revived) do
     table.insert(sql.adds, text .. ", with its dormant data")
   end

@@ -35,16 +35,6 @@ function M.due(machine, commands, time_ms)
   return list
 end
 
--- Returns the sorted names of the commands that have pending timers in `new`, but none in `old`.
-function M.started(old, new)
-  local before, names = M.pending(old), {}
-  for command in pairs((M.pending(new))) do
-    if not before[command] then names[#names + 1] = command end
-  end
-  table.sort(names)
-  return names
-end
-
 -- Returns a list of { kind, count } for the failed timers and schedules that could be retried with
 -- the machine's app. A deploy does not retry them.
 function M.retryable(machine)

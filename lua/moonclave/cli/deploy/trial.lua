@@ -212,6 +212,7 @@ local function run(reader, about, bundle, log, options, cache)
     keeps_data = options.keep_data or options.rollback,
     is_rollback = options.rollback,
     drops_dormant = options.drop_dormant,
+    dropped_names = options.dropped_names,
   }
   local code, text
   if trial.had_app then
@@ -232,7 +233,7 @@ local function run(reader, about, bundle, log, options, cache)
   trial.before, trial.after, trial.changes = old:names(), new:names(), changes.between(old, new)
   trial.sql = schema.compare(rows.schema(old), rows.schema(new))
   trial.unchecked, trial.builds = rows.unchecked(old, new), new:builds()
-  trial.backfills = trial.sql.drops[1] and timers.started(old, new)
+  trial.unenforced = dormant.unenforced(rows.schema(old), rows.schema(new))
   local written = {}
   rows.note_writes(written, new, entry.index, rows.schema(old))
   trial.rows = rows.between(written, cache, old, new)
@@ -250,9 +251,6 @@ local function run(reader, about, bundle, log, options, cache)
       entry = entry,
       cache = cache,
     }
-  end
-  if trial.sql.drops[1] and not trial.round_trip then
-    trial.starved = backfills.find_starved(old, copy_old, bundle, entry, cache)
   end
   trial.fill_warnings = backfills.warnings(old, new)
   trial.fills = backfills.try_fills(old, new, entry, cache)
@@ -278,8 +276,8 @@ end
 --   sql                        the result of schema.compare
 --   unchecked                  the result of rows.unchecked
 --   builds                     the indexes and references that would not be ready, by name
---   backfills                  if the deploy drops SQL data, the result of timers.started
---   starved, fills             the results of backfills.find_starved and backfills.try_fills
+--   unenforced                 the result of dormant.unenforced
+--   fills                      the result of backfills.try_fills
 --   fill_warnings              the result of backfills.warnings
 --   rows                       the differences between the rows, as in rows.lua
 --   round_trip                 for a rollback, the result of round_trip.run

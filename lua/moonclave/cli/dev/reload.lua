@@ -48,6 +48,9 @@ local function summary(report)
       or ("%s (%s)"):format(file.path, file.change)
   end
   local rows = ""
+  for _, text in ipairs(report.revived or {}) do
+    rows = ("%s; %s returns with its dormant data"):format(rows, text)
+  end
   for _, one in ipairs(report.rows or {}) do
     rows = rows .. "; rows of " .. require "moonclave.cli.deploy.report".row_counts(one)
   end

@@ -225,22 +225,17 @@ describe("rows in SQL tables", function()
   end)
 
   it(
-    "lose a column only with --drop-data, and survive the addition of a column #extra",
+    "hide a column only with --drop-data, and survive the addition of a column #extra",
     function()
       run 'put("items", { owner = "a", order = 1, text = "x", rate = 1 })'
       local without = APP:gsub('text = "string%?"', 'note = "string?"')
       for _, flag in ipairs { "--dry-run", "--skip-dry-run" } do
         local code, _, complaint = deploy(without, flag)
-        assert.matches(
-          "--drop-data`: it drops the column items.text",
-          expect.exit(1, code, complaint),
-          1,
-          true
-        )
+        assert.matches("lacks the column items.text", expect.exit(1, code, complaint), 1, true)
       end
       assert.matches('"text":"x"', export())
       assert.matches(
-        "\nsql +%+ the column items.note\n +%- the column items.text\n",
+        "\nsql +%+ the column items.note\n.*dormant %-%-drop items.text`",
         must(deploy(without, "--drop-data"))
       )
       run 'put("items", { owner = "a", order = 2, note = "y" })'

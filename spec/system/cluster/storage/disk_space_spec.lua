@@ -633,6 +633,7 @@ describe("a cluster on small disks", function()
         0,
         cluster.moonclave("deploy", app, "--drop-data", "--yes", "--addr", c:address "n1")
       )
+      expect.exit(0, cluster.moonclave("dormant", "--drop", "--yes", "--addr", c:address "n1"))
       assert.equal('[{"n":0}]', count())
       assert.not_matches("cannot be written", c:log "n1")
     end

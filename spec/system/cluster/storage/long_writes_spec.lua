@@ -46,6 +46,20 @@ describe("a long write to the SQL tables:", function()
     return text
   end
 
+  local function drop_dormant(...)
+    local code, text = cluster.moonclave(
+      "dormant",
+      "--drop",
+      "--yes",
+      "--skip-dry-run",
+      "--addr",
+      c:address "n1",
+      ...
+    )
+    assert.equal(0, code, text)
+    return text
+  end
+
   local function stall() shim.set(c, "n1", { sql_write_ms = 600000 }) end
   local function resume() shim.set(c, "n1", {}) end
 
@@ -92,6 +106,7 @@ describe("a long write to the SQL tables:", function()
     selects({}, "SELECT n FROM other")
     stall()
     deploy(NARROWED .. other:gsub("other", "added"), "--skip-dry-run")
+    drop_dormant "--force"
     for _, name in ipairs { "events", "added", "other" } do
       waits("building an index or changing a table", "SELECT padding FROM " .. name)
     end
@@ -117,7 +132,8 @@ describe("a long write to the SQL tables:", function()
     assert.matches("\nbuilds    events, 1 row: ", deploy(expiring, "--dry-run"))
     assert.not_matches("builds", deploy(EVENTS .. " ", "--dry-run"))
     post("command/emit", { count = 3, padding = 1000000 })
-    local build = json.decode(deploy(NARROWED, "--skip-dry-run", "--json")).builds[1]
+    deploy(NARROWED, "--skip-dry-run")
+    local build = json.decode(drop_dormant "--json").builds[1]
     assert.same({ "events", 4 }, { build.table, build.rows })
     assert.is_true(build.takes_ms > 30) -- the time for writing 3 MB
   end)

@@ -308,13 +308,18 @@ describe("the SQL tables of a cluster", function()
       deploy("key =", indexed)
     )
     assert.matches(
-      "nothing was sent: .* about 1.%d MB",
-      deploy(', text = "string"', "", "--drop-data", "--skip-dry-run")
-    )
-    assert.matches(
       "\nforced    [^\n]* free disk space.*dry run: nothing has changed",
       deploy("key =", indexed, "--dry-run", "--force")
     )
+    assert.matches(
+      "deployed at",
+      deploy(', text = "string"', "", "--drop-data", "--skip-dry-run")
+    )
+    local _, text = moonclave("dormant", "--drop", "--yes", "--addr", alone:address "n1")
+    assert.matches("nothing was sent: .* about 1.%d MB", text)
+    assert.matches("deployed at", deploy(', text = "string"', ', text = "string?"'))
+    _, text = moonclave("rollback", "--yes", "--addr", alone:address "n1")
+    assert.matches("deployed at", text) -- A rollback needs no free space.
   end)
 
   cluster.it(
@@ -640,6 +645,7 @@ return fsm
       local function deploy(version, columns, row)
         cluster.write_file(c.folder .. "/next.lua", app(version, columns))
         run("deploy", c.folder .. "/next.lua", "--yes", "--force", "--drop-data")
+        run("dormant", "--drop", "--yes")
         if row then post("n1", "/v1/command/put", row) end
       end
       local function restore_and_crash(name)
