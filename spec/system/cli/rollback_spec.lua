@@ -87,12 +87,19 @@ describe("moonclave rollback", function()
     has(must(old, "sql", "SELECT count(*) AS n FROM stars", "--json"), '"n":1')
     has(must(old, "export", folder.path .. "/export"), "dormant data is not exported")
     has(
-      must(old, "import", folder.path .. "/export", "--mode=replace", "--dry-run"),
+      must(
+        old,
+        "import",
+        folder.path .. "/export",
+        "--mode=replace",
+        "--dry-run",
+        "--without-timers"
+      ),
       "deletes: the values of the dormant column items.note"
     )
 
     local c <close> = cluster.started { nodes = 3, app = file("first", FIRST) }
-    must(c, "import", folder.path .. "/export", "--yes")
+    must(c, "import", folder.path .. "/export", "--yes", "--without-timers")
     must(c, "restore", folder.path .. "/backup", "--yes")
     has(must(c, "dormant"), (DORMANT:gsub(", ", "\n")))
     put(c, '{"id":1,"name":"restored"}')
@@ -131,6 +138,16 @@ describe("moonclave rollback", function()
     has(must(c, "dormant", "--drop", "items.a", "--yes"), "\ndrops     the column items.a\n")
     has(must(c, "rollback", "--yes", "--skip-dry-run"), "items.b returns with its dormant data")
     assert.equal('[{"b":2,"id":1}]', all(c))
+  end)
+
+  cluster.it("cannot bring back a column that --drop-data has deleted at level 3", function()
+    local more = file("more", FIRST .. 'items.columns.a = "integer?"')
+    local c <close> = cluster.started { nodes = 1, app = more, flags = { "--initial-level=3" } }
+    local output = must(c, "deploy", file("first", FIRST), "--drop-data", "--yes")
+    has(output, "deletes tables and columns at once")
+    has(output, "the dropped data would not return")
+    assert.not_matches("not deleted", output)
+    has(run(c, "dormant", "--drop", "items.a", "--yes"), "needs level 4")
   end)
 
   cluster.it("leaves references that an import ignores, and that are checked later", function()

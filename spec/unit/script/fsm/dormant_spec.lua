@@ -102,6 +102,18 @@ describe("a deploy with drop_data", function()
   end)
 end)
 
+it("dropping a dormant module by name deletes only its own timers", function()
+  start [[for _, name in ipairs { "a", "b" } do
+    fsm.use(name, { commands = { tick = function(_, _, ctx) ctx.after(1000, "tick") end } })
+  end]]
+  ok(machine:apply(entry(), "a.tick"))
+  ok(machine:apply(entry(), "b.tick"))
+  deploy("", KEEP_DATA)
+  drop "a"
+  assert.same({ ["b.tick"] = 1 }, machine:dormant().timers)
+  assert.same({}, (machine:advance(entry { time = 5000 })))
+end)
+
 describe("a dormant reference", function()
   local function with(action)
     return ([[tables.cards = cards
