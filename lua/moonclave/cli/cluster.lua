@@ -115,26 +115,41 @@ function cluster:ask_leader(method, always)
   return self:rpc(method)
 end
 
--- Returns a status that includes every change which was acknowledged before this call, and a
--- cluster object for further calls to the same node. Any node may lag, even one that believes that
--- it leads, so the node must first answer a linearizable query. If no node does, returns only the
--- status of ask_leader, by which a caller must not reject anything.
-function cluster:current_status()
+-- Returns the status of `node` once it has caught up, or nil. Any node may lag, even one that
+-- believes that it leads. It may forward an ordinary query, but must answer a live one itself.
+local function status_if_current(node)
+  local where = node:where(CURRENT_S + LEADER_S)
   local options = { consistency = "linearizable", timeout = CURRENT_S }
-  for _ = 1, 2 do
+  local _, err = node.client:rpc("live/$failures", { {}, options }, where) -- Every app has it.
+  local status = not (err and NOT_CAUGHT_UP[err.code]) and node.client:rpc("status", nil, where)
+  -- If the app does not load, or the token may not run the query, the leader's status must suffice.
+  return status and (not err or status.role == "leader") and status or nil
+end
+
+-- Returns a status that includes every change which was acknowledged before this call, and a
+-- cluster object for further calls to the same node. That is the node which the user has named, or
+-- else the leader. If neither has caught up, returns only the status of ask_leader, by which a
+-- caller must not decide anything.
+function cluster:current_status()
+  for attempt = 1, 3 do
     local node = self
-    if not self.address and not self.target then
-      local address = self.client:members() and select(2, self.client:leader())
-      node = setmetatable({ address = address or self.addresses[1] }, { __index = self })
+    if not self.target and (attempt > 1 or not self.address) then
+      local leader = self.client:members() and select(2, self.client:leader())
+      local address = leader or self.address or self.addresses[1]
+      node = setmetatable({ address = address }, { __index = self })
     end
-    -- Every app has this query. Even a rejection by the machine shows that the node has caught up.
-    local where = node:where(CURRENT_S + LEADER_S)
-    local _, err = self.client:rpc("query/$failures", { {}, options }, where)
-    local status = not (err and NOT_CAUGHT_UP[err.code])
-      and self.client:rpc("status", nil, where)
+    local status = status_if_current(node)
     if status then return status, node end
   end
   return (self:ask_leader "status")
+end
+
+-- Raises the error of a command that cannot go on, because current_status has found no node.
+function cluster.fail_unconfirmed()
+  fail(
+    "unavailable",
+    "nothing was changed: no node can confirm that it is up to date: see `moonclave health`"
+  )
 end
 
 -- Returns the ids of the voters that do not respond, if the remaining voters are not a majority.

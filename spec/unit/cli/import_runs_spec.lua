@@ -19,7 +19,10 @@ local REPLIES = {
 
 -- Every path of this cluster is a table that has a key.
 local CLUSTER = {
-  current_status = function() return { time_ms = 5, wall_ms = 5, timers = {} } end,
+  where = function() return {} end,
+  current_status = function(self)
+    return { level = 4, time_ms = 5, wall_ms = 5, timers = {} }, self
+  end,
   rpc = function(_, name) return REPLIES[name] end,
   client = { rpc = function() return { items = { { key = "old" } } } end },
 }

@@ -40,6 +40,7 @@ deletes everything that is dormant. It deploys the running app again, and needs 
   end,
   run = function(options, cluster)
     local status, node = cluster:current_status()
+    if not node then cluster.fail_unconfirmed() end
     if options[1] then
       if status.level < 4 then fail("version", NAME_NEEDS_LEVEL) end
       options.dropped_names = table.concat(options, " ")
@@ -48,8 +49,9 @@ deletes everything that is dormant. It deploys the running app again, and needs 
       or dormant.list(status.dormant)
     if not status.dormant then return fsm.object {}, "nothing is dormant" end
     if not options.drop then return status.dormant, table.concat(texts, "\n") end
-    options[1], options.bundle = "the running app", (node or cluster):rpc("app/bundles").running
+    options[1], options.bundle = "the running app", node:rpc("app/bundles").running
     options.drop_dormant, options.drops, options.replaces = true, texts, status.app.hash
-    return deploy.run(options, cluster)
+    options.replaces_index = status.app.index
+    return deploy.run(options, node)
   end,
 }

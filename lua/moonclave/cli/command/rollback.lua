@@ -33,11 +33,13 @@ safely repeat the command after a timeout.
   },
   check = deploy.check_flags,
   run = function(options, cluster)
-    local _, node = cluster:current_status()
+    local status, node = cluster:current_status()
     local bundles = (node or cluster):rpc "app/bundles"
+    if not (bundles.previous or node) then cluster.fail_unconfirmed() end
     if not bundles.previous then fail("not_found", NO_PREVIOUS) end
     options[1], options.bundle = "the previous app", bundles.previous
     options.rollback, options.replaces = true, bundles.hash
-    return deploy.run(options, cluster)
+    options.replaces_index = status.app.index
+    return deploy.run(options, node or cluster)
   end,
 }

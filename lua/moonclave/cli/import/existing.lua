@@ -13,6 +13,7 @@ local COUNTED_ROWS_MAX = 1000000 -- limits the time that counting the rows of a 
 local M = {}
 M.__index = M
 
+-- `cluster` must be the node from current_status, because a page shows the state of one node.
 function M.new(cluster)
   return setmetatable({ cluster = cluster, empty_paths = {}, empty_tables = {} }, M)
 end
@@ -20,7 +21,8 @@ end
 -- Returns a page of the table at `path` (src/server/browse.c), or nil if there is no such table.
 function M:page(path, options)
   options.path = channel.array(path)
-  local page, err = self.cluster.client:rpc("state/page", options, { again = true })
+  local where = collections.merge({ again = true }, self.cluster:where())
+  local page, err = self.cluster.client:rpc("state/page", options, where)
   if err and err.code ~= "not_found" then self.cluster.explain_call(err, "state/page") end
   return page
 end
@@ -92,6 +94,9 @@ end
 function M:find_filled()
   for name in pairs(self.empty_tables) do
     if self:count_rows(name) then return "the SQL table " .. name end
+  end
+  if self.empty_paths[1] then
+    self.cluster = select(2, self.cluster:current_status()) or self.cluster
   end
   for _, path in ipairs(self.empty_paths) do
     local page = self:page(path, { limit = 1 })

@@ -66,7 +66,8 @@ end
 function M.new(cluster, options, file_name)
   local status, node = cluster:current_status()
   level.check_supported(status)
-  local app = (node or cluster):rpc "app"
+  cluster = node or cluster.fail_unconfirmed()
+  local app = cluster:rpc "app"
   local self = setmetatable({
     cluster = cluster,
     keys = options.keys,
@@ -84,7 +85,7 @@ function M.new(cluster, options, file_name)
     is_ahead = false, -- whether an export may have numbers that the cluster has not passed
     omitted_timers = 0, -- the app's own timers that were pending in the export
     needed_timers = 0, -- those of them that belong to the imported data
-    timed_modules = app.modules and timers.timed_modules(node or cluster, status.level) or {},
+    timed_modules = app.modules and timers.timed_modules(cluster, status.level) or {},
     version = app.version,
     module_versions = app.modules or {},
     exported = {}, -- the fields of the export's first line
