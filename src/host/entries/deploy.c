@@ -7,6 +7,7 @@
  */
 #include "host/entries/internal.h"
 
+#include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -53,6 +54,34 @@ bool await_app_check(struct host *host, struct waiter *waiter)
     return true;
 }
 
+/* Returns true if the request may go on, and otherwise suspends or rejects it. A rollback restores
+ * the hash in `replaces`, but not the app's index. The entry need not carry that index, because it
+ * can only be committed after exactly the entries that this leader has. */
+static bool check_replaced_index(struct host *host, struct waiter *waiter, struct slice arguments,
+                                 bool changes_nothing)
+{
+    const raft_index running = host->replica.system.app_index;
+    uint64_t expected;
+    struct error error;
+    if (!mp_map_get(arguments, "replaces_index", &(struct slice){0})) return true;
+    if (!mp_get_u64(arguments, "replaces_index", &expected)) {
+        answer_error(host, waiter, ERROR_BAD_REQUEST,
+                     "`replaces_index` is the index of the running app, as in the status");
+        return false;
+    }
+    if (!app_is_settled(host)) {
+        suspend(host, waiter, retry_at(host));
+        return false;
+    }
+    if (expected == running || changes_nothing) return true;
+    error_set(&error, ERROR_CONFLICT,
+              "it is meant to follow the app of index %" PRIu64
+              ", but there was a deploy, a rollback or a restore at index %" PRIu64,
+              expected, running);
+    answer_error(host, waiter, error.code, error.text);
+    return false;
+}
+
 void deploy_propose(struct host *host, struct waiter *waiter, struct slice arguments)
 {
     struct deploy_payload deploy;
@@ -73,6 +102,7 @@ void deploy_propose(struct host *host, struct waiter *waiter, struct slice argum
     /* A repeated request must get the reply of the first, whatever a check would find now. */
     const bool repeats = host->replica.app_loaded && !mp_is_true(arguments, "trial_only") &&
                          slice_equal(deploy.bundle, system_bundle(&host->replica.system));
+    if (!check_replaced_index(host, waiter, arguments, repeats && !deploy.drop_dormant)) return;
     if (!repeats && await_app_check(host, waiter)) return;
     if (deploy.dropped_names.size > 0 && host->replica.system.level < LEVEL_EXPLICIT) {
         if (host->replica.applied_term != host->term)

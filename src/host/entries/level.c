@@ -59,8 +59,7 @@ uint32_t level_initial(const struct host *host)
     return level > survey.min ? level : survey.min;
 }
 
-/* Returns true if this leader has applied every entry that could change the level or the app. */
-static bool is_settled(const struct host *host)
+bool app_is_settled(const struct host *host)
 {
     return host->replica.applied_term == host->term &&
            (host->batch->app_term != host->term || host->replica.applied >= host->batch->app_index);
@@ -90,7 +89,7 @@ enum error_code level_admit(const struct host *host, const char *id, const struc
     if (joiner->level_min <= host->platform.level_min &&
         joiner->level_max >= host->platform.level_max)
         return ERROR_OK;
-    if (!is_settled(host) || level == 0) return ERROR_UNAVAILABLE;
+    if (!app_is_settled(host) || level == 0) return ERROR_UNAVAILABLE;
     if (joiner->level_min == level && log_has_earlier_level(host)) return ERROR_UNAVAILABLE;
     if (joiner->level_min <= level && level <= joiner->level_max) return ERROR_OK;
     return error_set(error, ERROR_VERSION,
@@ -119,7 +118,7 @@ enum error_code level_check_settings(const struct host *host, const struct setti
                                      struct error *error)
 {
     uint64_t level = host->replica.system.level;
-    if (level == 0) level = is_settled(host) ? level_initial(host) : host->platform.level_min;
+    if (level == 0) level = app_is_settled(host) ? level_initial(host) : host->platform.level_min;
     unsigned count;
     const struct setting_row *rows = settings_rows(&count);
     for (unsigned i = 0; i < count; i++) {
@@ -175,7 +174,7 @@ void level_propose(struct host *host, struct waiter *waiter, struct slice argume
 {
     (void)arguments;
     const uint64_t level = host->replica.system.level;
-    const bool is_known = is_settled(host) && level != 0;
+    const bool is_known = app_is_settled(host) && level != 0;
     if (is_known && survey_members(host).highest == level) {
         level_reply_encode(&host->replica.system, level, scratch_clear(host));
         answer(host, waiter, ERROR_OK, buffer_slice(&host->scratch));

@@ -621,3 +621,32 @@ describe("the list of last commands", function()
     assert.same({ 4, 5 }, last_commands(w.n1, 3, 5, base.pack(("x"):rep((2 << 20) - 5))))
   end)
 end)
+
+describe("a deploy that names the index of the app that it replaces", function()
+  local w, request
+  local function send() return w.n1:admin("deploy", request) end
+  local function outcome(request_id)
+    w:settle()
+    w:advance(300)
+    return (w.n1:reply_to(request_id))
+  end
+  before_each(function()
+    w = cluster()
+    request =
+      { bundle = "version 2", replaces = hash_of(FIRST), replaces_index = app(w.n1).index }
+    assert.equal("ok", outcome(send()))
+  end)
+
+  it("can be repeated, but not after a rollback", function()
+    assert.equal("ok", outcome(send()))
+    assert.equal("ok", (deploy(w, w.n1, FIRST)))
+    assert.equal("conflict", outcome(send()))
+    assert.equal(hash_of(FIRST), app(w.n1).hash)
+  end)
+
+  it("waits for a rollback that is in the log, and is then rejected", function()
+    w.n1:admin("deploy", { bundle = FIRST })
+    assert.equal("conflict", outcome(send()))
+    assert.equal(hash_of(FIRST), app(w.n1).hash)
+  end)
+end)
