@@ -2,13 +2,13 @@
 -- it would change. A version that the cluster would reject is not sent. If the user agrees, the new
 -- version goes to the leader.
 --
--- The request names the app that it replaces, which is the app of the trial. If somebody else has
--- deployed in the meantime, the cluster rejects the request. Deploying the same bundle twice does
+-- The request names the hash and the index of the app that it replaces. If somebody has deployed or
+-- rolled back in the meantime, the cluster rejects it. Deploying the same bundle twice does
 -- nothing, so requests can be retried, and repeating the command resolves an unknown outcome.
 --
 -- `moonclave rollback` and `moonclave dormant --drop` call `run` with a `bundle` from the cluster,
--- the hash that it `replaces`, and the option `rollback` or `drop_dormant`. With the latter, `drops`
--- describes the data, and `dropped_names` is as in src/replica/machine.h.
+-- the hash that it `replaces`, `replaces_index`, and the option `rollback` or `drop_dormant`.
+-- With the latter, `drops` describes the data, and `dropped_names` is as in src/replica/machine.h.
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local collections = require "moonclave.cli.base.collections"
@@ -27,11 +27,13 @@ local selects = require "moonclave.cli.check.selects"
 local source = require "moonclave.cli.check.source"
 local space = require "moonclave.cli.deploy.space"
 local stored_schema = require "moonclave.sandbox.dormant".stored_schema
+local temporary_rows = require "moonclave.cli.backups.rows"
 local texts = require "moonclave.cli.base.texts"
 local trials = require "moonclave.cli.deploy.trial"
 local workflows = require "moonclave.cli.deploy.workflows"
 
 local PAUSE_S = 0.2
+local COPY_BYTES_MAX = 256 << 20 -- the largest file of SQL tables that a dry run copies
 local DROPS_AT_ONCE = "at level 3, --drop-data deletes tables and columns at once, even if a "
   .. "backfill still needs them: --keep-data makes them dormant"
 local INDEXES_NOTE = "\nnew indexes are being built or checked%s: "
@@ -53,6 +55,7 @@ local function is_same(options, found, hash)
   return found.report.same
 end
 
+-- Returns what is known so far, and the node to ask for the rest, which is up to date if any is.
 local function begin_report(options, cluster)
   local contents, hash = fsm.files(options.bundle)
   local report = {
@@ -71,22 +74,20 @@ local function begin_report(options, cluster)
     bundle = options.bundle,
     contents = contents,
     status = status,
+    replaces_index = options.replaces_index or (status.app or {}).index,
   }
   local runs = (found.status.app or {}).hash or ""
   if runs:find "^0*$" then
     fail("conflict", "the cluster has no app yet: its first one comes with the nodes' start")
   end
   if (is_same(options, found, runs) or status.level < channel.level_max) and not node then
-    fail(
-      "unavailable",
-      "nothing was sent: no node can confirm the cluster's app and level: see `moonclave health`"
-    )
+    cluster.fail_unconfirmed()
   end
   report.drops_dormant = options.drops
   if options.drop_data and not (options.keep_data or options.rollback) and status.level < 4 then
     table.insert(report.warnings, DROPS_AT_ONCE)
   end
-  return found
+  return found, node or cluster
 end
 
 -- ---- the dry run ----
@@ -117,19 +118,53 @@ local function try_policy(cluster, found)
   if warning then table.insert(found.report.warnings, warning) end
 end
 
-local function dry_run(options, cluster, found)
-  local fetched, reader, about =
-    pcall(backups.fetch, cluster, { what = "fetching the state", timeout = options.timeout })
+-- Sets found.trial, unless the app runs already. Rows are read from the cluster as they are needed.
+-- With `copy` (../backups/rows.lua), all rows are fetched into it, at the same index as the state.
+local function run_trial(options, cluster, found, copy)
+  local fetched, reader, about = pcall(backups.fetch, cluster, {
+    what = copy and "fetching the state and the rows" or "fetching the state",
+    timeout = options.timeout,
+    tables = copy ~= nil,
+    rows = copy and function(bytes) copy:feed(bytes) end,
+  })
   if not fetched then
     if type(reader) ~= "table" then error(reader, 0) end
     fail(reader.code, "the state cannot be fetched for the dry run: %s", reader.message)
   end
   local _ <close> = reader
-  if is_same(options, found, about.app) then return end
+  if is_same(options, found, about.app) then
+    found.status = cluster:rpc "status" -- It has the index of that deploy.
+    return
+  end
   found.app, found.about = reader:system(), about
   local log = cluster:rpc "log/commands"
-  local select = lookups.on_cluster(cluster, { timeout = options.timeout })
+  local select = copy and lookups.in_folder(copy.folder)
+    or lookups.on_cluster(cluster, { timeout = options.timeout })
   found.trial = trials.run(reader, about, found.bundle, log, options, select)
+end
+
+-- Returns true if the trial may have failed only because its rows were newer than its state. The
+-- state's hash covers the rows.
+local function may_be_mistaken(cluster, found)
+  if found.report.same or not (found.trial.rejected and found.trial.has_read_rows) then
+    return false
+  end
+  local status, node = cluster:current_status()
+  return not node or status.state_hash ~= found.about.state_hash
+end
+
+-- Sets found.doubt instead of found.trial if the app is rejected, but that cannot be verified.
+local function dry_run(options, cluster, found)
+  local copy <close> = temporary_rows.new "-"
+  run_trial(options, cluster, found)
+  if may_be_mistaken(cluster, found) then
+    local file = found.status.tables_file
+    local fits = file and file.bytes + file.wal_bytes <= COPY_BYTES_MAX
+    if not (fits and pcall(run_trial, options, cluster, found, copy)) then
+      found.doubt, found.trial = found.trial.rejected, nil
+    end
+  end
+  if found.report.same or found.doubt then return end
   reports.complete(found)
   if not found.trial.rejected then
     check_selects(found, found.trial.machine)
@@ -237,7 +272,11 @@ local RETRYABLE = {
 -- Raises an error that explains why the app was not deployed, as far as that is known.
 local function explain(found, err, unsure)
   local text = with_advice(found, err.message)
-  if err.code == "conflict" then
+  if err.code == "conflict" and unsure then
+    text = text
+      .. ": an earlier attempt of this command may have been applied: "
+      .. "see `moonclave status` before you repeat it"
+  elseif err.code == "conflict" then
     text = text
       .. ": nothing has changed; run `moonclave deploy` again to compare with the app that runs now"
   elseif unsure then
@@ -252,12 +291,27 @@ local function explain(found, err, unsure)
   fail(err.code, "%s", text)
 end
 
+-- A leader of release 0.5.0 rejects `replaces_index`, so at level 3 the command compares it.
+-- Returns an error if the app must not be sent now.
+local function check_index_at_level_3(cluster, found, is_retry)
+  if found.status.level > 3 then return nil end
+  local answered, status, node = pcall(cluster.current_status, cluster)
+  if not (answered and node) then
+    return is_retry and { code = "unavailable", message = "no node can confirm which app runs" }
+  end
+  if status.app.index ~= found.replaces_index and status.app.hash ~= found.report.hash then
+    local text = "there was a deploy, a rollback or a restore at index " .. status.app.index
+    return { code = "conflict", message = text }
+  end
+end
+
 -- Sends the app directly to the leader, so that a crash of the leader is noticed at once. With
 -- `trial_only` the members only load the app.
 local function send(options, cluster, found, trial_only)
   local body = {
     bundle = found.bundle,
     replaces = found.report.replaces,
+    replaces_index = found.status.level > 3 and found.replaces_index or nil,
     drop_data = options.drop_data,
     drop_dormant = options.dropped_names or options.drop_dormant,
     keep_data = options.keep_data,
@@ -266,12 +320,12 @@ local function send(options, cluster, found, trial_only)
   }
   local deadline, unsure = channel.clock() + (options.timeout or 60), false
   while true do
-    local _, address = cluster.client:leader()
-    local response, err = cluster.client:admin(
-      "deploy",
-      body,
-      { address = address, timeout = math.max(deadline - channel.clock(), 0.1) }
-    )
+    local response, err = nil, check_index_at_level_3(cluster, found, unsure)
+    if not err then
+      local _, address = cluster.client:leader()
+      local where = { address = address, timeout = math.max(deadline - channel.clock(), 0.1) }
+      response, err = cluster.client:admin("deploy", body, where)
+    end
     if response then return response end
     unsure = unsure or RETRYABLE[err.code] and not trial_only
     if RETRYABLE[err.code] == nil or channel.clock() + PAUSE_S >= deadline then
@@ -321,10 +375,15 @@ local function describe_result(found, response, unconfirmed)
     ) .. (rest or "")
 end
 
--- Adds the nodes that cannot load api.lua to the result. Returns the report, its text, and the
--- exit code.
-local function add_load_errors(statuses, report, text)
+-- Checks that the nodes with these statuses, which have applied the deploy, serve the app. Returns
+-- the report, its text, and the exit code.
+local function check_nodes(statuses, report, text)
   for _, status in ipairs(statuses) do
+    if status.app.hash ~= report.hash then
+      local replaced = "%s\nbut the app %s has replaced it at index %d"
+      report.replaced_by = status.app.hash
+      return report, replaced:format(text, status.app.hash, status.app.index), 1
+    end
     if status.workers.api_failed and status.settings.api_workers > 0 then
       local why = status.workers.load_error
       why = type(why) == "string" and why or "see its log"
@@ -374,6 +433,7 @@ The deploy needs --force in these cases, and then lists them as `forced`:
   - Only the new policy.lua fails for the cluster's members, or would if one joined or died.
   - A rollback leaves data that the next upgrade would migrate twice, or has too many rows to check.
   - A rollback would damage data, because the timers of the migration have not finished.
+  - The dry run fails while clients change rows, and the SQL tables are too large to copy.
   - A node lacks the disk space to add an index.
   - Built-in modules would change, and this program's release differs from the leader's.
 
@@ -424,20 +484,19 @@ is never applied twice.
     if code ~= "ok" then fail(code, "%s", text) end
   end,
   run = function(options, cluster)
-    local found = begin_report(options, cluster)
+    local found, node = begin_report(options, cluster)
     level.check(found.bundle, found.status)
-    if not found.report.same and options.skip_dry_run then
-      check_without_state(options, cluster, found)
-    end
-    if not found.report.same and not options.skip_dry_run then
-      dry_run(options, cluster, found)
+    if not found.report.same and not options.skip_dry_run then dry_run(options, node, found) end
+    if not found.report.same and not found.trial then
+      check_without_state(options, node, found)
     end
     if found.report.same then
       local since =
         "the cluster runs this app already (app %s, since index %d): there is nothing to do"
       local left_out = found.report.left_out and "\nleft out  " .. found.report.left_out or ""
       local text = since:format(found.report.hash, found.status.app.index) .. left_out
-      return add_load_errors({ found.status }, found.report, text)
+      local _, statuses = node:await_applied(found.status.app.index)
+      return check_nodes(statuses, found.report, text)
     end
     review(options, found)
     -- The deploy has a trial of its own, so this one is only for a user who has yet to decide.
@@ -461,6 +520,6 @@ is never applied twice.
       local are_usable = report.indexes.building == 0
       text = text .. INDEXES_NOTE:format(are_usable and "" or MAY_FAIL)
     end
-    return add_load_errors(statuses, report, text)
+    return check_nodes(statuses, report, text)
   end,
 }

@@ -55,6 +55,17 @@ function M.list(found)
   if not found.is_from_cluster then
     list[1] = modules.objection(running, found.contents, channel.version, found.status.version)
   end
+  if found.doubt then
+    add(
+      list,
+      "the dry run has failed, perhaps only because clients have changed rows meanwhile, and the "
+        .. "cluster will reject the app if the error is real: %s",
+      found.doubt
+    )
+  end
+  if found.trial and found.trial.is_importing then -- From level 4 on, the app is rejected.
+    add(list, "this would end an import: let it finish, or run `moonclave import --abandon`")
+  end
   if found.shortage then add(list, "%s: free some space", found.shortage) end
   for _, problem in ipairs(report.problems) do
     add(list, "%s: the file does not load on this machine", problem)

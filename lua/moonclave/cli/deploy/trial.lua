@@ -14,6 +14,7 @@ local round_trip = require "moonclave.cli.deploy.round_trip"
 local row_caches = require "moonclave.cli.rows.cache"
 local rows = require "moonclave.cli.deploy.rows"
 local schema = require "moonclave.sandbox.schema"
+local system_root = require "moonclave.cli.stored.system_root"
 local timers = require "moonclave.cli.deploy.timers"
 local workflows = require "moonclave.cli.deploy.workflows"
 
@@ -195,6 +196,7 @@ local function run(reader, about, bundle, log, options, cache)
   if trial.had_app then
     old, trial.bytes_before = restored(app, about, function(take) return reader:state(take) end)
     reader:close()
+    trial.is_importing = system_root.is_importing(old, old:system_root() or false)
     cache.schema = rows.schema(old)
     old:follow_rows(cache.read, about.index)
     new = copy_old()
@@ -264,8 +266,8 @@ end
 -- commands in `log`. `options` are those of `moonclave deploy`. `select`
 -- reads the cluster's rows (../rows/lookups.lua).
 --
--- Returns { had_app, from, to, took_ms, logged }. If the cluster would reject the version, the
--- result also has `rejected` and `traceback`. Otherwise it also has:
+-- Returns { had_app, from, to, took_ms, logged, has_read_rows, is_importing }. If the cluster would
+-- reject the version, the result also has `rejected` and `traceback`. Otherwise it also has:
 --   before, after              the names that each version serves
 --   changes                    the differences between the states, as in ../stored/changes.lua
 --   bytes_before, bytes_after  the sizes of the states
@@ -297,6 +299,7 @@ function M.run(reader, about, bundle, log, options, select)
     )
   end
   if not done then error(err or result, 0) end
+  result.has_read_rows = cache.pages[1] ~= nil
   return result
 end
 
