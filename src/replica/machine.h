@@ -54,7 +54,8 @@ struct machine_versions {
  * value_bytes_max by at most this much. Changing the value changes the outcome of entries. */
 #define MACHINE_REPLY_EXTRA_BYTES 1048576
 
-enum machine_seen { MACHINE_TIME = 1, MACHINE_USER = 2 };
+/* What a query has met: ctx.time, ctx.user, or a table that an import has locked. */
+enum machine_seen { MACHINE_TIME = 1, MACHINE_USER = 2, MACHINE_LOCK = 4 };
 #define MACHINE_NEVER UINT64_MAX
 
 /* A timer that has fired, or a key or rows that have expired. The slices are borrowed until the
@@ -182,6 +183,9 @@ struct machine {
      * `outcome` is null, and otherwise its time and error. */
     bool (*find_select)(void *context, struct slice body, struct select_query *select);
     void (*count_select)(void *context, struct slice name, const struct select_outcome *outcome);
+    /* Returns true if `query` would refuse this SELECT, because an import has locked one of its
+     * tables. Must not be called while a call runs in the background. Null like those two. */
+    bool (*is_locked_out)(void *context, const struct select_query *select);
 
     /* Timers and expiries, which are part of the state. A machine without them leaves all these
      * functions null.

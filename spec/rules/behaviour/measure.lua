@@ -94,14 +94,24 @@ function kinds.import(level, code)
   )
 end
 
-function kinds.locked(level, code)
+local function with_locks(level, code)
   local machine = fsm.new({ command_steps_max = STEPS_MAX }, level)
   local record = { name = "f", line = 1, tables = { t = true }, keys = { locked = true } }
   local writes = channel.pack { { unfinished = record } }
   machine:load(bundle(app_with(code)))
   machine:apply_bytes(ENTRY, channel.pack { ["$import"] = writes })
+  return machine
+end
+
+function kinds.locked(level, code)
+  local machine = with_locks(level, code)
   local result, _, bytes = machine:apply_bytes(ENTRY, fsm.body("run", {}))
   return ("%s, %s"):format(result, source.digest(bytes .. machine:hash()))
+end
+
+function kinds.midway(level, code)
+  local entry = { index = 3, term = 1, time = 1000 }
+  return (with_locks(level, ""):upgrade(bundle(app_with(code)), entry))
 end
 
 -- The timer runs once, and an operator then lists and retries the failed timers.

@@ -229,14 +229,12 @@ describe("an import", function()
 
   for _, case in ipairs {
     { "a restore has replaced the data", "restore backup --yes", 0 },
-    { "a deploy has changed the app", "deploy next.lua --yes", 2000 },
     { "a purge has erased data", "purge", 2000, " #extra" },
     { "another import has begun", "import other --yes", 2001 },
   } do
     local event, command, remaining, tag = table.unpack(case)
     cluster.it("fails if " .. event .. " between its batches" .. (tag or ""), function()
       must("backup", path "backup")
-      shell.write(path "next.lua", APP .. " -- changed")
       shell.write(path "other", rows(0))
       says(
         1,
@@ -246,6 +244,15 @@ describe("an import", function()
       assert.equal(remaining, count())
     end)
   end
+
+  cluster.it("rejects a deploy between its batches, and completes", function()
+    must("import", "--abandon", "--yes")
+    shell.write(path "next.lua", APP .. " -- changed")
+    local deploy = "deploy next.lua --yes --force --skip-dry-run --addr %s; test $? = 1"
+    says(0, "import --abandon", import_with(rows(1, 4001), 3, deploy))
+    assert.equal(4001, count())
+    says(1, "a deploy has changed", import_with(rows(0), 1, "deploy next.lua --yes --addr %s"))
+  end)
 
   cluster.it("writes nothing if a restore follows the check of its file", function()
     must("backup", path "backup")
@@ -445,6 +452,7 @@ describe("an import into SQL tables with rules", function()
     assert.matches("deploy the app without this rule", text)
     local lax = APP:gsub('(owner = { type = "integer"), references = "people"', "%1")
     shell.write(path "lax.lua", lax)
+    must("import", "--abandon", "--yes")
     must("deploy", path "lax.lua", "--yes")
     says(0, "imported", import(lines, "--mode=replace"))
     says(1, "{ owner = 77 }", online("deploy", path "app.lua", "--yes"))

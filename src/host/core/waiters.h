@@ -87,6 +87,7 @@ struct waiter {
     bool transferring; /* a transfer of leadership that has begun */
     uint64_t client;   /* request.client */
     uint64_t live_hash, live_until_us;
+    uint64_t live_index; /* the index in the tag that has live_hash */
     /* the replicated time that a live or long query needs, if the time matters */
     uint64_t live_min_ms;
     /* a reference, which is released once the request is in the log, unless it may be sent again */

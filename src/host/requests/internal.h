@@ -223,6 +223,8 @@ uint64_t live_wakes_us(const struct host *host);
 /* ---- selects.c ---- */
 /* Returns whether the query with this body is a SELECT, and if so describes it. */
 bool select_find(const struct host *host, struct slice body, struct select_query *query);
+/* Returns true if machine.query must accept the SELECT first. The machine must not be busy. */
+bool select_needs_machine(const struct host *host, const struct select_query *query);
 /* Returns true if the result may depend on the user. */
 bool select_has_user(const struct select_query *query);
 /* These two begin a SELECT. If its arguments are declared, the machine must just have replied with

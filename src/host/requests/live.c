@@ -26,6 +26,9 @@
  * knows the old values of rows. But it first waits for the writer's report (rows/watch.h). If the
  * writes do not concern it, it goes on as if it had run and given the same value.
  *
+ * A run that meets a table which an import has locked gives no value. The live result stays dirty,
+ * and runs again after LOCKED_US. Meanwhile its clients keep the values that they have.
+ *
  * The memory of a live result is charged to one of its clients, which may grow only to its share
  * (base/shares.h).
  *
@@ -54,6 +57,7 @@
 #define SLOTS           16384
 #define SPLIT_READS_MAX 64 /* see drop_value */
 #define RESTARTS_MAX    10 /* see live_restart */
+#define LOCKED_US       250000
 #define PACE_BURST_US   1000000
 
 /* All live queries together are limited by LOAD_CYCLE (see begin_interval), and the personal ones
@@ -65,6 +69,7 @@ enum live_stage {
     STAGE_DUE_FIRST,     /* dirty, and runs next, because a request waits for its first result */
     STAGE_DUE,           /* dirty, and runs as soon as possible */
     STAGE_INTERVAL,      /* waits for the end of its minimum interval */
+    STAGE_LOCKED,        /* the same for LOCKED_US, after a run that has met an import's lock */
     STAGE_SLOW_INTERVAL, /* the same after a slow run; this queue is sorted by interval_ends_us */
     STAGE_PACED,         /* dirty, and waits for its user's next turn; sorted in the same way */
     STAGE_IDLE,          /* not dirty, and has waiting requests */
@@ -117,6 +122,7 @@ struct live_result {
     struct live_select *select; /* null: the query is not a SELECT */
     uint8_t restarts;           /* of its SELECT, since its last value */
     bool dirty, timed, has_run;
+    bool is_locked_out; /* its last run has met an import's lock */
     /* a request has set `immediate`, so the minimum interval applies only after a slow run */
     bool immediate;
     bool personal;   /* its user is part of its key */
@@ -317,6 +323,12 @@ static void begin_interval(struct host *host, struct live_result *result, uint64
     uint64_t took_us_max = host->settings.request_timeout_ms * 1000;
     result->took_us = took_us < took_us_max ? took_us : took_us_max;
     bool slow = took_us >= SLOW_US;
+    if (!slow && result->is_locked_out) {
+        result->interval_ends_us = host->now_us + LOCKED_US;
+        result->needed = false;
+        move(host, result, STAGE_LOCKED);
+        return;
+    }
     if (!slow) live->fast_us += took_us;
     uint64_t runs_us = slow ? slow_runs_us(live, result->client, result->took_us) : live->fast_us;
     uint64_t interval_us = duty_cycle_rest(LOAD_CYCLE, runs_us);
@@ -575,18 +587,12 @@ static uint64_t shown_index(const struct host *host)
     return host->replica.system.fence_offset + host->replica.applied;
 }
 
-static void send_result(struct host *host, const struct live_result *result, struct waiter *waiter)
+/* Answers with this tag, and with the live result's value unless the request has the same hash. */
+static void send_tagged(struct host *host, const struct live_result *result, struct waiter *waiter,
+                        struct live_tag tag)
 {
-    struct slice value = blob_slice(result->value);
-    if (result->code != ERROR_OK && result->code != ERROR_REJECTED &&
-        result->code != ERROR_COMMAND_FAILED) {
-        /* No change of the state would fix this error. */
-        answer(host, waiter, result->code, value);
-        return;
-    }
-    const struct live_tag tag = {result->dirty ? result->index : shown_index(host), result->hash,
-                                 origin_of(host)};
-    bool changed = waiter->live_hash != result->hash;
+    const bool changed = waiter->live_hash != tag.hash;
+    const struct slice value = changed ? blob_slice(result->value) : (struct slice){0};
     struct mp_map map = scratch_map(host);
     mp_put_boolean(&map, "changed", changed);
     mp_put_hex(&map, "cluster", host->identity.cluster);
@@ -598,6 +604,18 @@ static void send_result(struct host *host, const struct live_result *result, str
     if (changed && result->code == ERROR_OK) mp_write_raw(mp_put(&map, "result"), value);
     live_tag_write(mp_put(&map, "tag"), &tag);
     answer(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
+}
+
+static void send_result(struct host *host, const struct live_result *result, struct waiter *waiter)
+{
+    if (result->code != ERROR_OK && result->code != ERROR_REJECTED &&
+        result->code != ERROR_COMMAND_FAILED) {
+        /* No change of the state would fix this error. */
+        answer(host, waiter, result->code, blob_slice(result->value));
+        return;
+    }
+    const uint64_t index = result->dirty ? result->index : shown_index(host);
+    send_tagged(host, result, waiter, (struct live_tag){index, result->hash, origin_of(host)});
 }
 
 /* Answers the request from a result that is recent enough for it, or lets it wait for a change. */
@@ -628,6 +646,7 @@ void live_admit(struct host *host, struct waiter *waiter)
     }
     waiter->live = true;
     waiter->live_hash = after.hash;
+    waiter->live_index = after.index;
     waiter->live_until_us = waiter->arrived_us + wait_ms * 1000;
     bool own = after.origin == origin_of(host) && after.index <= shown_index(host);
     if (after.hash != 0) waiter->consistency = own ? CONSISTENCY_STALE : CONSISTENCY_LINEARIZABLE;
@@ -700,6 +719,20 @@ static bool gives_up_run(const struct host *host, const struct live_result *resu
            host->now_us - result->since_us >= host->settings.request_timeout_ms * 1000 / 2;
 }
 
+/* Handles the deadline of a request whose query waits for an import. */
+static void await_import(struct host *host, const struct live_result *result, struct waiter *waiter)
+{
+    const uint64_t index = waiter->live_index <= shown_index(host) ? waiter->live_index : 0;
+    if (waiter->live_hash == 0)
+        answer_error(host, waiter, ERROR_UNAVAILABLE,
+                     "an import is replacing a table that this query needs: try again later");
+    else if (host->now_us < waiter->live_until_us)
+        set_deadline(host, waiter, waiter->live_until_us);
+    else
+        send_tagged(host, result, waiter,
+                    (struct live_tag){index, waiter->live_hash, origin_of(host)});
+}
+
 void live_leave(struct host *host, struct waiter *waiter, bool answers)
 {
     struct live_result *result =
@@ -710,6 +743,8 @@ void live_leave(struct host *host, struct waiter *waiter, bool answers)
     } else if (host->now_us < waiter->deadline_us) { /* Half of the request's timeout has passed. */
         result->needed = true;
         set_deadline(host, waiter, waiter->deadline_us);
+    } else if (result->is_locked_out) {
+        await_import(host, result, waiter);
     } else if (result->value != NULL && waiter->live_hash == result->hash &&
                !gives_up_run(host, result, waiter)) {
         uint64_t until_us = stays_until_us(host, result, waiter);
@@ -958,15 +993,22 @@ static void ran(struct host *host, struct live_result *result, enum error_code c
         machine_failed(host, host->replica.applied);
         return;
     }
-    if (selects && (result->personal || !reads_user)) {
+    const bool must_split = reads_user && !result->personal;
+    result->is_locked_out =
+        code == ERROR_REJECTED && machine_saw(host, MACHINE_LOCK) && !must_split;
+    if (result->is_locked_out) {
+        state_reader_forget(&result->reader);
+        return;
+    }
+    if (selects && !must_split) {
         begin_select(host, result, &select, reads_user);
         return;
     }
-    if (reads_user && !result->personal) drop_value(host, result);
+    if (must_split) drop_value(host, result);
     if (!keep(host, result, code, &host->requests->reply, reads_user)) return;
     result->timed = !selects && machine_saw(host, MACHINE_TIME);
     host_now(host);
-    if (result->reads_user && !result->personal) split(host, result);
+    if (must_split) split(host, result);
     for (struct waiter *waiter = result->waiters.first, *next; waiter != NULL; waiter = next) {
         next = waiter->next;
         offer(host, result, waiter);
@@ -976,7 +1018,8 @@ static void ran(struct host *host, struct live_result *result, enum error_code c
 static void run(struct host *host, struct live_result *result)
 {
     struct select_query select;
-    bool needs_machine = !select_find(host, result->query, &select) || select.declared;
+    bool needs_machine =
+        !select_find(host, result->query, &select) || select_needs_machine(host, &select);
     if (is_unconcerned(host, result)) {
         begin_watching(host, result, select.sql);
         return;

@@ -211,7 +211,7 @@ static void run_query(struct host *host, struct waiter *waiter, uint64_t min_ms)
     struct buffer *reply = &host->requests->reply;
     struct select_query select;
     if (!reads_admit(host, waiter, min_ms)) return;
-    if (select_find(host, waiter->body.bytes, &select) && !select.declared) {
+    if (select_find(host, waiter->body.bytes, &select) && !select_needs_machine(host, &select)) {
         selects_queue(host, waiter, &select);
         return;
     }

@@ -1,7 +1,8 @@
 /*
  * SELECTs on the SQL tables. A query that is a SELECT comes here from its read round. If the app
  * has declared its arguments, it goes to the machine first, which validates them and runs the app's
- * check of the SELECT, if there is one.
+ * check of the SELECT, if there is one. The machine also refuses a SELECT of a table that an import
+ * has locked.
  *
  * After the read round, the state has everything that the result must show. But the tables' file is
  * written in the background. So the SELECT waits here until the file has all changes that were
@@ -56,6 +57,11 @@ bool select_find(const struct host *host, struct slice body, struct select_query
 {
     return host->replica.has_sql && host->machine.find_select != NULL &&
            host->machine.find_select(host->machine.context, body, query);
+}
+
+bool select_needs_machine(const struct host *host, const struct select_query *query)
+{
+    return query->declared || host->machine.is_locked_out(host->machine.context, query);
 }
 
 /* This also matches ":user" in comments and strings. The only consequence is that users do not
@@ -357,8 +363,9 @@ enum permission {
 static enum permission update_permission(struct host *host, struct select *select)
 {
     if (select->is_refused) return PERMISSION_LOST;
+    if (select->done == NULL && select->invalidations != host->replica.invalidations)
+        return PERMISSION_LOST;
     if (select->checked == 0 || select->checked == host->replica.applied) return PERMISSION_GRANTED;
-    if (select->invalidations != host->replica.invalidations) return PERMISSION_LOST;
     if (select->due == 0) {
         struct slice sql = {0};
         (void)mp_get_string(select->job.bytes, "sql", &sql);

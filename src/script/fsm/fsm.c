@@ -30,8 +30,10 @@ static void machine_configure(void *context, const struct settings *settings)
     fsm_set_limits(context, settings);
 }
 
-static enum error_code call_by_name(struct fsm_call *call, const uint64_t *before)
+static enum error_code call_by_name(struct fsm_call *call, struct slice body,
+                                    const uint64_t *before)
 {
+    if (!before) fsm_lock_out_select(call, body);
     if (fsm_names_repair(call->name)) {
         if (before && exec_is_call(call->fsm, call->name)) return exec_call(call, *before);
         if (failures_is_call(call->fsm, call->name, before == NULL)) call->run = failures_run;
@@ -49,7 +51,7 @@ static enum error_code call_body(struct fsm *fsm, struct slice body, const uint6
     if (fsm_extension.is_request(body))
         code = fsm_extension.run_request(fsm, body, before != NULL, reply);
     else if (fsm_read_body(body, &call))
-        code = call_by_name(&call, before);
+        code = call_by_name(&call, body, before);
     else if (before && import_is(body))
         code = fsm_import(fsm, body, *before, reply);
     else if (!before && mp_map_get(body, FSM_CONSOLE_NAME, &(struct slice){0}))

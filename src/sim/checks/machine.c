@@ -183,6 +183,12 @@ static bool checked_find_select(void *context, struct slice body, struct select_
     return true;
 }
 
+static bool checked_is_locked_out(void *context, const struct select_query *select)
+{
+    const struct sim_machine *machine = context;
+    return machine->inner.is_locked_out(machine->inner.context, select);
+}
+
 /* The checks compare the reply to a call in an envelope with its entry, so it must have one. */
 static bool checked_rejects(void *context, struct slice body, struct buffer *reply)
 {
@@ -337,6 +343,7 @@ const struct machine machine_checker = {
     .fire = checked_fire,
     .saw = checked_saw,
     .find_select = checked_find_select,
+    .is_locked_out = checked_is_locked_out,
     .pending = checked_pending,
     .build = checked_build,
     .next_unproven = checked_next_unproven,

@@ -373,8 +373,8 @@ conflict with the cluster's or lack a parent, and then exits with 1.
 
 The whole file is checked first, and nothing changes if a line is invalid, duplicates another in a
 unique index, or refers to a missing row. The command then prints what it will do, and asks for
-confirmation. The lines are applied in batches while the cluster keeps serving, so queries can see a
-partly imported table. Commands that use a table which is being replaced are told to try again. If
+confirmation. The lines are applied in batches while the cluster keeps serving. Commands and queries
+that use a table which is being replaced are told to try again, and deploys are rejected. If
 the import stops early, it reports which lines were imported. Its tables stay locked, and
 `moonclave health` reports it, until you continue with --from or give up with --abandon.
 

@@ -12,7 +12,8 @@ local line_formats = require "moonclave.lines"
 local printer = require "moonclave.cli.printer"
 
 local LOOKUP_ROWS = 400 -- one SELECT looks up this many parents
-local WITHOUT_RULE = ". To import the rows as they are, deploy the app without this rule"
+local WITHOUT_RULE = ". To import the rows as they are, run `moonclave import --abandon` "
+  .. "if the import has begun, and deploy the app without this rule"
 
 local M = {}
 M.__index = M

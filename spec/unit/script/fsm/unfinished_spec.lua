@@ -44,16 +44,18 @@ local function import(write)
   assert.equal("ok", (machine:apply_bytes(entry(), pack { ["$import"] = pack { write } })))
 end
 
+local function begin(bundle, level)
+  machine, index = fsm.new(nil, level), 0
+  assert.equal("ok", machine:load(bundle, {}, entry()))
+  run "sql.put('shops', { id = 1 }) sql.put('users', { id = 1, p = 1 })"
+  local keys = { dbs = { { keys = true } } }
+  import { unfinished = { name = "f", line = 1, tables = { orders = true }, keys = keys } }
+  id = index
+  import { table = "orders", row = { id = 1 } }
+end
+
 describe("an import that has locked tables", function()
-  before_each(function()
-    machine, index = fsm.new(), 0
-    assert.equal("ok", machine:load(app(2), {}, entry()))
-    run "sql.put('shops', { id = 1 }) sql.put('users', { id = 1, p = 1 })"
-    local keys = { dbs = { { keys = true } } }
-    import { unfinished = { name = "f", line = 1, tables = { orders = true }, keys = keys } }
-    id = index
-    import { table = "orders", row = { id = 1 } }
-  end)
+  before_each(function() begin(app(2)) end)
 
   it("is named by the code of a workflow's step that waits for it", function()
     local source = APP:format(2):gsub("local fsm =", "%0 require 'moonclave.app'"):gsub(
@@ -61,7 +63,7 @@ describe("an import that has locked tables", function()
       [[local flows = fsm.use("flows", require "moonclave.workflows")
       function flows.define.read(flow) flow:command("run", "sql.get('orders', { id = 1 })") end %0]]
     )
-    assert.equal("ok", (machine:upgrade(fsm.bundle { ["fsm.lua"] = source }, entry())))
+    begin(fsm.bundle { ["fsm.lua"] = source })
     assert.equal("ok", (machine:apply(entry(), "flows.start", { id = "a", name = "read" })))
     machine:advance(entry())
     local _, workflow = machine:query("flows.get", { id = "a" })
@@ -114,10 +116,24 @@ describe("an import that has locked tables", function()
     end)
   end
 
-  it("allows queries, and commands on other tables", function()
+  for _, code in ipairs {
+    "pcall(sql.get, 'orders', { id = 2 })",
+    "return state.dbs[1].keys.a",
+    "return state",
+  } do
+    it("refuses this query until it has ended: " .. code, function()
+      local result, reply = machine:query("run", code)
+      assert.equal("rejected", result)
+      assert.same({ "importing", 503 }, { reply.code, reply.status })
+      import { finished = id }
+      assert.equal("ok", (machine:query("run", code)))
+    end)
+  end
+
+  it("allows queries and commands on other tables", function()
     assert.equal("ok", run "sql.put('users', { id = 2 }) sql.put('notes', { id = 1 })")
     assert.equal("ok", run "state.dbs[2].keys.a, state.dbs[1].n = 1, 1")
-    assert.equal(1, (select(2, machine:query("run", "return state.dbs[1].keys.a"))))
+    assert.equal(1, (select(2, machine:query("run", "return state.dbs[2].keys.a"))))
   end)
 
   it("refuses a one-off transaction", function()
@@ -132,6 +148,38 @@ describe("an import that has locked tables", function()
     import { finished = id }
     assert.equal("ok", machine:advance(entry(5000))[1].code)
   end)
+
+  it("rejects every deploy, also if only an import without locks remains", function()
+    local function rejection() return (select(2, machine:upgrade(app(2), entry()))) end
+    assert.matches("import %-%-abandon", rejection())
+    import { unfinished = { name = "g", line = 1 } }
+    local other = index
+    import { finished = id }
+    assert.matches("import %-%-abandon", rejection())
+    import { finished = other }
+    assert.equal("ok", (machine:upgrade(app(2), entry())))
+  end)
+
+  it("becomes a critical problem of health when it makes no progress", function()
+    local function problem_at(time_ms)
+      local imports = { { name = "f", line = 7, time_ms = 0, tables = { orders = true } } }
+      local status = { ready = true, tasks = {}, timers = {}, time_ms = time_ms, wall_ms = 0 }
+      status.app_health = { imports = imports, time_ms = time_ms }
+      local problem = monitor.problems(status)[1]
+      return { problem.code, problem.severity, problem.text:match "%-%-from %d+" }
+    end
+    assert.same({ "importing", "note" }, problem_at(1))
+    assert.same({ "import_stopped", "critical", "--from 7" }, problem_at(10000))
+  end)
+end)
+
+describe("an import that has locked tables at level 3", function()
+  before_each(function() begin(app(2), 3) end)
+
+  it(
+    "allows queries",
+    function() assert.equal(1, (select(2, machine:query("run", "return state.dbs[1].keys.a")))) end
+  )
 
   it("outlasts a deploy, and rejects one that would convert the data", function()
     for _, version in ipairs { 1, 3 } do
@@ -170,17 +218,5 @@ describe("an import that has locked tables", function()
     end
     import { finished = id }
     assert.equal("ok", (deploy(3)))
-  end)
-
-  it("becomes a critical problem of health when it makes no progress", function()
-    local function problem_at(time_ms)
-      local imports = { { name = "f", line = 7, time_ms = 0, tables = { orders = true } } }
-      local status = { ready = true, tasks = {}, timers = {}, time_ms = time_ms, wall_ms = 0 }
-      status.app_health = { imports = imports, time_ms = time_ms }
-      local problem = monitor.problems(status)[1]
-      return { problem.code, problem.severity, problem.text:match "%-%-from %d+" }
-    end
-    assert.same({ "importing", "note" }, problem_at(1))
-    assert.same({ "import_stopped", "critical", "--from 7" }, problem_at(10000))
   end)
 end)

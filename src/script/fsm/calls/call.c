@@ -349,5 +349,8 @@ enum error_code fsm_call_command(struct fsm_call *call, uint64_t before)
 enum error_code fsm_call_query(struct fsm_call *call)
 {
     const uint64_t began_ns = budget_clock_ns(CLOCK_MONOTONIC);
-    return end_call(call, began_ns, run_call(call, FSM_QUERY));
+    call->fsm->obeys_locks = !call->run && locks_apply_to_queries(call->fsm);
+    const enum error_code code = run_call(call, FSM_QUERY);
+    call->fsm->obeys_locks = false;
+    return end_call(call, began_ns, code);
 }

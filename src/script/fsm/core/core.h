@@ -70,7 +70,7 @@ struct fsm {
     enum fsm_purpose purpose;
     const struct machine_timer *timer; /* The timer whose command it is, or null. */
     struct slice caller;               /* Its ctx.user and ctx.caller. */
-    bool obeys_locks;                  /* It is a command, and an import has locked tables. */
+    bool obeys_locks;                  /* An import has locked tables that it must not use. */
     bool is_pure;                      /* moonclave.pure is on. */
     uint64_t overdraft_percent;        /* The argument of its ctx.overdraw, or 0. */
     uint64_t moved_bytes;              /* The part of state_grown that a deploy has only moved. */

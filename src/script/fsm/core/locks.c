@@ -2,14 +2,15 @@
  * The locks on the tables that an import is replacing. features/unfinished.c keeps them in the
  * records of the imports, and describes those.
  *
- * A command that reads or writes a locked table is refused like one that needs an unfinished index,
- * so clients, timers and workflows try again. A read counts, because a command that misses a row
- * for the moment would make a lasting decision. Queries, deploys, fills and imports are not locked
- * out.
+ * A command or query of the app that reads or writes a locked table is refused like one that needs
+ * an unfinished index, so clients, timers and workflows try again. A read counts, because whoever
+ * misses a row for the moment may make a lasting decision. Fills, imports, health functions and the
+ * operator's own reads are not locked out. Below LEVEL_EXPLICIT, neither are queries.
  */
 #include "script/fsm/core/locks.h"
 
 #include "script/fsm/core/system_root.h"
+#include "state/readers.h"
 
 /* Returns the record at a position from 0, or null after the last one. */
 static const struct state_table *record_at(const struct fsm *fsm, uint64_t position)
@@ -30,9 +31,17 @@ bool locks_exist(const struct fsm *fsm)
     return false;
 }
 
-static void refuse(lua_State *L)
+bool locks_apply_to_queries(const struct fsm *fsm)
 {
-    fsm_of(L)->missed_index[0] = '\0';
+    return fsm->settings.level >= LEVEL_EXPLICIT && locks_exist(fsm);
+}
+
+void locks_refuse(lua_State *L)
+{
+    struct fsm *fsm = fsm_of(L);
+    if (state_reading) state_read_anything(); /* A live query may catch the refusal. */
+    fsm->seen |= MACHINE_LOCK;
+    fsm->missed_index[0] = '\0';
     budget_end(L, BUDGET_REFUSED);
 }
 
@@ -63,14 +72,14 @@ bool locks_cover_rows(const struct fsm *fsm, struct slice name)
 
 void locks_check_rows(lua_State *L, struct slice name)
 {
-    if (fsm_of(L)->obeys_locks && locks_cover_rows(fsm_of(L), name)) refuse(L);
+    if (fsm_of(L)->obeys_locks && locks_cover_rows(fsm_of(L), name)) locks_refuse(L);
 }
 
 void locks_check_use(lua_State *L, const struct state_table *table)
 {
     const struct state_table *record;
     for (uint64_t i = 0; (record = record_at(fsm_of(L), i)) != NULL; i++)
-        if (locks_of(record, table).type == STATE_BOOLEAN) refuse(L);
+        if (locks_of(record, table).type == STATE_BOOLEAN) locks_refuse(L);
 }
 
 void locks_check_whole(lua_State *L, const struct state_table *table, const struct state_key *key)
@@ -78,6 +87,6 @@ void locks_check_whole(lua_State *L, const struct state_table *table, const stru
     const struct state_table *record;
     for (uint64_t i = 0; (record = record_at(fsm_of(L), i)) != NULL; i++) {
         const struct state_value locks = locks_of(record, table);
-        if ((key ? locks_below(locks, *key) : locks).type != STATE_NIL) refuse(L);
+        if ((key ? locks_below(locks, *key) : locks).type != STATE_NIL) locks_refuse(L);
     }
 }

@@ -5,8 +5,11 @@
 #include "script/fsm/core/core.h"
 
 bool locks_exist(const struct fsm *fsm);
+/* Returns true if there are locks, and the app's queries must obey them. */
+bool locks_apply_to_queries(const struct fsm *fsm);
+void locks_refuse(lua_State *L); /* Ends the running call with BUDGET_REFUSED. */
 bool locks_cover_rows(const struct fsm *fsm, struct slice name); /* the name of an SQL table */
-/* Ends a command with BUDGET_REFUSED if the SQL table of this name is locked. */
+/* Ends a call with BUDGET_REFUSED if the SQL table of this name is locked. */
 void locks_check_rows(lua_State *L, struct slice name);
 /* These two do the same for the state. Call them only if fsm->obeys_locks. The first refuses a
  * table within a locked one. The second is for changing or copying the value of a key (null: of

@@ -9,10 +9,8 @@
  *   tables         the locked SQL tables, as a set
  *   keys           the locked parts of the state: true, or a map from keys to such values
  *
- * A command that reads or writes a locked table is refused like one that needs an unfinished index,
- * so clients, timers and workflows try again. A read counts, because a command that misses a row
- * for the moment would make a lasting decision. Queries, deploys, fills and imports are not locked
- * out. Only `moonclave import` removes a record (lua/moonclave/cli/import/unfinished.lua).
+ * core/locks.c enforces the locks. Only `moonclave import` removes a record
+ * (lua/moonclave/cli/import/unfinished.lua).
  */
 #include "script/fsm/features/import.h"
 
@@ -101,7 +99,8 @@ static enum error_code reject_change(struct error *error, const char *what, stru
                      what, SLICE_PRINTF(name));
 }
 
-enum error_code unfinished_admit_deploy(const struct fsm *fsm, const struct fsm *next,
+/* Rejects only a deploy that could convert partial data, or rename a locked table. */
+static enum error_code admit_at_level_3(const struct fsm *fsm, const struct fsm *next,
                                         struct error *error)
 {
     struct slice module;
@@ -117,4 +116,14 @@ enum error_code unfinished_admit_deploy(const struct fsm *fsm, const struct fsm 
             return reject_change(error, "the name of the table ", table->name);
     }
     return ERROR_OK;
+}
+
+enum error_code unfinished_admit_deploy(const struct fsm *fsm, const struct fsm *next,
+                                        struct error *error)
+{
+    if (fsm->settings.level < LEVEL_EXPLICIT) return admit_at_level_3(fsm, next, error);
+    if (!system_root_table(fsm, PART_IMPORTS)) return ERROR_OK;
+    return error_set(error, ERROR_SCRIPT,
+                     "the app cannot change while an import is unfinished: let the import finish, "
+                     "or run `moonclave import --abandon`");
 }

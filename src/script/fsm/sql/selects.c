@@ -8,6 +8,7 @@
 #include "protocol/request.h"
 #include "script/fsm/calls/calls.h"
 #include "script/fsm/core/app.h"
+#include "script/fsm/core/locks.h"
 #include "script/values.h"
 
 #include <assert.h>
@@ -162,8 +163,51 @@ static void count_select(void *context, struct slice name, const struct select_o
         stats_add(&query->stats, STAT_CALLS, 1);
 }
 
+/* Returns the statement if it is the app's, and nothing for the ad hoc statement of an operator. */
+static struct slice statement_of_app(const struct select_query *select)
+{
+    const struct slice mark = slice_text("/* api.lua */"); /* from cluster.sql */
+    struct slice sql;
+    if (select->sql.size > 0 || !mp_get_string(select->arguments, "sql", &sql)) return select->sql;
+    const bool has_mark = sql.size >= mark.size && slice_equal(slice_of(sql.data, mark.size), mark);
+    return slice_from(sql, has_mark ? mark.size : sql.size);
+}
+
+/* A statement reads only tables that it names, or whose search index it names. A word that is not
+ * meant as a table counts too. */
+static bool is_locked_out(void *context, const struct select_query *select)
+{
+    const struct fsm *fsm = context;
+    char word[ROWS_NAME_MAX];
+    if (!locks_apply_to_queries(fsm)) return false;
+    const struct slice sql = statement_of_app(select);
+    for (size_t at = 0; sql_next_word(sql, &at, word);) {
+        if (locks_cover_rows(fsm, slice_text(word)) ||
+            locks_cover_rows(fsm, sql_searched_table(word)))
+            return true;
+    }
+    return false;
+}
+
+static int refuse_select(lua_State *L)
+{
+    locks_refuse(L);
+    return 0;
+}
+
+void fsm_lock_out_select(struct fsm_call *call, struct slice body)
+{
+    struct fsm *fsm = call->fsm;
+    struct select_query select;
+    if (!locks_exist(fsm) || !find_select(fsm, body, &select) || !is_locked_out(fsm, &select))
+        return;
+    call->run = refuse_select;
+    call->function = fsm_find(&fsm->app->queries, call->name); /* for its statistics */
+}
+
 void fsm_machine_selects(struct machine *machine)
 {
     machine->find_select = find_select;
     machine->count_select = count_select;
+    machine->is_locked_out = is_locked_out;
 }
