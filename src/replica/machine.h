@@ -36,7 +36,7 @@ struct machine_entry {
     /* for upgrade: the new version may lower keep_ms, and lack SQL tables or columns. Those become
      * dormant. Below LEVEL_EXPLICIT they are dropped, like the timers that it does not accept */
     bool may_drop;
-    /* for upgrade: tables, columns, modules and timers that it does not know become dormant */
+    /* for upgrade: tables, columns and modules that it does not know become dormant */
     bool keeps_data;
     bool is_rollback;   /* for upgrade: the new version is the previous app */
     bool drops_dormant; /* for upgrade: dormant data is deleted */

@@ -264,7 +264,8 @@ describe("moonclave rollback", function()
       must(c, "rollback", "--yes")
       has(must(c, "dormant"), "2 timers of star")
       must(c, "backup", folder.path .. "/backup")
-      for _, step in ipairs { { "upgrade", "finalize" }, { "restore", folder.path .. "/backup" } } do
+      local restore = { "restore", folder.path .. "/backup" }
+      for _, step in ipairs { { "upgrade", "finalize" }, restore } do
         must(c, step[1], step[2], "--yes")
         cluster.eventually(
           "the timer is listed",
