@@ -49,6 +49,23 @@ describe("a declared backfill", function()
     assert.same({}, c:health())
   end)
 
+  it("makes a live query wait until its index is complete, while exec can write", function()
+    local folder <close> = shell.folder()
+    shell.write(folder.path .. "/fsm.lua", SOURCE:format "")
+    local c <close> = sim.cluster { app = folder.path, nodes = 1 }
+    c:command("run", { code = "sql.put('t', { id = 1, v = 1 })" })
+    local indexed = [[ t.indexes = { by_w = { "w", unique = true } }
+      function fsm.queries.free(_, _, ctx) return not ctx.sql.get("t.by_w", { w = 7 }) end]]
+    assert(c:deploy { ["fsm.lua"] = SOURCE:format(STUCK .. indexed) })
+    c:settle()
+    local free = c:live "free"
+    assert(c:exec "ctx.sql.put('t', { id = 2, v = 2 })")
+    assert.is_nil((free()))
+    c:dismiss("fill:t.w", 1)
+    c:settle()
+    assert.is_true((free()))
+  end)
+
   it("updates live queries, but sends no row to a feed again", function()
     local folder <close> = shell.folder()
     shell.write(folder.path .. "/fsm.lua", SOURCE:format(FEED))

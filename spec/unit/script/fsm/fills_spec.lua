@@ -437,6 +437,14 @@ describe("a computed column", function()
     end
   )
 
+  it("lets commands edit a row whose failure was dismissed", function()
+    complete(computed "assert(row.id ~= 2) return 1")
+    call("$failures.dismiss", { kind = "fill:t.cents", all = true })
+    steps()
+    assert.is_true(run "sql.update('t', { id = 2 }, { memo = 'x' }) return true")
+    assert.equal(200, cents(2))
+  end)
+
   it("may be required, and deployed again during a check", function()
     deploy((COMPUTED:gsub("%?", "")))
     complete((computed("return row.euros"):gsub("%?", "")))
@@ -528,6 +536,38 @@ for kind, text in pairs { fill = CENTS, ["computed column"] = COMPUTED } do
     end)
   end)
 end
+
+describe("at level 4, a fill from level 3", function()
+  -- A snapshot has no rows, so the new machine cannot read them.
+  local function raise_level(text)
+    local hash = machine:snapshot_begin()
+    local bytes = machine:snapshot_step(1 << 30)
+    machine = fsm.new()
+    assert.equal("ok", (machine:restore_begin(app(text), { index = 1 })))
+    assert.equal("ok", (machine:restore_feed(bytes)))
+    assert.equal("ok", (machine:restore_finish({ index = index, time = index }, hash)))
+  end
+
+  before_each(function()
+    begin(nil, 3)
+    deploy(CENTS .. UNIQUE)
+    step()
+    step()
+  end)
+
+  it("continues as a first pass, and cannot become computed", function()
+    raise_level(CENTS .. UNIQUE)
+    assert.same({ ["t.cents"] = { checked_rows = 500 } }, machine:fills())
+    assert.equal("index_not_ready", run("sql.range('t.by_cents', 'all')").code)
+    assert.matches("cannot become computed", try_deploy(COMPUTED))
+  end)
+
+  it("may return from being dormant without its fill", function()
+    assert.is_nil(try_rollback "")
+    raise_level ""
+    deploy(ORDINARY)
+  end)
+end)
 
 describe("at level 3, a column with a fill", function()
   before_each(function() begin(nil, 3) end)

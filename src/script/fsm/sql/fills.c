@@ -648,9 +648,8 @@ static void write_filled(lua_State *L, struct write *write, struct fill fill)
 static bool is_left_to_pass(lua_State *L, const struct write *write, struct fill fill, int function)
 {
     const struct pass pass = pass_of(fsm_of(L), fill);
-    const bool is_gap = pass.gap.size > 0 && write->old_values[fill.column].type == MP_NIL;
     struct mp_item before, after;
-    if (write->old.size == 0 || (pass.stage == ENDED && !is_gap)) return false;
+    if (write->old.size == 0 || (pass.stage == ENDED && pass.gap.size == 0)) return false;
     if (!try_compute(L, fill, write->row, function, &after))
         return !try_compute(L, fill, write->old, function, &before);
     return write->table->has_rules && try_compute(L, fill, write->old, function, &before) &&
