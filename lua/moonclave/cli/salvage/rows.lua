@@ -17,7 +17,8 @@
 -- If a table has an index on `_index` and `_number`, it names the rows on the damaged pages. These
 -- two numbers identify the write that made a row, so a row with the same key and numbers is the
 -- same row. It is taken from wherever it is found, even from a file that the log does not continue.
--- Only a fill changes a row and keeps its numbers, so such a file must have the filled values.
+-- Only the pass of a filled or computed column changes a row and keeps its numbers. So such a file
+-- must have the filled values, and is not used for a table with a computed column.
 -- A row that is found nowhere gets a placeholder with a negative `_number`, which later entries
 -- replace or delete like any row. The placeholders that remain are exactly the lost rows.
 local channel = require "moonclave.channel"
@@ -193,13 +194,13 @@ end
 -- A required column may have had a fill in an earlier version.
 local function is_unfilled(column, row)
   local is_required = not column.optional and column.default == nil
-  return row[column.name] == nil and (column.fill or is_required)
+  return row[column.name] == nil and (column.fill or column.computed or is_required)
 end
 
--- Returns true if a fill may have given this row of an old file a value since.
+-- Returns true if a pass may have changed this row of an old file since.
 local function may_precede_fill(declared, row)
   for _, column in ipairs(declared.columns) do
-    if is_unfilled(column, row) then return true end
+    if column.computed or is_unfilled(column, row) then return true end
   end
   return false
 end

@@ -26,7 +26,7 @@ local ORPHANS = "rows of $child may have lost their parents in $parent. They are
 local DUPLICATES = "the unique index %s.%s may have duplicates, because rows may be outdated. "
   .. "They are kept: find them with GROUP BY, and change or delete them"
 local UNFILLED = "rows of $table lack a value for $column, perhaps because they are older than its "
-  .. "fill. Update the column to a value, or to null if it still has its fill. To list them: "
+  .. "fill. Update the column to a value. To list them: "
   .. 'SELECT * FROM "$table" WHERE "$column" ISNULL'
 
 -- ---- the plan (see salvage/rows.lua) ----
