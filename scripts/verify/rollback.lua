@@ -1,5 +1,5 @@
--- Under load, three nodes of examples/warehouse get a version with a filled column, a new table, a
--- unique index and the scheduler. It is rolled back in the middle of the fill, serves orders, and
+-- Under load, three nodes of examples/warehouse get a version with a computed column, a new table,
+-- a unique index and the scheduler. It is rolled back in the middle of the pass, serves orders, and
 -- is deployed again. No request that both versions know may fail, and no value may be lost.
 -- Usage: scripts/verify/rollback [ORDERS (100000)], which exist before the first deploy.
 local cluster = require "support.cluster"
@@ -10,7 +10,7 @@ local ORDERS = assert(math.tointeger(tonumber(arg[1] or 100000)), "ORDERS must b
 local CLIENTS, BATCH, STOCK, PHASE_MS = 6, 1000, 1000000, 2000
 local EMAIL = "ann@example.com"
 
--- Both versions have these commands. `postpone` changes the input of the fill.
+-- Both versions have these commands. `postpone` changes the input of the computed column.
 local COMMON = [[
 function fsm.commands.seed(_, args, ctx)
   local customer = customer_of(args, ctx).id
@@ -21,13 +21,13 @@ function fsm.commands.seed(_, args, ctx)
 end
 function fsm.commands.postpone(_, args, ctx)
   local order = order_of(args, ctx)
-  ctx.sql.update("orders", { id = order.id }, { due = args.due, late = order.late and null })
+  ctx.sql.update("orders", { id = order.id }, { due = args.due })
 end
 ]]
 local ADDED = [[
 local orders = fsm.sql.tables.orders
 orders.columns.late =
-  { type = "integer?", fill_from = { "due" }, fill = function(row) return row.due + 1000 end }
+  { type = "integer?", computed = function(row) return row.due + 1000 end }
 orders.columns.gift = "string?"
 orders.indexes.by_own_ref = { "ref", unique = true }
 fsm.sql.tables.notes = { columns = { ref = "string" }, key = { "ref" } }
@@ -114,11 +114,9 @@ local function operate(c, second, model)
   serve "first version"
   moonclave(c, "deploy", second, "--yes")
   cluster.eventually("a gift", function() return next(model.gifts) end)
-  -- A dry run could outlast the fill.
+  local filled = (status_of(c).tables_fills or {}).checked_rows or ORDERS
+  -- A dry run could outlast the pass.
   moonclave(c, "rollback", "--yes", "--skip-dry-run")
-  c:catch_up "n1"
-  local filled =
-    number_of(c:client "n1", "SELECT count(_dormant_late) AS n FROM orders WHERE id < 0")
   print(("rolled back when %d of %d rows were filled"):format(filled, ORDERS))
   assert(filled > 0 and filled < ORDERS * 0.9, "the fill was not in progress: use more ORDERS")
   io.write(moonclave(c, "dormant"))

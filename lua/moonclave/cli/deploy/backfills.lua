@@ -1,6 +1,9 @@
 -- What a deploy means for backfills: tries the first rows of each declared fill.
 local by_name = require "moonclave.sandbox.declaration".by_name
+local collections = require "moonclave.cli.base.collections"
+local dormant = require "moonclave.cli.deploy.dormant"
 local fail = require "moonclave.cli.base.errors".fail
+local fsm = require "moonclave.fsm"
 local printer = require "moonclave.cli.printer"
 local rows = require "moonclave.cli.deploy.rows"
 local schema = require "moonclave.sandbox.schema"
@@ -24,18 +27,20 @@ local function after(entry)
 end
 
 -- Runs one batch of each unfinished fill of the machine `new`, whose deploy was `entry`. Returns a
--- list of { column, rows, finishes, first, error, row }, or nil if there are no such fills. `rows`
--- is the number of rows that have changed, and `first` is as in rows.between.
+-- list of { column, computed, rows, finishes, first, error, row }, or nil if there are no such
+-- fills. `computed` is "first" or "again" for the pass of a computed column, `rows` is the number of
+-- rows that have changed, and `first` is as in rows.between.
 function M.try_fills(old, new, entry, cache)
   local list = {}
   for _, name in ipairs(printer.sorted_keys(new:fills())) do
-    local written = {}
+    local written, computed = {}, new:fills()[name].computed
     entry = after(entry)
     check_outcome(new:try_fill(entry, name))
     rows.note_writes(written, new, entry.index, rows.schema(new))
     local changed, left = rows.between(written, cache, old, new)[1], new:fills()[name]
     list[#list + 1] = {
       column = name,
+      computed = computed,
       rows = changed and changed.changed + changed.added or 0,
       finishes = not left,
       first = changed and changed.first or {},
@@ -46,27 +51,67 @@ function M.try_fills(old, new, entry, cache)
   return list[1] and list
 end
 
-local ENDED = "%s.%s no longer has a fill: writes neither set it nor keep it up to date"
-local CONTINUED = "the fill of %s.%s continues: if you have changed its function, "
-  .. "the rows that are done keep their earlier values"
-local ABANDONED = "the fill of %s.%s is abandoned, and the remaining rows get no value: "
+local ENDED = "%s no longer has a fill: writes do not set it, and a put that omits it clears it"
+local KEPT = "%s keeps its existing values, even if its fill has changed: correct wrong ones "
+  .. "with `moonclave exec --batches`"
+local NOT_RESTARTED = "a rollback does not restart the fill of %s: rows that were written "
+  .. "without a value may still lack one"
+local INCOMPLETE = "until all rows have their %s, the index %s is not ready: a range, a lookup "
+  .. "that misses and a new unique value get the status 503"
+local ABANDONED = "the fill of %s is abandoned, and the remaining rows get no value: "
   .. "do not drop its inputs unless you want to lose their data"
 
--- Returns a warning for each optional column whose fill the deploy removes, or meets unfinished.
-function M.warnings(old, new)
-  local texts, after_deploy, unfinished = {}, rows.schema(new), old:fills()
-  local before = schema.with_names_of(rows.schema(old), after_deploy)
+-- Returns the warning for a column that was `was` in the table `old`, or nil.
+local function warning_of(old, was, column, is_unfinished, deploy)
+  if not column.fill then
+    return was.fill and column.optional and (is_unfinished and ABANDONED or ENDED)
+  end
+  local returns = old.dormant or schema.is_dormant_column(was.old_name)
+  if
+    deploy.is_rollback
+    and deploy.level >= 4
+    and was.optional
+    and not (was.fill or returns)
+  then
+    return NOT_RESTARTED
+  end
+  return deploy.changes_code and KEPT
+end
+
+local function add_indexes(texts, name, declared, column)
+  for _, index in ipairs(declared.named_indexes or {}) do
+    local has_column = collections.set(index.columns)[column] or (index.where or {})[column]
+    if has_column and not index.name:find "^_" then
+      texts[#texts + 1] = INCOMPLETE:format(column, name .. "." .. index.name)
+    end
+  end
+end
+
+-- Returns true if two bundles differ in a file that the state machine may load.
+function M.changes_code(running, bundle)
+  local before = fsm.files(running)
+  for path, text in pairs(fsm.files(bundle)) do
+    local may_load = path:find "%.lua$" and path ~= "api.lua" and path ~= "policy.lua"
+    if may_load and before[path] ~= text then return true end
+  end
+  return false
+end
+
+-- Returns a list of warnings about the filled and computed columns of the machines before and
+-- after a deploy. `deploy` is { level, is_rollback, changes_code }.
+function M.warnings(old, new, deploy)
+  local texts, unfinished, passes = {}, old:fills(), new:fills()
+  local before = schema.with_names_of(rows.schema(old), rows.schema(new))
+  local declared = dormant.declared(rows.schema(new))
   for _, name in ipairs(printer.sorted_keys(before)) do
-    local kept = after_deploy[name]
-    local columns = by_name(kept and not kept.dormant and kept.columns or {})
-    for _, was in ipairs(before[name].columns) do
-      local column = not schema.is_dormant_column(was.name) and columns[was.name]
-      if was.fill and column and column.optional then
-        local text = not column.fill and ENDED
-        if unfinished[before[name].old_name .. "." .. was.old_name] then
-          text = column.fill and CONTINUED or ABANDONED
-        end
-        if text then texts[#texts + 1] = text:format(name, was.name) end
+    local columns = by_name(before[name].columns)
+    for _, column in ipairs(declared[name] and declared[name].columns or {}) do
+      local was, path = columns[column.name], name .. "." .. column.name
+      local is_unfinished = was and unfinished[before[name].old_name .. "." .. was.old_name]
+      local text = was and warning_of(before[name], was, column, is_unfinished, deploy)
+      if text then texts[#texts + 1] = text:format(path) end
+      if deploy.level >= 4 and passes[path] and passes[path].computed ~= "again" then
+        add_indexes(texts, name, declared[name], column.name)
       end
     end
   end

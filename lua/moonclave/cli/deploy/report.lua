@@ -99,7 +99,9 @@ local function add_backfills(report, trial)
   for _, fill in ipairs(trial.fills or {}) do
     fill.first = differences.texts(fill)
     if fill.error then
-      local text = "the fill of %s would stop at the row %s, until that is corrected: %s"
+      local text = fill.computed
+          and "%s cannot be computed for the row %s, which would stay as it is: %s"
+        or "the fill of %s would stop at the row %s, until that is corrected: %s"
       table.insert(report.warnings, text:format(fill.column, fill.row, fill.error))
     end
   end
@@ -362,7 +364,9 @@ local function add_fills(lines, fills)
       or ""
     add(
       lines,
-      "fills     %s after the deploy; tried on %s%s",
+      fill.computed == "again"
+          and "fills     %s is computed again after the deploy; the first batch changes %s%s"
+        or "fills     %s after the deploy; tried on %s%s",
       fill.column,
       format.plural(fill.rows, "row"),
       rest

@@ -254,7 +254,11 @@ local function run(reader, about, bundle, log, options, cache)
       cache = cache,
     }
   end
-  trial.fill_warnings = backfills.warnings(old, new)
+  trial.fill_warnings = backfills.warnings(old, new, {
+    level = about.level,
+    is_rollback = options.rollback,
+    changes_code = backfills.changes_code(app.bundle, bundle),
+  })
   trial.fills = backfills.try_fills(old, new, entry, cache)
   trial.retryable = timers.retryable(new)
   trial.timers = timers.try(old, new, entry, channel.clock() + TRY_S)

@@ -180,10 +180,15 @@ local function add_fills(problems, app_health)
     if fill.error then
       local text = "the fill of %s has stopped at a row: `moonclave failures fill:%s` shows why. "
         .. "Correct the row or the function, and the fill continues"
+      if fill.computed then
+        text = "the column %s cannot be computed for a row: `moonclave failures fill:%s` shows why. "
+          .. "Correct the row or the function"
+      end
       add(problems, "fill_failed", "warning", 1, text:format(name, name), "it is " .. fill.row)
     else
-      local text = "the column %s is being filled: %d rows are done"
-      add(problems, "fill_running", "note", 1, text:format(name, fill.checked_rows))
+      local text = "the column %s is being %s: %d rows are done"
+      local verb = fill.computed and "computed" or "filled"
+      add(problems, "fill_running", "note", 1, text:format(name, verb, fill.checked_rows))
     end
   end
 end

@@ -52,6 +52,7 @@ describe("a declared backfill", function()
     local positions = run("sql", POSITIONS, "--json")
     local report = deploy(0, FILLED)
     assert.matches("fills     t.n after the deploy; tried on 500 rows\n", report)
+    assert.matches("the index t.by_n is not ready", report)
     assert.matches("~ t[1].n  nil -> 1", report, 1, true)
     await_failure()
     assert.matches("fills: 0 running, 1 failed; 1699 rows done", run "status")
@@ -62,7 +63,7 @@ describe("a declared backfill", function()
       return run("deploy", c.app, "--dry-run", "--json")
     end
     assert.matches("the fill of t.n is abandoned", report_without_fill())
-    assert.matches("the fill of t.n continues", deploy(0, FILLED .. " -- edited"))
+    assert.matches("t.n keeps its existing values.*exec", deploy(0, FILLED .. " -- edited"))
     c:kill "n1"
     c:start()
     await_failure()
@@ -79,6 +80,42 @@ describe("a declared backfill", function()
     deploy(0, SWITCHED)
     assert.matches('"n":2999', run("sql", "SELECT count(*) AS n FROM t WHERE n = id", "--json"))
     assert.equal(positions, run("sql", POSITIONS, "--json"))
+  end)
+
+  cluster.it("has a report that says which values a deploy or a rollback changes", function()
+    local c <close> = cluster.new { nodes = 1 }
+    local function run(name, ...)
+      return (expect.exit(0, cluster.moonclave(name, "--addr=" .. c:address "n1", ...)))
+    end
+    local function deploy(text)
+      cluster.write_file(c.app, APP:format(text))
+      return run("deploy", c.app, "--yes")
+    end
+    local function await(text)
+      cluster.eventually(
+        text,
+        function()
+          return select(2, cluster.moonclave("health", "--addr=" .. c:address "n1")):find(text)
+        end
+      )
+    end
+    local computed = "columns.n = { type = 'integer?', computed = function(row) return %s end }"
+    local by_id = computed:format "row.id"
+    c.app = c.folder .. "/fsm.lua"
+    cluster.write_file(c.app, APP:format(by_id))
+    c:start()
+    expect.exit(0, cluster.moonclave("repl", c:address "n1", "-e", "command.add {}"))
+    cluster.write_file(c.app, APP:format "columns.n = 'integer'")
+    assert.matches("NOT possible.*cannot become computed", run("deploy", c.app, "--dry-run"))
+    assert.matches("t.n is computed again.* 500 rows", deploy(computed:format "row.text * 2"))
+    await "t.n cannot be computed for a row"
+    assert.matches('"n":2999', run("sql", "SELECT sum(n = 2 * id) AS n FROM t", "--json"))
+    assert.matches("discards the computed column t.n", deploy "")
+    deploy(MARKED)
+    run("rollback", "--yes")
+    assert.matches("t.mark keeps its existing values", deploy((MARKED:gsub("<", "["))))
+    deploy "columns.mark = 'string?'"
+    assert.matches("does not restart the fill of t.mark", run("rollback", "--yes"))
   end)
 
   cluster.it("fills imported rows, of which one that fails does not stop the import", function()
