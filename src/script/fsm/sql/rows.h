@@ -50,7 +50,7 @@ void rows_require_index(lua_State *L, const struct sql_table *table, const struc
 /* Ends the call in that way, whatever the stage of the index is. */
 void rows_refuse_index(lua_State *L, const struct sql_table *table, const struct sql_index *index);
 
-/* ---- fills.c ---- */
+/* ---- fill_writes.c ---- */
 /* Computes the filled columns of a write that are missing or outdated. The arguments are those of
  * rows_write. The values and *old then borrow from the Lua stack. It raises errors, and needs the
  * name of the table as argument 1. */

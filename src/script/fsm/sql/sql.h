@@ -46,7 +46,7 @@ void builds_take_verdict(struct fsm *fsm, const struct machine_verdict *verdict)
 bool builds_next_unproven(void *context, size_t *position, struct unproven_rule *found);
 struct machine_builds builds_count(const struct fsm *fsm);
 
-/* ---- fills.c ---- */
+/* ---- fills.c and fill_functions.c ---- */
 /* Replaces fsm.sql, on top, by a copy in which each `fill` and `computed` is a boolean, which says
  * whether it was a function. Sets APP_FILLS. */
 void fills_strip(lua_State *L);
