@@ -60,7 +60,7 @@ describe("a declared backfill", function()
     c:settle()
     local free = c:live "free"
     assert(c:exec "ctx.sql.put('t', { id = 2, v = 2 })")
-    assert.is_nil((free()))
+    assert.matches("not ready", tostring(select(2, free())))
     c:dismiss("fill:t.w", 1)
     c:settle()
     assert.is_true((free()))

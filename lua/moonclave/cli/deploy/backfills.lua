@@ -28,8 +28,8 @@ end
 
 -- Runs one batch of each unfinished fill of the machine `new`, whose deploy was `entry`. Returns a
 -- list of { column, computed, rows, finishes, first, error, row }, or nil if there are no such
--- fills. `computed` is "first" or "again" for the pass of a computed column, `rows` is the number of
--- rows that have changed, and `first` is as in rows.between.
+-- fills. `computed` is "first" or "again" for the pass of a computed column, `rows` is the number
+-- of rows that have changed, and `first` is as in rows.between.
 function M.try_fills(old, new, entry, cache)
   local list = {}
   for _, name in ipairs(printer.sorted_keys(new:fills())) do

@@ -181,8 +181,8 @@ local function add_fills(problems, app_health)
       local text = "the fill of %s has stopped at a row: `moonclave failures fill:%s` shows why. "
         .. "Correct the row or the function, and the fill continues"
       if fill.computed then
-        text = "the column %s cannot be computed for a row: `moonclave failures fill:%s` shows why. "
-          .. "Correct the row or the function"
+        text = "the column %s cannot be computed for a row: `moonclave failures fill:%s` shows "
+          .. "why. Correct the row or the function"
       end
       add(problems, "fill_failed", "warning", 1, text:format(name, name), "it is " .. fill.row)
     else

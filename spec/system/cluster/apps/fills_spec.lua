@@ -105,7 +105,7 @@ describe("a declared backfill", function()
     cluster.write_file(c.app, APP:format(by_id))
     c:start()
     expect.exit(0, cluster.moonclave("repl", c:address "n1", "-e", "command.add {}"))
-    cluster.write_file(c.app, APP:format "columns.n = 'integer'")
+    cluster.write_file(c.app, APP:format "columns.n = 'integer?'")
     assert.matches("NOT possible.*cannot become computed", run("deploy", c.app, "--dry-run"))
     assert.matches("t.n is computed again.* 500 rows", deploy(computed:format "row.text * 2"))
     await "t.n cannot be computed for a row"
@@ -136,17 +136,17 @@ describe("a declared backfill", function()
     )
   end)
 
-  cluster.it("is not undone by a salvage from a backup that precedes it", function()
+  local function salvage_from_backup(before, after)
     local c <close> = cluster.new { nodes = 1, flags = { "--trailing-entries=0" } }
     local function run(...) return (expect.exit(0, cluster.moonclave(...))) end
     c.app = c.folder .. "/fsm.lua"
-    cluster.write_file(c.app, APP:format "")
+    cluster.write_file(c.app, APP:format(before))
     c:start()
     local data, address, backup =
       c.nodes.n1.data, "--addr=" .. c:address "n1", c.folder .. "/old"
     run("repl", c:address "n1", "-e", "command.add {}")
     run("backup", backup, address)
-    cluster.write_file(c.app, APP:format(MARKED))
+    cluster.write_file(c.app, APP:format(after))
     run("deploy", c.app, "--yes", address)
     cluster.eventually("the fill to end", function()
       local status = c:status "n1"
@@ -162,7 +162,17 @@ describe("a declared backfill", function()
     c:start()
     assert.matches(
       '"n":0',
-      run("sql", "SELECT count(*) - count(mark) AS n FROM t", "--json", address)
+      run("sql", "SELECT sum(mark IS NOT '<' || id || '>') AS n FROM t", "--json", address)
     )
+  end
+
+  cluster.it(
+    "is not undone by a salvage from a backup that precedes it",
+    function() salvage_from_backup("", MARKED) end
+  )
+
+  cluster.it("gets no outdated computed values from a salvage", function()
+    local computed = MARKED:gsub("fill", "computed")
+    salvage_from_backup(computed:gsub("<", "["), computed)
   end)
 end)

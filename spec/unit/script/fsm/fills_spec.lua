@@ -1,4 +1,4 @@
--- Columns that declare `fill` or `computed`: writes, batches, failures, and the deploys that may follow.
+-- Columns with `fill` or `computed`: writes, batches, failures, and the deploys that may follow.
 local fsm = require "native.machine"
 local pack = require "moonclave.channel".pack
 
@@ -464,6 +464,14 @@ describe("a computed column", function()
     steps()
     assert.equal(ROWS, cents(ROWS))
   end)
+
+  it(
+    "does not keep a migration from reading the table from which it is removed",
+    function()
+      deploy [[fsm.version = 2
+      function fsm.migrate(state, _, ctx) return ctx.sql.get("t", { id = 1 }) and state end]]
+    end
+  )
 
   it("is computed again when its dormant table returns", function()
     assert.is_nil(try_rollback "fsm.sql = nil")

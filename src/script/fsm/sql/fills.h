@@ -68,14 +68,16 @@ static inline struct slice without_name(const struct buffer *key, struct fill fi
 }
 
 /* ---- fills.c ---- */
-/* The slices of the result are valid until a pass is saved. */
+/* Returns the pass of a column. Its slices are valid until a pass is saved. */
 struct pass fill_pass(const struct fsm *fsm, struct fill fill);
+/* Stores a copy of the pass, in the open transaction. */
 void fill_save_pass(struct fsm *fsm, struct fill fill, struct pass pass);
 
 /* ---- fill_functions.c ---- */
 /* Returns "TABLE.COLUMN", which is kept in `name`. */
 const char *fill_name(struct fill fill, char name[NAME_LENGTH]);
-/* A fill never gets another filled column, whose own pass may not have reached the row yet. */
+/* Returns true if the function may read the column at this position. It never gets another filled
+ * column, whose own pass may not have reached the row yet. */
 bool fill_has_input(struct fill fill, uint32_t position);
 void fill_push_function(lua_State *L, struct fill fill);
 /* Pushes a table whose metatable rejects reads of other columns than the inputs. Otherwise a fill
