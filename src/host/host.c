@@ -196,11 +196,11 @@ void host_selected(struct host *host, uint64_t token, const struct select_outcom
     leave(host);
 }
 
-void host_app_tried(struct host *host, uint64_t id, struct slice objection)
+void host_app_tried(struct host *host, uint64_t id, struct slice objection, struct slice api)
 {
     if (!enter(host)) return;
     host_now(host);
-    trial_done(host, id, objection);
+    trial_done(host, id, objection, api);
     leave(host);
 }
 
@@ -544,6 +544,7 @@ void host_free(struct host *host)
     buffer_deinit(&host->sql->deferred.configuration);
     unwritten_deinit(&host->sql->unwritten);
     buffer_deinit(&host->requests->trial.app);
+    buffer_deinit(&host->requests->trial.api);
     buffer_deinit(&host->requests->reply);
     compare_rows_deinit(host);
     buffer_deinit(&host->bundle);

@@ -356,8 +356,9 @@ void host_sql_hold(struct host *host, uint64_t copy, int change);
 /* ---- the background ---- */
 void host_background_done(struct host *host);
 void host_selected(struct host *host, uint64_t token, const struct select_outcome *outcome);
-/* `objection` says why this node cannot run the app, and is empty if it can. It is borrowed. */
-void host_app_tried(struct host *host, uint64_t id, struct slice objection);
+/* `objection` says why this node cannot run the app, and is empty if it can. `api` is a msgpack
+ * value that describes the app's API to the operator, or is empty. Both are borrowed. */
+void host_app_tried(struct host *host, uint64_t id, struct slice objection, struct slice api);
 /* Returns true while the machine runs in the background. The caller must not access the machine or
  * its state during that time. */
 bool host_machine_busy(const struct host *host);

@@ -20,9 +20,9 @@ static void log_script_line(void *component, const char *text)
 
 /* ---- the trial of a version that is not deployed yet ---- */
 
-static void tried(void *node, uint64_t id, struct slice objection)
+static void tried(void *node, uint64_t id, struct slice objection, struct slice api)
 {
-    host_app_tried(((struct node *)node)->host, id, objection);
+    host_app_tried(((struct node *)node)->host, id, objection, api);
 }
 
 /* Returns a string of a msgpack map, or an empty slice. */
@@ -38,7 +38,7 @@ static void continue_trial(void *context, const struct error *error)
     struct node *node = app->node;
     const bool is_current = node->workers != NULL && app->request_id == node->trial_id;
     if (is_current && error->code != ERROR_OK) {
-        tried(node, app->request_id, slice_text(error->text));
+        tried(node, app->request_id, slice_text(error->text), (struct slice){0});
     } else if (is_current) {
         workers_try(node->workers, app->request_id, string_of(app->bytes, "bundle"),
                     string_of(string_of(app->bytes, "declared"), "names"),

@@ -18,8 +18,9 @@ struct workers_options {
     struct server *server;
     const struct settings *settings; /* the node changes them in place */
     uint64_t user, group;            /* the ids that workers run as; user 0 means the node's */
-    /* Reports the outcome of workers_try. `objection` is borrowed, and empty if the app loads. */
-    void (*tried)(void *context, uint64_t id, struct slice objection);
+    /* Reports the outcome of workers_try. `objection` is empty if the app loads. `api` is as
+     * from outline_report, or empty if no worker has loaded an API. Both are borrowed. */
+    void (*tried)(void *context, uint64_t id, struct slice objection, struct slice api);
     void *context;
 };
 

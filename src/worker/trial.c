@@ -22,8 +22,20 @@ void trial_cancel(struct workers *pool)
 /* The objection may point into the worker's input, so it is reported first. */
 static void conclude(struct workers *pool, struct slice objection)
 {
-    pool->options.tried(pool->options.context, pool->trial.id, objection);
+    pool->options.tried(pool->options.context, pool->trial.id, objection, (struct slice){0});
     trial_cancel(pool);
+}
+
+/* Concludes without an objection. Returns false if `bytes` are not an outline. */
+static bool pass(struct workers *pool, struct slice bytes)
+{
+    struct outline *outline = outline_new(bytes);
+    if (outline == NULL) return false;
+    pool->options.tried(pool->options.context, pool->trial.id, slice_text(""),
+                        outline_report(outline));
+    outline_free(outline);
+    trial_cancel(pool);
+    return true;
 }
 
 void trial_tick(struct worker *worker, unsigned ticks_max)
@@ -45,10 +57,8 @@ static bool receive(struct worker *worker, const struct link_head *head, struct 
     case LINK_GET: return !worker_is_full(worker) && worker_answer_get(worker, body);
     case LINK_LOADED:
     case LINK_FAULT:
-        if (head->type == LINK_LOADED && head->number == ERROR_OK)
-            conclude(worker->pool, slice_text(""));
-        else
-            conclude(worker->pool, body.size > 0 ? body : slice_text("api.lua raises an error"));
+        if (head->type == LINK_LOADED && head->number == ERROR_OK) return pass(worker->pool, body);
+        conclude(worker->pool, body.size > 0 ? body : slice_text("api.lua raises an error"));
         return true;
     case LINK_LOG:
         body = utf8_for_message(body, LOG_TEXT_MAX);

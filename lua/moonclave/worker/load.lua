@@ -283,6 +283,7 @@ return function(config, names)
   report.routes = definitions_of(api.routes or {})
   report.cors = cors_of(api.cors)
   report.keyed = keyed
+  report.has_tasks = next(api.tasks or {}) ~= nil
   -- If one of the app's modules reads one of these two fields, the field belongs to that module.
   if not read.token_header then report.token_header = token_header_of(api.token_header) end
   if api.results ~= nil and not read.results then

@@ -560,7 +560,8 @@ static int receive_state_note(lua_State *L)
 static int app_tried(lua_State *L)
 {
     struct world *world = check_world(L);
-    host_app_tried(world->host, (uint64_t)luaL_checkinteger(L, 2), check_slice(L, 3));
+    host_app_tried(world->host, (uint64_t)luaL_checkinteger(L, 2), check_slice(L, 3),
+                   (struct slice){0});
     return finish(world, 0);
 }
 

@@ -542,13 +542,14 @@ describe("the preview of a restore", function()
     local status = { time_ms = first.time + 100100, wall_ms = 0 }
     local lines = previews.lines(previews.make(reader, about, status))
     assert.same({
+      "opens:    nobody -> write: run",
       "tokens:   those of intern are revoked, as in the backup",
       "overdue:  1 timer of run will run at once",
       "overdue:  1 key in state[300] will expire at once",
-    }, { table.unpack(lines, 1, 3) })
+    }, { table.unpack(lines, 1, 4) })
     assert.matches(
       ("rows of names written before .*_index <= %d%%)"):format(first.index),
-      lines[4]
+      lines[5]
     )
   end)
 

@@ -60,6 +60,7 @@ struct selects {
 struct trial {
     uint64_t id;
     struct buffer app;               /* as for ports.try_app */
+    struct buffer api;               /* from this node's host_app_tried */
     uint64_t repeat_us, interval_us; /* when the members are asked again, and after how long */
 };
 
@@ -179,7 +180,8 @@ void trial_begin(struct host *host, struct waiter *waiter, struct slice declared
 void trial_reject(struct host *host, struct waiter *waiter, const char *reason);
 /* Answers a deploy whose trial has not ended at its deadline. */
 void trial_expire(struct host *host, struct waiter *waiter);
-void trial_done(struct host *host, uint64_t id, struct slice objection); /* See host_app_tried. */
+/* See host_app_tried. */
+void trial_done(struct host *host, uint64_t id, struct slice objection, struct slice api);
 void trial_on_note(struct host *host, const struct raft_id *from, struct slice note);
 void trial_poll(struct host *host);
 

@@ -78,10 +78,11 @@ static void try_here(struct host *host, uint64_t id, struct slice app)
     host->ports.try_app(host->ports.context, id, app);
 }
 
-void trial_done(struct host *host, uint64_t id, struct slice objection)
+void trial_done(struct host *host, uint64_t id, struct slice objection, struct slice api)
 {
     struct verdict *verdict = &host->requests->verdict;
     if (id != verdict->id) return;
+    if (id == host->requests->trial.id) buffer_append_slice(&host->requests->trial.api, api);
     const struct slice shown = utf8_for_message(objection, sizeof verdict->objection - 1);
     snprintf(verdict->objection, sizeof verdict->objection, "%.*s", SLICE_PRINTF(shown));
     verdict->is_known = true;
@@ -137,13 +138,15 @@ static void ask_members(struct host *host)
     trial->repeat_us = host->now_us + trial->interval_us;
 }
 
-/* Answers {untried: ids}. */
-static void answer_untried(struct host *host, struct waiter *waiter)
+/* Answers {api?, untried: ids}. */
+static void answer_trial(struct host *host, struct waiter *waiter)
 {
     uint32_t count = 0;
     for (size_t i = 0; i < host->member_count; i++)
         count += !has_passed(host, &host->members[i]);
     struct mp_map map = scratch_map(host);
+    const struct slice api = buffer_slice(&host->requests->trial.api);
+    if (api.size > 0) mp_write_raw(mp_put(&map, "api"), api);
     mp_write_array(mp_put(&map, "untried"), count);
     for (size_t i = 0; i < host->member_count; i++) {
         const struct member *member = &host->members[i];
@@ -218,7 +221,7 @@ static void advance(struct host *host, struct waiter *waiter)
     } else if (first_awaited(host) != NULL) {
         if (host->now_us >= host->requests->trial.repeat_us) ask_members(host);
     } else if (mp_is_true(arguments_of(waiter), "trial_only")) {
-        answer_untried(host, waiter);
+        answer_trial(host, waiter);
     } else {
         let_propose(host, waiter);
     }
@@ -231,6 +234,7 @@ void trial_poll(struct host *host)
     if (request_on_trial(host) != NULL) advance(host, request_on_trial(host));
     if (request_on_trial(host) != NULL) return;
     buffer_deinit(&trial->app);
+    buffer_deinit(&trial->api);
     *trial = (struct trial){0};
     resume_requests(host);
 }

@@ -1,12 +1,14 @@
 -- Says what a restore changes besides the data, and what the restored state does as soon as it
 -- runs. The replicated time does not go back, so everything that has become due since the backup
 -- happens at once. Work that was open in the backup is done again.
+local access = require "moonclave.cli.check.access"
 local fsm = require "moonclave.fsm"
 local iso8601 = require "moonclave.cli.base.iso8601"
 local modules = require "moonclave.cli.stored.modules"
 local offline = require "moonclave.cli.archive.offline"
 local plural = require "moonclave.cli.base.format".plural
 local printer = require "moonclave.cli.printer"
+local resolve_rules = require "moonclave.worker.access".resolve
 local system_root = require "moonclave.cli.stored.system_root"
 local tree = require "moonclave.cli.stored.tree"
 
@@ -45,9 +47,17 @@ local function find_open_work(machine, state)
   return list
 end
 
+-- Returns what a trial would report about an app that has no API, and nil for any other app.
+local function default_api(machine, bundle)
+  if fsm.files(bundle)["api.lua"] or machine:names().modules then return nil end
+  return { rules = resolve_rules({}, machine:names()), has_tasks = false }
+end
+
 -- Looks at the backup in `reader` and `about` (../backups/), and at the cluster with this status
--- and this response to the method `app`. Returns { code, erased, overdue, repeats, revoked,
--- tasks }:
+-- and this response to the method `app`. `api` is the report of ../../worker/load.lua from the
+-- leader's trial of the backup's app, if there is one. Returns a table with these fields:
+--   access    the backup's access rules, or nil if they are not known. `opens` and `closes` are
+--             their changes, as in ../check/access.lua
 --   code      { before, after }, each with the app's hash and version, and `workflows`, the names
 --             of the modules that run workflows; nil if the app is the same. A module without open
 --             workflows counts too, because clients may repeat a start that the restore has undone
@@ -57,9 +67,8 @@ end
 --   repeats   the result of find_open_work
 --   importing true if an import was unfinished when the backup was made
 --   revoked   the names of the tokens that the backup has revoked
---   tasks     true if the backup's app has an api.lua. Only running that file would show whether
---             it has tasks, and it must not run here, because it has no sandbox
-function M.make(reader, about, status, app, without_rows)
+--   tasks     true if the backup's app has tasks, or nil if that is not known
+function M.make(reader, about, status, app, without_rows, api)
   local machine, revoked = offline.load_app(reader, about), fsm.array {}
   local sql_tables = not without_rows and (machine:sql() or {}).tables or {}
   local now_ms = math.max(status.wall_ms, status.time_ms, about.time_ms)
@@ -67,7 +76,15 @@ function M.make(reader, about, status, app, without_rows)
   for name in tree.entries(machine, system, "revoked") do
     table.insert(revoked, name)
   end
+  api = api or default_api(machine, reader:system().bundle) or {}
+  local rules = api.rules
+  for _, by_name in pairs(rules or {}) do
+    fsm.object(by_name) -- a JSON object even if it is empty
+  end
   return {
+    access = rules,
+    opens = rules and fsm.array(access.opened(access.running(app), rules)),
+    closes = rules and fsm.array(access.closed(access.running(app), rules)),
     code = app and status.app.hash ~= about.app and {
       before = { hash = status.app.hash, version = app.version },
       after = { hash = about.app, version = machine:version() },
@@ -79,7 +96,7 @@ function M.make(reader, about, status, app, without_rows)
     overdue = find_overdue(machine, root, sql_tables, now_ms),
     repeats = find_open_work(machine, state),
     revoked = revoked,
-    tasks = fsm.files(reader:system().bundle)["api.lua"] ~= nil,
+    tasks = api.has_tasks,
   }
 end
 
@@ -168,6 +185,11 @@ function M.lines(preview)
       )
     end
   end
+  for _, label in ipairs(preview.access and { "opens", "closes" } or {}) do
+    for _, line in ipairs(access.change_lines(label .. ":", preview[label], preview.access)) do
+      note("%s", (line:gsub("%c", "?"))) -- The names come from the backup's author.
+    end
+  end
   if preview.revoked[1] then
     note(
       "tokens:   those of %s are revoked, as in the backup",
@@ -193,8 +215,9 @@ function M.lines(preview)
       CONSEQUENCES[work.kind]
     )
   end
-  if preview.tasks then
-    note "repeats:  if api.lua has tasks, they will act on the restored state"
+  if preview.tasks then note "repeats:  the app's tasks will act on the restored state" end
+  if not preview.access then
+    note "warning:  the leader has not reported the backup's access rules and tasks"
   end
   if is_overdue or preview.repeats[1] then
     note "note:     for a way around this, see `moonclave help recover-data`"

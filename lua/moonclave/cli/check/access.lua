@@ -1,4 +1,4 @@
--- Shows who may call what, for `moonclave check` and `deploy`. `rules` are an app's effective
+-- Shows who may call what, for `check`, `deploy` and `restore`. `rules` are an app's effective
 -- access rules, from ../../worker/access.lua: { commands, queries, routes }, each a rule by name.
 local Rule = require "moonclave.worker.rule"
 local names = require "moonclave.cli.base.names"
@@ -66,6 +66,14 @@ function M.lines(rules)
     add_wrapped(lines, "access", heading:format(Rule.text(group.rule)), words)
   end
   return lines
+end
+
+---Returns the rules that the cluster enforces, from its response to the method `app`. If the node
+---cannot tell, for example because its app does not load, nothing counts as open, so that a report
+---shows too much rather than too little.
+function M.running(app)
+  return app and not app.roles_unknown and app.access
+    or { commands = {}, queries = {}, routes = {} }
 end
 
 ---Returns what more callers may call under the rules `after` than under `before`, as a list of

@@ -246,9 +246,9 @@ end
 
 -- Prints the change of the code, and what the restored state will do at once. Returns the same as a
 -- table. A cluster whose app does not load has no version.
-local function print_preview(cluster, options, about, status)
+local function print_preview(cluster, options, about, status, api)
   local app = (status.app or {}).loaded and cluster:rpc "app"
-  local preview = previews.make(options.reader, about, status, app, options.without_rows)
+  local preview = previews.make(options.reader, about, status, app, options.without_rows, api)
   for _, line in ipairs(previews.lines(preview)) do
     cluster:print(line)
   end
@@ -280,15 +280,17 @@ local function check_secrets(cluster, app)
 end
 
 -- Lets each member load the backup's app, as a deploy does. A cluster that needs a restore may be
--- unable to run that trial, so only an objection stops the restore.
-local function try_on_members(cluster, app, timeout)
+-- unable to run that trial, so only an objection stops the restore. Returns the leader's report
+-- about the app's API, or nil.
+local function try_on_members(cluster, options)
+  local app = options.reader:system()
   local response, err = cluster.client:admin("deploy", {
     bundle = app.bundle,
     config = app.config and channel.pack(app.config) or "",
     trial_only = true,
-  }, { again = true, timeout = math.min(timeout, TRIAL_S) })
+  }, { again = true, timeout = math.min(options.timeout, TRIAL_S) })
   if err and err.code == "script_error" then
-    fail(err.code, "%s; --force restores it anyway", err.message)
+    if not options.force then fail(err.code, "%s; --force restores it anyway", err.message) end
   elseif err then
     cluster:print("warning:  the nodes have not tried the backup's app: " .. err.message)
   elseif response.untried[1] then
@@ -298,6 +300,7 @@ local function try_on_members(cluster, app, timeout)
       )
     )
   end
+  return response and response.api
 end
 
 -- A node needs space for the state twice, because the whole state is still in its log when it
@@ -376,7 +379,8 @@ with session_expired rather than applied twice.
 The command first verifies FILE, shows what will be replaced, and asks for confirmation. The cluster
 keeps working until the switch, and nothing changes if the restore fails before then. As in a
 deploy, each node first loads the backup's api.lua in a temporary process, also in a dry run. If
-that fails, or a node lacks one of its api.secrets, the restore needs --force.
+that fails, or a node lacks one of its api.secrets, the restore needs --force. The command prints
+the access rules that change.
 
 Overdue timers, expiries and keep_ms take effect at once, unless the backup is over 30 days old.
 Workflows, jobs and schedules call outside services again, even in a test cluster. The
@@ -485,16 +489,16 @@ The exit code is 70 if a file is damaged.
       options.settings or status.cluster == about.cluster and "cluster" or "backup"
     )
     job.settings = next(settings.taken) and settings.taken
-    local preview = print_preview(node or cluster, options, about, status)
+    if not options.force then
+      check_secrets(cluster, options.reader:system())
+      check_space(cluster, about, job.without_rows)
+    end
+    local api = try_on_members(cluster, options)
+    local preview = print_preview(node or cluster, options, about, status, api)
     -- A cluster without an app has no level yet, and a node that lags may know an earlier one.
     local level = node and status.level > 0 and status.level or status.level_max
     preview.fills = fills.of_backup(options.reader, about, level)
     if preview.fills then cluster:print("warning:  " .. preview.fills) end
-    if not options.force then
-      check_secrets(cluster, options.reader:system())
-      check_space(cluster, about, job.without_rows)
-      try_on_members(cluster, options.reader:system(), options.timeout)
-    end
     local response = {
       from_index = about.index,
       items = about.items,

@@ -44,13 +44,6 @@ function M.check_secrets(report, cluster, secrets)
   end
 end
 
--- Returns the rules that the cluster enforces. If the node cannot tell, for example because its app
--- does not load, nothing counts as open, so that the report shows too much rather than too little.
-local function running_rules(app)
-  return app and not app.roles_unknown and app.access
-    or { commands = {}, queries = {}, routes = {} }
-end
-
 local function warn_of_hidden_routes(warnings, running, routes)
   for _, route in ipairs(printer.sorted_keys(routes)) do
     local method, path = route:match "^(%S+) +(.*)"
@@ -84,7 +77,7 @@ function M.check(found, cluster, config, machine, list)
   if missing[1] then found.report.rejected = table.concat(missing, ";\n") end
   if not rules then return end
   local app = cluster.client:rpc("app", nil, { again = true })
-  local running = running_rules(app)
+  local running = access.running(app)
   if app and app.token_header and app.token_header ~= token_header then
     local text = "api.token_header is no longer %s: clients that send their token in that header "
       .. "will be locked out"

@@ -181,7 +181,7 @@ describe("the trial of an app on the members", function()
     )
     assert.equal(400, post("n1", path, ',"trial_only":1').status)
     assert.equal(400, post("n1", path, ',"dry_run":true').status)
-    assert.matches('{"untried":[]}', post("n1", path, ',"trial_only":true').body, 1, true)
+    assert.matches('"untried":[]}', post("n1", path, ',"trial_only":true').body, 1, true)
     for _, name in ipairs(c.names) do
       assert(uv.fs_stat(folder .. "/" .. name))
       assert.equal(before, served(name))
