@@ -9,6 +9,7 @@ local printer = require "moonclave.cli.printer"
 
 local M = {}
 
+local LEVEL_EXPLICIT = 4
 local SQL_VERBS = { SELECT = true, INSERT = true, UPDATE = true, DELETE = true }
 local UNKNOWN = { timeout = true, commit_unknown = true, internal = true }
 
@@ -83,6 +84,14 @@ local function send(cluster, request, seconds)
   if err.code == "too_many_changes" and not request.dry_run then
     err.message = err.message
       .. ". Run it again for a new preview, or allow more with --max-rows or --max-keys"
+      .. (request.fingerprint and ", and --skip-compare" or "")
+  elseif err.code == "data_changed" then
+    err.message = err.message
+      .. ". Run it again for a new preview. If the data keeps changing, add --skip-compare"
+  elseif err.code == "unfinished_run" then
+    local advice = ". Continue it with --resume %s, or end it with "
+      .. "`moonclave exec -e return --resume %s`"
+    err.message = err.message .. advice:format(err.run, err.run)
   elseif
     err.message:find "^exec:1: " and SQL_VERBS[request.code:match("^%s*(%a*)"):upper()]
   then
@@ -95,32 +104,102 @@ local function send(cluster, request, seconds)
     )
   elseif UNKNOWN[err.code] then
     err.message = err.message:gsub("%$exec", "the transaction")
-      .. ". Look at the data before you run the transaction again"
+      .. (request.run and "" or ". Look at the data before you run the transaction again")
   end
   return nil, errors.of(err)
 end
 
 local function must(report, err) return report or error(err, 0) end
 
--- Adds how to go on to the error of the batch that has got `cursor`.
-local function advise_on_batches(err, cursor)
-  local flag = ("--cursor '%s'"):format(printer.json(cursor):gsub("'", "\\u0027"))
-  local advice = "The earlier batches stay applied: continue with " .. flag
-  if err.code == "data_replaced" then
-    advice = "The earlier batches may be undone: look at the data before you start again"
-  elseif UNKNOWN[err.code] then
-    advice = "The earlier batches stay applied. Only if this one was not, continue with "
-      .. flag
+-- ---- level 3, which compares only numbers, and keeps no progress ----
+
+local function keeps_progress(cluster)
+  local status, node = cluster:current_status()
+  if status.level < LEVEL_EXPLICIT and not node then cluster.fail_unconfirmed() end
+  return status.level >= LEVEL_EXPLICIT
+end
+
+-- Raises an error if the code names a SELECT, whose result would be its own arguments.
+local function reject_selects(cluster, code)
+  for name in pairs((cluster:rpc "app".sql or {}).queries or {}) do
+    if code:find("%f[%w_]query%W+" .. name:gsub("%p", "%%%0") .. "%f[^%w_]") then
+      local text = "the query `%s` is a SELECT, which a transaction cannot run: "
+        .. "read the rows with ctx.sql.get or ctx.sql.range"
+      fail("no_such_command", text, name)
+    end
   end
-  err.message, err.cursor = err.message .. ". " .. advice, cursor
+end
+
+local function warn_of_level(cluster, options)
+  local warning = "warning   until `moonclave upgrade finalize`, "
+  if not options.skip_compare then
+    cluster:print(warning .. "only the number of changes is compared with this preview")
+  end
+  if options.batches then
+    cluster:print(
+      warning .. "an interruption may leave one more batch applied than was printed"
+    )
+  end
+end
+
+local function advice_on_cursor(err, cursor)
+  local flag = ("--cursor '%s'"):format(printer.json(cursor):gsub("'", "\\u0027"))
+  return UNKNOWN[err.code]
+      and "The earlier batches stay applied. Only if this one was not, continue with " .. flag
+    or "The earlier batches stay applied: continue with " .. flag
+end
+
+-- ---- batches ----
+
+-- Adds how to go on to the error of a batch.
+local function advise_on_batches(err, request)
+  local advice
+  if err.code == "data_replaced" and request.cursor ~= nil then
+    advice = "The earlier batches may be undone: look at the data before you start again"
+  elseif not request.run then
+    advice = request.cursor ~= nil and advice_on_cursor(err, request.cursor)
+  elseif request.batch > 1 or UNKNOWN[err.code] then
+    advice = "The earlier batches stay applied: continue with --resume " .. request.run
+    err.run = request.run
+  end
+  if advice then
+    err.message, err.cursor = err.message .. ". " .. advice, request.cursor
+  end
+end
+
+-- Makes `request` the next batch of the run `id`. Returns false if that run has finished.
+local function resume(cluster, request, id, seconds)
+  local report = must(send(cluster, { code = "", dry_run = true, run = id }, seconds))
+  local progress = report.progress
+  if not progress then
+    local text = "the cluster has no batch of run %d. If that run has printed none, start it "
+      .. "again without --resume. Otherwise check the number, and look at the data"
+    fail("not_found", text, id)
+  end
+  if not progress.cursor then return false end
+  local cursor = printer.json(progress.cursor)
+  request.run, request.batch, request.cursor = id, progress.batches + 1, json.decode(cursor)
+  cluster:print(("resumes   run %d with batch %d, cursor %s"):format(id, request.batch, cursor))
+  if progress.epoch ~= report.epoch then
+    cluster:print "warning   a restore or an import has come after its last batch"
+  end
+  return true
+end
+
+local function no_batches()
+  return { applied = true, batches = 0, total_rows = 0, total_keys = 0 }
 end
 
 local function run_batches(cluster, request, seconds)
-  local sum = { applied = true, batches = 0, total_rows = 0, total_keys = 0 }
+  local sum = no_batches()
+  -- The progress is shown with --json too, because an interrupted run needs it.
+  if request.run then
+    io.stderr:write(("if this is interrupted, continue with --resume %d\n"):format(request.run))
+  end
   repeat
     local cursor = request.cursor ~= nil and printer.json(request.cursor) or nil
     local report, err = send(cluster, request, seconds)
-    if err and cursor then advise_on_batches(err, request.cursor) end
+    if err then advise_on_batches(err, request) end
     must(report, err)
     sum.batches, sum.index = sum.batches + 1, report.index
     sum.total_rows = sum.total_rows + report.total_rows
@@ -129,23 +208,35 @@ local function run_batches(cluster, request, seconds)
     -- The next batch gets exactly what --cursor would give it.
     request.cursor, report.result = reached and json.decode(reached), nil
     local lines = lines_of_code(report)
-    add(
-      lines,
-      "batch " .. sum.batches,
-      totals_text(report) .. (reached and ", cursor " .. reached or "")
-    )
-    -- This is shown with --json too, because an interrupted run continues from the last cursor.
+    local number = request.batch or sum.batches
+    request.batch, request.fingerprint = request.batch and number + 1, nil
+    -- After an interruption, a printed cursor may be one batch behind. Only level 3 needs it.
+    local position = reached and not request.run and ", cursor " .. reached or ""
+    add(lines, "batch " .. number, totals_text(report) .. position)
     io.stderr:write(table.concat(lines, "\n"), "\n")
     if reached and reached == cursor then
       fail(
         "bad_request",
         "batch %d has returned its own cursor, so it would repeat for ever: "
           .. "return the last key, or nil at the end",
-        sum.batches
+        number
       )
     end
   until not reached
   return sum, "applied: " .. totals_text(sum)
+end
+
+-- Returns the preview. A cursor at which an unfinished run of this code has stopped resumes it.
+local function make_preview(cluster, request, seconds)
+  local preview, err = send(cluster, request, seconds)
+  local continues = err
+    and err.code == "unfinished_run"
+    and request.cursor ~= nil
+    and printer.json(err.cursor) == printer.json(request.cursor)
+  if continues and resume(cluster, request, err.run, seconds) then
+    preview, err = send(cluster, request, seconds)
+  end
+  return must(preview, err)
 end
 
 ---Previews a transaction, and applies it if the user agrees. Returns the result of POST /v1/exec,
@@ -153,21 +244,37 @@ end
 ---@param cluster table  as in cluster.lua. Each request gets the time that it has left now
 ---@param code string
 ---@param options { dry_run: boolean?, reason: string?, max_rows: integer?, max_keys: integer?,
----  batches: boolean?, cursor: any }
+---  batches: boolean?, cursor: any, resume: integer?, skip_compare: boolean? }
 function M.run(cluster, code, options)
   local seconds = cluster:left()
   local request = { code = code, dry_run = true, cursor = options.cursor }
   request.max_rows, request.max_keys = options.max_rows, options.max_keys
-  local preview = must(send(cluster, request, seconds))
+  local has_batches = options.batches or options.resume
+  if options.resume and options.cursor ~= nil then
+    fail("usage", "--resume takes the cursor from the cluster: leave out --cursor")
+  end
+  if has_batches and keeps_progress(cluster) then
+    request.batch = 1
+  elseif options.resume then
+    fail("bad_request", "--resume needs level 4: run `moonclave upgrade finalize`")
+  end
+  if options.resume and not resume(cluster, request, options.resume, seconds) then
+    return no_batches(), ("run %d has already finished"):format(options.resume)
+  end
+  local preview = make_preview(cluster, request, seconds)
+  if not preview.fingerprint then reject_selects(cluster, code) end
   if options.dry_run then return preview, preview_text(preview) end
   cluster:print(preview_text(preview))
+  if not preview.fingerprint then warn_of_level(cluster, options) end
+  request.run = preview.run
+  if not options.skip_compare then request.fingerprint = preview.fingerprint end
   request.dry_run, request.reason, request.epoch = nil, options.reason, preview.epoch
   request.max_rows = options.max_rows or preview.total_rows
   request.max_keys = options.max_keys or preview.total_keys
   local limits = totals_text { total_rows = request.max_rows, total_keys = request.max_keys }
-  local subject = options.batches and "this and each further batch" or "the transaction"
+  local subject = has_batches and "this and each further batch" or "the transaction"
   cluster:confirm(("%s may change up to %s"):format(subject, limits))
-  if options.batches then return run_batches(cluster, request, seconds) end
+  if has_batches then return run_batches(cluster, request, seconds) end
   local report = must(send(cluster, request, seconds))
   local lines = lines_of_code(report)
   if table.concat(lines) == table.concat(lines_of_code(preview)) then lines = {} end

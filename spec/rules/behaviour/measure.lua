@@ -151,6 +151,11 @@ function kinds.exec(level, code)
   )
 end
 
+function kinds.checked(level, fields)
+  local request = assert(load("return { " .. fields .. " }"))()
+  return outcome(level, app_with "", fsm.body("$exec", request, nil, "admin."))
+end
+
 function kinds.require(level, code)
   local app = bundle("require 'm' return { commands = {} }", code)
   return lowest_limit(

@@ -10,6 +10,7 @@ local streams = require "support.streams"
 local FSM = [[
 local fsm = { commands = {}, queries = {} }
 fsm.sql = { tables = { orders = { key = { "id" }, columns = { id = "integer", ref = "string" } } } }
+fsm.sql.queries = { refs = "SELECT ref FROM orders" }
 function fsm.init(_, ctx)
   for id = 1, 3 do ctx.sql.put("orders", { id = id, ref = "A" }) end
   return { n = 0 }
@@ -46,7 +47,9 @@ local function apply(code, ...)
 end
 local function all() return json.decode(c:http("n1", "GET", "/v1/query/all").body) end
 
-local function start(nodes) c = cluster.started { nodes = nodes, app = path "app" } end
+local function start(nodes, ...)
+  c = cluster.started { nodes = nodes, app = path "app", flags = { ... } }
+end
 
 before_each(function()
   folder = shell.folder()
@@ -107,6 +110,65 @@ describe("moonclave exec", function()
     assert.equal("0AAAC", all())
   end)
 
+  cluster.it("overwrites a value that has changed only with --skip-compare #extra", function()
+    start(1)
+    local function answer_after_change(...)
+      local words = { cluster.program, "exec", "-e", "state.n = 100", address(), ... }
+      local screen <close> = screens.open(words, { columns = 250 })
+      screen:expect "%-> 100.*y/N"
+      apply "command.add { n = 500 }"
+      screen:type "y\n"
+      return { screen:ended(), all() }
+    end
+    assert.same({ 1, "500AAA" }, answer_after_change())
+    assert.same({ 1, "1000AAA" }, answer_after_change "--batches")
+    assert.same({ 0, "100AAA" }, answer_after_change "--skip-compare")
+  end)
+
+  cluster.it("resumes killed batches without repeating or skipping one #extra", function()
+    start(1)
+    local code = [[assert(state.n == (cursor or 0), "repeated or skipped")
+      state.n = state.n + 1
+      return not state.ends and state.n]]
+    local words = { "exec", address(), "-e", code, "--batches", "--yes" }
+    local batches = cluster.process(cluster.program, words, { log = path "log" })
+    do
+      local _ <close> = setmetatable(
+        {},
+        { __close = function() cluster.signal(batches, "sigkill") end }
+      )
+      cluster.eventually("a batch is applied", function() return all() ~= "0AAA" end)
+    end
+    cluster.wait(batches)
+    local run = assert(shell.read(path "log"):match "%-%-resume (%d+)")
+    must("snapshot", address())
+    c:kill "n1"
+    c:start()
+    apply "state.ends = true"
+    has(expect.exit(1, exec(code, "--batches", "--yes")), "--resume " .. run)
+    has(expect.exit(1, exec(code, "--batches", "--yes", "--cursor=0")), "--resume " .. run)
+    must("backup", path "backup", address())
+    assert.equal(1, apply(code, "--resume", run).batches)
+    local again = ("exec(%q, { resume = %s })"):format(code, run)
+    has(must("repl", c:address "n1", "-e", again), "has already finished")
+    must("restore", path "backup", address(), "--yes")
+    has(expect.exit(0, exec(code, "--resume", run, "--yes")), "a restore or", "applied: 0 rows")
+    has(expect.exit(1, exec(code, "--resume=999999")), "no batch of run 999999")
+  end)
+
+  cluster.it("says what level 3 cannot do, and rejects a SELECT there #extra", function()
+    start(1, "--initial-level=3")
+    has(expect.exit(0, exec(REPAIR, "--yes")), "only the number of changes is compared")
+    has(
+      expect.exit(1, exec("assert(not cursor) return 2", "--batches", "--yes")),
+      "one more batch",
+      "--cursor '2'"
+    )
+    has(select(2, exec("return", "--resume=1")), "needs level 4")
+    has(select(2, exec("state.n = #query.refs {}", "--yes")), "`refs` is a SELECT")
+    assert.equal("2BAA", all())
+  end)
+
   cluster.it("ignores an answer that was typed before the preview", function()
     start(1)
     shell.write(path "repair.lua", REPAIR)
@@ -129,7 +191,7 @@ describe("moonclave exec", function()
     assert.same({ 1, "0AAA" }, { screen:ended(), all() })
   end)
 
-  cluster.it("continues after a failed batch at the cursor that it has printed", function()
+  cluster.it("continues after a failed batch at the cursor of that batch", function()
     start(1)
     local code = [[local row = ctx.sql.get("orders", { id = (cursor or 0) + 1 })
       if not row then return end
@@ -140,7 +202,7 @@ describe("moonclave exec", function()
       expect.exit(1, exec(code, "--batches", "--yes")),
       "exec:4: ",
       "too early",
-      "--cursor '2'"
+      "stay applied: continue with --resume"
     )
     assert.equal("0AxAxA", all())
     apply "state.n = 1"
@@ -258,7 +320,7 @@ describe("the entry of a one-off transaction", function()
       session,
       'exec:1 in main chunk: local ref = "B"\ndebug> cursor + 1\n42\n',
       '\nref = "B"\ndebug> s\n',
-      "* 0  fsm.lua:8 in fsm.commands.add\n  1  exec:2 in main chunk\ndebug>",
+      "* 0  fsm.lua:9 in fsm.commands.add\n  1  exec:2 in main chunk\ndebug>",
       "-- breakpoint 1\nexec:3 in main chunk: ctx.sql.update",
       "debug> state.n\n2\n"
     )

@@ -13,7 +13,8 @@ fsm.sql = { tables = {
     indexes = { by_ref = { "ref", unique = true } } },
   lines = { key = { "id" }, columns = { id = "integer",
     owner = { type = "integer", references = "orders", on_delete = "cascade" } } },
-} }
+  notes = { key = { "text" }, columns = { text = "string" } },
+}, queries = { refs = "SELECT ref FROM orders" } }
 function fsm.init() return { n = 0, list = { "a", "b" }, users = { ann = { age = 1, tags = { "x" } } } } end
 fsm.arguments.add = { n = "integer" }
 function fsm.commands.add(state, args) state.n = state.n + args.n return state.n end
@@ -165,6 +166,114 @@ describe("a one-off transaction", function()
     assert(c:exec("", { epoch = epoch }))
   end)
 
+  describe("with the fingerprint of its preview #extra", function()
+    local function apply_after(code, meanwhile)
+      local fingerprint = preview(code).fingerprint
+      assert(c:exec(meanwhile))
+      c:run(0.05)
+      return c:exec(code, { fingerprint = fingerprint })
+    end
+    local RENAME = "ctx.sql.update('orders', { id = 1 }, { ref = 'new' })"
+    local ADD = "ctx.sql.put('orders', { id = 40, ref = 'other' })"
+
+    -- Without a second piece of code, state.n changes from 0 to 1.
+    for what, case in pairs {
+      ["a key has another old value"] = { "state.n = 100" },
+      ["a row has another old value"] = { "ctx.sql.delete('orders', { id = 1 })", RENAME },
+      ["another row matches"] = { "ctx.sql.delete('orders', { id = 1 + state.n })" },
+      ["a row no longer matches"] = { "if state.n == 0 then " .. RENAME .. " end" },
+      ["a new row exists by now"] = { "ctx.sql.put('orders', { id = 40, ref = 'B' })", ADD },
+      ["a new key exists by now"] = { "state.m = 1", "state.m = false" },
+      ["it would remove a key instead of changing it"] = {
+        "state.list[2] = ({ [0] = 1 })[state.n]",
+      },
+      ["another table gets a new key"] = { "(state.n == 0 and state or state.users).m = 1" },
+      ["a replaced table loses another key"] = {
+        "local u = copy(state.users) u.ann[state.n == 0 and 'age' or 'tags'] = nil state.users = u",
+      },
+    } do
+      for _, prefix in ipairs { "", "local _ = ctx.time;" } do
+        it(
+          "is rejected if " .. what .. (prefix == "" and "" or ", and it reads the time"),
+          function()
+            local _, err = apply_after(prefix .. case[1], case[2] or "state.n = 1")
+            assert.equal("data_changed", err and err.code)
+          end
+        )
+      end
+    end
+
+    it("is rejected if a new key or value differs because of what it has read", function()
+      for _, code in ipairs {
+        "state.m = state.n",
+        "state.users['u' .. state.n] = true",
+        "ctx.sql.insert('notes', { text = 'n' .. state.n })",
+      } do
+        local _, err = apply_after(code, "state.n = state.n + 1")
+        assert.equal("data_changed", err and err.code, code)
+      end
+      assert.is_nil(c:query("all")[1].m)
+    end)
+
+    it("is applied although ids, times, random numbers and other data differ", function()
+      local timer = c:exec("return ctx.every(10, 'add', { n = 1 })").result
+      for _, code in ipairs {
+        "state.users[ctx.new_id()] = {}",
+        "state.users.ann.age = ctx.time",
+        "state.users.ann.age = ctx.index",
+        "for i = 1, 9 do state.users[math.random(1 << 40)] = i end",
+        "state.users.ann.age = ctx.time state.users = nil",
+        "state.timer = ctx.after(9000, 'add', { n = 1 })",
+        "expire(state, 'list', ctx.time + 9000)",
+        "state.list[3], state.none = 'c', null",
+        "ctx.sql.insert('notes', { text = 'a' })",
+        "ctx.sql.put('orders', { id = 100 + ctx.new_id(), ref = 'B' })",
+        "command.jobs.push { body = 1 }",
+        ("ctx.cancel(%d)"):format(timer),
+      } do
+        local _, err = apply_after(code, "state.n = ctx.new_id()")
+        assert.is_nil(err, code)
+      end
+    end)
+  end)
+
+  describe("in a run of batches #extra", function()
+    local CODE = "state.n = state.n + 1 return state.n < 3 and { n = state.n }"
+    local function progress(run)
+      return assert(c:exec("", { run = run, dry_run = true })).progress
+    end
+    local function error_of(...) return select(2, c:exec(...)).code end
+
+    it("is applied only if it is the next batch, also after a deploy", function()
+      local run = assert(c:exec(CODE, { batch = 1 })).run
+      assert(c:deploy { ["fsm.lua"] = APP .. "-- changed" })
+      assert.equal("unfinished_run", error_of(CODE, { batch = 1 }))
+      assert.equal("wrong_batch", error_of(CODE, { run = run, batch = 1 }))
+      assert.equal("wrong_batch", error_of(CODE, { run = run, batch = 3 }))
+      assert.equal("command_failed", error_of("error 'x'", { run = run, batch = 2 }))
+      assert.same({ batches = 1, cursor = { n = 1 }, epoch = 0 }, progress(run))
+      assert(c:exec(CODE, { run = run, batch = 2 }))
+      assert(c:exec(CODE, { run = run, batch = 3 }))
+      assert.same({ batches = 3, epoch = 0 }, progress(run))
+      assert.equal("wrong_batch", error_of(CODE, { run = run, batch = 4 }))
+      assert(c:exec(CODE, { batch = 1 }))
+    end)
+
+    it("forgets finished runs before unfinished ones", function()
+      local open = assert(c:exec(CODE, { batch = 1 })).run
+      local finished = assert(c:exec("", { batch = 1 })).run
+      for _ = 1, 31 do
+        assert(c:exec("", { batch = 1 }))
+      end
+      assert.same({ 1 }, { progress(open).batches, progress(finished) })
+    end)
+  end)
+
+  it("rejects a query that is a SELECT #extra", function()
+    local _, err = c:exec "if #query.refs {} == 0 then state.users = nil end"
+    assert.matches("^exec:1: the query `refs` is a SELECT", err.message)
+  end)
+
   it("returns its output with an error", function()
     for _, code in ipairs { "error 'x'", "command.refuse()", "while true do end", "state.n = 1" } do
       local _, err = c:exec("print('n is', state.n) " .. code, { max_keys = 0 })
@@ -276,6 +385,15 @@ describe("the entry of a one-off transaction", function()
       local _, _, bytes = machine:apply_bytes({ index = 1 + i }, body_of { code = code })
       assert.not_matches(":%d", (bytes:gsub("exec:1", "")))
     end
+  end)
+
+  it("stores the progress of a batch on a low disk, but no other data #extra", function()
+    local machine = support.machine(support.app "")
+    local function apply(index, code)
+      local entry = { index = index, no_growth = true }
+      return (machine:apply_bytes(entry, body_of { code = code, batch = 1 }))
+    end
+    assert.same({ "ok", "state_full" }, { apply(2, "return 1"), apply(3, "state.more = 1") })
   end)
 
   it("is not applied if the server takes it for a dry run, and records no event", function()

@@ -26,6 +26,7 @@ static int push_integer(lua_State *L, uint64_t value)
 static int push_of_entry(lua_State *L, uint64_t value)
 {
     if (state_reading) state_read_anything(); /* The value changes with each entry. */
+    fsm_of(L)->has_used_entry = true;
     return push_integer(L, value);
 }
 

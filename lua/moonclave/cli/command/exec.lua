@@ -25,10 +25,11 @@ fails, nothing changes. The FILE `-` is the standard input.
   moonclave exec repair.lua --reason "ticket 4711"
 
 The command first shows what the code would change, and asks for confirmation. If the real run would
-change more rows or keys than that, it is rejected. The command needs the role `admin`.
+change other rows, keys or values, it is rejected. The command needs the role `admin`.
 
 With --batches, the code runs again and again until it returns nil. Each run is a transaction of its
-own, and gets the result of the previous one as `cursor`. Only the first is previewed.
+own, and gets the result of the previous one as `cursor`. Only the first is previewed. After an
+interruption or an error, --resume continues with the first batch that was not applied.
 ]],
   topic = "repair-data",
   connects = true,
@@ -51,8 +52,10 @@ own, and gets the result of the previous one as `cursor`. Only the first is prev
       min = 0,
       max = 1000000000,
     },
+    { "skip-compare", "apply it even if the data has changed since the preview" },
     { "batches", "repeat the code until it returns nil" },
     { "cursor", "the `cursor` of the first run", value = "JSON" },
+    { "resume", "continue the batches of this run", value = "RUN", min = 1, max = 1 << 53 },
     { "yes", "do not ask for confirmation" },
   },
   check = function(options)

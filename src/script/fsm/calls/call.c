@@ -40,6 +40,7 @@ struct random *fsm_generator(lua_State *L)
         sandbox_raise(L, "math.random would differ in each replay: use flow:random");
     /* Each entry has a different seed, so a live query depends on all of them. */
     if (state_reading) state_read_anything();
+    fsm_of(L)->has_used_entry = true;
     return &fsm_of(L)->random;
 }
 

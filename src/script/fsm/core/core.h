@@ -61,6 +61,8 @@ struct fsm {
     /* The entry that is being applied, or was applied last. */
     struct machine_entry entry;
     struct random random;
+    /* Set when a script gets a value that differs in each entry, such as the time (exec.c). */
+    bool has_used_entry;
     /* The SQL tables of the previous version during a deploy, and otherwise null. */
     const struct buffer *old_tables;
 

@@ -16,7 +16,8 @@ enum system_root_part {
     PART_FAILURES,
     PART_DORMANT,
     PART_FILLS,
-    PART_IMPORTS
+    PART_IMPORTS,
+    PART_RUNS
 };
 void system_root_prepare(struct fsm *fsm); /* Makes the system root, if there is none. */
 /* Works like system_root_prepare, and also adds the missing parts up to `last`. */

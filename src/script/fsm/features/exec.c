@@ -1,7 +1,8 @@
 /*
  * One-off transactions: a command whose argument is the Lua code to run. The code has the sandbox,
  * the limits and the transaction of any command. lua/moonclave/sandbox/exec.lua prepares it, and
- * describes its effects, for which this file finds the old and the new values.
+ * describes its effects, for which this file finds the old and the new values. exec_checks.lua
+ * compares those with the preview, and keeps the progress of batches.
  *
  * A dry run is a log entry too, whose transaction is rolled back. So a preview and the real run
  * count in the same way, and neither needs a copy of the state.
@@ -11,10 +12,12 @@
  */
 #include "script/fsm/features/tools.h"
 
+#include "base/hash.h"
 #include "base/level.h"
 #include "protocol/request.h"
 #include "script/fsm/calls/calls.h"
 #include "script/fsm/core/app.h"
+#include "script/fsm/core/system_root.h"
 #include "script/fsm/core/transaction.h"
 #include "script/fsm/handles/handles.h"
 #include "script/fsm/sql/rows.h"
@@ -25,6 +28,9 @@
 #define SAVED_BYTES_MAX  (64u << 20) /* of the old values, and of the path of each write */
 #define OUTPUT_BYTES_MAX (16u << 10)
 #define REPORT_STEPS     50000000 /* for comparing the old and the new values */
+
+#define RUNS_DEPTH             2 /* in the system root */
+#define RUNS_OVERDRAFT_PERCENT 100
 
 #define PAGE_ROWS  256
 #define ARRAY_MARK "\xc3"  /* true in msgpack, which no key can be */
@@ -39,7 +45,9 @@ struct exec {
      * array followed by ARRAY_MARK is saved too, because the write may make it an object. */
     struct state_table *saved;
     size_t saved_bytes;
-    bool is_reporting;
+    uint64_t before; /* as for fsm_is_full */
+    int64_t last_id; /* before the code has run */
+    bool is_reporting, is_repeatable;
     struct buffer path, value, changes, low, high, output;
 };
 
@@ -255,6 +263,77 @@ static int each_written_row(lua_State *L)
     return 0;
 }
 
+/* ---- for exec_checks.lua ---- */
+
+/* (name) -> whether fsm.sql has a query of that name */
+static int is_select(lua_State *L)
+{
+    const struct slice wanted = sandbox_check_text(L, 1);
+    struct mp_reader selects = mp_get_pairs(fsm_sql(fsm_of(L)), "queries");
+    struct slice name;
+    bool is_found = false;
+    while (!is_found && mp_read_string(&selects, &name) && mp_skip(&selects, NULL))
+        is_found = slice_equal(name, wanted);
+    lua_pushboolean(L, is_found);
+    return 1;
+}
+
+/* (value ...) -> an integer */
+static int hash_values(lua_State *L)
+{
+    struct exec *exec = lua_touserdata(L, lua_upvalueindex(1));
+    buffer_clear(&exec->value);
+    for (int i = 1; i <= lua_gettop(L); i++) {
+        mp_write_boolean(&exec->value, lua_isnil(L, i)); /* Both nil and null encode as nil. */
+        fsm_encode_plain(L, i, &exec->value);
+    }
+    lua_pushinteger(L, (lua_Integer)hash_bytes(exec->value.data, exec->value.size));
+    return 1;
+}
+
+/* (): call it before the code runs. */
+static int begin_code(lua_State *L)
+{
+    struct exec *exec = lua_touserdata(L, lua_upvalueindex(1));
+    exec->last_id = system_root_integer(fsm_of(L), PART_LAST_ID);
+    fsm_of(L)->has_used_entry = false;
+    return 0;
+}
+
+/* () -> whether another entry would make the same changes to the same data. That is so if nothing
+ * between begin_code and begin_report has used the time, the index, an id or a random number. */
+static int is_repeatable(lua_State *L)
+{
+    const struct exec *exec = lua_touserdata(L, lua_upvalueindex(1));
+    lua_pushboolean(L, exec->is_repeatable);
+    return 1;
+}
+
+/* () -> a copy of the table that keep_runs has stored, or nothing. This costs no steps, so that the
+ * large cursor of one run cannot stop the others. */
+static int push_runs(lua_State *L)
+{
+    struct exec *exec = lua_touserdata(L, lua_upvalueindex(1));
+    struct state_table *runs = system_root_table(fsm_of(L), PART_RUNS);
+    if (!runs) return 0;
+    buffer_clear(&exec->value);
+    state_encode(runs, &exec->value);
+    if (!fsm_push_arguments(L, buffer_slice(&exec->value), true)) budget_end(L, BUDGET_STEPS);
+    return 1;
+}
+
+/* (table): stores it in the transaction. Batches may be the way to shrink a full state, so this
+ * may overdraw if the batch itself fits. */
+static int keep_runs(lua_State *L)
+{
+    const struct exec *exec = lua_touserdata(L, lua_upvalueindex(1));
+    struct fsm *fsm = fsm_of(L);
+    if (!fsm_is_full(fsm, exec->before)) fsm->overdraft_percent = RUNS_OVERDRAFT_PERCENT;
+    system_root_extend(fsm, PART_RUNS);
+    system_root_put(fsm, PART_RUNS, state_of_table(fsm_build(L, 1, RUNS_DEPTH)));
+    return 0;
+}
+
 /* ---- the command ---- */
 
 /* (is_query, name) -> the app's function of that name, or nothing */
@@ -309,6 +388,8 @@ static int begin_report(lua_State *L)
     buffer_clear(&exec->value);
     if (!lua_isnil(L, 1)) fsm_encode_plain(L, 1, &exec->value);
     exec->is_reporting = true;
+    exec->is_repeatable =
+        !fsm->has_used_entry && system_root_integer(fsm, PART_LAST_ID) == exec->last_id;
     fsm->budget.steps_left = REPORT_STEPS;
     fsm->budget.block_max = INT32_MAX;
     push_encoded(L, exec, buffer_slice(&exec->value));
@@ -316,7 +397,7 @@ static int begin_report(lua_State *L)
     return 2;
 }
 
-/* The file is loaded again for each call, so that it leaves nothing in the VM. */
+/* The files are loaded again for each call, so that they leave nothing in the VM. */
 static int run(lua_State *L)
 {
     static const luaL_Reg functions[] = {{"find", find_function},
@@ -329,9 +410,18 @@ static int run(lua_State *L)
                                          {"each_written_key", each_written_key},
                                          {"each_written_row", each_written_row},
                                          {NULL, NULL}};
+    static const luaL_Reg for_checks[] = {{"is_select", is_select},
+                                          {"hash", hash_values},
+                                          {"begin_code", begin_code},
+                                          {"is_repeatable", is_repeatable},
+                                          {"runs", push_runs},
+                                          {"keep_runs", keep_runs},
+                                          {NULL, NULL}};
     struct exec *exec = lua_touserdata(L, 1);
     struct fsm *fsm = fsm_of(L);
     fsm->caller = exec->call.caller;
+    const bool has_checks = fsm->settings.level >= LEVEL_EXPLICIT;
+    if (has_checks) fsm_push_library(L, "moonclave/sandbox/exec_checks.lua");
     fsm_push_library(L, "moonclave/sandbox/exec.lua");
     fsm_charge_unpacked(L, exec->call.arguments);
     if (!fsm_push_arguments(L, exec->call.arguments, false)) lua_pushnil(L);
@@ -340,9 +430,13 @@ static int run(lua_State *L)
     lua_newtable(L);
     lua_pushvalue(L, 1);
     luaL_setfuncs(L, functions, 1);
+    if (has_checks) {
+        lua_pushvalue(L, 1);
+        luaL_setfuncs(L, for_checks, 1);
+    }
     lua_pushboolean(L, exec->call.is_dry_run);
     state_before_writes(fsm->state, save_old_value, exec);
-    lua_call(L, 5, 1);
+    lua_call(L, 5 + has_checks, 1);
     state_before_writes(fsm->state, NULL, NULL);
     fsm_set_limits(fsm, &fsm->settings);
     fsm_encode_plain(L, lua_gettop(L), exec->call.reply);
@@ -400,7 +494,7 @@ enum error_code exec_call(const struct fsm_call *call, uint64_t before)
     struct fsm *fsm = call->fsm;
     if (fsm_in_foreground(fsm)) return ERROR_TIMEOUT;
     const size_t reply_start = call->reply->size;
-    struct exec exec = {.call = *call, .saved = state_build(true)};
+    struct exec exec = {.call = *call, .saved = state_build(true), .before = before};
     exec.call.run = run;
     /* This must agree with events_exec, even if the map has the key twice. */
     exec.call.is_dry_run = mp_is_true(call->arguments, "dry_run");
