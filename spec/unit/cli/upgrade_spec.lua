@@ -141,7 +141,8 @@ describe("the check of a cluster whose level this program does not run", functio
       health = { state = "healthy" },
     }
     local function ask(_, method) return responses[method] end
-    return check { address = "", rpc = ask, ask_leader = ask }
+    local function current(self) return responses.status, self end
+    return check { address = "", rpc = ask, ask_leader = ask, current_status = current }
   end
 
   it("says which step must come first", function()
@@ -169,12 +170,18 @@ describe("the check of a node that lags behind the leader", function()
   it("is refused if the node has another app or level", function()
     local function answering(hash, level)
       local status = { id = "n2", level = level, app = { index = 1, hash = hash } }
-      return function() return status end
+      return function(self) return status, self end
     end
     for _, leader in ipairs { answering("new", 1), answering("old", 2) } do
       local _, err =
-        pcall(check, { address = "", rpc = answering("old", 1), ask_leader = leader })
+        pcall(check, { address = "", rpc = answering("old", 1), current_status = leader })
       assert.matches("n2 does not have the leader's app and level", err.message)
     end
+  end)
+
+  it("is refused if no node can confirm the cluster's app", function()
+    local function stale() return { level = 0, level_max = 0, app = { index = 1 } } end
+    local _, err = pcall(check, { address = "", rpc = stale, current_status = stale })
+    assert.equal("unavailable", err.code)
   end)
 end)

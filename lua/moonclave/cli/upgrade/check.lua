@@ -83,8 +83,11 @@ return function(cluster)
   if status.app.index == 0 then
     fail("unavailable", "%s has no state yet: wait, or ask another node with --addr", status.id)
   end
-  local leader = cluster:ask_leader "status"
-  if status.app.hash ~= leader.app.hash or status.level ~= leader.level then
+  local current, is_confirmed = cluster:current_status()
+  if not is_confirmed then
+    fail("unavailable", "no node can confirm the cluster's app: see `moonclave health`")
+  end
+  if status.app.hash ~= current.app.hash or status.level ~= current.level then
     local text =
       "%s does not have the leader's app and level: wait, or ask another node with --addr"
     fail("unavailable", text, status.id)
@@ -98,7 +101,7 @@ return function(cluster)
     warnings = {},
     not_covered = {},
   }
-  check_members(report, leader, cluster:ask_leader "health")
+  check_members(report, cluster:ask_leader "status", cluster:ask_leader "health")
   if check_level(report, status) then
     local app, succeeded = replay(report, node, status)
     if app then
