@@ -14,16 +14,7 @@ end
 local ERROR = define("moonclave.error", { __tostring = error_text })
 local REJECTION = define("moonclave.rejection", { __tostring = error_text })
 
--- The errors with which the cluster refuses a request for the moment. After a timeout, the request
--- may have been applied, so it must not be repeated.
-local REFUSALS = {
-  disk_full = true,
-  not_leader = true,
-  overloaded = true,
-  shutting_down = true,
-  state_full = true,
-  unavailable = true,
-}
+local REFUSALS = require "moonclave.worker.refusals"
 local PAUSE_MS, PAUSE_MS_MAX = 100, 10000
 local LAST_TRY_MS = 200 -- before the action's timeout, so that its failure can name the refusal
 

@@ -6,7 +6,8 @@ local shell = require "support.shell"
 
 local FSM = [[
 local fsm = require "moonclave.app" { version = 1 }
-local flows = fsm.use("flows", require "moonclave.workflows", { selects = { "count" } })
+local flows = fsm.use("flows", require "moonclave.workflows",
+  { selects = { "count" }, actions = { ["select:count"] = { attempts = 1 } } })
 local ids = { key = { "id" }, columns = { id = "integer" } }
 local function is_welcome(_, _, ctx) return not ctx.sql.get("bans", { id = 2 }) end
 fsm.sql = { tables = { bans = ids, posts = ids }, queries = {

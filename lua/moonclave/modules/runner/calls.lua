@@ -17,7 +17,7 @@
 -- A call's `attempt` numbers all its attempts. Its `failures` counts only the attempts that were at
 -- fault, and the option `attempts` limits those. An attempt is not at fault if its worker releases
 -- it, or if its lease expires for a reason that lies in the cluster (M.end_lease). Nor is it at
--- fault if a custom worker answers with `refused`, as no shipped one does. `refusals` counts those
+-- fault if its worker answers with `refused`, as it does for a SELECT. `refusals` counts those
 -- attempts since the last failure.
 --
 -- `world` has the module's `state` and `ctx`, the `options` for options.of_action, and optionally

@@ -1,4 +1,5 @@
 -- Runs the function of an action, and turns its outcome into an answer for the command `work`.
+local REFUSALS = require "moonclave.worker.refusals"
 local values = require "moonclave.modules.runner.values"
 
 -- The client errors that a later attempt may not get. Services answer 409 while an earlier request
@@ -30,6 +31,14 @@ local function is_bug(err)
   return not kind or kind == "moonclave.error" and BUGS[err.code]
 end
 
+-- A SELECT has no effects to repeat, so a refusal does not count as one of its attempts. It can
+-- therefore wait for an import of any length.
+local function is_refused_select(call, err)
+  if not (call.refusals and call.action:find "^select:") then return false end
+  if kind_of(err) == "moonclave.error" then return REFUSALS[err.code] end
+  return kind_of(err) == "moonclave.rejection" and values.is_refusal(err)
+end
+
 local function retry_after_of(err)
   local ms = type(err) == "table" and tonumber(err.retry_after_ms)
   return ms and ms > 0 and math.ceil(math.min(ms, 1 << 48)) or nil
@@ -54,6 +63,7 @@ return function(action, call)
     if not is_final(err) then
       answer.failure, answer.retry_after_ms = values.cut(text_of(err)), retry_after_of(err)
       answer.bug = call.accepts_bug and is_bug(err) or nil
+      answer.refused = is_refused_select(call, err) or nil
       return answer, #answer.failure
     end
     field, result = "error", {}

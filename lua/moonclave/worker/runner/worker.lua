@@ -364,7 +364,9 @@ function M.task(name, actions)
     table.insert(worker.names, action)
     worker.held[action] = 0
     attempts.define(name .. "." .. action, function(call)
-      attempts.begin_action(attempts.now_ms() + call.timeout_ms)
+      if not action:find "^select:" then -- A refused SELECT waits between attempts (action.lua).
+        attempts.begin_action(attempts.now_ms() + call.timeout_ms)
+      end
       local answer, bytes = run_action(body, call)
       return { answer = answer, bytes = bytes }
     end)

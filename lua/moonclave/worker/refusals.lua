@@ -1,0 +1,10 @@
+-- The errors with which the cluster refuses a request for the moment. After a timeout, the request
+-- may have been applied, so it must not be repeated.
+return {
+  disk_full = true,
+  not_leader = true,
+  overloaded = true,
+  shutting_down = true,
+  state_full = true,
+  unavailable = true,
+}
