@@ -34,6 +34,11 @@ local function resolve(action, kind)
   return { "$failures." .. action, { kind = kind, all = true }, gives = gives, repeats = true }
 end
 
+-- A batch of a run of `moonclave exec --batches` that never finishes.
+local function batch(number, rejects)
+  return { "$exec", { code = "return 1", run = 1, batch = number }, rejects = rejects }
+end
+
 local REPAIR = [[
 print(command.add { amount = 0 })
 state.counter = state.counter + cursor
@@ -67,16 +72,20 @@ return {
     WIDER,
     { "widen", { codes = 2 } },
     { run = { "rollback", "--yes" } },
+    { run = { "dormant", "--drop", "codes.upper", "--yes" } },
     { run = { "dormant", "--drop", "--yes" } },
     -- These steps leave dormant data of each kind, a previous app and a retired index. The table is
     -- so large that the leader gives verdicts: by_code fails, and by_n becomes ready.
     WIDER,
-    { "widen", { codes = 1001 } },
+    { "widen", { codes = 1002, wakes = true } },
     { "put_code", { id = 0, code = "C1", n = 0 } },
     { deploy = { "--keep-data", "--yes" } },
     { indexes = "failed", gives = 1 },
     { indexes = "building", gives = 0 },
     { indexes = "validating", gives = 0 },
+    { query = "outdated", gives = {} },
+    { "delete_code", { id = 1002 } },
+    batch(1),
 
     ONCE,
     { "rows", { id = 10, text = "second" } },
@@ -102,6 +111,11 @@ return {
     { "answer", { failure = "down" } },
     start("Postponed", "manual"),
     { "answer", { failure = "busy", refused = true, retry_after_ms = DAY_MS } },
+    start("Outage", "once"),
+    { "answer", { failure = "down" } },
+    start("Faulty", "once"),
+    { "answer", { failure = "a bug", bug = true } },
+    start("Orphan", "tag", { id = 6, note = 30, name = "Too early" }),
     start("Waiting", "manual"),
     start("Cancelled", "order"),
     { "flows.signal", { id = "Cancelled", name = "Unread", value = 1 } },
@@ -129,6 +143,8 @@ return {
     { "$exec", { code = REPAIR, cursor = 5, dry_run = true } },
     { "$exec", { code = REPAIR, cursor = 5, max_rows = 0 }, rejects = "too_many_changes" },
     { "$exec", { code = REPAIR, cursor = 5, max_rows = 1, max_keys = 1, reason = "kept" } },
+    { "$exec", { code = REPAIR, cursor = 5, fingerprint = "other" }, rejects = "data_changed" },
+    batch(1, "wrong_batch"),
     { redis = { "INCRBY", 1 }, gives = 16 },
     { "compute", { text = "Soon gone", ms = 1 } },
     { "timers", { name = "Early timer", ms = 1 } },
@@ -139,6 +155,12 @@ return {
     { "renew", { name = "Agent" } },
     { "imported", rejects = "importing" },
     { "put_code", { id = 2, code = "changed", n = 2 } },
+    { "put_note", { id = 3, text = "later", multiple = 7 }, rejects = "command_failed" },
+    { "put_note", { id = 3, text = "later" } }, -- Its size is still that of its first text.
+    { "delete_code", { id = 1001 } },
+    { "schedule", { command = "decline" } },
+    { "schedule", { command = "reject" } },
+    resolve("dismiss", "timer:reject"),
     { "schedule", { command = "fail" } },
     resolve("retry", "timer:fail"),
     resolve("dismiss", "timer:fail"),
@@ -188,6 +210,13 @@ return {
     { "flows.signal", { id = "Signalled", name = "Go", value = 21 } },
     { "flows.cancel", { id = "Cancelled" } },
     ONCE,
+    batch(2),
+    { "$failures.dismiss", { kind = "flows", id = "Outage" } },
+    { "$failures.retry", { kind = "flows", all = true } },
+    { "answer", { result = 9 }, repeats = true },
+    finished("Faulty", 9),
+    finished("Orphan", 30),
+    { query = "outdated", gives = {} },
     finished("Agent", "revoked"),
     finished("Waiting", 8),
     finished("Signalled", 42),
@@ -211,7 +240,8 @@ return {
     finished "Unlocked step",
     { indexes = "failed", gives = 0 },
     WIDER,
-    { query = "widened", gives = { "Own", "Kept", 1 } },
-    finished "Dormant timer",
+    { query = "widened", gives = { "Own", "C2", "Kept", 1 } },
+    resolve("retry", "timer:wake"),
+    finished "Stranded timer",
   },
 }

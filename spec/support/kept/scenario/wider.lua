@@ -1,5 +1,6 @@
--- The app with a further table, column, module and timer, which become dormant when the folder
--- `app` is deployed again. That deploy also retires this version of by_code, and adds by_n.
+-- The app with a further table, column and module, which become dormant when the folder `app` is
+-- deployed again. That deploy also retires this version of by_code, adds by_n, computes `multiple`
+-- again, and leaves a timer without its command.
 local fsm = require "base"
 
 local DAY_MS = 86400000
@@ -7,7 +8,14 @@ local DAY_MS = 86400000
 local spare = fsm.use("spare", require "moonclave.queue")
 
 local tables = fsm.sql.tables
-tables.labels = { columns = { name = "string" }, key = { "name" } }
+tables.labels = {
+  columns = {
+    name = "string",
+    code = { type = "integer?", references = "codes", on_delete = "cascade" },
+  },
+  key = { "name" },
+}
+function tables.notes.columns.multiple.computed(row) return 3 * #row.text end
 tables.codes.indexes = { by_code = { "code", unique = true } }
 tables.codes.columns.upper = {
   type = "string?",
@@ -22,16 +30,18 @@ function fsm.commands.widen(_, args, ctx)
   -- The fill could not compute this value again.
   ctx.sql.update("codes", { id = 1 }, { upper = "Own" })
   ctx.sql.insert("labels", { name = "Kept" })
+  ctx.sql.insert("labels", { name = "Deleted with its code", code = args.codes })
   assert(spare.push { body = "Job" })
-  ctx.after(DAY_MS, "wake")
+  if args.wakes then ctx.after(DAY_MS, "wake") end
 end
 
-function fsm.commands.wake(state) state.finished["Dormant timer"] = true end
+function fsm.commands.wake(state) state.finished["Stranded timer"] = true end
 
 function fsm.queries.widened(_, _, ctx)
   return {
     ctx.sql.get("codes", { id = 1 }).upper,
-    ctx.sql.get("labels", { name = "Kept" }).name,
+    ctx.sql.get("codes", { id = 2 }).upper,
+    ctx.sql.range("labels", "all")().name,
     spare.counts().ready,
   }
 end

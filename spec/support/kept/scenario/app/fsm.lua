@@ -32,6 +32,7 @@ fsm.sql = {
         share = "number?",
         raw = "bytes?",
         draft = { type = "integer?", references = "notes", on_delete = "set_null" },
+        multiple = { type = "integer?", computed = function(row) return 2 * #row.text end },
         -- The note 2 stops the fill, so the kept data has a cursor and a failure.
         size = {
           type = "integer?",
@@ -80,11 +81,14 @@ fsm.sql = {
     },
     found = "SELECT id FROM notes_search(prefixes('SÉC'))",
     sizes = "SELECT id, size FROM notes WHERE id <= 10 AND size NOT NULL ORDER BY id",
+    outdated = "SELECT id FROM notes WHERE multiple IS NOT 2 * length(text)",
     visits = "SELECT page FROM visits",
   },
 }
 
 fsm.arguments.tags = { note = "integer" }
+
+fsm.expected_errors = { "too_late" }
 
 fsm.redis = { INCRBY = { "command", arity = 2 } }
 
@@ -102,6 +106,8 @@ function fsm.queries.finished(state, args) return state.finished[args.name] end
 function commands.finish(state, args) state.finished[args.name] = true end
 
 function commands.reject() error { code = "rejected", message = "rejected on purpose" } end
+
+function commands.decline() error { code = "too_late", message = "this is expected" } end
 
 function commands.flow_ended(state, run) state.finished[run.id] = run.result or run.status end
 
@@ -200,7 +206,11 @@ end
 
 function commands.imported(state) return state.imported.Bolt end
 
+function commands.put_note(_, row, ctx) ctx.sql.put("notes", row) end
+
 function commands.put_code(_, row, ctx) ctx.sql.put("codes", row) end
+
+function commands.delete_code(_, row_key, ctx) ctx.sql.delete("codes", row_key) end
 
 function commands.renew(_, args)
   return assert(leases.renew { ids = { leases.get(args).lease } })
@@ -225,6 +235,10 @@ function commands.revoke(_, args) return leases.revoke { id = leases.get(args).l
 function flows.define.double(flow, number) return flow:call("double", number) end
 
 function flows.define.manual(flow) return flow:call("manual", 1, { retry_ms = DAY_MS }) end
+
+function flows.define.once(flow) return flow:call("manual", 1, { attempts = 1 }) end
+
+function flows.define.tag(flow, row) return flow:command("tag", row) end
 
 function flows.define.sleep(flow, number)
   if number < 3 then flow:sleep(DAY_MS) end
