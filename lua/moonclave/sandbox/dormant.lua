@@ -231,7 +231,7 @@ function M.stored_schema(change, level)
     end
   end
   fills.forget_inputs(stored, level)
-  indexes.add_tokenizers(stored, level)
+  indexes.add_tokenizers(stored)
   schema.check_stored(stored)
   return stored
 end

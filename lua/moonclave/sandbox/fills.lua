@@ -9,14 +9,6 @@ local M = {}
 
 local COMPUTED_LEVEL = 4
 
-local LEVEL = 3
-
--- Returns the options of a column at a compatibility level, as a text for check_options.
-function M.column_options(level)
-  local own = (level or LEVEL) >= LEVEL and "fill, fill_from, computed, " or ""
-  return ("type, default, %sreferences, on_delete and renamed_from"):format(own)
-end
-
 local function inputs_of(place, list, declared, columns)
   local inputs = declaration.list_of(place, list, columns)
   for _, name in ipairs(inputs) do

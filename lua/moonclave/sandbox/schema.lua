@@ -87,7 +87,7 @@ local function default_of(place, kind, value)
   )
 end
 
-local function columns_of(place, declared, level)
+local function columns_of(place, declared)
   local names, columns = names_of(declared) or {}, {}
   if not names[1] then
     fail(place, ' must be a table of names and types: { id = "integer", memo = "string?" }')
@@ -97,7 +97,11 @@ local function columns_of(place, declared, level)
     check_name(place .. "." .. name, name, name == "rowid" or name == "oid")
     local options = type(declared[name]) == "table" and declared[name]
       or { type = declared[name] }
-    check_options(place .. "." .. name, options, fills.column_options(level))
+    check_options(
+      place .. "." .. name,
+      options,
+      "type, default, fill, fill_from, computed, references, on_delete and renamed_from"
+    )
     local kind, mark = (type(options.type) == "string" and options.type or ""):match "^(%l*)(%??)$"
     if not TYPES[kind] then
       fail(
@@ -109,7 +113,7 @@ local function columns_of(place, declared, level)
     end
     columns[i] = { name = name, type = kind, optional = mark == "?" }
     columns[i].renamed_from = former_names_of(place .. "." .. name, options.renamed_from)
-    indexes.declare_reference(place .. "." .. name, options, columns[i], level)
+    indexes.declare_reference(place .. "." .. name, options, columns[i])
     if options.default ~= nil then
       columns[i].default = default_of(place .. "." .. name, options.type, options.default)
     end
@@ -128,7 +132,7 @@ end
 
 local function table_of(place, declared, level)
   check_options(place, declared, "columns, key, indexes, search, keep_ms and renamed_from")
-  local columns = columns_of(place .. ".columns", declared.columns, level)
+  local columns = columns_of(place .. ".columns", declared.columns)
   local named, keep_ms = by_name(columns), declared.keep_ms
   local key = list_of(place .. ".key", declared.key, named)
   for _, name in ipairs(key) do
@@ -143,7 +147,7 @@ local function table_of(place, declared, level)
   end
   local result = { columns = columns, key = key }
   fills.declare(place, declared, result, level)
-  indexes.declare(place, declared, result, level)
+  indexes.declare(place, declared, result)
   if keep_ms ~= nil then
     keep_ms = math.type(keep_ms) and math.tointeger(keep_ms) or 0
     if keep_ms < 1 or keep_ms > KEEP_MS_MAX then

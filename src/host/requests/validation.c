@@ -14,7 +14,6 @@
 #include "host/requests/internal.h"
 
 #include "base/duty_cycle.h"
-#include "base/level.h"
 #include "host/core/consistency.h"
 #include "host/entries/entries.h"
 #include "host/sql/sql.h"

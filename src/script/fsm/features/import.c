@@ -23,7 +23,6 @@
  */
 #include "script/fsm/features/import.h"
 
-#include "base/level.h"
 #include "base/msgpack/inline.h"
 #include "protocol/import.h"
 #include "script/fsm/calls/calls.h"

@@ -8,7 +8,6 @@
  */
 #include "script/fsm/sql/rows.h"
 
-#include "base/level.h"
 #include "script/fsm/core/app.h"
 #include "script/fsm/core/system_root.h"
 #include "script/fsm/core/transaction.h"

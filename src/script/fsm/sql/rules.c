@@ -24,7 +24,6 @@
  */
 #include "script/fsm/sql/rows.h"
 
-#include "base/level.h"
 #include "script/fsm/core/app.h"
 #include "script/fsm/core/locks.h"
 #include "script/fsm/core/transaction.h"
