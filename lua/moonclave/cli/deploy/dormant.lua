@@ -8,7 +8,7 @@ local sorted_keys = require "moonclave.cli.printer".sorted_keys
 
 local M = {}
 
--- Returns { name, text } for each dormant table, column and module. `dormant --drop` takes the name.
+-- Returns { name, text } for each dormant table, column and module. `dormant --drop` takes `name`.
 local function items_of(dormant)
   local items = {}
   local function add(kind, name)
