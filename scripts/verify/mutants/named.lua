@@ -1047,7 +1047,7 @@ return {
   {
     "rollback_skipped",
     "an older version takes the state as it is, so the next upgrade migrates it again",
-    "for (; code == ERROR_OK && `step.from_version > next->version`; step.from_version--)",
+    "for (; code == ERROR_OK && `step.from_version > next->app->version`; step.from_version--)",
     "!ON && ...",
     killed_by = "is rejected without fsm.rollback",
   },
