@@ -197,6 +197,11 @@ describe("a workflow", function()
     end)
   end
 
+  it("is compensated after a rejection that has a field named select", function()
+    start(command("work", { raises = { code = "sold_out", select = "another seat" } }))
+    assert.equal("failed: charge refund", outcome())
+  end)
+
   it("is compensated after an outage, and is listed until it is dismissed", function()
     start(command "strict", "a")
     start(child(OUTAGE))

@@ -133,7 +133,8 @@ local CONSTRAINTS = { duplicate = true, has_children = true, missing_parent = tr
 ---arguments, a missing command or a broken constraint.
 function M.is_bug(err)
   if err.code == "command_failed" or err.code == "no_such_command" then return true end
-  if CONSTRAINTS[err.code] and err.table or err.select then return true end
+  if CONSTRAINTS[err.code] and err.table then return true end
+  if err.select and (err.code == "bad_request" or err.code == "too_large") then return true end
   for _, pattern in ipairs(type(err.message) == "string" and BUG_TEXTS[err.code] or {}) do
     if err.message:find(pattern) then return true end
   end
