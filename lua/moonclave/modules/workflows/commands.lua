@@ -244,17 +244,24 @@ function listed.describe(world, id)
   local run = runs.get(world.state, id)
   return {
     arguments = { name = run.name, input = values.decode(run.input) },
-    error = run.problem or "compensated, so a retry starts it again: " .. values.text_of(
-      values.decode(run.error)
-    ),
+    error = run.problem or "compensated after " .. values.text_of(values.decode(run.error)),
     failed = run.ended,
   }
 end
 
+-- Starting a compensated workflow again repeats effects such as a charge, so that must not happen
+-- when an operator retries all failed work.
 function listed.retry(world, id)
   local run = runs.get(world.state, id)
+  if run.ended then
+    reject(
+      "conflict",
+      "the workflow %s was compensated: dismiss it, or start it again with %s.retry and its id",
+      id,
+      world.ctx.name
+    )
+  end
   children.resume(world, run)
-  if run.ended then run = runs.begin_again(world, run, run.input) end
   end_pauses(world, run)
   runs.wake_later(world, run)
 end

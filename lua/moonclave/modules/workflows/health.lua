@@ -6,6 +6,8 @@ local NAMES_MAX = 10 -- the suspended workflows of further names are reported to
 
 local REMEDY = "%s.get shows why. Deploy a correction, or use %s.retry (with `skip` for a "
   .. "compensation that cannot succeed) or %s.cancel"
+local KEPT = "workflows were compensated because a step could not succeed: start each again with "
+  .. "%s.retry, or run `moonclave failures %s ID --dismiss`"
 
 local function add_suspended(problems, state, ctx)
   local remedy, left = REMEDY:format(ctx.name, ctx.name, ctx.name), count(state.runs.suspended)
@@ -40,8 +42,7 @@ local function add_kept(problems, state, ctx)
   problems[#problems + 1] = {
     code = "failed",
     count = total,
-    message = "workflows were compensated because a step could not succeed: start them again or "
-      .. ("dismiss them with `moonclave failures %s`"):format(ctx.name),
+    message = KEPT:format(ctx.name, ctx.name),
     detail = health.detail(ids, total),
   }
 end
