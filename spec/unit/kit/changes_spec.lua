@@ -28,6 +28,7 @@ local function try_deploy(text, options)
 end
 
 local function deploy(text, options) assert.is_nil(try_deploy(text, options)) end
+local function try_run(code) return (select(2, c:command("run", code)) or {}).code end
 local function run(code) assert.is_nil((select(2, c:command("run", code)))) end
 
 local function values(column)
@@ -36,6 +37,11 @@ local function values(column)
     list[i] = row.v or "-"
   end
   return table.concat(list, " ")
+end
+
+local function new(kind, result, options)
+  local text = " t.columns.new = { type = 'integer?', %s = function(row) return %s end, %s } "
+  return text:format(kind, result, options or "")
 end
 
 before_each(function()
@@ -84,4 +90,52 @@ describe("removing a column during its backfill", function()
       end)
     end
   end
+end)
+
+describe("deleting a parent", function()
+  -- The pass stops at the third row until that has a parent.
+  local PARENT = "row.id == 3 and 5 or row.old"
+  local DELETE = "sql.delete('parents', { id = 4 })"
+
+  for _, kind in ipairs { "fill", "computed" } do
+    for action, outcome in pairs {
+      ["nil"] = { left = "1 2 5 4", code = "has_children" },
+      ["'cascade'"] = { left = "1 2 5" },
+    } do
+      it(("waits for a first pass (%s, on_delete = %s)"):format(kind, action), function()
+        deploy(new(kind, PARENT, "references = 'parents', on_delete = " .. action))
+        assert.equal("index_not_ready", try_run(DELETE))
+        run "sql.put('parents', { id = 5 })"
+        c:run(60)
+        assert.same(outcome, { code = try_run(DELETE), left = values "new" })
+      end)
+    end
+  end
+
+  it("does not wait in exec, or for a dormant table or column", function()
+    local stuck = new("fill", PARENT, "references = 'parents', on_delete = 'cascade'")
+    deploy(stuck)
+    assert(c:exec("ctx." .. DELETE))
+    deploy "fsm.sql.tables.t = nil"
+    run "sql.delete('parents', { id = 1 })"
+    deploy(stuck)
+    deploy ""
+    run "sql.delete('parents', { id = 2 })"
+  end)
+
+  it("does not wait for another column of the index", function()
+    deploy(new("fill", "error 'stuck'") .. [[t.indexes = { both = { "old", "new" } }
+      t.columns.old = { type = "integer?", references = "parents" }]])
+    assert.equal("has_children", try_run(DELETE))
+  end)
+
+  it("updates a column that is computed from a reference with set_null", function()
+    deploy(
+      new("computed", "row.old or 0")
+        .. [[
+      t.columns.old = { type = "integer?", references = "parents", on_delete = "set_null" }]]
+    )
+    run(DELETE)
+    assert.equal("1 2 3 0", values "new")
+  end)
 end)

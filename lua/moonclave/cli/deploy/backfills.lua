@@ -58,6 +58,7 @@ local NOT_RESTARTED = "a rollback does not restart the fill of %s: rows that wer
   .. "without a value may still lack one"
 local INCOMPLETE = "until all rows have their %s, the index %s is not ready: a range, a lookup "
   .. "that misses and a new unique value get the status 503"
+local NO_DELETES = "until all rows have their %s, deleting a row of %s gets the status 503"
 local ABANDONED = "the fill of %s is abandoned, and the remaining rows get no value: "
   .. "do not drop its inputs unless you want to lose their data"
 
@@ -112,6 +113,9 @@ function M.warnings(old, new, deploy)
       if text then texts[#texts + 1] = text:format(path) end
       if deploy.level >= 4 and passes[path] and passes[path].computed ~= "again" then
         add_indexes(texts, name, declared[name], column.name)
+        if column.references then
+          texts[#texts + 1] = NO_DELETES:format(path, column.references)
+        end
       end
     end
   end

@@ -270,6 +270,16 @@ describe("a column with a fill", function()
     assert.is_true(machine:set_run_limits(0) >= 2)
   end)
 
+  it("makes a deploy warn that the parents of its reference cannot be deleted yet", function()
+    local old = machine
+    begin()
+    deploy(filled("return 1", "references = 't',"))
+    assert.same(
+      { "until all rows have their t.cents, deleting a row of t gets the status 503" },
+      require("moonclave.cli.deploy.backfills").warnings(old, machine, { level = 4 })
+    )
+  end)
+
   it("works in the table of a module", function()
     local module = [[fsm.use("m", {
       sql = { tables = { t = { key = { "id" }, columns = { id = "integer", %s } } } },

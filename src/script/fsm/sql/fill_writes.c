@@ -306,12 +306,28 @@ static struct slice push_row(lua_State *L, const struct sql_table *table, struct
     return row;
 }
 
-/* A new unique value may belong to a row that the pass has not reached. The operator's own writes
- * do not wait, because they may be what the pass needs. It lists the duplicates that they cause. */
+/* The operator's own writes do not wait, because they may be what the pass needs. It lists the
+ * duplicates and the orphans that they cause. */
+static bool waits_for_passes(const struct fsm *fsm)
+{
+    return fsm->purpose == FSM_ORDINARY && !slice_is(fsm->call->name, FSM_EXEC_NAME);
+}
+
+void fills_require_children(lua_State *L, const struct sql_table *table,
+                            const struct sql_index *index)
+{
+    const struct fsm *fsm = fsm_of(L);
+    const struct fill fill = {table, index->columns[0]};
+    if (is_explicit(fsm) && column_of(fill)->is_filled && is_first(fill_pass(fsm, fill)) &&
+        waits_for_passes(fsm))
+        rows_refuse_index(L, table, index);
+}
+
+/* A new unique value may belong to a row that the pass has not reached. */
 static void check_claims(lua_State *L, struct write *write)
 {
     const struct fsm *fsm = fsm_of(L);
-    if (fsm->purpose != FSM_ORDINARY || slice_is(fsm->call->name, FSM_EXEC_NAME)) return;
+    if (!waits_for_passes(fsm)) return;
     for (uint32_t i = 0; i < write->table->named_count; i++) {
         const struct sql_index *index = &write->table->named[i];
         if (!index->unique || !is_incomplete(fsm, write->table, index, write->key)) continue;

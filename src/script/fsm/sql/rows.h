@@ -59,6 +59,9 @@ void fills_complete(lua_State *L, const struct sql_table *table, struct mp_item 
 /* Works like rows_require_index while a column of the index is in its first pass. */
 void fills_require_index(lua_State *L, const struct sql_table *table,
                          const struct sql_index *index);
+/* The same for a command that deletes a parent. Only the index's first column counts. */
+void fills_require_children(lua_State *L, const struct sql_table *table,
+                            const struct sql_index *index);
 
 /* ---- tables.c ---- */
 /* Returns the schema, which is an empty map if there are no tables. */

@@ -77,7 +77,7 @@ void rows_note_rules(struct buffer *tables)
 }
 
 /* Returns the index that begins with a referring column, or null if the primary key does.
- * Ends the call if every such index is still being built. */
+ * Ends the call if every such index is still being built, or the column is in its first pass. */
 static const struct sql_index *index_of_children(lua_State *L, const struct sql_table *table,
                                                  uint32_t column)
 {
@@ -90,6 +90,7 @@ static const struct sql_index *index_of_children(lua_State *L, const struct sql_
     }
     assert(found != NULL);
     rows_require_index(L, table, found, false);
+    fills_require_children(L, table, found);
     return found;
 }
 
