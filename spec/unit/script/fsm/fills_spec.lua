@@ -387,6 +387,17 @@ describe("a fill", function()
       end
     )
   end
+
+  it("continues after a rollback, although dormant data was dropped in between", function()
+    deploy(CENTS)
+    step()
+    deploy(ORDINARY)
+    local drop = { index = entry().index, drops_dormant = true }
+    assert.equal("ok", (machine:upgrade(app(ORDINARY), drop)))
+    assert.is_nil(try_rollback(CENTS))
+    steps()
+    assert.equal(0, missing())
+  end)
 end)
 
 describe("a computed column", function()

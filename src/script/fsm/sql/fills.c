@@ -495,6 +495,8 @@ static enum error_code admit_rules(const struct fsm *fsm, struct fill fill, stru
 enum error_code fills_follow_schema(struct fsm *fsm, struct error *error)
 {
     assert(fsm->old_tables != NULL);
+    /* The app and the previous app stay the same, so a rollback still needs the paused passes. */
+    if (is_explicit(fsm) && fsm->entry.drops_dormant) return ERROR_OK;
     for (struct fill old = {0}; next_fill(fsm->old_tables, &old);) {
         if (admit(fsm, old, error) != ERROR_OK) return ERROR_SCRIPT;
     }
