@@ -144,7 +144,8 @@ local function add_references(stored, name, was, builds)
   local before, columns = by_name(was.columns), by_name(kept.columns)
   for _, column in ipairs(kept.columns) do
     local old = (kept.dormant or is_dormant(column.name)) and before[column.name]
-    if old and old.on_delete and stored[old.references] then
+    local parent = old and old.on_delete and stored[old.references]
+    if parent and not parent.keep_ms then -- A reference cannot act when its parent expires.
       column.references, column.on_delete = old.references, old.on_delete
       if is_dormant(column.name) then
         column.on_delete = "set_null"

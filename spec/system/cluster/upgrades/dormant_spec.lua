@@ -1,0 +1,72 @@
+-- A dormant cascade acts only if it became dormant at level 4. Otherwise its return has a warning.
+local cluster = require "support.cluster"
+local expect = require "support.expect"
+local services = require "support.upgrades.service"
+local shell = require "support.shell"
+
+local APP = [[
+local function new_table() return { key = { "id" }, columns = { id = "integer" } } end
+local tables = { users = new_table(), orders = new_table() }
+%s
+return { commands = {}, sql = { tables = tables } }]]
+local REFERENCES = [[
+local user = { type = "integer?", references = "users", on_delete = "cascade" }
+tables.cards = new_table()
+tables.cards.columns.user, tables.orders.columns.user = user, user]]
+local ADD_ROWS = [[for id = 1, 2 do
+  ctx.sql.put("users", { id = id })
+  ctx.sql.put("cards", { id = id, user = id })
+  ctx.sql.put("orders", { id = id, user = id })
+end]]
+local COUNT = "SELECT (SELECT count(*) FROM cards) || ' and ' || count(user) AS n FROM orders"
+local WARNING = "was not enforced while it was dormant"
+
+local function run(service, ...) return (expect.exit(0, service:run(cluster.program, ...))) end
+
+local function write_app(service, text)
+  service.cluster.app = service.cluster.folder .. "/fsm.lua"
+  shell.write(service.cluster.app, APP:format(text))
+  return service.cluster.app
+end
+
+local function deploy(service, text, flag)
+  return run(service, "deploy", write_app(service, text), "--yes", flag)
+end
+
+local function start_dormant(level)
+  local options = { nodes = 1, flags = { "--initial-level=" .. level } }
+  local service = services.new(cluster.program, options)
+  write_app(service, REFERENCES)
+  service.cluster:start()
+  run(service, "exec", "--yes", "-e", ADD_ROWS)
+  deploy(service, "", "--keep-data")
+  return service
+end
+
+describe("a dormant cascade #extra", function()
+  for level, children in pairs { [3] = "2 and 2", [4] = "1 and 1" } do
+    cluster.it(
+      ("of level %d is the same after finalizing and restoring"):format(level),
+      function()
+        local service <close> = start_dormant(level)
+        local backup = service.cluster.folder .. "/backup"
+        local function delete_parent_and_return()
+          run(service, "exec", "--yes", "-e", 'ctx.sql.delete("users", { id = 1 })')
+          assert.equal(level == 3, deploy(service, REFERENCES):find(WARNING) ~= nil)
+          assert.matches(children, run(service, "sql", COUNT))
+        end
+        run(service, "backup", backup)
+        run(service, "upgrade", "finalize", "--yes")
+        delete_parent_and_return()
+        run(service, "restore", backup, "--yes")
+        delete_parent_and_return()
+      end
+    )
+  end
+
+  cluster.it("returns with a warning if its parents could expire meanwhile", function()
+    local service <close> = start_dormant(4)
+    deploy(service, "tables.users.keep_ms = 1000", "--drop-data")
+    assert.matches(WARNING, deploy(service, REFERENCES))
+  end)
+end)
