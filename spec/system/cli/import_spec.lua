@@ -559,7 +559,8 @@ describe("an import beside the app's clients", function()
     expect.exit(0, import('{"table":"t","rows":[]}', "--mode=replace"))
     kill_import(REPLACEMENT)
     local address = "--addr=" .. c:address "n1"
-    expect.exit(0, cluster.moonclave("backup", path "halfway", address))
+    says(0, "an import was unfinished", cluster.moonclave("backup", path "halfway", address))
+    says(0, "an import was unfinished", cluster.moonclave("backup", "--verify", path "halfway"))
     says(
       0,
       "during an import",
@@ -567,6 +568,7 @@ describe("an import beside the app's clients", function()
     )
     says(1, "use --from 2001", import(REPLACEMENT .. "\n" .. rows(3000, 3001), "--from=2004"))
     says(0, "leaves out lines 2001 to 2001", import(REPLACEMENT, "--from=2002"))
+    assert.not_matches("warning", expect.exit(0, online("backup", path "finished")))
   end)
 
   cluster.it("can be abandoned or repeated, and is unfinished in its backup #extra", function()

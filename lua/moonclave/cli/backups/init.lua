@@ -10,6 +10,7 @@ local program = require "moonclave.program"
 local readers = require "moonclave.cli.backups.reader"
 local replay_state = require "moonclave.cli.backups.replayed"
 local storages = require "moonclave.cli.storage"
+local system_root = require "moonclave.cli.stored.system_root"
 local temporary_rows = require "moonclave.cli.backups.rows"
 local tty = require "moonclave.tty"
 
@@ -234,6 +235,14 @@ end
 
 -- ---- describing a backup ----
 
+-- Prints a warning to stderr if the backup in `reader` was made during an import.
+function M.warn_of_import(reader)
+  local _, _, root = reader:roots()
+  if root and system_root.is_importing(fsm.new(), root) then
+    io.stderr:write "warning: an import was unfinished, so the backup's data may be incomplete\n"
+  end
+end
+
 -- Lists the settings that differ from their defaults.
 local function changed_settings(settings)
   local list = {}
@@ -247,6 +256,7 @@ end
 -- Reads a backup file as M.read does, and describes it as a table and as text.
 function M.describe(cluster, path, take_rows, without_rows)
   local reader <close>, about = M.read(cluster, path, take_rows, without_rows)
+  M.warn_of_import(reader)
   local kind = "a complete backup"
   if about.tables and not reader:has_rows() then
     kind, about.tables = "a backup without the rows of its SQL tables", nil

@@ -156,7 +156,7 @@ The exit code is 70 if the file is damaged.
     local path = options[1]
     local file <close> = backups.create(path)
     local node, past = backups.one_node(cluster), nil
-    local _ <close>, about, size = backups.fetch(node, {
+    local reader <close>, about, size = backups.fetch(node, {
       what = "backup",
       consistency = options.consistency,
       timeout = options.timeout,
@@ -172,6 +172,7 @@ The exit code is 70 if the file is damaged.
       about.history, size = past:range(about.index), size + #head + #bytes
     end
     file:keep()
+    backups.warn_of_import(reader)
     local text = ("%s: index %d, %s, %s"):format(
       path == "-" and "backup" or path,
       about.index,
