@@ -23,6 +23,8 @@ local M = {}
 local STEP_BYTES = 1 << 20
 local TRIED_ENTRIES_MAX = 1000000 -- more than the commands and timers that are tried
 local TRY_S = 5.0 -- how long to try commands, and how long to try timers
+-- An operator's one-off repairs are not tried, because no client will send them again.
+local REPAIRS = collections.set { "$exec", "$failures.dismiss", "$failures.retry" }
 
 -- Returns the results of a machine's call, without the code. Raises unless the code is `ok`.
 local function check(what, code, ...)
@@ -110,7 +112,7 @@ local function apply_each(machine, log, last, note)
         local has_name = type(call) == "table" and call[1] and call[1] ~= channel.null
         if has_name and apply(entry, name, { arguments[1], call }, call) then return end
       end
-    elseif not command["$import"] and name ~= "$exec" then
+    elseif not command["$import"] and not REPAIRS[name] then
       if apply(entry, name, arguments, nil, user, caller) then return end
     end
   end

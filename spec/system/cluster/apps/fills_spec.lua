@@ -110,7 +110,10 @@ describe("a declared backfill", function()
     assert.matches("t.n is computed again.* 500 rows", deploy(computed:format "row.text * 2"))
     await "t.n cannot be computed for a row"
     assert.matches('"n":2999', run("sql", "SELECT sum(n = 2 * id) AS n FROM t", "--json"))
-    assert.matches("discards the computed column t.n", deploy "")
+    run("failures", "fill:t.n", "--retry", "--all", "--yes")
+    local report = deploy ""
+    assert.matches("discards the computed column t.n", report)
+    assert.matches("the log's last 1 command: none fails", report)
     deploy(MARKED)
     run("rollback", "--yes")
     assert.matches("t.mark keeps its existing values", deploy((MARKED:gsub("<", "["))))
