@@ -117,6 +117,9 @@ static const struct row {
     {".references: there is no table `", "`",
      ": name only the table, as it is declared in sql.tables"},
     /* Rows. */
+    {" must be an integer, but it is ", ".",
+     ": round it, as in math.floor(x + 0.5). A float can print as a whole number without being "
+     "one"},
     {"(migrate_steps_max): a delete", "'",
      ". Leave it to later commands" OR_RAISE(migrate_steps_max)},
     {"(command_steps_max): a delete", "'",

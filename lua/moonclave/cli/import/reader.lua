@@ -134,7 +134,9 @@ function M.check_columns(line, bytes, checkers)
     line.table,
     column,
     wanted,
-    is_missing and "missing" or type(value) == "number" and value or "a " .. type(value)
+    is_missing and "missing"
+      or type(value) == "number" and printer.number(value)
+      or "a " .. type(value)
   )
 end
 

@@ -171,6 +171,7 @@ describe("ctx.sql.put", function()
     ["{ account = 'a' }"] = "entries.n must be an integer, but it is missing",
     ["{ account = 'a', n = '1' }"] = "entries.n must be an integer, but it is a string",
     ["{ account = 'a', n = 1.5 }"] = "entries.n must be an integer, but it is 1.5",
+    ["{ account = 'a', n = 4.35 * 100 }"] = "but it is 435.0: round it",
     ["{ account = 'a', n = 2^63 }"] = "entries.n must be an integer, but it is 9.2",
     ["{ account = 0.1 + 0.2, n = 1 }"] = "entries.account must be a string of UTF-8 without a "
       .. "zero byte, but it is 0.3",
