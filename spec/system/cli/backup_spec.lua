@@ -624,7 +624,7 @@ describe("backup and restore", function()
 end)
 
 describe("Ctrl-C", function()
-  local CHECKS = "members query/$failures status config members members status admin/deploy "
+  local CHECKS = "members live/$failures status config members members status admin/deploy "
 
   -- Runs the command against a node that answers by `answers[method or step]`. The answer "silence"
   -- interrupts the command there, and any other answer to `at` comes after that. Returns the exit
@@ -658,6 +658,7 @@ describe("Ctrl-C", function()
 
   local function restore(at, changes)
     local answers = merged({
+      ["live/$failures"] = {},
       status = { level = 1, time_ms = 0, wall_ms = 0 },
       config = { settings = {} },
       begin = { id = 7 },
