@@ -197,10 +197,11 @@ then compares the two. That needs the role `admin`. `moonclave help migrating` d
       )
     end
     local timers, modules = counts.timers, counts.module_timers
-    local lacking = timers > 0 and { timers = timers, modules = next(modules) and modules }
-    write(printer.json { ["end"] = lacking or true } .. "\n")
+    local ending = timers > 0 and { timers = timers, modules = next(modules) and modules } or {}
+    ending.during_import = (counts.imports or 0) > 0 or nil
+    write(printer.json { ["end"] = next(ending) and ending or true } .. "\n")
     file:keep()
-    if (counts.imports or 0) > 0 then
+    if ending.during_import then
       io.stderr:write "warning: an import was unfinished, so the exported data may be incomplete\n"
     end
     local text = ("%s: index %d, %s, %s, %s%s"):format(
@@ -211,7 +212,7 @@ then compares the two. That needs the role `admin`. `moonclave help migrating` d
       counts.rows and format.plural(counts.rows, "row") .. ", " or "",
       format.bytes(size)
     )
-    if lacking then
+    if timers > 0 then
       text = ("%s; not exported: %s"):format(text, format.plural(timers, "timer"))
     end
     if options.omits_dormant then text = text .. "; dormant data is not exported" end

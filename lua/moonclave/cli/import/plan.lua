@@ -432,6 +432,7 @@ local function add_last_line(self, ending)
   local omitted, needed = timers.count_lost(self, ending)
   self.omitted_timers = math.max(self.omitted_timers, omitted)
   self.needed_timers = math.max(self.needed_timers, needed)
+  if type(ending) == "table" and ending.during_import then self.may_be_partial = true end
   self.last_line, self.is_open, self.is_fenced = self.number, false, false
 end
 

@@ -195,6 +195,9 @@ function M.describe(plan)
       plan.first_expired
     )
   end
+  if plan.may_be_partial then
+    note "warning: the export was made during an unfinished import, so its data may be incomplete"
+  end
   return lines, is_ambiguous
 end
 
