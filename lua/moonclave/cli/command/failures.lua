@@ -85,10 +85,19 @@ local function change_all(cluster, name, options, total)
   end
 end
 
+local function is_workflows(cluster, kind)
+  local has = collections.set(cluster:rpc "app".commands)
+  return has[kind .. ".start"] and has[kind .. ".signal"] and has[kind .. ".cancel"]
+end
+
 local function describe_dismissal(cluster, options)
   local count = not options.all and #options - 1
     or call(cluster, "query", "$failures", { kind = options[1], limit = 1 }).count
   local text = ("this gives up %s of %s"):format(plural(count, "item"), options[1])
+  if is_workflows(cluster, options[1]) then
+    return text
+      .. ". It cancels the suspended workflows among them, which runs their compensations"
+  end
   local command = options[1]:match "^timer:(.*)"
   if command and cluster:rpc "status".level >= 4 then
     local is_gone = not collections.set(cluster:rpc "app".commands)[command]
