@@ -326,6 +326,17 @@ describe("failed background work", function()
     end
   )
 
+  it("is changed on all pages, although an item of the first is rejected #extra", function()
+    local c <close> = start "broken"
+    c:command("flows.start", { id = "a", name = "undone" })
+    for i = 1, 60 do
+      c:command("flows.start", { id = "b" .. i, name = "once" })
+    end
+    assert.matches("workflow a is suspended", select(2, c:dismiss "flows").message)
+    c:run(1)
+    assert.equal("flows 1", kinds(c))
+  end)
+
   it("is changed only by valid arguments", function()
     local c <close> = start "broken"
     c:command "after"

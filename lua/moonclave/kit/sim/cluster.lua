@@ -478,17 +478,15 @@ function cluster:failures(kind)
 end
 
 local function change_failures(self, name, kind, id)
-  local page, total = {}, 0
+  local page, total, rejected = {}, 0, nil
   repeat
     local err
     page, err =
       self:command(name, { kind = kind, id = id, all = not id or nil, after = page.after })
     if not page then return nil, err end
-    if page.rejected[1] then
-      return nil, new_error { code = "conflict", message = page.rejected[1].message }
-    end
-    total = total + page.count
+    total, rejected = total + page.count, rejected or page.rejected[1]
   until not page.after
+  if rejected then return nil, new_error { code = "conflict", message = rejected.message } end
   return total
 end
 
