@@ -145,6 +145,7 @@ describe("moonclave rollback", function()
     local c <close> = cluster.started { nodes = 1, app = more, flags = { "--initial-level=3" } }
     local output = must(c, "deploy", file("first", FIRST), "--drop-data", "--yes")
     has(output, "deletes tables and columns at once")
+    has(output, "and the pending timers that the new app cannot run")
     has(output, "the dropped data would not return")
     assert.not_matches("not deleted", output)
     has(run(c, "dormant", "--drop", "items.a", "--yes"), "needs level 4")

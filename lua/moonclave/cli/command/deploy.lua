@@ -35,7 +35,8 @@ local workflows = require "moonclave.cli.deploy.workflows"
 local PAUSE_S = 0.2
 local COPY_BYTES_MAX = 256 << 20 -- the largest file of SQL tables that a dry run copies
 local DROPS_AT_ONCE = "at level 3, --drop-data deletes tables and columns at once, even if a "
-  .. "backfill still needs them: --keep-data makes them dormant"
+  .. "backfill still needs them, and the pending timers that the new app cannot run: "
+  .. "--keep-data makes all of these dormant"
 local INDEXES_NOTE = "\nnew indexes are being built or checked%s: "
   .. "`moonclave health` shows the progress"
 local MAY_FAIL = ", and commands that read them can fail until then"
