@@ -19,6 +19,13 @@ local function date(ms) return ms and os.date("!%FT%TZ", ms // 1000) end
 
 -- ---- listing ----
 
+-- The scheduler's message is the only sign of a run whose workflow has ended. An app carries its
+-- own copy of that module, so the note is added here (modules/scheduler/workflows.lua).
+local function retry_note(item)
+  if not item.error:find "^the workflow .* has failed: " then return "" end
+  return "\n  warning    a retry starts the workflow again, and repeats steps that were compensated"
+end
+
 local function list_kinds(cluster)
   local result = call(cluster, "query", "$failures", {})
   if not result.kinds[1] then return result, "no background work has failed" end
@@ -42,7 +49,7 @@ local function list_items(cluster, options)
   local asked = { kind = options[1], after = options.after, limit = options.limit }
   local result, lines = call(cluster, "query", "$failures", asked), {}
   for i, item in ipairs(result.items) do
-    lines[i] = item_text(item)
+    lines[i] = item_text(item) .. retry_note(item)
   end
   lines[#lines + 1] = ("%d of %d shown"):format(#result.items, result.count)
     .. (result.after and (": continue with --after %s"):format(result.after) or "")

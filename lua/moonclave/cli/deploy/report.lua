@@ -196,8 +196,15 @@ function M.complete(found)
   if trial.round_trip then add_round_trip(report, trial.round_trip) end
   if trial.timers.before + trial.timers.after > 0 then report.timers = trial.timers end
   for _, one in ipairs(trial.retryable) do
-    local text = "the deploy does not retry the failed work of %s (%d). If this version can do it, "
-      .. "run `moonclave failures %s --retry --all` afterwards"
+    local text = "the deploy does not retry the failed work of %s (%d). "
+    if one.may_restart then
+      text = text
+        .. "Read `moonclave failures %s` before you retry it: if a run's workflow was "
+        .. "compensated, a retry repeats its steps"
+    else
+      text = text
+        .. "If this version can do it, run `moonclave failures %s --retry --all` afterwards"
+    end
     table.insert(report.warnings, text:format(one.kind, one.count, one.kind))
   end
   report.takes_ms, report.suspends = trial.took_ms, trial.unfit

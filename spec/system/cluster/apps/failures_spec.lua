@@ -100,6 +100,27 @@ describe("background work that fails", function()
     assert.not_matches("fix_app", (run(c, "health")))
   end)
 
+  cluster.it("has a warning if a retry restarts a schedule's workflow #extra", function()
+    local folder <close> = shell.folder()
+    local app = [[
+      local fsm = require "moonclave.app" { version = 1 }
+      local flows = fsm.use("flows", require "moonclave.workflows")
+      fsm.use("cron", require "moonclave.scheduler", { commands = { "flows.start" } })
+      function flows.define.bill() error { code = "declined" } end
+      return fsm]]
+    shell.write(folder.path .. "/fsm.lua", app)
+    local c <close> = cluster.started { nodes = 1, app = folder.path }
+    local schedule =
+      '{"name":"a","cron":"* * * * * *","command":"flows.start","arguments":{"name":"bill"}}'
+    assert.equal(200, c:http("n1", "POST", "/v1/command/cron.set", schedule).status)
+    await_kinds(c, "cron")
+    has(run(c, "failures", "cron"), "a retry starts the workflow again")
+    shell.write(folder.path .. "/fsm.lua", app .. " -- changed")
+    local report = run(c, "deploy", folder.path, "--dry-run")
+    has(report, "Read `moonclave failures cron` before you retry")
+    assert.not_matches("--retry --all", report, 1, true)
+  end)
+
   cluster.it("is retried in smaller batches if one exceeds the limit of steps", function()
     local folder <close> = shell.folder()
     shell.write(
