@@ -64,6 +64,19 @@ describe("moonclave rollback", function()
     return c
   end
 
+  cluster.it("says how to bring back a required computed column #extra", function()
+    local text = FIRST .. "items.columns.n = { type = %q, computed = function() return 1 end }"
+    local c <close> = cluster.started { nodes = 1, app = file("first", text:format "integer") }
+    put(c, '{"id":1}')
+    must(c, "deploy", file("second", FIRST), "--yes")
+    assert.matches(
+      'declare it as "integer%?".*first make that change in the previous app',
+      (run(c, "rollback", "--yes"))
+    )
+    must(c, "deploy", file("first", text:format "integer?"), "--yes", "--keep-data")
+    cluster.eventually("it is computed", function() return all(c) == '[{"id":1,"n":1}]' end)
+  end)
+
   cluster.it("says how to go back if the previous app's tables no longer fit", function()
     local first = file("first", FIRST .. "items.columns.size = 'integer'")
     local c <close> = cluster.started { nodes = 1, app = first }

@@ -226,7 +226,7 @@ end
 local function with_advice(found, rejection)
   if found.is_rollback and rejection:find(texts.INVALID_SQL) then
     return rejection
-      .. ". After that change, go back by deploying the previous app's files with "
+      .. ". To go back, first make that change in the previous app's files, and then run "
       .. "`moonclave deploy --keep-data`"
   end
   return rejection
