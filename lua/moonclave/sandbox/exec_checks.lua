@@ -111,8 +111,8 @@ end
 
 -- ---- runs of batches ----
 
--- host.runs() returns a list of { id, batches, cursor, code_hash, epoch }, in the order of their
--- last batches. A run without a cursor has finished.
+-- host.runs() returns a list of { id, batches, cursor, code_hash, epoch, time_ms }, in the order of
+-- their last batches. A run without a cursor has finished. health.c reads this list too.
 
 -- Removes a run from the list and returns it, if it is there.
 local function take_run(runs, id)
@@ -186,6 +186,7 @@ elseif batch then
     cursor = report.result ~= null and report.result or nil,
     code_hash = host.hash(request.code),
     epoch = ctx.epoch,
+    time_ms = ctx.time,
   }
   host.keep_runs(runs)
 end

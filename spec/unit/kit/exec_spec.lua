@@ -1,4 +1,5 @@
 -- One-off transactions in the test kit: their effects, their reports, and their errors.
+local monitor = require "moonclave.node.monitor.app"
 local native = require "native.machine"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
@@ -394,6 +395,21 @@ describe("the entry of a one-off transaction", function()
       return (machine:apply_bytes(entry, body_of { code = code, batch = 1 }))
     end
     assert.same({ "ok", "state_full" }, { apply(2, "return 1"), apply(3, "state.more = 1") })
+  end)
+
+  it("leaves a problem of health if its run stops, until that is ended #extra", function()
+    local machine = support.machine(support.app "")
+    local function problems_at(time_ms)
+      local status = { ready = true, tasks = {}, timers = {}, time_ms = time_ms, wall_ms = 0 }
+      status.app_health = machine:health(time_ms)
+      return monitor.problems(status)
+    end
+    machine:apply_bytes({ index = 2, time = 5000 }, body_of { code = "return 1", batch = 1 })
+    assert.same({}, problems_at(14999))
+    assert.matches("exec -e return --resume 2`", problems_at(15000)[1].text, 1, true)
+    local last = body_of { code = "return", run = 2, batch = 2 }
+    machine:apply_bytes({ index = 3, time = 15000 }, last)
+    assert.same({}, problems_at(90000))
   end)
 
   it("is not applied if the server takes it for a dry run, and records no event", function()

@@ -20,7 +20,7 @@ local TIMERS_LATE_MS, TIMERS_CRITICAL_MS = 10000, 300000
 local TASK_FAILURE_MS = 60000 -- the failure of a task is reported for this long
 local TASK_FAILURES_IN_ROW = 3 -- from this many on, a task counts as failing even while it runs
 local DELAYED_MS = 10000 -- results of health functions that are older get a note
-local IMPORT_IDLE_MS = 10000 -- an import without progress for this long counts as stopped
+local IDLE_MS = 10000 -- an import or a run without progress for this long counts as stopped
 local ZONES_SHOWN = 5
 
 local FIELDS = { code = true, count = true, detail = true, message = true, severity = true }
@@ -193,7 +193,7 @@ local function add_fills(problems, app_health)
   end
 end
 
--- ---- imports ----
+-- ---- imports and runs of batches ----
 
 -- Only the newest import can be running, and it stands for the earlier attempts with its file.
 local function add_imports(problems, app_health)
@@ -209,7 +209,7 @@ local function add_imports(problems, app_health)
     local detail = "its file is " .. name
     if
       import == imports[#imports]
-      and math.abs(app_health.time_ms - import.time_ms) < IMPORT_IDLE_MS
+      and math.abs(app_health.time_ms - import.time_ms) < IDLE_MS
     then
       local text = ("an import has reached line %d%s"):format(import.line, effect)
       add(problems, "importing", "note", 1, text, detail)
@@ -218,6 +218,16 @@ local function add_imports(problems, app_health)
         .. "`moonclave import --abandon`"
       local severity = has_locks[name] and "critical" or "warning"
       add(problems, "import_stopped", severity, 1, text:format(effect, import.line), detail)
+    end
+  end
+end
+
+local function add_stopped_runs(problems, app_health)
+  local text = "a run of `exec --batches` has stopped before its end: repeat its command with "
+    .. "--resume %s, or end it with `moonclave exec -e return --resume %s`"
+  for _, id in ipairs(sorted_keys(app_health.runs)) do
+    if math.abs(app_health.time_ms - app_health.runs[id]) >= IDLE_MS then
+      add(problems, "exec_stopped", "warning", 1, text:format(id, id))
     end
   end
 end
@@ -330,6 +340,7 @@ function M.problems(status)
   add_builds(problems, app_health)
   add_fills(problems, app_health)
   add_imports(problems, app_health)
+  add_stopped_runs(problems, app_health)
   add_kept_timers(problems, app_health)
   add_failed_timers(problems, app_health)
   add_dormant_modules(problems, app_health)

@@ -18,6 +18,9 @@
 #include "script/fsm/features/import.h"
 #include "script/fsm/handles/handles.h"
 
+#include <inttypes.h>
+#include <stdio.h>
+
 #define HEALTH_STEPS 100000
 
 /* The result is nested in the node's status, which must remain readable whatever the app returns.
@@ -143,6 +146,20 @@ static void write_failed_timers(const struct fsm *fsm, struct mp_map commands)
 
 /* ---- the report ---- */
 
+/* Leaves out the cursors, which may be large, and may contain the data of users. */
+static void write_unfinished_runs(const struct state_table *runs, struct mp_map times)
+{
+    for (uint64_t i = 0; i < state_count(runs); i++) {
+        const struct state_value run = state_get(runs, state_key_at(runs, i));
+        if (run.type != STATE_TABLE) continue;
+        if (state_get(run.table, state_key_text("cursor")).type == STATE_NIL) continue;
+        char id[24];
+        snprintf(id, sizeof id, "%" PRId64, state_get(run.table, state_key_text("id")).integer);
+        mp_write_text(mp_put_pair(&times), id);
+        mp_write_u64(times.out, (uint64_t)state_get(run.table, state_key_text("time_ms")).integer);
+    }
+}
+
 void fsm_health(struct fsm *fsm, uint64_t time_ms, struct buffer *out)
 {
     struct mp_map map = mp_map_begin(out);
@@ -161,5 +178,7 @@ void fsm_health(struct fsm *fsm, uint64_t time_ms, struct buffer *out)
     if (fsm->settings.level >= LEVEL_EXPLICIT)
         failures_write_codes(fsm, mp_put_map(&map, "kept_codes"));
     failures_write_counts(fsm, mp_put_map(&map, "kept_timers"));
+    const struct state_table *runs = system_root_table(fsm, PART_RUNS);
+    if (runs) write_unfinished_runs(runs, mp_put_map(&map, "runs"));
     mp_put_u64(&map, "time_ms", time_ms);
 }
