@@ -367,10 +367,17 @@ static enum error_code admit(const struct fsm *fsm, struct fill old, struct erro
     if (!next.table || !is_declared(next.table, next.column)) return ERROR_OK;
     const bool is_computed = column_of(old)->is_computed;
     const bool becomes_required = column_of(old)->optional && !column_of(next)->optional;
-    if (is_computed && pass.stage != ENDED && (becomes_required || !column_of(next)->is_computed))
+    const bool must_be_current = is_computed && (becomes_required || !column_of(next)->is_computed);
+    if (must_be_current && pass.stage != ENDED)
         return error_set(error, ERROR_SCRIPT,
                          "the computed column %s cannot become ordinary or required until all its "
                          "rows are current: `moonclave health` shows the progress",
+                         fill_name(old, name));
+    if (must_be_current && pass.may_have_gaps)
+        return error_set(error, ERROR_SCRIPT,
+                         "the computed column %s cannot become ordinary or required, because "
+                         "failing rows were dismissed. Deploy any change that keeps it computed, "
+                         "which lists them again, and correct the rows or the function",
                          fill_name(old, name));
     if (pass.may_have_gaps && becomes_required)
         return error_set(error, ERROR_SCRIPT,
@@ -653,6 +660,7 @@ static int resume(lua_State *L)
     pass.stage = RUNNING;
     if (lua_toboolean(L, 2)) {
         if (pass.gap.size == 0) pass.gap = pass.low;
+        pass.may_have_gaps |= column_of(fill)->is_computed;
         key_set(low, pass.low);
         buffer_append_byte(low, KEY_ABOVE);
         pass.low = buffer_slice(low);

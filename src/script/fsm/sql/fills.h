@@ -28,8 +28,10 @@ struct pass {
     struct slice error;
     /* These need LEVEL_EXPLICIT, and are stored only if one of them is set. */
     bool is_check;
-    bool has_returned;    /* It has gone back to the rows that it had skipped. */
-    bool may_have_gaps;   /* Commands have written the column while it had no fill. */
+    bool has_returned; /* It has gone back to the rows that it had skipped. */
+    /* Commands have written the column while it had no fill, or it is computed, and an operator has
+     * dismissed a row. */
+    bool may_have_gaps;
     struct slice skipped; /* the key of the first row that it has skipped, or empty */
 };
 
