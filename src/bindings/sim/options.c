@@ -5,6 +5,7 @@
 #include "bindings/sim/simulation.h"
 
 #include "bindings/common/machine.h"
+#include "protocol/import.h"
 #include "script/values.h"
 
 static const char *const consistencies[] = {"linearizable", "lease", "stale", NULL};
@@ -44,6 +45,13 @@ void simulation_check_ask(lua_State *L, int at, struct buffer *body, struct sim_
     luaL_argcheck(L, timeout >= 0 && timeout <= UINT32_MAX, at + 4, "milliseconds");
     ask->timeout_ms = (uint32_t)timeout;
     buffer_clear(body);
+    if (slice_equal(check_slice(L, at + 1), slice_text(IMPORT_NAME))) {
+        /* This stands for the RPC method state/import. The arguments are the packed writes. */
+        buffer_append_slice(body, slice_text(IMPORT_HEAD));
+        mp_write_string(body, check_slice(L, at + 2));
+        ask->body = buffer_slice(body);
+        return;
+    }
     bool has_user = check_user(L, at + 5);
     const char *caller = luaL_optstring(L, at + 6, has_user ? NULL : "write.test");
     mp_write_array(body, 2u + has_user + (caller != NULL));
