@@ -1,10 +1,15 @@
--- An operator deploys, rolls back and deploys again at random moments, under faults and load. The
--- versions add, fill, rename and remove columns, tables, a module, indexes and references, always
--- with keep_data and never with drop_data. operator/model.lua must find every value, and no write
--- that breaks a rule. For the nodes, a rollback is such a deploy of the previous version.
+-- An operator deploys, rolls back and imports at random moments, under faults and load. Versions
+-- add, fill, compute, rename and remove columns, tables, a module, indexes and references, correct
+-- their functions, and raise errors in timers. operator/model.lua has the invariants.
+--
+-- This command plays 2,000 seeds:
+--
+--   MOONCLAVE_DEPTH=125 busted --lua=lua5.4 spec/search/sim/operator_spec.lua
 local depth = require "support.depth"
+local fsm = require "moonclave.fsm"
 local models = require "search.sim.operator.model"
 local null = require "moonclave.simcore".null
+local pack = require "moonclave.channel".pack
 local randoms = require "moonclave.kit.sim.random"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
@@ -12,43 +17,79 @@ local versions = require "search.sim.operator.versions"
 
 local ROUNDS = 8 -- each has a deploy
 local BULK = { first = 101, last = 1300 } -- A deploy builds the indexes of 1,000 rows at once.
-local DELAY_MS_MAX = 1500
+local DELAY_MS_MAX = 500
+local ERRORS = { "already_paid", "already_paid", "not_found", "internal", "busy", "bug" }
 
 local function random_row(random, kind, number)
-  local row = { id = random:boolean(0.85) and random(5) or random(BULK.first, BULK.last) }
+  local row = { id = random:boolean(0.85) and random(4) or random(BULK.first, BULK.last) }
   local function sets() return kind == "put" or random:boolean(0.4) end
   if sets() then
     row.email = random:choice { "a", "A", "b", "B", "c", "bulk1300", "u" .. number }
   end
-  if sets() then
-    row.euros, row.cents = random(3), random:boolean(0.3) and -number or null
-  end
+  if sets() then row.euros = random(3) end
+  if random:boolean(0.4) then row.paid = random:boolean(0.75) and -number or null end
+  if random:boolean(0.15) then row.cents = -number end
   if sets() then row.note = "note " .. number end
   if sets() then row.size = number end
-  if sets() then row.item = random(5) end
+  if sets() then row.item = random(4) end
   return row
+end
+
+local function writes_of(op, has)
+  local path, row = { "imported" }, {}
+  local writes = { { path = path, absent = true }, { path = path, value = op.number } }
+  for column, value in pairs(op.row) do
+    if has.names[column] and value ~= null then
+      row[has.names[column]] = value
+    else
+      op.row[column] = nil
+    end
+  end
+  if op.replaces then table.insert(writes, { table = has.name, range = { id = "all" } }) end
+  table.insert(writes, { table = has.name, row = row })
+  return pack(writes)
 end
 
 local function send(run, op)
   op.number = #run.ops + 1
   run.ops[op.number] = op
   local options = { node = run.random:choice(run.c.names), timeout = 0.5 }
-  run.calls[op.number] = run.c:start_command("run", op, op.kind ~= "load" and options or nil)
+  local name, arguments = "run", op
+  if op.kind == "import" then
+    name, arguments = "$import", writes_of(op, run.running[op.table])
+  end
+  run.calls[op.number] =
+    run.c:start_command(name, arguments, op.kind ~= "load" and options or nil)
   return run.calls[op.number]
 end
 
 local function send_some(run)
   local random = run.random
   send(run, { kind = "lookup", table = random:choice { "items", "parts" } })
-  for _ = 1, random(4, 16) do
-    local kind =
-      random:choice { "put", "put", "put", "update", "update", "delete", "tally", "ring" }
+  for _ = 1, random(6, 16) do
+    local kind = random:choice {
+      "put",
+      "put",
+      "put",
+      "update",
+      "update",
+      "delete",
+      "delete",
+      "tally",
+      "ring",
+    }
     send(run, {
       kind = kind,
       table = random:choice { "items", "parts" },
       row = random_row(random, kind, #run.ops + 1),
       delay_ms = random(DELAY_MS_MAX),
+      error = kind == "ring" and random:boolean(0.7) and random:choice(ERRORS) or nil,
     })
+  end
+  local own = random:choice { "items", "parts" }
+  if run.running[own] and random:boolean() then
+    local row = random_row(random, "put", #run.ops + 1)
+    send(run, { kind = "import", table = own, row = row, replaces = random:boolean(0.1) })
   end
 end
 
@@ -81,13 +122,16 @@ local function note_work_in_progress(run)
   if fills and fills.running > 0 then run.count "a rollback in a fill" end
 end
 
--- Existing rows may break a new rule.
-local EXPECTED = { "duplicate", "without a parent" }
+local function may_be_rejected(run, version, is_rollback, message)
+  if message:find "duplicate" or message:find "without a parent" then return not is_rollback end
+  if message:find "cannot become computed" then return run.has_written_cents end
+  return version.writes_cents and message:find "the computed column .* current"
+end
 
 -- A reused name is ambiguous while its former owner is dormant.
 local function is_ambiguous(message)
   return message:find "_2 would get the data of both"
-    or message:find "_dormant_note_2 cannot be"
+    or message:find "note_2 is dormant, and both"
 end
 
 local function has_former_owners(running, version)
@@ -98,35 +142,88 @@ local function has_former_owners(running, version)
   return true
 end
 
-local function deploy(run, version)
-  local keeps = run.mistake ~= "drop_data"
-  local done, err =
-    run.c:deploy(versions.files(version), { keep_data = keeps, drop_data = not keeps })
+-- Like c:deploy, with the flag that `moonclave rollback` sends.
+local function roll_back(c, files)
+  local request = { "deploy", { bundle = fsm.bundle(files), rollback = true } }
+  assert(c.box:operate(c.box:leader(), request))
+  while not c.box:admin_done() do
+    c:run(0.0005)
+  end
+  local reply = c.box:admin_done()
+  local err = reply.error or { code = "timeout" }
+  err.outcome_unknown = err.code == "timeout"
+  return reply.result, err
+end
+
+local function deploy(run, version, is_rollback)
+  local files = versions.files(version)
+  local done, err
+  if is_rollback then
+    done, err = roll_back(run.c, files)
+  else -- Only keep_data allows the removal of a module.
+    local drops = version.tally and not version.reuses and run.random:boolean()
+    done, err = run.c:deploy(files, { keep_data = not drops, drop_data = drops })
+  end
   if done then
+    run.can_roll_back = not (is_rollback or run.is_unsure)
     if version.reuses and version.items and run.running.parts and not version.parts then
       run.count "a reused name that becomes dormant"
     end
     run.previous, run.running = run.running, version
-    return run.count "a deploy"
+    return run.count(is_rollback and "a rollback" or "a deploy")
   end
   if err.code ~= "script_error" then
     run.is_unsure = run.is_unsure or err.outcome_unknown
     return run.count(err.outcome_unknown and "an unknown deploy" or err.code)
   end
-  for _, text in ipairs(EXPECTED) do
-    if err.message:find(text, 1, true) then return run.count "a rejected deploy" end
+  if may_be_rejected(run, version, is_rollback, err.message) then
+    return run.count "a rejected deploy"
   end
   local may_be_dormant = run.is_unsure or not has_former_owners(run.running, version)
   if version.reuses and may_be_dormant and is_ambiguous(err.message) then
     return run.count "an ambiguous name"
   end
-  if keeps then error("a deploy was rejected: " .. err.message, 0) end
+  error("a deploy was rejected: " .. err.message, 0)
 end
 
 local function new_version(run)
   local number = #run.versions + 1
   run.versions[number] = versions.after(run.random, run.running, number)
+  run.has_written_cents = run.has_written_cents or run.versions[number].writes_cents
   return run.versions[number]
+end
+
+-- Waits for all passes, gives the new entries of the journal to the model, and returns the state.
+local function catch_up(run)
+  local c, model = run.c, run.model
+  repair(c)
+  repeat -- A leader that was cut off may still have to step down.
+    c:settle()
+    local call = send(run, { kind = "nothing" })
+    c:wait(call)
+  until call.outcome == "ok"
+  c:settle()
+  local state = c:state(c:leader())
+  for i = run.followed + 1, #state.journal do
+    local seen = state.journal[i]
+    if seen.version then
+      model:deploy(run.versions[seen.version], seen.is_rollback)
+    elseif seen.timer then
+      model:ring(seen.timer, seen.error)
+    else
+      model:run(run.ops[seen.number], seen)
+      run.has_run[seen.number] = true
+    end
+  end
+  run.followed = #state.journal
+  return state
+end
+
+local function compare_rows(run)
+  for _, own in ipairs { "items", "parts" } do
+    local has = run.model.version[own]
+    if has then run.model:compare_rows(own, assert(run.c:sql(versions.select_all(has)))) end
+  end
 end
 
 -- After a rollback, `previous` is the version that was left, so going back again deploys it anew.
@@ -136,8 +233,9 @@ local function play_round(run)
   send_some(run)
   if random:boolean(0.35) and c:up(node) then random:choice(FAULTS)(c, node) end
   if run.previous and random:boolean(0.45) then
-    note_work_in_progress(run)
-    deploy(run, run.previous)
+    local is_rollback = run.can_roll_back and not run.is_unsure and c:leader() ~= nil
+    if is_rollback then note_work_in_progress(run) end
+    deploy(run, run.previous, is_rollback)
   else
     deploy(run, new_version(run))
   end
@@ -147,6 +245,10 @@ local function play_round(run)
   if not c:leader() then
     repair(c)
     c:run(0.5)
+  end
+  if random:boolean(0.15) then
+    catch_up(run)
+    compare_rows(run)
   end
 end
 
@@ -160,39 +262,47 @@ local function deploy_until_done(run, version)
   until done
 end
 
-local function check(run)
-  local c, reuses = run.c, run.running.reuses
-  repair(c)
-  c:settle()
-  if reuses then deploy_until_done(run, versions.reviving(#run.versions + 1)) end
-  local complete = versions.complete(#run.versions + 1, reuses)
-  deploy_until_done(run, complete)
-  c:run(DELAY_MS_MAX / 1000 + 0.2)
-  c:settle()
-  local state, model, has_run = c:state(c:leader()), models.new(run.count), {}
-  for _, seen in ipairs(state.journal) do
-    if seen.version then
-      model:deploy(run.versions[seen.version])
-    else
-      model:run(run.ops[seen.number], seen)
-      has_run[seen.number] = true
-    end
-  end
+local function check_calls(run)
   for number, call in ipairs(run.calls) do
-    if call.outcome == "ok" and not has_run[number] then
-      local code, kind = call.error and call.error.code, run.ops[number].kind
+    if call.outcome == "ok" and not run.has_run[number] then
+      local err, kind = assert(call.error, "a command is lost"), run.ops[number].kind
       local needs_index = kind == "lookup" or kind == "delete"
-      assert(code == "index_not_ready" and needs_index, call.error or "a command is lost")
+      -- An import may break a rule, or arrive after a deploy has changed the names.
+      assert(kind == "import" or err.code == "index_not_ready" and needs_index, err)
     end
     if call.outcome == "unknown" then run.count "an unknown command" end
   end
-  model:compare(state, function(name) return versions.rows(c, complete, name) end)
+end
+
+local function check(run)
+  local c, model, reuses = run.c, run.model, run.running.reuses
+  catch_up(run)
+  if reuses then
+    deploy_until_done(run, versions.reviving(#run.versions + 1, model.is_written))
+  end
+  deploy_until_done(run, versions.complete(#run.versions + 1, reuses, model.is_written))
+  c:run(DELAY_MS_MAX / 1000 + 0.2)
+  for _ = 1, 60 do -- A refused timer pauses for up to a minute.
+    if not c:status(c:leader()).timers.next_ms then break end
+    c:run(1)
+  end
+  local state, failures = catch_up(run), c:failures "timer:ring" or {}
+  model:compare_work(state, failures)
+  if failures[1] then
+    assert(c:retry "timer:ring")
+    model:retry_timers()
+    c:run(0.1)
+    model:compare_work(catch_up(run), {})
+  end
   assert.same({}, c:failures())
+  compare_rows(run)
+  check_calls(run)
 end
 
 local function play(seed, counts, mistake)
-  local run = { random = randoms.new(seed), ops = {}, calls = {}, mistake = mistake }
+  local run = { random = randoms.new(seed), ops = {}, calls = {}, has_run = {}, followed = 0 }
   function run.count(situation) counts[situation] = (counts[situation] or 0) + 1 end
+  run.model = models.new(run.count)
   run.versions, run.running = {}, { mistake = mistake, reuses = seed % 7 < 3 }
   run.running = new_version(run)
   local folder <close> = shell.folder()
@@ -200,11 +310,13 @@ local function play(seed, counts, mistake)
     shell.write(folder.path .. "/" .. name, text)
   end
   local disk = seed % 10 == 3 and "sqlite" or "model"
-  local nodes = seed % 3 == 2 and not mistake and 3 or 1 -- Loading the app takes most of the time.
+  local nodes = seed % 5 == 2 and not mistake and 3 or 1 -- Loading the app takes most of the time.
   local c <close> =
     sim.cluster { app = folder.path, seed = seed, nodes = nodes, api = false, disk = disk }
   run.c = c
-  if seed % 4 == 2 then
+  -- The simulator accepts a rollback only to an app that c:deploy has sent.
+  assert(c:deploy(versions.files(run.running)))
+  if seed % 4 == 2 and not mistake then
     local name = run.random:choice { "items", "parts" }
     c:wait(send(run, { kind = "load", table = name, first = BULK.first, last = BULK.last }))
   end
@@ -215,12 +327,22 @@ local function play(seed, counts, mistake)
 end
 
 describe("an operator who deploys and rolls back under faults", function()
-  it("loses no value, and never suspends a rule that both versions declare", function()
+  it("loses no value and no work, and suspends no rule that both versions declare", function()
     local counts = {}
-    depth.each_seed(depth(4, 20), function(seed) play(seed, counts) end)
+    depth.each_seed(depth(3, 16), function(seed) play(seed, counts) end)
     if not depth.is_deep then return end
     for _, situation in ipairs {
+      "a corrected function",
       "a deploy",
+      "a dormant on_delete",
+      "a replacing import",
+      "a timer that is ended",
+      "a timer that is failed",
+      "a timer that waits",
+      "a timer without its command",
+      "an import",
+      "cleared",
+      "computed",
       "a duplicate after a deploy",
       "a reused name that becomes dormant",
       "a rollback in a build",
@@ -235,7 +357,9 @@ describe("an operator who deploys and rolls back under faults", function()
   end)
 
   for mistake, symptom in pairs {
-    ["drop_data"] = "a value is wrong",
+    ["a deploy fills again"] = "a written amount has changed",
+    ["a rollback cancels a timer"] = "work is lost",
+    ["an error deletes a timer"] = "work is lost",
     ["put replaces the row"] = "a value is wrong",
     ["no unique index"] = "escaped duplicate",
     ["no reference"] = "escaped missing_parent",

@@ -1,22 +1,22 @@
 -- The app of operator_spec.lua. The file `version.lua`, which versions.lua writes, says what this
 -- version declares. Clients and the model use the first names of tables and columns.
 --
--- The state has a journal of all deploys and writes. So the model learns their order, and the
--- outcomes that no client has heard of.
+-- The state has a journal of all deploys, writes and runs of timers. So the model learns their
+-- order, and the outcomes that no client has heard of.
 local fsm = require "moonclave.app" { version = 1 }
 local version = require "version"
 
 local mistake = version.mistake
 
-local function table_name(own)
-  if version.reuses and own == "parts" then return "items" end
-  return version[own].renamed and own .. "_2" or own
-end
+local function table_name(own) return version[own].name end
 
-local function column_name(own, column)
-  if version.reuses and column == "size" then return "note" end
-  local renamed = version[own][column] == "renamed"
-  return renamed and column .. "_2" or column
+local function column_name(own, column) return version[own].names[column] end
+
+-- An import cannot append to the journal, so it leaves its number in `imported`.
+local function record(state, seen)
+  if state.imported then table.insert(state.journal, { number = state.imported }) end
+  state.imported = nil
+  table.insert(state.journal, seen)
 end
 
 local function declare(own)
@@ -32,11 +32,13 @@ local function declare(own)
   add("euros", { type = "integer" })
   add("note", { type = "string?" })
   add("size", { type = "integer", default = 7 })
-  add("cents", {
+  local function convert(row) return row[euros] * has.rate end
+  add("paid", {
     type = "integer?",
-    fill_from = { euros },
-    fill = function(row) return row[euros] * 100 end,
+    fill = has.fills and convert or nil,
+    fill_from = has.fills and { euros } or nil,
   })
+  add("cents", { type = "integer?", computed = not version.writes_cents and convert or nil })
   local refers = has.reference and mistake ~= "no reference"
   add("item", {
     type = "integer?",
@@ -127,6 +129,24 @@ local function load_rows(op, ctx)
   return {}
 end
 
+fsm.expected_errors = { version.expects and "already_paid" or nil }
+if mistake == "an error deletes a timer" then table.insert(fsm.expected_errors, "not_found") end
+
+local ERRORS = {
+  already_paid = { code = "already_paid" },
+  not_found = { code = "not_found" },
+  internal = { code = "broken", status = 500 },
+  busy = { code = "busy", status = 503 },
+  bug = "a bug",
+}
+
+local function ring(state, op)
+  if not (version.raises and op.error) then return record(state, { timer = op.number }) end
+  local seen = { timer = op.number, error = op.error }
+  moonclave.on_rollback(function(restored) record(restored, seen) end)
+  error(ERRORS[op.error])
+end
+
 -- A module that keeps a value at once, and again when its timer fires.
 local tally = { version = 1, commands = {} }
 
@@ -141,25 +161,37 @@ function tally.commands.fire(state, number) state.fired[#state.fired + 1] = numb
 
 tally = version.tally and fsm.use("tally", tally)
 
-if version.ring then
-  function fsm.commands.ring(state, number) state.rung[#state.rung + 1] = number end
-end
+fsm.commands.ring = version.ring and ring or nil
 
 function fsm.commands.run(state, op, ctx)
   local seen = {}
   if op.kind == "tally" then
     if tally then tally.add(op) end
   elseif op.kind == "ring" then
-    if version.ring then ctx.after(op.delay_ms, "ring", op.number) end
-  else
+    if version.ring then state.last_timer = ctx.after(op.delay_ms, "ring", op) end
+  elseif op.kind ~= "nothing" then
     seen = (({ load = load_rows, lookup = look_up })[op.kind] or write)(op, ctx)
   end
   seen.number = op.number
-  state.journal[#state.journal + 1] = seen
+  record(state, seen)
 end
 
-function fsm.init() return { journal = {}, rung = {} } end
+function fsm.init() return { journal = {} } end
 
-function fsm.on_deploy(state) state.journal[#state.journal + 1] = { version = version.number } end
+local function fill_again(ctx)
+  for id = 1, version.items and version.items.paid and 4 or 0 do
+    local row = read("items", id, ctx)
+    local filled = row and { id = id, paid = row.euros * version.items.rate }
+    if row then write({ kind = "update", table = "items", row = filled }, ctx) end
+  end
+end
+
+function fsm.on_deploy(state, ctx)
+  record(state, { version = version.number, is_rollback = ctx.is_rollback })
+  if mistake == "a deploy fills again" then fill_again(ctx) end
+  if mistake == "a rollback cancels a timer" and ctx.is_rollback and state.last_timer then
+    ctx.cancel(state.last_timer)
+  end
+end
 
 return fsm

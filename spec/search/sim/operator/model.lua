@@ -1,52 +1,88 @@
--- Follows the journal of the app in fsm.lua, and raises an error where the cluster has lost a value
--- or broken a rule. The model knows nothing of dormant data: its rows always have all columns, and
--- a version reads and writes those that it declares.
+-- Follows the journal of the app in fsm.lua by the rules of the guide, and raises an error where
+-- the cluster breaks one. The two main invariants are:
+--
+-- * No deploy, rollback or background pass changes a value that a command wrote.
+-- * All accepted background work is done, waiting, ended by the app, or listed as a failure.
+--
+-- The model's rows always have all columns, and a version reads and writes those that it declares.
+-- The model does not know how far a pass has come. So a row has its last known values, and
+-- `row.maybe[column]` is the set of those that a pass may have stored since. `row.needs_fill` says
+-- that the row must have a value in `paid` when the pass has finished.
 local null = require "moonclave.simcore".null
+local versions = require "search.sim.operator.versions"
 
 local M = {}
 M.__index = M
 
-local COLUMNS = { "email", "euros", "note", "size", "cents", "item" }
+local COLUMNS = versions.COLUMNS
 local DEFAULT_SIZE = 7
 
 local function fail(format, ...) error(format:format(...), 0) end
 
 -- `count(situation)` is called for the situations that a search should reach.
 function M.new(count)
-  local self = { rows = { items = {}, parts = {} }, added = {}, rung = {}, count = count }
+  local self = { rows = { items = {}, parts = {} }, added = {}, count = count }
+  self.timers = {} -- by the operation's number: "open", "failed", "done" or "ended"
+  self.declared = {} -- by table: its latest declaration, which outlasts its removal
+  self.is_filling = {} -- by table: whether a pass over `paid` may be unfinished
+  self.is_written = {} -- by table: whether `cents` has ever been an ordinary column
   self.unique_since = {} -- by table: the version in which its unique index was first usable
   return setmetatable(self, M)
 end
 
--- `cents` is in the model only if a command has written it. Otherwise it must agree with `euros`,
--- or be missing while the fill may still be running.
-local function compare_row(own, id, row, found, has, is_filled)
+local function is_filled(has) return has.paid and has.fills end
+
+local function is_computed(self, own)
+  return self.declared[own].cents and not self.is_written[own]
+end
+
+local function set(row, column, value)
+  row[column], row.maybe[column] = value, nil
+end
+
+local function allow(row, column, value)
+  row.maybe[column] = row.maybe[column] or {}
+  row.maybe[column][value] = true
+end
+
+local function compare_row(own, id, row, found, has)
   if (row == nil) ~= (found == nil) then
     fail("a value is wrong: the row %d of %s is %s", id, own, row and "missing" or "back")
   end
-  for column in pairs(found or {}) do
+  if not row then return end
+  for column in pairs(found) do
     if column ~= "id" and not has[column] then fail("the app sees %s.%s", own, column) end
   end
-  for _, column in ipairs(row and COLUMNS or {}) do
+  for _, column in ipairs(COLUMNS) do
     local wanted, value = row[column], found[column]
-    if column == "cents" and not wanted and (value or is_filled) then
-      wanted = row.euros * 100
-    end
     if has[column] and value ~= wanted then
-      fail("a value is wrong: %s.%s of row %d is %s, not %s", own, column, id, value, wanted)
+      if not (row.maybe[column] and row.maybe[column][value]) then
+        -- Only commands and imports write negative amounts.
+        local is_chosen = math.type(wanted) and wanted < 0
+        local what = is_chosen and "a written amount has changed" or "a value is wrong"
+        fail("%s: %s.%s of row %d is %s, not %s", what, own, column, id, value, wanted)
+      end
+      row[column] = value
+      if column == "paid" then row.maybe.paid = nil end -- A first value never changes.
     end
   end
 end
 
 local function store(self, op)
   local rows, has, given = self.rows[op.table], self.version[op.table], op.row
-  local row = rows[given.id] or { size = DEFAULT_SIZE }
-  if given.euros and given.euros ~= row.euros then row.cents = nil end
+  local row = rows[given.id]
+    or { maybe = {}, paid = is_filled(has) and given.euros * has.rate or nil }
+  local euros, computes = row.euros, is_computed(self, op.table)
   for _, column in ipairs(COLUMNS) do
-    if has[column] and (op.kind == "put" or given[column] ~= nil) then
-      row[column] = given[column] ~= null and given[column] or nil
+    local value = given[column] ~= null and given[column] or nil
+    local is_kept = column == "paid" and has.fills and not value
+      or column == "cents" and computes
+    if has[column] and not is_kept and (op.kind ~= "update" or given[column] ~= nil) then
+      set(row, column, value)
+      if column == "paid" then row.needs_fill = nil end
     end
   end
+  if computes and row.euros ~= euros then set(row, "cents", row.euros * has.rate) end
   rows[given.id], row.size = row, row.size or DEFAULT_SIZE
 end
 
@@ -60,8 +96,8 @@ local function has_duplicate(rows, given, ignores_case)
 end
 
 local function children_of(self, op)
-  local parts, ids = self.version.parts, {}
-  if op.table ~= "items" or not (parts and parts.reference) then return ids end
+  local ids = {}
+  if op.table ~= "items" or not self.reference then return ids end
   for id, part in pairs(self.rows.items[op.row.id] and self.rows.parts or {}) do
     if part.item == op.row.id then ids[#ids + 1] = id end
   end
@@ -90,7 +126,23 @@ local function rejections_of(self, op)
     end
     must = "duplicate"
   end
-  return must, may
+  may.cleared = is_filled(has) and given.paid == null
+  may.computed = is_computed(self, op.table) and given.cents
+  return must or may.computed and "computed" or may.cleared and old.paid and "cleared", may
+end
+
+-- A dormant reference rejects nothing, but it acts. In a dormant column, it only clears the value.
+local function delete(self, op)
+  for _, child in ipairs(self.reference ~= "reject" and children_of(self, op) or {}) do
+    self.rows.parts[child].item = nil
+    if self.reference == "cascade" and self.declared.parts.item then
+      self.rows.parts[child] = nil
+    end
+    if not (self.version.parts and self.version.parts.item) then
+      self.count "a dormant on_delete"
+    end
+  end
+  self.rows[op.table][op.row.id] = nil
 end
 
 local function write(self, op, seen)
@@ -98,32 +150,95 @@ local function write(self, op, seen)
   compare_row(op.table, id, rows[id], seen.before, has)
   local must, may = rejections_of(self, op)
   if seen.rejection then
-    if not may[seen.rejection] then fail("a correct write was rejected: %s", seen.rejection) end
-    return self.count(seen.rejection)
+    local reason = seen.rejection:match "cannot be (cleared)"
+      or seen.rejection:match "is (computed)"
+      or seen.rejection
+    if not may[reason] then fail("a correct write was rejected: %s", seen.rejection) end
+    return self.count(reason)
   end
   if must then
     fail("a rule is broken: a %s of %s %d escaped %s", op.kind, op.table, id, must)
   end
   if op.kind ~= "delete" then return store(self, op) end
-  for _, child in ipairs(children_of(self, op)) do
-    self.rows.parts[child].item = nil
-    if self.version.parts.reference == "cascade" then self.rows.parts[child] = nil end
-  end
-  rows[id] = nil
+  delete(self, op)
 end
 
-function M:deploy(version)
+-- An import that replaces a table loses its dormant columns, and leaves the children alone.
+local function import(self, op)
+  if not self.version[op.table] then fail("an import has written a dormant table") end
+  if op.replaces then self.rows[op.table] = {} end
+  store(self, op)
+  self.count(op.replaces and "a replacing import" or "an import")
+end
+
+-- A new or returning fill starts a pass, except in a rollback if the column stayed visible.
+local function deploy_fill(self, own, was, has, is_rollback)
+  if not is_filled(has) then return end
+  local starts = not was.paid or not (was.fills or is_rollback)
+  self.is_filling[own] = self.is_filling[own] or starts
+  for _, row in pairs(self.is_filling[own] and self.rows[own] or {}) do
+    if not row.paid then
+      allow(row, "paid", row.euros * has.rate)
+      row.needs_fill = row.needs_fill or starts
+    end
+  end
+end
+
+local function deploy_computed(self, own, was, has)
+  local is_ordinary = has.cents and self.version.writes_cents
+  if self.is_written[own] then
+    if has.cents and not is_ordinary then fail("a written column has become computed") end
+    return
+  end
+  self.is_written[own] = is_ordinary
+  for _, row in pairs(self.rows[own]) do
+    if has.cents and not is_ordinary then
+      allow(row, "cents", row.euros * has.rate)
+    else -- The column is discarded, or becomes an ordinary one with all rows current.
+      set(row, "cents", has.cents and was.cents and row.euros * was.rate or nil)
+    end
+  end
+  if was.cents and has.cents and was.rate ~= has.rate then self.count "a corrected function" end
+end
+
+function M:deploy(version, is_rollback)
   self.version = version
   for own in pairs(self.rows) do
-    if not (version[own] and version[own].unique) then self.unique_since[own] = nil end
+    local was, has = self.declared[own] or {}, version[own]
+    if not (has and has.unique) then self.unique_since[own] = nil end
+    if has then
+      deploy_fill(self, own, was, has, is_rollback)
+      deploy_computed(self, own, was, has)
+      self.declared[own] = has
+      if has.item then self.reference = has.reference end
+    end
+  end
+end
+
+-- The timer of the operation `number` has run, and has raised `problem` unless that is nil.
+function M:ring(number, problem)
+  local status = self.timers[number]
+  if status ~= "open" then fail("the timer %d has run although it was %s", number, status) end
+  if problem == "busy" then return self.count "a timer that waits" end
+  local is_expected = problem == "already_paid" and self.version.expects
+  self.timers[number] = not problem and "done" or is_expected and "ended" or "failed"
+  self.count("a timer that is " .. self.timers[number])
+end
+
+function M:retry_timers()
+  for number, status in pairs(self.timers) do
+    if status == "failed" then self.timers[number] = "open" end
   end
 end
 
 -- `seen` is the entry of the journal for the operation.
 function M:run(op, seen)
-  if op.kind == "tally" or op.kind == "ring" then
-    local numbers = op.kind == "tally" and self.added or self.rung
-    if self.version[op.kind] then numbers[#numbers + 1] = op.number end
+  if op.kind == "tally" then
+    if self.version.tally then table.insert(self.added, op.number) end
+  elseif op.kind == "ring" then
+    if self.version.ring then self.timers[op.number] = "open" end
+  elseif op.kind == "import" then
+    import(self, op)
   elseif op.kind == "lookup" then
     self.unique_since[op.table] = self.unique_since[op.table] or seen.has_index and self.version
   elseif self.version[op.table] and op.kind == "load" then
@@ -140,26 +255,45 @@ local function compare_numbers(what, wanted, found)
   table.sort(wanted)
   table.sort(found)
   wanted, found = table.concat(wanted, " "), table.concat(found, " ")
-  if wanted ~= found then
-    fail("a value is wrong: %s has [%s], not [%s]", what, found, wanted)
-  end
+  if wanted ~= found then fail("work is lost: %s has [%s], not [%s]", what, found, wanted) end
 end
 
--- Compares everything, once the complete version runs, and its timers and fills have finished.
-function M:compare(state, rows_of)
+-- Compares the background work, once none has a reason to wait. `failures` are the listed timers.
+function M:compare_work(state, failures)
   compare_numbers("the module", self.added, state.tally.added)
   compare_numbers("the module's timer", self.added, state.tally.fired)
-  compare_numbers("the app's timer", self.rung, state.rung)
-  for _, own in ipairs { "items", "parts" } do
-    local rows, found = self.rows[own], {}
-    for _, row in ipairs(rows_of(own)) do
-      found[row.id] = row
-      compare_row(own, row.id, rows[row.id], row, self.version[own], true)
-    end
-    for id, row in pairs(rows) do
-      if not found[id] then compare_row(own, id, row, nil) end
+  local unfinished, listed = {}, {}
+  for number, status in pairs(self.timers) do
+    if status == "open" or status == "failed" then table.insert(unfinished, number) end
+  end
+  for i, failure in ipairs(failures) do
+    listed[i] = failure.arguments.number
+    if self.timers[listed[i]] == "open" then
+      if not failure.error:find "command" then
+        fail("a timer did not wait: %s", failure.error)
+      end
+      self.count "a timer without its command"
     end
   end
+  compare_numbers("the list of failed timers", unfinished, listed)
+end
+
+-- Compares all rows of a declared table, once its passes have finished.
+function M:compare_rows(own, selected)
+  local rows, has, found = self.rows[own], self.version[own], {}
+  for _, row in ipairs(selected) do
+    found[row.id] = row
+    if not rows[row.id] then compare_row(own, row.id, nil, row) end
+  end
+  for id, row in pairs(rows) do
+    if is_computed(self, own) then set(row, "cents", row.euros * has.rate) end
+    compare_row(own, id, row, found[id], has)
+    if has.paid then row.maybe.paid = nil end
+    if is_filled(has) and row.needs_fill and not row.paid then
+      fail("work is lost: the row %d of %s was not filled", id, own)
+    end
+  end
+  if is_filled(has) then self.is_filling[own] = nil end
 end
 
 return M

@@ -1,8 +1,12 @@
 -- Random versions of the app in fsm.lua. A version is
 --
---   { number, items?, parts?, ring?, tally?, reuses?, forgets?, mistake? }
+--   { number, items?, parts?, ring?, tally?, raises?, expects?, writes_cents?,
+--     reuses?, forgets?, mistake? }
 --
 -- `items` and `parts` describe SQL tables, `ring` is a command for timers, and `tally` a module.
+-- With `raises`, timers raise the errors that their arguments name, and with `expects` one of those
+-- is declared as expected. In a table, `paid` has a fill if `fills` is set, and `cents` is computed
+-- unless `writes_cents` is. Both functions multiply `euros` by `rate`.
 --
 -- `reuses` is the same in all versions of a run. With it, the table `items` and the column `note`
 -- are always renamed, and `parts` and `size` are declared under the names that this has freed. A
@@ -11,6 +15,8 @@
 local shell = require "support.shell"
 
 local M = {}
+
+M.COLUMNS = { "email", "euros", "note", "size", "paid", "cents", "item" }
 
 local FSM = shell.read "spec/search/sim/operator/fsm.lua"
 
@@ -22,6 +28,9 @@ local CHOICES = {
   { "note", OPTIONAL },
   { "size", OPTIONAL },
   { "cents", OPTIONAL },
+  { "paid", { false, true, true, "renamed" } },
+  { "fills", { false, true, true } },
+  { "rate", { 10, 100, 1000 } },
   { "search", { false, false, true, "ignore_accents" } },
   { "unique", { false, "exact", "exact", "ignore_case", "ignore_case" } },
   { "item", OPTIONAL, only = "parts" },
@@ -49,6 +58,22 @@ local function reuse_names(version)
     has.renamed, has.note = own == "items", has.note and "renamed"
     has.size = has.note and has.size ~= false
   end
+end
+
+-- Gives each table the `name` under which it is declared, and the `names` of its columns.
+local function with_names(version, reuses)
+  if reuses then reuse_names(version) end
+  for _, own in ipairs { "items", "parts" } do
+    local has = version[own] or {}
+    has.name, has.names = has.renamed and own .. "_2" or own, { id = "id" }
+    for _, column in ipairs(M.COLUMNS) do
+      has.names[column] = has[column] == "renamed" and column .. "_2"
+        or has[column] and column
+        or nil
+    end
+    if reuses and own == "parts" then has.name = "items" end
+    if reuses and has.size then has.names.size = "note" end
+  end
   return version
 end
 
@@ -56,41 +81,49 @@ end
 function M.after(random, was, number)
   local version = { number = number, mistake = was.mistake }
   version.ring, version.tally = random:boolean(0.7), random:boolean(0.7)
+  version.raises, version.expects = random:boolean(0.7), random:boolean()
+  version.writes_cents = random:boolean(was.writes_cents and 0.9 or 0.08)
   for _, own in ipairs { "items", "parts" } do
     version[own] = random:boolean(0.85) and changed_table(random, own, was[own])
+  end
+  if was.parts and was.parts.reference and version.parts and random:boolean(0.3) then
+    version.parts.item = false -- The reference becomes dormant.
   end
   if version.parts and not (version.items and version.parts.item) then
     version.parts.reference = false
   end
-  return was.reuses and reuse_names(version) or version
+  return with_names(version, was.reuses)
 end
 
--- Returns the version that declares all data, and has no rules.
-function M.complete(number, reuses)
+-- Returns the version that declares all data, and has no rules. `is_written[table]` says whether
+-- commands could write its `cents`. If only one table has such values, the other omits the column.
+function M.complete(number, reuses, is_written)
   local version = { number = number, ring = true, tally = true }
+  version.writes_cents = is_written.items or is_written.parts
   for _, own in ipairs { "items", "parts" } do
-    version[own] = { email = true, euros = true, note = true, size = true, cents = true }
+    local has = { email = true, euros = true, note = true, size = true, paid = true }
+    has.cents, has.fills, has.rate = is_written[own] or not version.writes_cents, true, 100
+    version[own] = has
   end
   version.parts.item = true
-  return reuses and reuse_names(version) or version
+  return with_names(version, reuses)
 end
 
 -- Returns the version that precedes the complete one if names are reused, because a dormant column
 -- must return before another can take its former name.
-function M.reviving(number)
-  local version = M.complete(number, true)
+function M.reviving(number, is_written)
+  local version = M.complete(number, true, is_written)
   version.forgets, version.items.size, version.parts.size = true, false, false
-  return version
+  return with_names(version, true)
 end
 
--- Returns the rows of a table with the first names of its columns, while `complete` runs on `c`.
-function M.rows(c, complete, own)
-  local name = complete.reuses and ({ items = "items_2", parts = "items" })[own] or own
-  local rows = assert(c:sql("SELECT * FROM " .. name))
-  for _, row in ipairs(complete.reuses and rows or {}) do
-    row.note, row.size, row.note_2 = row.note_2, row.note, nil
+-- Returns the statement that selects all rows of the table `has`, with the columns' first names.
+function M.select_all(has)
+  local list = { "id" }
+  for _, column in ipairs(M.COLUMNS) do
+    if has[column] then list[#list + 1] = has.names[column] .. " AS " .. column end
   end
-  return rows
+  return ("SELECT %s FROM %s"):format(table.concat(list, ", "), has.name)
 end
 
 local function source_of(value)
