@@ -219,7 +219,9 @@ function reader:type(command, shown, varies)
   local plain = varies and without_numbers or tostring
   local pattern = "^" .. pattern_of(plain(shown)) .. "%s*$"
   local function prints_it()
-    local _, text = cluster.execute("sh", self:shell(command), { cwd = self.folder })
+    -- The limit only ends a hang. A generator of clients can take minutes on a busy machine.
+    local options = { cwd = self.folder, limit_ms = 300000 }
+    local _, text = cluster.execute("sh", self:shell(command), options)
     text = text
       :gsub(":%d+", self.shown)
       :gsub(self.folder:gsub("%p", "%%%0"), "/srv")
