@@ -686,13 +686,10 @@ describe("the checker itself", function()
       { from = "host/requests/d.c", to = "host/host.c", symbol = "h" },
       { from = "host/host.c", to = "host/requests/d.c", symbol = "d" },
     }
-    assert.same(
-      {
-        "host/entries/c.c uses a of host/members/a.c",
-        "host/requests/d.c uses h of host/host.c",
-      },
-      order.upward(references)
-    )
+    assert.same({
+      "host/entries/c.c uses a of host/members/a.c",
+      "host/requests/d.c uses h of host/host.c",
+    }, order.upward(references))
     assert.same(
       { "host/entries/b.c", "host/entries/c.c", "host/members/a.c" },
       order.largest_cycle(references)
