@@ -388,6 +388,25 @@ describe("a fill", function()
     )
   end
 
+  it("leaves a cleared value alone when its dormant table returns #extra", function()
+    complete(CENTS)
+    deploy(ORDINARY)
+    run "sql.update('t', { id = 1 }, { cents = null })"
+    assert.is_nil(try_rollback(CENTS))
+    complete "fsm.sql = nil"
+    complete "fsm.sql = nil -- another version"
+    complete(CENTS)
+    assert.equal(1, missing())
+  end)
+
+  it("finishes its pass when its dormant table returns #extra", function()
+    deploy(CENTS)
+    step()
+    complete "fsm.sql = nil"
+    complete(CENTS)
+    assert.equal(0, missing())
+  end)
+
   it("continues after a rollback, although dormant data was dropped in between", function()
     deploy(CENTS)
     step()

@@ -9,7 +9,8 @@
  *
  *   RUNNING <-> FAILED     at a row, until that row, the function or an operator lets it continue
  *           --> ENDED
- *           <-> PAUSED     from a deploy that removes the `fill` until the rollback of that deploy
+ *           <-> PAUSED     from a deploy that removes the `fill` until the rollback of that deploy,
+ *                          or while its table is dormant
  *
  * One bad row must not keep a correction from the others. So the pass of a computed column first
  * skips the rows that fail, and then returns to the first of them.
@@ -94,6 +95,12 @@ struct pass fill_pass(const struct fsm *fsm, struct fill fill)
     return decode(value.string);
 }
 
+/* Returns true if every row has a value. Such a pass is not stored. */
+static bool is_complete(struct pass pass)
+{
+    return pass.stage == ENDED && pass.gap.size == 0 && !pass.may_have_gaps;
+}
+
 static void put(struct state *state, struct state_table *passes, struct fill fill, struct pass pass)
 {
     struct buffer bytes = {0};
@@ -116,9 +123,8 @@ static void put(struct state *state, struct state_table *passes, struct fill fil
         mp_write_boolean(&bytes, pass.may_have_gaps);
         mp_write_string(&bytes, pass.skipped);
     }
-    const bool is_complete = pass.stage == ENDED && pass.gap.size == 0 && !pass.may_have_gaps;
     state_put(state, passes, state_key_text(fill_name(fill, name)),
-              is_complete ? state_nil() : state_string(buffer_slice(&bytes)));
+              is_complete(pass) ? state_nil() : state_string(buffer_slice(&bytes)));
     buffer_deinit(&bytes);
 }
 
@@ -426,7 +432,8 @@ static struct pass inherit(const struct fsm *fsm, struct fill fill)
         return (struct pass){.stage = RUNNING,
                              .is_check = !old.table->is_dormant && !is_first(pass)};
     if (!column_of(old)->optional) return (struct pass){.stage = ENDED};
-    if (!column_of(old)->is_filled) {
+    const bool was_kept = old.table->is_dormant && !is_complete(pass); /* keep_dormant_passes */
+    if (!column_of(old)->is_filled && !was_kept) {
         const bool was_visible = !old.table->is_dormant && is_declared(old.table, old.column);
         if (!is_explicit(fsm) || !fsm->entry.is_rollback || !was_visible)
             return (struct pass){.stage = RUNNING};
@@ -445,6 +452,22 @@ static void pause_pass(const struct fsm *fsm, struct fill old, struct state_tabl
     pass.stage = PAUSED;
     if (!next.table->is_dormant && is_declared(next.table, next.column))
         put(NULL, passes, next, pass);
+}
+
+/* The fills of a dormant table continue where they were when it returns. A new pass would bring
+ * back the values that commands have cleared. */
+static void keep_dormant_passes(const struct fsm *fsm, struct state_table *passes)
+{
+    FOR_EACH_TABLE (table, fsm->old_tables) {
+        for (struct fill old = {table, 0}; old.column < table->column_count; old.column++) {
+            const bool has_fill = column_of(old)->is_filled && !column_of(old)->is_computed;
+            if (!has_fill && !table->is_dormant) continue;
+            const struct fill next = match(fsm->old_tables, old, &fsm->app->tables);
+            struct pass pass = fill_pass(fsm, old);
+            if (pass.stage != ENDED) pass.stage = PAUSED;
+            if (next.table && next.table->is_dormant) put(NULL, passes, next, pass);
+        }
+    }
 }
 
 /* Returns true if the deploy replaces `rule`, a unique index of the table `old`, by `index`, and
@@ -515,6 +538,7 @@ enum error_code fills_follow_schema(struct fsm *fsm, struct error *error)
         put(NULL, passes, fill, inherit(fsm, fill));
     for (struct fill old = {0}; is_explicit(fsm) && next_fill(fsm->old_tables, &old);)
         pause_pass(fsm, old, passes);
+    if (is_explicit(fsm)) keep_dormant_passes(fsm, passes);
     if (state_count(passes) > 0) {
         system_root_extend(fsm, PART_FILLS);
         system_root_put(fsm, PART_FILLS, state_of_table(passes));
