@@ -76,8 +76,8 @@ endif
 endif
 
 # ---- sources and products ----
-CORE_DIRS    := base raft state rows replica protocol store secure script host sim redis/resp redis/machine redis/lua51
-PROGRAM_DIRS := net node server worker bindings cli redis/port
+CORE_DIRS    := base raft state rows replica protocol store secure script host sim
+PROGRAM_DIRS := net node server worker bindings cli
 CORE_SRC     := $(sort $(shell find $(CORE_DIRS:%=$(SOURCE)/%) -name '*.c'))
 PROGRAM_SRC  := $(CORE_SRC) $(sort $(shell find $(PROGRAM_DIRS:%=$(SOURCE)/%) -name '*.c')) $(SOURCE)/main.c
 CORE_OBJ     := $(CORE_SRC:$(SOURCE)/%.c=$(BUILD)/%.o)
@@ -97,7 +97,7 @@ EXPLORE_OBJ  := $(patsubst spec/support/%.c,$(BUILD)/%.o,$(wildcard spec/support
 EMBEDDED_DIRS := lua/moonclave src/guide src/web src/template src/clients/javascript examples/kv
 EMBEDDED     := $(sort $(shell find $(EMBEDDED_DIRS) ! -name README.md ! -path examples/kv/sim.lua) src/guide/README.md)
 
-.PHONY: needs all program modules natives release static check test asan mutants fuzz bench compare-redis compare-lua \
+.PHONY: needs all program modules natives release static check test asan mutants fuzz bench compare-lua \
         explore explore-mutants seeds soak reference behaviour format lint lint-lua lint-c lint-format clean help install uninstall
 all: program
 
@@ -240,7 +240,7 @@ RUN_LUA = LUA_PATH='lua/?.lua;lua/?/init.lua;spec/?.lua;;' LUA_CPATH='$(BUILD)/l
 NEEDS_OPTIMIZED = $(if $(filter --program=%,$(ARGS)),,yes)
 bench: all natives
 	@[ -f scripts/bench/$(WHAT).lua ] || { echo "there is no benchmark $(WHAT): see scripts/bench/README.md"; exit 2; }
-	@./scripts/deps $(if $(filter peers redis jobs bulk,$(WHAT)),--bench) \
+	@./scripts/deps $(if $(filter peers jobs bulk,$(WHAT)),--bench) \
 	    $(if $(filter workflows,$(WHAT)),--restate)
 	@$(if $(NEEDS_OPTIMIZED),$(MAKE) -s -j"$$(nproc)" BUILD=$(BUILD)/optimized RELEASE=1 $(BUILD)/optimized/moonclave)
 	@ulimit -n $(if $(filter live,$(WHAT)),10000,4096); \
@@ -253,11 +253,6 @@ explore: $(BUILD)/spec/native/explore.so
 explore-mutants:
 	@$(MAKE) -s BUILD=$(BUILD)/mutants MUTANTS=1 CFLAGS= $(BUILD)/mutants/spec/native/explore.so
 	@LUA_PATH='spec/?.lua;;' LUA_CPATH='$(BUILD)/mutants/spec/?.so;;' lua5.4 spec/search/explore/mutants.lua $(BUILD)/mutants $(ARGS)
-
-# ARGS='REQUESTS FIRST_SEED' (scripts/verify/redis-diff/README.md)
-compare-redis: all
-	@./scripts/deps --test
-	$(RUN_LUA) scripts/verify/redis-diff/run.lua $(ARGS)
 
 # Each target of spec/search/fuzz for a given time: make fuzz MINUTES=60
 fuzz:
@@ -340,7 +335,6 @@ help:
 	@echo '  make soak           real nodes under load and kills for MINUTES=$(MINUTES)'
 	@echo '  make fuzz           libFuzzer on each protocol for MINUTES=$(MINUTES)'
 	@echo '  make mutants        switch off each condition of Raft, the host and the SQL file: a seed or a spec must fail'
-	@echo '  make compare-redis  send the same requests to examples/redis and to a real Redis'
 	@echo '  make compare-lua    run random scripts in the sandbox on two releases of Lua'
 	@echo '  make bench          measure the speed beside other systems; WHAT= chooses another benchmark'
 	@echo 'Variables: BUILD=dir CC=clang OPTIMIZE=-O3 RELEASE=1 SANITIZE=1 MUTANTS=1 HTTP_PARSER=llhttp ARGS="arguments for the script"'

@@ -5,10 +5,10 @@
  * described in lua/moonclave/kit/observe/README.md, `library_*` in script/library.h, and
  * `public_names` in script/names.h. `LUA` and `SQLITE` are the releases of those libraries.
  */
-#include "redis/machine/batch.h"
 #include "bindings/common/lookups.h"
 #include "bindings/common/machine.h"
 #include "bindings/modules.h"
+#include "protocol/request.h"
 #include "script/bundle.h"
 #include "script/cache.h"
 #include "script/library.h"
@@ -64,19 +64,6 @@ static int verify(lua_State *L)
     return push_error(L, bundle_verify(check_slice(L, 1), &error), &error);
 }
 
-/* batch_replies(bytes of a batch's result): a list of { code, answer } */
-static int replies_of_batch(lua_State *L)
-{
-    struct mp_reader replies = batch_replies(check_slice(L, 1));
-    lua_newtable(L);
-    for (struct reply reply; batch_next_reply(&replies, &reply); append_item(L)) {
-        lua_createtable(L, 0, 2);
-        set_text(L, "code", error_name(reply.code));
-        set_data(L, "answer", reply.body);
-    }
-    return 1;
-}
-
 /* files(bundle): {path = contents}, and the hash */
 static int files(lua_State *L)
 {
@@ -127,8 +114,7 @@ static int machine_load(lua_State *L)
 }
 
 /* machine:apply(entry, name, arguments, user, caller): code, reply, the reply's bytes. A command
- * that cannot read a row is undone, and has the code `timeout`. Other calls may follow it, unless
- * it was a batch of the Redis port. */
+ * that cannot read a row is undone, and has the code `timeout`. Other calls may follow it. */
 static int machine_apply(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
@@ -556,7 +542,6 @@ int luaopen_moonclave_fsm(lua_State *L)
                                          {"library_text", library_text},
                                          {"library_search", library_search},
                                          {"public_names", names_public},
-                                         {"batch_replies", replies_of_batch},
                                          {"watch_violations", violations_watch},
                                          {NULL, NULL}};
     define_type(L, MACHINE, methods);
@@ -574,7 +559,6 @@ int luaopen_moonclave_fsm(lua_State *L)
     lua_setfield(L, -2, "ranges");
     value_add_constructors(L);
     fsm_observe_functions(L);
-    set_text(L, "BATCH", BATCH_NAME);
     set_text(L, "LUA", library_lua_release());
     set_text(L, "SQLITE", sql_release());
     cache_open(L);

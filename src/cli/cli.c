@@ -57,7 +57,6 @@ static const struct row rows[] = {
     ROW(proxies, LIST),
     ROW(api_user, TEXT),
     ROW(temporary_data, BOOLEAN),
-    ROW(redis, TEXT),
     ROW(log_json, BOOLEAN),
     ROW(stop_with_stdin, BOOLEAN),
     ROW(access_log, BOOLEAN),

@@ -39,7 +39,6 @@ struct node_options {
     struct slice labels;     /* with join: one msgpack map; empty: none */
     const char *http;        /* host:port; null: no HTTP */
     const char *public_http; /* host:port that serves only the app, or null; needs secret_file */
-    const char *redis;       /* host:port; null: no Redis port */
     const char *data;        /* the data folder */
     const char *secret_file; /* null: everybody who reaches the node may do everything */
     const char *api_user;    /* the user that workers run as; null: the node's user */
@@ -47,7 +46,7 @@ struct node_options {
     struct slice config;     /* the app's configuration, as one msgpack value */
     struct settings settings;
     struct setting_sources sources; /* where each setting comes from */
-    const char *tls_cert, *tls_key; /* of the HTTP and Redis ports; null: they do not speak TLS */
+    const char *tls_cert, *tls_key; /* of the HTTP ports; null: they do not speak TLS */
     const char *app_secrets;        /* the folder with the files of api.secrets, or null */
     /* the origins of web pages that may send requests, such as "https://shop.example" */
     struct node_list origins;

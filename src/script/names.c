@@ -23,7 +23,6 @@ static const struct name {
     {"moonclave.queue", STABLE, DEPLOYED, "moonclave/modules/queue"},
     {"moonclave.scheduler", STABLE, DEPLOYED, "moonclave/modules/scheduler"},
     {"moonclave.workflows", STABLE, DEPLOYED, "moonclave/modules/workflows"},
-    {"moonclave.lua51", UNSTABLE, PROGRAM, NULL},
     /* For fsm.lua, api.lua and tests. */
     {"moonclave.base64", STABLE, PROGRAM, NULL},
     {"moonclave.json", STABLE, PROGRAM, NULL},

@@ -24,7 +24,6 @@
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "script/fsm/extension.h"
 #include "server/operations.h"
 #include "server/users.h"
 
@@ -530,11 +529,8 @@ enum error_code connection_may_name(const struct connection *connection, struct 
     /* A command that runs other commands cannot be opened, because that would open them too. */
     if (rule != ROLE_UNSET && rule < usual && fsm_dispatches(connection->server->fsm, name))
         rule = usual;
-    /* Built-in names can read any data, as a backup does. The request of the machine's extension
-     * can call any name. */
+    /* Built-in names can read any data, as a backup does. */
     if (is_built_in(name)) rule = slice_is(name, FSM_EXEC_NAME) ? ROLE_ADMIN : ROLE_OPERATE;
-    if (slice_equal(name, fsm_extension.request_name))
-        rule = outline_access_max(outline) > ROLE_ADMIN ? ROLE_INTERNAL : ROLE_ADMIN;
     if (role < ROLE_ADMIN && connections_know_roles(connection->server, error) != ERROR_OK)
         return error->code;
     if (check_role(connection, connection_needs(connection, rule, usual), name, error) != ERROR_OK)
@@ -628,8 +624,7 @@ enum error_code connection_prepare_call(const struct connection *connection,
     if (slice_is(name, FSM_EXEC_NAME) && api_is_command(request))
         events_exec(connection->server, caller.name, request->body,
                     net_stream_name(connection->stream));
-    /* The request of the machine's extension names the callers of its calls itself. */
-    if (!slice_equal(name, fsm_extension.request_name)) call_add_caller(body, 0, &caller);
+    call_add_caller(body, 0, &caller);
     request->body = buffer_slice(body);
     return ERROR_OK;
 }

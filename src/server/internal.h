@@ -1,5 +1,5 @@
 /*
- * The state of a server. Only server/ and its extension include this header.
+ * The state of a server. Only server/ includes this header.
  *
  * The host must not be called from within one of its ports. So whatever follows from a response,
  * such as reading a connection's next request, is passed to net_defer and done at the end of the
@@ -63,19 +63,6 @@ struct rejection {
     char message[ERROR_TEXT_MAX];
 };
 
-/* A further protocol, which a folder above server/ adds by setting server->extension. Its
- * connections have their own connection_type (connections.h), so they share the limits and the
- * access control of all others. Each function gets this struct, which may be the first member of a
- * larger one. */
-struct server_extension {
-    void (*accept)(void *extension, struct net_stream *stream); /* takes the stream */
-    /* These three are called by the functions server_peer_* of server.h. */
-    void (*peer_connected)(void *extension, const struct raft_id *id);
-    void (*peer_closed)(void *extension, const struct raft_id *id);
-    void (*peer_frame)(void *extension, const struct raft_id *from, const struct wire_frame *frame);
-    void (*close)(void *extension); /* frees it; all connections are closed by then */
-};
-
 struct server {
     struct server_options options;
     struct server_ports ports;
@@ -101,10 +88,9 @@ struct server {
     struct expiry expiry;
     struct events events;
     struct client_memory client_memory;
-    struct server_extension *extension; /* null: there is none, or it is closed */
-    struct users *users;                /* null: not needed yet */
-    struct rates *rates;                /* null: not needed yet */
-    struct subnet *proxies;             /* options.proxies, parsed */
+    struct users *users;    /* null: not needed yet */
+    struct rates *rates;    /* null: not needed yet */
+    struct subnet *proxies; /* options.proxies, parsed */
     struct server_metrics metrics;
     struct rejection rejected_token, rejected_user; /* the latest of each */
 

@@ -114,8 +114,6 @@ void server_close(struct server *server)
     assert(LIST_EMPTY(&server->events.subscribers));
     assert(server->events.shares.total == 0);
     pending_cancel_all(server, &server->orphans);
-    if (server->extension != NULL) server->extension->close(server->extension);
-    server->extension = NULL;
     client_memory_close(server);
     net_cancel_deferred(server->net, &server->events.deferred);
     uv_close((uv_handle_t *)&server->events.timer, NULL);
@@ -157,8 +155,6 @@ void server_accept(struct server *server, enum server_protocol protocol, struct 
     assert(protocol != SERVER_PUBLIC || auth_required(server));
     if (protocol == SERVER_HTTP || protocol == SERVER_PUBLIC)
         web_accept(server, stream, protocol, web_dispatch);
-    else if (protocol == SERVER_EXTENSION)
-        server->extension->accept(server->extension, stream);
     else
         rpc_accept(server, stream, protocol);
 }
@@ -211,24 +207,6 @@ void server_limits(const struct server *server, struct limits *limits)
         (struct limit_use){client_memory_used(server), server->settings->client_memory_max};
     limits->of[LIMIT_CONNECTIONS] = (struct limit_use){
         server->metrics.clients - server->connections.reserved, server_clients_max(server)};
-}
-
-/* ---- other nodes ---- */
-
-void server_peer_connected(struct server *server, const struct raft_id *id)
-{
-    if (server->extension != NULL) server->extension->peer_connected(server->extension, id);
-}
-
-void server_peer_closed(struct server *server, const struct raft_id *id)
-{
-    if (server->extension != NULL) server->extension->peer_closed(server->extension, id);
-}
-
-void server_peer_frame(struct server *server, const struct raft_id *from,
-                       const struct wire_frame *frame)
-{
-    if (server->extension != NULL) server->extension->peer_frame(server->extension, from, frame);
 }
 
 /* ---- the app ---- */

@@ -1,6 +1,5 @@
 /*
- * The part of a node that serves clients over msgpack-RPC and HTTP. An extension can add a further
- * protocol.
+ * The part of a node that serves clients over msgpack-RPC and HTTP.
  *
  * The node accepts connections and passes them to the server. The server submits their requests to
  * the host, and asks the node for everything else through `struct server_ports`. All functions run
@@ -38,7 +37,7 @@ struct server_options {
     const char *secret_file;        /* null: every client has full access */
     const char *app_secrets;        /* the folder with the files of api.secrets, or null */
     const char *policy;             /* the module that replaces the default policy, or null */
-    const char *tls_cert, *tls_key; /* for HTTP and the extension; null: no TLS */
+    const char *tls_cert, *tls_key; /* for HTTP; null: no TLS */
     const char *const *origins;     /* of the web pages that may send requests */
     size_t origin_count;
     const char *const *proxies; /* the addresses and ranges whose X-Forwarded-For is believed */
@@ -144,8 +143,7 @@ enum server_protocol {
     SERVER_RPC,
     SERVER_LOCAL, /* msgpack-RPC over the unix socket: the client has full access */
     SERVER_HTTP,
-    SERVER_PUBLIC,    /* HTTP that serves only the app; the server must have a secret */
-    SERVER_EXTENSION, /* the protocol of the server's extension */
+    SERVER_PUBLIC, /* HTTP that serves only the app; the server must have a secret */
 };
 
 /* Takes the stream, including input that is not consumed yet. May close another connection for
@@ -200,16 +198,6 @@ void server_set_api_down(struct server *server, bool is_down); /* see server_app
  * a failure is forgotten after a minute. */
 void server_actions_loaded(struct server *server, bool loaded);
 
-/* ---- other nodes, with which the server's extension may exchange frames ---- */
-
-/* Reports that frames can now be sent to that node. */
-void server_peer_connected(struct server *server, const struct raft_id *id);
-/* Reports that the last connection of that node has ended. */
-void server_peer_closed(struct server *server, const struct raft_id *id);
-/* Takes a frame of the type SUBSCRIPTIONS or SUBSCRIPTIONS_ACK. */
-void server_peer_frame(struct server *server, const struct raft_id *from,
-                       const struct wire_frame *frame);
-
 /* ---- metrics ---- */
 
 /* Kinds of requests. Each has its own series in the histogram of its protocol. */
@@ -226,8 +214,7 @@ enum metrics_route {
 struct server_metrics {
     /* the time from a request to its response */
     struct histogram http[METRICS_ROUTES], rpc[METRICS_ROUTES];
-    uint64_t responses[6];       /* of HTTP, by status / 100; 0: any other status */
-    uint64_t extension_commands; /* that were read in the protocol of the extension */
+    uint64_t responses[6]; /* of HTTP, by status / 100; 0: any other status */
     uint64_t events[EVENT_TYPES];
     size_t clients;          /* connections that are open now */
     uint64_t clients_closed; /* for their memory, or to let a client with a higher role in */

@@ -12,16 +12,12 @@ local STEPS_MAX = 1 << 20
 -- The records depend on every line of this app. A probe that needs other declarations uses `app`.
 local APP = [[
 local json, base64 = require "moonclave.json", require "moonclave.base64"
-local sha256, lua51 = require "moonclave.sha256", require "moonclave.lua51"
+local sha256 = require "moonclave.sha256"
 local S, Class = ("lorem ipsum "):rep(100), {}
 Class.__index = Class
 local function list() local t = {} for i = 1, 300 do t[i] = i * 7 % 301 end return t end
 local function map() local t = {} for i = 1, 40 do t["k" .. i] = { n = i } end return t end
 local function echo(...) return ... end
-local globals = lua51.globals { S = S, list = list, map = map, call = lua51.caller(
-  { ECHO = { arity = -1, run = function(_, args) return args end } }, echo, echo) }
-local RUN = { globals = globals, name = "@s", resp = 2 }
-local function eval(text, ...) return assert(lua51.call(RUN, text, ...)) end
 local function probe(state, command, ctx) CODE end
 return {
   sql = { tables = { t = { key = { "a", "n" },
@@ -73,13 +69,6 @@ local kinds = {}
 function kinds.run(level, code)
   return outcome(level, app_with(code), fsm.body("run", {}, { id = "ann" }, "write.shop"))
 end
-
-function kinds.batch(level, code)
-  local call = { "run", false, 0, {}, { FLUSHALL = true } }
-  return outcome(level, app_with(code), fsm.body("$redis", { 1, call, call }))
-end
-
-function kinds.eval(level, code) return kinds.run(level, ("return eval(%q)"):format(code)) end
 
 function kinds.app(level, code)
   local app, arguments = value_of(code)
@@ -351,7 +340,7 @@ local function search(prefix, t)
   end
 end
 search("", _G)
-for name, t in pairs { ctx = ctx, json = json, base64 = base64, sha256 = sha256, lua51 = lua51 } do
+for name, t in pairs { ctx = ctx, json = json, base64 = base64, sha256 = sha256 } do
   search(name .. ".", t)
 end
 return found]]

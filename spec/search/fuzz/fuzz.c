@@ -11,7 +11,6 @@
 #include "protocol/http/json.h"
 #include "node/internal.h"
 #include "raft/configuration.h"
-#include "redis/resp/resp.h"
 #include "protocol/wire/rpc.h"
 #include "protocol/wire/wire.h"
 
@@ -27,7 +26,7 @@
 enum { PIECES = 0x07, WITH_TOKEN = 0x08, OVER_TLS = 0x30, HANG_UP = 0xc0 };
 
 static struct node *node;
-static struct sockaddr_in node_port, http_port, redis_port;
+static struct sockaddr_in node_port, http_port;
 static struct credential writer;
 static char token[TOKEN_TEXT_MAX + 1];
 static void (*target)(uint8_t how, struct slice bytes);
@@ -204,20 +203,6 @@ static void fuzz_rpc(uint8_t how, struct slice bytes)
     tls_free(tls);
 }
 
-/* WITH_TOKEN: after AUTH. */
-static void fuzz_redis(uint8_t how, struct slice bytes)
-{
-    struct buffer sent = {0};
-    struct resp_command command = {0};
-    if (how & WITH_TOKEN) buffer_append_format(&sent, "AUTH %s\r\n", token);
-    buffer_append_slice(&sent, bytes);
-    /* as in fuzz_rpc */
-    resp_parse(&(struct resp_parser){0}, bytes, bytes.size, &command, &(size_t){0}, NULL);
-    resp_command_deinit(&command);
-    visit(&redis_port, how, !(how & WITH_TOKEN), NULL, buffer_slice(&sent));
-    buffer_deinit(&sent);
-}
-
 static void check_configuration(struct slice bytes)
 {
     struct raft_configuration configuration = {0}, again = {0};
@@ -330,11 +315,8 @@ int main(int count, char **words)
     static const struct {
         const char *name;
         void (*run)(uint8_t how, struct slice bytes);
-    } targets[] = {{"http", fuzz_http},
-                   {"rpc", fuzz_rpc},
-                   {"redis", fuzz_redis},
-                   {"frames", fuzz_frames},
-                   {"hello", fuzz_hello}};
+    } targets[] = {
+        {"http", fuzz_http}, {"rpc", fuzz_rpc}, {"frames", fuzz_frames}, {"hello", fuzz_hello}};
     if (count == 2 && strcmp(words[1], "worker") == 0) {
         worker_run();
         return EXIT_USAGE;
@@ -343,13 +325,12 @@ int main(int count, char **words)
         if (strcmp(words[1], targets[i].name) == 0) target = targets[i].run;
     }
     if (target == NULL)
-        return fputs("usage: fuzz http|rpc|redis|frames|hello FOLDER [ARGUMENT ...]\n", stderr),
+        return fputs("usage: fuzz http|rpc|frames|hello FOLDER [ARGUMENT ...]\n", stderr),
                EXIT_USAGE;
     argument_count = count - 2;
     arguments = words + 2;
 
-    char secret[SECRET_TEXT_SIZE + 1], secret_file[4096], data[4096], address[32], http[32],
-        redis[32];
+    char secret[SECRET_TEXT_SIZE + 1], secret_file[4096], data[4096], address[32], http[32];
     struct secrets secrets;
     snprintf(secret_file, sizeof secret_file, "%s/secret", words[2]);
     snprintf(data, sizeof data, "%s/data", words[2]);
@@ -375,10 +356,5 @@ int main(int count, char **words)
     options.settings.state_bytes_max = 1 << 16;
     /* within an input's reach */
     options.settings.http_header_bytes_max = options.settings.http_body_bytes_max = 1024;
-    if (target == fuzz_redis) {
-        options.app = "examples/redis";
-        options.redis = address_of(16380, &redis_port, redis);
-        options.settings.command_steps_max = 1000000;
-    }
     return (int)node_run(&options);
 }

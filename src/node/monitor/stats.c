@@ -111,7 +111,7 @@ void stats_sample_traffic(struct node *node)
     mp_write_raw(mp_put(&map, "app"), app);
     mp_put_u64(&map, "errors", metrics->traffic.errors);
     histogram_write(&metrics->traffic.latency, mp_put(&map, "latency"));
-    mp_put_u64(&map, "requests", metrics->traffic.requests + metrics->extension_commands);
+    mp_put_u64(&map, "requests", metrics->traffic.requests);
     mp_put_u64(&map, "uptime_ms", uv_now(&node->loop) - node->started_ms);
     mp_put_u64(&map, "wall_ms", net_wall_ms());
     monitor_vm_call(node->monitor_vm, "sample_traffic", buffer_slice(&totals));

@@ -58,7 +58,6 @@ static void write_counters(const struct node *node, struct mp_map map)
     mp_put_u64(&map, "net_write_bytes", net.write_bytes);
     mp_put_u64(&map, "net_writes", net.writes);
     mp_put_u64(&map, "pending_requests", server->pending);
-    mp_put_u64(&map, "redis_commands", server->extension_commands);
     mp_put_u64(&map, "snapshot_jobs", files.waiting);
     mp_put_u64(&map, "snapshot_read_bytes", files.read_bytes);
     mp_put_u64(&map, "snapshot_rejections", files.rejections);
@@ -122,7 +121,6 @@ static struct mp_map write_tree(struct node *node, struct buffer *out)
     write_counters(node, mp_put_map(&map, "node_counters"));
     write_process(mp_put_map(&map, "process"));
     mp_put_optional_text(&map, "protocol_error", peers_protocol_error(node));
-    mp_put_optional_text(&map, "redis", options->redis);
     mp_put_optional_text(&map, "select_error",
                          node->select_error.code != ERROR_OK ? node->select_error.text : NULL);
     mp_put_boolean(&map, "serves", server_ready(node->server));

@@ -45,8 +45,6 @@ static void incoming_close(struct incoming *incoming)
     frames_reset(&incoming->frames);
     LIST_REMOVE(incoming, link);
     incoming->stream = NULL;
-    if (incoming->accepted && !incoming_from(incoming->node, &incoming->id))
-        server_peer_closed(incoming->node->server, &incoming->id);
     if (!incoming->reading) memory_free(incoming);
 }
 
@@ -184,10 +182,6 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
         return true;
     case WIRE_OVERVIEW_REPLY:
         overview_receive_reply(incoming->node, &incoming->id, frame->overview_reply.overview);
-        return true;
-    case WIRE_SUBSCRIPTIONS:
-    case WIRE_SUBSCRIPTIONS_ACK:
-        server_peer_frame(incoming->node->server, &incoming->id, frame);
         return true;
     default: break;
     }

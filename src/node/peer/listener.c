@@ -8,7 +8,6 @@
 
 #include "base/memory.h"
 #include "protocol/wire/wire.h"
-#include "redis/redis.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -24,9 +23,9 @@ struct unidentified {
 
 struct listeners {
     struct net_listener *listener;
-    struct net_listener *http, *public_http, *redis, *local; /* null: there is no such port */
-    TAILQ_HEAD(, unidentified) unidentified;                 /* in order of arrival */
-    size_t waiting;                                          /* how many are unidentified */
+    struct net_listener *http, *public_http, *local; /* null: there is no such port */
+    TAILQ_HEAD(, unidentified) unidentified;         /* in order of arrival */
+    size_t waiting;                                  /* how many are unidentified */
     struct log_gate log_gate;
     char local_path[4096];
 };
@@ -159,13 +158,6 @@ static void accepted_public(void *context, struct net_stream *stream)
     server_accept(node->server, SERVER_PUBLIC, stream);
 }
 
-static void accepted_redis(void *context, struct net_stream *stream)
-{
-    struct node *node = context;
-    shed_connection(node);
-    server_accept(node->server, SERVER_EXTENSION, stream);
-}
-
 static void accepted_local(void *node, struct net_stream *stream)
 {
     shed_connection(node);
@@ -191,20 +183,15 @@ enum error_code listener_open(struct node *node, struct error *error)
     const struct node_options *options = node->options;
     struct listeners *listeners = node->listeners = memory_zero(1, sizeof *listeners);
     TAILQ_INIT(&listeners->unidentified);
-    redis_open(node->server, options->redis != NULL);
     if (listen_on(node, options->address, "--addr", accepted, &listeners->listener, error) !=
             ERROR_OK ||
         listen_on(node, options->http, "--http", accepted_http, &listeners->http, error) !=
             ERROR_OK ||
         listen_on(node, options->public_http, "--public-http", accepted_public,
-                  &listeners->public_http, error) != ERROR_OK ||
-        listen_on(node, options->redis, "--redis", accepted_redis, &listeners->redis, error) !=
-            ERROR_OK)
+                  &listeners->public_http, error) != ERROR_OK)
         return error->code;
     if (options->public_http != NULL)
         log_write(LOG_LEVEL_INFO, "node", "the app's public port is %s", options->public_http);
-    if (options->redis != NULL)
-        log_write(LOG_LEVEL_INFO, "node", "Redis clients on %s", options->redis);
     snprintf(listeners->local_path, sizeof listeners->local_path, "%s/control.sock", options->data);
     if (net_listen_local(node->net, listeners->local_path, accepted_local, node, &listeners->local,
                          error) != ERROR_OK)
@@ -219,8 +206,7 @@ void listener_stop_accepting(struct node *node)
     net_listener_close(listeners->listener);
     net_listener_close(listeners->http);
     net_listener_close(listeners->public_http);
-    net_listener_close(listeners->redis);
-    listeners->listener = listeners->http = listeners->public_http = listeners->redis = NULL;
+    listeners->listener = listeners->http = listeners->public_http = NULL;
 }
 
 void listener_close(struct node *node)

@@ -278,7 +278,6 @@ static void hello_received(struct outgoing *peer, const struct hello *hello)
     net_peer_confirm(peer->connection);
     if (peer->previous != NULL) replace_previous(peer);
     if (!first) return;
-    server_peer_connected(node->server, &peer->id);
     host_peer_reached(node->host, &peer->id);
 }
 

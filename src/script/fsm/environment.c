@@ -93,10 +93,6 @@ static int base_require(lua_State *L)
 {
     const struct fsm *fsm = fsm_of(L);
     bool loads = fsm->mode == FSM_LOADING && !frozen_is_closed(L);
-    const char *name = (const char *)sandbox_check_text(L, 1).data;
-    if (loads && strcmp(name, fsm_extension.module_name) == 0)
-        fsm_extension.provide_module(L, name);
-    lua_settop(L, 1);
     return sandbox_require(L, fsm->call->bundle, fsm->app->references[APP_LOADED_MODULES],
                            loads ? NULL : "was not loaded with the app");
 }

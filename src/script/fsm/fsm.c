@@ -1,6 +1,6 @@
 /*
  * The state machine as the replica sees it (replica/machine.h). This file finds out what kind of
- * request a body is, and passes it to the app, a feature or the extension.
+ * request a body is, and passes it to the app or to a feature.
  */
 #include "script/fsm/internal.h"
 
@@ -48,9 +48,7 @@ static enum error_code call_body(struct fsm *fsm, struct slice body, const uint6
     struct fsm_call call = {.fsm = fsm, .reply = reply};
     enum error_code code = ERROR_BAD_REQUEST;
     budget_begin_work(&fsm->budget);
-    if (fsm_extension.is_request(body))
-        code = fsm_extension.run_request(fsm, body, before != NULL, reply);
-    else if (fsm_read_body(body, &call))
+    if (fsm_read_body(body, &call))
         code = call_by_name(&call, body, before);
     else if (before && import_is(body))
         code = fsm_import(fsm, body, *before, reply);
@@ -93,10 +91,7 @@ static bool machine_rejects(void *context, struct slice body, struct buffer *rep
 }
 
 /* Random numbers in a query have the seed of the last applied entry: the same query gives the same
- * answer.
- *
- * Only here do the limits of queries apply. A query within a batch that is in the log has the
- * limits of a command, because its outcome is replicated. */
+ * answer. Only here do the limits of queries apply. */
 static enum error_code machine_query(void *context, struct slice body, struct buffer *reply)
 {
     struct fsm *fsm = context;

@@ -40,7 +40,6 @@ static const struct field {
     {"migrate", LUA_TFUNCTION, "a function"},
     {"on_deploy", LUA_TFUNCTION, "a function"},
     {"queries", LUA_TTABLE, "a table of functions"},
-    {fsm_extension.field, LUA_TTABLE, "a table"},
     {"reset_after_each_call", LUA_TTABLE, "a list of module names"},
     {"rollback", LUA_TTABLE, "a table of functions by version"},
     {"sql", LUA_TTABLE, "a table"},
@@ -267,7 +266,6 @@ static int load_app(lua_State *L)
     fsm_mark_checks(L);
     fsm_check_parameters(L);
     fsm_find_watches(fsm);
-    fsm_extension.load(L, checked);
     fsm_note_places(L, assembly);
     lua_getfield(L, checked, "version");
     app->version = lua_tointeger(L, -1);

@@ -33,7 +33,6 @@ static void open_fsm(struct fsm *fsm)
     fsm->expiries = memory_zero(1, sizeof *fsm->expiries);
     fsm->sql = sql_buffers_new();
     fsm->fired = memory_zero(1, sizeof *fsm->fired);
-    fsm->extension = fsm_extension.new_data();
     fsm->heaviest = (struct fsm_heaviest){.name = slice_text("")};
     fsm->state = state_new();
     fsm->L = budget_new_state(&fsm->budget);
@@ -71,7 +70,6 @@ static void close_fsm(struct fsm *fsm)
     expiries_free(fsm->expiries);
     sql_buffers_free(fsm->sql);
     timers_free(fsm->fired);
-    fsm_extension.free_data(fsm->extension);
 }
 
 void fsm_free(struct fsm *fsm)

@@ -82,9 +82,6 @@ static int raw_type(lua_State *L, int at, const char *name)
 
 static void check_metatable(lua_State *L, int at)
 {
-    const struct sandbox_handles *handles = budget_of(L)->handles;
-    if (handles && handles->is_lua51_table(L, at))
-        luaL_error(L, "a table of a script in Lua 5.1 cannot be a metatable");
     if (raw_type(L, at, "__gc") != LUA_TNIL)
         violation_error(L, "__gc is not available in a state machine");
     int call = raw_type(L, at, "__call");

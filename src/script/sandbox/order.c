@@ -236,11 +236,8 @@ static void set_note(lua_State *L, int table)
     lua_pop(L, 1);
 }
 
-/* A script in Lua 5.1 has no write guards, so its tables get no index. */
 static void count_scan(lua_State *L, int table)
 {
-    const struct sandbox_handles *handles = budget_of(L)->handles;
-    if (handles && handles->is_lua51_table(L, table)) return;
     push_note(L, table);
     const lua_Integer scans = lua_tointeger(L, -1) + 1;
     lua_pop(L, 1);

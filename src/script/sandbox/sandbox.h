@@ -40,8 +40,6 @@ struct sandbox_handles {
     /* Does table.move within the list's 1..n and returns true, or does nothing and returns
      * false. */
     bool (*shift)(lua_State *L, lua_Integer first, lua_Integer count, lua_Integer to);
-    /* Returns true if a script in Lua 5.1 has created the table. */
-    bool (*is_lua51_table)(lua_State *L, int at);
 };
 
 /* A table that is a handle has its number under this address. */

@@ -32,21 +32,6 @@ end
 
 -- ---- the parts ----
 
--- This state machine requires the app, and tells whether it has the field `redis`.
-local REDIS_PROBE = [[
-local app = require "the app"
-return { commands = {}, queries = { has_redis = function() return app.redis ~= nil end } }]]
-
-local function serves_redis(files)
-  local around = { ["fsm.lua"] = REDIS_PROBE, ["the app.lua"] = files["fsm.lua"] }
-  for path, text in pairs(files) do
-    around[path] = around[path] or path:find "%.lua$" and text or nil
-  end
-  local machine = fsm.new()
-  if machine:load(fsm.bundle(around), {}, { index = 1, term = 1 }) ~= "ok" then return false end
-  return (select(2, machine:query "has_redis"))
-end
-
 -- Adds an error of the sandbox that no arguments excuse, once for each line. Returns false for any
 -- other error.
 local function forbidden(text, findings)
@@ -168,11 +153,8 @@ local function check_statuses(tally, findings)
   end
 end
 
--- These findings are only notes, because an app may return whatever its clients have stored. An app
--- for Redis clients gets none, because it writes some replies as tables with one field, such as
--- `{ ok = "OK" }`.
-local function check_json_types(app, results, findings)
-  if serves_redis(fsm.files(app.bundle)) then return end
+-- These findings are only notes, because an app may return whatever its clients have stored.
+local function check_json_types(results, findings)
   for _, name in ipairs(names.of(results.unstable)) do
     findings[#findings + 1] = {
       file = "fsm.lua",
@@ -219,7 +201,7 @@ local function check_replay(path, rules, options, findings, unhealthy)
   end
   check_done(app, rules, tally, findings)
   check_statuses(tally, findings)
-  check_json_types(app, results, findings)
+  check_json_types(results, findings)
   return options.entries
 end
 

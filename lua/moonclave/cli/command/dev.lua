@@ -136,7 +136,6 @@ end
 local function read_config(options)
   local file = start.read_config(options)
   if file.secret_file then credentials.use(file.secret_file) end
-  options.redis_port = options.redis_port or not file.redis and file.redis_port or nil
 end
 
 local function deploy(options)
@@ -177,13 +176,6 @@ data was last used, they are deployed as soon as the cluster is ready, except wi
     {
       "http-port",
       "HTTP port of n1; n2 has the next one, and so on (9091)",
-      value = "PORT",
-      min = 1,
-      max = 65000,
-    },
-    {
-      "redis-port",
-      "port of n1 for Redis clients; n2 has the next one, and so on (none)",
       value = "PORT",
       min = 1,
       max = 65000,

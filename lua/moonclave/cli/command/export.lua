@@ -10,7 +10,6 @@ local order = require "moonclave.cli.export.order"
 local parse_path = require "moonclave.cli.export.path"
 local printer = require "moonclave.cli.printer"
 local program = require "moonclave.program"
-local redis = require "moonclave.cli.redis.copy"
 local rows = require "moonclave.cli.backups.rows"
 local terminal = require "moonclave.cli.shell.terminal"
 local tty = require "moonclave.tty"
@@ -89,8 +88,8 @@ local function read_backup(backup, options, begin, feed)
 end
 
 return {
-  summary = "write the state as JSON lines, or its keys into a Redis",
-  usage = "[FILE|redis://HOST:PORT] [--table PATH] [--addr HOST:PORT] [flags]",
+  summary = "write the state as JSON lines",
+  usage = "[FILE] [--table PATH] [--addr HOST:PORT] [flags]",
   help = [[
 Writes the state and the SQL tables as of one log index as JSON lines, one for each record, expiry
 and row. Without FILE, or with `-`, it writes to stdout. The node keeps serving. `moonclave import`
@@ -106,11 +105,6 @@ that timers, expiries or keep_ms have removed since. `moonclave help recover-dat
 such data back.
 
   moonclave export lost.jsonl --backup /mnt/archive/kv --to 81233 --table items
-
-With a redis:// URL, this copies the keys of a cluster that runs examples/redis into that Redis, and
-then compares the two. That needs the role `admin`. `moonclave help migrating` describes the move.
-
-  moonclave export redis://10.0.0.7:6379
 ]],
   connects = function(options) return not options.backup end,
   arguments = { "FILE" },
@@ -138,13 +132,9 @@ then compares the two. That needs the role `admin`. `moonclave help migrating` d
       default = 60,
     },
     { "without-rows", "leave out the rows of the SQL tables; works even if they are damaged" },
-    redis.MODE,
-    redis.DB,
-    { "yes", "for a Redis: do not ask before --mode replace deletes keys" },
   },
   check = function(options)
     offline.check(options)
-    if redis.check(options) then return end
     local path = options[1] or "-"
     options.keys = parse_path(options.table)
     if options.backup and (program.path(path) or path) == program.path(options.backup) then
@@ -158,7 +148,6 @@ then compares the two. That needs the role `admin`. `moonclave help migrating` d
     end
   end,
   run = function(options, cluster)
-    if options.redis then return redis.run(options, cluster, false) end
     local path, size = options[1] or "-", 0
     local first, feed, counts
     cluster = cluster or terminal.alone(options)

@@ -11,7 +11,6 @@ local parse_path = require "moonclave.cli.export.path"
 local parser = require "moonclave.cli.import.parser"
 local plans = require "moonclave.cli.import.plan"
 local plural = require "moonclave.cli.base.format".plural
-local redis = require "moonclave.cli.redis.copy"
 local rules = require "moonclave.cli.import.rules"
 local sleep = require "moonclave.cli.cluster".sleep
 local summary = require "moonclave.cli.import.summary"
@@ -19,8 +18,6 @@ local texts = require "moonclave.cli.base.texts"
 local tty = require "moonclave.tty"
 local unfinished = require "moonclave.cli.import.unfinished"
 local process = require "moonclave.process"
-
-local FILE_MODES = { replace = true, missing = true }
 
 -- After these errors the batch was not applied, and a smaller batch may succeed.
 local DIVISIBLE = { too_large = true, command_failed = true, state_full = true }
@@ -356,8 +353,8 @@ local function abandon(options, cluster)
 end
 
 return {
-  summary = "write JSON lines, or the keys of a Redis, into the state",
-  usage = "FILE|redis://HOST:PORT [--table PATH] [--addr HOST:PORT] [--yes] [flags]",
+  summary = "write JSON lines into the state",
+  usage = "FILE [--table PATH] [--addr HOST:PORT] [--yes] [flags]",
   help = [[
 Reads what `moonclave export` writes, or lines of your own; `-` is stdin. Each line assigns a value
 to a key of the state, as in {"path": ["items", "a"], "value": {"n": 1}}, or puts a row into an SQL
@@ -382,13 +379,6 @@ the import stops early, it reports which lines were imported. Its tables stay lo
   moonclave import lost.jsonl --mode missing --without-expiries
   moonclave export --table items | moonclave import - --addr other:5001 --yes
 
-With a redis:// URL, the command copies a running Redis into a cluster that runs examples/redis, and
-then compares the two. If any keys were not copied or differ, it lists them and exits with 1. Put
-the password of the Redis into REDISCLI_AUTH. `moonclave help migrating` describes the whole
-procedure.
-
-  moonclave import redis://10.0.0.7:6379
-
 This needs the role `admin`.
 ]],
   connects = true,
@@ -411,15 +401,12 @@ This needs the role `admin`.
     { "without-expiries", "import no expiries, so that keys whose time has passed are kept" },
     {
       "mode",
-      "for a file: `replace` or `missing`, as described above. For a Redis whose keys the cluster "
-        .. "has: `merge` overwrites them, `replace` also deletes the others; "
-        .. "`compare` writes nothing",
+      "`replace` or `missing`, as described above",
       value = "WORD",
-      one_of = { "replace", "missing", "merge", "compare" },
+      one_of = { "replace", "missing" },
     },
     { "abandon", "instead of a FILE: end all unfinished imports, and unlock their tables" },
     { "dry-run", "only check FILE, and print what the import would do" },
-    redis.DB,
     { "json", "print the result as JSON; needs --yes" },
     {
       "timeout",
@@ -439,7 +426,6 @@ This needs the role `admin`.
       return
     end
     if not options[1] then flags.usage "FILE is missing" end
-    if redis.check(options, FILE_MODES) then return end
     options.keys = parse_path(options.table)
     if options.dry_run then return end
     if not options.yes and (options.json or options[1] == "-" or not tty.isatty(0)) then
@@ -448,7 +434,6 @@ This needs the role `admin`.
   end,
   run = function(options, cluster)
     if options.abandon then return abandon(options, cluster) end
-    if options.redis then return redis.run(options, cluster, true) end
     local name = options[1] == "-" and "stdin" or options[1]
     local plan <close> = plans.new(cluster, options, name)
     read_file(plan, cluster, options[1], name)

@@ -98,7 +98,7 @@ local function check_own(options)
   if not options.addr then
     usage "--addr is missing: where to listen, as in --addr 127.0.0.1:5001"
   end
-  for _, flag in ipairs { "addr", "advertise", "http", "redis" } do
+  for _, flag in ipairs { "addr", "advertise", "http" } do
     check_address("--" .. flag, options[flag])
   end
   check_address("--public-http", options.public_http)
@@ -132,7 +132,7 @@ local function check_exposure(options)
     )
   end
   if options.secret_file or options.insecure then return end
-  for _, flag in ipairs { "addr", "http", "redis" } do
+  for _, flag in ipairs { "addr", "http" } do
     if options[flag] and not is_local(options[flag]) then
       usage(
         "other machines can reach --%s %s, and without a secret they could take over the "
@@ -241,14 +241,6 @@ may be a list, `app` is the path of the app, and `app_config` is passed to fsm.i
     },
     { "http", "address for HTTP, if the host differs", value = "HOST:PORT" },
     { "public-http", "address for HTTP that serves only the app", value = "HOST:PORT" },
-    {
-      "redis-port",
-      "port for Redis clients, on the host of --addr; may change in any release",
-      value = "PORT",
-      min = 1,
-      max = 65535,
-    },
-    { "redis", "address for Redis clients, if the host differs", value = "HOST:PORT" },
     { "data", "data folder (./data/ID)", value = "DIR" },
     { "config", "a Lua file that returns a table of these flags", value = "FILE" },
     { "secret-file", "the cluster's secret, from `moonclave secret`", value = "FILE" },
@@ -259,7 +251,7 @@ may be a list, `app` is the path of the app, and `app_config` is passed to fsm.i
     },
     {
       "tls-cert",
-      "TLS for the HTTP and Redis ports: a certificate, PEM; read again when it changes",
+      "TLS for the HTTP ports: a certificate, PEM; read again when it changes",
       value = "FILE",
     },
     { "tls-key", "the private key of --tls-cert, PEM", value = "FILE" },
@@ -330,9 +322,8 @@ function start.run(options)
     usage "--auto-join needs --peers, which names the first nodes"
   end
   options.secret_file = options.secret_file or os.getenv "MOONCLAVE_SECRET_FILE"
-  for _, protocol in ipairs { "http", "redis" } do
-    local port = options[protocol .. "_port"]
-    options[protocol] = options[protocol] or port and options.addr:match "^(.*:)" .. port
+  if options.http_port and not options.http then
+    options.http = options.addr:match "^(.*:)" .. options.http_port
   end
   if (options.tls_cert == nil) ~= (options.tls_key == nil) then
     usage "--tls-cert and --tls-key go together"
@@ -361,7 +352,6 @@ function start.run(options)
         tls_cert = options.tls_cert,
         tls_key = options.tls_key,
         temporary_data = options.temporary_data or os.getenv "MOONCLAVE_TEMPORARY_DATA" ~= nil,
-        redis = options.redis,
         app_secrets = options.app_secrets,
         insecure = options.insecure and not options.secret_file,
         data = options.data or "./data/" .. options.id,

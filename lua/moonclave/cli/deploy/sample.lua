@@ -17,13 +17,13 @@ end
 
 -- Calls call(), which runs the command `name` on a machine. Returns its code, and the message if
 -- it has failed. If a limit prevents or ends the call, or if it needs an index that a dry run does
--- not build, returns "skipped" and the reason. With `must_finish`, no limit ends the call.
-function M:try(name, call, must_finish)
+-- not build, returns "skipped" and the reason.
+function M:try(name, call)
   local cache, used, now = self.cache, self.lookups[name] or 0, channel.clock()
   if used >= M.LOOKUPS_MAX then return "skipped", "reads many rows, and has already worked" end
   if now > self.deadline or self.is_slow[name] then return "skipped", "out of time" end
   local before = cache.lookups
-  cache.deadline = not must_finish and now + M.CALL_S or nil
+  cache.deadline = now + M.CALL_S
   local code, reply = call()
   cache.deadline = nil
   if code == "timeout" and not cache.failure then

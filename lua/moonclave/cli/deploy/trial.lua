@@ -80,7 +80,7 @@ local function integer(number)
 end
 
 -- Converts the response of the RPC method log/commands to a list of { name, entry, arguments, user,
--- caller, is_batched }. Each call in a batch of the Redis port counts as a command.
+-- caller }.
 local function calls_of(log, last)
   local calls = {}
   for i, logged in ipairs(log) do
@@ -97,19 +97,7 @@ local function calls_of(log, last)
     if type(user) == "string" then
       user, caller = nil, user
     end
-    if name == fsm.BATCH and type(arguments) == "table" then
-      for at = 2, #arguments do
-        local call = arguments[at]
-        if type(call) == "table" and call[1] and call[1] ~= channel.null then
-          calls[#calls + 1] = {
-            name = call[1],
-            entry = entry,
-            arguments = { arguments[1], call },
-            is_batched = true,
-          }
-        end
-      end
-    elseif not command["$import"] and not REPAIRS[name] then
+    if not command["$import"] and not REPAIRS[name] then
       calls[#calls + 1] =
         { name = name, entry = entry, arguments = arguments, user = user, caller = caller }
     end
@@ -117,16 +105,14 @@ local function calls_of(log, last)
   return calls
 end
 
--- Returns the results of sample:try. A machine cannot abandon a batch.
+-- Returns the results of sample:try.
 local function apply(sample, machine, call)
-  local name = call.is_batched and fsm.BATCH or call.name
-  return sample:try(call.name, function()
-    local code, reply, bytes =
-      machine:apply(call.entry, name, call.arguments, call.user, call.caller)
-    local inner = call.is_batched and code == "ok" and fsm.batch_replies(bytes)[1]
-    if inner then return inner.code, inner.answer end
-    return code, reply
-  end, call.is_batched)
+  return sample:try(
+    call.name,
+    function()
+      return machine:apply(call.entry, call.name, call.arguments, call.user, call.caller)
+    end
+  )
 end
 
 -- Sets `code` in each call, and `text`, which says why the call has failed or was skipped. If any

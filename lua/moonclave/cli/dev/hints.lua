@@ -43,15 +43,13 @@ end
 -- `options` are the flags of `moonclave dev`.
 return function(bundle, app_config, options, address, http_ports)
   local is_kv = (fsm.files(bundle)["api.lua"] or ""):find('"PUT /kv/:key"', 1, true)
-  local app, redis_port = app_at(address), options.redis_port
+  local app = app_at(address)
   local lines = {}
   local function add(text, ...) lines[#lines + 1] = text:format(...) end
   local secret = credentials.secret_file and " --secret-file " .. credentials.secret_file
   local curl = secret and 'curl --oauth2-bearer "$token"' or "curl"
   if secret then add("  token=$(%s token --name me --role admin%s)", arg[0], secret) end
-  if redis_port then
-    add("  redis-cli -p %d%s", redis_port, secret and ' -a "$token"' or "")
-  elseif is_kv then
+  if is_kv then
     add("  %s -X PUT --data-binary hello http://127.0.0.1:%d/kv/greeting", curl, http_ports[1])
     add("  %s http://127.0.0.1:%d/kv/greeting", curl, http_ports[#http_ports])
   elseif app then

@@ -147,9 +147,6 @@ local function plan_node(options, folder, i, port, http_port, has_relays)
     "--log-level=debug", -- this level logs the failures of commands and queries
     "--stop-with-stdin",
   }
-  if options.redis_port then
-    words[#words + 1] = "--redis=127.0.0.1:" .. options.redis_port + i - 1
-  end
   if has_relays then words[#words + 1] = "--advertise=" .. address end
   if not options.data then words[#words + 1] = "--temporary-data" end
   if options.config then words[#words + 1] = "--config=" .. options.config end

@@ -22,7 +22,6 @@ local ANNOTATED = {
   "kit.meta.http",
   "kit.meta.jwt",
   "kit.meta.leases",
-  "kit.meta.lua51",
   "kit.meta.policy",
   "kit.meta.pure",
   "kit.meta.sim",

@@ -72,14 +72,7 @@ local function tally(run, entry, outcome)
     if timer.code == "rejected" then note_rejection(run, timer) end
   end
   if entry.type ~= "command" or not outcome.ran then return end
-  local call = entry.payload
-  if call.command ~= fsm.BATCH or outcome.code ~= "ok" then
-    return note("commands", call.command, outcome.code)
-  end
-  for i, reply in ipairs(fsm.batch_replies(outcome.bytes)) do
-    local inner = call.arguments[i + 1]
-    note("commands", type(inner) == "table" and inner[1], reply.code)
-  end
+  note("commands", entry.payload.command, outcome.code)
 end
 
 -- Applies all entries, and keeps `run` up to date. Returns the state's hash and the chain.

@@ -246,8 +246,6 @@ return {
     { "entries_applied_total", "counters.applied", "entries applied to the state machine" },
     { "slow_applies_total", "counters.slow_applies", "entries that took slow_apply_ms or longer" },
     { "forwarded_requests_total", "counters.forwards", "requests passed on to the leader" },
-    { "redis_commands_total", "node_counters.redis_commands",
-      "commands read on the Redis port" },
     { "http_responses_total", "", "HTTP responses by the class of their status",
       each = responses, labels = "class" },
   },

@@ -4,7 +4,7 @@
 #define MOONCLAVE_SCRIPT_FSM_CORE_CORE_H
 
 #include "base/random.h"
-#include "script/fsm/extension.h"
+#include "script/fsm/fsm.h"
 #include "script/sandbox/sandbox.h"
 #include "state/state.h"
 
@@ -48,15 +48,14 @@ struct fsm {
     void *log_context;
 
     /* Each part defines its own struct, and vm.c creates them. None is null. */
-    struct fsm_app *app;              /* core/app.h */
-    struct fsm_rows *rows;            /* core/transaction.h */
-    struct fsm_publisher *publisher;  /* core/transaction.h */
-    struct fsm_handles *handles;      /* handles/internal.h */
-    struct fsm_expiries *expiries;    /* handles/expiry.h */
-    struct sql_buffers *sql;          /* sql/rows.h */
-    struct fired_timer *fired;        /* features/timers.h */
-    struct fsm_snapshots *snapshots;  /* snapshot.c */
-    struct extension_data *extension; /* extension.h */
+    struct fsm_app *app;             /* core/app.h */
+    struct fsm_rows *rows;           /* core/transaction.h */
+    struct fsm_publisher *publisher; /* core/transaction.h */
+    struct fsm_handles *handles;     /* handles/internal.h */
+    struct fsm_expiries *expiries;   /* handles/expiry.h */
+    struct sql_buffers *sql;         /* sql/rows.h */
+    struct fired_timer *fired;       /* features/timers.h */
+    struct fsm_snapshots *snapshots; /* snapshot.c */
 
     /* The entry that is being applied, or was applied last. */
     struct machine_entry entry;

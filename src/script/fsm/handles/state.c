@@ -450,11 +450,6 @@ static bool shift_elements(lua_State *L, lua_Integer first, lua_Integer count, l
     return true;
 }
 
-static bool is_extension_table(lua_State *L, int at)
-{
-    return fsm_extension.owns_table(L, at);
-}
-
 const struct sandbox_handles fsm_handle_operations = {
     .index = fsm_handle_index,
     .newindex = fsm_handle_newindex,
@@ -466,5 +461,4 @@ const struct sandbox_handles fsm_handle_operations = {
     .remove = remove_element,
     .permute = permute_elements,
     .shift = shift_elements,
-    .is_lua51_table = is_extension_table,
 };

@@ -304,15 +304,6 @@ function Run:answer(outcome)
   return (outcome.code == "ok" and "" or outcome.code .. " ") .. self:text(outcome.answer)
 end
 
--- The response to a batch of the Redis port becomes a list, with the response to each call that has
--- run.
-local function unpack_batch(entry, outcome)
-  if not outcome or outcome.code ~= "ok" or type(entry.payload) ~= "table" then return end
-  if entry.payload.command == fsm.BATCH then
-    outcome.answer = fsm.batch_replies(outcome.bytes)
-  end
-end
-
 -- Returns the changes that --key selects, each one once.
 function Run:select(changes)
   local list, seen = {}, {}
@@ -386,8 +377,6 @@ function Run:write_entry(entry, outcome, changes, other)
     rows_of(outcome), other and other.rows_differ and rows_of(other) or nil
   self.shown = self.shown + 1
   log.open_import(entry)
-  unpack_batch(entry, outcome)
-  unpack_batch(entry, other)
   if self.options.json then
     local payload = command and type(entry.payload) == "table" and entry.payload or {}
     return self:write(
