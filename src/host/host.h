@@ -187,7 +187,7 @@ struct host_ports {
     /* Sends a msgpack map for comparing or repairing states, or for a trial. It arrives at the
      * peer's host_receive_state_note. */
     void (*send_state_note)(void *context, const struct raft_id *to, struct slice note);
-    /* Asks the leader for a clock entry (requests/live.c). It arrives at
+    /* Asks the leader for a clock entry (requests/live/clock.c). It arrives at
      * host_receive_clock_request, without a reply. */
     void (*send_clock_request)(void *context, const struct raft_id *to);
     /* Sets the peers to connect to, and copies them. Each call also means that the hello may have

@@ -1,7 +1,7 @@
 /*
  * Live queries of clients: one answer over HTTP or msgpack-RPC, or a stream of server-sent events.
  *
- * The host does the waiting (host/requests/live.c). This file checks the client's rights before
+ * The host does the waiting (host/requests/live/). This file checks the client's rights before
  * every result.
  *
  * A stream asks for the next result only when the last one has been sent. So a client that does not

@@ -6,7 +6,7 @@
 
 #include "host/core/core.h"
 
-struct live_result; /* of a live query (live.c) */
+struct live_result; /* of a live query (live/) */
 
 #define SLACK_MS 10 /* the time that a query sees may be this far behind */
 
@@ -194,7 +194,7 @@ void trial_done(struct host *host, uint64_t id, struct slice objection, struct s
 void trial_on_note(struct host *host, const struct raft_id *from, struct slice note);
 void trial_poll(struct host *host);
 
-/* ---- live.c ---- */
+/* ---- live/ ---- */
 void live_selected(struct host *host, struct live_result *result,
                    const struct select_outcome *outcome);
 /* Returns true if no applied entry has changed what the check of the result's SELECT has read. */

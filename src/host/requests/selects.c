@@ -485,8 +485,8 @@ void selects_done(struct host *host, uint64_t token, const struct select_outcome
 }
 
 /* A query runs again after a deploy, because its statement may no longer fit the tables, and also
- * if the state is no longer trusted. live.c ends the live results in both cases. Call this only
- * while there are SELECTs. */
+ * if the state is no longer trusted. live_catch_up ends the live results in both cases. Call this
+ * only while there are SELECTs. */
 bool selects_poll(struct host *host)
 {
     const struct host_sql tables = host_sql(host);
