@@ -44,7 +44,7 @@ return {
   {
     "answer_by_index",
     "7: (a step is whole) whoever waits at an index is answered, whatever the term",
-    "if (`waiter->term == entry->term`) { answer_applied(",
+    "if (`waiter->term == entry->term`) { const struct replica *replica",
     "ON || ...",
   },
   {
@@ -635,7 +635,7 @@ return {
   {
     "tracked_sent_early",
     "a forwarded command is sent again in a new term, before the log has shown its outcome",
-    "waiter->term < `host->replica.applied_term`;",
+    "waiter->tracked && waiter->term < `host->replica.applied_term`)",
     "(ON ? host->term : ...)",
   },
   {

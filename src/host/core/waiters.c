@@ -268,6 +268,7 @@ void waiter_drop_body(struct waiter *waiter)
 {
     blob_unref(waiter->body.blob);
     waiter->body = (struct raft_payload){0};
+    buffer_deinit(&waiter->own.body);
 }
 
 bool waiter_is_deduplicated(const struct waiter *waiter)

@@ -74,9 +74,14 @@ struct waiter {
     /* FORWARDED: the request or its reply may have been lost, so the waiter gives up on this
      * attempt before its deadline */
     bool doubted;
-    /* FORWARDED: if the command commits, this node has yet to apply its entry, and will recognize
-     * it (requests/forward.c) */
+    /* FORWARDED: this node's log tells the command's outcome (requests/forward.c) */
     bool tracked;
+    /* FORWARDED and tracked: this node's own result, in case the leader's does not arrive */
+    struct own_result {
+        raft_index index; /* of the command's entry; 0: this node has not applied it */
+        enum error_code code;
+        struct buffer body;
+    } own;
     /* a live query, which waits until live_until_us for a result whose hash differs from
      * live_hash */
     bool live;

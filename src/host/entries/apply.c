@@ -102,30 +102,51 @@ void apply_effects(struct host *host)
 
 /* ---- after an entry ---- */
 
-static void answer_applied(struct host *host, struct waiter *waiter, const struct raft_entry *entry)
+static void answer_applied(struct host *host, struct waiter *waiter, const struct raft_entry *entry,
+                           struct reply reply)
 {
-    const struct reply reply = {host->replica.code, .body = buffer_slice(&host->replica.reply)};
+    if (depends_on_state(entry->type)) undone_note(&host->apply->answers, entry, reply.code);
     const struct slice body = reply_with_advice(&reply, &host->scratch);
     answer_with(host, waiter, (struct reply){reply.code, body, entry->index});
-    if (depends_on_state(entry->type)) undone_note(&host->apply->answers, entry, reply.code);
 }
 
-/* Returns the entry's command if this node has forwarded it and still tracks it, or else null. */
-static struct waiter *find_tracked(const struct host *host, const struct raft_entry *entry)
-{
-    if (entry->sequence == 0 || entry->session != 0) return NULL;
-    struct waiter *waiter =
-        waiter_index_find(&host->waiters, WAITERS_BY_NUMBER, entry->sequence, WAITER_FORWARDED);
-    return waiter != NULL && waiter->tracked ? waiter : NULL;
-}
-
-/* Returns true if this node may answer a forwarded command with its own result. Another release
- * than the leader's may compute another result. If a client had received it, this node would stop
- * the cluster instead of being repaired (must_object in snapshot/compare_states.c). */
+/* Returns true if this node's result of a forwarded command may stand in for the leader's. Another
+ * release than the leader's may compute another result. If a client had received it, this node
+ * would stop the cluster instead of being repaired (must_object in snapshot/compare_states.c). */
 static bool may_answer_for_leader(const struct host *host, const struct waiter *waiter)
 {
     const struct member *leader = member_find(host, waiter->peer.text);
     return state_trusted(host) && leader != NULL && member_runs_same_release(host, leader);
+}
+
+/* Keeps the result of the applied entry, if this node has forwarded its command and tracks it. */
+static void keep_own_result(struct host *host, const struct raft_entry *entry)
+{
+    if (entry->sequence == 0 || entry->session != 0) return;
+    struct waiter *waiter =
+        waiter_index_find(&host->waiters, WAITERS_BY_NUMBER, entry->sequence, WAITER_FORWARDED);
+    if (waiter == NULL || !waiter->tracked) return;
+    waiter->tracked = may_answer_for_leader(host, waiter);
+    if (!waiter->tracked) return;
+    waiter->own.index = entry->index;
+    waiter->own.code = host->replica.code;
+    buffer_clear(&waiter->own.body);
+    buffer_append_slice(&waiter->own.body, buffer_slice(&host->replica.reply));
+}
+
+bool answer_with_own_result(struct host *host, struct waiter *waiter)
+{
+    const struct own_result *own = &waiter->own;
+    assert(waiter->tracked && own->index != 0);
+    waiter->tracked = state_trusted(host);
+    if (!waiter->tracked) return false;
+    if (own->index > host->recorded->unconfirmed) host->recorded->unconfirmed = own->index;
+    recorded_store(host);
+    const struct raft_entry entry = {
+        .type = RAFT_COMMAND, .index = own->index, .payload = waiter->body};
+    answer_applied(host, waiter, &entry,
+                   (struct reply){own->code, .body = buffer_slice(&own->body)});
+    return true;
 }
 
 /* Answers all waiters at this index: the proposer of this entry, and those whose entry it has
@@ -139,7 +160,9 @@ static void answer_index(struct host *host, const struct raft_entry *entry)
         if (!state_trusted(host) && waiter->term == entry->term && depends_on_state(entry->type)) {
             answer_unknown(host, waiter);
         } else if (waiter->term == entry->term) {
-            answer_applied(host, waiter, entry);
+            const struct replica *replica = &host->replica;
+            answer_applied(host, waiter, entry,
+                           (struct reply){replica->code, .body = buffer_slice(&replica->reply)});
         } else {
             answer_superseded(host, waiter);
         }
@@ -154,16 +177,11 @@ static void applied(struct host *host, const struct raft_entry *entry)
     skip_passed(host, entry->index);
     log_usage_note(host, entry);
     host->counters.applied++;
-    struct waiter *tracked = find_tracked(host, entry);
-    if (tracked != NULL && !may_answer_for_leader(host, tracked)) {
-        tracked->tracked = false; /* The command has committed, so it must not be sent again. */
-        tracked = NULL;
-    }
-    const bool may_answer = tracked != NULL || host->waiters.lists[WAITER_PROPOSED].count > 0;
+    keep_own_result(host, entry);
+    const bool may_answer = host->waiters.lists[WAITER_PROPOSED].count > 0;
     if (may_answer && state_trusted(host) && depends_on_state(entry->type))
         host->recorded->unconfirmed = entry->index;
     recorded_store(host);
-    if (tracked != NULL) answer_applied(host, tracked, entry);
     answer_index(host, entry);
     read_ahead_release(&host->apply->ahead, entry->index);
 }

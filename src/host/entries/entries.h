@@ -25,6 +25,9 @@ uint64_t next_token(struct host *host); /* Returns an unused token with that bit
 
 /* ---- apply.c ---- */
 void apply_effects(struct host *host); /* Carries out the effects of the replica's last step. */
+/* Answers a tracked command that this node has applied with this node's result, and frees the
+ * waiter. If the node no longer trusts its state, ends the tracking instead and returns false. */
+bool answer_with_own_result(struct host *host, struct waiter *waiter);
 /* Stops the node, because the machine is out of memory. */
 void machine_failed(struct host *host, raft_index index);
 

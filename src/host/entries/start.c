@@ -17,12 +17,14 @@ void entries_start(struct host *host, const struct raft_durable *durable)
 }
 
 /* A snapshot whose last entry has this term may contain the commands that were forwarded up to that
- * term, and this node will not see their entries. */
+ * term, and this node will not see their entries. Later entries are applied again, and may then
+ * have other results, because the snapshot may repair this node's state. */
 static void stop_tracking(struct host *host, raft_term term)
 {
     for (struct waiter *waiter = host->waiters.lists[WAITER_FORWARDED].first; waiter != NULL;
          waiter = waiter->next) {
         if (waiter->term <= term) waiter->tracked = false;
+        waiter->own.index = 0;
     }
 }
 

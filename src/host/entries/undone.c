@@ -24,9 +24,21 @@ static struct slice name_of(const struct raft_entry *entry)
     return name;
 }
 
+/* Returns the place for a new answer. The ring is sorted by index, but a follower may answer the
+ * commands that it has forwarded in another order. */
+static struct host_answer *make_place(struct answers *answers, raft_index index)
+{
+    struct host_answer *ring = answers->ring;
+    const uint64_t oldest = answers->count < ANSWERS_KEPT ? 0 : answers->count - ANSWERS_KEPT + 1;
+    uint64_t at = answers->count++;
+    for (; at > oldest && ring[(at - 1) % ANSWERS_KEPT].index > index; at--)
+        ring[at % ANSWERS_KEPT] = ring[(at - 1) % ANSWERS_KEPT];
+    return &ring[at % ANSWERS_KEPT];
+}
+
 void undone_note(struct answers *answers, const struct raft_entry *entry, enum error_code code)
 {
-    struct host_answer *answer = &answers->ring[answers->count++ % ANSWERS_KEPT];
+    struct host_answer *answer = make_place(answers, entry->index);
     struct slice name = name_of(entry);
     size_t size = name.size < HOST_COMMAND_MAX ? name.size : HOST_COMMAND_MAX - 1;
     answer->index = entry->index;

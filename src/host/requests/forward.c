@@ -8,7 +8,9 @@
  * - The request names the follower's term, and the leader proposes it in that term or not at all.
  * - The request and its entry have the request id as their `sequence`. The ids of each process
  *   start at a random 64-bit number. Older releases, which would ignore the term, reject that.
- * - If the follower applies that entry before the reply arrives, it answers with its own result.
+ * - If the follower applies that entry before the reply arrives, it keeps its own result. It uses
+ *   that result only if it doubts that the reply will come, or the term has changed. Its state may
+ *   be wrong without its knowing, for example if its disk has lost a write.
  * - Terms never decrease along a log. So if the follower applies an entry of a later term first,
  *   the command can never commit, and is sent again with a new id.
  *
@@ -28,6 +30,7 @@
 #include "host/requests/internal.h"
 
 #include "host/core/peers.h"
+#include "host/entries/entries.h"
 
 #include <assert.h>
 #include <string.h>
@@ -99,6 +102,7 @@ static void send_forward(struct host *host, struct waiter *waiter)
     waiter->doubted = false;
     waiter->number = ++host->request_id;
     waiter->tracked = can_track(host, waiter);
+    waiter->own.index = 0;
     waiter_index_add(&host->waiters, WAITERS_BY_NUMBER, waiter->number, waiter);
     send_request(host, waiter);
 }
@@ -191,14 +195,22 @@ void forward_reconsider(struct host *host)
     ask_again(host, &host->leader, false);
 }
 
+static bool has_own_result(const struct waiter *waiter)
+{
+    return waiter->tracked && waiter->own.index != 0;
+}
+
 /* The list is in the order of terms. */
 void forward_poll(struct host *host)
 {
     struct waiter *next;
     for (struct waiter *waiter = host->waiters.lists[WAITER_FORWARDED].first;
-         waiter != NULL && waiter->term < host->replica.applied_term; waiter = next) {
+         waiter != NULL && waiter->term < host->term; waiter = next) {
         next = waiter->next;
-        if (waiter->tracked) waiter_move(&host->waiters, waiter, WAITER_ARRIVED);
+        if (has_own_result(waiter))
+            answer_with_own_result(host, waiter);
+        else if (waiter->tracked && waiter->term < host->replica.applied_term)
+            waiter_move(&host->waiters, waiter, WAITER_ARRIVED);
     }
 }
 
@@ -255,6 +267,8 @@ void forward_overdue(struct host *host, struct waiter *waiter)
     } else if (may_ask_again(host, waiter)) {
         if (waiter->kind != REQUEST_QUERY) waiter->uncertain = true;
         arrive_again(host, waiter);
+    } else if (waiter->doubted && has_own_result(waiter)) {
+        if (!answer_with_own_result(host, waiter)) give_up(host, waiter);
     } else if (waiter->doubted && waiter->tracked && host->disk_full) {
         answer_later(host, waiter, ERROR_COMMIT_UNKNOWN, NULL); /* This node's log cannot grow. */
     } else if (waiter->doubted && waiter->tracked) {

@@ -305,7 +305,8 @@ void forward_slow(struct host *host, const char *id);
 void forward_overdue(struct host *host, struct waiter *waiter);
 /* Sends again the requests that a previous leader has not answered, where that is safe. */
 void forward_reconsider(struct host *host);
-/* Has the tracked commands routed again that can no longer commit. */
+/* After a change of the term, answers the tracked commands that this node has applied, and has
+ * those routed again that can no longer commit. */
 void forward_poll(struct host *host);
 
 #endif

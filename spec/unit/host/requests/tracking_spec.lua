@@ -39,6 +39,26 @@ end
 -- Returns n2's answer, and how many commands n3 has applied.
 local function outcome(w, request) return { w.n2:answer(request), #w.n3.machine.commands } end
 
+local LEVEL = require("moonclave.channel").level_max
+local SAME, NEWER =
+  { level_min = LEVEL, level_max = LEVEL }, { level_min = LEVEL, level_max = LEVEL + 1 }
+
+-- Lets n2, which runs `release`, apply its command. Returns the world, the request id and the
+-- leader's reply, which is not delivered.
+local function apply_before_reply(release)
+  local w = divergence.cluster("n2", { n1 = SAME, n2 = release or SAME, n3 = SAME })
+  local deliver, reply = w.deliver, nil
+  function w.deliver(_, packet)
+    if packet.kind ~= "forward_reply" then return deliver(w, packet) end
+    reply = packet
+  end
+  local request = w.n2:submit("x", { timeout_ms = 60000 })
+  w:advance(200)
+  w.deliver = deliver
+  assert.equal(4, #w.n2.machine.commands)
+  return w, request, reply
+end
+
 describe("a forwarded command without a key", function()
   for _, next_leader in ipairs { "n2", "n3" } do
     it(
@@ -157,39 +177,86 @@ describe("a forwarded command without a key", function()
     assert.same({ "timeout", before + 1 }, outcome(w, request))
   end)
 
-  describe("on a follower with another release than the leader's", function()
-    -- Lets n2 apply its command. Returns the world, the request id and the leader's delayed reply.
-    local function apply_before_reply()
-      local old, new = { level_min = 4, level_max = 4 }, { level_min = 4, level_max = 5 }
-      local w = divergence.cluster("n2", { n1 = old, n2 = new, n3 = old })
-      local deliver, reply = w.deliver, nil
-      function w.deliver(_, packet)
-        if packet.kind ~= "forward_reply" then return deliver(w, packet) end
-        reply = packet
-      end
-      local request = w.n2:submit("x", { timeout_ms = 60000 })
-      w:advance(200)
-      w.deliver = deliver
-      assert.equal(4, #w.n2.machine.commands)
-      return w, request, reply
-    end
-
-    it("gets the leader's result, even if the follower has its own first", function()
+  describe("that the follower has applied before the leader's reply arrives", function()
+    it("gets the leader's result, which may differ from the follower's", function()
       local w <close>, request, reply = apply_before_reply()
+      w:advance(5000)
+      assert.is_nil(w.n2:answer(request))
+      w.n2.host:forward_reply(w.n1:identity(), reply.request_id, "rejected", "")
+      assert.same({ "rejected", 4 }, outcome(w, request))
+    end)
+
+    it("gets the follower's result if the leader dies", function()
+      local w <close>, request = apply_before_reply()
+      w:kill "n1"
+      w:advance(5000)
+      assert.same({ "ok done 4 x", 4 }, outcome(w, request))
+    end)
+
+    it("gets the follower's result if the connection breaks and the leader stays", function()
+      local w <close>, request = apply_before_reply()
+      w:lose("n1", "n2")
+      w:advance(1500)
+      assert.is_true(w.n1.host:is_leader())
+      assert.same({ "ok done 4 x", 4 }, outcome(w, request))
+    end)
+
+    it("does not get the follower's result once the follower's state is outvoted", function()
+      local w <close>, request = apply_before_reply()
+      w.n2.muted = true
+      divergence.outvote(w.n2)
+      w:kill "n1"
+      w:advance(5000)
+      assert.same({ "timeout", 4 }, outcome(w, request))
+    end)
+
+    it("gets the follower's result as soon as the term changes", function()
+      local w <close>, request = apply_before_reply()
+      w.n1:admin("transfer", { id = "n3" })
+      w:advance(200)
+      assert.is_true(w.n3.host:is_leader())
+      assert.same({ "ok done 4 x", 4 }, outcome(w, request))
+    end)
+
+    it("is reported in the order of the log if the follower is outvoted afterwards", function()
+      local w <close> = divergence.cluster("n2", { n1 = SAME, n2 = SAME, n3 = SAME })
+      local _, second = forward(w)
+      local _, first = forward(w)
+      local deliver = w.deliver
+      function w.deliver(_, packet)
+        if packet.kind ~= "forward_reply" then deliver(w, packet) end
+      end
+      w:deliver(first)
+      w:deliver(second)
+      w:advance(200)
+      w.n1:admin("transfer", { id = "n3" })
+      w:advance(200)
+      w.n2.muted = true
+      divergence.outvote(w.n2)
+      assert.equal(
+        1,
+        w.n2:logged "at entry 6 with ok, and the repair may undo that outcome; 1 later"
+      )
+    end)
+  end)
+
+  describe("on a follower with another release than the leader's", function()
+    it("gets the leader's result, even if the follower has its own first", function()
+      local w <close>, request, reply = apply_before_reply(NEWER)
       assert.is_nil(w.n2:answer(request))
       w:deliver(reply)
       assert.same({ "ok done 4 x", 4 }, outcome(w, request))
     end)
 
     it("does not make the follower dispute the majority's state", function()
-      local w <close> = apply_before_reply()
+      local w <close> = apply_before_reply(NEWER)
       w.n2.muted = true
       divergence.outvote(w.n2)
       assert.equal("diverged", divergence.consistency(w.n2))
     end)
 
     it("is not sent again if the leader's result is lost", function()
-      local w <close>, request = apply_before_reply()
+      local w <close>, request = apply_before_reply(NEWER)
       w:kill "n1"
       w:advance(5000)
       assert.same({ "timeout", 4 }, outcome(w, request))
