@@ -6,34 +6,38 @@
 
 uint32_t level_oldest(void)
 {
-    return LEVEL_REPAIRS;
+    return LEVEL_1_0;
 }
 
 uint32_t level_newest(void)
 {
-    return LEVEL_EXPLICIT;
+    return LEVEL_1_0;
 }
-
-/* For each level that this program no longer runs, the release that can raise it. */
-static const char *const upgraders[] = {[LEVEL_FIRST] = "0.4.0", [LEVEL_INDEXES] = "0.5.0"};
 
 enum error_code level_check(uint64_t level, uint32_t min, uint32_t max, const char *what,
                             struct error *error)
 {
     if (level >= min && level <= max) return ERROR_OK;
-    const bool is_known = level < sizeof upgraders / sizeof *upgraders && upgraders[level] != NULL;
-    char release[64];
-    if (level < min && is_known)
-        snprintf(release, sizeof release, "release %s, which", upgraders[level]);
-    else
-        snprintf(release, sizeof release, "%s release that", level > max ? "a newer" : "an older");
     return error_set(error, ERROR_VERSION,
                      "%s level %" PRIu64 ", but this program (moonclave %s) supports only %s. "
-                     "The data is intact: use %s supports level %" PRIu64 "%s",
-                     what, level, MOONCLAVE_VERSION, level_range(min, max).text, release, level,
-                     level > max ? ""
-                                 : ". To upgrade a node, start it with that release, and run "
-                                   "`moonclave upgrade finalize` and then `moonclave snapshot`");
+                     "The data is intact: %s",
+                     what, level, MOONCLAVE_VERSION, level_range(min, max).text,
+                     level > max ? "use a newer release that supports this level"
+                                 : level_upgrade_steps(level));
+}
+
+#define RESTORE_STEPS \
+    "take a backup with release 0.6.0, start a new cluster with this release, and " \
+    "run `moonclave restore FILE --app DIR`"
+
+const char *level_upgrade_steps(uint64_t level)
+{
+    if (level < LEVEL_0_6)
+        return "restore a backup on release 0.6.0 or upgrade to it, run `moonclave upgrade "
+               "finalize`, and deploy the app once there. Then " RESTORE_STEPS;
+    if (level == LEVEL_0_6) return RESTORE_STEPS;
+    return "start the node with an older release that supports its level, and run `moonclave "
+           "upgrade finalize` and then `moonclave snapshot`";
 }
 
 struct level_range level_range(uint32_t min, uint32_t max)

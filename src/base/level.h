@@ -12,13 +12,11 @@
 
 #include <stdint.h>
 
-/* The numbers are stored and sent, and must not change. */
+/* A level is named after the first release that has it. The numbers are stored and sent, and must
+ * not change. */
 enum level {
-    LEVEL_FIRST = 1,
-    LEVEL_INDEXES = 2, /* SQL tables have named indexes, references and text search. */
-    LEVEL_REPAIRS = 3, /* Failed timers are kept, and an operator can retry them. */
-    /* A fill runs once, a deploy drops no data, and failures are kept unless they are expected. */
-    LEVEL_EXPLICIT = 4,
+    LEVEL_0_6 = 4, /* No program runs it any more, but its backups can be read. */
+    LEVEL_1_0 = 5,
 };
 
 /* These two return the range of the levels that this program runs. */
@@ -26,11 +24,14 @@ uint32_t level_oldest(void);
 uint32_t level_newest(void);
 
 /* Returns OK if `level` is in the range that a program runs. Otherwise returns VERSION, with a
- * text that begins with `what`, such as "it has", and says which release to use. */
+ * text that begins with `what`, such as "it has", and says what to do. */
 enum error_code level_check(uint64_t level, uint32_t min, uint32_t max, const char *what,
                             struct error *error);
 
-/* Describes a range as "level 1" or "levels 1 to 2". */
+/* Returns the steps that bring a cluster from `level`, which is too old, to this release. */
+const char *level_upgrade_steps(uint64_t level);
+
+/* Describes a range as "level 5" or "levels 5 to 6". */
 struct level_range {
     char text[40];
 };

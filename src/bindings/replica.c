@@ -222,7 +222,7 @@ static int restore(lua_State *L)
     raise_if_failed(L, &replay->error);
     buffer_append_slice(&replay->configuration, meta.configuration);
     replay->configuration_index = meta.configuration_index;
-    replica_load_begin(replica, &meta, LEVEL_FIRST); /* A tool may read any earlier level. */
+    replica_load_begin(replica, &meta, LEVEL_0_6); /* A tool may read a backup of 0.6.0. */
     for (lua_Integer i = 1; i == 1 || replica->load.offset < meta.size; i++) {
         const struct slice bytes =
             lua_geti(L, 3, i) != LUA_TNIL ? check_slice(L, -1) : (struct slice){0};

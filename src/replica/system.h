@@ -151,8 +151,8 @@ struct system_restored {
 };
 /* Fills in `system` from its tree, which state_restore_finish has completed. Without
  * `reads_settings`, the tree's settings are ignored, and may include some that this program does
- * not know. Fails with CORRUPT, or with VERSION for an unknown setting or a level above
- * `level_max`. system->level is set even then. */
+ * not know. Fails with CORRUPT, or with VERSION for an unknown setting, or a level that is above
+ * `level_max` or older than that of release 0.6.0. system->level is set even then. */
 enum error_code system_restored(struct system *system, bool reads_settings, uint32_t level_max,
                                 struct system_restored *restored, struct error *error);
 

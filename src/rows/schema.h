@@ -33,15 +33,15 @@
  * ROWS_DORMANT_PREFIX before its name, so it comes before the other columns, and its own name is
  * the first of its former names. If it was filled, "cleared_by" lists its inputs.
  *
- * From LEVEL_EXPLICIT on, a dormant reference stays in the stored schema if it has "on_delete", and
+ * From LEVEL_0_6 on, a dormant reference stays in the stored schema if it has "on_delete", and
  * so does its index. In a dormant column that is always "set_null", which gives a required column
  * its default.
  *
  * The option ignore_accents declares the `tokenizer` "unaccented". All other search indexes get
- * "symbols" in the stored schema. An index of LEVEL_INDEXES has none until the next deploy.
+ * "symbols" in the stored schema. An index of level 2 has none until the next deploy.
  *
  * `fill` matters only to the machine (script/fsm/sql/fills.c). So does
- * "set_null", whose column is optional and has no `fill`. From LEVEL_EXPLICIT on, a column may have
+ * "set_null", whose column is optional and has no `fill`. From LEVEL_0_6 on, a column may have
  * "computed": true instead of `fill`, and "cleared_by" has no effect.
  *
  * `renamed_from` lists the former names of a table or a column. Among the tables of a schema, and

@@ -149,11 +149,8 @@ unsigned settings_index(const struct setting_row *row)
 uint32_t settings_level(const struct setting_row *row)
 {
     /* The last REPLICATED row of each level. Any later row belongs to the next level. */
-    static const unsigned last_rows[] = {[LEVEL_FIRST] = SETTING_INDEX_state_bytes_max,
-                                         [LEVEL_INDEXES] = SETTING_INDEX_state_bytes_max,
-                                         [LEVEL_REPAIRS] = SETTING_INDEX_state_bytes_max,
-                                         [LEVEL_EXPLICIT] = SETTING_INDEX_state_bytes_max};
-    uint32_t level = LEVEL_FIRST;
+    static const unsigned last_rows[] = {[LEVEL_1_0] = SETTING_INDEX_state_bytes_max};
+    uint32_t level = LEVEL_1_0;
     while (row->scope == SETTING_REPLICATED && level < sizeof last_rows / sizeof *last_rows &&
            settings_index(row) > last_rows[level])
         level++;

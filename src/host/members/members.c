@@ -228,11 +228,12 @@ static enum error_code check_program(struct host *host, const struct hello *hell
 {
     const struct platform *its = &hello->platform, *own = &host->platform;
     if (its->level_min > own->level_max || its->level_max < own->level_min)
-        return error_set(
-            error, ERROR_VERSION,
-            "%s supports %s, %s supports %s: run releases with a common level on all nodes",
-            hello->identity.id, level_range(its->level_min, its->level_max).text, host->identity.id,
-            level_range(own->level_min, own->level_max).text);
+        return error_set(error, ERROR_VERSION, "%s supports %s, %s supports %s: %s",
+                         hello->identity.id, level_range(its->level_min, its->level_max).text,
+                         host->identity.id, level_range(own->level_min, own->level_max).text,
+                         its->level_max < LEVEL_1_0
+                             ? level_upgrade_steps(its->level_max)
+                             : "run releases with a common level on all nodes");
     size_t minor = minor_length(host->platform.lua);
     if (minor != minor_length(hello->platform.lua) ||
         strncmp(host->platform.lua, hello->platform.lua, minor) != 0)

@@ -3,7 +3,7 @@
  * ids.
  *
  * A plain command, which has no session and no idempotency key, must never commit twice. From
- * LEVEL_EXPLICIT on, the follower tracks it in the log, and so needs no reply from the leader:
+ * LEVEL_0_6 on, the follower tracks it in the log, and so needs no reply from the leader:
  *
  * - The request names the follower's term, and the leader proposes it in that term or not at all.
  * - The request and its entry have the request id as their `sequence`. The ids of each process
@@ -89,7 +89,7 @@ void forward_withdraw(struct host *host, struct waiter *waiter)
 static bool can_track(const struct host *host, const struct waiter *waiter)
 {
     return waiter->kind == REQUEST_COMMAND && waiter->session == 0 && waiter->number != 0 &&
-           host->replica.system.initialised && host->settings.level >= LEVEL_EXPLICIT;
+           host->replica.system.initialised && host->settings.level >= LEVEL_0_6;
 }
 
 static void send_forward(struct host *host, struct waiter *waiter)

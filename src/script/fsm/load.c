@@ -121,7 +121,7 @@ static void take_expected_errors(lua_State *L, int checked)
 {
     if (lua_getfield(L, checked, "expected_errors") == LUA_TNIL) return;
     const int list = lua_gettop(L);
-    if (fsm_of(L)->settings.level < LEVEL_EXPLICIT)
+    if (fsm_of(L)->settings.level < LEVEL_0_6)
         luaL_error(L, "fsm.lua: `expected_errors` needs level 4: upgrade all nodes, and run "
                       "`moonclave upgrade finalize`");
     const lua_Integer count = (lua_Integer)sandbox_push_keys(L, list);
@@ -143,7 +143,7 @@ static bool select_reset_libraries(lua_State *L, int checked)
 {
     if (lua_getfield(L, checked, "reset_after_each_call") == LUA_TNIL) return false;
     const int list = lua_gettop(L);
-    if (fsm_of(L)->settings.level < LEVEL_EXPLICIT)
+    if (fsm_of(L)->settings.level < LEVEL_0_6)
         luaL_error(L, "fsm.lua: `reset_after_each_call` needs level 4: upgrade all nodes, and run "
                       "`moonclave upgrade finalize`");
     const lua_Integer count = sandbox_push_keys(L, list);

@@ -2,7 +2,7 @@
  * pairs and next, which visit the keys of a Lua table in sorted order.
  *
  * pairs sorts the keys when its loop begins. next has no loop to keep them in, so at first it scans
- * the whole table in each call. From LEVEL_EXPLICIT on, a table that is scanned often gets an
+ * the whole table in each call. From LEVEL_0_6 on, a table that is scanned often gets an
  * index, which is the sorted list of its keys. The write guards report assignments to such a table,
  * and a new key discards the index. So an index only saves steps, and never changes a result.
  *
@@ -135,10 +135,10 @@ lua_Integer sandbox_push_keys(lua_State *L, int at)
 /* ---- pairs ---- */
 
 /* Returns true if the table at 1 is a proxy, like _G or `math`, whose fields are in its __index.
- * Below LEVEL_EXPLICIT, a proxy seems empty. */
+ * Below LEVEL_0_6, a proxy seems empty. */
 static bool is_proxy(lua_State *L)
 {
-    if (budget_of(L)->level < LEVEL_EXPLICIT || !sandbox_sealed(L, 1)) return false;
+    if (budget_of(L)->level < LEVEL_0_6 || !sandbox_sealed(L, 1)) return false;
     const int type = luaL_getmetafield(L, 1, "__index");
     if (type != LUA_TNIL) lua_pop(L, 1);
     return type == LUA_TTABLE;
@@ -193,7 +193,7 @@ int sandbox_pairs(lua_State *L)
     lua_insert(L, 1);
     lua_pushcclosure(L, pairs_step, 3);
     lua_insert(L, 1);
-    if (budget_of(L)->level < LEVEL_EXPLICIT) return 2;
+    if (budget_of(L)->level < LEVEL_0_6) return 2;
     lua_pushnil(L);
     return 3;
 }
@@ -283,12 +283,12 @@ void order_end_call(lua_State *L)
 
 /* ---- next: the table is at 1, and `last` is null for its first key ---- */
 
-/* Below LEVEL_EXPLICIT, a float follows itself. */
+/* Below LEVEL_0_6, a float follows itself. */
 static bool follows(lua_State *L, const struct sort_key *key, const struct sort_key *last)
 {
     const int order = compare_keys(key, last);
     return order > 0 || (order == 0 && key->kind == SORT_NUMBER && !key->is_integer &&
-                         budget_of(L)->level < LEVEL_EXPLICIT);
+                         budget_of(L)->level < LEVEL_0_6);
 }
 
 static int next_by_scan(lua_State *L, const struct sort_key *last)
@@ -296,7 +296,7 @@ static int next_by_scan(lua_State *L, const struct sort_key *last)
     struct sort_key smallest = {.kind = SORT_NUMBER}, key = smallest;
     bool found = false;
     uint64_t count = 0;
-    bool may_index = budget_of(L)->level >= LEVEL_EXPLICIT;
+    bool may_index = budget_of(L)->level >= LEVEL_0_6;
     if (is_proxy(L)) {
         luaL_getmetafield(L, 1, "__index");
         lua_replace(L, 1);
@@ -363,7 +363,7 @@ int sandbox_next(lua_State *L)
     const struct sort_key *last = lua_isnil(L, 2) ? NULL : &key;
     if (last && !to_sort_key(L, 2, &key)) reject_key(L, 1);
     const bool is_nan = !lua_rawequal(L, 2, 2);
-    if (is_nan && budget_of(L)->level >= LEVEL_EXPLICIT)
+    if (is_nan && budget_of(L)->level >= LEVEL_0_6)
         return luaL_error(L, "invalid key to 'next'");
     struct key_index *index = push_note(L, 1);
     return index ? next_by_index(L, index, last) : next_by_scan(L, last);

@@ -255,7 +255,7 @@ void fsm_write_refusal(struct fsm *fsm, struct buffer *reply)
  * Until it ends, a transaction keeps everything that it has put or replaced in memory. So it may
  * add at most state_bytes_max, whatever it deletes. This rule applies only if there is a limit.
  *
- * From LEVEL_EXPLICIT on, neither rule applies to the return to the previous app, because the
+ * From LEVEL_0_6 on, neither rule applies to the return to the previous app, because the
  * running app may be the one that fills the state.
  */
 
@@ -321,7 +321,7 @@ void fsm_check_growth(lua_State *L, uint64_t grown)
     const struct fsm *fsm = fsm_of(L);
     const uint64_t bytes_max = fsm->settings.state_bytes_max;
     if (bytes_max == 0 || grown <= bytes_max) return;
-    if (fsm->settings.level >= LEVEL_EXPLICIT && fsm_is_deploying(fsm) && fsm->entry.is_rollback)
+    if (fsm->settings.level >= LEVEL_0_6 && fsm_is_deploying(fsm) && fsm->entry.is_rollback)
         return;
     budget_end(L, BUDGET_STATE);
 }

@@ -395,7 +395,7 @@ int dormant_begin_deploy(lua_State *L)
     }
     if (fsm->entry.keeps_data) set_modules_aside(L);
     revive_modules(L);
-    if (fsm->settings.level >= LEVEL_EXPLICIT) {
+    if (fsm->settings.level >= LEVEL_0_6) {
         release_timers(fsm);
         fsm->moved_bytes = state_grown(fsm->state) - grown;
     } else {

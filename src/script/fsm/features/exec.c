@@ -420,7 +420,7 @@ static int run(lua_State *L)
     struct exec *exec = lua_touserdata(L, 1);
     struct fsm *fsm = fsm_of(L);
     fsm->caller = exec->call.caller;
-    const bool has_checks = fsm->settings.level >= LEVEL_EXPLICIT;
+    const bool has_checks = fsm->settings.level >= LEVEL_0_6;
     if (has_checks) fsm_push_library(L, "moonclave/sandbox/exec_checks.lua");
     fsm_push_library(L, "moonclave/sandbox/exec.lua");
     fsm_charge_unpacked(L, exec->call.arguments);

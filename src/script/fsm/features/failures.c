@@ -67,7 +67,7 @@ static void remove_failure(struct fsm *fsm, struct slice command, int64_t id)
 
 static bool is_expected(const struct fsm *fsm, struct slice code)
 {
-    if (fsm->settings.level < LEVEL_EXPLICIT)
+    if (fsm->settings.level < LEVEL_0_6)
         return !slice_is_listed(
             code, "bad_request, duplicate, has_children, missing_parent, no_such_command");
     struct mp_reader codes = mp_reader_of(buffer_slice(&fsm->app->expected_errors));
@@ -226,7 +226,7 @@ static int timers_dismiss(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
     check_failure(L);
-    if (fsm->settings.level >= LEVEL_EXPLICIT && !fsm_has_command(fsm, value_text(L, 1)))
+    if (fsm->settings.level >= LEVEL_0_6 && !fsm_has_command(fsm, value_text(L, 1)))
         timers_remove(fsm, lua_tointeger(L, 2));
     remove_failure(fsm, value_text(L, 1), lua_tointeger(L, 2));
     return 0;
@@ -298,7 +298,7 @@ int failures_run(lua_State *L)
     luaL_newlib(L, timers);
     lua_pushcfunction(L, share_of);
     app_push(L, APP_FAILURES);
-    if (fsm->settings.level >= LEVEL_EXPLICIT) add_failed_rules(L);
+    if (fsm->settings.level >= LEVEL_0_6) add_failed_rules(L);
     lua_newtable(L);
     luaL_setfuncs(L, fills_functions, 0);
     lua_call(L, 8, 1);

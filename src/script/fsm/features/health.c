@@ -175,7 +175,7 @@ void fsm_health(struct fsm *fsm, uint64_t time_ms, struct buffer *out)
     fsm->purpose = FSM_ORDINARY;
     fsm->entry.time_ms = applied_ms;
     if (system_root_table(fsm, PART_IMPORTS)) unfinished_write(fsm, mp_put(&map, "imports"));
-    if (fsm->settings.level >= LEVEL_EXPLICIT)
+    if (fsm->settings.level >= LEVEL_0_6)
         failures_write_codes(fsm, mp_put_map(&map, "kept_codes"));
     failures_write_counts(fsm, mp_put_map(&map, "kept_timers"));
     const struct state_table *runs = system_root_table(fsm, PART_RUNS);

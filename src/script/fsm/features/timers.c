@@ -311,7 +311,7 @@ static void take_timer(struct fsm *fsm, struct slice key, struct slice value, ui
     mp_read_string(&reader, &timer->command);
     store(fsm, timer->id, get_big_endian(key.data), state_nil());
     if (period_ms == 0 || now_ms == MACHINE_NEVER) return;
-    if (fsm->settings.level < LEVEL_EXPLICIT && !fsm_has_command(fsm, timer->command)) return;
+    if (fsm->settings.level < LEVEL_0_6 && !fsm_has_command(fsm, timer->command)) return;
     uint64_t next_ms = now_ms + period_ms - (now_ms - timer->due_ms) % period_ms;
     next_ms = system_root_stored_ms(fsm, next_ms);
     put_big_endian(fsm->fired->stored.data, next_ms);
@@ -350,7 +350,7 @@ static void retry_later(struct fsm *fsm, const struct machine_timer *timer, uint
     const bool is_old = now_ms - timer->due_ms >= get_big_endian(fsm->fired->stored.data + 8);
     if (fired_is_periodic(fsm) && next.type == STATE_NIL) return;
     if (fired_is_periodic(fsm) && (uint64_t)next.integer <= retry_ms) {
-        if (fsm->settings.level >= LEVEL_EXPLICIT)
+        if (fsm->settings.level >= LEVEL_0_6)
             retry_ms = (uint64_t)next.integer;
         else if (!is_old)
             return;
@@ -373,7 +373,7 @@ void timers_settle(struct fsm *fsm, struct machine_timer *timer, uint64_t time_m
         mp_get_string(reply->body, "code", &code);
         failures_keep(fsm, timer, time_ms, code, message);
     }
-    const bool is_noted = waits || (!is_kept && fsm->settings.level < LEVEL_EXPLICIT);
+    const bool is_noted = waits || (!is_kept && fsm->settings.level < LEVEL_0_6);
     timer->is_error_expected = reply->code != ERROR_OK && !is_kept && !is_noted;
     /* The health report names the index or the import instead of the timers that wait for it. */
     if (!is_refused) fsm_note_timer(fsm, timer, time_ms, is_noted ? reply->code : ERROR_OK, waits);

@@ -121,7 +121,7 @@ static enum error_code admit_at_level_3(const struct fsm *fsm, const struct fsm 
 enum error_code unfinished_admit_deploy(const struct fsm *fsm, const struct fsm *next,
                                         struct error *error)
 {
-    if (fsm->settings.level < LEVEL_EXPLICIT) return admit_at_level_3(fsm, next, error);
+    if (fsm->settings.level < LEVEL_0_6) return admit_at_level_3(fsm, next, error);
     if (!system_root_table(fsm, PART_IMPORTS)) return ERROR_OK;
     return error_set(error, ERROR_SCRIPT,
                      "the app cannot change while an import is unfinished: let the import finish, "

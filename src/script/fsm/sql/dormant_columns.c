@@ -1,6 +1,6 @@
 /*
  * The dormant columns (rows/schema.h) of a row that the app writes. The app does not know them, so
- * a put keeps their values, as an UPDATE in SQL would. Below LEVEL_EXPLICIT, a value that was
+ * a put keeps their values, as an UPDATE in SQL would. Below LEVEL_0_6, a value that was
  * filled from other columns is cleared when one of those changes.
  */
 #include "script/fsm/sql/rows.h"
@@ -42,7 +42,7 @@ void rows_keep_dormant(lua_State *L, const struct sql_table *table, struct mp_it
     struct mp_item old_values[ROWS_COLUMNS_MAX];
     row_values(table, old, old_values);
     memcpy(values, old_values, table->dormant_count * sizeof *values);
-    if (fsm_of(L)->settings.level >= LEVEL_EXPLICIT) return;
+    if (fsm_of(L)->settings.level >= LEVEL_0_6) return;
     for (uint32_t i = 0; i < table->dormant_count; i++) {
         if (has_new_input(L, table, table->columns[i].cleared_by, values, old_values))
             values[i].type = MP_NIL;

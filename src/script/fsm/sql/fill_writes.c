@@ -51,7 +51,7 @@ static bool has_new_input(lua_State *L, struct fill fill, struct slice row, stru
     return at < fill.table->column_count;
 }
 
-/* ---- writes below LEVEL_EXPLICIT, where a fill follows its inputs ---- */
+/* ---- writes below LEVEL_0_6, where a fill follows its inputs ---- */
 
 static void begin_pass_again(struct fsm *fsm, struct fill fill)
 {

@@ -505,7 +505,7 @@ static enum error_code reject_rule(const struct fsm *fsm, struct fill fill, stru
                      fsm->entry.is_rollback ? "declare" : "keep", SLICE_PRINTF(rule), advice);
 }
 
-/* Below LEVEL_EXPLICIT, a unique index ignores the rows that lack a value, so it cannot yet replace
+/* Below LEVEL_0_6, a unique index ignores the rows that lack a value, so it cannot yet replace
  * another one. But if a rollback only continues a pass, its app has already run with those rows and
  * without the rule. */
 static enum error_code admit_rules(const struct fsm *fsm, struct fill fill, struct error *error)

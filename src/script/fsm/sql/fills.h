@@ -26,7 +26,7 @@ struct pass {
     struct slice low, high;
     struct slice gap; /* the key of the first row that was left without a value, or empty */
     struct slice error;
-    /* These need LEVEL_EXPLICIT, and are stored only if one of them is set. */
+    /* These need LEVEL_0_6, and are stored only if one of them is set. */
     bool is_check;
     bool has_returned; /* It has gone back to the rows that it had skipped. */
     /* Commands have written the column while it had no fill, or it is computed, and an operator has
@@ -42,7 +42,7 @@ static inline const struct sql_column *column_of(struct fill fill)
 
 static inline bool is_explicit(const struct fsm *fsm)
 {
-    return fsm->settings.level >= LEVEL_EXPLICIT;
+    return fsm->settings.level >= LEVEL_0_6;
 }
 
 /* Returns false for a column that is missing or dormant. */

@@ -3,7 +3,7 @@
  * dropped or renamed column would read nil, and could overwrite good values with it. It gets an
  * error instead, which rejects the deploy. A row can also be traversed, stored or encoded without
  * naming a column, so a migration gets no row at all from a table that has just lost a column.
- * From LEVEL_EXPLICIT on no column is lost, because it becomes dormant.
+ * From LEVEL_0_6 on no column is lost, because it becomes dormant.
  */
 #include "script/fsm/sql/rows.h"
 
@@ -35,7 +35,7 @@ void rows_raise_unknown_table(lua_State *L)
     const struct fsm *fsm = fsm_of(L);
     const struct sql_table *old =
         fsm->old_tables ? rows_find_table(fsm->old_tables, value_text(L, 1)) : NULL;
-    if (fsm->settings.level >= LEVEL_EXPLICIT && old && !old->is_dormant &&
+    if (fsm->settings.level >= LEVEL_0_6 && old && !old->is_dormant &&
         rows_find_table(&fsm->app->tables, old->name))
         raise_dormant(L, "the table ", lua_tostring(L, 1));
     if (old == NULL ||
@@ -68,7 +68,7 @@ static int check_missing_column(lua_State *L)
         return 0;
     const uint32_t match = rows_match_column(old, position, table);
     const char *what = lua_pushfstring(L, "the column %s.", value_push_text(L, table->name));
-    if (fsm_of(L)->settings.level >= LEVEL_EXPLICIT && match < table->dormant_count)
+    if (fsm_of(L)->settings.level >= LEVEL_0_6 && match < table->dormant_count)
         return raise_dormant(L, what, lua_tostring(L, 2));
     return raise_old_name(L, what, lua_tostring(L, 2),
                           match < table->column_count ? &table->columns[match].name : NULL);
