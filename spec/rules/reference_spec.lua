@@ -141,7 +141,7 @@ describe("the guide's reference", function()
       return 200, table.concat(names, " ") end },
       route_middleware = { function(request, next) return next(request) end } }]])
     local exchange = node:request "GET /?a"
-    local written = set_of(STOCK .. " null moonclave")
+    local written = set_of(STOCK .. " null moonclave key unkey") -- documented for fsm.lua
     written["os.exit"], written["os.setlocale"] = nil, nil
     for _, file in ipairs { "api", "cluster", "http" } do
       documented(file, { ["moonclave.request"] = "request" }, written)

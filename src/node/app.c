@@ -8,14 +8,14 @@
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "script/bundle.h"
+#include "script/library.h"
 #include "script/monitor.h"
 #include "script/policy.h"
 
 static void log_script_line(void *component, const char *text)
 {
-    static const char mark[] = "warning: ";
-    const size_t marked = strncmp(text, mark, strlen(mark)) == 0 ? strlen(mark) : 0;
-    log_write(marked ? LOG_LEVEL_WARN : LOG_LEVEL_INFO, component, "%s", text + marked);
+    const bool is_warning = library_take_warning(&text);
+    log_write(is_warning ? LOG_LEVEL_WARN : LOG_LEVEL_INFO, component, "%s", text);
 }
 
 /* ---- the trial of a version that is not deployed yet ---- */

@@ -254,6 +254,14 @@ const char *library_log_text(lua_State *L)
     return lua_tostring(L, 1);
 }
 
+bool library_take_warning(const char **line)
+{
+    static const char prefix[] = "warning: ";
+    if (strncmp(*line, prefix, strlen(prefix)) != 0) return false;
+    *line += strlen(prefix);
+    return true;
+}
+
 const char *library_error_text(lua_State *L, lua_State *from)
 {
     lua_xmove(from, L, 1);

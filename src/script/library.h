@@ -45,6 +45,9 @@ int library_chunk(struct lua_State *L);
  * yet. */
 void library_open_log(struct lua_State *L);
 const char *library_log_text(struct lua_State *L);
+/* Removes the prefix with which a script marks its line as a warning. Returns false if the line has
+ * no such prefix. */
+bool library_take_warning(const char **line);
 /* Takes the error from the top of `from`, and converts it with the function on top of L, which the
  * text replaces. */
 const char *library_error_text(struct lua_State *L, struct lua_State *from);

@@ -26,6 +26,9 @@ local is_watching = false
 ---Returns the time of a monotonic clock in milliseconds. In the test kit it is virtual.
 M.now_ms = now_ms
 
+---Takes a log level and the values of a line. The app may have replaced the global `log`.
+M.log = native.log
+
 ---Takes a time of M.now_ms, until which the calling attempt's refused requests are repeated.
 M.begin_action = native.begin_action
 

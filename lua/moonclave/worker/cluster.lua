@@ -49,7 +49,6 @@ local cluster = {
   command = native.command,
   query = native.query,
   admin = native.admin,
-  log = native.log,
   http_status = native.http_status,
 }
 

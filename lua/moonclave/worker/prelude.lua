@@ -2,7 +2,7 @@
 -- the app. `native` has the functions of src/script/api, and WAIT is the value that they yield.
 -- Returns a function that loads the app, and a function that runs the callbacks of luv.
 -- luacheck: globals os.exit os.setlocale coroutine.create coroutine.resume coroutine.wrap
--- luacheck: globals moonclave null sleep print log
+-- luacheck: globals moonclave null sleep print log key unkey
 local native, WAIT = ...
 local resume_handler, limit_time, library =
   native.resume_handler, native.limit_time, native.library
@@ -57,12 +57,10 @@ moonclave = {
   object = native.object,
   array = native.array,
   null = native.null,
-  key = native.key,
-  unkey = native.unkey,
 }
 local secrets = library "moonclave/worker/secrets.lua"(native.report)
 moonclave.cookie, moonclave.secret = cookies.format, secrets.get
-null, sleep = native.null, native.sleep
+null, sleep, key, unkey = native.null, native.sleep, native.key, native.unkey
 
 function print(...) native.log("info", ...) end
 log = print
@@ -115,6 +113,7 @@ end
 -- ---- modules ----
 
 registry["moonclave.report_error"] = native.report_error
+registry["moonclave.log"] = native.log -- takes the level first, unlike the global `log`
 loaded["moonclave.cluster"] = library "moonclave/worker/cluster.lua"(native, error_type)
 loaded["moonclave.http"] =
   library "moonclave/worker/http.lua"(native.fetch, native.json, error_type, native.trace)

@@ -3,7 +3,7 @@
 -- own coroutine. report(rows) sets `tasks` in the node's status.
 -- luacheck: read globals sleep
 local add, report = ...
-local cluster = require "moonclave.cluster"
+local log = debug.getregistry()["moonclave.log"]
 local report_error = debug.getregistry()["moonclave.report_error"]
 local sleep = sleep -- the app may have a global of that name
 
@@ -41,7 +41,7 @@ local function supervise(position, name, body, term)
     trace = trace
       :gsub("\n\t%[C%]: in function 'xpcall'\n[^\n]*api/tasks%.lua.*", "")
       :gsub("\n\t?", " | ")
-    cluster.log(
+    log(
       "error",
       ("task %s failed, and starts again in %d ms: %s"):format(name, pause_ms, trace)
     )

@@ -1,6 +1,6 @@
 -- The token "ann" is the user ann, and "ann.TIME" is ann until that time. Other tokens make
 -- authenticate misbehave.
--- luacheck: read globals sleep
+-- luacheck: read globals log sleep
 local cluster = require "moonclave.cluster"
 local api = {
   routes = {},
@@ -76,7 +76,7 @@ api.routes["GET /events"] = function(request)
     function(send)
       local _ <close> = setmetatable(
         {},
-        { __close = function() cluster.log("info", "ended", request.query.name) end }
+        { __close = function() log("ended", request.query.name) end }
       )
       send("two\nlines", { event = "greeting", id = 1 })
       send { user = request.user and request.user.id }

@@ -12,7 +12,7 @@ function fsm.init(config) return { n = config.shop.first } end
 function fsm.commands.add(state) state.n = state.n + 1 end
 return fsm]]
 local API = [[
-return { start = function(config) assert(config.shop) end,
+return { start = function(config) log(unkey(key(config.shop.first))) end,
   actions = { greet = function() return 1 end } }]]
 local SIM = [[
 return { commands = { add = function() return {} end }, settings = { duration = 1, clients = 2 },

@@ -107,7 +107,7 @@ describe("log in api.lua", function()
     end
     assert.same(
       { "warn", "paid 7", { level = 'a\n"', token = "mct1.***" } },
-      logged [[cluster.log("warn", "paid", 7, { level = 'a\n"', token = "mct1.abc" })]]
+      logged [[log("warning: paid", 7, { level = 'a\n"', token = "mct1.abc" })]]
     )
     assert.same({ "info", "list { 1, 2 }" }, logged "log('list', { 1, 2 })")
     assert.matches("^{ f = function", logged("log { f = log }")[2])

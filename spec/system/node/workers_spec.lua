@@ -244,12 +244,9 @@ describe("a worker", function()
     end
   )
 
-  cluster.it("provides moonclave.key and moonclave.unkey", function()
+  cluster.it("provides key and unkey", function()
     local c <close> = node {}
-    assert.equal(
-      '["a",-7]',
-      run(c:start(), "return 200, { moonclave.unkey(moonclave.key('a', -7)) }").body
-    )
+    assert.equal('["a",-7]', run(c:start(), "return 200, { unkey(key('a', -7)) }").body)
   end)
 
   cluster.it(
@@ -307,7 +304,7 @@ describe("a worker", function()
   for _, how in ipairs { "stop", "kill" } do
     cluster.it("exits with its node, as do its children, after a " .. how, function()
       local c <close> =
-        node({}, "function api.stop() cluster.log('warn', 'stops') print('good', 'bye') end")
+        node({}, "function api.stop() log 'warning: stops' print('good', 'bye') end")
       local worker = pid(c:start())
       local child = run(c, "return 200, io.popen 'sleep 60 >/dev/null & echo $!':read()").body
       if how == "kill" then

@@ -47,7 +47,7 @@ end
 
 -- Starts a worker in place of the previous one. Its action calls `finish` after `ms`.
 local function start_worker(module, finish, ms)
-  local cluster = { command = command, live = live, log = function() end }
+  local cluster = { command = command, live = live }
   process = processes.new(0, {}, { ["moonclave.cluster"] = cluster })
   local actions = {}
   function actions.job()

@@ -349,10 +349,12 @@ static int write_log(lua_State *L)
     const struct api_ports *ports = &vm_of(L)->api->ports;
     char fields[LOG_FIELDS_MAX];
     const size_t size = ports->log_fields != NULL ? take_fields(L, fields) : 0;
+    const char *text = library_log_text(L);
+    if (level == LOG_LEVEL_INFO && library_take_warning(&text)) level = LOG_LEVEL_WARN;
     if (size > 0)
-        ports->log_fields(ports->context, level, library_log_text(L), slice_of(fields, size));
+        ports->log_fields(ports->context, level, text, slice_of(fields, size));
     else
-        api_log(L, level, library_log_text(L));
+        api_log(L, level, text);
     return 0;
 }
 

@@ -5,7 +5,7 @@
 
 The code in [`api.lua`](routes.md) is ordinary Lua 5.4, except that `os.exit` and `os.setlocale` are
 not available. Besides the app's files, `require` finds the LuaRocks packages that are installed on
-the node.
+the node. The functions [`key`](#key) and [`unkey`](#unkey) are the same as in `fsm.lua`.
 ]]
 
 ---The table that `api.lua` returns, which defines an app's [routes](routes.md) and access rules.
@@ -199,8 +199,11 @@ function request:set_operation(name) end
 ---purpose. `cluster.live` does so automatically when it waits for a change.
 function request:mark_long_poll() end
 
----Writes a line to the node's log output, like `cluster.log("info", ...)`.
----@param ... any The values to write.
+---Writes a line to the node's log output, as `print` also does. As in `fsm.lua`, the line has the
+---level WARN if it begins with `warning: `, and INFO otherwise.
+---@param ... any The values to write, separated by spaces. Tables are written in Lua syntax, and
+---  truncated if they are large. With `--log-json`, a table at the end gives the line's
+---  [fields](monitoring.md#log-output).
 function log(...) end
 
 ---Pauses the calling function in `api.lua`. Other handlers keep running in the meantime.
@@ -257,16 +260,6 @@ function moonclave.cookie(name, value, options) end
 ---  truncated.
 ---@return function body The value for a handler to return as its body.
 function moonclave.raw_stream(produce) end
-
----Combines several values into a compound key, exactly as [`key`](#key) does in `fsm.lua`.
----@param ... string|number The parts of the key, with the most significant part first.
----@return string
-function moonclave.key(...) end
-
----Splits a compound key into its parts, exactly as [`unkey`](#unkey) does in `fsm.lua`.
----@param key string A string that `key` or `moonclave.key` has returned.
----@return string|number ...
-function moonclave.unkey(key) end
 
 ---Marks a table as a JSON object. Without this mark, a table is sent as an array if it is empty or
 ---its keys are 1 to n.

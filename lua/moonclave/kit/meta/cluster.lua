@@ -172,11 +172,4 @@ function cluster.members() end
 ---@return { applied_index: integer, id: string, settings: table<string, moonclave.setting> }
 function cluster.config() end
 
----Writes a line to the node's log output. `log` and `print` do the same at the level "info".
----@param level "debug"|"info"|"warn"|"error" The log level of the line.
----@param ... any The values to write, separated by spaces. Tables are written in Lua syntax, and
----  truncated if they are large. With `--log-json`, a table at the end gives the line's
----  [fields](monitoring.md#log-output).
-function cluster.log(level, ...) end
-
 return cluster

@@ -8,6 +8,7 @@ local history = require "moonclave.workflows.history"
 local json = require "moonclave.json"
 local names = require "moonclave.cli.base.names"
 local processes = require "moonclave.kit.sim.workers.process"
+local ranges = require "moonclave.fsm".ranges
 local sha256 = require "moonclave.sha256"
 local tallies = require "moonclave.kit.sim.tally"
 local values = require "moonclave.runner.values"
@@ -80,6 +81,7 @@ local function actions_of_api(http, config, missing)
     { null = json.decode "null", sleep = same, print = same, moonclave = absent "moonclave" },
     { __index = _G }
   )
+  globals.log, globals.key, globals.unkey = same, ranges.key, ranges.unkey
   globals.moonclave.secret, globals.moonclave.object, globals.moonclave.array = same, same, same
   function globals.require(name)
     local file = not loaded[name]

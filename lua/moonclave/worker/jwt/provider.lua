@@ -4,7 +4,7 @@
 -- the worker flood the provider.
 local native, keys = ...
 local http = require "moonclave.http"
-local log = require("moonclave.cluster").log
+local log = debug.getregistry()["moonclave.log"]
 
 local FRESH_S = 300 -- after this time, a key that the provider has removed stops working
 local USABLE_S = 86400 -- while the provider is down, its keys stay in use for this long

@@ -2,8 +2,8 @@
 --
 -- Middleware often catches errors, so `next` logs a bug before it raises an error, and that error
 -- contains only what the client may see.
-local log = require("moonclave.cluster").log
 local registry = debug.getregistry()
+local log = registry["moonclave.log"]
 local ERROR, to_text = registry["moonclave.error"], registry["moonclave.to_text"]
 local report_error = registry["moonclave.report_error"]
 local M = {}

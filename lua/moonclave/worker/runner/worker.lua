@@ -47,7 +47,7 @@ M.held_max = 1024
 local Worker = {}
 Worker.__index = Worker
 
-local function warn(format, ...) cluster.log("warn", format:format(...)) end
+local function warn(format, ...) attempts.log("warn", format:format(...)) end
 
 -- One worker may hold two attempts of a call, while the older one is being stopped.
 local function name_of(attempt) return attempt.key .. " " .. attempt.token end

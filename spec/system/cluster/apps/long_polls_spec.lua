@@ -13,9 +13,9 @@ return { routes = { ["GET /poll/:name"] = function(request)
   local last
   for result in cluster.live("get", {}, { interruptible = true }) do
     last = result
-    cluster.log("warn", request.params.name, "waits")
+    log("warning:", request.params.name, "waits")
   end
-  cluster.log("warn", request.params.name, "has ended")
+  log("warning:", request.params.name, "has ended")
   return 200, last
 end } }]]
 

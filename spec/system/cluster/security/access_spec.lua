@@ -35,7 +35,7 @@ return {
     ["POST /fail/raise"] = function() return 200, assert(cluster.command "fail") end,
     ["POST /fail/return"] = function() return 502, select(2, cluster.command "fail") end,
     ["GET /next"] = function()
-      cluster.log("info", "a handler waits")
+      log "a handler waits"
       for item in cluster.live "get" do
         if item.value then return 200, item.value end
       end

@@ -390,7 +390,7 @@ describe("cluster.command and cluster.query", function()
         s "bad_request", s "timeout" }]]
     )
     local node =
-      handling [[cluster.log("warn", "it is", 7, nil, true) print("hello", { 1, c = "x", b = {}, a = null })
+      handling [[log("warning: it is", 7, nil, true) print("hello", { 1, c = "x", b = {}, a = null })
       return 200]]
     node:answer("POST /x")
     assert.same(
@@ -604,7 +604,7 @@ describe("a pending request", function()
   it("gets no response after its client disconnects, and its handler is closed", function()
     local node = serving [[
       routes["POST /x"] = function()
-        local guard <close> = setmetatable({}, { __close = function() cluster.log("info", "closed") end })
+        local guard <close> = setmetatable({}, { __close = function() log("closed") end })
         cluster.command("one")
         cluster.command("two")
         return 200
@@ -708,10 +708,9 @@ describe("an app", function()
 
   it("has api.start called with its config, and api.stop at the end", function()
     local text = [[
-      local log = require "moonclave.cluster".log
       return {
-        start = function(config) log("info", "start", config.name) end,
-        stop = function() log("info", "stop") end,
+        start = function(config) log("start", config.name) end,
+        stop = function() log "stop" end,
       }]]
     local node = node_of.new(text, { name = "n1" })
     assert.same({ "info: start n1" }, node.lines)
@@ -751,7 +750,7 @@ describe("an app", function()
         return {
           routes = { ["GET /%d"] = function() return 200, n end,
                      ["GET /"] = function() cluster.query("x") return 200, { n, (require "util") } end },
-          stop = function() cluster.log("info", "stop %d") end,
+          stop = function() log("stop %d") end,
         }]]):format(n, n, n)
     end
     local node = node_of.new { ["api.lua"] = version(1), ["util.lua"] = "return 'one'" }

@@ -131,7 +131,6 @@ function M.start(shared, now_ms)
   local cluster = {
     command = function(_, arguments) return command(runner, shared.checks, arguments) end,
     live = function(_, arguments) return live(runner, arguments) end,
-    log = function() end,
   }
   local process = processes.new(now_ms, shared.files, { ["moonclave.cluster"] = cluster })
   runner.process = process
