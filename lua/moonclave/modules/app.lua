@@ -466,12 +466,6 @@ local function mounted_select(mount, declared)
   for option, value in pairs(declared) do
     mounted[option] = option == "sql" and mounted_select(mount, value) or value
   end
-  if type(declared.watch) == "table" then
-    mounted.watch = {}
-    for table, columns in pairs(declared.watch) do
-      mounted.watch[full_name(table) or table] = columns
-    end
-  end
   if type(check) == "function" then
     function mounted.check(state, arguments) return check(state[name], arguments, ctx) end
   end

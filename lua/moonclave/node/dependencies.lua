@@ -2,7 +2,7 @@
 -- It runs while an app loads (script/fsm/sql/selects.c), but rejects no app, and nodes may differ
 -- in its result. When in doubt, it lets a statement depend on all rows of a table.
 local declaration = require "moonclave.sandbox.declaration"
-local filters = require "moonclave.sandbox.filters"
+local filters = require "moonclave.node.filters"
 local tokens_of = require "moonclave.sandbox.sql_tokens"
 
 local M = {}
@@ -11,7 +11,7 @@ local OBJECT = { __jsontype = "object" }
 local COLUMNS_MAX = 3 -- of one table; each costs a write one lookup while the SELECT is live
 local STATEMENT_BYTES_MAX = 8192 -- The time for the proofs grows faster than the text.
 
--- SQLite may read these forms differently from filters.lua, which cannot change within a level.
+-- SQLite may read these forms differently from filters.lua.
 local MISREAD_PATTERNS = {
   "\u{feff}", -- a byte order mark, which counts as a space
   ":[%w_$\128-\255]*%(", -- a parameter whose name continues in parentheses
@@ -107,19 +107,14 @@ local function infer(statement, candidates, name, columns)
 end
 
 -- A statement that reads the clock can have a new result after any write.
-local function watch_of(statement, tables, declared)
-  if has_any(statement, MISREAD_PATTERNS) then return nil end
-  if not declared and (#statement > STATEMENT_BYTES_MAX or M.reads_clock(statement)) then
-    return nil
-  end
-  local watch, has_columns, candidates = {}, false, not declared and candidates_of(statement)
+local function watch_of(statement, tables)
+  if #statement > STATEMENT_BYTES_MAX then return nil end
+  if has_any(statement, MISREAD_PATTERNS) or M.reads_clock(statement) then return nil end
+  local watch, has_columns, candidates = {}, false, candidates_of(statement)
   for name, may_watch in pairs(tables_of(statement, tables)) do
-    local columns = {}
-    if may_watch and declared then
-      columns = declared[name]
-    elseif may_watch then
-      columns = infer(statement, candidates, name, declaration.by_name(tables[name].columns))
-    end
+    local columns = may_watch
+        and infer(statement, candidates, name, declaration.by_name(tables[name].columns))
+      or {}
     watch[name] = next(columns) and columns or setmetatable({}, OBJECT)
     has_columns = has_columns or next(columns) ~= nil
   end
@@ -127,11 +122,11 @@ local function watch_of(statement, tables, declared)
 end
 
 ---`sql` is the result of schema.declare. Returns select_query.watch (rows/select.h) by the name of
----each SELECT that has a watched column. A declared `watch` replaces the inferred one.
+---each SELECT that has a watched column.
 function M.find(sql)
   local found = setmetatable({}, OBJECT)
   for name, statement in pairs(sql.queries) do
-    found[name] = watch_of(statement, sql.tables, (sql.dependencies or {})[name])
+    found[name] = watch_of(statement, sql.tables)
   end
   return found
 end

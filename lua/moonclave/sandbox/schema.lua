@@ -5,7 +5,6 @@
 local declaration = require "moonclave.sandbox.declaration"
 local fills = require "moonclave.sandbox.fills"
 local index_changes = require "moonclave.sandbox.index_changes"
-local watch_of = require "moonclave.sandbox.watch"
 local indexes = require "moonclave.sandbox.indexes"
 
 local fail, names_of = declaration.fail, declaration.names_of
@@ -164,10 +163,8 @@ end
 -- Returns the SELECT of a query. Its `check` is true here if the app has given a function.
 local function statement_of(place, declared)
   if type(declared) == "table" then
-    check_options(place, declared, "sql, check and watch")
-    if declared.check == false or not declared.check and declared.watch == nil then
-      fail(place, ".check must be a function")
-    end
+    check_options(place, declared, "sql and check")
+    if not declared.check then fail(place, ".check must be a function") end
     place, declared = place .. ".sql", declared.sql
   end
   if type(declared) ~= "string" then fail(place, " must be a string with one SELECT") end
@@ -177,7 +174,6 @@ end
 -- `declared` is fsm.sql. Returns { tables = the schema, queries = { NAME = its SELECT } }, or
 -- raises an error that names the place of a mistake. The SELECTs are not parsed here, because
 -- releases of SQLite could disagree about them. If any have a check, `checked` lists their names.
--- If any have `watch`, `dependencies` has the result of watch.lua by their names.
 -- The cluster's compatibility level is passed as a second argument. An option that only the newest
 -- level has must check it with declaration.check_level.
 function M.declare(declared, level)
@@ -202,24 +198,14 @@ function M.declare(declared, level)
   indexes.check_searches(tables)
   local given, queries =
     declared.queries == nil and {} or declared.queries, setmetatable({}, OBJECT)
-  local checked, dependencies = {}, {}
+  local checked = {}
   for _, name in
     ipairs(names_of(given) or fail("sql.queries", ' must have names: { NAME = "SELECT ..." }'))
   do
     queries[name] = statement_of("sql.queries." .. name, given[name])
-    local options = type(given[name]) == "table" and given[name] or {}
-    if options.check then checked[#checked + 1] = name end
-    if options.watch ~= nil then
-      local place = "sql.queries." .. name .. ".watch"
-      dependencies[name] = watch_of(place, options.watch, queries[name], tables)
-    end
+    if type(given[name]) == "table" then checked[#checked + 1] = name end
   end
-  return {
-    tables = tables,
-    queries = queries,
-    checked = checked[1] and checked,
-    dependencies = next(dependencies) and dependencies,
-  }
+  return { tables = tables, queries = queries, checked = checked[1] and checked }
 end
 
 -- Raises an error if the dormant tables of a stored schema do not fit beside the declared ones.

@@ -16,7 +16,7 @@ local cards = {
   key = { "id" },
   indexes = { { "board" } },
 }
-fsm.sql = { tables = { cards = cards }, queries = { board = %s } }
+fsm.sql = { tables = { cards = cards }, queries = { board = sql } }
 fsm.arguments.board = { board = "integer" }
 function fsm.commands.put(_, arguments, ctx)
   local board = arguments.value + tonumber(arguments.key:sub(-8), 16)
@@ -24,11 +24,6 @@ function fsm.commands.put(_, arguments, ctx)
 end
 return fsm
 ]]
-
-local QUERIES = {
-  { watch = "declared", source = '{ sql = sql, watch = { cards = { board = ":board" } } }' },
-  { watch = "none", source = "sql" },
-}
 
 local function measure(app, program)
   local boards = kit.shrunk(BOARDS)
@@ -61,12 +56,12 @@ end
 
 local M = {
   rows = {
-    { "watch", "program", "µs per write", "beside bystanders", "ratio", "to followed rows" },
+    { "program", "µs per write", "beside bystanders", "ratio", "to followed rows" },
   },
 }
 
-local function add_row(query, title, results, others)
-  local row = { query.watch, title }
+local function add_row(title, results, others)
+  local row = { title }
   for _, field in ipairs { "alone", "beside", "ratio", "followed" } do
     row[#row + 1] = kit.median(results, field, others)
   end
@@ -79,17 +74,15 @@ function M.compare(against)
   if against ~= "" then subjects[2] = { name = "other", program = against } end
   cluster.in_folder(function(folder)
     local app = folder .. "/fsm.lua"
-    for _, query in ipairs(QUERIES) do
-      cluster.write_file(app, APP:format(query.source))
-      local results = kit.alternate(
-        subjects,
-        function(subject) return measure(app, subject.program) end
-      )
-      add_row(query, "this program", results.this)
-      if results.other then
-        add_row(query, "the other program", results.other)
-        add_row(query, "this against the other", results.this, results.other)
-      end
+    cluster.write_file(app, APP)
+    local results = kit.alternate(
+      subjects,
+      function(subject) return measure(app, subject.program) end
+    )
+    add_row("this program", results.this)
+    if results.other then
+      add_row("the other program", results.other)
+      add_row("this against the other", results.this, results.other)
     end
   end)
 end

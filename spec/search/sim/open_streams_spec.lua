@@ -19,7 +19,7 @@ local sim = require "moonclave.sim"
 
 local APP = "spec/search/sim/boards"
 local QUERIES = names.of(model.QUERIES)
-local IS_PERSONAL = { mine = true, my_board = true, my_declared = true }
+local IS_PERSONAL = { mine = true, my_board = true }
 local VALUES = 3 -- the number of boards, lanes and tags, and of the cards in a lane
 -- These times are in virtual seconds.
 local KEEP_ALIVE_S = 15 -- COMMENT_MS in src/server/live.c

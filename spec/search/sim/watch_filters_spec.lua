@@ -1,5 +1,4 @@
--- Which statements may declare `watch`, and for which it is inferred (sandbox/filters.lua and
--- node/dependencies.lua in lua/moonclave).
+-- The columns on which a SELECT depends (lua/moonclave/node/dependencies.lua and filters.lua).
 local dependencies = require "moonclave.node.dependencies"
 local depth = require "support.depth"
 local schema = require "moonclave.sandbox.schema"
@@ -7,12 +6,12 @@ local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
 -- Returns the watched columns as "t.b=b", and a table without any by its name.
-local function watched(statement, watch)
+local function watched(statement)
   local columns = { id = "integer", b = "integer?", s = "string", f = "boolean", raw = "bytes" }
   local t = { columns = columns, key = { "id" }, search = { "s" } }
   local u = { columns = columns, key = { "id" }, keep_ms = 1000 }
-  local q = watch and { sql = statement, watch = watch } or statement
-  local sql, found = schema.declare({ tables = { t = t, u = u }, queries = { q = q } }, 4), {}
+  local sql, found =
+    schema.declare({ tables = { t = t, u = u }, queries = { q = statement } }, 4), {}
   for name, conditions in pairs(dependencies.find(sql).q or {}) do
     if not next(conditions) then table.insert(found, name) end
     for column, condition in pairs(conditions) do
@@ -23,19 +22,9 @@ local function watched(statement, watch)
   return table.concat(found, " ")
 end
 
--- It also asserts that the column is inferred exactly if it may be declared.
-local function is_accepted(statement)
-  local t = { columns = { id = "integer", b = "integer?" }, key = { "id" } }
-  local q = { sql = statement, watch = { t = { b = ":b" } } }
-  local fine, why = pcall(schema.declare, { tables = { t = t, u = t }, queries = { q = q } })
-  assert(fine or why:find "may read other rows" or why:find "does not read this table", why)
-  local is_inferred = watched(statement):find "t%.b=b" ~= nil
-  local has_comparison = statement:gsub(":b IS NULL", ""):find ":b"
-  assert(is_inferred == fine or fine and not has_comparison, statement)
-  return fine
-end
+local function is_watched(statement) return watched(statement):find "t%.b=b" ~= nil end
 
-local ACCEPTED = [[
+local WATCHED = [[
 SELECT * FROM t WHERE b=:b;
 SELECT * FROM t NOT INDEXED, t x NOT INDEXED WHERE t.b = :b AND x.b = :b
 select * from main."T" as [x] where :b == `X`.B order by id limit 5
@@ -52,7 +41,7 @@ WITH w AS (SELECT id FROM t WHERE b = :b) SELECT * FROM w UNION SELECT id FROM t
 SELECT rank() OVER w FROM t WHERE b = :b WINDOW w AS (ORDER BY id)
 ]]
 
-local REJECTED = [[
+local NOT_WATCHED = [[
 SELECT * FROM t WHERE b = :b OR id = 1
 SELECT * FROM t WHERE b = :b AND window OR id = 1
 SELECT * FROM t WHERE b = :b AND id IS DISTINCT FROM 1 OR id = 1
@@ -122,20 +111,20 @@ local function fill(_, _, ctx)
 end
 return { commands = { fill = fill }, sql = { tables = { t = t, u = t, watched = t } } }]]
 
-describe("a SELECT with watch", function()
-  it("is accepted in the usual forms", function()
-    for statement in ACCEPTED:gmatch "[^\n]+" do
-      assert.is_true(is_accepted(statement), statement)
+describe("a column that a SELECT compares with a parameter", function()
+  it("is watched in the usual forms", function()
+    for statement in WATCHED:gmatch "[^\n]+" do
+      assert.is_true(is_watched(statement), statement)
     end
   end)
 
-  it("is rejected if it may read other rows", function()
-    for statement in REJECTED:gmatch "[^\n]+" do
-      assert.is_false(is_accepted(statement), statement)
+  it("is not watched if the SELECT may read other rows", function()
+    for statement in NOT_WATCHED:gmatch "[^\n]+" do
+      assert.is_false(is_watched(statement), statement)
     end
   end)
 
-  it("is accepted only if it has the same result without the other rows", function()
+  it("is watched only if the SELECT has the same result without the other rows", function()
     local folder <close> = shell.folder()
     shell.write(folder.path .. "/fsm.lua", APP)
     local c <close> = sim.cluster { app = folder.path, nodes = 1, seed = 1 }
@@ -144,7 +133,7 @@ describe("a SELECT with watch", function()
     for seed = 1, depth(1000, 3000) do
       math.randomseed(seed)
       local statement = generate "select" .. " ORDER BY 1"
-      local rows = is_accepted(statement) and c:sql(statement, { b = 1 })
+      local rows = is_watched(statement) and c:sql(statement, { b = 1 })
       if rows then -- Some statements have unknown or ambiguous columns.
         assert.same(rows, c:sql(statement:gsub(" t ", " watched "), { b = 1 }), statement)
         compared = compared + 1
@@ -163,10 +152,9 @@ describe("the inferred watch of a SELECT", function()
     assert.equal("", watched "WITH t AS (SELECT 1 b FROM main.t) SELECT 1 FROM t WHERE b = :b")
   end)
 
-  it("takes booleans and optional filters last, and yields to a declaration", function()
+  it("takes booleans and optional filters last", function()
     local statement = "SELECT 1 FROM t WHERE f = :f AND b = :b AND s = :s AND id = :id"
     assert.equal("t.b=b t.id=id t.s=s", watched(statement))
-    assert.equal("t.f=f", watched(statement, { t = { f = ":f" } }))
     assert.equal("t.b=b", watched "SELECT 1 FROM t WHERE (:a IS NULL OR b = :a) AND b = :b")
   end)
 
@@ -181,7 +169,7 @@ describe("the inferred watch of a SELECT", function()
     assert.equal("", watched("SELECT 1 FROM t WHERE b = :b" .. (" AND 1"):rep(2000)))
   end)
 
-  it("is empty, like a declared one, if the proof misreads the statement", function()
+  it("is empty if the proof misreads the statement", function()
     for _, statement in ipairs {
       "SELECT id FROM t WHERE b = :b AND 1 \u{feff}OR 1",
       "SELECT id FROM t WHERE b = :b AND :b(--) OR 1",
@@ -189,7 +177,6 @@ describe("the inferred watch of a SELECT", function()
       "SELECT (SELECT count(*) FROM t AS left JOIN u WHERE [as].b = :b) FROM u [as]",
     } do
       assert.equal("", watched(statement), statement)
-      assert.equal("", watched(statement, { t = { b = ":b" } }), statement)
     end
   end)
 end)

@@ -1,6 +1,5 @@
--- Live SELECTs with a declared or inferred `watch` (src/rows/watch.h).
+-- Live SELECTs that ignore the writes to other rows (src/rows/watch.h).
 local depth = require "support.depth"
-local schema = require "moonclave.sandbox.schema"
 local sim = require "moonclave.sim"
 
 local APP = [[
@@ -29,11 +28,8 @@ fsm.sql = {
     optional = cards ":v IS NULL OR board = :v",
     mine = cards "board = :v AND owner = :user",
     starred = cards "board = :v AND id IN (SELECT id FROM stars)",
-    joined = {
-      sql = "SELECT cards.id FROM cards, stars WHERE cards.board = :v AND stars.id = :v",
-      watch = { cards = { board = ":v" }, stars = { id = ":v" } },
-    },
-    checked = { sql = cards "board = :v", watch = { cards = { board = ":v" } } },
+    joined = "SELECT cards.id FROM cards, stars WHERE cards.board = :v AND stars.id = :v",
+    checked = { sql = cards "board = :v" },
   },
 }
 for name in pairs(fsm.sql.queries) do
@@ -92,7 +88,7 @@ local function random_change()
   }
 end
 
-describe("a live SELECT with watch", function()
+describe("a live SELECT that compares a column with a parameter", function()
   it("always has the result of a fresh SELECT", function()
     local QUERIES = {
       { "board", 1 },
@@ -276,8 +272,7 @@ describe("a live SELECT with watch", function()
           id = "integer", COLUMN = { type = "number", renamed_from = "FORMER" },
           lane = { type = "integer", references = "lanes", on_delete = "cascade" } } } } }
       fsm.arguments.watched = { v = "integer" }
-      fsm.sql.queries.watched =
-        { sql = "SELECT id FROM cards WHERE COLUMN = :v", watch = { cards = { COLUMN = ":v" } } }
+      fsm.sql.queries.watched = "SELECT id FROM cards WHERE COLUMN = :v"
       function fsm.queries.indexed(_, args, ctx)
         return { (ctx.sql.range("cards.by_board", { COLUMN = args.v })()) }
       end
@@ -339,40 +334,17 @@ describe("a live SELECT with watch", function()
     check()
   end)
 
-  it("names the tables of a module without their prefix", function()
+  it("watches the column of a module's table", function()
     local c <close> = start(
       { nodes = 1, seed = 1 },
       [[
       local fsm = require "moonclave.app" { version = 1 }
       fsm.use("m", { version = 1, sql = {
         tables = { t = { columns = { id = "string" }, key = { "id" } } },
-        queries = { q = {
-          sql = "SELECT id FROM {t} WHERE id = :id", watch = { t = { id = ":id" } } } } } })
+        queries = { q = "SELECT id FROM {t} WHERE id = :id" } } })
       return fsm]]
     )
-    assert.same({}, c:query("m.q", { id = "a" }))
-  end)
-
-  it("is rejected if it has a mistake", function()
-    local columns = { a = "string", b = "string", c = "bytes", d = "string" }
-    local t = { columns = columns, key = { "a" } }
-    local function rejects(message, watch, check)
-      local q =
-        { sql = "SELECT c FROM t WHERE a = :aa AND b >= :b", watch = watch, check = check }
-      local sql = { tables = { t = t, u = t }, queries = { q = q } }
-      assert.error_matches(function() schema.declare(sql) end, message)
-    end
-    rejects("q.check must be a function", { t = { a = ":aa" } }, false)
-    rejects("q.watch must be a table such as", { "t" })
-    rejects("q.watch must be a table such as", false)
-    rejects("watch.t must be a table such as", { t = {} })
-    rejects("watch.x: sql.tables has no such table", { x = { a = ":aa" } })
-    rejects("watch.u: the SELECT does not read", { u = { a = ":aa" } })
-    rejects("watch.t.x: the table has no such column", { t = { x = ":aa" } })
-    rejects("watch.t.a must be a parameter", { t = { a = "aa" } })
-    rejects("as `t.a = :a AND", { t = { a = ":a" } })
-    rejects("as `t.b = :b AND", { t = { b = ":b" } })
-    rejects("bytes cannot be watched", { t = { c = ":aa" } })
-    rejects("may read other rows", { t = { d = ":aa" } })
+    local found = c:request({ path = "/v1/app" }):json().sql.dependencies
+    assert.equal("id", found["m.q"].m_t.id.parameter)
   end)
 end)

@@ -121,6 +121,7 @@ describe("the check of a SELECT", function()
     for code, message in pairs {
       ["guard(nil)"] = "top.check must be a function",
       ["guard(true)"] = "top.check must be a function",
+      ["guard(is_member) fsm.sql.queries.top.watch = {}"] = "top has no option `watch`: it has sql and check",
       ["SQL = nil guard(is_member)"] = "top.sql must be a string",
       ["guard(is_member) fsm.arguments.top = nil"] = "declare its arguments",
     } do

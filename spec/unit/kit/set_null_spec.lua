@@ -160,8 +160,7 @@ describe("deleting the parent of rows with set_null", function()
 
   it("updates live queries", function()
     start [[fsm.arguments.of = { owner = "integer" }
-      fsm.sql.queries.of = { sql = "SELECT id FROM keys WHERE user = :owner",
-        watch = { keys = { user = ":owner" } } }]]
+      fsm.sql.queries.of = "SELECT id FROM keys WHERE user = :owner"]]
     local watched = c:live("of", { owner = 1 })
     local indexed =
       c:live("ask", { code = "return { (sql.range('keys._user', { user = null })()) }" })

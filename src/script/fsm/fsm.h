@@ -76,8 +76,7 @@ struct slice fsm_names(const struct fsm *fsm);
  * accepts any arguments. */
 struct slice fsm_types(const struct fsm *fsm);
 /* Returns fsm.sql as {"queries": {NAME: its SELECT}, "tables": the schema of rows/schema.h}, or
- * nothing if the app has none. If any SELECTs have a check, "checked" lists their names. If any
- * declare `watch`, "dependencies" has those declarations by their names. */
+ * nothing if the app has none. If any SELECTs have a check, "checked" lists their names. */
 struct slice fsm_sql(const struct fsm *fsm);
 struct slice fsm_schema(const struct fsm *fsm); /* Returns its "tables", or nothing. */
 int64_t fsm_version(const struct fsm *fsm);     /* Returns the `version` of the app, or 0. */

@@ -83,14 +83,11 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---@field queries? table<string, string|moonclave.sql_query> SELECT statements that clients can run
 ---  as queries, by name. In a statement, `:name` stands for an argument of the query.
 
----A SELECT in `fsm.sql.queries` that [checks its caller](sql.md#checking-the-caller), or declares
----[which rows it depends on](sql.md#live-selects).
+---A SELECT in `fsm.sql.queries` that [checks its caller](sql.md#checking-the-caller).
 ---@class moonclave.sql_query
 ---@field sql string The SELECT statement.
----@field check? fun(state: table, arguments: table, ctx: moonclave.context): boolean? Runs before
+---@field check fun(state: table, arguments: table, ctx: moonclave.context): boolean? Runs before
 ---  the statement, like a Lua query. The call is rejected unless it returns true.
----@field watch? table<string, table<string, string>> For each table, the columns that must equal a
----  parameter, as in `{ cards = { board = ":board" } }`. A live query ignores writes to other rows.
 
 ---The declaration of one table in `fsm.sql.tables`.
 ---@class moonclave.sql_table

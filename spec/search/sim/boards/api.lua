@@ -2,7 +2,7 @@
 local api = { access = {} }
 
 local QUERIES = [[board lane tag optional either mine my_board neighbours joined unmatched union
-  declared my_declared checked changing lua_board lua_lane]]
+  checked changing lua_board lua_lane]]
 for name in QUERIES:gmatch "%S+" do
   api.access[name] = "user"
 end

@@ -61,11 +61,6 @@ fsm.sql = {
     unmatched = "SELECT l.stamp AS v FROM lanes l LEFT JOIN cards c ON c.lane = l.id "
       .. "AND c.board = :n WHERE c.id IS NULL ORDER BY v",
     union = "SELECT stamp AS v FROM tags WHERE board = :n UNION ALL " .. cards "board = :n",
-    declared = { sql = cards "board = :n", watch = { cards = { board = ":n" } } },
-    my_declared = {
-      sql = cards "board = :n AND owner = :user",
-      watch = { cards = { board = ":n", owner = ":user" } },
-    },
     checked = {
       sql = cards "board = :n",
       check = function(_, args, ctx) return ctx.sql.get("tags", { id = args.n }) ~= nil end,

@@ -85,9 +85,8 @@ function QUERIES.lane(state, n) return where(state.cards, { lane = n }) end
 function QUERIES.tag(state, n) return where(state.cards, { tag = n }) end
 function QUERIES.my_board(state, n, user) return where(state.cards, { board = n, owner = user }) end
 
-QUERIES.optional, QUERIES.declared, QUERIES.lua_board =
-  QUERIES.board, QUERIES.board, QUERIES.board
-QUERIES.my_declared, QUERIES.lua_lane = QUERIES.my_board, QUERIES.lane
+QUERIES.optional, QUERIES.lua_board, QUERIES.lua_lane =
+  QUERIES.board, QUERIES.board, QUERIES.lane
 
 function QUERIES.either(state, n)
   return filter(state.cards, function(card) return card.board == n or card.lane == n end)

@@ -100,32 +100,34 @@ describe("a long write to the SQL tables:", function()
     selects({ { n = 1 }, { n = 2 } }, 'SELECT n FROM events INDEXED BY "index:1"')
   end)
 
-  cluster.it("a live SELECT with watch does not keep reporting no change #extra", function()
-    c:close()
-    c = cluster.new { nodes = 1, wrap = shim.wrap, flags = { "--request-timeout-ms=500" } }
-    c.app = c.folder .. "/fsm.lua"
-    local watched = [[%0 owned = { sql = "SELECT n FROM notes WHERE owner = :owner",
-      watch = { notes = { owner = ":owner" } } },]]
-    cluster.write_file(c.app, (cluster.read_file(APP):gsub("\n  queries = {", watched)))
-    c:start()
-    cluster.eventually(
-      "the file is open",
-      function() return post("query/events", {}).status == 200 end
-    )
-    local path = "/v1/query/owned?owner=ann&wait=1s"
-    local function answers(pattern)
-      return cluster.eventually(pattern, function()
-        local body = c:http("n1", "GET", path).body
-        return body:match(pattern), body
-      end)
+  cluster.it(
+    "a live SELECT that ignores other rows does not keep reporting no change #extra",
+    function()
+      c:close()
+      c = cluster.new { nodes = 1, wrap = shim.wrap, flags = { "--request-timeout-ms=500" } }
+      c.app = c.folder .. "/fsm.lua"
+      local watched = [[%0 owned = "SELECT n FROM notes WHERE owner = :owner",]]
+      cluster.write_file(c.app, (cluster.read_file(APP):gsub("\n  queries = {", watched)))
+      c:start()
+      cluster.eventually(
+        "the file is open",
+        function() return post("query/events", {}).status == 200 end
+      )
+      local path = "/v1/query/owned?owner=ann&wait=1s"
+      local function answers(pattern)
+        return cluster.eventually(pattern, function()
+          local body = c:http("n1", "GET", path).body
+          return body:match(pattern), body
+        end)
+      end
+      path = path .. "&after=" .. answers '"tag":"(.-)"'
+      stall()
+      post("command/note", { owner = "ann", n = 1 })
+      answers "not written yet, because this node is writing"
+      resume()
+      answers '"n":1'
     end
-    path = path .. "&after=" .. answers '"tag":"(.-)"'
-    stall()
-    post("command/note", { owner = "ann", n = 1 })
-    answers "not written yet, because this node is writing"
-    resume()
-    answers '"n":1'
-  end)
+  )
 
   cluster.it("a SELECT waits for a dropped column, a new table and a dropped table", function()
     local other = EVENTS:gsub("events", "other")

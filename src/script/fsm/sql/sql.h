@@ -65,7 +65,7 @@ extern const luaL_Reg fills_functions[]; /* the table `fills` of failures.lua */
 void fsm_strip_checks(lua_State *L);
 /* Raises if a SELECT's parameters do not fit the declared arguments. */
 void fsm_check_parameters(lua_State *L);
-/* Sets the `watch` of each SELECT, whether it is declared or inferred. It costs no steps. */
+/* Infers select_query.watch for each SELECT. It costs no steps. */
 void fsm_find_watches(struct fsm *fsm);
 /* Adds a function for each query of fsm_sql to the table `queries`: its check, if it has one. */
 void fsm_add_selects(lua_State *L, int module, int queries);

@@ -76,10 +76,7 @@ fsm.sql = {
   },
   queries = {
     texts = "SELECT text FROM notes WHERE id IN (1, 10) ORDER BY text",
-    tags = {
-      sql = "SELECT count(*) AS n FROM tags WHERE note = :note",
-      watch = { tags = { note = ":note" } },
-    },
+    tags = "SELECT count(*) AS n FROM tags WHERE note = :note",
     found = "SELECT id FROM notes_search(prefixes('SÉC'))",
     sizes = "SELECT id, size FROM notes WHERE id <= 10 AND size NOT NULL ORDER BY id",
     outdated = "SELECT id FROM notes WHERE multiple IS NOT 2 * length(text)",
