@@ -10,6 +10,7 @@
  *   selects.c   runs a SELECT
  *   watch.c     decides which writes concern a SELECT
  *   clock.c     keeps the replicated time moving
+ *   serving.c   decides whether this node may serve live queries
  */
 #ifndef MOONCLAVE_HOST_REQUESTS_LIVE_INTERNAL_H
 #define MOONCLAVE_HOST_REQUESTS_LIVE_INTERNAL_H
@@ -231,11 +232,15 @@ void live_poll_watching(struct host *host);
 /* Runs a dirty live result. The run may continue in the background or as a SELECT. */
 void live_run(struct host *host, struct live_result *result);
 
-/* ---- live.c ---- */
+/* ---- serving.c ---- */
+/* Returns the time at which this node counts as cut off from the leader. */
+uint64_t live_cut_off_us(const struct host *host);
 /* Returns true if this node's state keeps up with the cluster's. */
 bool live_follows_cluster(const struct host *host);
 /* Returns true if this node can give results to a request now. */
 bool live_can_serve(const struct host *host, bool accepts_stale);
+
+/* ---- live.c ---- */
 /* Creates host->requests->live, and begins to observe the state. */
 void live_open(struct host *host, bool is_stale);
 

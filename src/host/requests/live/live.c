@@ -13,35 +13,11 @@
 #include "host/requests/live/internal.h"
 
 #include "base/memory.h"
-#include "host/core/consistency.h"
 #include "host/sql/sql.h"
 
 /* A live result outlives its last request by this time, because the next request usually
  * follows. */
 #define UNUSED_US 1000000
-
-/* Returns the time at which this node counts as cut off from the leader. */
-static uint64_t cut_off_us(const struct host *host)
-{
-    return host->role == RAFT_LEADER ? 0 : host->heard_us + timeouts_us(host, 2);
-}
-
-static bool has_readable_state(const struct host *host)
-{
-    return host->stop.stage == STOP_NONE && state_trusted(host) && !host->replica.is_loading;
-}
-
-bool live_follows_cluster(const struct host *host)
-{
-    return host->ready && has_readable_state(host) &&
-           (host->role == RAFT_LEADER || (host->now_us < cut_off_us(host) && !disk_blocked(host)));
-}
-
-bool live_can_serve(const struct host *host, bool accepts_stale)
-{
-    return accepts_stale ? host->replica.app_loaded && has_readable_state(host)
-                         : live_follows_cluster(host);
-}
 
 static void touched(void *context, struct state_reader *reader)
 {
@@ -168,5 +144,6 @@ uint64_t live_wakes_us(const struct host *host)
         const struct live_result *next = live->queues[stage].first;
         if (next != NULL) at_us = sooner(at_us, next->interval_ends_us);
     }
-    return sooner(at_us, sooner(live_next_tick_us(live), live->is_stale ? 0 : cut_off_us(host)));
+    return sooner(at_us,
+                  sooner(live_next_tick_us(live), live->is_stale ? 0 : live_cut_off_us(host)));
 }
