@@ -63,8 +63,7 @@ struct sim {
 
 void sim_begin(struct sim *sim);                           /* starts the clients and the faults */
 void sim_handle(struct sim *sim, struct sim_event *event); /* calls the handler of its kind */
-void sim_end(struct sim *sim);       /* ends all processes, and frees the nodes */
-uint64_t sim_steps(struct sim *sim); /* the raft_step calls of all nodes so far */
+void sim_end(struct sim *sim); /* ends all processes, and frees the nodes */
 
 /* ---- phases.c ---- */
 

@@ -154,12 +154,3 @@ const struct sim_result *sim_so_far(struct sim *sim)
     result->trace_hash = sim->world.trace_hash;
     return result;
 }
-
-uint64_t sim_steps(struct sim *sim)
-{
-    uint64_t steps = 0;
-    FOR_EACH_NODE (node, sim) {
-        steps += node->earlier_steps + (node->host ? host_counters(node->host).steps : 0);
-    }
-    return steps;
-}

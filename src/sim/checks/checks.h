@@ -6,13 +6,15 @@
 
 #include <stdarg.h>
 
-/* ---- history.c: all nodes must compute the same ---- */
+/* ---- violations.c ---- */
 
 /* Reports a violated invariant, which ends the run. `node` may be null. */
 void violate(struct sim *sim, const struct sim_node *node, const char *invariant,
              const char *format, ...) __attribute__((format(printf, 4, 5)));
 void violate_with(struct sim *sim, const struct sim_node *node, const char *invariant,
                   const char *format, va_list arguments) __attribute__((format(printf, 4, 0)));
+
+/* ---- history.c: all nodes must compute the same ---- */
 
 /* What the first node to reach a log index has computed there. */
 struct sim_record {

@@ -72,21 +72,23 @@ struct sim_node {
     bool restarts_at_once; /* after its next crash */
 };
 
-void node_init(struct sim *sim, unsigned number);
-void node_deinit(struct sim_node *node); /* its process must have ended */
-/* The ports of every host, without their context. */
-extern const struct host_ports node_ports;
-/* Makes the host of a new process, after drawing its seed. */
-void node_new_host(struct sim_node *node, struct host_options *options, struct settings *settings,
-                   struct host_ports *ports, struct machine *machine);
-/* Frees the host of a process that has ended. Its unsynced writes, requests and connections are
- * lost. */
-void node_free_host(struct sim_node *node);
-void node_end_process(struct sim_node *node); /* frees the host, and schedules a restart */
-void node_new_disk(struct sim_node *node);    /* gives a node that is down an empty data folder */
 void node_start_after(struct sim_node *node, uint64_t delay_us);
 bool node_up(const struct sim_node *node);
 bool node_paused(const struct sim_node *node);
+uint64_t node_clock_us(const struct sim_node *node);
+void node_clock_rate(struct sim_node *node, uint64_t rate_ppm); /* from now on; 0: the usual rate */
+void node_arm_timer(struct sim_node *node); /* schedules the TIMER event for timer_at_us */
+struct sim_node *node_find(struct sim *sim, const struct raft_id *id); /* null: none */
+struct sim_node *node_leading(struct sim *sim); /* the leader of the highest term; null: none */
+/* Draws one of the nodes that `suits` accepts. If there is none, returns null and draws nothing. */
+struct sim_node *node_draw(struct sim *sim, enum sim_stream stream,
+                           bool (*suits)(const struct sim_node *node));
+/* Returns the status of the node's Raft core. The node must be up and initialized. */
+struct raft_status node_status(const struct sim_node *node);
+uint64_t sim_steps(struct sim *sim); /* the raft_step calls of all nodes so far */
+
+/* ---- process.c ---- */
+
 /* These two enclose every call of the host. node_leave runs the checks, and then ends the event
  * loop iteration, or the process if it has died. */
 void node_enter(struct sim_node *node);
@@ -96,15 +98,26 @@ void node_leave(struct sim_node *node);
 struct sim_node *node_port(void *context);
 /* Crashes the node at once, outside a call of its host. Does nothing if the node is down. */
 void node_crash(struct sim_node *node);
-uint64_t node_clock_us(const struct sim_node *node);
-void node_clock_rate(struct sim_node *node, uint64_t rate_ppm); /* from now on; 0: the usual rate */
-struct sim_node *node_find(struct sim *sim, const struct raft_id *id); /* null: none */
-struct sim_node *node_leading(struct sim *sim); /* the leader of the highest term; null: none */
-/* Draws one of the nodes that `suits` accepts. If there is none, returns null and draws nothing. */
-struct sim_node *node_draw(struct sim *sim, enum sim_stream stream,
-                           bool (*suits)(const struct sim_node *node));
-/* Returns the status of the node's Raft core. The node must be up and initialized. */
-struct raft_status node_status(const struct sim_node *node);
+void node_end_process(struct sim_node *node); /* frees the host, and schedules a restart */
+/* Starts the process again after a while, as a supervisor would, unless it must stay down. */
+void node_restart(struct sim_node *node);
+
+/* ---- ports.c ---- */
+
+/* The ports of every host, without their context. */
+extern const struct host_ports node_ports;
+
+/* ---- setup.c ---- */
+
+void node_init(struct sim *sim, unsigned number);
+void node_deinit(struct sim_node *node);   /* its process must have ended */
+void node_new_disk(struct sim_node *node); /* gives a node that is down an empty data folder */
+/* Makes the host of a new process, after drawing its seed. */
+void node_new_host(struct sim_node *node, struct host_options *options, struct settings *settings,
+                   struct host_ports *ports, struct machine *machine);
+/* Frees the host of a process that has ended. Its unsynced writes, requests and connections are
+ * lost. */
+void node_free_host(struct sim_node *node);
 
 /* ---- policy.c ---- */
 
