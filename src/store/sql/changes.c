@@ -2,7 +2,6 @@
  * has checked them, so they are read without checks. */
 #include "store/sql/internal.h"
 
-#include "base/memory.h"
 #include "store/sql/expired.h"
 #include "store/sql/indexes.h"
 
@@ -59,18 +58,6 @@ static struct slice find_column(struct slice table, struct slice name)
 
 /* ---- changing the schema ---- */
 
-void sql_set_schema(struct sql_connection *writer, struct slice schema)
-{
-    for (size_t i = 0; i < writer->prepared_count; i++) {
-        sqlite3_finalize(writer->prepared[i].statement);
-        buffer_deinit(&writer->prepared[i].converted);
-    }
-    writer->prepared_count = 0;
-    buffer_deinit(&writer->tables);
-    buffer_clear(&writer->schema);
-    buffer_append_slice(&writer->schema, schema);
-}
-
 static int change_schema(struct sql_connection *writer, struct slice schema)
 {
     sqlite3_stmt *statement = NULL;
@@ -89,57 +76,11 @@ static int change_schema(struct sql_connection *writer, struct slice schema)
 
 /* ---- changing rows ---- */
 
-/* A string points into the changes, so even an empty one is not a null pointer, which SQLite would
- * take for NULL. */
-int sql_bind_value(sqlite3_stmt *statement, int at, const struct mp_item *value, bool is_blob)
-{
-    switch (value->type) {
-    case MP_BOOLEAN: return sqlite3_bind_int(statement, at, value->boolean);
-    case MP_INTEGER: return sqlite3_bind_int64(statement, at, value->integer);
-    case MP_FLOAT: return sqlite3_bind_double(statement, at, value->number);
-    case MP_STRING:
-        if (is_blob)
-            return sqlite3_bind_blob(statement, at, value->string.data, (int)value->string.size,
-                                     SQLITE_STATIC);
-        return sqlite3_bind_text(statement, at, (const char *)value->string.data,
-                                 (int)value->string.size, SQLITE_STATIC);
-    default: return sqlite3_bind_null(statement, at);
-    }
-}
-
-int sql_bind_values(sqlite3_stmt *statement, struct mp_reader values, uint32_t count,
-                    struct slice is_blob)
-{
-    int result = SQLITE_OK, parameters = sqlite3_bind_parameter_count(statement);
-    struct mp_item value;
-    for (uint32_t i = 0; i < count && result == SQLITE_OK && mp_read(&values, &value); i++) {
-        if ((int)i < parameters)
-            result =
-                sql_bind_value(statement, (int)i + 1, &value, i < is_blob.size && is_blob.data[i]);
-    }
-    return result;
-}
-
 static int prepare(sqlite3 *db, struct buffer *sql, sqlite3_stmt **statement)
 {
     int result = sqlite3_prepare_v2(db, (const char *)sql->data, (int)sql->size, statement, NULL);
     buffer_deinit(sql);
     return result;
-}
-
-struct sql_prepared *sql_find_prepared(struct sql_connection *writer, struct slice name,
-                                       unsigned shape)
-{
-    for (size_t i = 0; i < writer->prepared_count; i++) {
-        if (writer->prepared[i].shape == shape && slice_is(name, writer->prepared[i].name))
-            return &writer->prepared[i];
-    }
-    writer->prepared = memory_grow(writer->prepared, writer->prepared_count,
-                                   &writer->prepared_capacity, sizeof *writer->prepared);
-    struct sql_prepared *added = &writer->prepared[writer->prepared_count++];
-    *added = (struct sql_prepared){.shape = shape};
-    slice_to_text(name, added->name, sizeof added->name);
-    return added;
 }
 
 /* Appends the names of all columns in the order of a row. */
@@ -425,15 +366,4 @@ int sql_look_up(struct sql_connection *connection, const struct row_lookup *look
     }
     const int ended = sqlite3_reset(position);
     return result != SQLITE_OK ? result : ended;
-}
-
-void sql_disconnect(struct sql_connection *connection)
-{
-    sql_set_schema(connection, (struct slice){0});
-    sqlite3_finalize(connection->position);
-    sqlite3_close(connection->db);
-    buffer_deinit(&connection->schema);
-    memory_free(connection->prepared);
-    sql_statistics_reset(&connection->statistics);
-    *connection = (struct sql_connection){0};
 }

@@ -3,21 +3,6 @@
 
 #include "store/inspect/vfs_overlay.h"
 
-void sql_write_value(struct buffer *out, sqlite3_stmt *row, int column)
-{
-    int type = sqlite3_column_type(row, column);
-    if (type == SQLITE_NULL) {
-        mp_write_nil(out);
-    } else if (type == SQLITE_INTEGER) {
-        mp_write_integer(out, sqlite3_column_int64(row, column));
-    } else if (type == SQLITE_FLOAT) {
-        mp_write_float(out, sqlite3_column_double(row, column));
-    } else {
-        const void *bytes = sqlite3_column_blob(row, column);
-        mp_write_string(out, slice_of(bytes, (size_t)sqlite3_column_bytes(row, column)));
-    }
-}
-
 static int add_rows(sqlite3 *db, const char *table, struct sql_digest *digest)
 {
     struct buffer value = {0};

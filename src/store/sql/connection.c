@@ -29,27 +29,6 @@ enum error_code sql_error_of(const char *name, sqlite3 *db, int result, struct e
                      sql_take_damage(is_last ? sqlite3_errmsg(db) : sqlite3_errstr(result)));
 }
 
-int sql_execute(sqlite3 *db, const char *sql)
-{
-    return sqlite3_exec(db, sql, NULL, NULL, NULL);
-}
-
-int sql_read_number(sqlite3 *db, const char *sql, uint64_t *number)
-{
-    sqlite3_stmt *row;
-    const int result = sqlite3_prepare_v2(db, sql, -1, &row, NULL);
-    if (result != SQLITE_OK) return result;
-    if (sqlite3_step(row) == SQLITE_ROW) *number = (uint64_t)sqlite3_column_int64(row, 0);
-    return sqlite3_finalize(row);
-}
-
-uint64_t sql_select_number(sqlite3 *db, const char *sql)
-{
-    uint64_t number = 0;
-    sql_read_number(db, sql, &number);
-    return number;
-}
-
 int sql_is_stopping(void *context)
 {
     const struct store_sql *tables = context;
@@ -98,35 +77,6 @@ int sql_connect(struct store_sql *tables, enum sql_file file, sqlite3 **db)
 size_t sql_piece_bytes(const struct store_sql *tables)
 {
     return tables->options.vfs != NULL ? 32 : 2 * SQL_PAGE_BYTES;
-}
-
-int sql_read_position(sqlite3 *db, struct sql_position *position, struct sql_connection *writer)
-{
-    sqlite3_stmt *row;
-    int result = sqlite3_prepare_v2(db, "SELECT log_index, state_hash, schema FROM _moonclave", -1,
-                                    &row, NULL);
-    if (result == SQLITE_OK) result = sqlite3_step(row);
-    if (result == SQLITE_ROW) {
-        *position = (struct sql_position){(uint64_t)sqlite3_column_int64(row, 0),
-                                          (uint64_t)sqlite3_column_int64(row, 1)};
-        const void *schema = sqlite3_column_blob(row, 2);
-        if (writer != NULL)
-            sql_set_schema(writer, slice_of(schema, (size_t)sqlite3_column_bytes(row, 2)));
-    }
-    sqlite3_finalize(row);
-    return result == SQLITE_ROW ? SQLITE_OK : result == SQLITE_DONE ? SQLITE_CORRUPT : result;
-}
-
-/* SQLite neither writes nor syncs a commit that changes no byte. `commits` makes sure that there is
- * one. */
-int sql_write_position(sqlite3 *db, struct sql_position position)
-{
-    char sql[160];
-    snprintf(sql, sizeof sql,
-             "UPDATE _moonclave SET log_index = %" PRId64 ", state_hash = %" PRId64
-             ", commits = commits + 1",
-             (int64_t)position.index, (int64_t)position.hash);
-    return sql_execute(db, sql);
 }
 
 /* The pages of a write that takes several transactions have the stamp of the last one. */

@@ -36,17 +36,34 @@ struct sql_connection {
     size_t piece_bytes;     /* for a writer: the average size of a piece of a read record */
 };
 
-/* ---- connection.c ---- */
+/* ---- execute.c ---- */
 /* Runs statements, and ignores their rows. */
 int sql_execute(sqlite3 *db, const char *sql);
 /* Gets the first value that a statement returns. Without a row, *number is unchanged. */
 int sql_read_number(sqlite3 *db, const char *sql, uint64_t *number);
 /* Returns 0 if the statement fails. */
 uint64_t sql_select_number(sqlite3 *db, const char *sql);
+
+/* ---- position.c ---- */
 /* Reads the row of `_moonclave`. `writer` gets the schema, unless it is null. */
 int sql_read_position(sqlite3 *db, struct sql_position *position, struct sql_connection *writer);
+/* Stores the log position, within the caller's transaction. */
+int sql_write_position(sqlite3 *db, struct sql_position position);
 
-/* ---- check.c ---- */
+/* ---- statements.c ---- */
+/* Returns the place of a statement, which is null until the caller has prepared it. The place is
+ * valid until the next call. */
+struct sql_prepared *sql_find_prepared(struct sql_connection *writer, struct slice name,
+                                       unsigned shape);
+/* Copies the schema, and finalizes the statements for the tables. */
+void sql_set_schema(struct sql_connection *writer, struct slice schema);
+void sql_disconnect(struct sql_connection *connection); /* Closes it, and frees its memory. */
+/* Binds the parameter `at`, and borrows its string, whose pointer must not be null. */
+int sql_bind_value(sqlite3_stmt *statement, int at, const struct mp_item *value, bool is_blob);
+/* Binds `count` values, and borrows their strings. Values beyond the statement's parameters are
+ * skipped. `is_blob` has a byte for each value, or is empty. */
+int sql_bind_values(sqlite3_stmt *statement, struct mp_reader values, uint32_t count,
+                    struct slice is_blob);
 /* Appends a column of the current row as msgpack. */
 void sql_write_value(struct buffer *out, sqlite3_stmt *row, int column);
 
@@ -64,22 +81,9 @@ int sql_select_rows(struct sql_connection *connection, const struct row_lookup *
 /* Runs the bound statement of a lookup until the answer is full, and subtracts its rows from *left.
  */
 int sql_append_rows(const struct sql_prepared *select, uint32_t *left, struct row_answer *answer);
-void sql_disconnect(struct sql_connection *connection); /* Closes it, and frees its memory. */
-/* Also finalizes the statements for the tables. */
-void sql_set_schema(struct sql_connection *writer, struct slice schema);
-/* Returns the place of a statement, which is null until the caller has prepared it. The place is
- * valid until the next call. */
-struct sql_prepared *sql_find_prepared(struct sql_connection *writer, struct slice name,
-                                       unsigned shape);
 /* Sets prepared->converted for the columns that have this type. */
 void sql_mark_columns(const struct sql_connection *connection, struct sql_prepared *prepared,
                       const char *type);
-/* Binds the parameter `at`, and borrows its string, whose pointer must not be null. */
-int sql_bind_value(sqlite3_stmt *statement, int at, const struct mp_item *value, bool is_blob);
-/* Binds `count` values, and borrows their strings. Values beyond the statement's parameters are
- * skipped. `is_blob` has a byte for each value, or is empty. */
-int sql_bind_values(sqlite3_stmt *statement, struct mp_reader values, uint32_t count,
-                    struct slice is_blob);
 
 /* ---- put.c ---- */
 /* Makes a change of the kind ROWS_PUT or ROWS_ADD. */

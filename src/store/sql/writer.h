@@ -62,8 +62,6 @@ int sql_connect(struct store_sql *tables, enum sql_file file, sqlite3 **db);
 /* Returns the average size of a piece of a read record. On a simulated disk it is so small that
  * most records are split. */
 size_t sql_piece_bytes(const struct store_sql *tables);
-/* Stores the log position, within the caller's transaction. */
-int sql_write_position(sqlite3 *db, struct sql_position position);
 /* Calls sql_verify_wal with the stamp of the file's last commit. */
 int sql_verify_stamps(sqlite3 *db);
 /* Creates the tables that every file has, if they are missing, and commits. */
