@@ -14,42 +14,6 @@
 /* The block of a Lua string is at most this much larger than its text. */
 #define STRING_HEAD_BYTES 25
 
-const char sandbox_handle_key;
-
-void sandbox_push_error(lua_State *L, const char *text)
-{
-    lua_Debug frame;
-    for (int level = 1; lua_getstack(L, level, &frame); level++) {
-        lua_getinfo(L, "Sl", &frame);
-        if (frame.currentline < 0) continue;
-        lua_pushfstring(L, "%s:%d: %s", frame.short_src, frame.currentline, text);
-        return;
-    }
-    /* lua_pushstring is avoided, because its cache would make the steps differ between nodes. */
-    lua_pushfstring(L, "%s", text);
-}
-
-int sandbox_raise(lua_State *L, const char *text)
-{
-    sandbox_push_error(L, text);
-    return lua_error(L);
-}
-
-void sandbox_push_registered(lua_State *L, const void *key, bool has_weak_keys)
-{
-    if (lua_rawgetp(L, LUA_REGISTRYINDEX, key) == LUA_TTABLE) return;
-    lua_pop(L, 1);
-    lua_newtable(L);
-    if (has_weak_keys) {
-        lua_pushliteral(L, "k");
-        lua_setfield(L, -2, "__mode");
-        lua_pushvalue(L, -1);
-        lua_setmetatable(L, -2);
-    }
-    lua_pushvalue(L, -1);
-    lua_rawsetp(L, LUA_REGISTRYINDEX, key);
-}
-
 /* ---- type and tostring ---- */
 
 /* The only userdata that a script can hold are handles, and the only light one is null. */

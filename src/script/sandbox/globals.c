@@ -10,8 +10,6 @@
 
 #include <lualib.h>
 
-static const char seal; /* The metatable of a proxy has this variable's address as a key. */
-
 static const char *const kept_base[] = {"assert", "error",    "ipairs", "rawequal",
                                         "select", "tonumber", NULL};
 static const char *const kept_math[] = {
@@ -93,24 +91,6 @@ static int codes(lua_State *L)
     lua_pushcclosure(L, codes_next, 1);
     lua_replace(L, -4);
     return 3;
-}
-
-/* ---- proxies ---- */
-
-void sandbox_seal(lua_State *L)
-{
-    lua_pushboolean(L, false);
-    lua_setfield(L, -2, "__metatable");
-    lua_pushboolean(L, true);
-    lua_rawsetp(L, -2, &seal);
-}
-
-bool sandbox_sealed(lua_State *L, int at)
-{
-    if (!lua_getmetatable(L, at)) return false;
-    bool sealed = lua_rawgetp(L, -1, &seal) != LUA_TNIL;
-    lua_pop(L, 2);
-    return sealed;
 }
 
 /* ---- the globals ---- */

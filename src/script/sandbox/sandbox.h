@@ -65,6 +65,20 @@ static inline bool sandbox_is_handle(lua_State *L, int at)
     return sandbox_handle_number(L, at) != 0;
 }
 
+/* ---- hidden.c ---- */
+/* Marks the metatable on top as the metatable of a proxy. Scripts cannot get or replace it, and
+ * their rawget and rawset do not bypass it. */
+void sandbox_seal(lua_State *L);
+/* Returns true if sandbox_seal has marked the metatable of the table. */
+bool sandbox_sealed(lua_State *L, int at);
+/* Pushes the table that the registry has under the address `key`, and creates it if necessary. */
+void sandbox_push_registered(lua_State *L, const void *key, bool has_weak_keys);
+
+/* ---- errors.c ---- */
+/* Raises an error at the line of the innermost Lua function. */
+int sandbox_raise(lua_State *L, const char *text);
+void sandbox_push_error(lua_State *L, const char *text); /* Pushes the error of sandbox_raise. */
+
 /* ---- globals.c ---- */
 /* Prepares a new VM, and pushes a table of its functions and libraries. */
 void sandbox_push_globals(lua_State *L);
@@ -75,11 +89,6 @@ void sandbox_keep(lua_State *L, const char *library, const char *const *names,
 /* For functions like string.byte(s, i, j): raises if there are more than `bytes_max` bytes from i
  * to j. */
 void sandbox_check_slice(lua_State *L, lua_Integer bytes_max);
-/* Marks the metatable on top as the metatable of a proxy. Scripts cannot get or replace it, and
- * their rawget and rawset do not bypass it. */
-void sandbox_seal(lua_State *L);
-/* Returns true if sandbox_seal has marked the metatable of the table. */
-bool sandbox_sealed(lua_State *L, int at);
 
 /* ---- base.c, strings.c, table.c ---- */
 /* Each of these three adds its library to the table on top. */
@@ -94,12 +103,7 @@ void sandbox_xpcall_prepare(lua_State *L);
 int sandbox_xpcall_run(lua_State *L);
 int sandbox_xpcall_results(lua_State *L, int status);
 int sandbox_tostring(lua_State *L);
-/* Raises an error at the line of the innermost Lua function. */
-int sandbox_raise(lua_State *L, const char *text);
-/* Pushes the table that the registry has under the address `key`, and creates it if necessary. */
-void sandbox_push_registered(lua_State *L, const void *key, bool has_weak_keys);
-void sandbox_push_error(lua_State *L, const char *text); /* Pushes the error of sandbox_raise. */
-int sandbox_forgiving_pcall(lua_State *L);               /* A pcall that also catches violations. */
+int sandbox_forgiving_pcall(lua_State *L); /* A pcall that also catches violations. */
 /* Compiles the file of a module, calls it as `require` does, pushes its result and returns 1.
  * Raises. */
 int sandbox_run_file(lua_State *L, const char *name, const char *path, struct slice source);
