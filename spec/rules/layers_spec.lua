@@ -514,12 +514,28 @@ for _, folder in ipairs(order.FOLDERS) do
       assert(#list == 0, report(list))
     end)
 
-    it("form no large cycle", function()
-      local cycle = order.largest_cycle(references)
-      assert(#cycle <= folder.cycle_max, report(cycle))
-    end)
+    if folder.cycle_max then
+      it(("form no cycle of more than %d files"):format(folder.cycle_max), function()
+        local cycle = order.largest_cycle(references)
+        assert(#cycle <= folder.cycle_max, report(cycle))
+      end)
+    end
   end)
 end
+
+describe("the objects of the whole program", function()
+  it(("form no cycle of more than %d files"):format(order.CYCLE_MAX), function()
+    local references = order.references(BUILD)
+    local crosses_folders = false
+    for _, one in ipairs(references) do
+      crosses_folders = crosses_folders or one.from == "main.c" and one.to:find "^cli/"
+    end
+    assert(crosses_folders, "nm has not found the reference from main.c to src/cli")
+    local cycle = order.largest_cycle(references)
+    local message = "these %d files all use each other, directly or not:%s"
+    assert(#cycle <= order.CYCLE_MAX, message:format(#cycle, report(cycle)))
+  end)
+end)
 
 describe("the rules for text", function()
   it("hold in every file: no tabs, no spaces at ends, no unfinished words", function()

@@ -1,17 +1,19 @@
 -- The order of the subfolders of src/host and of src/script/fsm, and the references that the linker
--- sees between their files. A file is named by its path below src, such as "host/entries/apply.c".
+-- sees between C files. A file is named by its path below src, such as "host/entries/apply.c".
 local linker = require "support.linker"
 
 local order = {}
 
+-- In the whole program, at most so many files may all use each other, directly or not.
+order.CYCLE_MAX = 12
+
 -- The files at the top of a folder come after all its topics, except for those in `contract`, which
--- come before them. At most `cycle_max` files may all use each other, directly or not.
+-- come before them. `cycle_max` is a stricter limit than CYCLE_MAX.
 order.FOLDERS = {
   {
     path = "host/",
     contract = { ["host.h"] = true, ["event.h"] = true, ["event.c"] = true },
     topics = { "core", "sql", "entries", "snapshot", "members", "requests" },
-    cycle_max = 12,
   },
   {
     path = "script/fsm/",
@@ -47,8 +49,9 @@ function order.objection(from, to)
 end
 
 -- Returns a list with a { from, to, symbol } for each symbol that one file takes from another.
+-- Both files are in `folder`, or anywhere in the program if that is nil.
 function order.references(build, folder)
-  local references = linker.references(build, "src/" .. folder.path)
+  local references = linker.references(build, "src/" .. (folder and folder.path or ""))
   for _, one in ipairs(references) do
     one.from, one.to = one.from:match "^src/(.*)", one.to:match "^src/(.*)"
   end
