@@ -19,7 +19,8 @@ local function rewrite(page, heading, is_debug)
   end
 
   local input <close> = assert(io.open(page))
-  local before, after = input:read("a"):match("^(.-\n## " .. heading .. "\n.-\n|%-[-|]+\n)(.*)$")
+  local before, after =
+    input:read("a"):match("^(.-\n## " .. heading .. "\n.-\n|%-[-|]+\n)(.*)$")
   assert(before, ("%s has no table under the heading %q"):format(page, heading))
   after = after:match "\n(\n.*)$" or "" -- the table may end the page
   local text = before .. table.concat(rows) .. after
