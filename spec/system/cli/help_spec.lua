@@ -63,17 +63,14 @@ local function help_of(name)
 end
 
 describe("the commands", function()
-  it("are listed under four headings, or in the help of their group", function()
+  it("each have their own line in the overview, or in the help of their group", function()
     assert.is_true(#commands >= 15, table.concat(commands, " "))
     local text = expect.exit(0, run "help")
-    local listed = text:match "^(.*)\n`"
-    assert.equal(4, select(2, listed:match "^(.-)\n`":gsub("\n%u[%l ]+:\n", "")))
-    assert.is_true(select(2, listed:gsub("\n  %l", "")) <= 24)
     for _, name in ipairs(names) do
       local group, last = name:match "^(%S+) (%S+)$"
       local list = group and help_of(group).whole or text
       last = (last or name):gsub("%-", "%%-")
-      assert(list:find("\n  " .. last .. "  +[^\n]+") or list:find("`" .. last .. "[ `]"), name)
+      assert(list:find("\n  " .. last .. "  +[^\n]+"), name .. " has no line")
     end
     local exits =
       { [0] = "success", [1] = "failed", [2] = "wrong usage", [70] = "damaged", [74] = "disk" }

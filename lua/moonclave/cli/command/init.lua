@@ -36,7 +36,7 @@ local M = {}
 
 -- The commands and groups as `moonclave help` lists them.
 local SECTIONS = {
-  { heading = "Write and test an app", "new", "dev", "repl", "check", "sim" },
+  { heading = "Write and test an app", "new", "dev", "repl", "check", "sim", "types" },
   {
     heading = "Run a cluster",
     "start",
@@ -48,33 +48,28 @@ local SECTIONS = {
     "token",
     "upgrade",
   },
-  { heading = "Watch a cluster", "status", "top", "health", "errors", "events" },
+  {
+    heading = "Watch a cluster",
+    "status",
+    "top",
+    "health",
+    "errors",
+    "events",
+    "monitor",
+    "bench",
+  },
+  { heading = "Manage the app's data", "sql", "exec", "failures", "dormant", "purge" },
   {
     heading = "Back up and repair",
     "backup",
     "restore",
     "export",
     "import",
+    "snapshot",
     "inspect",
     "repair",
   },
-}
-
--- `moonclave help` mentions these in a sentence below its sections.
-M.UNLISTED = {
-  heading = "Other commands",
-  "help",
-  "version",
-  "env",
-  "snapshot",
-  "purge",
-  "sql",
-  "exec",
-  "failures",
-  "dormant",
-  "monitor",
-  "types",
-  "bench",
+  { heading = "Other commands", "help", "version", "env" },
 }
 
 local UNSTABLE = [[
@@ -90,7 +85,6 @@ local BUILT_IN = {}
 for _, section in ipairs(SECTIONS) do
   collections.append(BUILT_IN, section)
 end
-collections.append(BUILT_IN, M.UNLISTED)
 
 local CONNECTION_FLAGS = {
   {

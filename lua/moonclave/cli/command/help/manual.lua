@@ -102,9 +102,7 @@ it runs the Raft protocol, keeps its log in SQLite and a journal, and loads the 
 API for clients from Lua scripts.
 .SH COMMANDS]],
   }
-  local sections = commands.sections()
-  sections[#sections + 1] = commands.UNLISTED
-  for _, section in ipairs(sections) do
+  for _, section in ipairs(commands.sections()) do
     lines[#lines + 1] = ".SS " .. section.heading
     add_commands(lines, section, "")
   end

@@ -101,13 +101,6 @@ function M.overview()
   end
   lines[#lines + 1] = ([[
 
-Other commands: `version` prints the version, `env` sets up Lua's paths, `snapshot` takes a
-snapshot at once, `purge` removes deleted data from all disks, `sql` runs a SELECT, `exec` repairs
-data with a piece of Lua, `failures` lists and retries background work that has failed, `dormant`
-lists and drops the data that a rollback has set aside, `types` generates types for clients
-and editors, `monitor` prints alert rules or a dashboard for Grafana, and `bench` measures
-throughput and latency.
-
 `%s help COMMAND` explains a command, and `help settings` lists the settings of a node.
 `help guide` lists the pages of the guide. If you are new, start with `help tutorial`.]]):format(
     arg[0]
