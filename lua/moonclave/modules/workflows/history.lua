@@ -68,12 +68,13 @@ end
 function M.decode(bytes)
   local steps, length, from, size = {}, 0, 1, bytes and #bytes or 0
   while from <= size do
-    local kind, name, at, label, mark, flags, due, timer, won, result, err, input, opts, undo, to =
-      unpack(FORMAT, bytes, from)
+    -- stylua: ignore
+    local kind, name, place, label, fingerprint, flags, due, timer, decided,
+      result, error, input, options, compensation, next_from = unpack(FORMAT, bytes, from)
     local step = {
       kind = kind,
-      place = at,
-      fingerprint = mark,
+      place = place,
+      fingerprint = fingerprint,
       name = name ~= "" and name or nil,
       done = flags & DONE ~= 0 or nil,
       result = result ~= "" and result or nil,
@@ -85,12 +86,12 @@ function M.decode(bytes)
     if label ~= "" then step.label = label end
     if due ~= 0 then step.due = due end
     if timer ~= 0 then step.timer = timer end
-    if won ~= 0 then step.decided = won end
-    if err ~= "" then step.error = err end
+    if decided ~= 0 then step.decided = decided end
+    if error ~= "" then step.error = error end
     if input ~= "" then step.input = input end
-    if opts ~= "" then step.options = opts end
-    if undo ~= "" then step.compensation = undo end
-    length, from = length + 1, to
+    if options ~= "" then step.options = options end
+    if compensation ~= "" then step.compensation = compensation end
+    length, from = length + 1, next_from
     steps[length] = step
   end
   return steps
