@@ -4,7 +4,8 @@ local fsm = require "moonclave.fsm"
 local program = require "moonclave.program"
 local shell = require "support.shell"
 
-local PAGE = shell.read "src/guide/reference/stability.md"
+local PATH = "src/guide/reference/stability.md"
+local PAGE = shell.read(PATH)
 
 -- Returns "stable" or "unstable" for each name in the page's table of this subject.
 local function listed(subject)
@@ -27,12 +28,34 @@ local function set_of(text, pattern)
   return set
 end
 
+-- Raises an error with a line for each name on which the program and the page disagree. Both tables
+-- map a name to its stability, or to true.
+local function assert_agree(real, written)
+  local wrong = {}
+  for name, stability in pairs(real) do
+    if not written[name] then
+      wrong[#wrong + 1] = name .. " is missing from the page"
+    elseif written[name] ~= stability then
+      wrong[#wrong + 1] = ("%s is %s, but the page calls it %s"):format(
+        name,
+        stability,
+        written[name]
+      )
+    end
+  end
+  for name in pairs(written) do
+    if not real[name] then wrong[#wrong + 1] = name .. " is on the page, but does not exist" end
+  end
+  table.sort(wrong)
+  assert(#wrong == 0, ("%s is out of date:\n  %s"):format(PATH, table.concat(wrong, "\n  ")))
+end
+
 local function help(words) return shell.must("'%s' help %s", shell.program, words) end
 
 describe("the page on stability", function()
   it(
     "lists each public module",
-    function() assert.same(fsm.public_names(), listed "Modules") end
+    function() assert_agree(fsm.public_names(), listed "Modules") end
   )
 
   it("lists each setting", function()
@@ -40,7 +63,7 @@ describe("the page on stability", function()
     for _, row in ipairs(program.settings()) do
       settings[row.name] = row.experimental and "unstable" or "stable"
     end
-    assert.same(settings, listed "Settings")
+    assert_agree(settings, listed "Settings")
   end)
 
   it("lists each command, and calls it unstable if its help and its subcommands' do", function()
@@ -51,7 +74,7 @@ describe("the page on stability", function()
       assert.equal(commands[first] or stability, stability, name)
       commands[first] = stability
     end
-    assert.same(commands, listed "Commands")
+    assert_agree(commands, listed "Commands")
   end)
 
   it("lists the stable names of the REPL, which all exist", function()
@@ -61,16 +84,16 @@ describe("the page on stability", function()
       assert.is_true(rawget(session.environment, name) ~= nil, name)
       promised[name] = "stable"
     end
-    assert.same(promised, listed "Names in the REPL")
+    assert_agree(promised, listed "Names in the REPL")
   end)
 
   it(
     "lists each exit code",
-    function() assert.same(set_of(help "", "\n  (%d+) "), set_of(PAGE, "\n| (%d+) |")) end
+    function() assert_agree(set_of(help "", "\n  (%d+) "), set_of(PAGE, "\n| (%d+) |")) end
   )
 
   it("names each of Moonclave's environment variables", function()
     local reads = shell.must "grep -rh getenv lua src --include=*.lua --include=*.c"
-    assert.same(set_of(reads, "MOONCLAVE_[%u_]+"), set_of(PAGE, "MOONCLAVE_[%u_]+"))
+    assert_agree(set_of(reads, "MOONCLAVE_[%u_]+"), set_of(PAGE, "MOONCLAVE_[%u_]+"))
   end)
 end)
