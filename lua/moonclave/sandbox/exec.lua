@@ -1,18 +1,16 @@
--- Runs the code of a one-off transaction in the app's sandbox, and reports its effects.
+-- Runs the code of a one-off transaction in the app's sandbox, and reports its effects. It must
+-- change what its preview has shown, and a batch must be the next one of its run.
 -- src/script/fsm/features/exec.c provides `host`, and guide/reference/http.md describes the request
 -- and the result.
--- luacheck: read globals copy moonclave
+-- luacheck: read globals copy moonclave null
 local request, state, ctx, host, is_dry_run = ...
 
 local SHOWN_MAX = 10 -- differences in the state, and in each SQL table
 local SHOWN_BYTES_MAX, SHOWN_KEYS_MAX = 200, 20 -- of one value in a difference
 local SAME_BYTES_MAX, CONTEXT_BYTES = 60, 20 -- before the first difference between two strings
--- The parts of the system root (system_root.c) that a report counts, and its names for them. Lua
--- replaces a constant that has its own statement while it compiles, so these cost no steps.
-local PART_TIMERS <const> = 2
-local PART_EXPIRIES <const> = 3
-local PART_FAILURES <const> = 9
-local PART_DORMANT <const> = 10
+local RUNS_MAX = 32
+-- The parts of the system root (system_root.c) that a report counts, and its names for them.
+local PART_TIMERS, PART_EXPIRIES, PART_FAILURES, PART_DORMANT = 2, 3, 9, 10
 local SYSTEM_PARTS = {
   [PART_TIMERS] = "timers",
   [PART_EXPIRIES] = "expiries",
@@ -24,13 +22,16 @@ local SYSTEM_PARTS = {
 local LOCALS = "local state, ctx, command, query, cursor, print = ...; local _exec <close>; "
 
 local FIELDS = {
+  batch = "integer",
   code = "string",
   cursor = "any",
   dry_run = "boolean",
   epoch = "integer",
+  fingerprint = "string",
   max_keys = "integer",
   max_rows = "integer",
   reason = "string",
+  run = "integer",
 }
 
 local function reject(code, format, ...) error { code = code, message = format:format(...) } end
@@ -50,6 +51,9 @@ local function check_request()
       reject("bad_request", "the argument `%s` must have the type %s", name, wanted)
     end
   end
+  if request.run and not request.batch and not is_dry_run then
+    reject("bad_request", "the argument `run` needs `batch` or `dry_run`")
+  end
 end
 
 -- ---- the locals of the code ----
@@ -66,6 +70,11 @@ local function detach(err) return type(err) == "table" and copy(err) or err end
 
 -- A rejection is raised, so that a repair cannot overlook it and continue.
 local function call(kind, name, arguments)
+  if kind == "query" and host.is_select(name) then
+    local text = "the query `%s` is a SELECT, which a transaction cannot run: "
+      .. "read the rows with ctx.sql.get or ctx.sql.range"
+    reject("no_such_command", text, name)
+  end
   local body = host.find(kind == "query", name)
   if not body then reject("no_such_command", "the app has no %s '%s' in Lua", kind, name) end
   local root, checked = host.prepare(kind == "query", name, arguments)
@@ -208,6 +217,59 @@ local function each_difference(path, old, new, visit)
   path[depth] = nil
 end
 
+-- ---- the fingerprint ----
+
+-- The fingerprint is a sum of hashes, because the order of the changes may depend on new ids. Only
+-- a preview and the transaction that follows it need one.
+local sum = 0
+local function add(...) sum = sum + host.hash(...) end
+
+-- Adds each difference between two values. If the code has used the time, a new id or a random
+-- number, then any new value or new key may contain it, so those are left out.
+local function add_differences(path, old, new)
+  if type(old) == "table" and type(new) == "table" then
+    local depth = #path + 1
+    for key, value in pairs(old) do
+      path[depth] = key
+      add_differences(path, value, new[key])
+    end
+    for key, value in pairs(new) do
+      path[depth] = key
+      if old[key] == nil then add_differences(path, nil, value) end
+    end
+    path[depth] = nil
+  elseif old == new then
+    return
+  elseif host.is_repeatable() then
+    add(path, old, new)
+  elseif old == nil then
+    add(table.unpack(path, 1, #path - 1))
+  else
+    add(path, old, new == nil)
+  end
+end
+
+local function needs_fingerprint() return is_dry_run or request.fingerprint end
+
+local function fingerprint_key(write)
+  local part = not write.is_in_app and write.path[1]
+  if part == PART_DORMANT then return end
+  -- A timer's value is its next time, which changes whenever it repeats.
+  local old = write.old and part == PART_TIMERS or write.old
+  add_differences({ write.is_in_app, table.unpack(write.path) }, old, write.new)
+end
+
+-- All columns of an old row count, because another row may have taken its key.
+local function fingerprint_row(path, old, new)
+  if old then
+    add(path, old)
+    add_differences(path, old, new)
+  else
+    -- Any column of the key may have a new id.
+    add(path[1], host.is_repeatable() and new)
+  end
+end
+
 -- ---- the report ----
 
 -- The last key of a path whose value says whether the table before it is an array.
@@ -240,13 +302,16 @@ local function add_keys(report)
     if not name or last and last.name == name and restore_within(last, path, old) then
       return
     end
-    writes[#writes + 1] = { name = name, path = path, old = old, new = new }
+    writes[#writes + 1] =
+      { name = name, is_in_app = is_in_app, path = path, old = old, new = new }
   end)
   for _, write in ipairs(writes) do
     local effects = report[write.name]
     if write.path[#write.path] == ARRAY_MARK then -- Two empty tables differ only in their type.
       table.remove(write.path)
       write.old, write.new = moonclave.array {}, write.new and moonclave.array {} or {}
+    elseif needs_fingerprint() then
+      fingerprint_key(write)
     end
     each_difference(write.path, write.old, write.new, function(old, new, becomes)
       local change = becomes and "changed" or change_of(old, new)
@@ -264,6 +329,7 @@ local function add_rows(report)
   report.rows = moonclave.object {}
   host.each_written_row(function(path, old, new)
     if not old and not new then return end
+    if needs_fingerprint() then fingerprint_row(path, old, new) end
     local effects, change = report.rows[path[1]], change_of(old, new)
     if not effects then
       effects = new_effects()
@@ -293,6 +359,61 @@ local function outline_of_modules()
   return table.concat(parts)
 end
 
+-- ---- runs of batches ----
+
+-- host.runs() returns a list of { id, batches, cursor, code_hash, epoch, time_ms }, in the order of
+-- their last batches. A run without a cursor has finished. health.c reads this list too.
+
+-- Removes a run from the list and returns it, if it is there.
+local function take_run(runs, id)
+  for i, run in ipairs(runs) do
+    if run.id == id then return table.remove(runs, i) end
+  end
+end
+
+-- `run` is nil if none of its batches has been applied.
+local function check_batch(batch, run, others)
+  local applied = run and run.batches or 0
+  if batch ~= applied + 1 or run and not run.cursor then
+    local text =
+      "batch %d is not the next of its run, which has applied %d: nothing was changed"
+    reject("wrong_batch", text, batch, applied)
+  end
+  if run then return end
+  local code_hash = host.hash(request.code)
+  for _, other in ipairs(others) do
+    if other.cursor and other.code_hash == code_hash then
+      local message = ("run %d of this code is unfinished: nothing was changed"):format(
+        other.id
+      )
+      error { code = "unfinished_run", message = message, run = other.id, cursor = other.cursor }
+    end
+  end
+end
+
+-- Forgets the oldest finished run, or else the oldest.
+local function forget_one(runs)
+  for i, run in ipairs(runs) do
+    if not run.cursor then return table.remove(runs, i) end
+  end
+  table.remove(runs, 1)
+end
+
+local function keep_batch(id, others, cursor)
+  if #others == RUNS_MAX then forget_one(others) end
+  others[#others + 1] = {
+    id = id,
+    batches = request.batch,
+    cursor = cursor ~= null and cursor or nil,
+    code_hash = host.hash(request.code),
+    epoch = ctx.epoch,
+    time_ms = ctx.time,
+  }
+  host.keep_runs(others)
+end
+
+-- ---- the transaction ----
+
 check_request()
 if request.epoch and request.epoch ~= ctx.epoch then
   reject(
@@ -300,12 +421,17 @@ if request.epoch and request.epoch ~= ctx.epoch then
     "a restore or an import has come after the preview: nothing was changed"
   )
 end
+local run_id = request.run or request.batch and ctx.index
+local runs = run_id and host.runs() or {}
+local this_run = take_run(runs, run_id)
+if request.batch then check_batch(request.batch, this_run, runs) end
 local modules = outline_of_modules()
 local code, problem = load(LOCALS .. request.code, "@exec")
 if not code then reject("bad_request", "%s", problem) end
+host.begin_code()
 local result =
   result_of(code, state, ctx, calls_of "command", calls_of "query", request.cursor, host.print)
-local report = { applied = not is_dry_run }
+local report = { applied = not is_dry_run, run = run_id }
 report.result, report.output = host.begin_report(result)
 report.published = host.count_published()
 report.index, report.epoch = ctx.index - ctx.epoch, ctx.epoch
@@ -318,4 +444,15 @@ end
 report.total_rows, report.total_keys = add_rows(report), add_keys(report)
 check_total("rows", report.total_rows, request.max_rows)
 check_total("keys", report.total_keys, request.max_keys)
+local fingerprint = ("%016x"):format(sum)
+if request.fingerprint and request.fingerprint ~= fingerprint then
+  reject("data_changed", "the data has changed since the preview: nothing was changed")
+end
+if is_dry_run then
+  report.fingerprint = fingerprint
+  report.progress = this_run
+    and { batches = this_run.batches, cursor = this_run.cursor, epoch = this_run.epoch }
+elseif request.batch then
+  keep_batch(run_id, runs, report.result)
+end
 return report

@@ -3,10 +3,11 @@
 -- arguments and the results.
 --
 -- A *kind* of work is "timer:" and the name of a command, "fill:" and TABLE.COLUMN, or the name of
--- a module. `modules` has the `failures` of each module by name, with the module's `ctx`
--- (../modules/app.lua).
+-- a module. A unique index or a reference that existing rows break is the kind "index:TABLE.INDEX"
+-- or "reference:TABLE.COLUMN". `modules` has the `failures` of each module by name, with the
+-- module's `ctx` (../modules/app.lua). `builds` is from fsm_write_builds (src/script/fsm/fsm.h).
 -- luacheck: read globals count moonclave range
-local name, arguments, state, ctx, timers, share_of, modules, fills = ...
+local name, arguments, state, ctx, timers, share_of, modules, fills, builds = ...
 
 local LIMIT_DEFAULT, LIMIT_MAX = 50, 500
 local ERROR_BYTES_MAX = 2000
@@ -71,7 +72,32 @@ local function module_kind(module, own_state)
   return kind
 end
 
+-- The cluster knows only the first offending rows, so a rule has one item.
+local function rule_kind(cause, offenders)
+  local advice = "correct or delete the rows, and the check continues by itself"
+  local kind = { count = 1, id_of = math.tointeger }
+  function kind.next(id) return (id or 0) < 1 and 1 or nil end
+  function kind.has(id) return id == 1 end
+  function kind.retry() reject("conflict", "this cannot be retried or dismissed: %s", advice) end
+  kind.dismiss = kind.retry
+  function kind.describe()
+    return { error = ("%s: %s. They begin with %s"):format(cause, advice, offenders) }
+  end
+  return kind
+end
+
+local broken_rules = {} -- their kinds by name
+for rule, build in pairs(builds) do
+  if build.stage == "failed" then
+    local child, column = rule:match "^(.*)%((.*)%)$"
+    local kind_name = child and ("reference:%s.%s"):format(child, column) or "index:" .. rule
+    local cause = child and "rows have no parent" or "rows are duplicates"
+    broken_rules[kind_name] = rule_kind(cause, build.offenders)
+  end
+end
+
 local function find_kind(kind_name)
+  if broken_rules[kind_name] then return broken_rules[kind_name] end
   local command = kind_name:match "^timer:(.*)"
   local total = command and timers.counts()[command]
   if total or command and timers.has_command(command) then
@@ -134,6 +160,9 @@ local function list_kinds()
       local text = "the module cannot list its failed work: " .. readable(kind)
       kinds[#kinds + 1] = { kind = module_name, count = 0, error = text }
     end
+  end
+  for kind_name, kind in pairs(broken_rules) do
+    add(kind_name, kind)
   end
   for command, total in pairs(timers.counts()) do
     add("timer:" .. command, timer_kind(command, total))

@@ -1,7 +1,7 @@
 /*
  * One-off transactions: a command whose argument is the Lua code to run. The code has the sandbox,
  * the limits and the transaction of any command. lua/moonclave/sandbox/exec.lua prepares it, and
- * describes its effects, for which this file finds the old and the new values. exec_checks.lua
+ * describes its effects, for which this file finds the old and the new values. exec.lua also
  * compares those with the preview, and keeps the progress of batches.
  *
  * A dry run is a log entry too, whose transaction is rolled back. So a preview and the real run
@@ -13,7 +13,6 @@
 #include "script/fsm/features/tools.h"
 
 #include "base/hash.h"
-#include "base/level.h"
 #include "protocol/request.h"
 #include "script/fsm/calls/calls.h"
 #include "script/fsm/core/app.h"
@@ -219,7 +218,7 @@ static const struct sql_table *push_row_path(lua_State *L, struct slice key)
     return rows_find_table(&fsm_of(L)->app->tables, parts.table);
 }
 
-/* Pushes a row with its dormant columns, since a write may clear those. */
+/* Pushes a row with its dormant columns, since a delete of a parent may clear those. */
 static void push_stored_row(lua_State *L, const struct sql_table *table, struct slice row)
 {
     rows_push_row(L, table, row);
@@ -263,20 +262,7 @@ static int each_written_row(lua_State *L)
     return 0;
 }
 
-/* ---- for exec_checks.lua ---- */
-
-/* (name) -> whether fsm.sql has a query of that name */
-static int is_select(lua_State *L)
-{
-    const struct slice wanted = sandbox_check_text(L, 1);
-    struct mp_reader selects = mp_get_pairs(fsm_sql(fsm_of(L)), "queries");
-    struct slice name;
-    bool is_found = false;
-    while (!is_found && mp_read_string(&selects, &name) && mp_skip(&selects, NULL))
-        is_found = slice_equal(name, wanted);
-    lua_pushboolean(L, is_found);
-    return 1;
-}
+/* ---- previews and batches ---- */
 
 /* (value ...) -> an integer */
 static int hash_values(lua_State *L)
@@ -347,6 +333,19 @@ static int find_function(lua_State *L)
     return 1;
 }
 
+/* (name) -> whether fsm.sql has a query of that name */
+static int is_select(lua_State *L)
+{
+    const struct slice wanted = sandbox_check_text(L, 1);
+    struct mp_reader selects = mp_get_pairs(fsm_sql(fsm_of(L)), "queries");
+    struct slice name;
+    bool is_found = false;
+    while (!is_found && mp_read_string(&selects, &name) && mp_skip(&selects, NULL))
+        is_found = slice_equal(name, wanted);
+    lua_pushboolean(L, is_found);
+    return 1;
+}
+
 /* (value ...): adds the text that `log` would write to the output, which outlives an error. */
 static int print_to_output(lua_State *L)
 {
@@ -397,7 +396,7 @@ static int begin_report(lua_State *L)
     return 2;
 }
 
-/* The files are loaded again for each call, so that they leave nothing in the VM. */
+/* The file is loaded again for each call, so that it leaves nothing in the VM. */
 static int run(lua_State *L)
 {
     static const luaL_Reg functions[] = {{"find", find_function},
@@ -409,19 +408,16 @@ static int run(lua_State *L)
                                          {"begin_report", begin_report},
                                          {"each_written_key", each_written_key},
                                          {"each_written_row", each_written_row},
+                                         {"is_select", is_select},
+                                         {"hash", hash_values},
+                                         {"begin_code", begin_code},
+                                         {"is_repeatable", is_repeatable},
+                                         {"runs", push_runs},
+                                         {"keep_runs", keep_runs},
                                          {NULL, NULL}};
-    static const luaL_Reg for_checks[] = {{"is_select", is_select},
-                                          {"hash", hash_values},
-                                          {"begin_code", begin_code},
-                                          {"is_repeatable", is_repeatable},
-                                          {"runs", push_runs},
-                                          {"keep_runs", keep_runs},
-                                          {NULL, NULL}};
     struct exec *exec = lua_touserdata(L, 1);
     struct fsm *fsm = fsm_of(L);
     fsm->caller = exec->call.caller;
-    const bool has_checks = fsm->settings.level >= LEVEL_0_6;
-    if (has_checks) fsm_push_library(L, "moonclave/sandbox/exec_checks.lua");
     fsm_push_library(L, "moonclave/sandbox/exec.lua");
     fsm_charge_unpacked(L, exec->call.arguments);
     if (!fsm_push_arguments(L, exec->call.arguments, false)) lua_pushnil(L);
@@ -430,13 +426,9 @@ static int run(lua_State *L)
     lua_newtable(L);
     lua_pushvalue(L, 1);
     luaL_setfuncs(L, functions, 1);
-    if (has_checks) {
-        lua_pushvalue(L, 1);
-        luaL_setfuncs(L, for_checks, 1);
-    }
     lua_pushboolean(L, exec->call.is_dry_run);
     state_before_writes(fsm->state, save_old_value, exec);
-    lua_call(L, 5 + has_checks, 1);
+    lua_call(L, 5, 1);
     state_before_writes(fsm->state, NULL, NULL);
     fsm_set_limits(fsm, &fsm->settings);
     fsm_encode_plain(L, lua_gettop(L), exec->call.reply);

@@ -67,9 +67,6 @@ static void remove_failure(struct fsm *fsm, struct slice command, int64_t id)
 
 static bool is_expected(const struct fsm *fsm, struct slice code)
 {
-    if (fsm->settings.level < LEVEL_0_6)
-        return !slice_is_listed(
-            code, "bad_request, duplicate, has_children, missing_parent, no_such_command");
     struct mp_reader codes = mp_reader_of(buffer_slice(&fsm->app->expected_errors));
     for (struct slice expected; mp_read_string(&codes, &expected);) {
         if (slice_equal(code, expected)) return true;
@@ -226,8 +223,7 @@ static int timers_dismiss(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
     check_failure(L);
-    if (fsm->settings.level >= LEVEL_0_6 && !fsm_has_command(fsm, value_text(L, 1)))
-        timers_remove(fsm, lua_tointeger(L, 2));
+    if (!fsm_has_command(fsm, value_text(L, 1))) timers_remove(fsm, lua_tointeger(L, 2));
     remove_failure(fsm, value_text(L, 1), lua_tointeger(L, 2));
     return 0;
 }
@@ -262,19 +258,6 @@ static int share_of(lua_State *L)
     return 1;
 }
 
-/* Replaces the modules' `failures` on top of the stack by the result of failed_rules.lua. */
-static void add_failed_rules(lua_State *L)
-{
-    struct fsm *fsm = fsm_of(L);
-    fsm_push_library(L, "moonclave/sandbox/failed_rules.lua");
-    lua_insert(L, -2);
-    buffer_clear(&fsm->scratch);
-    fsm_write_builds(fsm, &fsm->scratch);
-    fsm_charge_unpacked(L, buffer_slice(&fsm->scratch));
-    value_push_bytes(L, buffer_slice(&fsm->scratch));
-    lua_call(L, 2, 1);
-}
-
 /* The file is loaded again for each call, so that it leaves nothing in the VM. */
 int failures_run(lua_State *L)
 {
@@ -298,10 +281,13 @@ int failures_run(lua_State *L)
     luaL_newlib(L, timers);
     lua_pushcfunction(L, share_of);
     app_push(L, APP_FAILURES);
-    if (fsm->settings.level >= LEVEL_0_6) add_failed_rules(L);
     lua_newtable(L);
     luaL_setfuncs(L, fills_functions, 0);
-    lua_call(L, 8, 1);
+    buffer_clear(&fsm->scratch);
+    fsm_write_builds(fsm, &fsm->scratch);
+    fsm_charge_unpacked(L, buffer_slice(&fsm->scratch));
+    value_push_bytes(L, buffer_slice(&fsm->scratch));
+    lua_call(L, 9, 1);
     fsm_resolve_links(L);
     fsm_encode_plain(L, lua_gettop(L), call->reply);
     return 0;
