@@ -33,6 +33,7 @@ end
 describe("clusters of mixed levels keep every invariant", function()
   it("while membership changes and backups are restored, and most are finalized", function()
     local sums = run(1, depth(6, 80), { restores = true })
+    assert.is_true(sums["coverage.levels_new_outcomes"] > 0)
     if not depth.is_deep then return end
     -- A lost member or an abandoned restore rightly prevents it in some seeds.
     local began_old = sums.seeds - sums["coverage.levels_began_new"]

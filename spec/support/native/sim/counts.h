@@ -78,6 +78,7 @@
     /* faults/levels.c */ \
     X(levels_raised) X(levels_raised_in_faults) X(levels_rejected) X(levels_downgrades) \
     X(levels_began_new)   /* the cluster began at the higher level */ \
+    X(levels_new_outcomes) /* a node has run a command as only the higher level does */ \
     X(levels_old_stopped) /* a release that cannot run the cluster's level */ \
     /* restores.c */ \
     X(restores_begun) X(restores_done) X(restores_aborted) X(restores_left) \

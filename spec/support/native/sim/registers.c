@@ -5,10 +5,14 @@
  * with a value that depends on its number (0 for the first one). Code reads with its own mask, so
  * code over another version's state gives wrong answers. It also mixes into the chain a number
  * drawn when it was loaded, as an app does with `local drawn = math.random()` at its top.
+ *
+ * The level after this program's oldest one changes one outcome: a command leaves another chain in
+ * its register. A node that runs a command at the wrong level therefore diverges (faults/levels.c).
  */
 #include "native/sim/extension.h"
 
 #include "base/hash.h"
+#include "base/level.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 
@@ -20,6 +24,7 @@ struct registers {
         int64_t number; /* of its version */
         uint64_t drawn; /* when it was loaded */
     } own;
+    uint64_t level;
     int64_t form;        /* the state's: the number of the version that wrote it */
     uint64_t migrations; /* a hash of all its migrations */
     uint64_t version;    /* index of the last command that changed the state */
@@ -42,6 +47,12 @@ static void run_code(struct registers *machine, const struct machine_entry *entr
                      unsigned version);
 static void make_over(struct registers *machine, int64_t number, raft_index index);
 static bool body_arguments(struct slice body, const char *name, struct slice *arguments);
+
+static void machine_configure(void *context, const struct settings *settings)
+{
+    struct registers *machine = context;
+    machine->level = settings->level;
+}
 
 static enum error_code machine_load(void *context, const struct machine_entry *entry,
                                     struct slice bundle, struct slice config, struct error *error)
@@ -137,6 +148,10 @@ static enum error_code machine_apply(void *context, const struct machine_entry *
     }
     struct slot *slot = &machine->registers[key];
     uint64_t chain = slot->count > 0 ? slot->chain ^ mask : 0;
+    if (machine->level > level_oldest()) {
+        chain = hash_pair(chain, machine->level);
+        COUNT(machine->node->sim, levels_new_outcomes);
+    }
     machine->hash -= register_hash(key, slot) + machine->version;
     slot->count++;
     slot->last = value ^ mask;
@@ -332,6 +347,7 @@ static void machine_stage_end(void *context)
 }
 
 static const struct machine calls = {
+    .configure = machine_configure,
     .load = machine_load,
     .apply = machine_apply,
     .upgrade = machine_upgrade,

@@ -1,7 +1,8 @@
 /*
  * Rolling upgrades, with the option `levels`. Each process runs the old release, which supports
  * only level N, or the new one, which also supports N + 1. N is this program's oldest level, so a
- * program with two levels runs the real code of both.
+ * program with two levels runs the real code of both. The host takes its range from its platform,
+ * so a program with one level runs N + 1 too. The machine of registers.c has another outcome there.
  *
  * While faults strike, operators move nodes to either release, and ask for `finalize` at any time.
  * They also bring the old release back when it is too late. At the end of the run they upgrade all
