@@ -34,7 +34,7 @@ describe("the records of a level", function()
 
   local function compare(is_frozen, lines)
     local survey =
-      { level = 1, is_frozen = is_frozen, recorded = { [OLD] = true }, current = {} }
+      { level = 5, is_frozen = is_frozen, recorded = { [OLD] = true }, current = {} }
     for _, line in ipairs(lines) do
       survey.current[line] = true
     end
@@ -54,6 +54,23 @@ describe("the records of a level", function()
       assert.matches("add a level", message)
     end)
   end
+
+  it("are frozen by a kept release of that level, and by a higher level", function()
+    assert.is_false(records.is_frozen(5, 5, { { level = 4 } }))
+    assert.is_true(records.is_frozen(5, 5, { { level = 4 }, { level = 5 } }))
+    assert.is_true(records.is_frozen(5, 6, { { level = 4 } }))
+    assert.is_false(records.is_frozen(6, 6, { { level = 5 } }))
+  end)
+
+  it("keep the hash of a Lua file for the one edit that an exception names", function()
+    local function record(text, line)
+      return source.code_record("f.lua", text, { [line or ""] = true })
+    end
+    local line = record "return 2" .. " replaces " .. record("return 1"):match "%x+$"
+    assert.not_equal(record "return 1", record "return 2")
+    assert.equal(record "return 1", record("return 2", line))
+    assert.equal(record "return 3", record("return 3", line))
+  end)
 
   it("accept a new probe at any time", function()
     local message, is_forbidden = compare(true, { OLD, "probe run g() => ok, 1 steps" })

@@ -32,11 +32,12 @@ local function read_set(path)
   return set
 end
 
-local function is_frozen(level)
-  for _, release in ipairs(releases.kept()) do
+---Returns true if a level can no longer change, given the newest level and the kept releases.
+function M.is_frozen(level, level_max, kept)
+  for _, release in ipairs(kept) do
     if release.level >= level then return true end
   end
-  return level < channel.level_max
+  return level < level_max
 end
 
 ---Returns { level, is_frozen, recorded, current }. The last two are sets of lines.
@@ -53,7 +54,8 @@ function M.survey(level)
       if exceptions[key] then current[line] = recorded[line] end
     end
   end
-  return { level = level, is_frozen = is_frozen(level), recorded = recorded, current = current }
+  local is_frozen = M.is_frozen(level, channel.level_max, releases.kept())
+  return { level = level, is_frozen = is_frozen, recorded = recorded, current = current }
 end
 
 ---Returns nil if a survey has no differences. Otherwise returns a message, and whether the records

@@ -171,11 +171,12 @@ function M.without_lua_comments(code)
   end
 end
 
-local function code_record(path)
-  local code = M.without_lua_comments(shell.read(path))
+---Returns the record of a Lua file with this text. `excepted` is a set of lines of exceptions.txt.
+function M.code_record(path, text, excepted)
+  local code = M.without_lua_comments(text)
   if not HAS_LINES[path] then code = ("\n" .. code):gsub("\n+", "\n") end
   local record = ("code %s %s"):format(path, M.digest(code))
-  for line in pairs(M.exceptions()) do
+  for line in pairs(excepted) do
     local edited, recorded = line:match "^(code .*) replaces (%x+)$"
     if edited == record then return ("code %s %s"):format(path, recorded) end
   end
@@ -192,7 +193,9 @@ function M.records()
     end
   end
   for _, path in ipairs(M.lua_files()) do
-    if not M.is_excepted("code", path) then records[code_record(path)] = true end
+    if not M.is_excepted("code", path) then
+      records[M.code_record(path, shell.read(path), M.exceptions())] = true
+    end
   end
   return records
 end
