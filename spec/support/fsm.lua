@@ -7,7 +7,7 @@ local support = {}
 function support.machine(source, options)
   options = options or {}
   local files = type(source) == "table" and source or { ["fsm.lua"] = source }
-  local machine = fsm.new(options.settings, options.level)
+  local machine = fsm.new(options.settings)
   local code, text = machine:load(fsm.bundle(files), options.config, options.entry)
   if code ~= "ok" then error(code .. ": " .. text, 2) end
   return machine

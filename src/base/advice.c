@@ -161,14 +161,13 @@ static const struct row {
     {"", " is missing from the key",
      ": give the whole key, or its first columns and a range of the next"},
     {"", "or a range under its name", ": \"all\", or both `from` and `to`"},
-    {"of the pending timers would fail", "", ". `--keep-data` makes them dormant instead"},
     {"this deploy renames", " before migrate runs", ": use the new name"},
     {"this deploy makes", " dormant before migrate runs",
      ". To rename it, declare the new one with renamed_from. To read it in migrate, keep it in "
      "this version, and remove it in a second deploy"},
-    {"this deploy drops", "\"",
-     ". To rename it, add that to the new declaration. To read rows in migrate, keep it in "
-     "this version, and drop it in a second deploy"},
+    {"this deploy discards", " before migrate runs",
+     ". To rename it, declare the new one with renamed_from. To read it in migrate, keep it in "
+     "this version, and remove it in a second deploy"},
 };
 
 static bool matches(struct slice message, const char *part, const char *ending)

@@ -323,7 +323,7 @@ void host_forward_reply(struct host *host, const struct identity *from, uint64_t
 }
 
 /* The keys of a note show which topic it is for. A note of an unknown kind comes from a newer
- * release, and is ignored. Before you add a kind, read the warning at note_send. */
+ * release, and is ignored. */
 static void route_note(struct host *host, const struct identity *from, struct slice note)
 {
     struct member *member = member_find(host, from->id);

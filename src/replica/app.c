@@ -19,7 +19,7 @@
  * The system tree keeps the bundle that a deploy has replaced. `keep_data` makes the data dormant
  * that the new app does not know. So does `rollback`, which also forgets the previous bundle, so
  * that a second rollback cannot undo the first. `drop_dormant` deploys the running bundle again,
- * and deletes what is dormant. From LEVEL_0_6 on, it may be a string with the names.
+ * and deletes what is dormant. It may be a string with the names.
  *
  * LEVEL raises the compatibility level (base/level.h) by one. Its payload is {"level": n}. It loads
  * the app again, so that the app behaves as on a node that has started from a later snapshot. If

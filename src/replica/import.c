@@ -7,12 +7,11 @@
  * its next command is rejected, so that it cannot report success.
  *
  * The newest import wins. The machine remembers those that have not ended, and locks the tables
- * that they replace (script/fsm/features/unfinished.c). From LEVEL_0_6 on, it also rejects
- * deploys, so a deploy can only stop an import that has not begun.
+ * that they replace (script/fsm/features/unfinished.c). It also rejects deploys, so a deploy can
+ * only stop an import that has not begun.
  */
 #include "replica/internal.h"
 
-#include "base/level.h"
 #include "protocol/import.h"
 
 /* A restore skips 2^32 ids beyond the fence offset (offsets.h). That covers a counter of ids that
@@ -49,7 +48,7 @@ enum error_code import_admit(struct replica *replica)
         system_set_import(&replica->system,
                           header.abandons ? ABANDONED_INDEX : replica->entry.index);
     /* A SELECT that has begun before the locks must not see the import's writes. */
-    if (header.begins && replica->system.level >= LEVEL_0_6) replica->invalidations++;
+    if (header.begins) replica->invalidations++;
     if (header.fence > 0) {
         system_pass_fence(&replica->system, header.fence);
         replica->invalidations++; /* ctx.epoch has changed. */

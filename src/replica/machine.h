@@ -34,7 +34,7 @@ struct machine_entry {
     /* disk space is short: commands that make the state larger are rejected with STATE_FULL */
     bool no_growth;
     /* for upgrade: the new version may lower keep_ms, and lack SQL tables or columns. Those become
-     * dormant. Below LEVEL_0_6 they are dropped, like the timers that it does not accept */
+     * dormant */
     bool may_drop;
     /* for upgrade: tables, columns and modules that it does not know become dormant */
     bool keeps_data;

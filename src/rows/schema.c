@@ -160,7 +160,6 @@ static void add_table(struct buffer *tables, struct slice name, struct slice dec
             column->sets_null = slice_is(action, "set_null");
         }
         column->former_names = elements_of(item, "renamed_from");
-        column->cleared_by = elements_of(item, "cleared_by");
         table.dormant_count += column->name.size > 0 && column->name.data[0] == '_';
         column->is_computed = mp_is_true(item, "computed");
         column->is_filled =

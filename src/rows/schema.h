@@ -31,18 +31,17 @@
  * The *stored* schema may have more than the app declares (script/fsm/features/dormant.c).
  * A dormant table has "dormant": true. A dormant column has
  * ROWS_DORMANT_PREFIX before its name, so it comes before the other columns, and its own name is
- * the first of its former names. If it was filled, "cleared_by" lists its inputs.
+ * the first of its former names.
  *
- * From LEVEL_0_6 on, a dormant reference stays in the stored schema if it has "on_delete", and
- * so does its index. In a dormant column that is always "set_null", which gives a required column
- * its default.
+ * A dormant reference stays in the stored schema if it has "on_delete", and so does its index. In a
+ * dormant column that is always "set_null", which gives a required column its default.
  *
- * The option ignore_accents declares the `tokenizer` "unaccented". All other search indexes get
- * "symbols" in the stored schema. An index of level 2 has none until the next deploy.
+ * The option ignore_accents declares the `tokenizer` "unaccented". All other search indexes have
+ * "symbols".
  *
  * `fill` matters only to the machine (script/fsm/sql/fills.c). So does
- * "set_null", whose column is optional and has no `fill`. From LEVEL_0_6 on, a column may have
- * "computed": true instead of `fill`, and "cleared_by" has no effect.
+ * "set_null", whose column is optional and has no `fill`. A column may have "computed": true
+ * instead of `fill`.
  *
  * `renamed_from` lists the former names of a table or a column. Among the tables of a schema, and
  * among the columns of a table, no name occurs twice, whether it is a present or a former one.
@@ -98,8 +97,7 @@ struct sql_index {
 
 /* How a search index finds the words of a text. */
 enum sql_tokenizer {
-    TOKENIZER_ORIGINAL,   /* Symbols that are newer than Unicode 6.1 count as letters. */
-    TOKENIZER_SYMBOLS,    /* Those symbols separate words. */
+    TOKENIZER_SYMBOLS,    /* Symbols separate words, also those newer than Unicode 6.1. */
     TOKENIZER_UNACCENTED, /* In addition, accents are removed. */
     TOKENIZER_PORTABLE,   /* SQLite's approximation of that, in files for other programs */
 };
@@ -119,7 +117,7 @@ struct sql_table {
     uint32_t dormant_count; /* This many of the first columns are dormant. */
     struct sql_column {
         struct slice name;
-        struct mp_reader former_names, cleared_by, fill_from;
+        struct mp_reader former_names, fill_from;
         const struct sql_type *type;
         bool optional;
         bool is_filled; /* It has `fill` or `computed`, and its table is not dormant. */
@@ -132,6 +130,12 @@ struct sql_table {
     uint16_t key[ROWS_COLUMNS_MAX]; /* positions in `columns` */
     struct sql_index named[ROWS_INDEXES_MAX];
 };
+
+/* Returns true if the column at this position, or its whole table, is dormant. */
+static inline bool rows_is_dormant(const struct sql_table *table, uint32_t column)
+{
+    return table->is_dormant || column < table->dormant_count;
+}
 
 /* Appends a struct sql_table for each table of a valid schema. */
 void rows_parse_schema(struct slice schema, struct buffer *tables);

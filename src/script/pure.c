@@ -78,11 +78,8 @@ static int decode_json(lua_State *L)
     struct json_cost cost = json_decoding_cost(text);
     struct buffer *out = begin(L, (uint64_t)cost.values * VALUE_STEPS, cost.bytes);
     struct error error = {0};
-    const bool is_level_3 = host_of(L)->is_replicated && budget_of(L)->level < LEVEL_0_6;
     const bool is_plain = lua_toboolean(L, lua_upvalueindex(2));
-    bool valid = (is_plain     ? json_to_plain_data
-                  : is_level_3 ? json_to_data_at_level_3
-                               : json_to_data)(text, out, &error) == ERROR_OK;
+    bool valid = (is_plain ? json_to_plain_data : json_to_data)(text, out, &error) == ERROR_OK;
     struct mp_reader reader = mp_reader_of(buffer_slice(out));
     if (!valid || !value_push_data(L, &reader))
         return fail(L,
@@ -182,17 +179,16 @@ static bool is_outdated(lua_State *L, const char *field)
     return differs;
 }
 
-/* dates.lua has no write guards. So from LEVEL_0_6 on it normalises a copy of the date, whose
- * fields are then assigned as a script would assign them. A kept date gets only corrections, so
- * that a valid date may be read-only. */
+/* dates.lua has no write guards. So it normalises a copy of the date, whose fields are then
+ * assigned as a script would assign them. A kept date gets only corrections, so that a valid date
+ * may be read-only. */
 static int os_time(lua_State *L)
 {
     static const char *const fields[] = {"year", "month", "day",  "hour", "min",
                                          "sec",  "yday",  "wday", "isdst"};
     const size_t input_count = 6; /* The other fields are only written. */
     lua_settop(L, 1);
-    if (!host_of(L)->is_replicated || budget_of(L)->level < LEVEL_0_6 ||
-        !(lua_istable(L, 1) || sandbox_is_handle(L, 1)))
+    if (!host_of(L)->is_replicated || !(lua_istable(L, 1) || sandbox_is_handle(L, 1)))
         return call_dates(L, 1);
     lua_newtable(L);
     const int copy = lua_gettop(L);

@@ -8,7 +8,6 @@ local declaration = require "moonclave.sandbox.declaration"
 local fail, names_of = declaration.fail, declaration.names_of
 
 local DEPTH_MAX = 16
-local NULLABLE_LEVEL = 4
 
 -- For each type: its description in messages, the unit of `min` and `max`, and the options that it
 -- has in addition to the common ones.
@@ -155,13 +154,13 @@ end
 
 -- ---- the rules ----
 
--- `declared` is fsm.arguments, and `level` is the cluster's compatibility level. Raises an error
--- that names the location of a mistake, or returns a table with these fields:
+-- `declared` is fsm.arguments. Raises an error that names the location of a mistake, or returns a
+-- table with these fields:
 --   types  { NAME = { ARGUMENT = its long form } }, as GET /v1/app shows it
 --   rules  the same declarations as a flat list, which begins with a rule for each NAME. The rules
 --          for the fields of a table, or for the items of a list, are the `count` rules after index
 --          `first`. `takes` names those fields, and `place` is the location in fsm.lua.
-return function(declared, level)
+return function(declared)
   local types, rules = object(), {}
   local names = names_of(declared)
     or fail("`arguments`", ' is a table of tables: { NAME = { ARGUMENT = "integer" } }')
@@ -171,9 +170,6 @@ return function(declared, level)
       { name = name, place = "arguments." .. name, type = "table", fields = types[name] }
   end
   local function add(name, place, form)
-    if form.nullable ~= nil then
-      declaration.check_level(place .. ".nullable", level, NULLABLE_LEVEL)
-    end
     local rule = { name = name, place = place, keeps_null = form.nullable }
     for option, value in pairs(form) do
       rule[option] = value

@@ -23,19 +23,6 @@ function M.names_of(value)
   return names
 end
 
--- Raises an error if the cluster's `level` is below the one that the option at `place` needs.
--- The levels are those of src/base/level.h.
-function M.check_level(place, level, needed)
-  if level >= needed then return end
-  M.fail(
-    place,
-    " needs level %d, the cluster runs level %d: upgrade all nodes, "
-      .. "and run `moonclave upgrade finalize`",
-    needed,
-    level
-  )
-end
-
 -- Returns true for a table whose keys are 1 to n.
 function M.is_list(value)
   if type(value) ~= "table" then return false end

@@ -5,7 +5,6 @@
 -- A column becomes dormant by a rename, so a SELECT of the app cannot confuse it with another
 -- column, and the rules of renames bring it back when a version declares it again.
 local declaration = require "moonclave.sandbox.declaration"
-local fills = require "moonclave.sandbox.fills"
 local indexes = require "moonclave.sandbox.indexes"
 local retired = require "moonclave.sandbox.retired"
 local schema = require "moonclave.sandbox.schema"
@@ -30,32 +29,19 @@ local function without_rules(column)
   return copy
 end
 
--- Returns the names of the columns from which a column of the table `was` has been filled, or nil.
-local function inputs_of(column, was)
-  if not column.fill or column.fill_from then return column.fill_from or column.cleared_by end
-  local names = {}
-  for _, other in ipairs(was.columns) do
-    if not other.fill and not is_dormant(other.name) then names[#names + 1] = other.name end
-  end
-  return names
-end
-
 local function dormant_table(name, was, keeps)
   local kept = copy_of(was)
   kept.dormant, kept.columns = true, {}
   for _, column in ipairs(was.columns) do
     if not is_dormant(column.name) or keeps(true, name, column) then
-      local copy = without_rules(column)
-      copy.cleared_by = inputs_of(column, was) -- The table may return without the column.
-      table.insert(kept.columns, copy)
+      table.insert(kept.columns, without_rules(column))
     end
   end
   return kept
 end
 
-local function dormant_column(table_name, column, was)
+local function dormant_column(table_name, column)
   local kept = without_rules(column)
-  kept.cleared_by = inputs_of(column, was)
   if is_dormant(column.name) then return kept end
   kept.name, kept.optional = PREFIX .. column.name, column.default == nil
   kept.renamed_from = { column.name, table.unpack(column.renamed_from or {}) }
@@ -96,25 +82,16 @@ end
 
 -- `renamed` is `was` with the names of the new version, and `keeps` says which data stays.
 local function add_dormant_columns(name, declared, was, renamed, keeps, change)
-  local is_declared, names, added = by_name(declared.columns), {}, {}
+  local is_declared = by_name(declared.columns)
   for i, column in ipairs(was.columns) do
-    if is_declared[renamed.columns[i].name] then
-      names[column.name] = renamed.columns[i].name
-    elseif is_dormant(column.name) or not column.computed and keeps(false) then
+    local is_set_aside = not is_declared[renamed.columns[i].name]
+      and (is_dormant(column.name) or not column.computed and keeps(false))
+    if is_set_aside then
       reserve_names(column.name, column, by_name(was.columns), is_declared, name .. ".", change)
       if keeps(is_dormant(column.name), name, column) then
-        added[#added + 1] = dormant_column(name, column, was)
-        names[column.name] = added[#added].name
+        table.insert(declared.columns, dormant_column(name, column))
       end
     end
-  end
-  for _, column in ipairs(added) do
-    local inputs = {}
-    for _, input in ipairs(column.cleared_by or {}) do
-      inputs[#inputs + 1] = names[input]
-    end
-    column.cleared_by = inputs[1] and inputs
-    table.insert(declared.columns, column)
   end
   table.sort(declared.columns, function(a, b) return a.name < b.name end)
   if #declared.columns > schema.COLUMNS_MAX then
@@ -203,12 +180,12 @@ end
 -- `change` has the stored schema `old` with its unfinished `builds`, the new version's schema
 -- `declared`, and the deploy's `keep_data`, `drop_data`, `drop_dormant`, `dropped_names` and
 -- `is_rollback` (src/replica/machine.h). Returns the next stored schema, which reuses `declared`,
--- or raises an error. `level` is the cluster's.
-function M.stored_schema(change, level)
+-- or raises an error.
+function M.stored_schema(change)
   local old, stored = change.old, change.declared
   local listed = change.dropped_names and " " .. change.dropped_names .. " "
   local function keeps(was_dormant, table_name, column)
-    if not was_dormant then return change.keep_data or level >= 4 and change.drop_data end
+    if not was_dormant then return change.keep_data or change.drop_data end
     if not listed then return not change.drop_dormant end
     local name = column and table_name .. "." .. column.renamed_from[1] or table_name
     return not listed:find(" " .. name .. " ", 1, true)
@@ -225,14 +202,10 @@ function M.stored_schema(change, level)
       if keeps(was.dormant, name) then stored[name] = dormant_table(name, was, keeps) end
     end
   end
-  if level >= 4 then
-    local before = schema.with_names_of(old, stored)
-    for _, name in ipairs(names_of(stored)) do
-      if before[name] then add_references(stored, name, before[name], change.builds) end
-    end
+  local before = schema.with_names_of(old, stored)
+  for _, name in ipairs(names_of(stored)) do
+    if before[name] then add_references(stored, name, before[name], change.builds) end
   end
-  fills.forget_inputs(stored, level)
-  indexes.add_tokenizers(stored)
   schema.check_stored(stored)
   return stored
 end

@@ -7,8 +7,6 @@ local fail = declaration.fail
 
 local M = {}
 
-local COMPUTED_LEVEL = 4
-
 local function inputs_of(place, list, declared, columns)
   local inputs = declaration.list_of(place, list, columns)
   for _, name in ipairs(inputs) do
@@ -21,8 +19,7 @@ local function inputs_of(place, list, declared, columns)
   return inputs
 end
 
-local function check_computed(place, options, level)
-  declaration.check_level(place .. ".computed", level or COMPUTED_LEVEL, COMPUTED_LEVEL)
+local function check_computed(place, options)
   if not options.computed then
     fail(place, ".computed must be a function that gets a row, and returns the column's value")
   end
@@ -35,12 +32,12 @@ local function check_computed(place, options, level)
 end
 
 -- Adds the options of the table `declared` to `result`, which has its checked columns and key.
-function M.declare(place, declared, result, level)
+function M.declare(place, declared, result)
   local columns = declaration.by_name(result.columns)
   for _, column in ipairs(result.columns) do
     local options, at = declared.columns[column.name], place .. ".columns." .. column.name
     if type(options) == "table" and options.computed ~= nil then
-      check_computed(at, options, level)
+      check_computed(at, options)
       column.computed = true
     elseif type(options) == "table" and (options.fill ~= nil or options.fill_from ~= nil) then
       if not options.fill then
@@ -76,15 +73,6 @@ function M.compare(path, old, was, column, note)
   if column.computed then return note("rejected", WRITABLE, path) end
   if old.dormant then return note("rejected", UNCHECKED, path) end
   note("changes", "makes the computed column %s an ordinary one", path)
-end
-
--- Removes `cleared_by` from a stored schema, unless the level still clears dormant values.
-function M.forget_inputs(tables, level)
-  for _, stored in pairs((level or COMPUTED_LEVEL) >= COMPUTED_LEVEL and tables or {}) do
-    for _, column in ipairs(stored.columns) do
-      column.cleared_by = nil
-    end
-  end
 end
 
 return M

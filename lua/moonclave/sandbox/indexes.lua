@@ -355,15 +355,7 @@ local function declare_search(place, declared, result)
       fail(place, ': the column `%s` must have the type "string"', name)
     end
   end
-  result.search, result.tokenizer = search, options.ignore_accents and "unaccented" or nil
-end
-
--- Gives the search indexes of a stored schema the default tokenizer. The declared schema cannot
--- have it, because an index of level 2 keeps its tokenizer until the next deploy.
-function M.add_tokenizers(tables)
-  for _, stored in pairs(tables) do
-    if stored.search then stored.tokenizer = stored.tokenizer or "symbols" end
-  end
+  result.search, result.tokenizer = search, options.ignore_accents and "unaccented" or "symbols"
 end
 
 -- Describes the search index of a schema's table, as in "(name) ignoring accents", or returns nil.

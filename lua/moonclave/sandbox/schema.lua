@@ -18,9 +18,6 @@ local KEEP_MS_MAX = 1 << 52
 
 local TYPES = { boolean = true, bytes = true, integer = true, number = true, string = true }
 local RESERVED = { json_each = true, json_tree = true } -- a table would hide these functions
-local KEEP_ADVICE = ". With --keep-data, tables and columns become dormant instead"
-local RENAME_ADVICE = ". Dropped data is gone before migrate and its timers run. To rename a "
-  .. "column or a table instead, declare the new one with renamed_from"
 local DORMANT_PREFIX = "_dormant_" -- as in src/rows/schema.h
 local OBJECT = { __jsontype = "object" }
 
@@ -129,7 +126,7 @@ function M.has_write_order(declared)
   return false
 end
 
-local function table_of(place, declared, level)
+local function table_of(place, declared)
   check_options(place, declared, "columns, key, indexes, search, keep_ms and renamed_from")
   local columns = columns_of(place .. ".columns", declared.columns)
   local named, keep_ms = by_name(columns), declared.keep_ms
@@ -145,7 +142,7 @@ local function table_of(place, declared, level)
     end
   end
   local result = { columns = columns, key = key }
-  fills.declare(place, declared, result, level)
+  fills.declare(place, declared, result)
   indexes.declare(place, declared, result)
   if keep_ms ~= nil then
     keep_ms = math.type(keep_ms) and math.tointeger(keep_ms) or 0
@@ -174,9 +171,7 @@ end
 -- `declared` is fsm.sql. Returns { tables = the schema, queries = { NAME = its SELECT } }, or
 -- raises an error that names the place of a mistake. The SELECTs are not parsed here, because
 -- releases of SQLite could disagree about them. If any have a check, `checked` lists their names.
--- The cluster's compatibility level is passed as a second argument. An option that only the newest
--- level has must check it with declaration.check_level.
-function M.declare(declared, level)
+function M.declare(declared)
   check_options("sql", declared, "tables and queries")
   local names, tables = names_of(declared.tables) or {}, {}
   if not names[1] then
@@ -191,7 +186,7 @@ function M.declare(declared, level)
       name,
       name:find "^sqlite_" or name:find "^pragma_" or RESERVED[name]
     )
-    tables[name] = table_of("sql.tables." .. name, declared.tables[name], level)
+    tables[name] = table_of("sql.tables." .. name, declared.tables[name])
   end
   check_former_names("sql.tables", tables)
   indexes.check_references(tables)
@@ -293,7 +288,6 @@ local function renamed_table(old, old_name, names, table_names)
       optional = column.optional,
       fill = column.fill,
       computed = column.computed,
-      cleared_by = column.cleared_by,
       references = table_names[column.references] or column.references,
       on_delete = column.on_delete,
     }
@@ -347,10 +341,6 @@ local function compare_columns(name, old, new, note)
       local text =
         'the dormant column %s has the type "%s": choose another name, or drop it first'
       note("rejected", text, path, was.type)
-    elseif returns and was.cleared_by and not (column.fill and column.optional) then
-      local text = "rows written while the column %s was dormant lack it: first deploy a version "
-        .. "in which it is optional and has its fill"
-      note("rejected", text, path)
     elseif returns and was.optional and not column.optional then
       local text = 'rows written while the column %s was dormant lack it: declare it as "%s?"'
       note("rejected", text, path, column.type)
@@ -444,23 +434,14 @@ end
 
 -- `change` is { old schema, new schema, may_drop }. Returns true, or raises an error if the new
 -- schema may not replace the old.
-function M.admit(change, level)
-  fills.forget_inputs(change[1], level)
+function M.admit(change)
   local found = M.compare(change[1], change[2])
   if found.rejected[1] then fail("sql", ": %s", found.rejected[1]) end
   if found.drops[1] and not change[3] then
-    if level >= 4 then reject_removed(found) end
-    error(
-      (
-        "the new version loses data, so it needs `moonclave deploy "
-        .. "--drop-data`: it drops %s%s%s"
-      ):format(
-        table.concat(found.drops, ", "),
-        found.drops[1]:find "^the rows" and "" or KEEP_ADVICE,
-        level < 4 and found.adds[1] and RENAME_ADVICE or ""
-      ),
-      0
-    )
+    reject_removed(found)
+    local text =
+      "the new version loses data, so it needs `moonclave deploy --drop-data`: it drops %s"
+    error(text:format(table.concat(found.drops, ", ")), 0)
   end
   return true
 end

@@ -273,7 +273,7 @@ describe("the health rules", function()
 
   it("report a leader that cannot validate a new index", function()
     local status = healthy()
-    status.tables_indexes = { building = 0, validating = 1, failed = 0, checked_rows = 0 }
+    status.tables_indexes = { building = 0, validating = 1, failed = 0 }
     assert.equal("", problems(status))
     status.tables_indexes.error = "cannot validate t.i"
     assert.equal("tables n1: cannot validate t.i", problems(status))

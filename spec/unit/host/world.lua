@@ -9,6 +9,7 @@
 --   w:settle()     -- runs the hosts, completes writes and delivers packets until nothing is left
 --   local reply = w.n1.replies[request_id] -- { code =, body = }
 local base = require "native.base"
+local channel = require "moonclave.channel"
 local formats = require "native.formats"
 local files = require "unit.host.world_files"
 local host = require "native.host"
@@ -371,8 +372,8 @@ function Node:start(overrides)
     bundle = o.bundle or "BUNDLE",
     config = o.config or "\xC0",
     lua_release = o.lua_release or "5.4.4",
-    level_min = o.level_min or 1,
-    level_max = o.level_max or 1,
+    level_min = o.level_min or channel.level_max,
+    level_max = o.level_max or channel.level_max,
     memory_bytes = o.memory_bytes,
     seed = o.seed or #self.id * 1000 + self.disk.incarnation,
     apply_slice_us = o.apply_slice_us or 0,

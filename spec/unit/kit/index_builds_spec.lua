@@ -52,7 +52,7 @@ describe("a new index or reference", function()
     deploy(UNIQUE)
     c:settle()
   end
-  local FAILED = { building = 0, validating = 0, failed = 1, checked_rows = 0 }
+  local FAILED = { building = 0, validating = 0, failed = 1 }
 
   it(
     "rejects the deploy for a small table's duplicates, unless migrate repairs them",

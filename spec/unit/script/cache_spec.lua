@@ -14,12 +14,12 @@ local function observe(machine, files)
 end
 
 -- Checks that an app behaves twice as it does without the cache, and returns that behaviour.
-local function compare(files, settings, level)
-  local uncached = fsm.new(settings, level)
+local function compare(files, settings)
+  local uncached = fsm.new(settings)
   uncached:fail_allocation(math.maxinteger) -- A machine that may lack memory compiles every file.
   local expected = observe(uncached, files)
   for _ = 1, 2 do
-    assert.same(expected, observe(fsm.new(settings, level), files))
+    assert.same(expected, observe(fsm.new(settings), files))
   end
   return expected
 end
@@ -42,22 +42,6 @@ describe("the cache of the tools", function()
       assert.matches(name .. ".lua:2: no", compare(files).reply.message)
     end
     assert.matches("fsm.lua:3: unexpected symbol", compare(app "= 1").text)
-  end)
-
-  it("compiles a file for each level", function()
-    local files = app "local t = { x = 1 } state.t = t for _ = 1, 5000 do _ = t == state.t end"
-    assert.not_equal(compare(files, nil, 3).steps, compare(files, nil, 4).steps)
-  end)
-
-  it("checks declarations for each level", function()
-    local files = {
-      ["fsm.lua"] = [[return {
-        commands = { run = function() end },
-        arguments = { run = { n = { type = "integer", nullable = true } } },
-      }]],
-    }
-    assert.equal("ok", compare(files, nil, 4).code)
-    assert.matches("level 4", compare(files, nil, 3).text)
   end)
 
   it("applies value_bytes_max to a constant that only the compiler sees", function()

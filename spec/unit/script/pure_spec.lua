@@ -219,10 +219,9 @@ describe("in a state machine", function()
 end)
 
 describe("a table that looks like a tag of JSON #extra", function()
-  it("survives json.encode and json.decode from level 4 on", function()
+  it("survives json.encode and json.decode", function()
     local body = "local json = require 'moonclave.json' "
       .. "return json.decode(json.encode { ['$bytes'] = 'aGk=' })"
     assert.same({ ["$bytes"] = "aGk=" }, fsm.value(body))
-    assert.equal("hi", fsm.value(body, { level = 3 }))
   end)
 end)

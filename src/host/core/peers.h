@@ -112,12 +112,7 @@ bool member_is_accepted(struct host *host, const struct identity *from);
 bool member_runs_same_release(const struct host *host, const struct member *member);
 
 /* A note is a msgpack map that one node sends to another, and that may be lost. Its kind is shown
- * by one of the keys that route_note tests, so a new kind must not use any of those keys.
- *
- * Warning: releases up to 0.4.0 do not ignore unknown notes. They take a note without a known key
- * for a report that the sender has not diverged, and they mistake a new value of "leaving", "rows"
- * or "tables" for a known one. Send a new kind only if the cluster's level is above 2, or to a
- * member whose platform.level_max is. */
+ * by one of the keys that route_note tests, so a new kind must not use any of those keys. */
 void note_send(struct host *host, const struct raft_id *to); /* Sends the map in host->scratch. */
 uint64_t note_number(struct slice note, const char *key);    /* Returns 0 if the key is missing. */
 

@@ -104,15 +104,6 @@ void deploy_propose(struct host *host, struct waiter *waiter, struct slice argum
                          slice_equal(deploy.bundle, system_bundle(&host->replica.system));
     if (!check_replaced_index(host, waiter, arguments, repeats && !deploy.drop_dormant)) return;
     if (!repeats && await_app_check(host, waiter)) return;
-    if (deploy.dropped_names.size > 0 && host->replica.system.level < LEVEL_0_6) {
-        if (host->replica.applied_term != host->term)
-            suspend(host, waiter, retry_at(host)); /* The level may be outdated. */
-        else
-            answer_error(host, waiter, ERROR_VERSION,
-                         "dropping dormant data by name needs level 4: upgrade all nodes, and run "
-                         "`moonclave upgrade finalize`");
-        return;
-    }
     if (mp_is_true(arguments, "trial_only")) {
         answer_error(host, waiter, ERROR_BAD_REQUEST, "a simulated node cannot try an app");
         return;

@@ -2,12 +2,12 @@
  * A follower forwards commands, and some queries (reads.c), to the leader, with its own request
  * ids.
  *
- * A plain command, which has no session and no idempotency key, must never commit twice. From
- * LEVEL_0_6 on, the follower tracks it in the log, and so needs no reply from the leader:
+ * A plain command, which has no session and no idempotency key, must never commit twice. The
+ * follower tracks it in the log, and so needs no reply from the leader:
  *
  * - The request names the follower's term, and the leader proposes it in that term or not at all.
  * - The request and its entry have the request id as their `sequence`. The ids of each process
- *   start at a random 64-bit number. Older releases, which would ignore the term, reject that.
+ *   start at a random 64-bit number.
  * - If the follower applies that entry before the reply arrives, it keeps its own result. It uses
  *   that result only if it doubts that the reply will come, or the term has changed. Its state may
  *   be wrong without its knowing, for example if its disk has lost a write.
@@ -85,13 +85,6 @@ void forward_withdraw(struct host *host, struct waiter *waiter)
     send_request(host, waiter);
 }
 
-/* Before INIT this node does not know the cluster's level. */
-static bool can_track(const struct host *host, const struct waiter *waiter)
-{
-    return waiter->kind == REQUEST_COMMAND && waiter->session == 0 && waiter->number != 0 &&
-           host->replica.system.initialised && host->settings.level >= LEVEL_0_6;
-}
-
 static void send_forward(struct host *host, struct waiter *waiter)
 {
     assert(!waiter->remote); /* a request travels at most one hop */
@@ -101,7 +94,8 @@ static void send_forward(struct host *host, struct waiter *waiter)
     waiter->term = host->term;
     waiter->doubted = false;
     waiter->number = ++host->request_id;
-    waiter->tracked = can_track(host, waiter);
+    waiter->tracked =
+        waiter->kind == REQUEST_COMMAND && waiter->session == 0 && waiter->number != 0;
     waiter->own.index = 0;
     waiter_index_add(&host->waiters, WAITERS_BY_NUMBER, waiter->number, waiter);
     send_request(host, waiter);

@@ -114,7 +114,6 @@ static void write_builds(const struct host *host, struct mp_map *status)
     if (builds.building + builds.validating + builds.failed == 0) return;
     struct mp_map map = mp_put_map(status, "tables_indexes");
     mp_put_u64(&map, "building", builds.building);
-    mp_put_u64(&map, "checked_rows", 0); /* The tools of release 0.5.0 require this field. */
     if (host->validation_error.code != ERROR_OK)
         mp_put_text(&map, "error", host->validation_error.text);
     mp_put_u64(&map, "failed", builds.failed);

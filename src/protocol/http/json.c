@@ -25,10 +25,9 @@ static const char escaped_dollar[] = "\"\\u0024";
 static const char map_mark[] = "\xff";
 
 struct reading {
-    bool nulls; /* A null in an object stays as nil, instead of being left out with its key. */
-    bool escaped_tags; /* A tag counts even if its $ is escaped. */
-    bool plain;        /* No object is a tag. */
-    bool *rounded;     /* If this is not null, integers may lose digits. */
+    bool nulls;    /* A null in an object stays as nil, instead of being left out with its key. */
+    bool plain;    /* No object is a tag. */
+    bool *rounded; /* If this is not null, integers may lose digits. */
 };
 
 static enum error_code pack_value(json_t *json, const struct reading *how, struct buffer *out,
@@ -208,7 +207,7 @@ static enum error_code read_json(struct slice json, struct reading how, struct b
     json_error_t failure;
     json_t *tree = load(json, how.rounded, &failure);
     if (!tree) return parse_error(&failure, error);
-    if (!how.escaped_tags && has_escaped_dollar(json)) mark_maps(tree, &json);
+    if (has_escaped_dollar(json)) mark_maps(tree, &json);
     size_t size_before = out->size;
     code = pack_value(tree, &how, out, error);
     if (code) out->size = size_before;
@@ -229,11 +228,6 @@ enum error_code json_to_data(struct slice json, struct buffer *out, struct error
 enum error_code json_to_plain_data(struct slice json, struct buffer *out, struct error *error)
 {
     return read_json(json, (struct reading){.nulls = true, .plain = true}, out, error);
-}
-
-enum error_code json_to_data_at_level_3(struct slice json, struct buffer *out, struct error *error)
-{
-    return read_json(json, (struct reading){.nulls = true, .escaped_tags = true}, out, error);
 }
 
 enum error_code json_to_data_noting(struct slice json, bool *rounded, struct buffer *out,

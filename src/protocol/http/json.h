@@ -26,8 +26,6 @@ enum error_code json_to_value(struct slice json, struct buffer *out, struct erro
 enum error_code json_to_data(struct slice json, struct buffer *out, struct error *error);
 /* Like json_to_data, but "$bytes" and "$float" are ordinary keys. */
 enum error_code json_to_plain_data(struct slice json, struct buffer *out, struct error *error);
-/* Like json_to_data, but a tag counts even if its $ is escaped, as below LEVEL_0_6. */
-enum error_code json_to_data_at_level_3(struct slice json, struct buffer *out, struct error *error);
 /* For imports. Like json_to_data, but an integer may lose digits. Sets *rounded to true if an
  * integer has become a float. */
 enum error_code json_to_data_noting(struct slice json, bool *rounded, struct buffer *out,

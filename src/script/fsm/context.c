@@ -83,7 +83,6 @@ static int push_due(lua_State *L)
 static int push_is_rollback(lua_State *L)
 {
     const struct fsm *fsm = fsm_of(L);
-    if (fsm->settings.level < LEVEL_0_6) return 0;
     const bool deploys = fsm->purpose == FSM_DEPLOY || fsm->purpose == FSM_MIGRATION;
     lua_pushboolean(L, deploys && fsm->entry.is_rollback);
     return 1;

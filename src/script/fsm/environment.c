@@ -160,7 +160,7 @@ static int explain_missing(lua_State *L)
     const char *name = lua_tostring(L, 2);
     if (is_probe) {
         const bool is_stdout = library && strcmp(library, "io") == 0 && strcmp(name, "stdout") == 0;
-        return is_stdout && budget_of(L)->level >= LEVEL_0_6 ? add_stdout(L) : 0;
+        return is_stdout ? add_stdout(L) : 0;
     }
     for (size_t i = 0; i < sizeof omissions / sizeof *omissions; i++) {
         const struct omission *row = &omissions[i];

@@ -149,15 +149,14 @@ struct slice fsm_dormant(const struct fsm *fsm);
 /* Runs the app's health functions with `time_ms` as ctx.time, and appends the msgpack map
  *
  *   {"builds"?: as from fsm_write_builds,
- *    "dormant_modules"?: {MODULE: {"open", "timers"}}, "kept_codes"?: {COMMAND: newest error code},
- *    "failed_timers": {COMMAND: {"count", "due_ms", "failed_ms", "pending", "waits"}},
+ *    "dormant_modules"?: {MODULE: {"open", "timers"}}, "kept_codes": {COMMAND: newest error code},
+ *    "failed_timers": {COMMAND: {"count", "due_ms", "failed_ms", "pending"}},
  *    "fills"?: as from fsm_write_fills, "imports"?: the records of features/unfinished.c,
  *    "runs"?: {ID of an unfinished run of `exec --batches`: the time of its last batch},
  *    "functions": {MODULE: {"result" or "error"}}, "kept_timers": {COMMAND: count}, "time_ms"}
  *
  * The MODULE "" is the app itself.
- * `failed_timers` counts refusals, and at level 3 unkept rejections. `pending` is true if the
- * last such timer will run again, and `waits` if it was refused for the moment.
+ * `failed_timers` counts refusals. `pending` is true if the last such timer will run again.
  * The map is empty if no app is loaded, or if it is being replaced. This changes nothing, and takes
  * at most a few milliseconds for each function. Call it only when a query could run. */
 void fsm_health(struct fsm *fsm, uint64_t time_ms, struct buffer *out);

@@ -121,9 +121,6 @@ static void take_expected_errors(lua_State *L, int checked)
 {
     if (lua_getfield(L, checked, "expected_errors") == LUA_TNIL) return;
     const int list = lua_gettop(L);
-    if (fsm_of(L)->settings.level < LEVEL_0_6)
-        luaL_error(L, "fsm.lua: `expected_errors` needs level 4: upgrade all nodes, and run "
-                      "`moonclave upgrade finalize`");
     const lua_Integer count = (lua_Integer)sandbox_push_keys(L, list);
     for (lua_Integer i = 1; i <= count; i++, lua_pop(L, 1)) {
         if (lua_geti(L, list, i) != LUA_TSTRING)
@@ -143,9 +140,6 @@ static bool select_reset_libraries(lua_State *L, int checked)
 {
     if (lua_getfield(L, checked, "reset_after_each_call") == LUA_TNIL) return false;
     const int list = lua_gettop(L);
-    if (fsm_of(L)->settings.level < LEVEL_0_6)
-        luaL_error(L, "fsm.lua: `reset_after_each_call` needs level 4: upgrade all nodes, and run "
-                      "`moonclave upgrade finalize`");
     const lua_Integer count = sandbox_push_keys(L, list);
     for (lua_Integer i = 1; i <= count; i++, lua_pop(L, 1)) {
         if (lua_geti(L, list, i) != LUA_TSTRING)
@@ -208,7 +202,6 @@ static void freeze(lua_State *L, int module)
 static void make_first_state(lua_State *L, int module, struct slice config)
 {
     struct fsm *fsm = fsm_of(L);
-    dormant_store_first_schema(L);
     if (fsm->app->tables.size > 0) rows_change_schema(fsm, NULL);
     if (lua_getfield(L, module, "init") == LUA_TNIL) return;
     if (!fsm_push_arguments(L, config, false)) luaL_error(L, "the config is not plain data");

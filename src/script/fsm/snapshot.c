@@ -204,7 +204,6 @@ static enum error_code stage_take(void *context, const struct settings *settings
     fsm->entry = *last;
     dormant_adopt(fsm, fsm);
     dormant_summarize(fsm);
-    if (settings->level >= LEVEL_0_6) dormant_convert_timers(fsm);
     rows_declare(fsm);
     return code;
 }

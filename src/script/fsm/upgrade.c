@@ -28,7 +28,6 @@
  */
 #include "script/fsm/internal.h"
 
-#include "base/level.h"
 #include "script/fsm/calls/calls.h"
 #include "script/fsm/core/app.h"
 #include "script/fsm/core/system_root.h"
@@ -175,7 +174,6 @@ static int run_module_rollbacks(lua_State *L)
  * the app's own functions, and not in the deploys with which an operator ends a shortage. */
 static bool needs_space(const struct fsm *vm, lua_CFunction step)
 {
-    if (vm->settings.level < LEVEL_0_6) return true;
     if (vm->entry.is_rollback || vm->entry.drops_dormant) return false;
     return step == run_migrate || step == run_on_deploy || step == run_rollback ||
            step == run_module_rollbacks;
@@ -254,9 +252,7 @@ static bool allows_unfit_timers(const struct fsm *next)
 static enum error_code list_unfit_timers(struct fsm *fsm, const struct fsm *next,
                                          struct buffer *ids, struct error *error)
 {
-    if (next->settings.level < LEVEL_0_6 || allows_unfit_timers(next) ||
-        accepts_same_calls(fsm, next))
-        return ERROR_OK;
+    if (allows_unfit_timers(next) || accepts_same_calls(fsm, next)) return ERROR_OK;
     const struct conversion step = {.call = {.fsm = fsm, .reply = ids}};
     const enum error_code code = run_step(step, timers_list_unfit, NULL, error);
     return code == ERROR_SCRIPT ? ERROR_OK : code;
@@ -266,8 +262,6 @@ static enum error_code list_unfit_timers(struct fsm *fsm, const struct fsm *next
 static enum error_code check_timers(struct fsm *next, struct slice exempt_ids, struct error *error)
 {
     const struct conversion step = {.call = {.fsm = next, .arguments = exempt_ids}};
-    if (next->settings.level < LEVEL_0_6)
-        return run_step(step, timers_check_level_3, NULL, error);
     if (allows_unfit_timers(next)) timers_follow_modules(next);
     const enum error_code code = run_step(step, timers_check_pending, NULL, error);
     if (code != ERROR_SCRIPT) return code;
@@ -335,7 +329,7 @@ static enum error_code machine_upgrade(void *context, const struct machine_entry
     enum error_code code = fsm_load(next, entry, bundle, NULL, error);
     *versions = (struct machine_versions){.from = fsm->app->version, .to = next->app->version};
     if (code == ERROR_OK) code = dormant_extend_schema(fsm, next, error);
-    if (code == ERROR_OK) code = unfinished_admit_deploy(fsm, next, error);
+    if (code == ERROR_OK) code = unfinished_admit_deploy(fsm, error);
     if (code == ERROR_OK && rows_schema_differs(fsm, next))
         code = rows_admit_schema(fsm, next, error);
     if (code == ERROR_OK) code = convert(fsm, next, error);
@@ -357,7 +351,6 @@ static enum error_code machine_reload(void *context, const struct machine_entry 
     if (code == ERROR_OK &&
         (next->app->version != fsm->app->version || rows_schema_differs(fsm, next)))
         code = error_set(error, ERROR_SCRIPT, "it would have another version or other SQL tables");
-    if (code == ERROR_OK && level == LEVEL_0_6) dormant_convert_timers(fsm);
     buffer_append_slice(&next->app->dormant, fsm_dormant(fsm));
     next->entry = fsm->entry;
     return conclude(fsm, next, code);

@@ -1,6 +1,6 @@
 /*
- * The numbers that tostring and "%p" show instead of addresses, from LEVEL_0_6 on. Tables and
- * functions are numbered in the order in which they are first shown.
+ * The numbers that tostring and "%p" show instead of addresses. Tables and functions are numbered
+ * in the order in which they are first shown.
  *
  * A number that is given while the app loads is permanent. Each later call continues after those
  * numbers, and its own end with it. That includes `init`, which a restarted node does not run.
@@ -62,8 +62,7 @@ void addresses_push(lua_State *L, int at)
 
 bool addresses_apply_to(lua_State *L, int at)
 {
-    return budget_of(L)->level >= LEVEL_0_6 &&
-           (lua_istable(L, at) || lua_isfunction(L, at) || sandbox_is_handle(L, at));
+    return lua_istable(L, at) || lua_isfunction(L, at) || sandbox_is_handle(L, at);
 }
 
 void addresses_end_call(lua_State *L)

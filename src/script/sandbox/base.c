@@ -51,7 +51,7 @@ int sandbox_tostring(lua_State *L)
     if (type == LUA_TTABLE && luaL_callmeta(L, 1, "__tostring")) {
         if (!lua_isstring(L, -1)) return luaL_error(L, "'__tostring' must return a string");
         numbers_prepare_text(L, -1);
-        if (budget_of(L)->level >= LEVEL_0_6) lua_tostring(L, -1); /* converts a number */
+        lua_tostring(L, -1); /* converts a number */
         return 1;
     }
     numbers_prepare_text(L, 1);
@@ -69,10 +69,8 @@ int sandbox_tostring(lua_State *L)
 /* A handle's `index` returns nothing for a key that its table cannot have, such as a float. */
 static int rawget_handle(lua_State *L)
 {
-    const struct budget *budget = budget_of(L);
-    if (budget->level < LEVEL_0_6) return budget->handles->index(L);
     luaL_checkany(L, 2);
-    if (budget->handles->index(L) == 0) lua_pushnil(L);
+    if (budget_of(L)->handles->index(L) == 0) lua_pushnil(L);
     return 1;
 }
 
@@ -226,7 +224,7 @@ static void gather_pieces(lua_State *L)
         if (lua_isnil(L, -1)) break;
         if (!lua_isstring(L, -1)) luaL_error(L, "reader function must return a string");
         numbers_prepare_text(L, -1);
-        if (budget_of(L)->level >= LEVEL_0_6) lua_tostring(L, -1); /* converts a number */
+        lua_tostring(L, -1); /* converts a number */
         if (lua_rawlen(L, -1) == 0) break;
         budget_charge_text(L, &text, lua_rawlen(L, -1));
         luaL_addvalue(&text);
@@ -250,7 +248,7 @@ static int base_load(lua_State *L)
     budget_charge(L, size + strlen(name) / BYTES_PER_STEP);
     /* The name is checked here because Lua may have it already, and not allocate it. */
     if (STRING_HEAD_BYTES + strlen(name) > budget_of(L)->block_max) budget_end(L, BUDGET_BLOCK);
-    if (budget_of(L)->level >= LEVEL_0_6 && text[0] != LUA_SIGNATURE[0] && !lua_isnil(L, 3)) {
+    if (text[0] != LUA_SIGNATURE[0] && !lua_isnil(L, 3)) {
         const struct slice mode = sandbox_check_text(L, 3);
         budget_charge_bytes(L, mode.size);
         if (!strchr((const char *)mode.data, 't')) {

@@ -31,7 +31,6 @@
 #ifndef MOONCLAVE_SCRIPT_SANDBOX_BUDGET_H
 #define MOONCLAVE_SCRIPT_SANDBOX_BUDGET_H
 
-#include "base/level.h"
 #include "base/limits.h"
 
 #include <lauxlib.h>
@@ -71,9 +70,6 @@ struct budget {
     bool has_frozen_writes;          /* The running call has changed frozen values (frozen.c). */
     const struct frozen_set *frozen; /* null until the app has loaded (frozen.c) */
     const struct sandbox_handles *handles; /* null if scripts have no handles */
-    /* The compatibility level. It is the newest unless the VM's owner sets it, before any script
-     * loads. A new level gets a new VM, so no script sees two levels. */
-    uint64_t level;
     uint64_t steps_max, block_max;
     /* The allocator rejects blocks once memory_used is this far above memory_before. It is 0, which
      * means no limit, except in queries. */

@@ -2,9 +2,9 @@
  * pairs and next, which visit the keys of a Lua table in sorted order.
  *
  * pairs sorts the keys when its loop begins. next has no loop to keep them in, so at first it scans
- * the whole table in each call. From LEVEL_0_6 on, a table that is scanned often gets an
- * index, which is the sorted list of its keys. The write guards report assignments to such a table,
- * and a new key discards the index. So an index only saves steps, and never changes a result.
+ * the whole table in each call. A table that is scanned often gets an index, which is the sorted
+ * list of its keys. The write guards report assignments to such a table, and a new key discards the
+ * index. So an index only saves steps, and never changes a result.
  *
  * Indexes and the counts of scans end with the command or query, even those of frozen tables. The
  * collector frees them earlier only if no script can reach their table.
@@ -134,11 +134,10 @@ lua_Integer sandbox_push_keys(lua_State *L, int at)
 
 /* ---- pairs ---- */
 
-/* Returns true if the table at 1 is a proxy, like _G or `math`, whose fields are in its __index.
- * Below LEVEL_0_6, a proxy seems empty. */
+/* Returns true if the table at 1 is a proxy, like _G or `math`, whose fields are in its __index. */
 static bool is_proxy(lua_State *L)
 {
-    if (budget_of(L)->level < LEVEL_0_6 || !sandbox_sealed(L, 1)) return false;
+    if (!sandbox_sealed(L, 1)) return false;
     const int type = luaL_getmetafield(L, 1, "__index");
     if (type != LUA_TNIL) lua_pop(L, 1);
     return type == LUA_TTABLE;
@@ -193,7 +192,6 @@ int sandbox_pairs(lua_State *L)
     lua_insert(L, 1);
     lua_pushcclosure(L, pairs_step, 3);
     lua_insert(L, 1);
-    if (budget_of(L)->level < LEVEL_0_6) return 2;
     lua_pushnil(L);
     return 3;
 }
@@ -283,20 +281,12 @@ void order_end_call(lua_State *L)
 
 /* ---- next: the table is at 1, and `last` is null for its first key ---- */
 
-/* Below LEVEL_0_6, a float follows itself. */
-static bool follows(lua_State *L, const struct sort_key *key, const struct sort_key *last)
-{
-    const int order = compare_keys(key, last);
-    return order > 0 || (order == 0 && key->kind == SORT_NUMBER && !key->is_integer &&
-                         budget_of(L)->level < LEVEL_0_6);
-}
-
 static int next_by_scan(lua_State *L, const struct sort_key *last)
 {
     struct sort_key smallest = {.kind = SORT_NUMBER}, key = smallest;
     bool found = false;
     uint64_t count = 0;
-    bool may_index = budget_of(L)->level >= LEVEL_0_6;
+    bool may_index = true;
     if (is_proxy(L)) {
         luaL_getmetafield(L, 1, "__index");
         lua_replace(L, 1);
@@ -306,7 +296,7 @@ static int next_by_scan(lua_State *L, const struct sort_key *last)
     for (lua_pushnil(L); lua_next(L, 1); count++) {
         lua_pop(L, 1);
         if (!to_sort_key(L, -1, &key)) reject_key(L, 1);
-        if (last && !follows(L, &key, last)) continue;
+        if (last && compare_keys(&key, last) <= 0) continue;
         if (found && compare_keys(&key, &smallest) > 0) continue;
         found = true;
         smallest = key;
@@ -363,8 +353,7 @@ int sandbox_next(lua_State *L)
     const struct sort_key *last = lua_isnil(L, 2) ? NULL : &key;
     if (last && !to_sort_key(L, 2, &key)) reject_key(L, 1);
     const bool is_nan = !lua_rawequal(L, 2, 2);
-    if (is_nan && budget_of(L)->level >= LEVEL_0_6)
-        return luaL_error(L, "invalid key to 'next'");
+    if (is_nan) return luaL_error(L, "invalid key to 'next'");
     struct key_index *index = push_note(L, 1);
     return index ? next_by_index(L, index, last) : next_by_scan(L, last);
 }

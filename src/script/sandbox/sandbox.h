@@ -132,7 +132,7 @@ void order_will_assign(lua_State *L, int at);
 void order_end_call(lua_State *L);
 
 /* ---- addresses.c ---- */
-/* Returns true if the value is shown with an address at the VM's level. */
+/* Returns true if the value is shown with an address. */
 bool addresses_apply_to(lua_State *L, int at);
 /* Pushes the text that stands for the address of such a value. Charges steps. */
 void addresses_push(lua_State *L, int at);

@@ -112,8 +112,7 @@ static int table_insert(lua_State *L)
         return 0;
     }
     /* A negative __len allows a position beyond the end, where nothing moves. */
-    if (at <= length || budget_of(L)->level < LEVEL_0_6)
-        budget_charge(L, (uint64_t)(length + 1 - at));
+    if (at <= length) budget_charge(L, (uint64_t)(length + 1 - at));
     for (lua_Integer i = length + 1; i > at; i--) {
         lua_geti(L, 1, i - 1);
         set(L, 1, i);
@@ -200,7 +199,7 @@ static int table_pack(lua_State *L)
  * not call __len. */
 static lua_Integer check_moved(lua_State *L, int at)
 {
-    if (sandbox_is_handle(L, at) || budget_of(L)->level < LEVEL_0_6) return check_list(L, at);
+    if (sandbox_is_handle(L, at)) return check_list(L, at);
     luaL_checktype(L, at, LUA_TTABLE);
     return 0;
 }
@@ -209,8 +208,7 @@ static lua_Integer check_moved(lua_State *L, int at)
  * the table may be a proxy for that handle. */
 static bool equals_source(lua_State *L, int target)
 {
-    if (lua_type(L, 1) == lua_type(L, target) || budget_of(L)->level < LEVEL_0_6)
-        return lua_compare(L, 1, target, LUA_OPEQ);
+    if (lua_type(L, 1) == lua_type(L, target)) return lua_compare(L, 1, target, LUA_OPEQ);
     if (luaL_getmetafield(L, lua_istable(L, 1) ? 1 : target, "__eq") == LUA_TNIL) return false;
     lua_pushvalue(L, 1);
     lua_pushvalue(L, target);
@@ -289,7 +287,7 @@ static int table_sort(lua_State *L)
 {
     lua_Integer length = measure_list(L, 1);
     luaL_argcheck(L, length < INT32_MAX, 1, "array too big");
-    const bool is_sorted = length < 2 && budget_of(L)->level >= LEVEL_0_6;
+    const bool is_sorted = length < 2;
     if (!is_sorted && !lua_isnoneornil(L, 2)) luaL_checktype(L, 2, LUA_TFUNCTION);
     if (sandbox_is_handle(L, 1)) budget_of(L)->handles->permute(L, NULL, 0);
     if (is_sorted) return 0;

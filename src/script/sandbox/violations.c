@@ -19,10 +19,8 @@ static int raise_message(lua_State *L)
     const size_t size = utf8_prefix_size(text, sizeof budget->violation - 1);
     memcpy(budget->violation, text.data, size);
     budget->violation[size] = '\0';
-    if (budget->level >= LEVEL_0_6) {
-        budget->stop = BUDGET_VIOLATION;
-        budget_interrupt(budget);
-    }
+    budget->stop = BUDGET_VIOLATION;
+    budget_interrupt(budget);
     return lua_error(L);
 }
 

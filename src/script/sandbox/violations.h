@@ -1,7 +1,7 @@
 /*
  * Violations: the errors for code that is correct in Lua, but that the sandbox cannot allow, such
  * as a write outside the state. Code that caught such an error would go on to another result than
- * in Lua. So from LEVEL_0_6 on, a violation ends the call as the step limit does.
+ * in Lua. So a violation ends the call as the step limit does.
  *
  * It is an ordinary error while the app loads, when libraries test what their Lua can do, and in
  * scripts in Lua 5.1. A missing function or module is never a violation.

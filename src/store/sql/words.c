@@ -34,7 +34,7 @@ void sql_words_write_tokenizer(struct buffer *sql, enum sql_tokenizer kind)
         sql, "%s remove_diacritics %d categories '" CATEGORIES "' separators '" SEPARATORS,
         kind == TOKENIZER_UNACCENTED ? "ignore_accents" : "unicode61",
         kind == TOKENIZER_PORTABLE ? 2 : 0);
-    if (kind != TOKENIZER_ORIGINAL) characters_list_symbols(sql);
+    characters_list_symbols(sql);
     buffer_append_byte(sql, '\'');
 }
 
@@ -116,22 +116,6 @@ static int append_word(void *words, int flags, const char *word, int size, int s
     return SQLITE_OK;
 }
 
-/* Replaces the newer symbols by spaces, unless the file's indexes count them as letters. Either all
- * indexes of a file have TOKENIZER_ORIGINAL, or none has. */
-static int split_at_symbols(sqlite3 *db, struct buffer *words)
-{
-    static const char count_original[] =
-        "SELECT count(*) FROM sqlite_master WHERE sql GLOB 'CREATE VIRTUAL *''" SEPARATORS "''*'";
-    struct buffer blanked = {0};
-    uint64_t originals = 0;
-    int result = SQLITE_OK;
-    characters_blank_symbols(&blanked, buffer_slice(words));
-    if (blanked.size != words->size) result = sql_read_number(db, count_original, &originals);
-    buffer_deinit(originals > 0 ? &blanked : words);
-    if (originals == 0) *words = blanked;
-    return result;
-}
-
 /* Appends the words of a text in lower case, each followed by spaces. The text is split as the
  * index splits it, so that no word becomes a phrase there. */
 static int split_text(sqlite3_context *context, const char *text, int size, struct buffer *words)
@@ -146,7 +130,11 @@ static int split_text(sqlite3_context *context, const char *text, int size, stru
                                         append_word);
     splitter.methods.xDelete(splitter.instance);
     if (result != SQLITE_OK) return result;
-    return split_at_symbols(sqlite3_context_db_handle(context), words);
+    struct buffer blanked = {0};
+    characters_blank_symbols(&blanked, buffer_slice(words));
+    buffer_deinit(words);
+    *words = blanked;
+    return SQLITE_OK;
 }
 
 /* Removes the first word from a result of split_text. Returns false at the end. */

@@ -14,7 +14,6 @@ local M = {}
 local PROBLEMS_MAX = 20 -- of one health function, and of failing calls
 local CODE_BYTES_MAX, TEXT_BYTES_MAX = 40, 400
 local COUNT_MAX = 1 << 53
-local TIMER_FAILURE_MS = 600000 -- a rejected timer is reported for this long
 local TIMER_WAIT_MS = 30000 -- a timer that is refused for longer is a warning
 local TIMERS_LATE_MS, TIMERS_CRITICAL_MS = 10000, 300000
 local TASK_FAILURE_MS = 60000 -- the failure of a task is reported for this long
@@ -281,28 +280,20 @@ local function add_kept_timers(problems, app_health)
       .. (command:find "%." and "" or ", or dismiss")
     text = total == 1 and text:format("a timer", shown, "has", shown)
       or text:format(total .. " timers", shown, "have", shown)
-    local advice = advice_to_declare((app_health.kept_codes or {})[command])
+    local advice = advice_to_declare(app_health.kept_codes[command])
     add(problems, "timer_failed", "warning", total, text .. advice)
   end
 end
 
--- Describes timers that wait after a refusal, or that the app has rejected a short time ago.
-local function describe_rejected(command, failed, age_ms)
-  local text = "timers of the command %s %s: `moonclave events --type timer_failed` shows why"
-  if failed.waits and failed.pending then
-    local is_long = failed.failed_ms - failed.due_ms >= TIMER_WAIT_MS
-    return is_long and "warning" or "note", text:format(command, "are refused, and wait")
-  elseif not failed.waits and age_ms <= TIMER_FAILURE_MS then
-    return "note", text:format(command, "were rejected, which the app may intend")
-  end
-end
-
-local function add_failed_timers(problems, app_health)
+local function add_refused_timers(problems, app_health)
   for _, command in ipairs(sorted_keys(app_health.failed_timers)) do
     local failed = app_health.failed_timers[command]
-    local age_ms = math.abs(app_health.time_ms - failed.failed_ms)
-    local severity, text = describe_rejected(printable(command), failed, age_ms)
-    if severity then add(problems, "timer_failed", severity, failed.count, text) end
+    if failed.pending then
+      local text = "timers of the command %s are refused, and wait: "
+        .. "`moonclave events --type timer_failed` shows why"
+      local severity = failed.failed_ms - failed.due_ms >= TIMER_WAIT_MS and "warning" or "note"
+      add(problems, "timer_failed", severity, failed.count, text:format(printable(command)))
+    end
   end
 end
 
@@ -375,7 +366,7 @@ function M.problems(status)
   add_imports(problems, app_health)
   add_stopped_runs(problems, app_health)
   add_kept_timers(problems, app_health)
-  add_failed_timers(problems, app_health)
+  add_refused_timers(problems, app_health)
   add_dormant_modules(problems, app_health)
   add_late_timers(problems, status)
   add_failed_tasks(problems, status)

@@ -28,9 +28,13 @@ local function texts_of(program)
 end
 
 -- Returns a function that runs a command, and returns its trace and whether it has succeeded.
-local function new_sandbox(level)
-  local machine, index = fsm.new(nil, level), 1
-  assert(machine:load(fsm.bundle { ["fsm.lua"] = source }) == "ok")
+local function new_sandbox(mistake)
+  local machine, index = fsm.new(), 1
+  local planted = source:gsub(
+    "load%(text",
+    function() return ("load(%q .. text"):format(mistake .. " ") end
+  )
+  assert(machine:load(fsm.bundle { ["fsm.lua"] = planted }) == "ok")
   return function(name, arguments)
     index = index + 1
     local code, reply = machine:apply({ index = index, term = 1 }, name, arguments)
@@ -102,11 +106,11 @@ local function shrink(apply, place, program)
   return difference(apply, place, program)
 end
 
--- Compares the programs of the seeds from `first` to `last` at a compatibility level, by default
--- the newest. Returns the number of programs as counts[place][class], and a list that describes
+-- Compares the programs of the seeds from `first` to `last`. The sandbox runs the code `mistake`
+-- before each. Returns the number of programs as counts[place][class], and a list that describes
 -- the unexplained differences.
-return function(first, last, level)
-  local apply = new_sandbox(level)
+return function(first, last, mistake)
+  local apply = new_sandbox(mistake)
   local counts, unexplained = { command = {}, state = {} }, {}
   for seed = first, last do
     local texts = texts_of(generate(seed))

@@ -1,10 +1,10 @@
--- main.lua COUNT [FIRST_SEED [LEVEL]]: prints the unexplained differences and the size of each
--- class. Fails if a difference is unexplained.
+-- main.lua COUNT [FIRST_SEED [MISTAKE]]: prints the unexplained differences and the size of
+-- each class. Fails if a difference is unexplained.
 local compare = require "lua-diff.tables.compare"
 
 collectgarbage("generational")
-local count, first, level = tonumber(arg[1]), tonumber(arg[2]) or 1, tonumber(arg[3])
-local counts, unexplained = compare(first, first + count - 1, level)
+local count, first, mistake = tonumber(arg[1]), tonumber(arg[2]) or 1, arg[3] or ""
+local counts, unexplained = compare(first, first + count - 1, mistake)
 
 for _, description in ipairs(unexplained) do
   print(description)

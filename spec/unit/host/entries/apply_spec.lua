@@ -439,18 +439,18 @@ describe("a node stops with an error", function()
   local tail = "\xA6bundle\xA1B\xA6config\xC0\xA5level"
 
   it("at an INIT entry of a higher level", function()
-    assert.is_nil(start_with(2, 2, "\x84" .. tail .. "\x01" .. settings).code)
-    assert.are.equal("version", start_with(2, 2, "\x84" .. tail .. "\x02" .. settings).code)
+    assert.is_nil(start_with(2, 2, "\x84" .. tail .. "\x05" .. settings).code)
+    assert.are.equal("version", start_with(2, 2, "\x84" .. tail .. "\x06" .. settings).code)
   end)
 
   it("at an INIT entry with a setting that is unknown or not replicated", function()
     assert.are.equal(
       "version",
-      start_with(2, 2, "\x84" .. tail .. "\x01\xA8settings\x81\xA3odd\x01").code
+      start_with(2, 2, "\x84" .. tail .. "\x05\xA8settings\x81\xA3odd\x01").code
     )
     assert.are.equal(
       "version",
-      start_with(2, 2, "\x84" .. tail .. "\x01\xA8settings\x81\xACheartbeat_ms\x05").code
+      start_with(2, 2, "\x84" .. tail .. "\x05\xA8settings\x81\xACheartbeat_ms\x05").code
     )
   end)
 
@@ -459,7 +459,7 @@ describe("a node stops with an error", function()
       "",
       "\xC0",
       "\x80",
-      "\x84" .. tail .. "\x01",
+      "\x84" .. tail .. "\x05",
       "\x81" .. settings,
       "\xDD\xFF\xFF\xFF\xFF",
     } do
@@ -477,7 +477,7 @@ describe("an INIT entry", function()
     local init = formats.entry_decode(w.n1.disk.entries[2])
     assert.are.equal(2, init.type)
     assert.are.equal(
-      "\x84\xA6bundle\xA6BUNDLE\xA6config\x81\xA1a\x01\xA5level\x01\xA8settings\x81"
+      "\x84\xA6bundle\xA6BUNDLE\xA6config\x81\xA1a\x01\xA5level\x05\xA8settings\x81"
         .. "\xAEsession_window\x07",
       init.payload
     )
@@ -489,7 +489,7 @@ describe("an INIT entry", function()
   end)
 
   it("stops the node if a field is missing or invalid", function()
-    local parts = { bundle = "\xA1B", config = "\xC0", level = "\1", settings = "\x80" }
+    local parts = { bundle = "\xA1B", config = "\xC0", level = "\5", settings = "\x80" }
     local function fatal(change, tail)
       local w <close> = lone()
       w.n1:crash()
@@ -535,7 +535,7 @@ describe("an INIT entry", function()
       w.n1:crash()
       local init = formats.entry_decode(w.n1.disk.entries[2])
       local name = size < 256 and "\xD9" .. string.char(size) .. ("n"):rep(size)
-      init.payload = "\x84\xA6bundle\xA1B\xA6config\xC0\xA5level\x01\xA8settings\x81"
+      init.payload = "\x84\xA6bundle\xA1B\xA6config\xC0\xA5level\x05\xA8settings\x81"
         .. name
         .. "\x01"
       init.chain = formats.entry_chain(init, formats.entry_decode(w.n1.disk.entries[1]).chain)

@@ -1,12 +1,13 @@
--- Tests the compatibility level in clusters whose nodes support different ranges of levels.
+-- Tests the compatibility level in clusters whose nodes support different ranges of levels. The
+-- host takes its range from its platform, so these nodes have levels that no release has yet.
 local base = require "native.base"
 local formats = require "native.formats"
 local merged = require "support.merged"
 local world = require "unit.host.world"
 
-local OLD, NEW = { level_min = 1, level_max = 1 }, { level_min = 1, level_max = 2 }
-local LATER = { level_min = 2, level_max = 3 }
-local FIRST = { settings = { initial_level = 1 } }
+local OLD, NEW = { level_min = 5, level_max = 5 }, { level_min = 5, level_max = 6 }
+local LATER = { level_min = 6, level_max = 7 }
+local FIRST = { settings = { initial_level = 5 } }
 
 -- Returns a cluster of one node for each release, led by n1. With options.checks, the leader checks
 -- apps before it proposes them.
@@ -76,10 +77,10 @@ end
 describe("a new cluster", function()
   it("starts at the highest level that all founders support, or at initial_level", function()
     for _, case in ipairs {
-      { 2, { NEW, NEW, LATER } },
-      { 1, { NEW, NEW, OLD } },
-      { 1, { NEW, NEW, NEW }, FIRST },
-      { 2, { NEW, NEW, LATER }, FIRST },
+      { 6, { NEW, NEW, LATER } },
+      { 5, { NEW, NEW, OLD } },
+      { 5, { NEW, NEW, NEW }, FIRST },
+      { 6, { NEW, NEW, LATER }, FIRST },
     } do
       local w <close> = cluster(case[2], case[3])
       assert.same({ case[1], case[1], case[1] }, levels(w))
@@ -91,17 +92,17 @@ describe("finalize", function()
   it("reloads the app and takes a snapshot on every node, and may be repeated", function()
     local w <close> = cluster({ NEW, NEW, NEW }, FIRST)
     local reply = finalize(w)
-    assert.same({ level = 2, previous_level = 1, index = 3 }, reply)
+    assert.same({ level = 6, previous_level = 5, index = 3 }, reply)
     for _, node in ipairs(w.nodes) do
       assert.same(
-        { entry = node.machine.loaded_at, bundle = "BUNDLE", level = 2 },
+        { entry = node.machine.loaded_at, bundle = "BUNDLE", level = 6 },
         node.machine.reloaded
       )
       assert.equal(reply.index, node.disk.snapshot.index)
     end
-    assert.same({ level = 2, previous_level = 2, index = 3 }, finalize(w))
+    assert.same({ level = 6, previous_level = 6, index = 3 }, finalize(w))
     restart(w, "n3", LATER)
-    assert.same({ 2, 2, 2 }, levels(w))
+    assert.same({ 6, 6, 6 }, levels(w))
   end)
 
   it("lets a node join that does not support the previous level", function()
@@ -112,23 +113,23 @@ describe("finalize", function()
     w.n3.held = false
     w:advance(1000)
     assert.is_nil(w.n4.fatal)
-    assert.same({ 2, 2, 2, 2 }, levels(w))
+    assert.same({ 6, 6, 6, 6 }, levels(w))
   end)
 
   it("proposes one entry for two simultaneous requests", function()
     local w <close> = cluster({ NEW, NEW, NEW }, FIRST)
     w.n1:admin "finalize"
-    assert.equal(2, finalize(w).level)
+    assert.equal(6, finalize(w).level)
     assert.equal(3, w.n1.host:status().last_index)
   end)
 
   it("names a member that is too old, also if it leads or has just gone back", function()
     local w <close> = cluster({ NEW, NEW, NEW }, FIRST)
     restart(w, "n3", OLD)
-    assert.equal(1, w.n1.host:status().configuration[3].level_max)
-    rejected(w, "conflict", "n3 runs a release that supports only level 1")
+    assert.equal(5, w.n1.host:status().configuration[3].level_max)
+    rejected(w, "conflict", "n3 runs a release that supports only level 5")
     local other <close> = cluster { OLD, NEW, NEW }
-    rejected(other, "conflict", "n1 runs a release that supports only level 1")
+    rejected(other, "conflict", "n1 runs a release that supports only level 5")
   end)
 
   it("names a member that has not responded since the request", function()
@@ -144,8 +145,8 @@ describe("finalize", function()
   end)
 
   it("is not proposed if the app fails the leader's check at the new level", function()
-    local w <close> = cluster({ NEW }, merged(FIRST, { checks = true, bundle = "LEVEL 1" }))
-    rejected(w, "script_error", "the app does not load at level 2")
+    local w <close> = cluster({ NEW }, merged(FIRST, { checks = true, bundle = "LEVEL 5" }))
+    rejected(w, "script_error", "the app does not load at level 6")
   end)
 
   it(
@@ -161,17 +162,17 @@ describe("finalize", function()
 
   it("works in a cluster whose app has not loaded", function()
     local w <close> = cluster({ NEW }, merged(FIRST, { bundle = "BROKEN" }))
-    assert.equal(2, finalize(w).level)
+    assert.equal(6, finalize(w).level)
     assert.is_nil(w.n1.machine.reloaded)
   end)
 
   it("can be skipped if its entry crashes the node", function()
     local w <close> = cluster({ NEW }, FIRST)
     w.n1:crash()
-    local index = w.n1:plant { type = 11, payload = base.pack { level = 2 } }
+    local index = w.n1:plant { type = 11, payload = base.pack { level = 6 } }
     restart(w, "n1", { crash_index = index, crashes = 2 })
     assert.equal("ok", (run(w, "skip", { index = index })))
-    assert.same({ 1 }, levels(w))
+    assert.same({ 5 }, levels(w))
   end)
 end)
 
@@ -179,32 +180,32 @@ describe("a node that cannot run the cluster's level", function()
   it("stops before the entry, and continues after an upgrade", function()
     local w <close> = cluster({ NEW }, FIRST)
     w.n1:crash()
-    w.n1:plant { type = 11, payload = base.pack { level = 2 } }
+    w.n1:plant { type = 11, payload = base.pack { level = 6 } }
     restart(w, "n1", OLD)
-    stopped(w.n1, "^entry 3 raises the cluster to level 2, .* use a newer release")
+    stopped(w.n1, "^entry 3 raises the cluster to level 6, .* use a newer release")
     restart(w, "n1", NEW)
-    assert.same({ 2 }, levels(w))
+    assert.same({ 6 }, levels(w))
   end)
 
   it("stops at a snapshot that it receives, and continues after an upgrade", function()
     local w <close> = cluster(
       { NEW, NEW, NEW },
-      { settings = { initial_level = 1, trailing_entries = 0 } }
+      { settings = { initial_level = 5, trailing_entries = 0 } }
     )
     w.n3.held = true
     finalize(w)
     w.n3.held = false
     restart(w, "n3", OLD)
-    stopped(w.n3, "^the snapshot at index 3 .* level 2, .* use a newer release")
+    stopped(w.n3, "^the snapshot at index 3 .* level 6, .* use a newer release")
     restart(w, "n3", NEW)
-    assert.same({ 2, 2, 2 }, levels(w))
+    assert.same({ 6, 6, 6 }, levels(w))
   end)
 
   it("stops at a log or a snapshot of a level that is too low", function()
     local w <close> = cluster { OLD }
     for _, what in ipairs { "^the log begins at", "^the snapshot .* has" } do
       restart(w, "n1", LATER)
-      stopped(w.n1, what .. " level 1, .* only levels 2 to 3.* use release 0%.4%.0")
+      stopped(w.n1, what .. " level 5, .* only levels 6 to 7.* an older release")
       restart(w, "n1", OLD)
       assert.equal("ok", (run(w, "snapshot")))
     end
@@ -216,17 +217,17 @@ describe("a node that cannot run the cluster's level", function()
       local w <close> = cluster({ NEW }, FIRST)
       assert.equal("ok", (run(w, "snapshot")))
       w.n1:crash()
-      w.n1:plant { type = 11, payload = base.pack { level = 2 } }
+      w.n1:plant { type = 11, payload = base.pack { level = 6 } }
       restart(w, "n1", LATER)
-      stopped(w.n1, "has level 1, .*`moonclave snapshot`")
+      stopped(w.n1, "has level 5, .*`moonclave snapshot`")
       restart(w, "n1", NEW)
       restart(w, "n1", LATER)
-      assert.same({ 2 }, levels(w))
+      assert.same({ 6 }, levels(w))
     end
   )
 
   it("cannot join", function()
-    for level, release in ipairs { LATER, OLD } do
+    for level, release in pairs { [5] = LATER, [6] = OLD } do
       local w <close> = cluster({ NEW }, { settings = { initial_level = level } })
       join(w, release)
       stopped(w.n4, "the cluster runs level " .. level .. ", and n4 supports only")
@@ -242,23 +243,23 @@ describe("a node that cannot run the cluster's level", function()
     w.n1.on_reload = nil
     w.n1.host:background_done()
     w:advance(500)
-    stopped(w.n4, "the cluster runs level 2, and n4")
+    stopped(w.n4, "the cluster runs level 6, and n4")
   end)
 end)
 
 describe("a deploy that does not load", function()
   it("is not proposed, and its error says whether a higher level would help", function()
     local w <close> = cluster({ NEW, NEW, OLD }, { checks = true })
-    local needs = "it needs level 2, the cluster runs level 1: "
-    rejected(w, "script_error", "unknown feature", "deploy", { bundle = "LEVEL 3" })
-    rejected(w, "script_error", needs .. "upgrade n3,", "deploy", { bundle = "LEVEL 2" })
+    local needs = "it needs level 6, the cluster runs level 5: "
+    rejected(w, "script_error", "unknown feature", "deploy", { bundle = "LEVEL 7" })
+    rejected(w, "script_error", needs .. "upgrade n3,", "deploy", { bundle = "LEVEL 6" })
     restart(w, "n3", NEW)
     rejected(
       w,
       "script_error",
       needs .. "run `moonclave upgrade finalize`",
       "deploy",
-      { bundle = "LEVEL 2", trial_only = true }
+      { bundle = "LEVEL 6", trial_only = true }
     )
   end)
 end)
@@ -283,7 +284,7 @@ describe("a restore", function()
     for _, bundle in ipairs { "BUNDLE", "" } do
       local w <close> = cluster({ LATER, LATER, NEW }, { bundle = bundle })
       assert.equal("ok", (step(w, "commit", (stage(w, OLD)))))
-      assert.same({ 2, 2, 2 }, levels(w))
+      assert.same({ 6, 6, 6 }, levels(w))
     end
   end)
 
@@ -291,7 +292,7 @@ describe("a restore", function()
     local w <close> = cluster { NEW, NEW, OLD }
     local _, code, body = stage(w, NEW)
     assert.equal("bad_request", code)
-    assert.matches("it needs level 2, the cluster runs level 1", body.message)
+    assert.matches("it needs level 6, the cluster runs level 5", body.message)
     assert.equal(w.n1.host:status().chain, w.n3.host:status().chain)
   end)
 
@@ -300,6 +301,6 @@ describe("a restore", function()
     local id = stage(w, OLD)
     rejected(w, "conflict", "a backup is being restored")
     assert.equal("ok", (step(w, "commit", id)))
-    assert.equal(2, finalize(w).level)
+    assert.equal(6, finalize(w).level)
   end)
 end)

@@ -395,10 +395,17 @@ describe("an unknown node", function()
     local function say(change) return select(2, w:hello("n2", "n1", change)) end
     assert.are.equal("version", say { lua_release = "5.3.6" })
     assert.are.equal("version", say { lua_release = "5.40.1" })
-    for _, level in ipairs { 0, 2 } do
+    for level, advice in pairs {
+      [3] = "restore a backup on release 0.6.0 or upgrade to it, .* Then take a backup",
+      [4] = "take a backup with release 0.6.0, .* `moonclave restore FILE %-%-app DIR`",
+      [99] = "run releases with a common level",
+    } do
       local _, code, text = w:hello("n2", "n1", { level_min = level, level_max = level })
       assert.are.equal("version", code)
-      assert.matches("^n2 supports level " .. level .. ", n1 supports level 1: ", text)
+      assert.matches(
+        "^n2 supports level " .. level .. ", n1 supports level %d+: " .. advice,
+        text
+      )
     end
     assert.are.equal("bad_request", say { incarnation = 0 })
     assert.are.equal("bad_request", say { id = "a b" })
@@ -554,7 +561,7 @@ describe("an uninitialized node", function()
     local w <close> = two()
     local function say(change) return select(2, w:hello("n2", "n1", change)) end
     assert.equal("version", say { lua_release = "5.3.6" })
-    assert.equal("version", say { level_min = 2, level_max = 3 })
+    assert.equal("version", say { level_min = 3, level_max = 4 })
     assert.equal("bad_request", say { incarnation = 0 })
     w.n3:start()
     assert(w:hello("n3", "n1"))

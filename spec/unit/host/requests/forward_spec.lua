@@ -1,5 +1,5 @@
--- Tests that a follower forwards requests to the leader, and sends a plain command again only after
--- a definite rejection. From level 4 on, it also tracks such commands: see tracking_spec.lua.
+-- Tests that a follower forwards requests to the leader, and sends them again only if that is safe.
+-- It also tracks plain commands in the log: see tracking_spec.lua.
 local merged = require "support.merged"
 local sessions = require "native.sessions"
 local world = require "unit.host.world"
@@ -135,21 +135,6 @@ describe("a follower", function()
 end)
 
 describe("a command whose leader is lost", function()
-  it("has an unknown outcome, and is not sent to the new leader", function()
-    local w <close> = world.elected()
-    local t = w.n2:submit("x", { timeout_ms = 5000 })
-    w.n2:iterate()
-    w:deliver_all(function(p) return p.kind == "forward" end)
-    w.n1:crash() -- n2 cannot know whether n1 has proposed the command.
-    w:lose("n1", "n2")
-    w:lose("n1", "n3")
-    lead(w, "n3")
-    assert.are.equal("n3", w.n2.leader)
-    assert.are.equal("timeout", w.n2:answer(t))
-    assert.are.equal(1, w.n2:counters().forwards)
-    assert.are.equal(0, #w.n3.machine.commands)
-  end)
-
   it("is answered if the reply arrives in time over a new connection", function()
     local w <close> = world.elected()
     local t = w.n2:submit "x"
@@ -313,12 +298,16 @@ describe("a timeout reply from the leader", function()
     return w, answer, w.n2:answer(t)
   end
 
-  it("is final for a plain command and for a query", function()
-    for _, kind in ipairs { "command", "query" } do
-      local of, answer = told(kind)
-      local w <close> = of
-      assert.same({ "timeout", 1 }, { answer, w.n2:counters().forwards })
-    end
+  it("is final for a query", function()
+    local of, answer = told "query"
+    local w <close> = of
+    assert.same({ "timeout", 1 }, { answer, w.n2:counters().forwards })
+  end)
+
+  it("does not cause a retry for a plain command while the term lasts", function()
+    local of, _, later = told "command"
+    local w <close> = of
+    assert.same({ nil, 1 }, { later, w.n2:counters().forwards })
   end)
 
   it("causes a retry for a command with an idempotency key", function()
@@ -419,7 +408,7 @@ describe("a request for the leader", function()
     w.n2:submit "x"
     w.n2:iterate()
     local hello = w.n1.host:hello()
-    hello.level_min, hello.level_max = 2, 2
+    hello.level_min, hello.level_max = 3, 4
     assert.is_nil(w.n2.host:receive_hello(hello))
     w.n2:iterate()
     assert.equal(0, w.n2:counters().forwards)
@@ -449,13 +438,12 @@ describe("a request for the leader", function()
   end)
 end)
 
-describe("a forwarded request that cannot be sent again", function()
+describe("a forwarded admin request, which cannot be sent again,", function()
   local function forwarded(w)
-    local command = w.n2:submit("x", { timeout_ms = 60000 })
     local admin = w.n2:admin("remove", { id = "n3" }, { timeout_ms = 60000 })
     w.n2:iterate()
-    assert.equal(2, #w:take_forwards "n2")
-    return function() return { w.n2:answer(command), (w.n2:answer(admin)) } end
+    assert.equal(1, #w:take_forwards "n2")
+    return function() return (w.n2:answer(admin)) end
   end
 
   it("fails at once when the leader's process ends, but a keyed command is retried", function()
@@ -463,40 +451,40 @@ describe("a forwarded request that cannot be sent again", function()
     local with_key = w.n2:submit("y", keyed "key")
     w.n2:iterate()
     w:take_forwards "n2"
-    local answers = forwarded(w)
+    local answer = forwarded(w)
     w:kill "n1"
     w.n2.host:peer_gone "n1"
     w.n2:iterate()
-    assert.same({ "timeout", "timeout" }, answers())
+    assert.equal("timeout", answer())
     lead(w, "n3")
     assert.equal("ok done 1 y", w.n2:answer(with_key))
   end)
 
   it("is answered an election timeout after the connection broke", function()
     local w <close> = world.elected()
-    local answers = forwarded(w)
+    local answer = forwarded(w)
     w:lose("n1", "n2")
     assert(w:connect("n1", "n2"))
     w:advance(999)
-    assert.same({}, answers())
+    assert.is_nil(answer())
     w:advance(2)
-    assert.same({ "timeout", "timeout" }, answers())
+    assert.equal("timeout", answer())
   end)
 
   it("is answered an election timeout after its silent leader was replaced", function()
     local w <close> = world.elected()
-    local answers = forwarded(w)
+    local answer = forwarded(w)
     w:isolate "n1"
     w:advance(3100)
-    assert.same({ "timeout", "timeout" }, answers())
+    assert.equal("timeout", answer())
   end)
 
   it("keeps waiting for a leader that has transferred leadership", function()
     local w <close> = world.elected()
-    local answers = forwarded(w)
+    local answer = forwarded(w)
     w.n1:admin("transfer", { id = "n3" })
     w:advance(3100)
-    assert.same({ "n3", {} }, { w.n2.leader, answers() })
+    assert.same({ "n3" }, { w.n2.leader, answer() })
   end)
 end)
 

@@ -1,13 +1,10 @@
--- Tests that a follower finds the outcome of a forwarded plain command in the log, from level 4 on.
+-- Tests that a follower finds the outcome of a forwarded plain command in the log.
 local divergence = require "unit.host.divergence_support"
 local snapshots = require "unit.host.snapshot_support"
 local world = require "unit.host.world"
 
-local function cluster(level)
+local function cluster()
   local w = world.new { nodes = 3, settings = snapshots.NEVER }
-  for _, node in ipairs(w.nodes) do
-    node.options.level_min, node.options.level_max = 3, level or 4
-  end
   w:bootstrap():elect "n1"
   w:advance(150)
   return w
@@ -165,8 +162,7 @@ describe("a forwarded command without a key", function()
   end)
 
   it("is neither answered from a diverged state nor sent again", function()
-    local level = { level_min = 4, level_max = 4 }
-    local w <close> = divergence.cluster("n2", { n1 = level, n2 = level, n3 = level })
+    local w <close> = divergence.cluster "n2"
     w.n2.muted = true
     divergence.outvote(w.n2)
     local before = #w.n3.machine.commands
@@ -261,13 +257,5 @@ describe("a forwarded command without a key", function()
       w:advance(5000)
       assert.same({ "timeout", 4 }, outcome(w, request))
     end)
-  end)
-
-  it("is not tracked at level 3, where the leader may run an older release", function()
-    local w <close> = cluster(3)
-    local request, packet = forward(w)
-    assert.same({ 0, 0 }, { packet.request.term, packet.request.sequence })
-    fail_over(w, "n3")
-    assert.same({ "timeout", 0 }, outcome(w, request))
   end)
 end)

@@ -175,7 +175,12 @@ describe("a node that starts from a snapshot", function()
       assert.equal("corrupt", says(function(root) root:make("restored"):put(only, 1) end), only)
     end
     assert.equal("version", says(function(root) root:put("sessions", 1) end))
-    for level, code in pairs { [0] = "corrupt", [2] = "version" } do
+    for level, code in pairs {
+      [0] = "corrupt",
+      [3] = "version",
+      [4] = "version",
+      [99] = "version",
+    } do
       assert.equal(code, says(function(root) root:put("level", level) end))
     end
     assert.equal("corrupt", says(function(root) root:get("settings"):put(1, 5) end))

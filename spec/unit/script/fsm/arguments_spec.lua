@@ -67,16 +67,13 @@ describe("declared arguments", function()
     end
   end)
 
-  it("can be nullable from level 4 on, except for the items of a list #extra", function()
-    local function load(declared, level)
+  it("can be nullable, except for the items of a list #extra", function()
+    local function load(declared)
       local source = "return { commands = { set = print }, arguments = { set = { a = %s } } }"
-      return select(
-        2,
-        fsm.new({}, level):load(fsm.bundle { ["fsm.lua"] = source:format(declared) })
-      )
+      return select(2, fsm.new():load(fsm.bundle { ["fsm.lua"] = source:format(declared) }))
     end
     local text = "{ type = 'string', nullable = true }"
-    assert.matches("set.a.nullable needs level 4", load(text, 3))
+    assert.is_nil(load(text))
     assert.matches("cannot be nullable", load("{ type = 'list', items = " .. text .. " }"))
   end)
 

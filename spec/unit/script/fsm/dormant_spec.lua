@@ -33,8 +33,8 @@ local function ok(code, result)
   assert.equal("ok", code, type(result) == "table" and result.message or tostring(result))
   return result
 end
-local function start(text, settings, level)
-  machine, index = fsm.new(settings, level), 1
+local function start(text, settings)
+  machine, index = fsm.new(settings), 1
   ok(machine:load(app(text)))
 end
 local function deploy(text, flags) ok(machine:upgrade(app(text), entry(flags))) end
@@ -55,8 +55,8 @@ end
 describe("a deploy with drop_data", function()
   local MORE =
     'tables.cards, users.columns.fax, users.columns.note = cards, "string?", "string?" '
-  local function remove_all(level)
-    start(MORE, nil, level)
+  local function remove_all()
+    start(MORE)
     run 'sql.put("users", { id = 1, fax = "f", note = "n" }) sql.put("cards", { id = 1 })'
     deploy("", DROP_DATA)
   end
@@ -67,20 +67,6 @@ describe("a deploy with drop_data", function()
     deploy(MORE)
     assert.same({ { id = 1, fax = "f", note = "n" } }, rows "users")
     assert.same({ { id = 1 } }, rows "cards")
-  end)
-
-  it("deletes those tables and columns at level 3", function()
-    remove_all(3)
-    deploy(MORE)
-    assert.same({ { { id = 1 } }, {} }, { rows "users", rows "cards" })
-  end)
-
-  it("gives a migration no row without its dropped column at level 3", function()
-    start(MORE, nil, 3)
-    run 'sql.put("users", { id = 1, fax = "f" })'
-    local copies = [[fsm.version = 2
-      function fsm.migrate(_, _, ctx) return ctx.sql.get("users", { id = 1 }) end]]
-    assert.matches("drops the column users.fax before migrate", rejection(copies, DROP_DATA))
   end)
 
   it(
@@ -216,8 +202,8 @@ describe("a rollback", function()
   local LOOSE = 'orders.columns.user = "integer?"'
   local STRICT = [[orders.columns.user = refers "users"
     orders.indexes = { by_user = { "user", unique = true } }]]
-  local function break_rules(level)
-    start(LOOSE, nil, level)
+  local function break_rules()
+    start(LOOSE)
     run 'sql.put("orders", { id = 1, user = 7 }) sql.put("orders", { id = 2, user = 7 })'
   end
 
@@ -233,11 +219,6 @@ describe("a rollback", function()
       assert.equal("duplicate", reply.code)
     end
   )
-
-  it("is rejected for duplicates at level 3", function()
-    break_rules(3)
-    assert.matches("has duplicate rows", rejection(STRICT, ROLLBACK))
-  end)
 
   local OTHER = 'fsm.use("other", {}) function fsm.on_deploy(state) state.flag = true end '
   local QUEUE = OTHER

@@ -82,8 +82,8 @@ local function complete(text)
   steps()
 end
 
-local function begin(settings, level)
-  machine, index = fsm.new(settings, level), 0
+local function begin(settings)
+  machine, index = fsm.new(settings), 0
   assert.equal("ok", machine:load(app "", {}, entry()))
   run(("for i = 1, %d do sql.put('t', { id = i, euros = i }) end"):format(ROWS))
 end
@@ -117,6 +117,32 @@ describe("a column with a fill", function()
     steps()
     assert.same({}, machine:fills())
     assert.same({ 0, 100, 7, ROWS * 100 }, { missing(), cents(1), cents(900), cents(ROWS) })
+  end)
+
+  it("gets its value at once in every write of a command, also behind the pass", function()
+    deploy(CENTS)
+    step()
+    run [[sql.put('t', { id = -1, euros = 1.0 }) sql.insert('t', { id = -2, euros = 2 })
+      sql.update('t', { id = 1000 }, { euros = 3 })]]
+    assert.same({ 100, 200, 100000 }, { cents(-1), cents(-2), cents(1000) })
+    assert.matches("arithmetic on a nil value", run("sql.put('t', { id = 0 })").message)
+    assert.is_true(
+      run "pcall(sql.put, 't', { id = 0 }) sql.delete('t', { id = 1 }) return true"
+    )
+  end)
+
+  it("does not stop an import at a row for which its function fails", function()
+    complete(CENTS)
+    import({ id = -1 }, { id = 0, euros = 3 })
+    steps()
+    assert.same({ 300, 1 }, { cents(0), failures("fill:t.cents").count })
+  end)
+
+  it("may return from being dormant without its fill", function()
+    complete(CENTS)
+    assert.is_nil(try_rollback "")
+    deploy(ORDINARY)
+    assert.equal(100, cents(1))
   end)
 
   it("keeps the position and the age of each row", function()
@@ -657,11 +683,6 @@ describe("a computed column", function()
     assert.same({}, machine:fills())
     assert.equal(1, run "return sql.get('t.by_price', { price = 200 }).id")
   end)
-
-  it("needs level 4", function()
-    begin(nil, 3)
-    assert.matches("computed needs level 4", try_deploy(COMPUTED))
-  end)
 end)
 
 for kind, text in pairs { fill = CENTS, ["computed column"] = COMPUTED } do
@@ -703,200 +724,3 @@ for kind, text in pairs { fill = CENTS, ["computed column"] = COMPUTED } do
     end)
   end)
 end
-
-describe("at level 4, a fill from level 3", function()
-  -- A snapshot has no rows, so the new machine cannot read them.
-  local function raise_level(text)
-    local hash = machine:snapshot_begin()
-    local bytes = machine:snapshot_step(1 << 30)
-    machine = fsm.new()
-    assert.equal("ok", (machine:restore_begin(app(text), { index = 1 })))
-    assert.equal("ok", (machine:restore_feed(bytes)))
-    assert.equal("ok", (machine:restore_finish({ index = index, time = index }, hash)))
-  end
-
-  before_each(function()
-    begin(nil, 3)
-    deploy(CENTS .. UNIQUE)
-    step()
-    step()
-  end)
-
-  it("continues as a first pass, and cannot become computed", function()
-    raise_level(CENTS .. UNIQUE)
-    assert.same({ ["t.cents"] = { checked_rows = 500 } }, machine:fills())
-    assert.equal("index_not_ready", run("sql.range('t.by_cents', 'all')").code)
-    assert.matches("cannot become computed", try_deploy(COMPUTED))
-  end)
-
-  it("may return from being dormant without its fill", function()
-    assert.is_nil(try_rollback "")
-    raise_level ""
-    deploy(ORDINARY)
-  end)
-end)
-
-describe("at level 3, a column with a fill", function()
-  before_each(function() begin(nil, 3) end)
-
-  it("gets its value at once in every write of a command, also behind the cursor", function()
-    deploy(CENTS)
-    step()
-    run [[sql.put('t', { id = -1, euros = 1.0 }) sql.insert('t', { id = -2, euros = 2 })
-      sql.update('t', { id = 1000 }, { euros = 3 })
-      sql.update('t', { id = 3 }, { euros = 4, cents = null })]]
-    assert.same({ 100, 200, 300, 400 }, { cents(-1), cents(-2), cents(1000), cents(3) })
-    assert.matches("arithmetic on a nil value", run("sql.put('t', { id = 0 })").message)
-    assert.is_true(
-      run "pcall(sql.put, 't', { id = 0 }) sql.delete('t', { id = 1 }) return true"
-    )
-  end)
-
-  for _, inputs in ipairs { "fill_from = { 'euros' },", "" } do
-    it("has no stale or missing value after a rollback in the middle: " .. inputs, function()
-      local second = filled("return row.euros * 100", inputs)
-      deploy(second)
-      step()
-      run "sql.update('t', { id = 4 }, { cents = 7 })"
-      assert.equal(
-        "ok",
-        (machine:upgrade(app "", { index = entry().index, keeps_data = true }))
-      )
-      assert.same({}, machine:fills())
-      run [[sql.update('t', { id = 1 }, { euros = 11 }) sql.put('t', { id = 2, euros = 12 })
-        sql.put('t', { id = 4, euros = 4 }) sql.update('t', { id = 900 }, { euros = 13 })
-        sql.put('t', { id = 0, euros = 14 })]]
-      deploy(second)
-      assert.matches("before its fill has finished", try_deploy(REQUIRED))
-      steps()
-      assert.same(
-        { 0, 1100, 1200, 300, 7, 1300, 1400 },
-        { missing(), cents(1), cents(2), cents(3), cents(4), cents(900), cents(0) }
-      )
-    end)
-  end
-
-  for old, new in pairs { memo = "'memo', 'cents'", euros = "'cents'" } do
-    it(("must finish before unique(%s) replaces unique(%s)"):format(new, old), function()
-      local before = ("t.indexes.old = { '%s', unique = true } "):format(old)
-      local after = ("t.indexes = { new = { %s, unique = true } } "):format(new)
-      deploy("t.indexes = {} " .. before)
-      assert.matches("keep the unique index old", try_deploy(CENTS .. after))
-      deploy(CENTS .. after .. before)
-      assert.matches("keep the unique index old", try_deploy(CENTS .. after))
-      steps()
-      deploy(CENTS .. after)
-    end)
-  end
-
-  describe("and a unique index, in a rollback that removes another unique index,", function()
-    local FIRST = CENTS .. "t.indexes = { by_cents = { 'cents', unique = true } } "
-    local BY_EUROS = "t.indexes.by_euros = { 'euros', unique = true }"
-    local function roll_back()
-      local rollback = { index = entry().index, keeps_data = true, is_rollback = true }
-      return machine:upgrade(app(FIRST), rollback)
-    end
-
-    it("continues its unfinished fill", function()
-      deploy(FIRST)
-      deploy(FIRST .. BY_EUROS)
-      assert.equal("ok", roll_back())
-      steps()
-      assert.equal(0, missing())
-    end)
-
-    it("cannot begin its fill again, and the error says what to deploy instead", function()
-      deploy(FIRST)
-      deploy("t.indexes = {} " .. BY_EUROS)
-      local _, why = roll_back()
-      assert.matches("declare the unique index by_euros .* previous app.*%-%-keep%-data", why)
-      deploy(FIRST .. BY_EUROS)
-    end)
-  end)
-
-  it("may be required, and an input of a dormant column", function()
-    local required = "t.columns.euros = { type = 'integer', fill = function() return 5 end } "
-    deploy(CENTS)
-    steps()
-    local optional = required:gsub("'integer'", "'integer?'")
-    assert.equal(
-      "ok",
-      (machine:upgrade(app(optional), { index = entry().index, keeps_data = true }))
-    )
-    steps()
-    deploy(required)
-    assert.same(
-      { id = 1, euros = 5 },
-      run "sql.put('t', { id = 1 }) return sql.get('t', { id = 1 })"
-    )
-  end)
-end)
-
-describe("at level 3, a filled column", function()
-  before_each(function()
-    begin(nil, 3)
-    deploy(CENTS)
-    steps()
-  end)
-
-  it("follows a write that changes its input, also if that passes the whole row", function()
-    run [[sql.update('t', { id = 1 }, { euros = 9 })
-      local row = sql.get('t', { id = 2 }) row.euros = 8 sql.put('t', row)
-      row = sql.get('t', { id = 3 }) row.euros = 7 sql.update('t', { id = 3 }, row)]]
-    assert.same({ 900, 800, 700 }, { cents(1), cents(2), cents(3) })
-  end)
-
-  it("still follows its input after a deploy has changed the function", function()
-    deploy(filled "return row.euros * 10")
-    run "sql.update('t', { id = 1 }, { euros = 9 }) sql.update('t', { id = 2 }, { memo = 'x' })"
-    assert.same({ 90, 200 }, { cents(1), cents(2) })
-  end)
-
-  it("gets the value that a write gives it together with a new input", function()
-    run [[sql.update('t', { id = 1 }, { euros = 9, cents = 100 })
-      sql.put('t', { id = 2, euros = 9, cents = 7 })]]
-    assert.same({ 100, 7 }, { cents(1), cents(2) })
-  end)
-
-  it("keeps a random value when another column changes", function()
-    deploy(filled "return math.random(1 << 40)")
-    run "sql.update('t', { id = 1 }, { memo = 'x' })"
-    assert.equal(100, cents(1))
-  end)
-
-  for how, change in pairs {
-    ["a write"] = function() run "sql.update('t', { id = 1 }, { memo = 'four' })" end,
-    ["a batch"] = steps,
-  } do
-    it("is cleared while it is dormant if " .. how .. " fills its input", function()
-      local euros = how == "a write" and "euros = 1" or "memo = 'four'"
-      run(("sql.put('t', { id = 1, cents = 5, %s })"):format(euros))
-      local text =
-        "t.columns.euros = { type = 'integer?', fill = function(r) return #(r.memo or '') end }"
-      assert.equal(
-        "ok",
-        machine:upgrade(app(text), { index = entry().index, keeps_data = true })
-      )
-      change()
-      steps()
-      deploy(CENTS)
-      steps()
-      assert.equal(400, cents(1))
-    end)
-  end
-
-  it("does not stop an import at a row for which its function fails", function()
-    local writes =
-      { { table = "t", row = { id = 1 } }, { table = "t", row = { id = 0, euros = 3 } } }
-    assert.equal("ok", (machine:apply_bytes(entry(), pack { ["$import"] = pack(writes) })))
-    steps()
-    assert.same({ 300, 1 }, { cents(0), failures("fill:t.cents").count })
-  end)
-
-  it("returns from being dormant only with its fill, which the newer rows need", function()
-    local kept = entry()
-    kept.keeps_data = true
-    assert.equal("ok", machine:upgrade(app "", kept))
-    assert.matches("optional and has its fill", try_deploy "t.columns.cents = 'integer?' ")
-  end)
-end)

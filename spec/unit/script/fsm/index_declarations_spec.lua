@@ -118,11 +118,11 @@ describe("the declaration of a table", function()
     end
   end)
 
-  it("is the same at each level that the program runs", function()
+  it("is the same at the next level, or `finalize` would reject the app", function()
     for _, edit in ipairs { REFERS, UNIQUE, SEARCH, 't.indexes, t.keep_ms = { { "s" } }, 5' } do
       assert.same(
         assert(declare(edit, channel.level_min).t),
-        declare(edit, channel.level_max).t
+        declare(edit, channel.level_min + 1).t
       )
     end
   end)

@@ -18,8 +18,8 @@ function fsm.commands.note(state, what, ctx) table.insert(state.notes, what .. "
   }
 end
 
-local function new(settings, more, level)
-  local machine = fsm.new(settings, level)
+local function new(settings, more)
+  local machine = fsm.new(settings)
   assert.same({ "ok" }, { machine:load(bundle(more), {}, INIT) })
   return machine
 end
@@ -386,18 +386,6 @@ describe("a deploy with pending timers", function()
     assert.equal("ok", machine:upgrade(bundle(RENAMED), entry))
     assert.equal(2000, #machine:advance { time = 9000 })
   end)
-
-  it("at level 3 deletes only the timers that would fail if it may drop data", function()
-    machine = new(nil, nil, 3)
-    run [[for i = 1, 500 do
-      ctx.every(i, 'note', 'a') ctx.after(i, 'run', 'state.t.n = (state.t.n or 0) + 1')
-    end
-    state.t.key = 1 expire(state.t, 'key', 5000)]]
-    assert.is_true(deploy(RENAMED, true))
-    assert.matches("deletes 500 of the pending timers", machine:logged())
-    assert.equal(500, #machine:advance { time = 2000 })
-    assert.same({ n = 500, key = 1 }, machine:state().t)
-  end)
 end)
 
 describe("a rollback to an app that cannot do a module's work", function()
@@ -520,12 +508,6 @@ describe("a timer that has failed", function()
     )
     assert.equal("the app has no command old: deploy it again, or dismiss", err.message)
     assert.matches("broken$", select(2, machine:query "$failures").kinds[1].error)
-  end)
-
-  it("is not kept at level 3 if the app has rejected it with a code of its own", function()
-    machine = new(nil, nil, 3)
-    run [[ctx.after(1, "run", "error { code = 'bank_down' }")]]
-    assert.same({ 1, {} }, { #machine:advance { time = 2000 }, items() })
   end)
 
   it("cannot be hidden by a wrong declaration of expected_errors", function()

@@ -21,11 +21,6 @@ function fsm.migrate(state) return state end
 fsm.rollback = { [2] = fsm.migrate }
 return fsm]]
 
-local MODULAR_APP = APP:format(2):gsub("local fsm =", "%0 require 'moonclave.app'"):gsub(
-  "return fsm$",
-  "fsm.use('stock', { version = %%d, rollback = fsm.rollback }) %0"
-)
-
 local machine, index, id
 
 local function app(version) return fsm.bundle { ["fsm.lua"] = APP:format(version) } end
@@ -44,8 +39,8 @@ local function import(write)
   assert.equal("ok", (machine:apply_bytes(entry(), pack { ["$import"] = pack { write } })))
 end
 
-local function begin(bundle, level)
-  machine, index = fsm.new(nil, level), 0
+local function begin(bundle)
+  machine, index = fsm.new(), 0
   assert.equal("ok", machine:load(bundle, {}, entry()))
   run "sql.put('shops', { id = 1 }) sql.put('users', { id = 1, p = 1 })"
   local keys = { dbs = { { keys = true } } }
@@ -170,53 +165,5 @@ describe("an import that has locked tables", function()
     end
     assert.same({ "importing", "note" }, problem_at(1))
     assert.same({ "import_stopped", "critical", "--from 7" }, problem_at(10000))
-  end)
-end)
-
-describe("an import that has locked tables at level 3", function()
-  before_each(function() begin(app(2), 3) end)
-
-  it(
-    "allows queries",
-    function() assert.equal(1, (select(2, machine:query("run", "return state.dbs[1].keys.a")))) end
-  )
-
-  it("outlasts a deploy, and rejects one that would convert the data", function()
-    for _, version in ipairs { 1, 3 } do
-      assert.matches("import %-%-abandon", (select(2, machine:upgrade(app(version), entry()))))
-    end
-    assert.equal("ok", (machine:upgrade(app(2), entry())))
-    assert.equal("importing", run "state.dbs = nil")
-  end)
-
-  it("rejects a deploy that renames a locked table, but not another one", function()
-    local function renaming(name)
-      local source = APP:format(2):gsub(name, "renamed")
-      local ending = ("fsm.sql.tables.renamed.renamed_from = %q return fsm"):format(name)
-      return fsm.bundle { ["fsm.lua"] = source:gsub("return fsm$", ending) }
-    end
-    assert.equal("ok", (machine:upgrade(renaming "notes", entry())))
-    assert.equal("ok", (machine:upgrade(app(2), entry())))
-    local code, why = machine:upgrade(renaming "orders", entry())
-    assert.not_equal("ok", code)
-    assert.matches("the name of the table orders cannot change", why)
-    import { finished = id }
-    assert.equal("ok", (machine:upgrade(renaming "orders", entry())))
-  end)
-
-  it("rejects a deploy that changes the version of a module", function()
-    local function deploy(version)
-      local files = { ["fsm.lua"] = MODULAR_APP:format(version) }
-      return machine:upgrade(fsm.bundle(files), entry())
-    end
-    assert.equal("ok", (deploy(2)))
-    assert.equal("ok", (deploy(2)))
-    for _, version in ipairs { 1, 3 } do
-      local code, why = deploy(version)
-      assert.not_equal("ok", code)
-      assert.matches("the version of the module stock cannot change", why)
-    end
-    import { finished = id }
-    assert.equal("ok", (deploy(3)))
   end)
 end)

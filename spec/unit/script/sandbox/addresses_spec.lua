@@ -12,7 +12,6 @@ describe("tostring", function()
       "Point: 0x00000001, table: 0x00000002, function: 0x00000003,   0x00000001, 0x00000004",
       value(body)
     )
-    assert.equal("table", value("return tostring {}", { level = 3 }))
   end)
 
   it("returns a string if __tostring returns a number", function()

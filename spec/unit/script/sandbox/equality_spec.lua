@@ -13,9 +13,9 @@ local CLASS = [[
 ]]
 
 -- Returns the result of the body, for a `state.price` that an earlier command has stored.
-local function run(body, level)
+local function run(body)
   local store = "if not state.price then state.price = { n = 2 } return end "
-  local _, _, machine = support.run(store .. CLASS .. body, { level = level })
+  local _, _, machine = support.run(store .. CLASS .. body)
   local code, reply = machine:apply({ index = 3, term = 1 }, "run")
   assert.equal("ok", code)
   return reply
@@ -39,9 +39,8 @@ describe("an object and a table of the state", function()
     end
   )
 
-  it("differ without an __eq, for rawequal, and at level 3", function()
+  it("differ without an __eq, and for rawequal", function()
     local body = "local p = state.price return p == {} or p == state or rawequal(object, p)"
     assert.is_false(run(body))
-    assert.is_false(run("return object == state.price", 3))
   end)
 end)

@@ -2,7 +2,6 @@
 local support = require "support.fsm"
 local value, failure = support.value, support.failure
 
-local LEVEL_3 = { level = 3 }
 local HELPERS = {
   before = [[
     local function filled(n) local t = {} for i = 1, n do t["k" .. i] = i end return t end
@@ -11,10 +10,9 @@ local HELPERS = {
 }
 
 describe("next", function()
-  it("moves past a float key, except at level 3", function()
+  it("moves past a float key", function()
     local body = "return (next({ [9.5] = 1, [10] = 2 }, 9.5))"
     assert.equal(10, value(body))
-    assert.equal(9.5, value(body, LEVEL_3))
     assert.matches("invalid key to 'next'", (failure "return next({ 1 }, 0/0)"))
   end)
 

@@ -230,7 +230,7 @@ describe("reset_after_each_call", function()
     assert.same({ "ok" }, { fsm.new { command_steps_max = 100000 }:load(files) })
   end)
 
-  it("rejects a misspelt name, a value that is no list of names, and level 3", function()
+  it("rejects a misspelt name, and a value that is no list of names", function()
     for names, text in pairs {
       ["{ 'lib', 'li' }"] = "names 'li', but the app has loaded no such module",
       ["{ 'fsm' }"] = "names 'fsm', but",
@@ -239,6 +239,5 @@ describe("reset_after_each_call", function()
     } do
       assert.matches(text, select(2, fsm.new():load(bundle { NAMES = names })))
     end
-    assert.matches("needs level 4", select(2, fsm.new({}, 3):load(bundle {})))
   end)
 end)

@@ -1,4 +1,4 @@
--- Less common uses of standard functions, which give Lua's results from level 4 on.
+-- Less common uses of standard functions, which give Lua's results.
 local fsm = require "support.fsm"
 
 describe("load", function()

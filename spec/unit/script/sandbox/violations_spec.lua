@@ -1,4 +1,4 @@
--- From level 4 on, scripts cannot catch the errors that only the sandbox raises (violations.c).
+-- Scripts cannot catch the errors that only the sandbox raises (violations.c).
 local support = require "support.fsm"
 local workflows = require "support.workflows"
 
@@ -7,7 +7,6 @@ local BEFORE = "local cache, n, word = {}, 0, ('a b'):gmatch '%a' "
 
 local function assert_uncatchable(body, text)
   assert.matches("^fsm.lua:%d: .*" .. text, (support.failure(body, { before = BEFORE })))
-  assert.equal("ok", (support.run(body, { before = BEFORE, level = 3 })))
 end
 
 describe("a violation", function()

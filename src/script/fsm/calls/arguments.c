@@ -80,7 +80,7 @@ void fsm_take_arguments(lua_State *L, int module)
     fsm_encode_plain(L, lua_gettop(L), &fsm->app->types);
     struct mp_reader rows;
     struct slice row;
-    if (!fsm_convert(fsm, "moonclave/sandbox/arguments.lua", NULL, &fsm->app->types, &row))
+    if (!fsm_convert("moonclave/sandbox/arguments.lua", NULL, &fsm->app->types, &row))
         luaL_error(L, "%s", value_push_text(L, row));
     const uint32_t count = mp_get_array(buffer_slice(&fsm->app->types), "rules", &rows);
     const struct type_rule blank = {.is_sandboxed = true};

@@ -25,7 +25,6 @@
 void fsm_set_limits(struct fsm *fsm, const struct settings *settings)
 {
     fsm->settings = *settings;
-    fsm->budget.level = settings->level;
     fsm->budget.steps_max = settings->command_steps_max;
     fsm->budget.block_max = settings->value_bytes_max;
 }
@@ -358,7 +357,7 @@ enum error_code fsm_call_command(struct fsm_call *call, uint64_t before)
 enum error_code fsm_call_query(struct fsm_call *call)
 {
     const uint64_t began_ns = budget_clock_ns(CLOCK_MONOTONIC);
-    call->fsm->obeys_locks = !call->run && locks_apply_to_queries(call->fsm);
+    call->fsm->obeys_locks = !call->run && locks_exist(call->fsm);
     const enum error_code code = run_call(call, FSM_QUERY);
     call->fsm->obeys_locks = false;
     return end_call(call, began_ns, code);

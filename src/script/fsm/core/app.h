@@ -13,12 +13,11 @@ struct fsm_function {
     const struct type_rule *rule;
     struct slice watch; /* select_query.watch, within fsm->app->watches */
     struct stats stats;
-    /* The failures of timers that ran this command, with the id and the replicated time of the
-     * last one. They are forgotten when that timer runs again and succeeds. */
+    /* The refusals of timers that ran this command, with the id and the replicated time of the
+     * last one. They are forgotten when that timer runs again and is not refused. */
     struct fsm_failed_timers {
         uint64_t count, last_id, last_ms;
         uint64_t last_due_ms;
-        bool last_waits; /* The last one was refused for the moment. */
     } failed_timers;
 };
 
@@ -85,11 +84,10 @@ void app_list_functions(lua_State *L, enum app_value table, const char *kind,
 struct fsm_function *fsm_find(const struct fsm_functions *functions, struct slice name);
 
 /* Calls a function from a file of the Lua library, in a separate Lua state, with the msgpack value
- * in `bytes` and the compatibility level of `fsm`, and replaces `bytes` with the result. If `name`
+ * in `bytes`, and replaces `bytes` with the result. If `name`
  * is null, the file itself returns the function. Returns false if the function raises an error;
  * *why is then its text, borrowed from `bytes`. */
-bool fsm_convert(const struct fsm *fsm, const char *file, const char *name, struct buffer *bytes,
-                 struct slice *why);
+bool fsm_convert(const char *file, const char *name, struct buffer *bytes, struct slice *why);
 #define ORIGINAL_GLOBALS "moonclave.globals" /* in the registry */
 /* Pushes a file of the Lua library as a function, which sees the globals as they were before the
  * app could replace them. */

@@ -6,7 +6,6 @@
  */
 #include "script/fsm/core/core.h"
 
-#include "base/level.h"
 #include "base/advice.h"
 #include "base/error.h"
 #include "base/msgpack/mp.h"
@@ -255,8 +254,8 @@ void fsm_write_refusal(struct fsm *fsm, struct buffer *reply)
  * Until it ends, a transaction keeps everything that it has put or replaced in memory. So it may
  * add at most state_bytes_max, whatever it deletes. This rule applies only if there is a limit.
  *
- * From LEVEL_0_6 on, neither rule applies to the return to the previous app, because the
- * running app may be the one that fills the state.
+ * Neither rule applies to the return to the previous app, because the running app may be the one
+ * that fills the state.
  */
 
 bool fsm_exceeds_limit(const struct fsm *fsm)
@@ -321,7 +320,6 @@ void fsm_check_growth(lua_State *L, uint64_t grown)
     const struct fsm *fsm = fsm_of(L);
     const uint64_t bytes_max = fsm->settings.state_bytes_max;
     if (bytes_max == 0 || grown <= bytes_max) return;
-    if (fsm->settings.level >= LEVEL_0_6 && fsm_is_deploying(fsm) && fsm->entry.is_rollback)
-        return;
+    if (fsm_is_deploying(fsm) && fsm->entry.is_rollback) return;
     budget_end(L, BUDGET_STATE);
 }

@@ -5,7 +5,7 @@
  * A command or query of the app that reads or writes a locked table is refused like one that needs
  * an unfinished index, so clients, timers and workflows try again. A read counts, because whoever
  * misses a row for the moment may make a lasting decision. Fills, imports, health functions and the
- * operator's own reads are not locked out. Below LEVEL_0_6, neither are queries.
+ * operator's own reads are not locked out.
  */
 #include "script/fsm/core/locks.h"
 
@@ -29,11 +29,6 @@ bool locks_exist(const struct fsm *fsm)
             return true;
     }
     return false;
-}
-
-bool locks_apply_to_queries(const struct fsm *fsm)
-{
-    return fsm->settings.level >= LEVEL_0_6 && locks_exist(fsm);
 }
 
 void locks_refuse(lua_State *L)

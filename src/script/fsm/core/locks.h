@@ -5,8 +5,6 @@
 #include "script/fsm/core/core.h"
 
 bool locks_exist(const struct fsm *fsm);
-/* Returns true if there are locks, and the app's queries must obey them. */
-bool locks_apply_to_queries(const struct fsm *fsm);
 void locks_refuse(lua_State *L); /* Ends the running call with BUDGET_REFUSED. */
 bool locks_cover_rows(const struct fsm *fsm, struct slice name); /* the name of an SQL table */
 /* Ends a call with BUDGET_REFUSED if the SQL table of this name is locked. */

@@ -8,7 +8,7 @@
  *   modules    name -> {data, downtime_ms, expiries, since_ms, version}. The two times are those of
  *              the deploy, and `expiries` has the bytes of fsm->expiries->carried
  *   timers     command -> id -> the time in the queue, followed by the timer (timers.c). These are
- *              the timers of dormant modules, and at level 3 all timers that the app cannot run
+ *              the timers of dormant modules
  *   downtime   name -> the time for which a module has been dormant, which its ctx.downtime adds
  *
  * A dormant module is outside the app's state, so even an app that replaces its whole state, or
@@ -16,7 +16,6 @@
  */
 #include "script/fsm/features/dormant.h"
 
-#include "base/level.h"
 #include "base/msgpack/mp.h"
 #include "script/fsm/core/app.h"
 #include "script/fsm/core/system_root.h"
@@ -89,23 +88,10 @@ static void use_schema(struct fsm *fsm, struct slice schema)
     rows_note_rules(&app->tables);
 }
 
-/* Returns true if the stored schema must give a search index the default tokenizer. */
-static bool lacks_tokenizer(const struct fsm *fsm)
-{
-    const struct sql_table *table;
-    for (size_t i = 0; (table = rows_table_at(&fsm->app->tables, i)) != NULL; i++) {
-        if (table->search.at != table->search.end && table->tokenizer == TOKENIZER_ORIGINAL)
-            return true;
-    }
-    return false;
-}
-
 enum error_code dormant_extend_schema(struct fsm *fsm, struct fsm *next, struct error *error)
 {
     const bool may_retire = rows_schema_differs(fsm, next);
-    if (!fsm->app->has_stored_schema && !next->entry.keeps_data && !may_retire &&
-        !lacks_tokenizer(next))
-        return ERROR_OK;
+    if (!fsm->app->has_stored_schema && !next->entry.keeps_data && !may_retire) return ERROR_OK;
     struct buffer change = {0};
     struct mp_map map = mp_map_begin(&change);
     struct slice why;
@@ -120,7 +106,7 @@ enum error_code dormant_extend_schema(struct fsm *fsm, struct fsm *next, struct 
     mp_put_boolean(&map, "keep_data", next->entry.keeps_data);
     mp_write_raw(mp_put(&map, "old"), rows_schema_map(fsm));
     enum error_code code = ERROR_OK;
-    if (!fsm_convert(fsm, "moonclave/sandbox/dormant.lua", "stored_schema", &change, &why)) {
+    if (!fsm_convert("moonclave/sandbox/dormant.lua", "stored_schema", &change, &why)) {
         code = error_set(error, ERROR_SCRIPT, "%.*s", SLICE_PRINTF(why));
     } else {
         struct mp_reader stored = mp_reader_of(buffer_slice(&change));
@@ -130,15 +116,6 @@ enum error_code dormant_extend_schema(struct fsm *fsm, struct fsm *next, struct 
     }
     buffer_deinit(&change);
     return code;
-}
-
-void dormant_store_first_schema(lua_State *L)
-{
-    struct fsm *fsm = fsm_of(L);
-    struct error error;
-    if (!lacks_tokenizer(fsm)) return;
-    if (dormant_extend_schema(fsm, fsm, &error) != ERROR_OK) luaL_error(L, "%s", error.text);
-    dormant_end_deploy(fsm);
 }
 
 /* ---- modules ---- */
@@ -319,34 +296,6 @@ static void release_timers(struct fsm *fsm)
     }
 }
 
-void dormant_convert_timers(struct fsm *fsm)
-{
-    state_begin(fsm->state);
-    release_timers(fsm);
-    state_commit(fsm->state);
-    dormant_summarize(fsm);
-}
-
-static void revive_timers_level_3(lua_State *L)
-{
-    struct fsm *fsm = fsm_of(L);
-    struct state_table *all = find_part(fsm, "timers");
-    for (uint64_t commands = count_of(all); commands > 0; commands--) {
-        const struct state_key command = state_key_at(all, commands - 1);
-        struct state_table *timers = state_get_table(all, command);
-        if (!fsm_has_command(fsm, command.string)) continue;
-        for (uint64_t left = state_count(timers); left > 0; left--, lua_settop(L, 0)) {
-            const struct state_key id = state_key_at(timers, left - 1);
-            const struct slice stored = state_get(timers, id).string;
-            if (timers_push_objection(L, slice_from(stored, 8))) continue;
-            timers_put_back(fsm, (uint64_t)id.integer, get_big_endian(stored.data),
-                            slice_from(stored, 8));
-            state_put(fsm->state, timers, id, state_nil());
-        }
-        if (state_count(timers) == 0) state_put(fsm->state, all, command, state_nil());
-    }
-}
-
 /* ---- deploys ---- */
 
 /* Returns true if a deploy with drops_dormant deletes the module of this name. */
@@ -395,12 +344,8 @@ int dormant_begin_deploy(lua_State *L)
     }
     if (fsm->entry.keeps_data) set_modules_aside(L);
     revive_modules(L);
-    if (fsm->settings.level >= LEVEL_0_6) {
-        release_timers(fsm);
-        fsm->moved_bytes = state_grown(fsm->state) - grown;
-    } else {
-        revive_timers_level_3(L);
-    }
+    release_timers(fsm);
+    fsm->moved_bytes = state_grown(fsm->state) - grown;
     return 0;
 }
 

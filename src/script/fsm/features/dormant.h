@@ -7,8 +7,6 @@
 /* Adds the dormant tables and columns to the schema of `next`, which has loaded and is to follow
  * `fsm`. Fails with SCRIPT and the reason. */
 enum error_code dormant_extend_schema(struct fsm *fsm, struct fsm *next, struct error *error);
-/* Computes and records the stored schema of a cluster's first app. May raise an error. */
-void dormant_store_first_schema(lua_State *L);
 /* A protected call of a deploy, before its migration. Brings back the modules and timers that the
  * app knows, or drops them. With entry.keeps_data, the modules that it does not use become
  * dormant. */
@@ -17,14 +15,12 @@ void dormant_end_deploy(struct fsm *fsm); /* Stores the schema, in the open tran
 /* Gives a VM that has loaded the running app the stored schema from the state of `owner`. */
 void dormant_adopt(struct fsm *fsm, const struct fsm *owner);
 void dormant_summarize(struct fsm *fsm); /* Updates the result of fsm_dormant. */
-/* Keeps a timer, as the queue has it at the stored time `time_ms`. */
 struct mp_map;
 /* Adds {"open", "timers"} for each dormant module: its unfinished jobs or workflows, and timers. */
 void dormant_write_work(const struct fsm *fsm, struct mp_map map);
 /* Returns true if the app lacks this command because its module is dormant. */
 bool dormant_owns_command(const struct fsm *fsm, struct slice command);
-/* Makes the app's own timers pending that level 3 has set aside, in a transaction of its own. */
-void dormant_convert_timers(struct fsm *fsm);
+/* Keeps a timer, as the queue has it at the stored time `time_ms`. */
 void dormant_add_timer(struct fsm *fsm, struct slice command, uint64_t id, uint64_t time_ms,
                        struct slice timer);
 bool dormant_cancel_timer(lua_State *L, int64_t id); /* Returns false if it is not dormant. */

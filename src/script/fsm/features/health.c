@@ -113,12 +113,12 @@ static bool is_pending(const struct fsm *fsm, uint64_t timer_id)
 }
 
 void fsm_note_timer(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
-                    enum error_code code, bool waits)
+                    bool waits)
 {
     struct fsm_function *command = fsm_find(&fsm->app->commands, timer->command);
     if (!command) return;
     struct fsm_failed_timers *failed = &command->failed_timers;
-    if (code == ERROR_OK) {
+    if (!waits) {
         if (failed->last_id == timer->id) failed->count = 0;
         return;
     }
@@ -126,7 +126,6 @@ void fsm_note_timer(struct fsm *fsm, const struct machine_timer *timer, uint64_t
     failed->last_id = timer->id;
     failed->last_ms = time_ms;
     failed->last_due_ms = timer->due_ms;
-    failed->last_waits = waits;
 }
 
 static void write_failed_timers(const struct fsm *fsm, struct mp_map commands)
@@ -140,7 +139,6 @@ static void write_failed_timers(const struct fsm *fsm, struct mp_map commands)
         mp_put_u64(&map, "due_ms", failed->last_due_ms);
         mp_put_u64(&map, "failed_ms", failed->last_ms);
         mp_put_boolean(&map, "pending", is_pending(fsm, failed->last_id));
-        mp_put_boolean(&map, "waits", failed->last_waits);
     }
 }
 
@@ -175,8 +173,7 @@ void fsm_health(struct fsm *fsm, uint64_t time_ms, struct buffer *out)
     fsm->purpose = FSM_ORDINARY;
     fsm->entry.time_ms = applied_ms;
     if (system_root_table(fsm, PART_IMPORTS)) unfinished_write(fsm, mp_put(&map, "imports"));
-    if (fsm->settings.level >= LEVEL_0_6)
-        failures_write_codes(fsm, mp_put_map(&map, "kept_codes"));
+    failures_write_codes(fsm, mp_put_map(&map, "kept_codes"));
     failures_write_counts(fsm, mp_put_map(&map, "kept_timers"));
     const struct state_table *runs = system_root_table(fsm, PART_RUNS);
     if (runs) write_unfinished_runs(runs, mp_put_map(&map, "runs"));

@@ -17,8 +17,7 @@ void unfinished_advance(struct fsm *fsm, int64_t id, int64_t line);
 void unfinished_remove(struct fsm *fsm, int64_t id);
 /* Appends the list of the records, oldest first. PART_IMPORTS must exist. */
 void unfinished_write(const struct fsm *fsm, struct buffer *out);
-/* Fails with SCRIPT if an unfinished import forbids deploying `next`. */
-enum error_code unfinished_admit_deploy(const struct fsm *fsm, const struct fsm *next,
-                                        struct error *error);
+/* Fails with SCRIPT if an import is unfinished. */
+enum error_code unfinished_admit_deploy(const struct fsm *fsm, struct error *error);
 
 #endif

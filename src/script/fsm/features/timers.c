@@ -180,7 +180,8 @@ int timers_cancel(lua_State *L)
 
 /* ---- for deploys ---- */
 
-const char *timers_push_objection(lua_State *L, struct slice timer)
+/* Returns why the app would reject the call of a stored timer, or null. */
+static const char *push_objection(lua_State *L, struct slice timer)
 {
     struct fsm_call call = {0};
     fsm_read_body(slice_from(timer, TIMER_HEAD), &call);
@@ -236,7 +237,7 @@ int timers_list_unfit(lua_State *L)
     const struct fsm_call *call = lua_touserdata(L, 1);
     for (uint64_t left = count_pending(call->fsm); left > 0; left--, lua_settop(L, 1)) {
         const struct pending pending = pending_at(call->fsm, left - 1);
-        if (timers_push_objection(L, pending.timer)) mp_write_u64(call->reply, pending.id);
+        if (push_objection(L, pending.timer)) mp_write_u64(call->reply, pending.id);
     }
     return 0;
 }
@@ -251,8 +252,7 @@ int timers_check_pending(lua_State *L)
         const struct pending pending = pending_at(call->fsm, left - 1);
         while (exempt_id < pending.id && !mp_at_end(&exempt))
             mp_read_u64(&exempt, &exempt_id);
-        const char *objection =
-            exempt_id == pending.id ? NULL : timers_push_objection(L, pending.timer);
+        const char *objection = exempt_id == pending.id ? NULL : push_objection(L, pending.timer);
         if (!objection || failing++ > 0) continue;
         lua_pushfstring(L, "the first is timer %I: %s", (lua_Integer)pending.id, objection);
         lua_replace(L, 1);
@@ -260,37 +260,6 @@ int timers_check_pending(lua_State *L)
     if (failing == 0) return 0;
     return luaL_error(L, "%I of the pending timers cannot run with this version; %s", failing,
                       lua_tostring(L, 1));
-}
-
-int timers_check_level_3(lua_State *L)
-{
-    struct fsm *fsm = fsm_of(L);
-    lua_Integer failing = 0;
-    for (uint64_t left = count_pending(fsm); left > 0; left--, lua_settop(L, 1)) {
-        const struct pending pending = pending_at(fsm, left - 1);
-        const char *objection = timers_push_objection(L, pending.timer);
-        if (!objection) continue;
-        if (fsm->entry.keeps_data) {
-            set_aside(fsm, pending);
-            continue;
-        }
-        if (fsm->entry.may_drop) {
-            store(fsm, pending.id, pending.time_ms, state_nil());
-            failures_end_repetition(L, (int64_t)pending.id);
-        }
-        if (failing++ > 0) continue;
-        lua_pushfstring(L, "the first is timer %I: %s", (lua_Integer)pending.id, objection);
-        lua_replace(L, 1);
-    }
-    if (failing == 0) return 0;
-    if (!fsm->entry.may_drop)
-        return luaL_error(L,
-                          "%I of the pending timers would fail. Keep a command that accepts "
-                          "them, or delete them with `moonclave deploy --drop-data`; %s",
-                          failing, lua_tostring(L, 1));
-    fsm_log(fsm, lua_pushfstring(L, "warning: --drop-data deletes %I of the pending timers; %s",
-                                 failing, lua_tostring(L, 1)));
-    return 0;
 }
 
 /* ---- for due.c ---- */
@@ -311,7 +280,6 @@ static void take_timer(struct fsm *fsm, struct slice key, struct slice value, ui
     mp_read_string(&reader, &timer->command);
     store(fsm, timer->id, get_big_endian(key.data), state_nil());
     if (period_ms == 0 || now_ms == MACHINE_NEVER) return;
-    if (fsm->settings.level < LEVEL_0_6 && !fsm_has_command(fsm, timer->command)) return;
     uint64_t next_ms = now_ms + period_ms - (now_ms - timer->due_ms) % period_ms;
     next_ms = system_root_stored_ms(fsm, next_ms);
     put_big_endian(fsm->fired->stored.data, next_ms);
@@ -338,7 +306,7 @@ static bool fired_is_periodic(const struct fsm *fsm)
 /* Schedules the timer in fsm->fired again after its command was refused for the moment, because no
  * client would retry it. The pause equals the timer's lateness, so successive pauses double. A
  * periodic timer is scheduled already, and the retry replaces that run, at its time or earlier. The
- * command then sees the missed runs in ctx.due. Level 3 instead drops a run whose period ends. */
+ * command then sees the missed runs in ctx.due. */
 static void retry_later(struct fsm *fsm, const struct machine_timer *timer, uint64_t now_ms)
 {
     uint64_t pause_ms = now_ms - timer->due_ms;
@@ -347,14 +315,9 @@ static void retry_later(struct fsm *fsm, const struct machine_timer *timer, uint
     uint64_t retry_ms = system_root_stored_ms(fsm, now_ms + pause_ms);
     const struct state_value next =
         state_get(system_root_table(fsm, PART_TIMERS), state_key_integer(-(int64_t)timer->id));
-    const bool is_old = now_ms - timer->due_ms >= get_big_endian(fsm->fired->stored.data + 8);
     if (fired_is_periodic(fsm) && next.type == STATE_NIL) return;
-    if (fired_is_periodic(fsm) && (uint64_t)next.integer <= retry_ms) {
-        if (fsm->settings.level >= LEVEL_0_6)
-            retry_ms = (uint64_t)next.integer;
-        else if (!is_old)
-            return;
-    }
+    if (fired_is_periodic(fsm) && (uint64_t)next.integer <= retry_ms)
+        retry_ms = (uint64_t)next.integer;
     state_begin(fsm->state);
     if (fired_is_periodic(fsm)) store(fsm, timer->id, (uint64_t)next.integer, state_nil());
     store(fsm, timer->id, retry_ms, state_string(buffer_slice(&fsm->fired->stored)));
@@ -373,10 +336,9 @@ void timers_settle(struct fsm *fsm, struct machine_timer *timer, uint64_t time_m
         mp_get_string(reply->body, "code", &code);
         failures_keep(fsm, timer, time_ms, code, message);
     }
-    const bool is_noted = waits || (!is_kept && fsm->settings.level < LEVEL_0_6);
-    timer->is_error_expected = reply->code != ERROR_OK && !is_kept && !is_noted;
+    timer->is_error_expected = reply->code != ERROR_OK && !is_kept && !waits;
     /* The health report names the index or the import instead of the timers that wait for it. */
-    if (!is_refused) fsm_note_timer(fsm, timer, time_ms, is_noted ? reply->code : ERROR_OK, waits);
+    if (!is_refused) fsm_note_timer(fsm, timer, time_ms, waits);
 }
 
 void timers_free(struct fired_timer *fired)

@@ -25,20 +25,15 @@ int timers_new_id(lua_State *L);
 /* Puts a stored timer into the queue at a stored time, in the open transaction. For a periodic
  * timer this replaces its next run, which the timer then sets again. */
 void timers_put_back(struct fsm *fsm, uint64_t id, uint64_t time_ms, struct slice timer);
-/* Returns why the app would reject the call of a stored timer, or null. */
-const char *timers_push_objection(lua_State *L, struct slice timer);
 /* Removes a timer from the queue, in the open transaction. Returns false if it is not pending. */
 bool timers_remove(struct fsm *fsm, int64_t id);
 /* Moves the pending timers of dormant modules to those modules, in the open transaction. */
 void timers_follow_modules(struct fsm *fsm);
-/* The next three are protected calls for a deploy. A pending timer is *unfit* if the app lacks its
+/* The next two are protected calls for a deploy. A pending timer is *unfit* if the app lacks its
  * command, or rejects its arguments. This appends their ids to the call's reply, lowest first. */
 int timers_list_unfit(lua_State *L);
 /* Raises an error if a timer is unfit, unless the call's arguments list its id in that way. */
 int timers_check_pending(lua_State *L);
-/* Raises an error if a timer is unfit. With entry.keeps_data it makes such timers dormant instead,
- * and otherwise with entry.may_drop it removes them. */
-int timers_check_level_3(lua_State *L);
 /* Cancels the timers of the commands whose names begin with `prefix`. Charges a step per timer. */
 void timers_cancel_prefixed(lua_State *L, struct slice prefix);
 

@@ -15,8 +15,6 @@
 #include "script/fsm/features/import.h"
 
 #include "base/msgpack/mp.h"
-#include "script/fsm/core/app.h"
-#include "script/fsm/core/locks.h"
 #include "script/fsm/core/system_root.h"
 #include "script/fsm/handles/handles.h"
 
@@ -72,56 +70,8 @@ void unfinished_write(const struct fsm *fsm, struct buffer *out)
 
 /* ---- deploys ---- */
 
-/* Finds a module of `next` whose data has another version, and would therefore be converted. */
-static bool find_converted_module(const struct fsm *fsm, const struct fsm *next, struct slice *name)
+enum error_code unfinished_admit_deploy(const struct fsm *fsm, struct error *error)
 {
-    const struct state_table *versions =
-        state_get_table(state_root(fsm->state), state_key_text("_modules"));
-    struct slice modules, module;
-    struct mp_reader list;
-    if (!versions || !mp_map_get(fsm_names(next), "modules", &modules)) return false;
-    for (uint32_t left = mp_get_array(modules, "list", &list); left > 0; left--) {
-        uint64_t version;
-        if (!mp_skip(&list, &module) || !mp_get_string(module, "name", name) ||
-            !mp_get_u64(module, "version", &version))
-            continue;
-        const struct state_value stored = state_get(versions, state_key_string(*name));
-        if (stored.type == STATE_INTEGER && (uint64_t)stored.integer != version) return true;
-    }
-    return false;
-}
-
-static enum error_code reject_change(struct error *error, const char *what, struct slice name)
-{
-    return error_set(error, ERROR_SCRIPT,
-                     "%s%.*s cannot change while an import has replaced only a part of its "
-                     "tables: finish it first, or run `moonclave import --abandon`",
-                     what, SLICE_PRINTF(name));
-}
-
-/* Rejects only a deploy that could convert partial data, or rename a locked table. */
-static enum error_code admit_at_level_3(const struct fsm *fsm, const struct fsm *next,
-                                        struct error *error)
-{
-    struct slice module;
-    if (!locks_exist(fsm)) return ERROR_OK;
-    if (next->app->version != fsm->app->version)
-        return reject_change(error, "the version", slice_text(""));
-    if (find_converted_module(fsm, next, &module))
-        return reject_change(error, "the version of the module ", module);
-    FOR_EACH_TABLE (table, &fsm->app->tables) {
-        const struct sql_table *match =
-            rows_match_table(&fsm->app->tables, table, &next->app->tables);
-        if (match && !slice_equal(match->name, table->name) && locks_cover_rows(fsm, table->name))
-            return reject_change(error, "the name of the table ", table->name);
-    }
-    return ERROR_OK;
-}
-
-enum error_code unfinished_admit_deploy(const struct fsm *fsm, const struct fsm *next,
-                                        struct error *error)
-{
-    if (fsm->settings.level < LEVEL_0_6) return admit_at_level_3(fsm, next, error);
     if (!system_root_table(fsm, PART_IMPORTS)) return ERROR_OK;
     return error_set(error, ERROR_SCRIPT,
                      "the app cannot change while an import is unfinished: let the import finish, "

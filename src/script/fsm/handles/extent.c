@@ -91,7 +91,7 @@ uint64_t fsm_class_steps(lua_State *L, int at)
 /* A class is usually the metatable itself. In middleclass, it has the metatable in a field. */
 bool fsm_is_class_field(lua_State *L, int at)
 {
-    if (budget_of(L)->level < LEVEL_0_6 || !lua_istable(L, -1)) return false;
+    if (!lua_istable(L, -1)) return false;
     if (lua_type(L, -2) != LUA_TSTRING || !slice_is(value_text(L, -2), "class")) return false;
     const int class = lua_gettop(L), metatable = class + 1;
     if (!lua_getmetatable(L, at)) return false;

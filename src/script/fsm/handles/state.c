@@ -318,7 +318,6 @@ static int handle_pairs(lua_State *L)
     lua_pushnil(L);
     push_walk(L, new_walk(L, 0), NULL, pairs_next);
     lua_pushvalue(L, 1);
-    if (budget_of(L)->level < LEVEL_0_6) return 2;
     lua_pushnil(L);
     return 3;
 }

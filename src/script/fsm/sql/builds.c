@@ -18,7 +18,6 @@
  */
 #include "script/fsm/sql/rows.h"
 
-#include "base/level.h"
 #include "script/fsm/calls/calls.h"
 #include "script/fsm/core/app.h"
 #include "script/fsm/core/system_root.h"
@@ -144,8 +143,6 @@ static void save(struct fsm *fsm, struct rule rule, const struct build *build)
     assert(stage_before != RULE_READY);
     assert(build->stage != RULE_BUILDING); /* A rule can only begin with that stage. */
     assert(build->stage != RULE_DEPLOYING || fsm_is_deploying(fsm));
-    assert(build->stage != RULE_FAILED || !fsm_is_deploying(fsm) ||
-           fsm->settings.level >= LEVEL_0_6);
     if (build->stage != stage_before)
         state_readers_touch(fsm->state, state_system_root(fsm->state),
                             state_key_integer(PART_BUILDS));
@@ -363,9 +360,8 @@ int builds_begin_deploy(lua_State *L)
  * cannot wait for their repair, and nobody can repair a dormant table. */
 static bool admits_offenders(const struct fsm *fsm, struct rule rule)
 {
-    return fsm->settings.level >= LEVEL_0_6 &&
-           (fsm->entry.is_rollback ||
-            rows_match_table(&fsm->app->tables, rule.table, fsm->old_tables)->is_dormant);
+    return fsm->entry.is_rollback ||
+           rows_match_table(&fsm->app->tables, rule.table, fsm->old_tables)->is_dormant;
 }
 
 int builds_end_deploy(lua_State *L)

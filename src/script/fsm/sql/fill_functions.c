@@ -155,7 +155,8 @@ static void push_inputs(lua_State *L, struct fill fill, struct slice row, int mo
     lua_setmetatable(L, -2);
 }
 
-/* Implements fill_call. Unless `may_fail` is set, a violation ends the whole call. */
+/* Pushes the function's result and returns true, or pushes its error. Unless `may_fail` is set, a
+ * violation ends the whole call. */
 static bool call_function(lua_State *L, struct fill fill, struct slice row, int function,
                           bool may_fail)
 {
@@ -174,11 +175,6 @@ static bool call_function(lua_State *L, struct fill fill, struct slice row, int 
     lua_pop(L, 1);
     lua_pushliteral(L, "a computed column cannot use math.random");
     return false;
-}
-
-bool fill_call(lua_State *L, struct fill fill, struct slice row, int function)
-{
-    return call_function(L, fill, row, function, true);
 }
 
 /* Returns the result on top of the stack, from which it borrows. Any other type becomes nil. */
@@ -217,7 +213,7 @@ bool fill_try_compute(lua_State *L, struct fill fill, struct slice row, int func
                       struct mp_item *value)
 {
     struct buffer *bytes = &fsm_of(L)->sql->temporary[0];
-    if (!fill_call(L, fill, row, function)) return false;
+    if (!call_function(L, fill, row, function, true)) return false;
     *value = result_of(L);
     if (returned_nil(L)) return column_of(fill)->optional;
     buffer_clear(bytes);

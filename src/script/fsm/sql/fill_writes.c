@@ -51,65 +51,6 @@ static bool has_new_input(lua_State *L, struct fill fill, struct slice row, stru
     return at < fill.table->column_count;
 }
 
-/* ---- writes below LEVEL_0_6, where a fill follows its inputs ---- */
-
-static void begin_pass_again(struct fsm *fsm, struct fill fill)
-{
-    const struct pass pass = fill_pass(fsm, fill);
-    if (pass.stage != RUNNING || pass.high.size > 0)
-        fill_save_pass(fsm, fill, (struct pass){.stage = RUNNING});
-}
-
-/* Returns false if the function gives the same result for both rows, or fails for both. The stored
- * value cannot tell, because it may come from a command or from an earlier function. */
-static bool has_new_result(lua_State *L, struct fill fill, struct slice row, struct slice old,
-                           int function)
-{
-    const struct random random = fsm_of(L)->random; /* Both calls get the same random numbers. */
-    const bool had_result = fill_call(L, fill, old, function);
-    fsm_of(L)->random = random;
-    if (fill_call(L, fill, row, function) != had_result) return true;
-    return had_result && !lua_rawequal(L, -1, -2);
-}
-
-/* Decides about a column that a write leaves as it was in the row `old`. If the value was already
- * missing, a failure of the function is left to the pass, so that the row can still be edited. */
-static bool is_outdated(lua_State *L, struct fill fill, struct slice row, struct slice old,
-                        bool lacks, int function)
-{
-    if (lacks && !column_of(fill)->optional) return true; /* A salvage can bring such a row. */
-    if (!has_new_input(L, fill, row, old)) return false;
-    return lacks ? fill_call(L, fill, row, function) : has_new_result(L, fill, row, old, function);
-}
-
-static void follow_inputs(lua_State *L, const struct sql_table *table, struct mp_item *values,
-                          const bool *is_set, struct slice row, struct slice replaced)
-{
-    struct fsm *fsm = fsm_of(L);
-    if (is_set && is_set[table->key[0]]) is_set = NULL; /* The script has passed a whole row. */
-    /* The write may leave a filled column as it is: with a value, or without one during a pass. */
-    bool needs_old = system_root_table(fsm, PART_FILLS) != NULL;
-    for (uint32_t i = 0; i < table->column_count; i++)
-        needs_old |= table->columns[i].is_filled && values[i].type != MP_NIL;
-    if (needs_old && replaced.size == 0 && fsm->purpose != FSM_IMPORT)
-        replaced = push_copy(L, rows_read_row_of(L, table, values));
-    for (struct fill fill = {table, 0}; fill.column < table->column_count; fill.column++) {
-        if (!column_of(fill)->is_filled) continue;
-        const bool lacks = lacks_value(table, values, fill.column);
-        if (lacks && fsm->purpose == FSM_IMPORT && column_of(fill)->optional) {
-            begin_pass_again(fsm, fill);
-            continue;
-        }
-        const int function = fill_prepare_call(L, fill);
-        const bool is_untouched =
-            replaced.size > 0 && fsm->purpose != FSM_IMPORT && !(is_set && is_set[fill.column]) &&
-            slice_equal(bytes_of(row, fill.column), bytes_of(replaced, fill.column));
-        if (is_untouched ? !is_outdated(L, fill, row, replaced, lacks, function) : !lacks) continue;
-        values[fill.column] = fill_compute(L, fill, row, function);
-        if (values[fill.column].type == MP_NIL) note_gap(fsm, fill, row);
-    }
-}
-
 /* ---- writes ---- */
 
 /* The Lua stack keeps its slices and strings. */
@@ -254,7 +195,7 @@ static bool depends_on(const struct sql_table *table, const struct sql_index *in
 static bool is_incomplete(const struct fsm *fsm, const struct sql_table *table,
                           const struct sql_index *index, struct slice except)
 {
-    if (!table->has_fills || !is_explicit(fsm) || !system_root_table(fsm, PART_FILLS)) return false;
+    if (!table->has_fills || !system_root_table(fsm, PART_FILLS)) return false;
     bool has_pass = false;
     for (uint32_t i = 0; i < table->column_count; i++) {
         if (!table->columns[i].is_filled || !depends_on(table, index, i)) continue;
@@ -321,8 +262,7 @@ void fills_require_children(lua_State *L, const struct sql_table *table,
 {
     const struct fsm *fsm = fsm_of(L);
     const struct fill fill = {table, index->columns[0]};
-    if (is_explicit(fsm) && column_of(fill)->is_filled && is_first(fill_pass(fsm, fill)) &&
-        waits_for_passes(fsm))
+    if (column_of(fill)->is_filled && is_first(fill_pass(fsm, fill)) && waits_for_passes(fsm))
         rows_refuse_index(L, table, index);
 }
 
@@ -349,10 +289,6 @@ void fills_complete(lua_State *L, const struct sql_table *table, struct mp_item 
     struct write write = {table, .values = values, .old_values = old_values, .is_set = is_set};
     write.row = push_row(L, table, values);
     write.old = *old = push_copy(L, *old);
-    if (!is_explicit(fsm)) {
-        follow_inputs(L, table, values, is_set, write.row, write.old);
-        return;
-    }
     if (is_set && write.old.size == 0) write.old = push_copy(L, rows_read_row_of(L, table, values));
     for (uint32_t i = 0; i < table->column_count; i++)
         old_values[i] = (struct mp_item){.type = MP_NIL};

@@ -192,10 +192,7 @@ static void fill_row(lua_State *L, struct batch *batch, int function)
     struct buffer *out = rows_begin_change(fsm, fsm->entry.index);
     const size_t start = out->size;
     change_begin_row(out, ROWS_PUT, table->name, table->column_count);
-    if (is_explicit(fsm))
-        buffer_append_slice(out, before);
-    else
-        rows_copy_without_dependents(out, table, before, batch->fill.column);
+    buffer_append_slice(out, before);
     rows_write_value(L, out, start, column_of(batch->fill), value);
     buffer_append_slice(out, mp_rest(&reader));
     if (out->size - start > ROW_BYTES_MAX) {
@@ -439,8 +436,7 @@ static struct pass inherit(const struct fsm *fsm, struct fill fill)
     const bool was_kept = was_declared && old.table->is_dormant && !is_complete(pass);
     if (!column_of(old)->is_filled && !was_kept) {
         const bool was_visible = was_declared && !old.table->is_dormant;
-        const bool may_have_gaps =
-            pass.may_have_gaps || (is_explicit(fsm) && fsm->entry.is_rollback && was_visible);
+        const bool may_have_gaps = pass.may_have_gaps || (fsm->entry.is_rollback && was_visible);
         return (struct pass){
             .stage = RUNNING, .is_check = may_have_gaps, .may_have_gaps = may_have_gaps};
     }
@@ -471,73 +467,18 @@ static void keep_dormant_passes(const struct fsm *fsm, struct state_table *passe
     }
 }
 
-/* Returns true if the deploy replaces `rule`, a unique index of the table `old`, by `index`, and
- * only the latter has the filled column. */
-static bool replaces_rule(struct fill fill, const struct sql_index *index,
-                          const struct sql_table *old, const struct sql_index *rule)
-{
-    const struct sql_index *kept = rows_match_index(old, rule, fill.table);
-    if (!rule->unique || (kept && kept->unique)) return false;
-    if (!index->unique || !has_column(index, fill.column)) return false;
-    bool is_related = false;
-    for (uint32_t i = 0; i < rule->column_count; i++) {
-        const uint32_t column = rows_match_column(old, rule->columns[i], fill.table);
-        if (column == fill.column) return false;
-        is_related |= is_declared(fill.table, column) &&
-                      (has_column(index, column) || fill_has_input(fill, column));
-    }
-    return is_related;
-}
-
-static enum error_code reject_rule(const struct fsm *fsm, struct fill fill, struct slice index,
-                                   struct slice rule, struct error *error)
-{
-    char name[NAME_LENGTH];
-    const char *advice = fsm->entry.is_rollback
-                             ? "in the previous app's files, deploy those with --keep-data instead "
-                               "of rolling back"
-                             : "beside the new one";
-    return error_set(error, ERROR_SCRIPT,
-                     "the index %.*s cannot reject all duplicates until the fill of %s has "
-                     "finished: %s the unique index %.*s as it is %s, and remove it in a later "
-                     "deploy",
-                     SLICE_PRINTF(index), fill_name(fill, name),
-                     fsm->entry.is_rollback ? "declare" : "keep", SLICE_PRINTF(rule), advice);
-}
-
-/* Below LEVEL_0_6, a unique index ignores the rows that lack a value, so it cannot yet replace
- * another one. But if a rollback only continues a pass, its app has already run with those rows and
- * without the rule. */
-static enum error_code admit_rules(const struct fsm *fsm, struct fill fill, struct error *error)
-{
-    const struct sql_table *old = rows_match_table(&fsm->app->tables, fill.table, fsm->old_tables);
-    const struct fill was = match(&fsm->app->tables, fill, fsm->old_tables);
-    if (inherit(fsm, fill).stage == ENDED || old->is_dormant) return ERROR_OK;
-    if (fsm->entry.is_rollback && was.table && column_of(was)->is_filled) return ERROR_OK;
-    for (uint32_t i = 0; i < fill.table->named_count; i++) {
-        for (uint32_t k = 0; k < old->named_count; k++) {
-            if (replaces_rule(fill, &fill.table->named[i], old, &old->named[k]))
-                return reject_rule(fsm, fill, fill.table->named[i].name, old->named[k].name, error);
-        }
-    }
-    return ERROR_OK;
-}
-
 enum error_code fills_follow_schema(struct fsm *fsm, struct error *error)
 {
     assert(fsm->old_tables != NULL);
     /* The app stays the same, so its computed columns need no check. */
-    if (is_explicit(fsm) && fsm->entry.drops_dormant) return ERROR_OK;
+    if (fsm->entry.drops_dormant) return ERROR_OK;
     for (struct fill old = {0}; next_fill(fsm->old_tables, &old);) {
         if (admit(fsm, old, error) != ERROR_OK) return ERROR_SCRIPT;
-    }
-    for (struct fill fill = {0}; next_fill(&fsm->app->tables, &fill);) {
-        if (!is_explicit(fsm) && admit_rules(fsm, fill, error) != ERROR_OK) return ERROR_SCRIPT;
     }
     struct state_table *passes = state_build(true);
     for (struct fill fill = {0}; next_fill(&fsm->app->tables, &fill);)
         put(NULL, passes, fill, inherit(fsm, fill));
-    if (is_explicit(fsm)) keep_dormant_passes(fsm, passes);
+    keep_dormant_passes(fsm, passes);
     if (state_count(passes) > 0) {
         system_root_extend(fsm, PART_FILLS);
         system_root_put(fsm, PART_FILLS, state_of_table(passes));

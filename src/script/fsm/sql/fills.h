@@ -2,7 +2,6 @@
 #ifndef MOONCLAVE_SCRIPT_FSM_SQL_FILLS_H
 #define MOONCLAVE_SCRIPT_FSM_SQL_FILLS_H
 
-#include "base/level.h"
 #include "script/fsm/sql/rows.h"
 
 #define NAME_LENGTH (2 * ROWS_NAME_MAX) /* of a fill, with the final zero */
@@ -26,7 +25,7 @@ struct pass {
     struct slice low, high;
     struct slice gap; /* the key of the first row that was left without a value, or empty */
     struct slice error;
-    /* These need LEVEL_0_6, and are stored only if one of them is set. */
+    /* These are stored only if one of them is set. */
     bool is_check;
     bool has_returned; /* It has gone back to the rows that it had skipped. */
     /* Commands have written the column while it had no fill, or it is computed, and an operator has
@@ -38,11 +37,6 @@ struct pass {
 static inline const struct sql_column *column_of(struct fill fill)
 {
     return &fill.table->columns[fill.column];
-}
-
-static inline bool is_explicit(const struct fsm *fsm)
-{
-    return fsm->settings.level >= LEVEL_0_6;
 }
 
 /* Returns false for a column that is missing or dormant. */
@@ -92,14 +86,12 @@ void fill_push_function(lua_State *L, struct fill fill);
  * would read nil after a deploy has dropped or renamed a column, and would store wrong values. */
 void fill_push_model(lua_State *L, struct fill fill);
 /* Calls the function at `function`, which the result of fill_push_model follows. It can change
- * nothing. Pushes its result and returns true, or pushes its error. */
-bool fill_call(lua_State *L, struct fill fill, struct slice row, int function);
-/* Works like fill_call, but raises the error, and returns the result. */
+ * nothing. Pushes its result and returns it, or raises its error. */
 struct mp_item fill_compute(lua_State *L, struct fill fill, struct slice row, int function);
 /* Works like fill_compute, but returns false if the function fails, or its result does not fit. */
 bool fill_try_compute(lua_State *L, struct fill fill, struct slice row, int function,
                       struct mp_item *value);
-/* Pushes the function and its model, and returns the function's position for fill_call. */
+/* Pushes the function and its model, and returns the function's position for fill_compute. */
 int fill_prepare_call(lua_State *L, struct fill fill);
 /* Returns true if the column stores both values alike. Raises an error if one does not fit. */
 bool fill_is_same(lua_State *L, const struct sql_column *column, struct mp_item a,

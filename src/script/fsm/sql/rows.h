@@ -157,23 +157,11 @@ struct slice rows_read_row_of(lua_State *L, const struct sql_table *table,
 /* Pushes a table of the row's declared columns, or nil for no bytes. Returns 1. */
 int rows_push_row(lua_State *L, const struct sql_table *table, struct slice row);
 
-/* ---- dormant_columns.c ---- */
-/* Returns true if the column at this position, or its whole table, is dormant. */
-bool rows_is_dormant(const struct sql_table *table, uint32_t column);
-/* Sets the dormant columns among the values of a row that is about to replace the row `old`. */
-void rows_keep_dormant(lua_State *L, const struct sql_table *table, struct mp_item *values,
-                       struct slice old);
-/* Appends the start of a row, which includes all its dormant columns. Those that were filled from
- * the column at the position `input` become nil. */
-void rows_copy_without_dependents(struct buffer *out, const struct sql_table *table,
-                                  struct slice start, uint32_t input);
-
 /* ---- old_names.c ---- */
 /* Raises the error for a table that the schema does not have. */
 void rows_raise_unknown_table(lua_State *L);
 /* During a deploy, makes the row on top of the stack raise an error if it is asked for a column
- * that the deploy has dropped or renamed. In a migration, a dropped column raises the error at
- * once. It needs no argument 1. */
+ * that the deploy has renamed, discarded or made dormant. It needs no argument 1. */
 void rows_guard_old_columns(lua_State *L, const struct sql_table *table);
 
 #endif

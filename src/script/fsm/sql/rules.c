@@ -517,13 +517,12 @@ static bool existed_before(lua_State *L, struct slice key)
     return existed;
 }
 
-/* Returns whether the running import has deleted the child's parent. Below LEVEL_0_6, any
- * missing parent counts. Otherwise `known_parent` also keeps a key that was already missing. */
+/* Returns whether the running import has deleted the child's parent. `known_parent` also keeps a
+ * key that was already missing. */
 static bool has_lost_parent(lua_State *L, const struct child *child, struct buffer *known_parent)
 {
     struct fsm *fsm = fsm_of(L);
     if (!is_orphan(L, child, known_parent)) return false;
-    if (fsm->settings.level < LEVEL_0_6) return true;
     key_set(known_parent, buffer_slice(&fsm->sql->temporary[0]));
     return existed_before(L, buffer_slice(known_parent));
 }

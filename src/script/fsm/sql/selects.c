@@ -112,7 +112,7 @@ void fsm_check_parameters(lua_State *L)
     mp_write_raw(mp_put(&map, "sql"), fsm_sql(fsm));
     mp_write_raw(mp_put(&map, "types"), fsm_types(fsm));
     struct error error = {0};
-    if (!fsm_convert(fsm, "moonclave/sandbox/parameters.lua", NULL, &app, &why))
+    if (!fsm_convert("moonclave/sandbox/parameters.lua", NULL, &app, &why))
         error_set(&error, ERROR_SCRIPT, "%.*s", SLICE_PRINTF(why));
     buffer_deinit(&app);
     if (error.code != ERROR_OK) luaL_error(L, "%s", error.text);
@@ -125,7 +125,7 @@ void fsm_find_watches(struct fsm *fsm)
     if (fsm_sql(fsm).size == 0) return;
     buffer_append_slice(&app->watches, fsm_sql(fsm));
     /* A failure must not reject the app. Its SELECTs then depend on all rows. */
-    if (!fsm_convert(fsm, "moonclave/node/dependencies.lua", "find", &app->watches, &why))
+    if (!fsm_convert("moonclave/node/dependencies.lua", "find", &app->watches, &why))
         buffer_clear(&app->watches);
     struct mp_reader reader = mp_reader_of(buffer_slice(&app->watches));
     (void)mp_read_map(&reader, &(uint32_t){0});
@@ -187,7 +187,7 @@ static bool is_locked_out(void *context, const struct select_query *select)
 {
     const struct fsm *fsm = context;
     char word[ROWS_NAME_MAX];
-    if (!locks_apply_to_queries(fsm)) return false;
+    if (!locks_exist(fsm)) return false;
     const struct slice sql = statement_of_app(select);
     for (size_t at = 0; sql_next_word(sql, &at, word);) {
         if (locks_cover_rows(fsm, slice_text(word)) ||

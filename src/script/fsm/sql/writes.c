@@ -129,12 +129,21 @@ void rows_write_value(lua_State *L, struct buffer *out, size_t start,
     }
 }
 
+/* The app does not know the dormant columns, so a put keeps their values from the row `old`, as an
+ * UPDATE in SQL would. */
+static void keep_dormant(const struct sql_table *table, struct mp_item *values, struct slice old)
+{
+    struct mp_item old_values[ROWS_COLUMNS_MAX];
+    row_values(table, old, old_values);
+    memcpy(values, old_values, table->dormant_count * sizeof *values);
+}
+
 void rows_write(lua_State *L, struct sql_table *table, enum rows_change kind,
                 struct mp_item *values, struct slice old, const bool *is_set)
 {
     struct fsm *fsm = fsm_of(L);
     if (table->has_fills) fills_complete(L, table, values, is_set, &old);
-    if (table->dormant_count > 0 && old.size > 0) rows_keep_dormant(L, table, values, old);
+    if (table->dormant_count > 0 && old.size > 0) keep_dormant(table, values, old);
     for (uint32_t i = 0; is_set && i < table->dormant_count; i++) {
         if (is_set[i]) values[i].type = MP_NIL; /* Only "set_null" names a dormant column. */
     }

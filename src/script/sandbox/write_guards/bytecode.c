@@ -20,9 +20,9 @@
  * Lua would print its sign. In Lua 5.1 every operand is passed to the call, because whole numbers
  * are printed without ".0" there.
  *
- * Equality: Lua calls no __eq for a table and a userdata, which most tables of the state are. From
- * LEVEL_0_6 on, a call of the same kind replaces the left operand of each `==` and `~=`,
- * unless an operand is a constant.
+ * Equality: Lua calls no __eq for a table and a userdata, which most tables of the state are. A
+ * call of the same kind replaces the left operand of each `==` and `~=`, unless an operand is a
+ * constant.
  *
  * Code in Lua 5.1 gets no guards, but calls of the same kind (enum bytecode_event). Its `%` is
  * always a metamethod.
@@ -681,9 +681,8 @@ int bytecode_load(lua_State *L, struct slice text, const char *name)
     if (status != LUA_OK) return status;
     struct buffer changed = {0};
     const struct budget *budget = budget_of(L);
-    const bool is_explicit = budget->level >= LEVEL_0_6;
     const struct pass pass = {.required = budget->required,
-                              .rewrites_equality = is_explicit && budget->handles};
+                              .rewrites_equality = budget->handles != NULL};
     if (!rewrite(L, pass, name, &changed)) return LUA_ERRSYNTAX;
     status = bytecode_undump(L, buffer_slice(&changed), name);
     buffer_deinit(&changed);
