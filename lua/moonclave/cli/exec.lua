@@ -9,7 +9,6 @@ local printer = require "moonclave.cli.printer"
 
 local M = {}
 
-local LEVEL_EXPLICIT = 4
 local SQL_VERBS = { SELECT = true, INSERT = true, UPDATE = true, DELETE = true }
 local UNKNOWN = { timeout = true, commit_unknown = true, internal = true }
 
@@ -111,44 +110,6 @@ end
 
 local function must(report, err) return report or error(err, 0) end
 
--- ---- level 3, which compares only numbers, and keeps no progress ----
-
-local function keeps_progress(cluster)
-  local status, node = cluster:current_status()
-  if status.level < LEVEL_EXPLICIT and not node then cluster.fail_unconfirmed() end
-  return status.level >= LEVEL_EXPLICIT
-end
-
--- Raises an error if the code names a SELECT, whose result would be its own arguments.
-local function reject_selects(cluster, code)
-  for name in pairs((cluster:rpc "app".sql or {}).queries or {}) do
-    if code:find("%f[%w_]query%W+" .. name:gsub("%p", "%%%0") .. "%f[^%w_]") then
-      local text = "the query `%s` is a SELECT, which a transaction cannot run: "
-        .. "read the rows with ctx.sql.get or ctx.sql.range"
-      fail("no_such_command", text, name)
-    end
-  end
-end
-
-local function warn_of_level(cluster, options)
-  local warning = "warning   until `moonclave upgrade finalize`, "
-  if not options.skip_compare then
-    cluster:print(warning .. "only the number of changes is compared with this preview")
-  end
-  if options.batches then
-    cluster:print(
-      warning .. "an interruption may leave one more batch applied than was printed"
-    )
-  end
-end
-
-local function advice_on_cursor(err, cursor)
-  local flag = ("--cursor '%s'"):format(printer.json(cursor):gsub("'", "\\u0027"))
-  return UNKNOWN[err.code]
-      and "The earlier batches stay applied. Only if this one was not, continue with " .. flag
-    or "The earlier batches stay applied: continue with " .. flag
-end
-
 -- ---- batches ----
 
 -- Adds how to go on to the error of a batch.
@@ -156,8 +117,6 @@ local function advise_on_batches(err, request)
   local advice
   if err.code == "data_replaced" and request.cursor ~= nil then
     advice = "The earlier batches may be undone: look at the data before you start again"
-  elseif not request.run then
-    advice = request.cursor ~= nil and advice_on_cursor(err, request.cursor)
   elseif request.batch > 1 or UNKNOWN[err.code] then
     advice = "The earlier batches stay applied: continue with --resume " .. request.run
     err.run = request.run
@@ -193,9 +152,7 @@ end
 local function run_batches(cluster, request, seconds)
   local sum = no_batches()
   -- The progress is shown with --json too, because an interrupted run needs it.
-  if request.run then
-    io.stderr:write(("if this is interrupted, continue with --resume %d\n"):format(request.run))
-  end
+  io.stderr:write(("if this is interrupted, continue with --resume %d\n"):format(request.run))
   repeat
     local cursor = request.cursor ~= nil and printer.json(request.cursor) or nil
     local report, err = send(cluster, request, seconds)
@@ -208,11 +165,9 @@ local function run_batches(cluster, request, seconds)
     -- The next batch gets exactly what --cursor would give it.
     request.cursor, report.result = reached and json.decode(reached), nil
     local lines = lines_of_code(report)
-    local number = request.batch or sum.batches
-    request.batch, request.fingerprint = request.batch and number + 1, nil
-    -- After an interruption, a printed cursor may be one batch behind. Only level 3 needs it.
-    local position = reached and not request.run and ", cursor " .. reached or ""
-    add(lines, "batch " .. number, totals_text(report) .. position)
+    local number = request.batch
+    request.batch, request.fingerprint = number + 1, nil
+    add(lines, "batch " .. number, totals_text(report))
     io.stderr:write(table.concat(lines, "\n"), "\n")
     if reached and reached == cursor then
       fail(
@@ -253,19 +208,13 @@ function M.run(cluster, code, options)
   if options.resume and options.cursor ~= nil then
     fail("usage", "--resume takes the cursor from the cluster: leave out --cursor")
   end
-  if has_batches and keeps_progress(cluster) then
-    request.batch = 1
-  elseif options.resume then
-    fail("bad_request", "--resume needs level 4: run `moonclave upgrade finalize`")
-  end
+  if has_batches then request.batch = 1 end
   if options.resume and not resume(cluster, request, options.resume, seconds) then
     return no_batches(), ("run %d has already finished"):format(options.resume)
   end
   local preview = make_preview(cluster, request, seconds)
-  if not preview.fingerprint then reject_selects(cluster, code) end
   if options.dry_run then return preview, preview_text(preview) end
   cluster:print(preview_text(preview))
-  if not preview.fingerprint then warn_of_level(cluster, options) end
   request.run = preview.run
   if not options.skip_compare then request.fingerprint = preview.fingerprint end
   request.dry_run, request.reason, request.epoch = nil, options.reason, preview.epoch

@@ -578,10 +578,8 @@ local function check_level(mount, level)
   )
 end
 
--- Returns ctx.is_expected for the modules. The host reports a list that is not valid. Level 3 does
--- not know the field, so it is removed there, and an app can declare it before an upgrade.
-local function take_expected_errors(app, level)
-  if level < 4 then app.expected_errors = nil end
+-- Returns ctx.is_expected for the modules. The host reports a list that is not valid.
+local function expectation_of(app)
   local codes = {}
   for _, code in ipairs(type(app.expected_errors) == "table" and app.expected_errors or {}) do
     if type(code) == "string" then codes[code] = true end
@@ -725,7 +723,7 @@ return function(app)
   end
 
   local function assemble(assembly, ctx, prepare, read_only, level, module_context)
-    local is_expected = take_expected_errors(app, level)
+    local is_expected = expectation_of(app)
     for _, mount in ipairs(mounts) do
       check_level(mount, level)
       -- The ctx.downtime of a module includes the time for which it was dormant.

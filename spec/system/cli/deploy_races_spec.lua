@@ -85,15 +85,9 @@ describe("a deploy", function()
   end)
 
   local LOST = "nil, { code = 'timeout', message = '' }"
-  local AT_LEVEL_3 = [[function client.rpc(_, method, ...)
-    local result, err = rpc(client, method, ...)
-    if method == "status" then result.level = 3 end
-    return result, err
-  end ]]
   for when, case in pairs {
-    ["its reply is lost"] = { LOST, "may have been applied", "" },
-    ["its reply is lost at level 3"] = { LOST, "may have been applied", AT_LEVEL_3 },
-    ["its reply is late"] = { "response", "has replaced it", "" },
+    ["its reply is lost"] = { LOST, "may have been applied" },
+    ["its reply is late"] = { "response", "has replaced it" },
   } do
     cluster.it("fails if somebody rolls it back while " .. when, function()
       local before = running()
@@ -103,7 +97,7 @@ describe("a deploy", function()
         roll_back()
         return %s
       end]]
-      assert.matches(case[2], deploy(1, "-- bad", case[3] .. code:format(case[1])))
+      assert.matches(case[2], deploy(1, "-- bad", code:format(case[1])))
       assert.equal(before, running())
     end)
   end

@@ -10,7 +10,6 @@ local streams = require "support.streams"
 local FSM = [[
 local fsm = { commands = {}, queries = {} }
 fsm.sql = { tables = { orders = { key = { "id" }, columns = { id = "integer", ref = "string" } } } }
-fsm.sql.queries = { refs = "SELECT ref FROM orders" }
 function fsm.init(_, ctx)
   for id = 1, 3 do ctx.sql.put("orders", { id = id, ref = "A" }) end
   return { n = 0 }
@@ -47,9 +46,7 @@ local function apply(code, ...)
 end
 local function all() return json.decode(c:http("n1", "GET", "/v1/query/all").body) end
 
-local function start(nodes, ...)
-  c = cluster.started { nodes = nodes, app = path "app", flags = { ... } }
-end
+local function start(nodes) c = cluster.started { nodes = nodes, app = path "app" } end
 
 before_each(function()
   folder = shell.folder()
@@ -157,19 +154,6 @@ describe("moonclave exec", function()
     must("restore", path "backup", address(), "--yes")
     assert.equal(1, apply("return", "--resume", run).batches)
     has(expect.exit(0, exec(code, "--resume", run)), "has already finished")
-  end)
-
-  cluster.it("says what level 3 cannot do, and rejects a SELECT there #extra", function()
-    start(1, "--initial-level=3")
-    has(expect.exit(0, exec(REPAIR, "--yes")), "only the number of changes is compared")
-    has(
-      expect.exit(1, exec("assert(not cursor) return 2", "--batches", "--yes")),
-      "one more batch",
-      "--cursor '2'"
-    )
-    has(select(2, exec("return", "--resume=1")), "needs level 4")
-    has(select(2, exec("state.n = #query.refs {}", "--yes")), "`refs` is a SELECT")
-    assert.equal("2BAA", all())
   end)
 
   cluster.it("ignores an answer that was typed before the preview", function()
@@ -324,7 +308,7 @@ describe("the entry of a one-off transaction", function()
       session,
       'exec:1 in main chunk: local ref = "B"\ndebug> cursor + 1\n42\n',
       '\nref = "B"\ndebug> s\n',
-      "* 0  fsm.lua:9 in fsm.commands.add\n  1  exec:2 in main chunk\ndebug>",
+      "* 0  fsm.lua:8 in fsm.commands.add\n  1  exec:2 in main chunk\ndebug>",
       "-- breakpoint 1\nexec:3 in main chunk: ctx.sql.update",
       "debug> state.n\n2\n"
     )

@@ -9,7 +9,6 @@ local APP = [[
 local fsm = require "moonclave.app" { version = 1 }
 local columns = { id = "integer" }
 fsm.sql = { tables = { items = { key = { "id" }, columns = columns } } }
-function fsm.commands.bill() error "crashed" end
 %s
 return fsm]]
 
@@ -27,15 +26,9 @@ describe("a rollback #extra", function()
     shell.write(folder.path .. "/fsm.lua", APP:format(text))
     return folder.path
   end
-  local function start(text, flag)
-    c = cluster.started { nodes = 1, app = app(text), flags = { flag } }
-  end
+  local function start(text) c = cluster.started { nodes = 1, app = app(text) } end
   local function run(code, name, ...)
     return (expect.exit(code, cluster.moonclave(name, "--addr", c:address "n1", "--yes", ...)))
-  end
-  local function command(name, arguments)
-    local response = c:http("n1", "POST", "/v1/command/" .. name, arguments)
-    assert.equal(200, response.status, response.body)
   end
 
   for kind, column in pairs {
@@ -80,30 +73,6 @@ describe("a rollback #extra", function()
     has(run(1, "rollback"), "`moonclave import --abandon`")
     has(run(1, "rollback", "--skip-dry-run"), "`moonclave import --abandon`")
     run(0, "import", "--abandon")
-    run(0, "rollback")
-  end)
-
-  -- At level 3 the modules reject a rollback, as those of release 0.5.0 do at every level.
-  cluster.it("says how to remove a schedule that stops it", function()
-    local text = 'fsm.use("cron", require "moonclave.scheduler", { commands = { %s } })'
-    start(text:format "", "--initial-level=3")
-    run(0, "deploy", app(text:format '"bill"'))
-    command("cron.set", '{"name":"a","cron":"@yearly","command":"bill"}')
-    has(run(1, "rollback"), "the scheduler's command `delete`")
-    command("cron.delete", '{"name":"a"}')
-    run(0, "rollback")
-  end)
-
-  cluster.it("says how to dismiss the leases that stop it", function()
-    local text = 'fsm.use("locks", require "moonclave.leases", { %s })'
-    start(text:format "", "--initial-level=3")
-    run(0, "deploy", app(text:format 'on_end = "bill"'))
-    command("locks.grant", '{"ttl_ms":1000}')
-    cluster.eventually("on_end fails", function() return run(0, "failures"):find "crashed" end)
-    local output = run(1, "rollback")
-    has(output, "`moonclave failures locks --dismiss --all`")
-    assert.not_matches("first deploy", output)
-    run(0, "failures", "locks", "--dismiss", "--all")
     run(0, "rollback")
   end)
 end)

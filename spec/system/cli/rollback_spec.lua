@@ -153,17 +153,6 @@ describe("moonclave rollback", function()
     assert.equal('[{"b":2,"id":1}]', all(c))
   end)
 
-  cluster.it("cannot bring back a column that --drop-data has deleted at level 3", function()
-    local more = file("more", FIRST .. 'items.columns.a = "integer?"')
-    local c <close> = cluster.started { nodes = 1, app = more, flags = { "--initial-level=3" } }
-    local output = must(c, "deploy", file("first", FIRST), "--drop-data", "--yes")
-    has(output, "deletes tables and columns at once")
-    has(output, "and the pending timers that the new app cannot run")
-    has(output, "the dropped data would not return")
-    assert.not_matches("not deleted", output)
-    has(run(c, "dormant", "--drop", "items.a", "--yes"), "needs level 4")
-  end)
-
   cluster.it("leaves references that an import ignores, and that are checked later", function()
     local second = file(
       "second",
@@ -269,41 +258,6 @@ describe("moonclave rollback", function()
     must(c, "failures", "timer:bill", "--dismiss", "--all", "--yes")
     has(must(c, "status"), "timers: 1 pending")
   end)
-
-  cluster.it(
-    "at level 3 sets timers aside, which finalizing or a restore makes pending",
-    function()
-      local first = file("first", FIRST .. [[fsm.expected_errors = { "paid" }
-      function fsm.commands.remind() error { code = "paid" } end
-      function fsm.init(_, ctx) ctx.after(0, "remind") return {} end]])
-      local second = file("second", SECOND .. [[
-      function fsm.commands.begin(_, _, ctx) ctx.every(200, "star", { n = 7 }) end]])
-      local c <close> =
-        cluster.started { nodes = 1, app = first, flags = { "--initial-level=3" } }
-      put(c, '{"id":1}')
-      has(must(c, "upgrade", "check"), 'has rejected 1 timer of remind with "paid"')
-      must(c, "deploy", second, "--yes")
-      assert.equal(200, c:http("n1", "POST", "/v1/command/begin", "{}").status)
-      must(c, "rollback", "--yes")
-      has(must(c, "dormant"), "2 timers of star")
-      must(c, "backup", folder.path .. "/backup")
-      local restore = { "restore", folder.path .. "/backup" }
-      for _, step in ipairs { { "upgrade", "finalize" }, restore } do
-        must(c, step[1], step[2], "--yes")
-        cluster.eventually(
-          "the timer is listed",
-          function() return run(c, "failures", "timer:star"):find "n = 7" end
-        )
-        assert.not_matches("timers of star", must(c, "dormant"))
-        c:kill "n1"
-        c:start()
-        put(c, '{"id":1}')
-        has(must(c, "status"), "timers: 2 pending")
-        must(c, "deploy", second, "--yes")
-        has(must(c, "status"), "timers: 4 pending")
-      end
-    end
-  )
 
   cluster.it("does not report a retired index that returns as unusable", function()
     local unique = FIRST

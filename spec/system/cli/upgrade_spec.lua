@@ -24,10 +24,10 @@ local APP = [[
 describe("moonclave upgrade", function()
   local c
 
-  local function start(flags, source)
+  local function start(flags)
     c = cluster.new { nodes = 1, app = false, flags = flags }
     c.app = c.folder .. "/app.lua"
-    cluster.write_file(c.app, source or APP)
+    cluster.write_file(c.app, APP)
     c:start()
     return c
   end
@@ -43,32 +43,6 @@ describe("moonclave upgrade", function()
   end
 
   local function check() return json.decode(must("upgrade", "check", "--json")) end
-
-  cluster.it("check names the line that has caught a write outside the state #extra", function()
-    local _ <close> = start(
-      { "--initial-level=3" },
-      [[
-      local cache = {}
-      local function parse(t) t.last = 1 end
-      return { commands = { parse = function()
-        pcall(parse, cache)
-        pcall(error, "ordinary")
-        log { [{}] = 1 }
-      end } }]]
-    )
-    send "parse"
-    send "parse"
-    local report, texts = check(), {}
-    for _, warning in ipairs(report.warnings) do
-      if warning.kind == "caught" then texts[#texts + 1] = warning.text end
-    end
-    assert.is_true(report.passed)
-    assert.equal(1, #texts)
-    assert.matches(
-      "^fsm.lua:4 has caught .* fsm.lua:2: this table is outside the state",
-      texts[1]
-    )
-  end)
 
   cluster.it(
     "check replays rows and timers, and lists the commands that did not run",

@@ -12,11 +12,6 @@ return {
   NO_MESSAGE = "^the state machine rejected the command$", -- of a rejection that has none
   OUTSIDE_STATE = " outside the state",
 
-  -- An app keeps its own copies of the modules, which may be those of an older release.
-  LEASES_WAITING = "`on_end` of (%S+) is missing, but leases are waiting",
-  SCHEDULE_NOT_ALLOWED = " no longer allow the schedule ", -- up to release 0.5.0
-  SCHEDULE_UNFIT = "the schedule .* would fail: ",
-
   -- Nodes of the previous release send these replies without a code that tells them apart.
   NO_NAME = "there is no name ([%w_]+)$",
   NO_TABLE = "no table",

@@ -36,9 +36,6 @@ local workflows = require "moonclave.cli.deploy.workflows"
 
 local PAUSE_S = 0.2
 local COPY_BYTES_MAX = 256 << 20 -- the largest file of SQL tables that a dry run copies
-local DROPS_AT_ONCE = "at level 3, --drop-data deletes tables and columns at once, even if a "
-  .. "backfill still needs them, and the pending timers that the new app cannot run: "
-  .. "--keep-data makes all of these dormant"
 local INDEXES_NOTE = "\nnew indexes are being built or checked%s: "
   .. "`moonclave health` shows the progress"
 local MAY_FAIL = ", and commands that read them can fail until then"
@@ -87,9 +84,6 @@ local function begin_report(options, cluster)
     cluster.fail_unconfirmed()
   end
   report.drops_dormant = options.drops
-  if options.drop_data and not (options.keep_data or options.rollback) and status.level < 4 then
-    table.insert(report.warnings, DROPS_AT_ONCE)
-  end
   return found, node or cluster
 end
 
@@ -288,27 +282,13 @@ local function explain(found, err, unsure)
   fail(err.code, "%s", text)
 end
 
--- A leader of release 0.5.0 rejects `replaces_index`, so at level 3 the command compares it.
--- Returns an error if the app must not be sent now.
-local function check_index_at_level_3(cluster, found, is_retry)
-  if found.status.level > 3 then return nil end
-  local answered, status, node = pcall(cluster.current_status, cluster)
-  if not (answered and node) then
-    return is_retry and { code = "unavailable", message = "no node can confirm which app runs" }
-  end
-  if status.app.index ~= found.replaces_index and status.app.hash ~= found.report.hash then
-    local text = "there was a deploy, a rollback or a restore at index " .. status.app.index
-    return { code = "conflict", message = text }
-  end
-end
-
 -- Sends the app directly to the leader, so that a crash of the leader is noticed at once. With
 -- `trial_only` the members only load the app.
 local function send(options, cluster, found, trial_only)
   local body = {
     bundle = found.bundle,
     replaces = found.report.replaces,
-    replaces_index = found.status.level > 3 and found.replaces_index or nil,
+    replaces_index = found.replaces_index,
     drop_data = options.drop_data,
     drop_dormant = options.dropped_names or options.drop_dormant,
     keep_data = options.keep_data,
@@ -317,12 +297,9 @@ local function send(options, cluster, found, trial_only)
   }
   local deadline, unsure = channel.clock() + (options.timeout or 60), false
   while true do
-    local response, err = nil, check_index_at_level_3(cluster, found, unsure)
-    if not err then
-      local _, address = cluster.client:leader()
-      local where = { address = address, timeout = math.max(deadline - channel.clock(), 0.1) }
-      response, err = cluster.client:admin("deploy", body, where)
-    end
+    local _, address = cluster.client:leader()
+    local where = { address = address, timeout = math.max(deadline - channel.clock(), 0.1) }
+    local response, err = cluster.client:admin("deploy", body, where)
     if response then return response end
     unsure = unsure or RETRYABLE[err.code] and not trial_only
     if RETRYABLE[err.code] == nil or channel.clock() + PAUSE_S >= deadline then
@@ -507,8 +484,7 @@ is never applied twice.
     local unconfirmed, statuses = cluster:await_applied(response.index)
     local report, text = describe_result(found, response, unconfirmed)
     local after = statuses[1] or found.trial or {}
-    local advice = found.status.level >= 4
-      and dormant.drop_advice(found.status.dormant, after.dormant)
+    local advice = dormant.drop_advice(found.status.dormant, after.dormant)
     if advice then
       table.insert(report.warnings, advice)
       text = text .. "\n" .. advice

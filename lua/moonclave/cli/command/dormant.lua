@@ -1,11 +1,7 @@
 local deploy = require "moonclave.cli.command.deploy"
 local dormant = require "moonclave.cli.deploy.dormant"
-local fail = require "moonclave.cli.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsm"
-
-local NAME_NEEDS_LEVEL = "--drop NAME needs level 4: run `moonclave upgrade finalize`, or drop "
-  .. "everything that is dormant by giving no name"
 
 return {
   summary = "list or drop the data that a deploy has set aside",
@@ -41,10 +37,7 @@ deletes everything that is dormant. It deploys the running app again, and needs 
   run = function(options, cluster)
     local status, node = cluster:current_status()
     if not node then cluster.fail_unconfirmed() end
-    if options[1] then
-      if status.level < 4 then fail("version", NAME_NEEDS_LEVEL) end
-      options.dropped_names = table.concat(options, " ")
-    end
+    if options[1] then options.dropped_names = table.concat(options, " ") end
     local texts = options[1] and dormant.find(status.dormant, options)
       or dormant.list(status.dormant)
     if not status.dormant then return fsm.object {}, "nothing is dormant" end

@@ -108,9 +108,8 @@ local function describe_dismissal(cluster, options)
       .. ". It cancels the suspended workflows among them, which runs their compensations"
   end
   local command = options[1]:match "^timer:(.*)"
-  if command and cluster:rpc "status".level >= 4 then
-    local is_gone = not collections.set(cluster:rpc "app".commands)[command]
-    if is_gone then text = text .. ", and ends those of the timers that repeat" end
+  if command and not collections.set(cluster:rpc "app".commands)[command] then
+    text = text .. ", and ends those of the timers that repeat"
   end
   local module = options[1]:match "^timer:([%w_]+)%."
   if module then

@@ -5,7 +5,6 @@ local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.base.errors".fail
 local files = require "moonclave.cli.archive.files"
-local fills = require "moonclave.cli.upgrade.fills"
 local flags = require "moonclave.cli.shell.flags"
 local format = require "moonclave.cli.base.format"
 local iso8601 = require "moonclave.cli.base.iso8601"
@@ -495,10 +494,6 @@ The exit code is 70 if a file is damaged.
     end
     local api = try_on_members(cluster, options)
     local preview = print_preview(node or cluster, options, about, status, api)
-    -- A cluster without an app has no level yet, and a node that lags may know an earlier one.
-    local level = node and status.level > 0 and status.level or status.level_max
-    preview.fills = fills.of_backup(options.reader, about, level)
-    if preview.fills then cluster:print("warning:  " .. preview.fills) end
     local response = {
       from_index = about.index,
       items = about.items,

@@ -107,7 +107,7 @@ function M.changes_code(running, bundle)
 end
 
 -- Returns a list of warnings about the filled and computed columns of the machines before and
--- after a deploy. `deploy` is { level, is_rollback, changes_code }.
+-- after a deploy. `deploy` is { is_rollback, changes_code }.
 function M.warnings(old, new, deploy)
   local texts, unfinished, passes = {}, old:fills(), new:fills()
   local before = schema.with_names_of(rows.schema(old), rows.schema(new))
@@ -123,7 +123,7 @@ function M.warnings(old, new, deploy)
       if was and column.fill and not (column.fill_from or deploy.is_rollback) then
         add_lost_inputs(texts, path, before[name], declared[name])
       end
-      if deploy.level >= 4 and pass and pass.computed ~= "again" and not pass.needs_consent then
+      if pass and pass.computed ~= "again" and not pass.needs_consent then
         if was and column.fill and not was.fill then texts[#texts + 1] = ADDED:format(path) end
         add_indexes(texts, name, declared[name], column.name)
         if column.references then

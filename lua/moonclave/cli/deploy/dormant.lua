@@ -2,7 +2,6 @@
 local by_name = require "moonclave.sandbox.declaration".by_name
 local collections = require "moonclave.cli.base.collections"
 local fail = require "moonclave.cli.base.errors".fail
-local plural = require "moonclave.cli.base.format".plural
 local schema = require "moonclave.sandbox.schema"
 local sorted_keys = require "moonclave.cli.printer".sorted_keys
 
@@ -31,37 +30,10 @@ end
 
 ---Returns a list of texts such as "the table coupons".
 ---@param dormant? table  the field `dormant` of a node's status, or the result of machine:dormant
-function M.list(dormant)
-  local texts = collections.pluck(items_of(dormant), "text")
-  local function add(format, ...) texts[#texts + 1] = format:format(...) end
-  if not dormant then return texts end
-  for _, name in ipairs(sorted_keys(dormant.timers)) do
-    local count = dormant.timers[name]
-    if not dormant.modules[name:match "^(.-)%."] then
-      add("%s of %s", plural(count, "timer"), name)
-    end
-  end
-  return texts
-end
+function M.list(dormant) return collections.pluck(items_of(dormant), "text") end
 
 ---Returns the same texts on one line, or nil if nothing is dormant.
 function M.line(dormant) return dormant and table.concat(M.list(dormant), ", ") end
-
----Returns a warning for each dormant column of a stored schema whose values a write can clear.
-function M.warnings(tables)
-  local texts = {}
-  local text = "a write that changes %s clears that row's dormant %s.%s, which is filled again "
-    .. "when it returns, even if a command had set it"
-  for _, name in ipairs(sorted_keys(tables)) do
-    for _, column in ipairs(tables[name].columns) do
-      if column.cleared_by and schema.is_dormant_column(column.name) then
-        local inputs = table.concat(column.cleared_by, " or ")
-        texts[#texts + 1] = text:format(inputs, name, column.renamed_from[1])
-      end
-    end
-  end
-  return texts
-end
 
 ---Returns the texts for a list of names. Raises `not_found` if one of them is not dormant.
 function M.find(dormant, names)

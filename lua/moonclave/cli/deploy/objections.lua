@@ -63,9 +63,6 @@ function M.list(found)
       found.doubt
     )
   end
-  if found.trial and found.trial.is_importing then -- From level 4 on, the app is rejected.
-    add(list, "this would end an import: let it finish, or run `moonclave import --abandon`")
-  end
   if found.shortage then add(list, "%s: free some space", found.shortage) end
   for _, problem in ipairs(report.problems) do
     add(list, "%s: the file does not load on this machine", problem)

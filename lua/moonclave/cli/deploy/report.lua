@@ -162,7 +162,6 @@ function M.complete(found)
   for _, text in ipairs(sql.revived) do
     table.insert(sql.adds, text .. ", with its dormant data")
   end
-  collections.append(report.warnings, trial.cleared)
   report.dormant = trial.dormant and dormant.list(trial.dormant)
   if sql.adds[1] or sql.renames[1] or sql.changes[1] or sql.drops[1] then
     report.sql =

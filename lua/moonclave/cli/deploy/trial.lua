@@ -16,7 +16,6 @@ local row_caches = require "moonclave.cli.rows.cache"
 local rows = require "moonclave.cli.deploy.rows"
 local samples = require "moonclave.cli.deploy.sample"
 local schema = require "moonclave.sandbox.schema"
-local system_root = require "moonclave.cli.stored.system_root"
 local timers = require "moonclave.cli.deploy.timers"
 local workflows = require "moonclave.cli.deploy.workflows"
 
@@ -210,7 +209,6 @@ local function run(reader, about, bundle, log, options, cache)
   if trial.had_app then
     old, trial.bytes_before = restored(app, about, function(take) return reader:state(take) end)
     reader:close()
-    trial.is_importing = system_root.is_importing(old, old:system_root() or false)
     cache.schema = rows.schema(old)
     old:follow_rows(cache.read, about.index)
     new = copy_old()
@@ -253,7 +251,7 @@ local function run(reader, about, bundle, log, options, cache)
   local written = {}
   rows.note_writes(written, new, entry.index, rows.schema(old))
   trial.rows = rows.between(written, cache, old, new)
-  trial.dormant, trial.cleared = new:dormant(), dormant.warnings(rows.schema(new))
+  trial.dormant = new:dormant()
   function trial.try_rollback() return trial.had_app and try_rollback(new, app, entry) or nil end
   trial.machine, trial.unfit = new, workflows.unfit(new)
   each_piece(new, function(bytes) trial.bytes_after = trial.bytes_after + #bytes end)
@@ -269,7 +267,6 @@ local function run(reader, about, bundle, log, options, cache)
     }
   end
   trial.fill_warnings = backfills.warnings(old, new, {
-    level = about.level,
     is_rollback = options.rollback,
     changes_code = backfills.changes_code(app.bundle, bundle),
   })
@@ -284,7 +281,7 @@ end
 -- commands in `log`. `options` are those of `moonclave deploy`. `select`
 -- reads the cluster's rows (../rows/lookups.lua).
 --
--- Returns { had_app, from, to, took_ms, logged, has_read_rows, is_importing }. If the cluster would
+-- Returns { had_app, from, to, took_ms, logged, has_read_rows }. If the cluster would
 -- reject the version, the result also has `rejected` and `traceback`. Otherwise it also has:
 --   before, after              the names that each version serves
 --   changes                    the differences between the states, as in ../stored/changes.lua
@@ -302,7 +299,6 @@ end
 --   rows                       the differences between the rows, as in rows.lua
 --   round_trip                 for a rollback, the result of round_trip.run
 --   dormant                    the result of machine:dormant
---   cleared                    the result of dormant.warnings
 --   machine                    the new version's machine
 --   try_rollback()             returns the result of try_rollback, and spoils that machine
 function M.run(reader, about, bundle, log, options, select)

@@ -8,8 +8,8 @@ local tree = require "moonclave.cli.stored.tree"
 
 local M = {}
 
-local QUEUE, TIMERS, EXPIRIES, LAST_ID, SHIFT, MARKS, FAILURES, DORMANT, IMPORTS =
-  1, 2, 3, 4, 5, 7, 9, 10, 12
+local QUEUE, TIMERS, EXPIRIES, LAST_ID, SHIFT, MARKS, FAILURES, IMPORTS =
+  1, 2, 3, 4, 5, 7, 9, 12
 local TIMER_KEY = ">i8c1i8" -- in the queue: the time, "T" and the id
 local COMMAND_AT = 18 -- in a stored timer: after two times and the head of [command, argument]
 
@@ -70,12 +70,6 @@ function M.count_expiries(machine) return tree.count(at(machine, EXPIRIES)) end
 
 -- Returns true if an import has begun and not ended.
 function M.is_importing(machine, root) return tree.count(machine, root, IMPORTS) > 0 end
-
--- Returns the schema with its dormant parts (src/rows/schema.h), or nil if it is the declared one.
-function M.stored_schema(machine, root)
-  local bytes = tree.get(machine, root, DORMANT, "schema")
-  return bytes and channel.unpack(bytes)[1]
-end
 
 -- Returns the work that is due at the replicated time `now_ms`, as a table with these fields:
 --   timers    the number of timers, by command

@@ -3,7 +3,6 @@ local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local check_app = require "moonclave.cli.upgrade.app"
 local fail = require "moonclave.cli.base.errors".fail
-local fills = require "moonclave.cli.upgrade.fills"
 local fsm = require "moonclave.fsm"
 local replay = require "moonclave.cli.upgrade.replay"
 local reports = require "moonclave.cli.upgrade.report"
@@ -110,8 +109,6 @@ return function(cluster)
       add(report.not_covered, "app", "the deployed app, which the replay has not reached")
     end
   end
-  local warning = fills.of_cluster(node, status)
-  if warning then add(report.warnings, "fills", "%s", warning) end
   report.passed = not report.problems[1]
   return report
 end

@@ -3,25 +3,14 @@
 -- compared with the node's. The chain also reveals a difference that a later command overwrites.
 local add = require "moonclave.cli.upgrade.report".add
 local backups = require "moonclave.cli.backups"
-local collections = require "moonclave.cli.base.collections"
 local folders = require "moonclave.folders"
 local fsm = require "moonclave.fsm"
 local history = require "moonclave.cli.history"
-local is_refusal = require "moonclave.modules.runner.values".is_refusal
-local plural = require "moonclave.cli.base.format".plural
-local printer = require "moonclave.cli.printer"
 local replayers = require "moonclave.cli.rows.replayer"
 
 local ATTEMPTS = 3
 -- These errors are about this machine, and say nothing about the program.
 local INCONCLUSIVE = { io_error = true, disk_full = true }
-local KEPT_AT_LEVEL_3 = collections.set {
-  "bad_request",
-  "duplicate",
-  "has_children",
-  "missing_parent",
-  "no_such_command",
-}
 
 -- A busy node may drop the start of its history during the download, with those read records.
 local function fetch_whole(node)
@@ -39,28 +28,6 @@ local function fetch(node)
   return fetch_whole(node)
 end
 
--- Counts the rejections after which level 3 deletes a timer, by command and code.
-local function note_rejection(run, timer)
-  if KEPT_AT_LEVEL_3[timer.answer.code] or is_refusal(timer.answer) then return end
-  local what = ("%s with %s"):format(timer.body[1], printer.line(timer.answer.code, true))
-  run.rejected[what] = (run.rejected[what] or 0) + 1
-end
-
-local function report_rejections(report, run)
-  local text = "the app has rejected %s of %s. Level 4 keeps such timers as failures, unless "
-    .. "fsm.expected_errors has that code"
-  for _, what in ipairs(printer.sorted_keys(run.rejected)) do
-    add(report.warnings, "timers", text, plural(run.rejected[what], "timer"), what)
-  end
-end
-
-local function report_violations(report, lines)
-  local text = "%s has caught an error that fails the whole call at level 4: %s"
-  for place, message in lines:gmatch "([^\n]-)\t([^\n]*)" do
-    add(report.warnings, "caught", text, place, message)
-  end
-end
-
 -- Counts the commands and timers of an entry, and notes the names of those that have succeeded.
 local function tally(run, entry, outcome)
   local function note(counter, name, code)
@@ -69,7 +36,6 @@ local function tally(run, entry, outcome)
   end
   for _, timer in ipairs(outcome.timers) do
     note("timers", timer.body[1], timer.code)
-    if timer.code == "rejected" then note_rejection(run, timer) end
   end
   if entry.type ~= "command" or not outcome.ran then return end
   note("commands", entry.payload.command, outcome.code)
@@ -110,11 +76,9 @@ end
 ---@return table<string, true>? succeeded  the commands that have succeeded, if all has matched
 return function(report, node, status)
   local past = fetch(node)
-  local run = { index = past.index, commands = 0, timers = 0, succeeded = {}, rejected = {} }
-  local violations, done, hash, chain = fsm.watch_violations(apply, run, past, node)
-  if status.level < 4 then report_violations(report, violations) end
+  local run = { index = past.index, commands = 0, timers = 0, succeeded = {} }
+  local done, hash, chain = pcall(apply, run, past, node)
   if not done then return report_stop(report, node, past, run, hash) end
-  if status.level < 4 then report_rejections(report, run) end
   local range = past:range(past.last)
   if hash ~= past.state_hash then
     local text = "the replay of %s gives a different state: its hash is %s here, and %s on %s"

@@ -99,7 +99,7 @@ function os.date(format, time) end
 ---their normal range, so day 0 is the last day of the previous month. The function normalises the
 ---fields of the table in place. It adds no fields to a table that is in the state or was created
 ---while `fsm.lua` was loading, and fails if it must correct a read-only table, so pass `copy(date)`
----in that case. At compatibility level 3, it leaves those tables unchanged.
+---in that case.
 ---@param date? table A table with `year`, `month` and `day`, and optionally `hour` (12 by default),
 ---  `min` and `sec`. It is required in the state machine.
 ---@return integer time The time in seconds since 1970.

@@ -1,25 +1,10 @@
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.base.errors".fail
-local fills = require "moonclave.cli.upgrade.fills"
 
 local NOT_UPGRADED = "%s runs a release that supports no level above %d, so the level is "
   .. "unchanged: restart each node with the new release first"
 local NO_WAY_BACK = "the cluster's compatibility level will rise from %d to %d, and releases that "
   .. "lack the new level cannot run this cluster afterwards"
-
--- Returns the text to confirm, and the warning about fills that it includes, if any.
-local function describe(cluster)
-  local status, node = cluster:current_status()
-  if not node then
-    fail(
-      "unavailable",
-      "not done: no node can confirm the cluster's app: see `moonclave health`"
-    )
-  end
-  local text = NO_WAY_BACK:format(status.level, status.level + 1)
-  local warning = fills.of_cluster(node, status)
-  return warning and text .. "\nwarning: " .. warning or text, warning
-end
 
 return {
   summary = "raise the compatibility level once all nodes are upgraded",
@@ -36,9 +21,8 @@ not load at the new level. If the level is already the newest, nothing changes.
   flags = { { "yes", "do not ask for confirmation; --json needs it" } },
   run = function(_, cluster)
     local status = cluster:ask_leader "status"
-    local warning
     if status.level_max > status.level then
-      warning = select(2, cluster:confirm_unchanged(function() return describe(cluster) end))
+      cluster:confirm(NO_WAY_BACK:format(status.level, status.level + 1))
     end
     local response = cluster:admin "finalize"
     if response.level == response.previous_level then
@@ -48,7 +32,6 @@ not load at the new level. If the level is already the newest, nothing changes.
       end
       return response, ("the cluster is already at level %d"):format(response.level)
     end
-    response.warning = warning
     return response, ("the cluster is now at level %d"):format(response.level)
   end,
 }

@@ -1,4 +1,4 @@
--- A dormant cascade acts only if it became dormant at level 4. Otherwise its return has a warning.
+-- A reference with on_delete keeps acting while its column or table is dormant.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local services = require "support.upgrades.service"
@@ -33,9 +33,8 @@ local function deploy(service, text, flag)
   return run(service, "deploy", write_app(service, text), "--yes", flag)
 end
 
-local function start_dormant(level)
-  local options = { nodes = 1, flags = { "--initial-level=" .. level } }
-  local service = services.new(cluster.program, options)
+local function start_dormant()
+  local service = services.new(cluster.program, { nodes = 1 })
   write_app(service, REFERENCES)
   service.cluster:start()
   run(service, "exec", "--yes", "-e", ADD_ROWS)
@@ -44,28 +43,22 @@ local function start_dormant(level)
 end
 
 describe("a dormant cascade #extra", function()
-  for level, children in pairs { [3] = "2 and 2", [4] = "1 and 1" } do
-    cluster.it(
-      ("of level %d is the same after finalizing and restoring"):format(level),
-      function()
-        local service <close> = start_dormant(level)
-        local backup = service.cluster.folder .. "/backup"
-        local function delete_parent_and_return()
-          run(service, "exec", "--yes", "-e", 'ctx.sql.delete("users", { id = 1 })')
-          assert.equal(level == 3, deploy(service, REFERENCES):find(WARNING) ~= nil)
-          assert.matches(children, run(service, "sql", COUNT))
-        end
-        run(service, "backup", backup)
-        run(service, "upgrade", "finalize", "--yes")
-        delete_parent_and_return()
-        run(service, "restore", backup, "--yes")
-        delete_parent_and_return()
-      end
-    )
-  end
+  cluster.it("deletes the children of a deleted parent, also after a restore", function()
+    local service <close> = start_dormant()
+    local backup = service.cluster.folder .. "/backup"
+    local function delete_parent_and_return()
+      run(service, "exec", "--yes", "-e", 'ctx.sql.delete("users", { id = 1 })')
+      assert.not_matches(WARNING, deploy(service, REFERENCES))
+      assert.matches("1 and 1", run(service, "sql", COUNT))
+    end
+    run(service, "backup", backup)
+    delete_parent_and_return()
+    run(service, "restore", backup, "--yes")
+    delete_parent_and_return()
+  end)
 
   cluster.it("is named by an import that would replace its parents", function()
-    local service <close> = start_dormant(4)
+    local service <close> = start_dormant()
     local file = service.cluster.folder .. "/export"
     local function plan(mode, ...)
       return run(service, "import", file, "--dry-run", "--mode", mode, ...)
@@ -83,8 +76,9 @@ describe("a dormant cascade #extra", function()
   end)
 
   cluster.it("returns with a warning if its parents could expire meanwhile", function()
-    local service <close> = start_dormant(4)
-    deploy(service, "tables.users.keep_ms = 1000", "--drop-data")
+    local service <close> = start_dormant()
+    local output = deploy(service, "tables.users.keep_ms = 1000", "--drop-data")
+    assert.matches("rollback  possible, but the dropped data would not return", output)
     assert.matches(WARNING, deploy(service, REFERENCES))
   end)
 end)
