@@ -12,10 +12,9 @@ local M = {}
 
 local LATE_S = 0.1 -- a request may exceed its time limit by so much
 local RENEWALS_MAX = 1000 -- the module's limit for the leases of one command
-local SINGLY_S = 60 -- after this time, a client checks whether the app now accepts batches
--- The module of 0.4.0 rejects a batch with the first of these, and a cluster with low limits with
--- the others.
-local NO_BATCHES = { bad_request = true, too_large = true, command_failed = true }
+local SINGLY_S = 60 -- after this time, a client checks whether the cluster now accepts batches
+-- A cluster with low limits rejects a batch with one of these codes.
+local NO_BATCHES = { too_large = true, command_failed = true }
 local KEY_DEMAND = "needs the header Idempotency-Key" -- in the rejection by api.require_key
 
 ---Returns the seconds for which the last renewal can still be trusted.

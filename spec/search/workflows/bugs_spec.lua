@@ -1,8 +1,5 @@
 -- Random workflows whose actions have bugs, with retries, cancels and deploys.
 local depth = require "support.depth"
-local fsm = require "native.machine"
-local readers = require "moonclave.cli.backups.reader"
-local shell = require "support.shell"
 local workflows = require "support.workflows"
 
 local SOURCE = [[
@@ -82,57 +79,20 @@ describe("workflows whose actions have bugs", function()
   )
 end)
 
-describe("the workflows module of release 0.5.0", function()
-  local bundle
+describe("the list of failed workflows", function()
+  it("is corrected by a deploy if an older module has not maintained it", function()
+    local app = workflows.new(SOURCE .. [[
 
-  setup(function()
-    local folder <close>, reader = shell.folder(), readers.new()
-    local _ <close> = reader
-    shell.must("tar -xJf spec/rules/releases/0.5.0/data.tar.xz -C '%s' backup", folder.path)
-    assert(reader:feed(shell.read(folder.path .. "/backup")))
-    assert(reader:finish())
-    local files = require("moonclave.fsm").files(reader:system().bundle)
-    files["fsm.lua"], files["api.lua"] = workflows.source(SOURCE), nil
-    bundle = assert(fsm.bundle(files))
-  end)
-
-  local function go_back(app)
-    assert.equal("ok", (app.machine:upgrade(bundle, app:entry())))
-    app:pass()
-    assert.equal(
-      "bad_request",
-      app:rejection("flows.work", { answers = { { key = "k", token = 1, bug = true } } })
-    )
-  end
-
-  for _, ending in ipairs { "", ", and is replaced again at once" } do
-    it("continues its workflow that a bug has suspended meanwhile" .. ending, function()
-      local app = workflows.new(SOURCE, nil, nil, 3)
-      go_back(app)
-      app:start("w", CALL)
-      local first = app:take "work"[1]
-      assert(app:deploy(SOURCE))
-      app:answer(first, bug())
-      assert.equal("suspended", app:get "w".status)
-      go_back(app)
-      if ending ~= "" then assert(app:deploy(SOURCE)) end
-      app:pass(60000)
-      local second = app:take "work"[1]
-      app:answer(second, {})
-      assert.same({ first.key, "done" }, { second.key, app:get "w".status })
-    end)
-  end
-
-  it("leaves a list of failures that the next deploy corrects", function()
-    local app = workflows.new(SOURCE)
-    for _, id in ipairs { "deleted", "kept" } do
-      app:start(id, CALL)
-      app:answer(app:take "work"[1], { failure = "down" })
-      app:answer(app:take "tidy"[1], {})
-    end
-    go_back(app)
-    app:must("flows.delete", { id = "deleted" })
+function fsm.commands.neglect(state)
+  local own = state.flows
+  own.kept.deleted, own.listed.deleted, own.listed.suspended = 1, true, nil
+end]])
+    app:start("kept", CALL)
+    app:answer(app:take "work"[1], { failure = "down" })
+    app:answer(app:take "tidy"[1], {})
     app:start "suspended"
+    app:must "neglect"
+    assert.same({ "deleted", "kept" }, app:query "failures")
     assert(app:deploy(SOURCE))
     assert.same({ "kept", "suspended" }, app:query "failures")
   end)

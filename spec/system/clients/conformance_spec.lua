@@ -658,18 +658,18 @@ describe("every client library #extra", function()
     end
   )
 
-  scenario("renews leases singly after a rollback to the module of 0.4.0 #threads", function(t)
-    local is_old = false
+  scenario("renews leases singly if a batch exceeds a limit #threads", function(t)
+    local is_limited = false
     local proxy <close> = lease_proxy(
       function(request, forward)
-        return is_old and request.body:find '"ids"' and error_response(400, "bad_request")
+        return is_limited and request.body:find '"ids"' and error_response(413, "too_large")
           or forward()
       end
     )
     local holder = t.start("leases", t.name, { 0.6, 0.6, 0.6 }, nil, proxy.url)
     local ids = holder:await "ids"
     await_renewals(proxy, true, ids)
-    is_old = true
+    is_limited = true
     await_renewals(proxy, false, ids)
     assert.same({}, holder:events "lost")
   end)

@@ -5,7 +5,7 @@ local run_action = require "moonclave.worker.runner.action"
 
 -- Returns the answers for an action that returns the error, and for one that raises it.
 local function answers(err)
-  local call = { key = "k", token = 1 }
+  local call = { key = "k", token = 1, action = "work" }
   return {
     (run_action(function() return nil, err end, call)),
     (run_action(function() error(err) end, call)),

@@ -691,9 +691,9 @@ async function* feed({ poll }, name, args, { cursor = undefined, signal = undefi
 
 const RENEWALS_MAX = 1000; // the module's limit for the leases of one command
 const SINGLES_MAX = 64; // so many single renewals of a group are in flight at a time
-const SINGLY_MS = 60_000; // after this time, a group that renews singly checks whether the app has changed
-// The module of 0.4.0 rejects a batch with the first of these, and a cluster with low limits with the others.
-const NO_BATCHES = ["bad_request", "too_large", "command_failed"];
+const SINGLY_MS = 60_000; // after this time, a group that renews singly tries a batch again
+// A cluster with low limits rejects a batch with one of these codes.
+const NO_BATCHES = ["too_large", "command_failed"];
 
 // A renewal may be applied twice, so it needs no idempotency key.
 const renewalOf = command => ({ path: pathOf("command", command), once: {} });

@@ -243,7 +243,7 @@ function M.end_pause(world, call_key)
   enqueue(world, call_key, call)
 end
 
--- The module of release 0.5.0 holds no calls. After a rollback to it, this timer ends the pause.
+-- A held call is in a pause, whose timer checks each minute that the call must still wait.
 local function set_hold_timer(world, call_key, call)
   call.timer = world.ctx.after(PAUSE_MS_MAX, "end_pause", call_key)
   call.hold_timer = call.timer
@@ -319,8 +319,6 @@ local function begin_attempt(world, batch, action, call_key, is_first)
     token = token,
     attempt = attempt,
     failures = call.failures,
-    refusals = call.refusals or 0, -- This also tells the worker that it may answer with `refused`.
-    accepts_bug = worker.supervised,
     action = action,
     id = call.id,
     input = input,

@@ -36,7 +36,7 @@ end
 -- A SELECT has no effects to repeat, so a refusal does not count as one of its attempts. It can
 -- therefore wait for an import of any length.
 local function is_refused_select(call, err)
-  if not (call.refusals and call.action:find "^select:") then return false end
+  if not call.action:find "^select:" then return false end
   if kind_of(err) == "moonclave.error" then return REFUSALS[err.code] end
   return kind_of(err) == "moonclave.rejection" and values.is_refusal(err)
 end
@@ -64,7 +64,7 @@ return function(action, call)
   if not result and err ~= nil then
     if not is_final(err) then
       answer.failure, answer.retry_after_ms = values.cut(text_of(err)), retry_after_of(err)
-      answer.bug = call.accepts_bug and is_bug(err) or nil
+      answer.bug = is_bug(err) or nil
       answer.refused = is_refused_select(call, err) or nil
       return answer, #answer.failure
     end

@@ -214,7 +214,7 @@ describe("moonclave.http", function()
   cluster.it("gives an action a bug for a malformed URL or a large response #extra", function()
     answer = response(200, "12345")
     local code = [[local answer = require "moonclave.worker.runner.action"(
-        http.request, { input = { %s }, accepts_bug = true })
+        http.request, { input = { %s }, action = "fetch" })
       return answer.failure:match "^[%%w_]+" .. (answer.bug and " bug" or "")]]
     for options, expected in pairs {
       ["url = '127.0.0.1'"] = "http_failed bug",

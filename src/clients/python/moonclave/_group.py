@@ -25,10 +25,9 @@ if TYPE_CHECKING:
 
 RENEWALS_MAX = 1000  # the module's limit for the leases of one command
 SINGLES_MAX = 64  # so many single renewals of a group are in flight at a time
-SINGLY_S = 60  # after this time, a group that renews singly checks whether the app has changed
-# The module of 0.4.0 rejects a batch with the first of these, and a cluster with low limits with
-# the others.
-NO_BATCHES = {"bad_request", "too_large", "command_failed"}
+SINGLY_S = 60  # after this time, a group that renews singly tries a batch again
+# A cluster with low limits rejects a batch with one of these codes.
+NO_BATCHES = {"too_large", "command_failed"}
 
 
 def join(transport: Transport, module: str, lease: Lease) -> None:
