@@ -52,15 +52,12 @@ local cluster = {
   http_status = native.http_status,
 }
 
--- Marks a statement as the app's, which obeys an import's locks (src/script/fsm/sql/selects.c).
--- Nodes of release 0.5.0 ignore a comment, but would reject another field in the request.
-local APP_MARK = "/* api.lua */"
-
+-- `of_app` makes the statement obey an import's locks (src/script/fsm/sql/selects.c).
 function cluster.sql(statement, arguments, options)
   if type(statement) ~= "string" then
     error("cluster.sql: the first argument is a SELECT", 2)
   end
-  return native.sql("$sql", { sql = APP_MARK .. statement, arguments = arguments }, options)
+  return native.sql("$sql", { sql = statement, arguments = arguments, of_app = true }, options)
 end
 
 for _, name in ipairs { "status", "members", "config" } do

@@ -81,7 +81,7 @@ static void write_ad_hoc(struct mp_map *map, struct slice asked)
     bool has_arguments = mp_map_get(asked, "arguments", &arguments),
          has_columns = mp_map_get(asked, "columns", &columns);
     if (!mp_get_string(asked, "sql", &sql) || !mp_read_map(&reader, &count) ||
-        count != 1u + has_arguments + has_columns)
+        count != 1u + has_arguments + has_columns + mp_is_true(asked, "of_app"))
         return;
     reader = mp_reader_of(columns);
     if (has_columns && !mp_read_boolean(&reader, &(bool){false})) return;

@@ -174,11 +174,10 @@ static void count_select(void *context, struct slice name, const struct select_o
 /* Returns the statement if it is the app's, and nothing for the ad hoc statement of an operator. */
 static struct slice statement_of_app(const struct select_query *select)
 {
-    const struct slice mark = slice_text("/* api.lua */"); /* from cluster.sql */
     struct slice sql;
-    if (select->sql.size > 0 || !mp_get_string(select->arguments, "sql", &sql)) return select->sql;
-    const bool has_mark = sql.size >= mark.size && slice_equal(slice_of(sql.data, mark.size), mark);
-    return slice_from(sql, has_mark ? mark.size : sql.size);
+    const bool is_from_api = select->sql.size == 0 && mp_is_true(select->arguments, "of_app") &&
+                             mp_get_string(select->arguments, "sql", &sql);
+    return is_from_api ? sql : select->sql;
 }
 
 /* A statement reads only tables that it names, or whose search index it names. A word that is not
