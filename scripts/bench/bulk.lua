@@ -10,7 +10,7 @@ local systems = require "scripts.bench.support.systems"
 local usage = require "scripts.bench.support.usage"
 local uv = require "luv"
 
-local BASELINE, built = releases.first_with(2), uv.fs_realpath(cluster.program)
+local BASELINE, built = releases.list()[1], uv.fs_realpath(cluster.program)
 local options = kit.options {
   { "rows", 500000, "the number of rows or records" },
   { "rounds", 5, "how often each read is measured; all other work is measured once" },

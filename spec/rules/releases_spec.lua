@@ -11,10 +11,10 @@ for _, release in ipairs(releases.kept()) do
   describe("since release " .. release.version .. ",", function()
     it("its kept files are unchanged", function() checks.files(release) end)
 
-    it(
-      "each shipped module has the same shape or a new version",
-      function() checks.modules(release) end
-    )
+    it("each shipped module has the same shape or a new version", function()
+      local is_0_6 = release.level == releases.LEVEL_0_6
+      checks[is_0_6 and "modules_of_0_6" or "modules"](release)
+    end)
 
     if release.level >= channel.level_min then
       it("no golden value or record was rewritten", function() checks.records(release) end)
@@ -30,7 +30,7 @@ for _, release in ipairs(releases.kept()) do
 end
 
 describe("the releases", function()
-  it("since 0.3.0 have kept data, and all but the current one have a commit", function()
+  it("since 0.6.0 have kept data, and all but the current one have a commit", function()
     local levels, commits = {}, {}
     for _, release in ipairs(releases.kept()) do
       levels[release.version] = release.level
@@ -39,7 +39,7 @@ describe("the releases", function()
       assert.equal(levels[release.version], release.level, "the level of " .. release.version)
       commits[release.version] = release.commit
     end
-    local promised = shell.read("CHANGELOG.md"):match "^(.-\n)## 0%.2%.0\n"
+    local promised = shell.read("CHANGELOG.md"):match "^(.-\n)## 0%.5%.0\n"
     for version in promised:gmatch "\n## (%d%S*)" do
       assert(levels[version], version .. " has no kept data" .. HOW)
       assert(

@@ -3,6 +3,11 @@ local shell = require "support.shell"
 
 local M = { FOLDER = "spec/rules/releases" }
 
+-- No later program runs the level of release 0.6.0, or its apps. Only its backups are restored.
+M.LEVEL_0_6 = 4
+-- A pattern for the steps that an error gives to somebody with a node or a folder of that release.
+M.STEPS_FROM_0_6 = "backup with release 0%.6%.0.*`moonclave restore FILE %-%-app DIR`"
+
 ---Returns the lines of a file, without blank lines and `#` comments.
 function M.read_lines(path)
   local lines = {}
@@ -28,14 +33,6 @@ function M.list()
     list[i] = { version = version, level = tonumber(level), commit = commit, path = path }
   end
   return list
-end
-
----Returns the oldest release of M.list whose newest level is `level`.
-function M.first_with(level)
-  for _, release in ipairs(M.list()) do
-    if release.level == level then return release end
-  end
-  error("no release has level " .. level)
 end
 
 ---Describes a folder of kept data as { version, level, path }.

@@ -1,6 +1,6 @@
 -- The section `tree` of live.lua: the processor time of a write to examples/consul on one node,
 -- with and without a live query on a large tree of other keys. The app runs without its api.lua,
--- which release 0.5.0 does not support.
+-- which these writes do not need.
 local cluster = require "support.cluster"
 local json = require "moonclave.json"
 local kit = require "scripts.bench.support.kit"

@@ -1,7 +1,8 @@
--- Takes three nodes through the newest release of each earlier level to this program, as
--- src/guide/howto/upgrade.md describes, and once back before the last finalize. Clients work
--- throughout, and nodes are killed in each stage. Workflows, timers and a backfill of the first
--- release stay open until the end. No work may be lost or done twice, and the nodes must agree.
+-- Takes three nodes through the newest release of each earlier level since 1.0.0, then to this
+-- program, and finally to a build with one further level. It proceeds as src/guide/howto/upgrade.md
+-- describes, and goes back once before the last finalize. Clients work throughout, and nodes are
+-- killed in each stage. Workflows, timers and a backfill of the first program stay open until the
+-- end. No work may be lost or done twice, and the nodes must agree.
 --
 -- Usage: scripts/verify/upgrades/run [VERSION=PROGRAM ...]
 -- A release without such an argument is built from its commit in spec/rules/releases/COMMITS.
@@ -15,16 +16,16 @@ local services = require "support.upgrades.service"
 local shell = require "support.shell"
 local stages = require "support.upgrades.stages"
 
+local FIRST_LEVEL = releases.LEVEL_0_6 + 1
 local LEVEL = require("moonclave.channel").level_max
 local STAGE_ROWS = 200 -- the share of the backfill for each stage
-local ROWS = (2 * LEVEL + 3) * STAGE_ROWS -- One share remains after the last stage.
 local ALARM_KINDS = { "timer:old_alarm", "timer:new_alarm" }
 
--- Returns a { version, program } for each level.
-local function find_programs()
-  local chain, by_version = {}, {}
+-- Returns a list with a { version, level, program } for each level from FIRST_LEVEL on.
+local function find_programs(next_program)
+  local by_level, by_version = {}, {}
   for _, release in ipairs(releases.list()) do
-    chain[release.level], by_version[release.version] = release, release
+    by_level[release.level], by_version[release.version] = release, release
   end
   for _, word in ipairs(arg) do
     local version, program = word:match "^(.-)=(.+)$"
@@ -32,22 +33,29 @@ local function find_programs()
     assert.matches(version, shell.must("%s version", shell.quote(program)), 1, true)
     by_version[version].program = program
   end
-  chain[LEVEL] = { version = "this program", program = cluster.program }
+  by_level[LEVEL] = { version = "this program", level = LEVEL, program = cluster.program }
+  by_level[LEVEL + 1] =
+    { version = "a next release", level = LEVEL + 1, program = next_program }
+  local chain = table.move(by_level, FIRST_LEVEL, LEVEL + 1, 1, {})
   for _, release in ipairs(chain) do
     release.program = release.program or programs.of_commit(release.commit)
   end
   return chain
 end
 
--- Writes the version of the app for a level, and returns its folder.
-local function write_app(service, level)
-  local folder = service.cluster.folder .. "/app" .. level
+local next_release <close> = programs.next_release()
+local CHAIN = find_programs(next_release.program)
+local ROWS = (2 * #CHAIN + 3) * STAGE_ROWS -- One share remains after the last stage.
+
+-- Writes the version of the app for a step of the chain, and returns its folder.
+local function write_app(service, step)
+  local folder = service.cluster.folder .. "/app" .. step
   local base = shell.read "spec/support/upgrades/app/fsm.lua"
   shell.write_files(folder, {
     ["api.lua"] = shell.read "spec/support/upgrades/app/api.lua",
-    ["base.lua"] = base:gsub("version = 1", "version = " .. level + 1),
+    ["base.lua"] = base:gsub("version = 1", "version = " .. step + 1),
     ["fsm.lua"] = shell.read "scripts/verify/upgrades/fsm.lua",
-    ["level.lua"] = "return " .. level,
+    ["step.lua"] = "return " .. step,
   })
   return folder
 end
@@ -75,13 +83,13 @@ local function check_indexes(service)
   assert.matches('"duplicate"', service:request("command/insert", twin).body)
 end
 
--- Lets timers of the first release and of this program fail, and retries them after a crash.
+-- Lets timers of the first and of the last program fail, and retries them after a crash.
 local function fail_timers(service, load)
   service:call("command/set", { is_broken = true })
   service:call "command/set_alarm"
   for _, kind in ipairs(ALARM_KINDS) do
     cluster.eventually("a failure of " .. kind .. " is kept", function()
-      local _, text = service:run(cluster.program, "failures", kind)
+      local _, text = service:run(next_release.program, "failures", kind)
       return text:find "broken on purpose", text
     end)
   end
@@ -89,11 +97,11 @@ local function fail_timers(service, load)
   stages.crash_all(service, load)
   service:call("command/set", { is_broken = false })
   for _, kind in ipairs(ALARM_KINDS) do
-    service:must(cluster.program, "failures", kind, "--retry", "--all", "--yes")
+    service:must(next_release.program, "failures", kind, "--retry", "--all", "--yes")
   end
 end
 
-local function upgrade(service, load, chain)
+local function upgrade(service, load)
   local has_indexes, filled = false, 0
   local function stage(title, action, ...)
     service:call("command/set", { allowed = filled + STAGE_ROWS })
@@ -113,22 +121,22 @@ local function upgrade(service, load, chain)
     service:must(service.programs.n1, "backup", backup)
     stages.roll(service, load, program)
   end
-  local function reach(level, program)
-    if level > 1 then stages.finalize(service, program) end
-    stages.wait_for_level(service, level)
-    service:must(program, "deploy", write_app(service, level), "--yes")
-    has_indexes = level >= 2
+  local function reach(step, release)
+    if step > 1 then stages.finalize(service, release.program) end
+    stages.wait_for_level(service, release.level)
+    service:must(release.program, "deploy", write_app(service, step), "--yes")
+    has_indexes = step >= 2
     stages.crash_all(service, load)
   end
 
   load:progress()
-  for level, release in ipairs(chain) do
-    if level > 1 then stage("upgrade to " .. release.version, install, release.program) end
-    if level == LEVEL then
-      stage("back to " .. chain[level - 1].version, install, chain[level - 1].program)
+  for step, release in ipairs(CHAIN) do
+    if step > 1 then stage("upgrade to " .. release.version, install, release.program) end
+    if step == #CHAIN then
+      stage("back to " .. CHAIN[step - 1].version, install, CHAIN[step - 1].program)
       stage("upgrade again", install, release.program)
     end
-    stage("deploy at level " .. level, reach, level, release.program)
+    stage("deploy at level " .. release.level, reach, step, release)
   end
   stage("fail and retry timers", fail_timers, service, load)
   service:call("command/set", { allowed = ROWS })
@@ -148,13 +156,12 @@ local function audit(service)
 end
 
 io.stdout:setvbuf "line"
-local chain = find_programs()
 cluster.run(function()
-  local service <close> = services.new(chain[1].program, {})
+  local service <close> = services.new(CHAIN[1].program, {})
   service.cluster.app = write_app(service, 0)
   service.cluster:start()
   service:call("command/prepare", { rows = ROWS })
-  loads.during(service, function(load) upgrade(service, load, chain) end)
+  loads.during(service, function(load) upgrade(service, load) end)
   audit(service)
   print "passed: each write, timer, workflow and filled row took effect once, and the nodes agree"
 end)

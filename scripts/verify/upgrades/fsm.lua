@@ -1,7 +1,7 @@
--- Extends the app of the upgrade specs, which chain.lua provides as `base`. The module `level` has
--- the level at which this version is deployed, or 0 for the version with which the cluster begins.
+-- Extends the app of the upgrade specs, which chain.lua provides as `base`. The module `step` has
+-- the number of the program that deploys this version, or 0 for the cluster's first version.
 local fsm = require "base"
-local level = require "level"
+local step = require "step"
 
 local BATCH_ROWS, BATCH_MS = 5, 100
 local ALARMS, ALARM_MS = 3600, 1000
@@ -9,12 +9,12 @@ local ALARMS, ALARM_MS = 3600, 1000
 -- The first rows have negative ids, and each change of the load adds a row with a positive id.
 local notes = { key = { "id" }, columns = { id = "integer", code = "string", text = "string" } }
 fsm.sql.tables.notes = notes
-if level >= 1 then
+if step >= 1 then
   notes.columns.passes = "integer?"
   fsm.sql.queries.passes = [[SELECT coalesce(passes, 0) AS passes, count(*) AS count
     FROM notes WHERE id < 0 GROUP BY 1]]
 end
-if level >= 2 then
+if step >= 2 then
   notes.indexes = { by_code = { "code", unique = true } }
   notes.search = { "text" }
   fsm.arguments.search = { word = "string" }
@@ -65,7 +65,7 @@ function commands.new_alarm(state) commands.old_alarm(state, 0) end
 
 function commands.set_alarm(_, _, ctx) ctx.after(1, "new_alarm") end
 
--- ---- a backfill in the style of release 0.3.0 ----
+-- ---- a backfill that the app runs itself, in timers ----
 
 -- It idles after `allowed` rows, so that each stage has a share on a machine of any speed.
 function commands.backfill(state, args, ctx)

@@ -95,14 +95,21 @@ local function of_same_versions(lines, others)
   return selected
 end
 
-M.modules = with_advice(
-  "A module whose data changes shape needs a higher `version`, a `migrate` and a `rollback`.",
-  function(release)
-    local folder <close> = unpack(release, "scenario")
-    local released, now = recorded(release, "modules"), shapes(folder.path)
-    assert_same(of_same_versions(released, now), of_same_versions(now, released))
-  end
-)
+local NEW_VERSION =
+  "A module whose data changes shape needs a higher `version`, a `migrate` and a `rollback`."
+
+M.modules = with_advice(NEW_VERSION, function(release)
+  local folder <close> = unpack(release, "scenario")
+  local released, now = recorded(release, "modules"), shapes(folder.path)
+  assert_same(of_same_versions(released, now), of_same_versions(now, released))
+end)
+
+---The app of 0.6.0 no longer loads, so this runs the current scenario, which may store more.
+M.modules_of_0_6 = with_advice(NEW_VERSION, function(release)
+  local now = shapes "spec/support/kept"
+  local text = only_in(of_same_versions(recorded(release, "modules"), now), now, "released:")
+  if text ~= "" then error(text, 0) end
+end)
 
 ---Takes the `source` and `upgrades` of nodes.continue. Must be called within cluster.run.
 M.continue = with_advice(
@@ -117,28 +124,36 @@ M.continue = with_advice(
 
 -- ---- a release whose level the program no longer runs ----
 
-local DROPPED = "Name the release that upgrades this level in src/base/level.c."
+local function assert_gives_steps(release, text)
+  local is_0_6 = release.level == releases.LEVEL_0_6
+  assert(text:find(is_0_6 and releases.STEPS_FROM_0_6 or "`moonclave upgrade finalize`"), text)
+end
 
-local function assert_names_upgrade(release, text)
-  local advice = "use release " .. releases.first_with(release.level + 1).version
-  assert(text:find(advice, 1, true), text)
+-- Returns a line with the checksum of each file in a folder.
+local function checksums(path)
+  return shell.lines(shell.must("cd '%s' && find . -type f -exec sha256sum {} +", path))
 end
 
 ---Must be called within cluster.run.
-M.rejects = with_advice(DROPPED, function(release)
-  local folder <close> = unpack(release)
-  for _, source in ipairs { "data", "killed" } do
-    local c <close> = cluster.new { nodes = 1, app = false }
-    c.nodes.n1.data = folder.path .. "/" .. source
-    local code, text = cluster.execute(cluster.program, c:arguments "n1")
-    assert(code > 0 and code < 128, text)
-    assert_names_upgrade(release, text)
-    assert_names_upgrade(
-      release,
-      expect.exit(1, cluster.moonclave("repair", "doctor", c.nodes.n1.data, "--alone"))
-    )
+M.rejects = with_advice(
+  "A data folder of a dropped level must stay untouched, and the error must say what to do.",
+  function(release)
+    local folder <close> = unpack(release)
+    for _, source in ipairs { "data", "killed" } do
+      local c <close>, path =
+        cluster.new { nodes = 1, app = false }, folder.path .. "/" .. source
+      local before = checksums(path)
+      c.nodes.n1.data = path
+      local code, text = cluster.execute(cluster.program, c:arguments "n1")
+      assert(code > 0 and code < 128, text)
+      assert_gives_steps(release, text)
+      assert_same(before, checksums(path))
+      text = expect.exit(1, cluster.moonclave("repair", "doctor", path, "--alone"))
+      assert_gives_steps(release, text)
+      assert_same(before, checksums(path))
+    end
   end
-end)
+)
 
 ---Must be called within cluster.run.
 M.old_archive = with_advice(
@@ -154,7 +169,7 @@ M.old_archive = with_advice(
     assert(text:find("has level " .. release.level .. ", so this program"), text)
     local index = math.tointeger(text:match "restores  index (%d+)")
     expect.exit(0, restore(index))
-    assert_names_upgrade(release, expect.exit(1, restore(index + 1)))
+    assert_gives_steps(release, expect.exit(1, restore(index + 1)))
   end
 )
 

@@ -158,15 +158,6 @@ function M.record(folder, level)
   c:start():stop "n1"
 end
 
--- The scenario of 0.5.0 ends by waiting for a dormant timer whose command has returned. From level
--- 4 on, that timer has become a listed failure when it was due, so it needs a retry.
-local function retry_dormant_timer(steps)
-  if (steps[#steps].arguments or {}).name ~= "Dormant timer" then return end
-  local retry = { "$failures.retry", { kind = "timer:wake", all = true } }
-  retry.gives = { count = 1, rejected = {} }
-  table.insert(steps, #steps, retry)
-end
-
 ---Starts a node from `folder`/`source`, one of the results of M.record, and finishes the open work
 ---of the scenario. With `upgrades`, it first raises the level and deploys the current modules.
 function M.continue(folder, source, upgrades)
@@ -194,7 +185,6 @@ function M.continue(folder, source, upgrades)
   end
   run_steps(c, client, scenario, steps.after_upgrade)
   ask(c, "repair", "time", "--forward", "--yes")
-  if assert(client:status()).level >= 4 then retry_dormant_timer(steps.after_jump) end
   run_steps(c, client, scenario, steps.after_jump)
 end
 

@@ -23,6 +23,15 @@ return {
     },
   },
 
+  -- Follows next_level, and drops the level of this program.
+  dropped_level = {
+    {
+      "src/base/level.c",
+      "(level_oldest%(void%))%s*%b{}",
+      "%1 { return " .. LEVEL + 1 .. "; }",
+    },
+  },
+
   -- These changes alter replicated behaviour without a new level.
   json_steps = {
     {

@@ -1,5 +1,5 @@
 -- Queries that are sent to a slow follower. upgrades/rolling_spec.lua checks the history of clients
--- beside leaders and followers of the previous release.
+-- beside leaders and followers of another release.
 local cluster = require "support.cluster"
 local history = require "support.history"
 local json = require "moonclave.json"

@@ -9,18 +9,21 @@ local uv = require "luv"
 
 for _, release in ipairs(releases.kept()) do
   describe("after release " .. release.version .. ", a node", function()
-    cluster.it(
-      "finishes the work in its backup with the current modules",
-      function() checks.continue(release, "backup", true) end
-    )
+    -- upgrades/backup_of_0_6_spec.lua restores the backup of 0.6.0.
+    if release.level > releases.LEVEL_0_6 then
+      cluster.it(
+        "finishes the work in its backup with the current modules",
+        function() checks.continue(release, "backup", true) end
+      )
+    end
 
     if release.level < channel.level_min then
       cluster.it(
-        "rejects its data folders, and names the release that upgrades them",
+        "rejects its data folders without changing them, and says what to do",
         function() checks.rejects(release) end
       )
       cluster.it(
-        "restores the snapshots of its archive, and names the release for other moments",
+        "reads the snapshots of its archive, and says what to do for other moments",
         function() checks.old_archive(release) end
       )
       return
@@ -74,6 +77,15 @@ describe("the data that a release of this tree would keep", function()
     checks.continue(release, "data", true)
   end)
 
+  for _, source in ipairs { "backup", "killed", "archive" } do
+    cluster.it(
+      ("lets a node finish the work in `%s` #extra"):format(source),
+      function() checks.continue(release, source, source == "backup") end
+    )
+  end
+
+  cluster.it("has the same formats in each run #extra", function() checks.formats(release) end)
+
   it("is small, and names no folder of this machine", function()
     assert.is_true(#shell.must("cat '%s'/*", release.path) < 400000)
     local all = shell.must("cd '%s' && xz -dc data.tar.xz && cat *.txt", release.path)
@@ -104,6 +116,7 @@ describe("the data that a release of this tree would keep", function()
       { "replay", "replay", "compute takes ", "%09", "compute takes 9.*a new level" },
       { "formats", "formats", "mcL1", "mcL0", "mcL0.*a new level" },
       { "modules", "modules", "%.owner", ".holder", "holder.*owner.*a higher `version`" },
+      { "modules_of_0_6", "modules", "%.owner", ".holder", "holder.*a higher `version`" },
     } do
       assert.matches(case[5], failure(checks[case[1]], table.unpack(case, 2, 4)))
     end

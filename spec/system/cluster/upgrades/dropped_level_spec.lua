@@ -1,26 +1,27 @@
--- The previous release can still run a level that this program has dropped. This program rejects
--- such a cluster and its data folders without harming them, and says which step must come first.
-local channel = require "moonclave.channel"
+-- A later release drops the level of this program. It rejects a cluster and data folders that still
+-- have that level without harming them, and says which step must come first.
 local cluster = require "support.cluster"
 local programs = require "support.upgrades.programs"
-local releases = require "support.releases"
 local services = require "support.upgrades.service"
 local shell = require "support.shell"
 
-local NEW, DROPPED = cluster.program, channel.level_min - 1
-local RELEASE = releases.first_with(channel.level_min)
-local ADVICE = ("level %d, .* use release %s"):format(DROPPED, RELEASE.version)
+local DROPPED = require("moonclave.channel").level_max
+local ADVICE = ("level %d, .* an older release .*`moonclave upgrade finalize`"):format(DROPPED)
 local APP = [[
 local function add(state) state.n = (state.n or 0) + 1 return { n = state.n } end
 return { commands = { add = add } }]]
 
-describe("a cluster of release " .. RELEASE.version .. " at its lower level #extra", function()
-  if not programs.has_commit(RELEASE.commit) then
-    return pending("git lacks the commit " .. RELEASE.commit .. "; use a full clone")
-  end
-
-  local old
-  lazy_setup(function() old = programs.of_commit(RELEASE.commit) end)
+describe("a cluster at a level that a later program has dropped #extra", function()
+  local trees, old, new -- `old` runs the dropped level and the next one, and `new` only the next.
+  lazy_setup(function()
+    trees = { programs.next_release(), programs.patched { "next_level", "dropped_level" } }
+    old, new = trees[1].program, trees[2].program
+  end)
+  lazy_teardown(function()
+    for _, tree in ipairs(trees) do
+      tree:remove()
+    end
+  end)
 
   local function new_service(nodes)
     local service =
@@ -30,28 +31,28 @@ describe("a cluster of release " .. RELEASE.version .. " at its lower level #ext
     return service
   end
 
-  cluster.it("is rejected by this program until it is finalized", function()
+  cluster.it("is rejected by that program until it is finalized", function()
     local service <close> = new_service(3)
     local c = service.cluster:start()
     local next_app = c.folder .. "/next.lua"
     shell.write(next_app, APP .. "\n")
     service:call "command/add"
-    service:must_fail("finalize` first", NEW, "upgrade", "check")
-    service:must_fail("nothing was sent: .*finalize", NEW, "deploy", next_app, "--yes")
+    service:must_fail("finalize` first", new, "upgrade", "check")
+    service:must_fail("nothing was sent: .*finalize", new, "deploy", next_app, "--yes")
     shell.write(c.folder .. "/lines", '{"path":["m"],"value":1}')
     for _, word in ipairs { c.folder .. "/lines", "--abandon" } do
-      service:must_fail("nothing was sent: .*finalize", NEW, "import", word, "--yes")
+      service:must_fail("nothing was sent: .*finalize", new, "import", word, "--yes")
     end
 
     -- Without a snapshot, only the log has the level. A node that is alone cannot commit it.
     c:kill("n1", "n2", "n3")
-    local text = service:failed_start("n1", NEW)
+    local text = service:failed_start("n1", new)
     assert.matches("the log begins at " .. ADVICE, text)
     assert.not_matches("nodes and RPC on", text)
     c:start()
     service:snapshot "n1"
     c:kill "n1"
-    assert.matches(ADVICE .. ".*`moonclave snapshot`", service:failed_start("n1", NEW))
+    assert.matches(ADVICE .. ".*`moonclave snapshot`", service:failed_start("n1", new))
     c:start "n1"
 
     service:must(old, "upgrade", "finalize", "--yes")
@@ -63,31 +64,31 @@ describe("a cluster of release " .. RELEASE.version .. " at its lower level #ext
         function() return service:status(name).snapshot.index >= index end
       )
     end
-    service:must(NEW, "upgrade", "check")
+    service:must(new, "upgrade", "check")
     for _, name in ipairs(c.names) do
       c:kill(name)
-      service.programs[name] = NEW
+      service.programs[name] = new
       c:start(name)
     end
-    service:must(NEW, "deploy", next_app, "--yes")
+    service:must(new, "deploy", next_app, "--yes")
     assert.equal(3, service:call("command/add").n)
     service:check_agreement()
   end)
 
-  cluster.it("rejects a node of this program that asks to join", function()
+  cluster.it("rejects a node of that program that asks to join", function()
     local service <close> = new_service(1)
     local c = service.cluster:start()
-    service.programs.n2 = NEW
+    service.programs.n2 = new
     c:join("n2", "n1")
     assert.not_equal(0, cluster.wait(c.nodes.n2.process))
     assert.matches(("runs level %d, and n2 supports only"):format(DROPPED), c:log "n2")
   end)
 
-  cluster.it("is not created if a founder runs this program", function()
+  cluster.it("is not created if a founder runs that program", function()
     local service <close> = new_service(3)
-    service.programs.n3 = NEW
+    service.programs.n3 = new
     service.cluster:start()
     service:call("command/add", nil, "n3")
-    assert.equal(channel.level_min, service:status("n3").level)
+    assert.equal(DROPPED + 1, service:status("n3").level)
   end)
 end)

@@ -1,4 +1,5 @@
 -- An upgrade between two real programs of different levels, while clients work and nodes crash.
+local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
 local loads = require "support.upgrades.load"
 local programs = require "support.upgrades.programs"
@@ -6,7 +7,7 @@ local releases = require "support.releases"
 local services = require "support.upgrades.service"
 local stages = require "support.upgrades.stages"
 
-local LEVEL = require("moonclave.channel").level_max
+local LEVEL_MIN, LEVEL = channel.level_min, channel.level_max
 local OPTIONS = { flags = { "--election-timeout-ms=400" } }
 
 -- Takes a cluster from the program `old` to `new`, back, and to `new` again, and finalizes. Returns
@@ -52,7 +53,7 @@ describe("an upgrade with a rollback and crashes is linearizable and loses no wo
 
   local previous
   for _, release in ipairs(releases.list()) do
-    if release.level < LEVEL then previous = release end
+    if release.level == LEVEL - 1 and LEVEL_MIN < LEVEL then previous = release end
   end
   if not previous then return end
   local title = "from release " .. previous.version .. " to this program #extra"
