@@ -17,6 +17,8 @@
  *   set() -> set                       Makes a set of channels that are waited for together.
  *   clock() -> seconds                 Reads the monotonic clock.
  *   random() -> number                 Returns a number from 0 up to, but not including, 1.
+ *   upgrade_steps(level) -> text       Says how to get from a level that is too old to this
+ * release.
  *
  *   channel:send(method, params) -> id, offset    Queues a request with packed params, which ends
  *                                                 at this offset.
@@ -534,6 +536,12 @@ static int monotonic(lua_State *L)
     return 1;
 }
 
+static int upgrade_steps(lua_State *L)
+{
+    lua_pushstring(L, level_upgrade_steps((uint64_t)luaL_checkinteger(L, 1)));
+    return 1;
+}
+
 /* Does not use math.random, which the script may have seeded. */
 static int random_unit(lua_State *L)
 {
@@ -555,8 +563,14 @@ int luaopen_moonclave_channel(lua_State *L)
         {"close", set_close}, {"__gc", set_close}, {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
-        {"open", open_channel},  {"resolve", resolve}, {"set", new_set}, {"clock", monotonic},
-        {"random", random_unit}, {"unpack", unpack},   {NULL, NULL},
+        {"open", open_channel},
+        {"resolve", resolve},
+        {"set", new_set},
+        {"clock", monotonic},
+        {"random", random_unit},
+        {"unpack", unpack},
+        {"upgrade_steps", upgrade_steps},
+        {NULL, NULL},
     };
     define_type(L, CHANNEL, methods);
     define_type(L, CHANNEL_SET, set_methods);

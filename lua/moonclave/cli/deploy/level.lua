@@ -15,8 +15,9 @@ function M.check_supported(status)
     fail(
       "version",
       "nothing was sent: this program does not run the cluster's level %d: use the release "
-        .. "that the nodes run, or upgrade them and run `moonclave upgrade finalize` first",
-      status.level
+        .. "that the nodes run. To upgrade, %s",
+      status.level,
+      channel.upgrade_steps(status.level)
     )
   end
 end

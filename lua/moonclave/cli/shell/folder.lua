@@ -19,6 +19,8 @@ local function check_levels(folder, about, findings)
     if not level or level >= channel.level_min and level <= channel.level_max then
       return false
     end
+    local text = ("it sets level %d, which this program does not support"):format(level)
+    if level < channel.level_min then text = text .. ": " .. channel.upgrade_steps(level) end
     table.insert(findings, {
       part = "log",
       offset = 0,
@@ -26,7 +28,7 @@ local function check_levels(folder, about, findings)
       file = about.folder,
       index = entry.index,
       other_release = true,
-      text = ("it sets level %d, which this program does not support"):format(level),
+      text = text,
     })
     return true
   end)

@@ -1,13 +1,11 @@
 -- `moonclave upgrade check`: compares this program with the one that a cluster runs.
+local add = require "moonclave.cli.upgrade.report".add
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local check_app = require "moonclave.cli.upgrade.app"
 local fail = require "moonclave.cli.base.errors".fail
 local fsm = require "moonclave.fsm"
 local replay = require "moonclave.cli.upgrade.replay"
-local reports = require "moonclave.cli.upgrade.report"
-
-local add = reports.add
 
 local LIBRARIES = {
   {
@@ -29,10 +27,8 @@ local function check_level(report, status)
   local level, advice = status.level, "use a newer release"
   if level >= report.level_min and level <= report.level_max then return true end
   if level < report.level_min then
-    advice = status.level_max > level and "run `moonclave upgrade finalize` first"
-      or ("first upgrade to a release that runs %s, and finalize"):format(
-        reports.levels(level, level + 1)
-      )
+    advice = status.level_max >= report.level_min and "run `moonclave upgrade finalize` first"
+      or channel.upgrade_steps(level)
   end
   add(report.problems, "level", "this program does not run level %d: %s", level, advice)
   return false

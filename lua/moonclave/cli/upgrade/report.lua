@@ -17,8 +17,8 @@ function M.add(list, kind, format, ...)
   list[#list + 1] = { kind = kind, text = format:format(...) }
 end
 
----Formats a range of levels, as "level 1" or "levels 1 to 2".
-function M.levels(min, max)
+-- Formats a range of levels, as "level 5" or "levels 5 to 6".
+local function range_of(min, max)
   return min == max and "level " .. min or ("levels %d to %d"):format(min, max)
 end
 
@@ -28,7 +28,7 @@ function M.text(report)
   local function line(label, format, ...)
     lines[#lines + 1] = ("%-13s"):format(label .. ":") .. format:format(...)
   end
-  local levels = M.levels(report.level_min, report.level_max)
+  local levels = range_of(report.level_min, report.level_max)
   line("program", "release %s, which runs %s", report.release, levels)
   line("cluster", "level %d", report.level)
   if replay then

@@ -3,6 +3,7 @@ local fail = require "moonclave.cli.base.errors".fail
 
 local NOT_UPGRADED = "%s runs a release that supports no level above %d, so the level is "
   .. "unchanged: restart each node with the new release first"
+local TOO_OLD = "the cluster stays at level %d, which this program does not run: %s"
 local NO_WAY_BACK = "the cluster's compatibility level will rise from %d to %d, and releases that "
   .. "lack the new level cannot run this cluster afterwards"
 
@@ -26,6 +27,9 @@ not load at the new level. If the level is already the newest, nothing changes.
     end
     local response = cluster:admin "finalize"
     if response.level == response.previous_level then
+      if response.level < channel.level_min then
+        fail("version", TOO_OLD, response.level, channel.upgrade_steps(response.level))
+      end
       -- If no member is upgraded, the leader cannot know that there is a higher level.
       if response.level < channel.level_max then
         fail("conflict", NOT_UPGRADED, status.id, response.level)
