@@ -7,10 +7,16 @@
  * cause may be damage. */
 enum error_code format_check(uint64_t found, const char *what, struct error *error)
 {
-    if (found == FORMAT_VERSION) return ERROR_OK;
+    return format_check_version(found, FORMAT_VERSION, what, error);
+}
+
+enum error_code format_check_version(uint64_t found, uint8_t expected, const char *what,
+                                     struct error *error)
+{
+    if (found == expected) return ERROR_OK;
     return error_set(error, ERROR_VERSION,
                      "%s: format version %" PRIu64
                      ", but this program (moonclave %s) reads only version %d: use the "
                      "release that wrote it; if that is this release, the data is damaged",
-                     what, found, MOONCLAVE_VERSION, FORMAT_VERSION);
+                     what, found, MOONCLAVE_VERSION, expected);
 }

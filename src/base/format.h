@@ -1,7 +1,7 @@
 /*
  * The format version: the number that says how stored bytes are laid out.
  *
- * The database and its rows, entries, configurations, bundles, snapshots and backups all carry it,
+ * The database's rows, entries, configurations, bundles, snapshots and backups all carry it,
  * and a reader rejects a number that it does not know. It must fit into one byte.
  *
  * A format gets a new version only when its layout changes, and that version is written only from
@@ -19,5 +19,8 @@
 /* Returns OK if `found` is FORMAT_VERSION. Otherwise returns VERSION, with a text that begins with
  * `what` (a file's name, say), gives both numbers and says what to do. `error` may be null. */
 enum error_code format_check(uint64_t found, const char *what, struct error *error);
+/* Like format_check, for a format that has its own version. */
+enum error_code format_check_version(uint64_t found, uint8_t expected, const char *what,
+                                     struct error *error);
 
 #endif

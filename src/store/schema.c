@@ -118,7 +118,7 @@ static enum error_code create(struct store *store, const struct store_options *o
     if (!code) code = insert_meta(store, &rows, error);
     if (code) return code;
     snprintf(sql, sizeof sql, "PRAGMA application_id = %d; PRAGMA user_version = %d; COMMIT",
-             STORE_APPLICATION_ID, FORMAT_VERSION);
+             STORE_APPLICATION_ID, STORE_FORMAT);
     return execute(store, sql, "cannot be made", error);
 }
 
@@ -134,7 +134,9 @@ static enum error_code check_magic(struct store *store, struct error *error)
                          ", not 0x%08x): another program wrote it, or its header is damaged",
                          store->names.database, (uint32_t)id, STORE_APPLICATION_ID);
     }
-    return format_check((uint64_t)format, store->names.database, error);
+    store->is_of_0_6 = format == STORE_FORMAT_0_6;
+    if (store->is_of_0_6) return ERROR_OK;
+    return format_check_version((uint64_t)format, STORE_FORMAT, store->names.database, error);
 }
 
 /* The schema's text is compared exactly: a damaged schema could still parse, and mean something
