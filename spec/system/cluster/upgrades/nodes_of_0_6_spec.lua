@@ -29,10 +29,10 @@ describe("a cluster #extra", function()
     return service
   end
 
-  local function await_steps(c, name)
+  local function await_log(c, name, pattern)
     cluster.eventually(
-      name .. " logs the steps",
-      function() return c:log(name):find(STEPS), c:log(name) end
+      name .. " logs " .. pattern,
+      function() return c:log(name):find(pattern), c:log(name) end
     )
   end
 
@@ -40,8 +40,8 @@ describe("a cluster #extra", function()
     local c = service.cluster
     service.programs.n2 = program
     c:join("n2", "n1")
-    await_steps(c, "n2")
-    assert.not_equal(0, cluster.wait(c.nodes.n2.process))
+    await_log(c, "n2", STEPS)
+    await_log(c, "n1", program == NEW and "n1 supports levels 3 to 4" or STEPS)
     assert.equal(1, #service:status("n1").configuration)
     assert.equal(2, service:call("command/add", nil, "n1").n)
   end
