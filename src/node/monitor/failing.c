@@ -3,7 +3,7 @@
  * this node's counters and the findings of the other members.
  *
  * The health report must not wait for other nodes, so each node sends its findings without being
- * asked. They travel as a state note with the key `failing_calls`, which older releases ignore.
+ * asked. They travel as a state note with the key `failing_calls`.
  */
 #include "node/monitor/monitor.h"
 

@@ -618,6 +618,13 @@ describe("a computed column", function()
     assert.equal(ROWS, cents(ROWS))
   end)
 
+  it("cannot be read by the migration of the deploy that discards it", function()
+    complete(COMPUTED)
+    local reads = [[fsm.version = 2
+      function fsm.migrate(_, _, ctx) return { ctx.sql.get("t", { id = 1 }).cents } end]]
+    assert.matches("discards the column t.cents before migrate runs", try_deploy(reads))
+  end)
+
   it("cannot use math.random", function()
     deploy(computed "return math.random(9)")
     assert.matches("cannot use math.random", run("sql.put('t', { id = 0 })").message)

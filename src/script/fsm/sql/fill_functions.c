@@ -111,16 +111,11 @@ static int check_missing_input(lua_State *L)
         (is_declared(fill.table, position) && fill_has_input(fill, position)))
         return 0;
     const bool is_known = is_declared(fill.table, position);
-    if (column_of(fill)->is_computed || (is_known && fill.table->columns[position].is_computed))
-        return luaL_error(L, "the function of %s reads row.%s, %s", fill_name(fill, name),
-                          value_push_text(L, utf8_for_message(value_text(L, 2), ROWS_NAME_MAX)),
-                          is_known ? "which is filled or computed itself"
-                                   : "but the table has no such column");
-    return luaL_error(L, "the fill of %s reads row.%s, %s", fill_name(fill, name),
+    return luaL_error(L, "the function of %s reads row.%s, %s", fill_name(fill, name),
                       value_push_text(L, utf8_for_message(value_text(L, 2), ROWS_NAME_MAX)),
                       !is_known ? "but the table has no such column"
                       : fill.table->columns[position].is_filled
-                          ? "which has a fill too: compute the value from other columns"
+                          ? "which is filled or computed itself"
                           : "so add that column to its fill_from");
 }
 
@@ -201,10 +196,7 @@ struct mp_item fill_compute(lua_State *L, struct fill fill, struct slice row, in
     if (!call_function(L, fill, row, function, false)) lua_error(L);
     const struct mp_item value = result_of(L);
     if (value.type == MP_NIL && !returned_nil(L))
-        luaL_error(L,
-                   column_of(fill)->is_computed
-                       ? "the function of %s must return %s, but it returned a %s"
-                       : "the fill of %s must return %s, but it returned a %s",
+        luaL_error(L, "the function of %s must return %s, but it returned a %s",
                    fill_name(fill, name), column_of(fill)->type->wanted, luaL_typename(L, -1));
     return value;
 }
