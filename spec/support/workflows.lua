@@ -24,9 +24,8 @@ function M.source(source, options) return SOURCE:format(options or "{}", source)
 
 local function bundle_of(...) return assert(fsm.bundle { ["fsm.lua"] = M.source(...) }) end
 
-function M.new(source, options, settings, level)
-  local app =
-    setmetatable({ machine = fsm.new(settings, level), index = 0, time = 1700000000000 }, M)
+function M.new(source, options, settings)
+  local app = setmetatable({ machine = fsm.new(settings), index = 0, time = 1700000000000 }, M)
   local code, text = app.machine:load(bundle_of(source, options), {}, app:entry())
   if code ~= "ok" then error(text, 0) end
   return app

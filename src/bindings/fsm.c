@@ -16,7 +16,6 @@
 #include "script/pure.h"
 #include "script/ranges.h"
 #include "script/sandbox/warnings.h"
-#include "script/sandbox/violations.h"
 #include "script/tree.h"
 #include "script/values.h"
 #include "store/sql/reader.h"
@@ -542,7 +541,6 @@ int luaopen_moonclave_fsm(lua_State *L)
                                          {"library_text", library_text},
                                          {"library_search", library_search},
                                          {"public_names", names_public},
-                                         {"watch_violations", violations_watch},
                                          {NULL, NULL}};
     define_type(L, MACHINE, methods);
     define_type(L, "moonclave.fsm.buffer", (const luaL_Reg[]){{"__gc", free_buffer}, {NULL, NULL}});

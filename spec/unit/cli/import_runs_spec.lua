@@ -21,7 +21,7 @@ local REPLIES = {
 local CLUSTER = {
   where = function() return {} end,
   current_status = function(self)
-    return { level = 4, time_ms = 5, wall_ms = 5, timers = {} }, self
+    return { level = 5, time_ms = 5, wall_ms = 5, timers = {} }, self
   end,
   rpc = function(_, name) return REPLIES[name] end,
   client = { rpc = function() return { items = { { key = "old" } } } end },

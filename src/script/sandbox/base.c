@@ -146,7 +146,6 @@ static int protected_results(lua_State *L, int at, int status)
 {
     budget_rethrow(L, status);
     if (status == LUA_OK) return lua_gettop(L) - at + 2;
-    violation_note_caught(L);
     lua_pushboolean(L, false);
     lua_insert(L, -2);
     return 2;

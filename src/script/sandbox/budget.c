@@ -288,7 +288,6 @@ void budget_begin(struct budget *budget)
     budget->memory_before = budget->memory_used;
     budget->warning_count = 0;
     budget->stop = BUDGET_RUNS;
-    budget->violation[0] = '\0';
     budget->block_rejected = budget->compiling = false;
     lua_sethook(budget->L, budget_tick, lines_hook_mask, STEPS_PER_TICK);
 }

@@ -107,7 +107,7 @@ struct budget {
     bool had_large_block;   /* Lua's stack may have become large since the last full collection. */
     uint64_t collect_at;    /* From this memory_used on, a command begins with a full collection. */
     enum budget_stop stop;
-    char violation[256]; /* The message of the violation that is being raised, or empty. */
+    char violation[256]; /* the message, while `stop` is BUDGET_VIOLATION */
     bool block_rejected; /* The allocator has rejected a string above block_max. */
     bool exhausted;      /* The system has run out of memory. This is never reset. */
     uint64_t fail_in;    /* For tests: this allocation fails, counted from now; 0: none does. */

@@ -17,11 +17,5 @@ int violation_raise(lua_State *L, const char *text);
 /* Call it after a protected call that may survive a violation, with Lua's status and before
  * budget_rethrow. The violation becomes an ordinary error. May raise, because it charges steps. */
 void violation_forgive(lua_State *L, int status);
-/* Call it when a script has caught an error, so that violations_watch can report a violation. */
-void violation_note_caught(lua_State *L);
-/* A function for the Lua of tools. It calls its first argument with the others, as pcall does. It
- * returns a text, and then the results of pcall. The text has a line for each of the first distinct
- * violations that scripts on this thread have caught: where it was caught, a tab, and the error. */
-int violations_watch(lua_State *L);
 
 #endif

@@ -96,7 +96,7 @@ local function warnings(from, to)
   begin()
   complete(from)
   deploy(to)
-  return table.concat(backfills.warnings(old, machine, { level = 4 }), "\n")
+  return table.concat(backfills.warnings(old, machine, {}), "\n")
 end
 
 local function advice()
