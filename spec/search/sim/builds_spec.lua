@@ -1,7 +1,7 @@
 -- A seed plays the same run in every build: by gcc and by clang, at different optimisation levels,
 -- with and without sanitizers. scripts/test makes the builds and names their folders in
 -- MOONCLAVE_VARIANTS.
-local sim = require "moonclave.sim"
+local sim = require "support.sim"
 
 local SEEDS = 12
 local variants = os.getenv "MOONCLAVE_VARIANTS"
@@ -22,7 +22,7 @@ end
 -- first.
 local function hashes_of(build, options)
   local code = ([[
-    local sim = require "moonclave.sim"
+    local sim = require "support.sim"
     for seed = 1, %d do
       local r = sim.run { seed = seed, machine = %q, app = %s, disk = %q }
       print(r.ok, r.trace_hash, r.steps)

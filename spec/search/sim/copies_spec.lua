@@ -2,7 +2,7 @@
 -- entries must keep them, and a leader that lacks them must report the loss.
 local depth = require "support.depth"
 local search = require "search.sim.search"
-local sim = require "moonclave.sim"
+local sim = require "support.sim"
 
 local SEEDS = depth(8, 200)
 

@@ -3,7 +3,7 @@
 -- the seeds reach the faults of disks, clocks and memory.
 local depth = require "support.depth"
 local search = require "search.sim.search"
-local sim = require "moonclave.sim"
+local sim = require "support.sim"
 
 local SEEDS = depth(4, 300)
 

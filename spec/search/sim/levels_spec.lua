@@ -4,7 +4,7 @@
 local depth = require "support.depth"
 local merged = require "support.merged"
 local search = require "search.sim.search"
-local sim = require "moonclave.sim"
+local sim = require "support.sim"
 
 -- Runs `seeds` seeds from `first` on, and returns the sums of their counters.
 local function run(first, seeds, options)

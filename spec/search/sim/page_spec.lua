@@ -8,7 +8,7 @@ local http = require "native.http"
 local page = require "moonclave.kit.sim.page"
 local search = require "search.sim.search"
 local shell = require "support.shell"
-local sim = require "moonclave.sim"
+local sim = require "support.sim"
 
 -- ---- reading ----
 
@@ -488,7 +488,7 @@ describe("the record of a mutant #extra", function()
       return pending "there is no build with mutants (MOONCLAVE_MUTANTS_BUILD)"
     end
     local path = os.tmpname()
-    local code = ([[local sim = require "moonclave.sim"
+    local code = ([[local sim = require "support.sim"
       for seed = 1, 50 do
         local r = sim.run { seed = seed, trace = "%s.html" }
         if not r.ok then print(r.violation.invariant, r.violation.step) break end

@@ -3,7 +3,7 @@
 local cluster = require "support.cluster"
 local depth = require "support.depth"
 local search = require "search.sim.search"
-local sim = require "moonclave.sim"
+local sim = require "support.sim"
 
 local SEEDS = depth(8, 60)
 

@@ -48,7 +48,14 @@ describe("the program's simulator", function()
   end)
 
   it("rejects the options that only the specs' simulator has", function()
-    local text = run [[print(pcall(sim.run, { app = "examples/kv", disk = "sqlite" }))]]
+    local text = run [[
+      print(pcall(sim.run, { app = "examples/kv", disk = "sqlite" }))
+      print(pcall(sim.run, { app = "examples/kv", poisen = true }))
+      print(pcall(sim.run, { seed = 1 }))
+      print(pcall(sim.cluster, { app = "examples/kv", disk = "sqlite" }))]]
+    assert.matches("sim.run has no option disk", text, 1, true)
+    assert.not_matches("poison", text, 1, true)
+    assert.matches("sim.run needs an app", text, 1, true)
     assert.matches("only for Moonclave's own specs", text, 1, true)
   end)
 

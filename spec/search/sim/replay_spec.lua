@@ -2,12 +2,12 @@
 -- build.
 local depth = require "support.depth"
 local search = require "search.sim.search"
-local sim = require "moonclave.sim"
+local sim = require "support.sim"
 
 -- What another Lua process, with modules of another build, says of some seeds.
 local function elsewhere(cpath, seeds)
   local code = ([[
-    local sim = require "moonclave.sim"
+    local sim = require "support.sim"
     for seed = 1, %d do local r = sim.run { seed = seed } print(r.ok, r.trace_hash, r.steps) end]]):format(
     seeds
   )

@@ -2,7 +2,7 @@
 -- at the same index on every node, and later replies must agree with the restored state.
 local depth = require "support.depth"
 local search = require "search.sim.search"
-local sim = require "moonclave.sim"
+local sim = require "support.sim"
 
 local SEEDS = depth(4, 100)
 

@@ -2,7 +2,7 @@
 -- majority always goes on, and in the end all nodes agree.
 local depth = require "support.depth"
 local search = require "search.sim.search"
-local sim = require "moonclave.sim"
+local sim = require "support.sim"
 
 local function complain(found, options)
   local lines = {}

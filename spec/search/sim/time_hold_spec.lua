@@ -3,7 +3,7 @@
 local depth = require "support.depth"
 local merged = require "support.merged"
 local search = require "search.sim.search"
-local sim = require "moonclave.sim"
+local sim = require "support.sim"
 
 local APP, DAY_S = "spec/search/sim/app_timer", 86400
 

@@ -321,7 +321,7 @@ describe("a cluster of the test kit", function()
     assert.is_truthy(two:command("put", { key = "a", value = "1" }))
     assert.error_matches(function() one:command("put", {}) end, "the cluster is closed")
     two:close()
-    assert.is_true(sim.run({ seed = 1 }).ok)
+    assert.is_true(sim.run({ app = "examples/kv", seed = 1, duration = 1 }).ok)
   end)
 
   it("rejects wrong arguments with an error that lists the valid ones", function()

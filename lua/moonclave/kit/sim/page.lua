@@ -1,7 +1,7 @@
 -- Turns a simulated run into one HTML page, which needs no network and no other file.
 --
 --   local page = require "moonclave.kit.sim.page"
---   local result = sim.run { seed = 7, record = true }
+--   local result = sim.run { app = "examples/kv", seed = 7, record = true }
 --   local text = page.html(result, { title = "kv", replay = "moonclave sim ..." })
 --
 -- Keys, errors and log lines of the run are untrusted text. They are escaped, as HTML or within
