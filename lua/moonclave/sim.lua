@@ -47,7 +47,8 @@ M.crypto = require "moonclave.kit.sim.crypto"
 ---@class moonclave.sim.result
 ---@field ok boolean
 ---@field cut boolean         ended by options.steps
----@field violation? { invariant: string, detail: string, time_us: integer, step: integer }
+---@field violation? { invariant: string, detail: string, time_us: integer, step: integer,
+---  index: integer? }  `index` is that of the command on which nodes disagree
 ---@field seed integer
 ---@field nodes integer
 ---@field steps integer       raft_step calls

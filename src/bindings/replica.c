@@ -24,8 +24,8 @@
  *       Call it before each apply, query and upgrade. The function `read` (common/lookups.h) has
  *       the rows as of the index `base`. The replica keeps later changes in memory.
  *   replica:get(keys) -> value;  replica:hash() -> 16 hexadecimal digits
- *   replica:system() -> { bundle, chain, config }
- *       Returns the app, and the hash of all results so far (replica/system.h).
+ *   replica:system() -> { bundle, chain, config, level }
+ *       Returns the app, its level, and the hash of all results so far (replica/system.h).
  *
  *   replica:advance(entries, last, before_ms, timed_after, folder, read) -> { index, time_ms,
  *   stopped, restored }
@@ -570,6 +570,7 @@ static int get_system(lua_State *L)
     lua_newtable(L);
     set_slice(L, "bundle", system_bundle(system));
     set_hex(L, "chain", system->chain);
+    set_u64(L, "level", system->level);
     if (system_config(system).size > 0) set_data(L, "config", system_config(system));
     return 1;
 }

@@ -5,6 +5,7 @@
  *   check_policy(bundle)                     Returns true.
  *   run_policy(bundle, view, default)        Returns the policy's actions; they and the view are
  *                                            msgpack bytes. `default` is for policy_vm_choose.
+ *                                            A failure also returns policy_vm_is_misused.
  *   check_api(bundle, config, names, node)   Also calls start(config) and stop(). `config` and
  *                                            `names` are msgpack bytes, as for api_load. node(what)
  *                                            returns the bytes of "status", "members" or "config",
@@ -12,6 +13,7 @@
  *                                            `node` raises an error, check_api raises it. Returns
  *                                            the bytes of api_outline, or "" without an API.
  *   is_built_in(method, path)                Returns true if the node's HTTP API has this route.
+ *   is_for_operators(path)                   Returns true if the test kit does not serve this path.
  */
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"
@@ -83,8 +85,11 @@ static int run_policy(lua_State *L)
     policy_vm_choose(vm, chosen);
     enum error_code code = policy_vm_load(vm, bundle, &error);
     if (code == ERROR_OK) code = policy_vm_decide(vm, view, &actions, &error);
+    const bool is_misused = policy_vm_is_misused(vm);
     policy_vm_free(vm);
-    return code == ERROR_OK ? push_buffer(L, &actions) : push_failure(L, &error);
+    if (code == ERROR_OK) return push_buffer(L, &actions);
+    const int count = push_failure(L, &error);
+    return count + push_boolean(L, is_misused);
 }
 
 static int is_built_in(lua_State *L)
@@ -93,14 +98,18 @@ static int is_built_in(lua_State *L)
     return push_boolean(L, operation_with_verb(operation, check_slice(L, 1)) != NULL);
 }
 
+static int is_for_operators(lua_State *L)
+{
+    const struct operation *operation = operation_of_path(check_slice(L, 1), &(struct slice){0});
+    return push_boolean(L, operation != NULL && !operation_is_of_app(operation));
+}
+
 int luaopen_moonclave_scripts(lua_State *L)
 {
     static const luaL_Reg functions[] = {
-        {"check_api", check_api},
-        {"check_policy", check_policy},
-        {"is_built_in", is_built_in},
-        {"run_policy", run_policy},
-        {NULL, NULL},
+        {"check_api", check_api},     {"check_policy", check_policy},
+        {"is_built_in", is_built_in}, {"is_for_operators", is_for_operators},
+        {"run_policy", run_policy},   {NULL, NULL},
     };
     luaL_newlib(L, functions);
     return 1;

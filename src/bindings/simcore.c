@@ -59,6 +59,7 @@ static void push_result(lua_State *L, const struct sim_options *options,
     set_text(L, "detail", result->detail);
     set_u64(L, "time_us", result->violation_us);
     set_u64(L, "step", result->violation_step);
+    if (result->violation_index > 0) set_u64(L, "index", result->violation_index);
     lua_setfield(L, -2, "violation");
 }
 

@@ -255,7 +255,7 @@ struct host_ports {
     void (*settings)(void *context, const struct settings *settings);
     /* Reports that the node must stop at once with an error. The host ignores all later calls. */
     void (*fatal)(void *context, const struct error *error);
-    void (*log)(void *context, enum log_level level, const char *text);
+    void (*log)(void *context, enum log_level level, const char *component, const char *text);
     /* Reports an event for operators (host/event.h). `data` is a msgpack map, borrowed. May
      * be null. */
     void (*event)(void *context, enum event_type type, struct slice data);

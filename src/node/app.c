@@ -121,7 +121,7 @@ void app_review(struct node *node)
     const char *path = node->options->app;
     if (path != NULL && bundle_read(path, &local, NULL, NULL) == ERROR_OK &&
         bundle_hash(buffer_slice(&local)) != bundle_hash(bundle)) {
-        log_write(LOG_LEVEL_WARN, "app",
+        log_write(LOG_LEVEL_WARN, "files",
                   "the app in %s is not the cluster's: the node runs the cluster's", path);
     }
     buffer_deinit(&local);

@@ -160,10 +160,10 @@ static void set_settings(void *context, const struct settings *settings)
     ((struct node *)context)->options->settings = *settings;
 }
 
-static void log_line(void *context, enum log_level level, const char *text)
+static void log_line(void *context, enum log_level level, const char *component, const char *text)
 {
     (void)context;
-    log_write(level, "host", "%s", text);
+    log_write(level, component, "%s", text);
 }
 
 struct host_ports ports_for_host(struct node *node)

@@ -14,18 +14,21 @@
 
 #include "protocol/import.h"
 
+#include <stdio.h>
+
 /* A restore skips 2^32 ids beyond the fence offset (offsets.h). That covers a counter of ids that
  * is up to this far above the offset, so a higher id must raise the offset itself. */
 #define ID_LEAD_MAX (UINT64_C(1) << 31)
 /* The import_index after `moonclave import --abandon`. No import begins at this log index. */
 #define ABANDONED_INDEX INT64_MAX
 
+static const char abandoned[] = "an operator has run `moonclave import --abandon`";
+
 /* Returns the event that has ended the import, or null. */
 static const char *obstacle(const struct system *system, const struct import_header *header)
 {
     if (system->restored_index > header->since) return "a restore has replaced the data";
-    if (!header->begins && system->import_index == ABANDONED_INDEX)
-        return "an operator has run `moonclave import --abandon`";
+    if (!header->begins && system->import_index == ABANDONED_INDEX) return abandoned;
     if (!header->begins && system->import_index != header->since)
         return system->import_index == 0 ? "the cluster was recovered" : "another import has begun";
     if (system->app_index > header->since) return "a deploy has changed the app";
@@ -33,12 +36,24 @@ static const char *obstacle(const struct system *system, const struct import_hea
     return NULL;
 }
 
+static enum error_code reject_ended(struct replica *replica, const char *event)
+{
+    char text[ERROR_TEXT_MAX];
+    snprintf(text, sizeof text, "%s during this import", event);
+    struct mp_map map = mp_map_begin(&replica->reply);
+    mp_put_text(&map, "code", error_name(ERROR_CONFLICT));
+    mp_put_text(&map, "message", text);
+    /* This tells `moonclave import` that its tables are no longer locked. */
+    if (event == abandoned) mp_put_text(&map, "reason", "abandoned");
+    return ERROR_CONFLICT;
+}
+
 enum error_code import_admit(struct replica *replica)
 {
     struct import_header header;
     if (!import_read_header(replica->entry.payload.bytes, &header)) return ERROR_OK;
     const char *event = obstacle(&replica->system, &header);
-    if (event != NULL) return reject(replica, ERROR_CONFLICT, "%s during this import", event);
+    if (event != NULL) return reject_ended(replica, event);
     if (header.last_id > replica->system.fence_offset + ID_LEAD_MAX &&
         header.last_id > header.fence)
         header.fence = header.last_id;

@@ -27,6 +27,7 @@ struct policy_vm {
     /* References in the registry. `load` and `decide` are from run.lua. */
     int modules, load, decide;
     struct error problem; /* Why the policy did not load. Its code is OK if it did. */
+    bool is_misused;      /* See policy_vm_is_misused. */
     const char *chosen;   /* The module that replaces the default policy, or null. */
     void (*log)(void *context, const char *text);
     void *log_context;
@@ -65,6 +66,12 @@ static int definition_of(lua_State *L)
     return 1;
 }
 
+static int note_misuse(lua_State *L)
+{
+    policy_vm_of(L)->is_misused = true;
+    return 0;
+}
+
 static void run_library(lua_State *L, const char *file, int arguments, int results)
 {
     if (!library_push_cached(L, file)) luaL_error(L, "%s was not found in Lua's path", file);
@@ -84,7 +91,8 @@ static int open_vm(lua_State *L)
     library_open_log(L);
     lua_pushcfunction(L, definition_of);
     run_library(L, "moonclave/node/policy/view.lua", 0, 1);
-    run_library(L, "moonclave/node/policy/run.lua", 2, 2);
+    lua_pushcfunction(L, note_misuse);
+    run_library(L, "moonclave/node/policy/run.lua", 3, 2);
     vm->decide = luaL_ref(L, LUA_REGISTRYINDEX);
     vm->load = luaL_ref(L, LUA_REGISTRYINDEX);
     lua_newtable(L);
@@ -218,7 +226,13 @@ enum error_code policy_vm_decide(struct policy_vm *vm, struct slice view, struct
                                  struct error *error)
 {
     if (vm->problem.code != ERROR_OK) return error_set(error, ERROR_SCRIPT, "%s", vm->problem.text);
+    vm->is_misused = false;
     enum error_code code = run(vm, decide, &view, error);
     if (code == ERROR_OK) buffer_append_slice(actions, buffer_slice(&vm->actions));
     return code;
+}
+
+bool policy_vm_is_misused(const struct policy_vm *vm)
+{
+    return vm->is_misused;
 }

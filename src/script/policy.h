@@ -36,6 +36,9 @@ enum error_code policy_vm_load(struct policy_vm *vm, struct slice bundle, struct
  * appended then. */
 enum error_code policy_vm_decide(struct policy_vm *vm, struct slice view, struct buffer *actions,
                                  struct error *error);
+/* Returns true if the last decision has read a field that no view has, or returned an invalid
+ * value. Unlike other errors, these are mistakes whatever the members are. */
+bool policy_vm_is_misused(const struct policy_vm *vm);
 
 /* Loads the policy in a temporary VM: `start` does this before it opens anything. */
 enum error_code policy_check(struct slice bundle, struct error *error);

@@ -157,6 +157,12 @@ enum operation_access operation_access(const struct operation *operation)
                : ACCESS_OPERATORS;
 }
 
+bool operation_is_of_app(const struct operation *operation)
+{
+    return operation_access(operation) == ACCESS_CLIENTS || operation->does == OPERATION_OPENAPI ||
+           (operation->does == OPERATION_REPORT && operation->report == REPORT_APP);
+}
+
 bool operation_calls_app(const struct operation *operation)
 {
     return operation->does == OPERATION_SUBMIT && operation->kind != REQUEST_SESSION &&

@@ -82,6 +82,8 @@ enum operation_access {
 };
 /* Returns the operation's audience. Null stands for a request to the app. */
 enum operation_access operation_access(const struct operation *operation);
+/* Returns true if the operation serves the app's clients, or describes the app. */
+bool operation_is_of_app(const struct operation *operation);
 /* Returns true if the operation calls a command or query by its name, so that api.access decides
  * about it. */
 bool operation_calls_app(const struct operation *operation);

@@ -215,6 +215,7 @@ struct sim_result {
     char detail[512];
     uint64_t violation_us; /* virtual time */
     uint64_t violation_step;
+    uint64_t violation_index; /* of the command on which nodes disagree; 0: another violation */
     unsigned nodes;
     uint64_t steps;  /* raft_step calls */
     uint64_t events; /* events handled */

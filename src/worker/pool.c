@@ -181,7 +181,7 @@ static void adopt(struct workers *pool, struct outline *outline)
     pool->candidate = NULL;
     pool->needs_candidate = false;
     server_api_loaded(pool->server, outline);
-    log_write(LOG_LEVEL_INFO, "app", "the app is loaded");
+    log_write(LOG_LEVEL_INFO, "node", "the app is loaded");
 }
 
 static bool receive_loaded(struct worker *worker, bool loads, struct slice body)

@@ -7,7 +7,7 @@
 --
 -- The result is { count, values, nils, output, cut, saved }. `nils` says for each value whether it
 -- is nil rather than null, `output` is the printed text, and `cut` is true if something was left
--- out.
+-- out. If the input fails because it reads an undefined global, the error has `unknown_name`.
 -- luacheck: read globals copy count null
 local request, root, path_of, ctx = ...
 
@@ -28,6 +28,7 @@ local output, output_bytes, is_cut = {}, 0, false
 local environment = {}
 local values, is_known = {}, {} -- the globals that this input has assigned or restored
 local restored = {} -- their values when they were restored
+local unknown_names = {} -- by the messages of the errors that they have caused
 local builtins = { state = root, ctx = ctx, _G = environment }
 
 function builtins.status() return request.status end
@@ -78,8 +79,10 @@ setmetatable(environment, {
     if saved[name] and not is_known[name] then restore(name) end
     if is_known[name] then return values[name] end
     local value = builtins[name] or _G[name]
-    if value == nil then error("there is no name " .. tostring(name), 2) end
-    return value
+    if value ~= nil then return value end
+    local _, message = pcall(error, "there is no name " .. tostring(name), 3)
+    unknown_names[message] = tostring(name)
+    error(message, 0)
   end,
   __newindex = function(_, name, value)
     values[name], is_known[name] = value, true
@@ -189,6 +192,9 @@ if not chunk then error(problem, 0) end
 local results = table.pack(pcall(chunk))
 if not results[1] then
   local err = results[2]
+  if unknown_names[err] then
+    error { code = "command_failed", message = err, unknown_name = unknown_names[err] }
+  end
   error(tostring(type(err) == "table" and err.message or err), 0)
 end
 local reply = { count = results.n - 1, values = {}, nils = {}, saved = saved }

@@ -177,11 +177,7 @@ local function prepare_rollback(old, declared)
   end
 end
 
--- `change` has the stored schema `old` with its unfinished `builds`, the new version's schema
--- `declared`, and the deploy's `keep_data`, `drop_data`, `drop_dormant`, `dropped_names` and
--- `is_rollback` (src/replica/machine.h). Returns the next stored schema, which reuses `declared`,
--- or raises an error.
-function M.stored_schema(change)
+local function stored_schema(change)
   local old, stored = change.old, change.declared
   local listed = change.dropped_names and " " .. change.dropped_names .. " "
   local function keeps(was_dormant, table_name, column)
@@ -208,6 +204,16 @@ function M.stored_schema(change)
   end
   schema.check_stored(stored)
   return stored
+end
+
+-- `change` has the stored schema `old` with its unfinished `builds`, the new version's schema
+-- `declared`, and the deploy's `keep_data`, `drop_data`, `drop_dormant`, `dropped_names` and
+-- `is_rollback` (src/replica/machine.h). Returns the next stored schema, which reuses `declared`,
+-- or raises an error.
+function M.stored_schema(change)
+  local fits, result = pcall(stored_schema, change)
+  if fits then return result end
+  error(result .. (change.is_rollback and schema.ROLLBACK_ADVICE or ""), 0)
 end
 
 return M

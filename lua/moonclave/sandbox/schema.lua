@@ -432,11 +432,17 @@ local function reject_removed(found)
   error(text:format(table.concat(removed, ", "), found.adds[1] and advice or ""), 0)
 end
 
--- `change` is { old schema, new schema, may_drop }. Returns true, or raises an error if the new
--- schema may not replace the old.
+-- The errors about a schema are written for a deploy, whose files the operator can edit.
+M.ROLLBACK_ADVICE = ". To go back, first make that change in the previous app's files, and then "
+  .. "run `moonclave deploy --keep-data`"
+
+-- `change` is { old schema, new schema, may_drop, is_rollback }. Returns true, or raises an error
+-- if the new schema may not replace the old.
 function M.admit(change)
   local found = M.compare(change[1], change[2])
-  if found.rejected[1] then fail("sql", ": %s", found.rejected[1]) end
+  if found.rejected[1] then
+    fail("sql", ": %s%s", found.rejected[1], change[4] and M.ROLLBACK_ADVICE or "")
+  end
   if found.drops[1] and not change[3] then
     reject_removed(found)
     local text =

@@ -53,8 +53,14 @@ local BOUND_CALLS = {
 local OPENS, CLOSES =
   { ["("] = ")", ["["] = "]", ["{"] = "}" }, { [")"] = true, ["]"] = true, ["}"] = true }
 -- Calls whose arguments are texts for people, or evaluated by the compiler.
-local OPAQUE =
-  { assert = true, host_log = true, error_set = true, sizeof = true, _Static_assert = true }
+local OPAQUE = {
+  assert = true,
+  host_log = true,
+  host_log_as = true,
+  error_set = true,
+  sizeof = true,
+  _Static_assert = true,
+}
 
 -- ---- tokens: { text =, space = the whitespace before it, line = } ----
 
@@ -337,7 +343,8 @@ function Reader:only_logs(first, last)
     local stop = self:end_of(body)
     return self:only_logs(body, stop) and (stop == last or self:only_logs(stop + 2, last))
   end
-  return self:text(first) == "host_log" and self:find_text(first, last, ";") == last
+  return (self:text(first) == "host_log" or self:text(first) == "host_log_as")
+    and self:find_text(first, last, ";") == last
 end
 
 -- `if (a > b) b = a;`, where the bound cannot matter.

@@ -212,7 +212,7 @@ local function judge_imports(run, seen)
       run.imports[number], run.has_run[number] = nil, true
       -- The key `imported` admits only one import between two entries of the journal.
       local is_second = seen.number and run.ops[seen.number].kind == "import"
-      if not (is_second and call.error.message:find "has written this key") then
+      if not (is_second and call.error.reason == "key_written") then
         run.model:reject_import(op, call.error)
       end
     end

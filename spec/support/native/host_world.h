@@ -366,8 +366,10 @@ static inline void port_fatal(void *context, const struct error *error)
     call(context, 2, 0);
 }
 
-static inline void port_log(void *context, enum log_level level, const char *text)
+static inline void port_log(void *context, enum log_level level, const char *component,
+                            const char *text)
 {
+    (void)component;
     lua_State *L = begin(context, PORTS, "log");
     lua_pushstring(L, log_level_name(level));
     lua_pushstring(L, text);

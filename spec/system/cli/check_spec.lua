@@ -47,6 +47,18 @@ describe("moonclave check", function()
     end
   end)
 
+  it("finds a module that a command requires too late, whatever its arguments", function()
+    local app = { ["fsm.lua"] = machine "return require('oth' .. 'er')" }
+    local lines = expect.exit(1, check(app, "--entries 9"))
+    assert.matches("^app/fsm.lua:1: module 'other' was not loaded.*%[not there%]$", lines[1])
+  end)
+
+  it("finds an invalid result of policy.lua", function()
+    local policy = "return { promote = function() return 1 end }"
+    local lines = expect.exit(1, check { ["fsm.lua"] = machine "", ["policy.lua"] = policy })
+    assert.matches("^app/policy.lua:1: promote must return true or false", lines[1])
+  end)
+
   it("accepts a policy that relies on labels of the real members", function()
     local policy = "return { promote = function(member) return #member.labels.rack > 1 end }"
     assert.equal(0, (check { ["fsm.lua"] = machine "", ["policy.lua"] = policy }))
@@ -645,7 +657,7 @@ return { commands = { visit = function(state, _, ctx) state[ctx.user.id] = true 
       .. 'code = "%s" } end } }'
     for _, code in ipairs { "forbidden", "bad_request" } do
       assert.matches(
-        "every query q is rejected, 9 of 9: " .. code,
+        "every query q is rejected, 9 of 9: the state machine rejected the command %(" .. code,
         expect.exit(0, check({ ["fsm.lua"] = fsm:format(code) }, "--entries 9"))[1]
       )
     end
@@ -672,7 +684,7 @@ return fsm]]
       lines[2]
     )
     assert.matches(
-      "^app/fsm.lua: note: every command no is rejected, (%d+) of %1: never. "
+      "^app/fsm.lua: note: every command no is rejected, (%d+) of %1: never %(no%). "
         .. "Its arguments are made up",
       lines[3]
     )

@@ -1,6 +1,7 @@
 -- The dry run limits its work on commands and timers that read many rows, and says what it skipped.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
+local shell = require "support.shell"
 
 local APP = [[
 local fsm = { commands = {} }
@@ -103,4 +104,23 @@ describe("the dry run of a deploy", function()
       )
     end
   )
+end)
+
+describe("a node's warnings about its app", function()
+  cluster.it("name an app that is too large, but not a deploy from elsewhere #extra", function()
+    local app <close> = shell.folder()
+    local large, small = app.path .. "/large.lua", app.path .. "/small.lua"
+    shell.write(large, "return { commands = {} }" .. (" "):rep(20000))
+    shell.write(small, "return { commands = {} }")
+    local c <close> =
+      cluster.started { nodes = 1, app = large, flags = { "--entry-bytes-max=10000" } }
+    cluster.eventually(
+      "a warning",
+      function() return c:log "n1":find "too large for a deploy" end
+    )
+    assert.equal(0, (cluster.moonclave("deploy", small, "--yes", "--addr", c:address "n1")))
+    local _, text = cluster.moonclave("deploy", large, "--yes", "--addr", c:address "n1")
+    assert.matches("its largest parts are fsm.lua", text)
+    assert.not_matches("is not the cluster's", c:log "n1")
+  end)
 end)

@@ -208,6 +208,8 @@ describe("moonclave dev", function()
       author.sees "odd failed: late shop/odd.lua:2: error(c.why"
       author.asks("/v1/command/later", '{"name":"add"}')
       author.sees "(add) failed at index NUMBER: bad_request"
+      assert.not_matches("(odd) failed at index", author.screen:text(), 1, true)
+      assert.not_matches("the app is loaded", author.screen:text())
       author.save("api.lua", "error 'early'")
       author.sees "early shop/api.lua:1: error 'early'"
       author.save(
@@ -317,7 +319,7 @@ describe("moonclave dev", function()
         assert.equal(30, tonumber(author.asks("/v1/command/bump", "{}")))
         author.sees "bump 3"
         assert.not_matches("bump%s+[12]%s", author.screen:text())
-        assert.not_matches("the local app", author.screen:text())
+        assert.not_matches("is not the cluster's", author.screen:text())
       end)
     end
   )

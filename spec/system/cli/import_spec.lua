@@ -54,6 +54,7 @@ return fsm]]
 local INTERCEPTED = [[
 local name, options, method, nth = %q, { %q, addr = %q }, %q, 0
 options.yes, options.timeout, options.from, options.keys = true, 60, 1, {}
+options.mode = %q
 local terminal = require("moonclave.cli.shell.terminal").connect(options)
 local rpc = terminal.client.rpc
 function terminal.client.rpc(client, called, ...)
@@ -100,9 +101,9 @@ end
 
 -- Runs the CLI command `name` on the file "lines", and the Lua `code` before each request `method`.
 -- The code sees the request's number as `nth`, and may return a reply in the node's place.
-local function intercept(name, method, code)
+local function intercept(name, method, code, mode)
   local address = c:address "n1"
-  local script = INTERCEPTED:format(name, path "lines", address, method, code)
+  local script = INTERCEPTED:format(name, path "lines", address, method, mode, code)
   return cluster.moonclave("repl", address, "-e", script)
 end
 
@@ -316,6 +317,18 @@ describe("an import", function()
   cluster.it("warns if it adds missing elements to a list", function()
     local lines = '{"path":["items"],"value":[]}\n{"path":["items",1],"value":1}'
     says(0, "warning: state.items was a list", import(lines, "--mode=missing"))
+  end)
+
+  cluster.it("skips a missing key that a client writes during the import #extra", function()
+    local lines = '{"path":["items","a"],"value":1}\n{"path":["items","b"],"value":2}\n'
+    shell.write(path "lines", lines)
+    local write = [[if nth == 2 then
+      assert(rpc(client, called, { require "moonclave.channel".pack { { path = { "items", "b" }, value = 9 } } }))
+    end]]
+    local _, text = intercept("import", "state/import", write, "missing")
+    assert.matches("skipped line 2: a command has written this key", text, 1, true)
+    local exported = must("export", "--table=items")
+    assert.matches('"a"%],"value":1}.*"b"%],"value":9}', exported)
   end)
 
   cluster.it("cancels the timers of a module whose table it replaces, and no others", function()

@@ -323,9 +323,6 @@ describe("the health rules", function()
       status.time_off_ms = off_ms
       assert.matches(text, problems(status))
     end
-    status.time_off_ms = 7200000 -- `repair time` quotes this part of the text.
-    local pattern = require "moonclave.cli.base.texts".TIME_AHEAD
-    assert.equal("2.0 hours ahead", problems(status):match(pattern))
     status.time_off_ms, status.time_held_ms = -40 * 86400000, 40 * 86400000
     assert.matches("^time_held : [^\n]*40.0 days behind[^\n]*%-%-forward`$", problems(status))
   end)

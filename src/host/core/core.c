@@ -35,14 +35,15 @@ uint64_t retry_at(const struct host *host)
     return host->now_us + host->settings.heartbeat_ms * 1000;
 }
 
-void host_log(struct host *host, enum log_level level, const char *format, ...)
+void host_log_as(struct host *host, enum log_level level, const char *component, const char *format,
+                 ...)
 {
     char text[LOG_TEXT_MAX];
     va_list arguments;
     va_start(arguments, format);
     vsnprintf(text, sizeof text, format, arguments);
     va_end(arguments);
-    host->ports.log(host->ports.context, level, text);
+    host->ports.log(host->ports.context, level, component, text);
 }
 
 void host_fatal(struct host *host, const struct error *error)

@@ -277,8 +277,10 @@ bool is_self(const struct host *host, const char *id);
 bool address_valid(const char *address); /* Accepts host:port with a port other than 0. */
 /* Copies the bytes into a new blob. The caller owns one reference to it. */
 struct raft_payload payload_copy(struct slice bytes);
-void host_log(struct host *host, enum log_level level, const char *format, ...)
-    __attribute__((format(printf, 3, 4)));
+/* Logs a line. Tools recognize a kind of line by its component and level, never by its text. */
+void host_log_as(struct host *host, enum log_level level, const char *component, const char *format,
+                 ...) __attribute__((format(printf, 4, 5)));
+#define host_log(host, level, ...) host_log_as(host, level, "host", __VA_ARGS__)
 /* These two stop the node with a fatal error. host_fail formats the text, and returns `code`. */
 void host_fatal(struct host *host, const struct error *error);
 enum error_code host_fail(struct host *host, enum error_code code, const char *format, ...)

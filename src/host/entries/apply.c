@@ -209,16 +209,6 @@ static inline void end_step(struct host *host, enum replica_progress progress)
 
 /* ---- calls of the machine ---- */
 
-static void warn_of_another_app(struct host *host)
-{
-    uint64_t local = bundle_name(buffer_slice(&host->bundle));
-    if (host->bundle.size == 0 || local == host->replica.system.app_hash) return;
-    host_log(host, LOG_LEVEL_WARN,
-             "the local app (%016" PRIx64 ") differs from the cluster's (%016" PRIx64
-             "): this node runs the cluster's",
-             local, host->replica.system.app_hash);
-}
-
 static enum error_code run_call(struct host *host)
 {
     return replica_call(&host->replica);
@@ -270,7 +260,6 @@ static enum replica_progress make_call(struct host *host)
     struct replica *replica = &host->replica;
     assert(!machine_busy(host));
     const uint64_t hash = replica->app_loaded ? host->machine.hash(host->machine.context) : 0;
-    if (replica->call.kind == REPLICA_CALL_INIT) warn_of_another_app(host);
     /* A restore gets no crash marker, because it cannot be skipped. */
     if (replica->call.kind == REPLICA_CALL_RESTORE)
         host->hooks.abandon_snapshot(host);
@@ -294,8 +283,8 @@ static void report_replayed(struct host *host, raft_index index)
 {
     host->apply->replayed = true;
     if (host->last_at_start == 0) return;
-    host_log(host, LOG_LEVEL_INFO,
-             "has replayed its log: the entries from index %" PRIu64 " on are new", index);
+    host_log_as(host, LOG_LEVEL_INFO, "replay",
+                "has replayed its log: the entries from index %" PRIu64 " on are new", index);
 }
 
 /* Starts applying an entry, or continues an entry that takes many iterations. While timers are due,

@@ -48,9 +48,10 @@ static void report_failure(struct host *host, raft_index index, const struct mac
     mp_get_string(body, "message", &message);
     code.size = utf8_prefix_size(code, MESSAGE_MAX);
     message.size = utf8_prefix_size(message, MESSAGE_MAX);
-    host_log(host, LOG_LEVEL_WARN,
-             "timer %" PRIu64 " (%.*s) failed at index %" PRIu64 ": %.*s: %.*s", timer->id,
-             SLICE_PRINTF(timer->command), index, SLICE_PRINTF(code), SLICE_PRINTF(message));
+    /* A command that raises an error has a bug, whereas a rejection may be intended. */
+    host_log_as(host, outcome == ERROR_COMMAND_FAILED ? LOG_LEVEL_ERROR : LOG_LEVEL_WARN, "timer",
+                "timer %" PRIu64 " (%.*s) failed at index %" PRIu64 ": %.*s: %.*s", timer->id,
+                SLICE_PRINTF(timer->command), index, SLICE_PRINTF(code), SLICE_PRINTF(message));
     if (timers->reports == REPORTS_MAX)
         host_log(host, LOG_LEVEL_WARN,
                  "more timers that fail in this second are only counted: see the metrics");

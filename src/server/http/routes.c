@@ -258,10 +258,7 @@ static enum error_code serve(const struct call *call, struct error *error)
 {
     enum operation_does does = call->operation->does;
     struct request options = {0};
-    bool describes = does == OPERATION_OPENAPI ||
-                     (does == OPERATION_REPORT && call->operation->report == REPORT_APP);
-    if (call->server->options.app_only && operation_access(call->operation) != ACCESS_CLIENTS &&
-        !describes)
+    if (call->server->options.app_only && !operation_is_of_app(call->operation))
         return error_set(error, ERROR_NOT_FOUND,
                          "the test kit does not serve the routes for operators");
     if (does == OPERATION_SUBMIT) return submit_as_asked(call, error);

@@ -49,6 +49,7 @@ void history_check_command(struct sim_node *node, const struct machine_entry *en
     } else if (record->term != entry->term || record->number != number ||
                record->state_hash != state_hash || record->reply_hash != reply_hash ||
                record->time_ms != entry->time_ms) {
+        if (sim->result.ok && !sim->checks_off) sim->result.violation_index = entry->index;
         violate(sim, node, "state_agrees",
                 "index %" PRIu64 " of term %" PRIu64
                 " gives another command, time, reply or state than elsewhere",

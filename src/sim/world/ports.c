@@ -161,8 +161,9 @@ static void port_event(void *context, enum event_type type, struct slice data)
                 "reports a divergence, although its state is right");
 }
 
-static void port_log(void *context, enum log_level level, const char *text)
+static void port_log(void *context, enum log_level level, const char *component, const char *text)
 {
+    (void)component;
     struct sim_node *node = context;
     TRACE(node->sim, node, "log %s: %s", log_level_name(level), text);
     RECORD(node->sim, node, log, .values = {(uint64_t)level}, .text = text);

@@ -16,7 +16,6 @@ local selects = require "moonclave.cli.check.selects"
 local size = require "moonclave.cli.check.size"
 local source = require "moonclave.cli.check.source"
 local tallies = require "moonclave.kit.sim.tally"
-local texts = require "moonclave.cli.base.texts"
 local warnings = require "moonclave.cli.check.warnings"
 
 local M = {}
@@ -32,11 +31,19 @@ end
 
 -- ---- the parts ----
 
+-- The sandbox raises these errors as Lua strings, which an app or a module may catch, store and
+-- raise again. No code would survive that, so they are recognized by their texts.
+local function rule_of(text)
+  if text:find " outside the state" then return "kept outside" end
+  local is_missing = text:find " not available in a state machine"
+    or text:find " was not loaded with the app"
+  return is_missing and "not there"
+end
+
 -- Adds an error of the sandbox that no arguments excuse, once for each line. Returns false for any
 -- other error.
 local function forbidden(text, findings)
-  local is_missing = text:find(texts.NOT_AVAILABLE) or text:find(texts.NOT_LOADED)
-  local rule = text:find(texts.OUTSIDE_STATE) and "kept outside" or is_missing and "not there"
+  local rule = rule_of(text)
   if not rule then return false end
   local finding = finding_of("fsm.lua", rule, text)
   for _, one in ipairs(findings) do

@@ -4,7 +4,6 @@
 local channel = require "moonclave.channel"
 local collections = require "moonclave.cli.base.collections"
 local scripts = require "moonclave.scripts"
-local texts = require "moonclave.cli.base.texts"
 
 local M = {}
 
@@ -50,8 +49,8 @@ local function situations(view)
 end
 
 local function decide(bundle, view, default)
-  local actions, _, why = scripts.run_policy(bundle, channel.pack(view), default)
-  return actions and channel.unpack(actions)[1], why
+  local actions, _, why, is_misused = scripts.run_policy(bundle, channel.pack(view), default)
+  return actions and channel.unpack(actions)[1], why, is_misused
 end
 
 local function made_up_view()
@@ -90,10 +89,8 @@ end
 function M.find_mistake(bundle)
   if not scripts.check_policy(bundle) then return nil end
   for _, situation in ipairs(situations(made_up_view())) do
-    local _, why = decide(bundle, situation.view)
-    if why and (why:find(texts.POLICY_FIELD) or why:find(texts.POLICY_RESULT)) then
-      return why
-    end
+    local _, why, is_misused = decide(bundle, situation.view)
+    if is_misused then return why end
   end
 end
 

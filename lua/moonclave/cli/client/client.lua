@@ -154,14 +154,13 @@ local function target_of(self, options)
   node = self.address_book:by_id(options.node)
   if node then return node.address end
   local ids = collections.pluck(self.address_book:list(), "id")
-  return nil,
-    errors.new(
-      "not_found",
-      ("there is no node %s: the members are %s"):format(
-        options.node,
-        #ids > 0 and table.concat(ids, ", ") or "not known"
-      )
-    )
+  local members = #ids > 0 and table.concat(ids, ", ") or "not known"
+  local err = errors.new(
+    "not_found",
+    ("there is no node %s: the members are %s"):format(options.node, members)
+  )
+  err.reason = "no_node"
+  return nil, err
 end
 
 -- ---- commands and queries ----

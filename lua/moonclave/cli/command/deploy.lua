@@ -221,10 +221,6 @@ local function check_without_state(options, cluster, found)
   check_source(found)
 end
 
-local function with_advice(found, rejection)
-  return found.is_rollback and rollback_advice.add(rejection) or rejection
-end
-
 -- Prints the report. Raises an error if the app must not be sent.
 local function review(options, found)
   local report = found.report
@@ -245,7 +241,7 @@ local function review(options, found)
   fail(
     "script_error",
     "the cluster would reject this app, nothing was sent: %s",
-    with_advice(found, report.rejected)
+    report.rejected
   )
 end
 
@@ -265,7 +261,7 @@ local RETRYABLE = {
 
 -- Raises an error that explains why the app was not deployed, as far as that is known.
 local function explain(found, err, unsure)
-  local text = with_advice(found, err.message)
+  local text = err.message
   if err.code == "conflict" and unsure then
     text = text
       .. ": an earlier attempt of this command may have been applied: "

@@ -14,7 +14,6 @@ local plural = require "moonclave.cli.base.format".plural
 local rules = require "moonclave.cli.import.rules"
 local sleep = require "moonclave.cli.cluster".sleep
 local summary = require "moonclave.cli.import.summary"
-local texts = require "moonclave.cli.base.texts"
 local tty = require "moonclave.tty"
 local unfinished = require "moonclave.cli.import.unfinished"
 local process = require "moonclave.process"
@@ -148,13 +147,7 @@ end
 local function fail_ended(job, err, progress)
   local text = "%s. %s may have been changed or discarded since. "
     .. "Check the data, and import the whole file again%s"
-  fail(
-    "conflict",
-    text,
-    err.message,
-    progress,
-    warning_of(job, err.message:find(texts.IMPORT_ABANDONED))
-  )
+  fail("conflict", text, err.message, progress, warning_of(job, err.reason == "abandoned"))
 end
 
 local function report_wait(job, number)
@@ -168,8 +161,7 @@ end
 -- A key whose value has further lines cannot be skipped: they would mix with the client's value.
 local function may_skip(plan, number, err)
   if plan.mode ~= "missing" then return false end
-  return CONFLICTS[err.code]
-    or err.message:find(texts.IMPORT_KEY_CONFLICT) and not plan.opening_lines[number]
+  return CONFLICTS[err.code] or err.reason == "key_written" and not plan.opening_lines[number]
 end
 
 -- Lists the line or group at a position of the batch as skipped.
@@ -214,7 +206,8 @@ local function send(job, batch, first, last)
     sleep(err.retry_after_ms / 1000)
     return send(job, batch, first, last)
   end
-  if err.code == "conflict" and job.sent > 0 then
+  local is_written = err.reason == "key_written"
+  if err.code == "conflict" and not is_written and job.sent > 0 then
     fail_ended(
       job,
       err,
@@ -230,7 +223,9 @@ local function send(job, batch, first, last)
     last = #batch.numbers
   end
   local advice = rules.ADVICE[err.code] -- A batch that breaks a rule is divided too.
-  if not (DIVISIBLE[err.code] or advice) then stop(job, err.code, err.message, number) end
+  if not (DIVISIBLE[err.code] or advice or is_written) then
+    stop(job, err.code, err.message, number)
+  end
   if first == last and may_skip(job.plan, number, err) then
     job.passed = passed
     return skip(job, batch, first, err)

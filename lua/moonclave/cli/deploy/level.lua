@@ -8,6 +8,13 @@ local M = {}
 
 local function loads(bundle, level) return fsm.new(nil, level):restore_begin(bundle) == "ok" end
 
+--- Returns true if the app does not load at `level`, but does at this program's newest level.
+function M.needs_newest(bundle, level)
+  return level < channel.level_max
+    and not loads(bundle, level)
+    and loads(bundle, channel.level_max)
+end
+
 --- Raises an error if this program no longer runs the level in `status`, because its modules and
 --- its requests may rely on the next one. A cluster without an app has no level yet.
 function M.check_supported(status)
@@ -26,11 +33,8 @@ end
 --- `status` is the leader's.
 function M.check(bundle, status)
   M.check_supported(status)
-  local needed = channel.level_max
-  if status.level >= needed or loads(bundle, status.level) or not loads(bundle, needed) then
-    return
-  end
-  local old = {}
+  if not M.needs_newest(bundle, status.level) then return end
+  local needed, old = channel.level_max, {}
   for _, server in ipairs(status.configuration) do
     if type(server.level_max) == "number" and server.level_max < needed then
       old[#old + 1] = server.id

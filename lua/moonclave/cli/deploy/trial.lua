@@ -10,7 +10,6 @@ local dormant = require "moonclave.cli.deploy.dormant"
 local fail = require "moonclave.cli.base.errors".fail
 local failures = require "moonclave.modules.failures"
 local fsm = require "moonclave.fsm"
-local rollback_advice = require "moonclave.cli.deploy.rollback_advice"
 local round_trip = require "moonclave.cli.deploy.round_trip"
 local row_caches = require "moonclave.cli.rows.cache"
 local rows = require "moonclave.cli.deploy.rows"
@@ -188,9 +187,7 @@ local function try_rollback(new, app, last)
   }
   local code, text = new:upgrade(app.bundle, entry)
   if code == "ok" then return { possible = true } end
-  if code == "script_error" then
-    return { possible = false, why = rollback_advice.add(text) }
-  end
+  if code == "script_error" then return { possible = false, why = text } end
   return { possible = false, why = "the dry run lacks the memory or the rows to try it" }
 end
 

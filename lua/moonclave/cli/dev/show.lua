@@ -1,7 +1,6 @@
 -- What `moonclave dev` prints: errors with their source lines, and the app's part of the nodes'
 -- logs.
 local fsm = require "moonclave.fsm"
-local texts = require "moonclave.cli.base.texts"
 local tty = require "moonclave.tty"
 local warnings = require "moonclave.cli.check.warnings"
 
@@ -86,14 +85,11 @@ function show:is_repeated(node, text, is_problem, now)
 end
 
 -- Returns the label for a line of a log, or nil if the line is not shown.
-function show:label_of(node, level, component, text)
-  if text:find(texts.LOG_APP_LOADED) then return end
-  -- This warning compares the files with the first version in the log, which may be long replaced.
-  if text:find(texts.LOG_APP_DIFFERS) then return end
-  -- The reloader is about to deploy the files.
-  if text:find(texts.LOG_APP_UNUSED) and not self.options.no_reload then return end
-  -- Skip the timer's line, because the command's own line has a traceback.
-  if text:find(texts.LOG_TIMER_FAILED) then return end
+function show:label_of(node, level, component)
+  -- The files differ from the cluster's app, but the reloader is about to deploy them.
+  if component == "files" and not self.options.no_reload then return end
+  -- A timer's command has raised an error. The command's own line has a traceback.
+  if component == "timer" and level == "ERROR" then return end
   if component == "check" then return "warning" end
   if level == "ERROR" or level == "DEBUG" and component == "fsm" then return "error" end
   local is_app = component == "fsm" or component == "app"
@@ -112,7 +108,7 @@ function show:log(node, line, bundle, now, replays)
     level, component, text = "INFO", "app", line
   end
   if replays and (component == "fsm" or component == "check") then return end
-  local label = self:label_of(node, level, component, text)
+  local label = self:label_of(node, level, component)
   if label == "n" .. node then return self:say(label, component .. ": " .. text) end
   if not label or self:is_repeated(node, (text:gsub("id %x+: ", "")), label ~= "log", now) then
     return
@@ -121,7 +117,9 @@ function show:log(node, line, bundle, now, replays)
   if component == "check" and bundle and not warnings.finding(text, fsm.files(bundle)) then
     return
   end
-  if component == "host" or component == "raft" then text = ("n%d: %s"):format(node, text) end
+  if component == "host" or component == "raft" or component == "timer" then
+    text = ("n%d: %s"):format(node, text)
+  end
   local message, traceback = text:match "^(.-) | (.*)$"
   self:problem(label, message or text, bundle, traceback)
 end

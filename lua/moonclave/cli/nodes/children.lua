@@ -10,7 +10,6 @@ local probe = require "moonclave.cli.cluster".probe
 local program = require "moonclave.program"
 local setup = require "moonclave.cli.nodes.setup"
 local process = require "moonclave.process"
-local texts = require "moonclave.cli.base.texts"
 
 local M = {}
 
@@ -133,7 +132,7 @@ function children:listen(node)
     self:print(number, line)
     node.last_line = line
     -- A restarted node `replays` its log, during which its state machine prints old lines again.
-    node.replays = node.replays and not line:find(texts.LOG_REPLAYED)
+    node.replays = node.replays and line:match "^%S+ %u+ +(%S+)" ~= "replay"
   end
   node.rest = text:match "[^\n]*$"
   if ending and node.rest ~= "" then self:print(number, node.rest) end

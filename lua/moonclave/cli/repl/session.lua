@@ -22,7 +22,6 @@ local reader = require "moonclave.cli.repl.reader"
 local shell = require "moonclave.cli.repl.shell"
 local sql = require "moonclave.cli.repl.sql"
 local state = require "moonclave.cli.repl.state"
-local texts = require "moonclave.cli.base.texts"
 
 local session = setmetatable({}, { __index = cluster })
 session.__index = session
@@ -339,13 +338,11 @@ function session:inside(text)
   local result, err = self:eval_on_node(text, INSIDE_S)
   if err and err.code == "command_failed" then
     -- Raise the error as if it had happened in this process.
-    local message = tostring(err.message):gsub(texts.NO_NAME, function(name)
+    local message, name = tostring(err.message), err.unknown_name
+    if name then
       local meant = not rawget(self.environment, name) and advice(name, help.INSIDE)
-      return ("there is no name %s: %s"):format(
-        name,
-        meant or "the REPL has it, but Lua on a node does not"
-      )
-    end)
+      message = message .. ": " .. (meant or "the REPL has it, but Lua on a node does not")
+    end
     error(
       self.is_inside and message:gsub("^input:", ("input %d:"):format(self.inputs)) or message,
       0

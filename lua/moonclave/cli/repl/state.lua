@@ -9,7 +9,6 @@ local fail = require "moonclave.cli.base.errors".fail
 local plural = require "moonclave.cli.base.format".plural
 local printer = require "moonclave.cli.printer"
 local ranges = require("moonclave.fsm").ranges
-local texts = require "moonclave.cli.base.texts"
 
 local M = {}
 
@@ -32,7 +31,7 @@ local function page(about, options)
   options.path = about.path
   local response, err =
     session.client:rpc("state/page", options, { node = session.target, again = true })
-  if err and err.code == "not_found" and err.message:find(texts.NO_TABLE) then
+  if err and err.code == "not_found" and err.reason ~= "no_node" then
     fail("not_found", "%s no longer exists: the state has changed", name_of(about))
   end
   return response or cluster.explain_call(err, "state/page")

@@ -15,13 +15,10 @@ local lookups = require "moonclave.cli.rows.lookups"
 local program = require "moonclave.program"
 local replicas = require "moonclave.replica"
 local storages = require "moonclave.cli.storage"
-local texts = require "moonclave.cli.base.texts"
 
 local PENDING_BYTES = 1 << 20
 local NEEDS_TABLES = "%s reads rows, and this replay lacks the SQL tables as of index %d: "
   .. "replay an archive, or a data folder with an earlier --backup%s"
-local NEEDS_LEVEL = "%s, which the cluster did not run at index %d: "
-  .. "begin with --from after the entry of `moonclave upgrade finalize`"
 
 local M = {}
 M.__index = M
@@ -213,12 +210,7 @@ function M:apply(bytes)
 end
 
 function M:upgrade(bundle)
-  local done, from, to, changes = pcall(call, self, "upgrade", bundle)
-  if not done then
-    local need = from.code and from.message:match(texts.NEEDS_LEVEL)
-    if need then fail(from.code, NEEDS_LEVEL, need, self.index) end
-    error(from, 0)
-  end
+  local from, to, changes = call(self, "upgrade", bundle)
   if not from then return end
   self.is_upgraded = true
   -- The base cannot move before the next entry, so these changes are not written before it either.

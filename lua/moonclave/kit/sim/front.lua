@@ -6,8 +6,8 @@ local core = require "moonclave.simcore"
 local errors = require "moonclave.cli.base.errors"
 local json = require "moonclave.json"
 local names = require "moonclave.cli.base.names"
+local scripts = require "moonclave.scripts"
 local secret = require "moonclave.secret"
-local texts = require "moonclave.cli.base.texts"
 
 local M = {}
 
@@ -322,12 +322,13 @@ function told:closed(node, number)
   end
   exchange.done, exchange.response, exchange.parts = true, read_head(head), nil
   exchange.response.body = body
-  if exchange.response.status == 404 and body:find(texts.NOT_SERVED) then
+  if
+    exchange.response.status == 404 and scripts.is_for_operators(exchange.name:match " ([^?]*)")
+  then
     error(
-      ("%s: %s: use the methods of the cluster, such as status and deploy"):format(
-        exchange.name,
-        json.decode(body).error.message
-      ),
+      exchange.name
+        .. ": the test kit does not serve the routes for operators: "
+        .. "use the methods of the cluster, such as status and deploy",
       0
     )
   end

@@ -1,7 +1,6 @@
 -- Finds commands, queries and actions that always failed, with their first error. A run in which
 -- all writes fail cannot find bugs, and proves nothing.
 local meaning_of = require "moonclave.cli.client.errors".meaning
-local texts = require "moonclave.cli.base.texts"
 
 local M = {}
 
@@ -31,8 +30,7 @@ function M.note(tally, kind, name, err)
   elseif RAISED[err.code] and err.rejected == nil then
     one.raised = one.raised or tostring(err.message or err.code)
   else
-    one.rejected = one.rejected
-      or tostring(not tostring(err.message):find(texts.NO_MESSAGE) and err.message or err.code)
+    one.rejected = one.rejected or ("%s (%s)"):format(err.message or "no message", err.code)
   end
   local status = err and err.status
   if

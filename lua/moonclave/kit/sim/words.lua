@@ -1,6 +1,5 @@
 -- Describes a run in words: faults and requests in the order of virtual time, similar requests in
 -- one line.
-local DIVERGED_AT = require "moonclave.cli.base.texts".DIVERGED_AT
 local collections = require "moonclave.cli.base.collections"
 local plural = require "moonclave.cli.base.format".plural
 local values = require "moonclave.kit.linearizable.values"
@@ -103,7 +102,7 @@ end
 
 -- Describes the command at the log index where the nodes disagree, or returns "".
 local function culprit(result)
-  local index = math.tointeger(tonumber(result.violation.detail:match(DIVERGED_AT)))
+  local index = result.violation.index
   for _, ask in ipairs(result.asks or {}) do
     if index and ask.index == index and ask.kind == "command" then
       return (" (index %d is %s %s by client %d)"):format(

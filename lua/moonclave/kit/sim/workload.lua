@@ -6,7 +6,6 @@ local model_checker = require "moonclave.kit.linearizable.model"
 local names = require "moonclave.cli.base.names"
 local randoms = require "moonclave.kit.sim.random"
 local tallies = require "moonclave.kit.sim.tally"
-local texts = require "moonclave.cli.base.texts"
 
 local M = {}
 M.__index = M
@@ -53,11 +52,13 @@ end
 local function state_check(invariants)
   local list = names.of(invariants)
   return function(self, state, health)
+    for _, outcome in pairs(health.functions) do
+      -- The simulator has injected this failure. The invariants would get incomplete problems.
+      if outcome.reason == "no_memory" then return true end
+    end
     local problems = app_health.reported(health)
     for _, problem in ipairs(problems) do
       if problem.code == "health_failed" then
-        -- The simulator has injected this failure. The invariants would get incomplete problems.
-        if problem.detail:find(texts.NO_MEMORY) then return true end
         self.broken = "health"
         return false, ("%s: %s"):format(problem.text, problem.detail)
       end

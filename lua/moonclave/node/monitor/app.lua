@@ -115,7 +115,7 @@ end
 local function add_results(problems, zones, owner, outcome)
   local result = outcome.result or {}
   local failure = outcome.error or objection_to_list(result)
-  if failure == "it was interrupted" then
+  if outcome.reason == "interrupted" then
     failure = "it reads or returns too much of the state"
   end
   if failure then

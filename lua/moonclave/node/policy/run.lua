@@ -1,8 +1,9 @@
 -- Runs an app's policy: checks what policy.lua returns, and turns a view into a list of actions.
 -- The policy VM (src/script/policy.c) loads this before any file of the app. defined_at(f) says
--- where a function is defined, and complete_view is view.lua.
+-- where a function is defined, and complete_view is view.lua. note_misuse() makes
+-- policy_vm_is_misused true.
 -- luacheck: globals rawset _G
-local defined_at, complete_view = ...
+local defined_at, complete_view, note_misuse = ...
 rawset, _G = nil, _ENV
 local error, ipairs, pairs, tostring, type = error, ipairs, pairs, tostring, type
 local FUNCTIONS = {
@@ -56,6 +57,7 @@ end
 -- ---- from a view to actions ----
 
 local function reject(name, expected, got)
+  note_misuse()
   local shown = type(got) == "string" and '"' .. got .. '"'
     or got == nil and "nil"
     or "a " .. type(got)
@@ -97,7 +99,7 @@ local function ask(name, members, view, actions)
 end
 
 local function decide(given)
-  local view, candidate = complete_view(given)
+  local view, candidate = complete_view(given, note_misuse)
   if candidate then return admit(candidate, view) end
   local actions = {}
   ask("promote", view.learners, view, actions)

@@ -6,36 +6,36 @@
 local error, ipairs, setmetatable, tostring, type = error, ipairs, setmetatable, tostring, type
 
 -- Returns a metatable that rejects all absent fields except `optional`.
-local function strict(what, optional)
+local function strict(what, optional, on_unknown)
   return {
     __index = function(_, name)
       if name ~= optional then
+        if on_unknown then on_unknown() end
         error(("%s has no field `%s`"):format(what, tostring(name)), 2)
       end
     end,
   }
 end
 
-local MEMBER, VIEW, SETTINGS =
-  strict("a member", "zone"), strict("the view", "promoting"), strict "view.settings"
-
-local function complete_member(member)
+local function complete_member(member, metatable)
   member.zone = member.labels.zone
   member.leaving, member.wiped = member.leaving or false, member.wiped or false
-  return setmetatable(member, MEMBER)
+  return setmetatable(member, metatable)
 end
 
 -- Changes the view in place. Returns it, and the node that asks to join if there is one.
-return function(view)
+-- The optional function `on_unknown` is called before an unknown field raises its error.
+return function(view, on_unknown)
   if type(view) ~= "table" or type(view.members) ~= "table" then
     error("the view has no members", 0)
   end
-  local candidate = view.candidate
+  local candidate, of_member = view.candidate, strict("a member", "zone", on_unknown)
   view.voters, view.learners, view.candidate = {}, {}, nil
   for _, member in ipairs(view.members) do
     local list = member.role == "learner" and view.learners or view.voters
-    list[#list + 1] = complete_member(member)
+    list[#list + 1] = complete_member(member, of_member)
   end
-  setmetatable(view.settings, SETTINGS)
-  return setmetatable(view, VIEW), candidate and complete_member(candidate)
+  setmetatable(view.settings, strict("view.settings", nil, on_unknown))
+  setmetatable(view, strict("the view", "promoting", on_unknown))
+  return view, candidate and complete_member(candidate, of_member)
 end

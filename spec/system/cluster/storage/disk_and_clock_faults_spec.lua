@@ -433,6 +433,8 @@ return fsm
         "health names the command",
         function() return run "health":find "24%.0 hours ahead: .*`moonclave repair time`" end
       )
+      local _, question = cluster.moonclave("repair", "time", "--addr", c:address "n1")
+      assert.matches("a replicated time that is [%d.]+ %a+ ahead goes back", question)
       assert.matches("is set back by 86%d%d%d%.%d s", run("repair", "time", "--yes"))
       assert.matches("not ahead", run("repair", "time", "--yes"))
       goes_on()

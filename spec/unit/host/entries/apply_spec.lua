@@ -51,13 +51,6 @@ describe("the app", function()
       assert.is_true(node.host:ready())
       assert.is_true(node.host:status().app.loaded)
     end
-    assert.are.equal(0, w.n2:logged "differs")
-    for _, name in ipairs { "n1", "n3" } do
-      assert.are.equal(
-        1,
-        w[name]:logged "warn the local app %(%x+%) differs from the cluster's %(%x+%)"
-      )
-    end
     same_everywhere(w)
   end)
 

@@ -68,6 +68,15 @@ static int call_function(lua_State *L)
     return 0;
 }
 
+/* A `reason` marks the failures that are not errors in the function's code. */
+static void put_failure(struct fsm *fsm, struct mp_map *map)
+{
+    char text[FSM_MESSAGE_MAX];
+    mp_put_text(map, "error", fsm_add_advice(fsm_failure_text(fsm, text)));
+    if (fsm->budget.stop == BUDGET_INTERRUPTED) mp_put_text(map, "reason", "interrupted");
+    if (fsm->budget.stop == BUDGET_EXHAUSTED) mp_put_text(map, "reason", "no_memory");
+}
+
 /* Runs one function, and adds its `result` or its `error` to the map. The limit on work stops walks
  * in C over large tables. There is no time limit, so a busy machine causes no false reports. */
 static void run_function(struct fsm *fsm, lua_Integer position, struct mp_map *map)
@@ -76,14 +85,13 @@ static void run_function(struct fsm *fsm, lua_Integer position, struct mp_map *m
                                  .position = position};
     struct budget *budget = &fsm->budget;
     const struct budget before = *budget;
-    char text[FSM_MESSAGE_MAX];
     struct error error;
     budget->steps_max = budget->share = HEALTH_STEPS;
     budget->work_max = 2 * HEALTH_STEPS;
     budget->work_us_max = 0;
     budget_begin_work(budget);
     if (fsm_run(fsm, call_function, &health.call, FSM_QUERY) != ERROR_OK)
-        mp_put_text(map, "error", fsm_add_advice(fsm_failure_text(fsm, text)));
+        put_failure(fsm, map);
     else if (mp_check(buffer_slice(&health.result), &result_limits, &error) != ERROR_OK)
         mp_put_text(map, "error", error.text);
     else

@@ -119,6 +119,19 @@ static bool find_parent(lua_State *L, struct slice path, bool is_optional, struc
     return true;
 }
 
+/* The `reason` lets `moonclave import --mode missing` skip the key. */
+static void reject_written_key(lua_State *L)
+{
+    lua_createtable(L, 0, 3);
+    lua_pushstring(L, error_name(ERROR_CONFLICT));
+    lua_setfield(L, -2, "code");
+    lua_pushliteral(L, "a command has written this key since the import looked for it");
+    lua_setfield(L, -2, "message");
+    lua_pushliteral(L, "key_written");
+    lua_setfield(L, -2, "reason");
+    lua_error(L);
+}
+
 static void import_key(lua_State *L, const struct slice *write, struct parent *parent)
 {
     const bool has_value = write[VALUE].size > 0, expires = write[EXPIRES].size > 0;
@@ -129,7 +142,7 @@ static void import_key(lua_State *L, const struct slice *write, struct parent *p
     const struct state_key key = read_key(L, &path);
     if (write[ABSENT].size) {
         if (state_get(table, key).type == STATE_NIL) return;
-        luaL_error(L, "a command has written this key since the import looked for it");
+        reject_written_key(L);
     }
     if ((has_value || !expires) && !fsm_assign_record(L, table, key, mp_reader_of(write[VALUE]))) {
         parent->table = NULL; /* New handles may end old ones, and so pack their records. */

@@ -96,10 +96,11 @@ enum error_code rows_admit_schema(struct fsm *fsm, struct fsm *next, struct erro
 {
     struct buffer change = {0};
     struct slice why;
-    mp_write_array(&change, 3);
+    mp_write_array(&change, 4);
     mp_write_raw(&change, rows_schema_map(fsm));
     mp_write_raw(&change, rows_schema_map(next));
     mp_write_boolean(&change, next->entry.may_drop || next->entry.drops_dormant);
+    mp_write_boolean(&change, next->entry.is_rollback);
     enum error_code code = ERROR_OK;
     if (!fsm_convert("moonclave/sandbox/schema.lua", "admit", &change, &why))
         code = error_set(error, ERROR_SCRIPT, "%.*s", SLICE_PRINTF(why));

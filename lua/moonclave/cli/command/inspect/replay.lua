@@ -9,6 +9,7 @@ local flame = require "moonclave.cli.observe.flame"
 local folders = require "moonclave.folders"
 local fsm = require "moonclave.fsm"
 local history = require "moonclave.cli.history"
+local levels = require "moonclave.cli.deploy.level"
 local log = require "moonclave.cli.command.inspect.log"
 local mirror = require "moonclave.cli.stored.mirror"
 local printer = require "moonclave.cli.printer"
@@ -477,6 +478,12 @@ end
 
 -- Switches the second replica to the next app, after that entry, unless there is no app yet.
 function Run:migrate(index)
+  local level = self.next:system().level -- 0 while there is no app
+  if level > 0 and levels.needs_newest(self.bundle, level) then
+    local text = "the next app needs level %d, which the cluster did not run at index %d: "
+      .. "begin with --from after the entry of `moonclave upgrade finalize`"
+    fail("script_error", text, channel.level_max, index)
+  end
   local copy = self.copy and mirror.new(self.next)
   local from, to = self.next:upgrade(self.bundle)
   if not from then return end

@@ -4,7 +4,6 @@ local fail = require "moonclave.cli.base.errors".fail
 local format = require "moonclave.cli.base.format"
 local previews = require "moonclave.cli.archive.preview"
 local sql = require "moonclave.cli.sql"
-local texts = require "moonclave.cli.base.texts"
 
 -- A held time is behind the clocks, so setting it back would repair nothing.
 local function check_not_held(report)
@@ -17,11 +16,10 @@ end
 
 -- Describes the repair: how far the leader finds the time to be ahead, and which clocks it will
 -- follow.
-local function consequence(report)
-  local ahead = "ahead"
-  for _, problem in ipairs(report.problems) do
-    if problem.code == "time" then ahead = problem.text:match(texts.TIME_AHEAD) or ahead end
-  end
+local function consequence(cluster, report)
+  local off_ms = cluster:ask_leader("status", true).time_off_ms
+  local is_ahead = math.type(off_ms) and off_ms > 0
+  local ahead = is_ahead and format.duration(off_ms / 1000) .. " ahead" or "ahead"
   return string.format(
     "a replicated time that is %s goes back to the clocks of a majority (%s has %s)",
     ahead,
@@ -115,7 +113,7 @@ they were written during the hold. The command counts them before it asks; --yes
   run = function(options, cluster)
     if options.forward then return move_forward(options, cluster) end
     local report = cluster:ask_leader("health", true)
-    if not options.yes then cluster:confirm(consequence(report)) end
+    if not options.yes then cluster:confirm(consequence(cluster, report)) end
     local response = cluster:admin "rewind"
     if response.back_ms == 0 then
       check_not_held(report)
