@@ -82,7 +82,16 @@ local function prepare(c)
   must(cluster.program, "backup", c.folder .. "/unused", "--addr", address)
   change(100)
   cluster.write_file(c.app, APP:format("second", SEED % 2 == 0, "second"))
-  must(cluster.program, "deploy", c.app, "--drop-data", "--yes", "--addr", address)
+  must(
+    cluster.program,
+    "deploy",
+    c.app,
+    "--keep-data",
+    "--shorten-retention",
+    "--yes",
+    "--addr",
+    address
+  )
   must(cluster.program, "dormant", "--drop", "--yes", "--addr", address)
   change(100)
   must(cluster.program, "sql", "SELECT count(*) FROM items", "--addr", address)

@@ -391,7 +391,7 @@ static int upgrade(lua_State *L)
     struct error error = {0};
     if (!replica->app_loaded) return 0;
     struct machine_entry entry = replica->system.entry;
-    entry.may_drop = true; /* A replica's rows are only a copy. */
+    entry.keeps_data = entry.shortens_retention = true; /* A replica's data is only a copy. */
     error.code = replica->machine.upgrade(replica->machine.context, &entry, check_slice(L, 2),
                                           &versions, &error);
     raise_if_failed(L, &error);

@@ -253,8 +253,8 @@ static int simulation_inject(lua_State *L)
     return 0;
 }
 
-/* admin(node, bundle, drops_data, keeps_data) -> whether the node is up; deploys the bundle, or
- * takes a snapshot if it is "" */
+/* admin(node, bundle, shortens_retention, keeps_data) -> whether the node is up; deploys the
+ * bundle, or takes a snapshot if it is "" */
 static int simulation_admin(lua_State *L)
 {
     struct simulation *self = check_simulation(L);

@@ -5,11 +5,11 @@
  *
  * DEPLOY replaces the app with another version. Its payload is a canonical msgpack map:
  *
- *   {"bundle": bytes, "drop_data"?: true, "drop_dormant"?: true, "keep_data"?: true,
- *    "replaces": hash, "rollback"?: true}
+ *   {"bundle": bytes, "drop_dormant"?: true, "keep_data"?: true, "replaces": hash,
+ *    "rollback"?: true, "shorten_retention"?: true}
  *
  * `replaces` is the hash of the bundle that this one follows, as a signed 64-bit integer; null:
- * any. `drop_data` is `may_drop` of struct machine_entry.
+ * any. `shorten_retention` allows a new or shorter keep_ms, which deletes rows.
  * Deploying the bundle that is already running changes nothing and gets the reply of its first
  * DEPLOY, so a request may be repeated. The new code takes over the state of the app, and may
  * migrate it (machine.upgrade). If the app of INIT did not load, the new one starts as INIT's would
@@ -82,7 +82,6 @@ void deploy_payload_encode(const struct deploy_payload *deploy, struct buffer *o
 {
     struct mp_map map = mp_map_begin(out);
     mp_write_string(mp_put(&map, "bundle"), deploy->bundle);
-    if (deploy->drop_data) mp_put_boolean(&map, "drop_data", true);
     if (deploy->dropped_names.size > 0)
         mp_write_string(mp_put(&map, "drop_dormant"), deploy->dropped_names);
     else if (deploy->drop_dormant)
@@ -93,16 +92,17 @@ void deploy_payload_encode(const struct deploy_payload *deploy, struct buffer *o
     else
         mp_write_integer(mp_put(&map, "replaces"), (int64_t)deploy->replaces);
     if (deploy->rollback) mp_put_boolean(&map, "rollback", true);
+    if (deploy->shorten_retention) mp_put_boolean(&map, "shorten_retention", true);
 }
 
 void deploy_read_flags(struct slice map, struct deploy_payload *deploy)
 {
-    deploy->drop_data = mp_is_true(map, "drop_data");
     if (!mp_get_string(map, "drop_dormant", &deploy->dropped_names))
         deploy->dropped_names = (struct slice){0};
     deploy->drop_dormant = mp_is_true(map, "drop_dormant") || deploy->dropped_names.size > 0;
     deploy->keep_data = mp_is_true(map, "keep_data");
     deploy->rollback = mp_is_true(map, "rollback");
+    deploy->shorten_retention = mp_is_true(map, "shorten_retention");
 }
 
 static bool deploy_payload_decode(struct slice payload, struct deploy_payload *deploy)
@@ -141,7 +141,7 @@ static enum error_code begin_deploy(struct replica *replica, const struct deploy
     call->config = system_config(&replica->system);
     call->versions = (struct machine_versions){0};
     if (!replica->app_loaded) return ERROR_OK;
-    call->stamps.may_drop = deploy->drop_data;
+    call->stamps.shortens_retention = deploy->shorten_retention;
     call->stamps.keeps_data = deploy->keep_data || deploy->rollback;
     call->stamps.is_rollback = deploy->rollback;
     call->stamps.drops_dormant = deploy->drop_dormant;

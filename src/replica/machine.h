@@ -33,9 +33,7 @@ struct machine_entry {
     uint64_t sequence;
     /* disk space is short: commands that make the state larger are rejected with STATE_FULL */
     bool no_growth;
-    /* for upgrade: the new version may lower keep_ms, and lack SQL tables or columns. Those become
-     * dormant */
-    bool may_drop;
+    bool shortens_retention; /* for upgrade: the new version may add or lower a keep_ms */
     /* for upgrade: tables, columns and modules that it does not know become dormant */
     bool keeps_data;
     bool is_rollback;   /* for upgrade: the new version is the previous app */

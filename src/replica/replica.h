@@ -232,7 +232,7 @@ bool time_jump_is_held(uint64_t from_ms, uint64_t to_ms);
 
 struct deploy_payload {
     struct slice bundle;
-    bool drop_data, drop_dormant, keep_data, rollback;
+    bool drop_dormant, keep_data, rollback, shorten_retention;
     struct slice dropped_names; /* as in struct machine_entry */
     bool any;                   /* it replaces any app, and `replaces` has no meaning */
     uint64_t replaces;

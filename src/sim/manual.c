@@ -52,11 +52,11 @@ struct reply sim_live_reply(const struct sim *sim)
     return (struct reply){sim->clients.live.code, .body = buffer_slice(&sim->clients.live.reply)};
 }
 
-bool sim_admin(struct sim *sim, unsigned node, struct slice bundle, bool drops_data,
+bool sim_admin(struct sim *sim, unsigned node, struct slice bundle, bool shortens_retention,
                bool keeps_data)
 {
     if (!node_up(node_at(sim, node))) return false;
-    sim->admin.drops_data = drops_data;
+    sim->admin.shortens_retention = shortens_retention;
     sim->admin.keeps_data = keeps_data;
     admin_ask(sim, node, bundle, ADMIN_TIMEOUT_MS);
     return true;

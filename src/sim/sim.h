@@ -258,8 +258,8 @@ bool sim_live(struct sim *sim, unsigned node, struct slice body);
 struct reply sim_live_reply(const struct sim *sim); /* an empty body: not answered yet */
 
 /* Deploys a bundle through a node, or with an empty bundle makes the node take a snapshot. Returns
- * false if the node is down. The flags are the deploy's drop_data and keep_data. */
-bool sim_admin(struct sim *sim, unsigned node, struct slice bundle, bool drops_data,
+ * false if the node is down. The flags are the deploy's shorten_retention and keep_data. */
+bool sim_admin(struct sim *sim, unsigned node, struct slice bundle, bool shortens_retention,
                bool keeps_data);
 /* Like sim_admin, for any other admin request. `body` is [action, arguments], and is copied. */
 bool sim_operate(struct sim *sim, unsigned node, struct slice body);

@@ -59,10 +59,8 @@ local CONFLICT = ": %s%s would get the data of both its old and its new name, of
 -- Keeps each name of a stored schema unique, because renames are matched by the names. `aside` is
 -- an old table or column that is dormant or becomes so, and that none of the `declared` ones
 -- receives. `old` and `declared` are by name. A declared one that stays in place only loses the
--- former name, as when a rollback undoes the reuse of that name. If only drop_data sets the data
--- aside, that is an error too, because the rename may be meant to replace the declared one's data.
-local function reserve_names(aside_name, aside, old, declared, place, change)
-  local may_stay = change.keep_data or aside.dormant or is_dormant(aside_name)
+-- former name, as when a rollback undoes the reuse of that name.
+local function reserve_names(aside_name, aside, old, declared, place)
   local is_reserved = { [aside_name] = true }
   for _, name in ipairs(aside.renamed_from or {}) do
     is_reserved[name] = true
@@ -72,7 +70,7 @@ local function reserve_names(aside_name, aside, old, declared, place, change)
     for _, former in ipairs(formers) do
       if not is_reserved[former] then free[#free + 1] = former end
     end
-    local stays = may_stay and old[name] and not old[name].dormant
+    local stays = old[name] and not old[name].dormant
     if is_reserved[name] or #free < #formers and not stays then
       fail("sql", CONFLICT, place, name)
     end
@@ -81,13 +79,13 @@ local function reserve_names(aside_name, aside, old, declared, place, change)
 end
 
 -- `renamed` is `was` with the names of the new version, and `keeps` says which data stays.
-local function add_dormant_columns(name, declared, was, renamed, keeps, change)
+local function add_dormant_columns(name, declared, was, renamed, keeps)
   local is_declared = by_name(declared.columns)
   for i, column in ipairs(was.columns) do
     local is_set_aside = not is_declared[renamed.columns[i].name]
       and (is_dormant(column.name) or not column.computed and keeps(false))
     if is_set_aside then
-      reserve_names(column.name, column, by_name(was.columns), is_declared, name .. ".", change)
+      reserve_names(column.name, column, by_name(was.columns), is_declared, name .. ".")
       if keeps(is_dormant(column.name), name, column) then
         table.insert(declared.columns, dormant_column(name, column))
       end
@@ -181,7 +179,7 @@ local function stored_schema(change)
   local old, stored = change.old, change.declared
   local listed = change.dropped_names and " " .. change.dropped_names .. " "
   local function keeps(was_dormant, table_name, column)
-    if not was_dormant then return change.keep_data or change.drop_data end
+    if not was_dormant then return change.keep_data end
     if not listed then return not change.drop_dormant end
     local name = column and table_name .. "." .. column.renamed_from[1] or table_name
     return not listed:find(" " .. name .. " ", 1, true)
@@ -192,9 +190,9 @@ local function stored_schema(change)
     local was = old[renamed[name].old_name]
     if stored[name] then
       retired.add(renamed[name], stored[name], change.builds)
-      add_dormant_columns(name, stored[name], was, renamed[name], keeps, change)
+      add_dormant_columns(name, stored[name], was, renamed[name], keeps)
     elseif was.dormant or keeps(false) then
-      reserve_names(name, was, old, declared, "", change)
+      reserve_names(name, was, old, declared, "")
       if keeps(was.dormant, name) then stored[name] = dormant_table(name, was, keeps) end
     end
   end
@@ -207,7 +205,7 @@ local function stored_schema(change)
 end
 
 -- `change` has the stored schema `old` with its unfinished `builds`, the new version's schema
--- `declared`, and the deploy's `keep_data`, `drop_data`, `drop_dormant`, `dropped_names` and
+-- `declared`, and the deploy's `keep_data`, `drop_dormant`, `dropped_names` and
 -- `is_rollback` (src/replica/machine.h). Returns the next stored schema, which reuses `declared`,
 -- or raises an error.
 function M.stored_schema(change)

@@ -391,18 +391,19 @@ local function compare_tables(name, old, new, note)
   compare_columns(name, old, new, note)
   index_changes.compare(name, old, new, note)
   if new.keep_ms and new.keep_ms < (old.keep_ms or math.huge) then
-    note("drops", "the rows of %s after %d ms", name, new.keep_ms)
+    note("shortens", "the rows of %s after %d ms", name, new.keep_ms)
   elseif new.keep_ms ~= old.keep_ms then
     local period = new.keep_ms and ("for %d ms"):format(new.keep_ms) or "forever"
     note("changes", "keeps the rows of %s %s, instead of %d ms", name, period, old.keep_ms)
   end
 end
 
--- Compares two schemas. Returns { adds, renames, changes, dormant, revived, drops, rejected },
--- which are lists of descriptions. `drops` lists the changes that lose data.
+-- Compares two schemas. Returns { adds, renames, changes, dormant, revived, drops, shortens,
+-- rejected }, which are lists of descriptions. `drops` has the tables and columns that are deleted,
+-- and `shortens` the rows that a new or shorter keep_ms deletes.
 function M.compare(old, new)
   local found = { adds = {}, renames = {}, changes = {}, drops = {}, rejected = {} }
-  found.dormant, found.revived = {}, {}
+  found.dormant, found.revived, found.shortens = {}, {}, {}
   local function note(kind, format, ...) table.insert(found[kind], format:format(...)) end
   old = with_names_of(old, new, note)
   for _, name in ipairs(names_of(new)) do
@@ -418,36 +419,33 @@ function M.compare(old, new)
   return found
 end
 
--- Raises an error if a deploy without --keep-data or --drop-data lacks tables or columns.
-local function reject_removed(found)
-  local removed = {}
-  for _, text in ipairs(found.drops) do
-    if not text:find "^the rows" then removed[#removed + 1] = text end
-  end
-  if not removed[1] then return end
-  local text = "the new version lacks %s, so it needs `moonclave deploy --keep-data`, which makes "
-    .. "that data dormant%s"
-  local advice =
-    ". To rename a column or a table instead, declare the new one with renamed_from"
-  error(text:format(table.concat(removed, ", "), found.adds[1] and advice or ""), 0)
-end
-
 -- The errors about a schema are written for a deploy, whose files the operator can edit.
 M.ROLLBACK_ADVICE = ". To go back, first make that change in the previous app's files, and then "
   .. "run `moonclave deploy --keep-data`"
 
--- `change` is { old schema, new schema, may_drop, is_rollback }. Returns true, or raises an error
--- if the new schema may not replace the old.
+-- `change` has the stored schemas `old` and `new`, and the deploy's `drop_dormant`, `is_rollback`
+-- and `shorten_retention`. Returns true, or raises an error if `new` may not replace `old`.
 function M.admit(change)
-  local found = M.compare(change[1], change[2])
+  local found = M.compare(change.old, change.new)
   if found.rejected[1] then
-    fail("sql", ": %s%s", found.rejected[1], change[4] and M.ROLLBACK_ADVICE or "")
+    fail("sql", ": %s%s", found.rejected[1], change.is_rollback and M.ROLLBACK_ADVICE or "")
   end
-  if found.drops[1] and not change[3] then
-    reject_removed(found)
-    local text =
-      "the new version loses data, so it needs `moonclave deploy --drop-data`: it drops %s"
-    error(text:format(table.concat(found.drops, ", ")), 0)
+  if found.drops[1] and not change.drop_dormant then
+    local text = "the new version lacks %s, so it needs `moonclave deploy --keep-data`, which "
+      .. "makes that data dormant%s"
+    local advice =
+      ". To rename a column or a table instead, declare the new one with renamed_from"
+    error(text:format(table.concat(found.drops, ", "), found.adds[1] and advice or ""), 0)
+  end
+  if found.shortens[1] and not change.shorten_retention then
+    local text = "the new version deletes %s, so it needs `moonclave %s --shorten-retention`"
+    error(
+      text:format(
+        table.concat(found.shortens, ", "),
+        change.is_rollback and "rollback" or "deploy"
+      ),
+      0
+    )
   end
   return true
 end

@@ -173,15 +173,17 @@ function kinds.tables(level, code)
   local app =
     bundle(("return { commands = { run = print }, sql = { tables = %s } }"):format(code))
   local outcomes = {}
-  for i, may_drop in ipairs { false, true } do
+  for i, allows in ipairs { false, true } do
     local machine = fsm.new({}, level)
     machine:load(bundle(app_with ""))
-    local verdict =
-      machine:upgrade(app, { index = 2, term = 1, time = 1000, may_drop = may_drop })
+    local verdict = machine:upgrade(
+      app,
+      { index = 2, term = 1, time = 1000, keeps_data = allows, shortens_retention = allows }
+    )
     outcomes[i] = verdict ~= "ok" and verdict
       or "ok " .. source.digest(machine:hash() .. select(2, machine:changes(2)))
   end
-  return table.concat(outcomes, ", with drop_data ")
+  return table.concat(outcomes, ", with the flags ")
 end
 
 local LIMIT_APP = [[

@@ -93,7 +93,12 @@ local function play(seed, counts)
   local node <close> = new_node(folder.path, machine, counts)
 
   local function apply(elapsed, step)
-    entry = { index = entry.index + 1, time = entry.time + elapsed, may_drop = true }
+    entry = {
+      index = entry.index + 1,
+      time = entry.time + elapsed,
+      keeps_data = true,
+      shortens_retention = true,
+    }
     model.begin(entry)
     model.expire()
     node.pace = 300

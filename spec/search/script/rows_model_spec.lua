@@ -222,7 +222,12 @@ local function play(seed, folder, counts)
   local node <close> = new_node(folder, loaded(), counts)
   world.model.declare(world.app.schema)
   while world.commands < COMMANDS do
-    entry = { index = entry.index + 1, time = entry.time + 10, may_drop = true }
+    entry = {
+      index = entry.index + 1,
+      time = entry.time + 10,
+      keeps_data = true,
+      shortens_retention = true,
+    }
     local step = next_step(world, entry)
     if in_memory then step(in_memory) end
     node:apply(step)

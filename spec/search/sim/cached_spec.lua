@@ -48,7 +48,7 @@ describe("a library that writes to itself", function()
       c:run(2)
       assert.equal(1, c:command "id")
       assert.same({ { n = 1 } }, c:sql "SELECT n FROM t")
-      assert(c:deploy(version(1, "", ""), { drop_data = true }))
+      assert(c:deploy(version(1, "", ""), { keep_data = true }))
       assert.equal(1, c:state(c:leader()).id)
       assert.matches("outside the state", select(2, c:command "id").message)
     end

@@ -170,10 +170,8 @@ local function deploy(run, version, is_rollback)
   local done, err
   if is_rollback then
     done, err = roll_back(run.c, files)
-  else -- Only keep_data allows the removal of a module.
-    local has_modules = version.tally and (version.module or not version.work)
-    local drops = has_modules and not version.reuses and run.random:boolean()
-    done, err = run.c:deploy(files, { keep_data = not drops, drop_data = drops })
+  else
+    done, err = run.c:deploy(files, { keep_data = true })
   end
   if done then
     run.can_roll_back = not (is_rollback or run.is_unsure)

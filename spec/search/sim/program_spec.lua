@@ -38,12 +38,12 @@ describe("the program's simulator", function()
     assert.matches("10\ttrue\tunavailable\t11", text, 1, true)
   end)
 
-  it("lets a deploy in the test kit remove a table only with drop_data", function()
+  it("lets a deploy in the test kit remove a table only with keep_data", function()
     local text = run [[
       local c <close> = sim.cluster { app = "spec/support/notes", nodes = 1 }
       local empty = { ["fsm.lua"] = "return { version = 9, commands = {} }" }
       print(select(2, c:deploy(empty)))
-      print(assert(c:deploy(empty, { drop_data = true })).to)]]
+      print(assert(c:deploy(empty, { keep_data = true })).to)]]
     assert.matches("lacks the table.*\n9\n", text)
   end)
 

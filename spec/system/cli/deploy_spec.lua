@@ -473,7 +473,7 @@ fsm.rollback = { [3] = %s }]]):format(undo)
     local function one() return tonumber((select(2, eval "state.flat.one"))) end
     local older = app(2, "fsm.rollback = { [2] = function(state) return state end }")
     expect.exit(0, deploy(cents "nil", "-y"))
-    for _, flag in ipairs { "--force", "--skip-dry-run", "--drop-data" } do
+    for _, flag in ipairs { "--force", "--skip-dry-run", "--keep-data" } do
       local _, complaint = expect.exit(1, deploy(older, "-y", flag))
       assert.matches("the running app has no fsm.rollback[3]", complaint, 1, true)
     end
@@ -526,7 +526,7 @@ fsm.commands.later = %s]]
     assert.matches("pending timers of remind fail only with the new version", complaint)
     printed = expect.exit(0, deploy(version("remind", "command.who + 1"), "-y"))
     assert.matches("\ntimers    50 pending; 10 tried: none breaks\n", printed)
-    printed = expect.exit(0, deploy(renamed, "-y", "--drop-data"))
+    printed = expect.exit(0, deploy(renamed, "-y", "--keep-data"))
     assert.matches("\ntimers    50 pending; 10 tried\n +! remind  10 of 10", printed)
   end)
 

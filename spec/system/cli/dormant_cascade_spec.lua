@@ -77,7 +77,7 @@ describe("a dormant cascade #extra", function()
 
   cluster.it("returns with a warning if its parents could expire meanwhile", function()
     local service <close> = start_dormant()
-    local output = deploy(service, "tables.users.keep_ms = 1000", "--drop-data")
+    local output = deploy(service, "tables.users.keep_ms = 1000", "--shorten-retention")
     assert.matches("rollback  possible, but the dropped data would not return", output)
     assert.matches(WARNING, deploy(service, REFERENCES))
   end)

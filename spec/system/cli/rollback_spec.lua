@@ -144,7 +144,7 @@ describe("moonclave rollback", function()
     local c <close> = cluster.started { nodes = 1, app = file("more", more) }
     put(c, '{"id":1,"a":1,"b":2}')
     has(
-      must(c, "deploy", file("first", FIRST), "--drop-data", "--yes", "--skip-dry-run"),
+      must(c, "deploy", file("first", FIRST), "--keep-data", "--yes", "--skip-dry-run"),
       "not deleted: `moonclave dormant --drop items.a items.b`"
     )
     has(run(c, "dormant", "--drop", "items.a", "items", "--yes"), "items is not dormant")

@@ -226,7 +226,7 @@ describe("the dry run of a deploy", function()
           0,
           node.app(2, ('ctx.after(%d, "convert", {})'):format(delay_ms), "", CONVERT)
         )
-        assert.not_matches("\nwarning", node.deploy(0, node.first, "--drop-data"))
+        assert.not_matches("\nwarning", node.deploy(0, node.first, "--keep-data"))
       end
     end
   )

@@ -65,9 +65,9 @@ describe("renamed_from", function()
     )
   end
 
-  local function deploy(bundle, may_drop)
+  local function deploy(bundle, allows_all)
     local code, text = apply(function(machine, entry)
-      entry.may_drop = may_drop
+      entry.keeps_data, entry.shortens_retention = allows_all, allows_all
       return machine:upgrade(bundle, entry)
     end)
     return code == "ok", text
@@ -200,13 +200,22 @@ describe("renamed_from", function()
         .. column("phone", '"name"'),
       ["both `a` and `b` are renamed from `phone`"] = column("a", '"phone"')
         .. column("b", '"phone"'),
-      ["people.name would get the data of both"] = column("name", '"phone"'),
       ["people.a would get the data of both"] = column("a", '{ "name", "phone" }'),
       ["people.a cannot change from"] = 'a = { type = "integer?", renamed_from = "phone" }',
       ["renamed_from must be a name"] = column("a", "true"),
     } do
       rejects(message, app(2, people(columns)))
     end
+  end)
+
+  it("does not replace the data of a column that stays, but makes the other dormant", function()
+    local bundle = app(2, people(column("name", '"phone"')))
+    assert.matches("people.phone cannot be renamed to name", ({ deploy(bundle) })[2], 1, true)
+    assert(deploy(bundle, true))
+    assert.same(
+      { { name = PERSON.name, _dormant_phone = PERSON.phone } },
+      select "SELECT name, _dormant_phone FROM people"
+    )
   end)
 
   it("is advised when migrate reads a column or a table that the deploy removes", function()

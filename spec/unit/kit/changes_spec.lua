@@ -74,21 +74,19 @@ describe("removing a column during its backfill", function()
     end]]
 
   for _, kind in ipairs { "queue", "workflow" } do
-    for _, flag in ipairs { "keep_data", "drop_data" } do
-      it(("by a %s loses no value with %s"):format(kind, flag), function()
-        deploy(COPYING)
-        c:command(kind)
-        c:run(25)
-        deploy(COPYING .. WITHOUT_OLD, { [flag] = true })
-        c:run(25)
-        assert.equal("1 2 - -", values "new")
-        deploy(COPYING)
-        assert.equal("1 2 3 4", values "old")
-        c:command(kind)
-        c:run(45)
-        assert.equal("1 2 3 4", values "new")
-      end)
-    end
+    it(("by a %s loses no value with keep_data"):format(kind), function()
+      deploy(COPYING)
+      c:command(kind)
+      c:run(25)
+      deploy(COPYING .. WITHOUT_OLD, { keep_data = true })
+      c:run(25)
+      assert.equal("1 2 - -", values "new")
+      deploy(COPYING)
+      assert.equal("1 2 3 4", values "old")
+      c:command(kind)
+      c:run(45)
+      assert.equal("1 2 3 4", values "new")
+    end)
   end
 end)
 

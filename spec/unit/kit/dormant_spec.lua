@@ -58,7 +58,7 @@ describe("a deploy with keep_data", function()
       { { _dormant_note = "n1" } },
       c:sql "SELECT _dormant_note FROM items WHERE id = 1"
     )
-    assert(c:deploy(app "local _ = 'Another deploy keeps them dormant.'", { drop_data = true }))
+    assert(c:deploy(app "local _ = 'Another deploy keeps them dormant.'"))
     assert(c:deploy(app(COLUMNS)))
     assert.same({
       { id = 1, name = "a", note = "n1", size = 1 },
@@ -225,7 +225,7 @@ describe("a deploy with keep_data", function()
     assert.equal("index_failed", c:health()[1].code) -- Only now can the app delete the orphan.
   end)
 
-  it("still needs drop_data to keep rows for a shorter time", function()
+  it("still needs shorten_retention to keep rows for a shorter time", function()
     start(app())
     assert.matches(
       "the rows of items after",
@@ -296,7 +296,7 @@ describe("a deploy with keep_data", function()
       start(app(MODULES), 3)
       local lease = assert(c:command("leases.grant", { ttl_ms = 10000, values = { a = 1 } }))
       assert(c:command("quota.take", { name = "ann" }))
-      assert.matches("deploy with %-%-keep%-data", rejection(nil, { drop_data = true }))
+      assert.matches("deploy with %-%-keep%-data", rejection(nil, { shorten_retention = true }))
       assert(c:deploy({
         ["fsm.lua"] = [[return { version = 2, commands = {},
       migrate = function() return { rung = 5 } end, rollback = { [2] = function(s) return s end } }]],

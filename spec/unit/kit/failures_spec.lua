@@ -158,7 +158,7 @@ describe("failed background work", function()
       local dismissed = c:command "every"
       c:command "every"
       local renamed = APP:gsub("work%f[%W]", "other")
-      assert(c:deploy({ ["fsm.lua"] = renamed }, { drop_data = true }))
+      assert(c:deploy({ ["fsm.lua"] = renamed }, { keep_data = true }))
       c:run(25)
       assert.same({ "timer:work 2", 2 }, { kinds(c), c:failures("timer:work")[1].count })
       assert.equal(1, c:dismiss("timer:work", dismissed))

@@ -26,7 +26,10 @@ local function start(code)
 end
 
 local function deploy(c, code)
-  return c:deploy({ ["fsm.lua"] = APP:format(code) }, { drop_data = true })
+  return c:deploy(
+    { ["fsm.lua"] = APP:format(code) },
+    { keep_data = true, shorten_retention = true }
+  )
 end
 local function put(c, rows) assert.is_nil((select(2, c:command("put", rows)))) end
 

@@ -15,7 +15,7 @@ const struct field machine_entry_fields[] = {
     {"sequence", FIELD_PLAIN(struct machine_entry, sequence)},
     {"fence_offset", FIELD_PLAIN(struct machine_entry, fence_offset)},
     {"no_growth", FIELD_PLAIN(struct machine_entry, no_growth)},
-    {"may_drop", FIELD_PLAIN(struct machine_entry, may_drop)},
+    {"shortens_retention", FIELD_PLAIN(struct machine_entry, shortens_retention)},
     {"is_rollback", FIELD_PLAIN(struct machine_entry, is_rollback)},
     {"keeps_data", FIELD_PLAIN(struct machine_entry, keeps_data)},
     {"drops_dormant", FIELD_PLAIN(struct machine_entry, drops_dormant)},

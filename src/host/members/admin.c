@@ -391,8 +391,8 @@ static const struct {
     {"skip", NULL, run_skip, NULL, false, "index"},
     {"restore", NULL, NULL, restore_propose, false, NULL},
     {"deploy", NULL, NULL, deploy_propose, false,
-     "bundle, config, drop_data, drop_dormant, keep_data, replaces, replaces_index, rollback, "
-     "trial_only"},
+     "bundle, config, drop_dormant, keep_data, replaces, replaces_index, rollback, "
+     "shorten_retention, trial_only"},
 };
 
 /* Reads the id and checks the types of the arguments, so that an argument of the wrong type does

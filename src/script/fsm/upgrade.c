@@ -243,30 +243,25 @@ static bool accepts_same_calls(const struct fsm *a, const struct fsm *b)
     return slice_equal(fsm_names(a), fsm_names(b)) && slice_equal(fsm_types(a), fsm_types(b));
 }
 
-static bool allows_unfit_timers(const struct fsm *next)
-{
-    return next->entry.keeps_data || next->entry.may_drop;
-}
-
 /* Lists the timers that the running app cannot run either. They must not hold up a correction. */
 static enum error_code list_unfit_timers(struct fsm *fsm, const struct fsm *next,
                                          struct buffer *ids, struct error *error)
 {
-    if (allows_unfit_timers(next) || accepts_same_calls(fsm, next)) return ERROR_OK;
+    if (next->entry.keeps_data || accepts_same_calls(fsm, next)) return ERROR_OK;
     const struct conversion step = {.call = {.fsm = fsm, .reply = ids}};
     const enum error_code code = run_step(step, timers_list_unfit, NULL, error);
     return code == ERROR_SCRIPT ? ERROR_OK : code;
 }
 
-/* If the deploy allows unfit timers, not even a lack of steps for counting them rejects it. */
+/* With keeps_data, neither unfit timers nor a lack of steps for counting them reject a deploy. */
 static enum error_code check_timers(struct fsm *next, struct slice exempt_ids, struct error *error)
 {
     const struct conversion step = {.call = {.fsm = next, .arguments = exempt_ids}};
-    if (allows_unfit_timers(next)) timers_follow_modules(next);
+    if (next->entry.keeps_data) timers_follow_modules(next);
     const enum error_code code = run_step(step, timers_check_pending, NULL, error);
     if (code != ERROR_SCRIPT) return code;
     const struct error found = *error;
-    if (!allows_unfit_timers(next))
+    if (!next->entry.keeps_data)
         return error_set(error, code,
                          "%.280s. Keep a command that accepts them, or deploy with --keep-data",
                          found.text);

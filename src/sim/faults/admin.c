@@ -7,9 +7,12 @@
 
 #include "base/msgpack/mp.h"
 
-bool admin_drops_data(const struct sim *sim)
+void admin_put_flags(const struct sim *sim, struct mp_map *deploy)
 {
-    return sim->options.manual ? sim->admin.drops_data : sim->sql_bytes > 0;
+    const bool allows_all = !sim->options.manual && sim->sql_bytes > 0;
+    if (allows_all || sim->admin.keeps_data) mp_put_boolean(deploy, "keep_data", true);
+    if (allows_all || sim->admin.shortens_retention)
+        mp_put_boolean(deploy, "shorten_retention", true);
 }
 
 void admin_begin(struct sim *sim)
@@ -75,8 +78,7 @@ static void write_body(const struct sim_node *node, struct buffer *body)
     struct mp_map arguments = mp_map_begin(body);
     if (bundle.size > 0) {
         mp_write_string(mp_put(&arguments, "bundle"), bundle);
-        if (admin_drops_data(sim)) mp_put_boolean(&arguments, "drop_data", true);
-        if (sim->admin.keeps_data) mp_put_boolean(&arguments, "keep_data", true);
+        admin_put_flags(sim, &arguments);
     }
     TRACE(sim, node, "an operator asks for a %s", action);
 }

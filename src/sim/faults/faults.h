@@ -84,14 +84,16 @@ struct sim_admin {
     struct buffer bundle; /* of admin_ask */
     uint32_t timeout_ms;
     bool pending;
-    enum error_code code;        /* of the reply */
-    struct buffer reply;         /* empty: the node has died */
-    bool drops_data, keeps_data; /* as given to sim_admin */
-    bool wants_next;             /* options.next is still to be deployed */
+    enum error_code code;                /* of the reply */
+    struct buffer reply;                 /* empty: the node has died */
+    bool shortens_retention, keeps_data; /* as given to sim_admin */
+    bool wants_next;                     /* options.next is still to be deployed */
 };
 
-/* Returns true if a deploy may drop data: as the test kit asks, or else if the app has tables. */
-bool admin_drops_data(const struct sim *sim);
+/* Adds keep_data and shorten_retention to the arguments of a deploy: as the test kit asks, or else
+ * both if the app has tables. */
+struct mp_map;
+void admin_put_flags(const struct sim *sim, struct mp_map *deploy);
 void admin_begin(struct sim *sim); /* schedules the deploy of options.next, if there is one */
 /* Asks a node that is up to deploy the bundle, or with an empty bundle to take a snapshot. */
 void admin_ask(struct sim *sim, unsigned node, struct slice bundle, uint32_t timeout_ms);

@@ -196,7 +196,6 @@ local function check_without_state(options, cluster, found)
     builds = {},
     declared = (machine:sql() or {}).tables or {},
     keep_data = options.keep_data or options.rollback,
-    drop_data = options.drop_data,
     drop_dormant = options.drop_dormant,
     dropped_names = options.dropped_names,
   }, found.status.level)
@@ -285,7 +284,7 @@ local function send(options, cluster, found, trial_only)
     bundle = found.bundle,
     replaces = found.report.replaces,
     replaces_index = found.replaces_index,
-    drop_data = options.drop_data,
+    shorten_retention = options.shorten_retention,
     drop_dormant = options.dropped_names or options.drop_dormant,
     keep_data = options.keep_data,
     rollback = options.rollback,
@@ -410,7 +409,7 @@ The deploy needs --force in these cases, and then lists them as `forced`:
 A new version may add SQL tables, indexes, and columns that are optional or have a default. If it
 lacks a table, a column or a module, it needs --keep-data, which makes those dormant. Only
 `moonclave dormant --drop` deletes them. Keeping rows for a shorter
-time needs --drop-data. If a node lacks one of the secrets in api.secrets, nothing is sent.
+time needs --shorten-retention. If a node lacks one of the secrets in api.secrets, nothing is sent.
 
 The line `rollback` of the report says whether `moonclave rollback` could undo the deploy.
 
@@ -424,10 +423,6 @@ is never applied twice.
   connects = true,
   arguments = { "APP" },
   flags = {
-    {
-      "drop-data",
-      "allow a shorter keep_ms; tables and columns that the app lacks become dormant",
-    },
     { "dry-run", "only show what would change" },
     {
       "force",
@@ -435,6 +430,7 @@ is never applied twice.
     },
     { "json", "print everything as one JSON object; needs --yes or --dry-run" },
     { "keep-data", "make the tables, columns and modules dormant that the app lacks" },
+    { "shorten-retention", "allow a new or shorter keep_ms, which deletes rows" },
     {
       "skip-dry-run",
       "do not fetch the state and try the app on it: for a state that is too large",

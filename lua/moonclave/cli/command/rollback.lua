@@ -24,10 +24,13 @@ safely repeat the command after a timeout.
   topic = "roll-back",
   connects = true,
   flags = {
-    { "drop-data", "even if the previous app keeps the rows of a table for a shorter time" },
     { "dry-run", "only show what would change" },
     { "force", "even if the dry run finds likely problems" },
     { "json", "print everything as one JSON object; needs --yes or --dry-run" },
+    {
+      "shorten-retention",
+      "even if the previous app has a shorter keep_ms, which deletes rows",
+    },
     { "skip-dry-run", "do not fetch the state: for a state that is too large" },
     { "yes", "do not ask for confirmation" },
   },

@@ -163,6 +163,7 @@ function M.complete(found)
     table.insert(sql.adds, text .. ", with its dormant data")
   end
   report.dormant = trial.dormant and dormant.list(trial.dormant)
+  collections.append(sql.drops, sql.shortens)
   if sql.adds[1] or sql.renames[1] or sql.changes[1] or sql.drops[1] then
     report.sql =
       { added = sql.adds, renamed = sql.renames, changed = sql.changes, removed = sql.drops }

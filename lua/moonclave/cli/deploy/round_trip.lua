@@ -40,8 +40,8 @@ end
 
 local function begin_run(trip)
   local entry = collections.merge({}, trip.entry)
-  -- The next upgrade may need --drop-data, although the rollback does not.
-  entry.index, entry.may_drop = entry.index - 1, true
+  -- The next upgrade may need these flags, although the rollback does not.
+  entry.index, entry.keeps_data, entry.shortens_retention = entry.index - 1, true, true
   return { machine = trip.copy_old(), entry = entry }
 end
 

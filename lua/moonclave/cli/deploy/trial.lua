@@ -219,7 +219,7 @@ local function run(reader, about, bundle, log, options, cache)
     fence_offset = app.fence_offset,
     time = math.max(now_ms, about.time_ms),
     seed = now_ms,
-    may_drop = options.drop_data,
+    shortens_retention = options.shorten_retention,
     keeps_data = options.keep_data or options.rollback,
     is_rollback = options.rollback,
     drops_dormant = options.drop_dormant,

@@ -353,7 +353,7 @@ function M.install(session, env)
     if type(app) ~= "string" then
       fail("usage", 'deploy takes the path of an app, as in deploy "examples/kv"')
     end
-    check_options("deploy", options, { "dry_run", "drop_data", "keep_data" }, 0)
+    check_options("deploy", options, { "dry_run", "shorten_retention", "keep_data" }, 0)
     local dry = options and options.dry_run
     if not dry and not session.ask_person then
       session:confirm("all nodes will switch to the app in " .. app)
@@ -364,7 +364,7 @@ function M.install(session, env)
       dry_run = dry,
       yes = session.yes,
       json = json,
-      drop_data = options and options.drop_data,
+      shorten_retention = options and options.shorten_retention,
       keep_data = options and options.keep_data,
     })
     if not dry then session:ask_app { timeout = 2.0 } end

@@ -157,7 +157,8 @@ M.functions = {
     "deploy a new version of the app, after confirmation",
     "The new version is first tested on a copy of the state, and is not sent if it "
       .. "fails. With dry_run = true, the function only shows what would change. With "
-      .. "drop_data and keep_data, it acts as with those flags: see `moonclave help deploy`.",
+      .. "keep_data and shorten_retention, it acts as with those flags: "
+      .. "see `moonclave help deploy`.",
     { 'deploy "examples/kv"', 'deploy("examples/kv", { dry_run = true })' },
   },
   {

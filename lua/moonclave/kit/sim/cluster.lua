@@ -772,13 +772,13 @@ end
 
 ---Deploys another version of the app, and waits until it runs.
 ---@param app string|table<string, string>  a folder or file, or { ["fsm.lua"] = text }
----@param options? { drop_data?: boolean, keep_data?: boolean }  like the flags of `moonclave deploy`
+---@param options? { shorten_retention?: boolean, keep_data?: boolean }  like the flags of `moonclave deploy`
 ---@return { index: integer, hash: string, from: integer?, to: integer? }? deployed
 ---  `from` and `to` are the old and new versions; they are absent if this version already ran
 ---@return moonclave.error? err "script_error" if the app does not load or the state cannot be
 ---  converted, in which case nothing has changed
 function cluster:deploy(app, options)
-  names.check("deploy", options, { "drop_data", "keep_data" }, 2)
+  names.check("deploy", options, { "shorten_retention", "keep_data" }, 2)
   options = options or {}
   open_box(self)
   if type(app) ~= "table" and type(app) ~= "string" then
@@ -789,7 +789,8 @@ function cluster:deploy(app, options)
   luacov.include(app, bundle)
   self.policy.own = self.policy.own or policies.is_in(bundle)
   local node = any_node(self)
-  local asked = node and self.box:admin(node, bundle, options.drop_data, options.keep_data)
+  local asked = node
+    and self.box:admin(node, bundle, options.shorten_retention, options.keep_data)
   if not asked then
     return nil, new_error { code = "unavailable", message = "no node is up" }
   end

@@ -36,7 +36,7 @@ describe("a declared backfill", function()
     end
     local function deploy(code, text)
       cluster.write_file(c.app, APP:format(text))
-      return try(code, "deploy", c.app, "--yes", "--drop-data", "--force")
+      return try(code, "deploy", c.app, "--yes", "--keep-data", "--force")
     end
     local function await_failure()
       cluster.eventually("the row in the health report", function()

@@ -226,7 +226,7 @@ describe("rows in SQL tables", function()
   end)
 
   it(
-    "hide a column only with --drop-data, and survive the addition of a column #extra",
+    "hide a column only with --keep-data, and survive the addition of a column #extra",
     function()
       run 'put("items", { owner = "a", order = 1, text = "x", rate = 1 })'
       local without = APP:gsub('text = "string%?"', 'note = "string?"')
@@ -237,7 +237,7 @@ describe("rows in SQL tables", function()
       assert.matches('"text":"x"', export())
       assert.matches(
         "\nsql +%+ the column items.note\n.*dormant %-%-drop items.text`",
-        must(deploy(without, "--drop-data"))
+        must(deploy(without, "--keep-data"))
       )
       run 'put("items", { owner = "a", order = 2, note = "y" })'
       assert.equal(
@@ -245,7 +245,7 @@ describe("rows in SQL tables", function()
           .. '{"table":"items","row":{"note":"y","order":2,"owner":"a"}}\n',
         export()
       )
-      must(deploy(APP, "--drop-data"))
+      must(deploy(APP, "--keep-data"))
     end
   )
 end)

@@ -631,7 +631,7 @@ describe("a cluster on small disks", function()
       cluster.write_file(app .. "/fsm.lua", source:format(true))
       expect.exit(
         0,
-        cluster.moonclave("deploy", app, "--drop-data", "--yes", "--addr", c:address "n1")
+        cluster.moonclave("deploy", app, "--keep-data", "--yes", "--addr", c:address "n1")
       )
       expect.exit(0, cluster.moonclave("dormant", "--drop", "--yes", "--addr", c:address "n1"))
       assert.equal('[{"n":0}]', count())

@@ -40,8 +40,16 @@ describe("a long write to the SQL tables:", function()
     local path = c.folder .. "/next.lua"
     local source = cluster.read_file(APP):gsub(EVENTS:gsub("%p", "%%%0"), declaration)
     cluster.write_file(path, source)
-    local code, text =
-      cluster.moonclave("deploy", path, "--yes", "--drop-data", "--addr", c:address "n1", ...)
+    local code, text = cluster.moonclave(
+      "deploy",
+      path,
+      "--yes",
+      "--keep-data",
+      "--shorten-retention",
+      "--addr",
+      c:address "n1",
+      ...
+    )
     assert.equal(0, code, text)
     return text
   end

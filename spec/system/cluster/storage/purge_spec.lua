@@ -229,7 +229,7 @@ describe("a purge", function()
       command "forget"
       assert.equal("COLUMN EXPIRED TABLE", (markers_in(backup "deleted")))
       cluster.write_file(c.app, ROWS_FSM:format(true, 2))
-      expect.exit(0, run("deploy", c.app, "--drop-data", "--yes"))
+      expect.exit(0, run("deploy", c.app, "--keep-data", "--shorten-retention", "--yes"))
       expect.exit(0, run("dormant", "--drop", "--yes"))
       cluster.eventually(
         "the rows have expired",

@@ -313,7 +313,7 @@ describe("the SQL tables of a cluster", function()
     )
     assert.matches(
       "deployed at",
-      deploy(', text = "string"', "", "--drop-data", "--skip-dry-run")
+      deploy(', text = "string"', "", "--keep-data", "--skip-dry-run")
     )
     local _, text = moonclave("dormant", "--drop", "--yes", "--addr", alone:address "n1")
     assert.matches("nothing was sent: .* about 1.%d MB", text)
@@ -644,7 +644,7 @@ return fsm
       end
       local function deploy(version, columns, row)
         cluster.write_file(c.folder .. "/next.lua", app(version, columns))
-        run("deploy", c.folder .. "/next.lua", "--yes", "--force", "--drop-data")
+        run("deploy", c.folder .. "/next.lua", "--yes", "--force", "--keep-data")
         run("dormant", "--drop", "--yes")
         if row then post("n1", "/v1/command/put", row) end
       end

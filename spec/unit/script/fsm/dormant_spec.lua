@@ -15,7 +15,7 @@ function fsm.commands.run(state, code, ctx)
 end
 %s
 return fsm]]
-local DROP_DATA, KEEP_DATA = { may_drop = true }, { keeps_data = true }
+local KEEP_DATA = { keeps_data = true }
 local ROLLBACK = { keeps_data = true, is_rollback = true }
 
 local machine, index
@@ -52,13 +52,13 @@ local function rows(name)
   )
 end
 
-describe("a deploy with drop_data", function()
+describe("a deploy with keep_data", function()
   local MORE =
     'tables.cards, users.columns.fax, users.columns.note = cards, "string?", "string?" '
   local function remove_all()
     start(MORE)
     run 'sql.put("users", { id = 1, fax = "f", note = "n" }) sql.put("cards", { id = 1 })'
-    deploy("", DROP_DATA)
+    deploy("", KEEP_DATA)
   end
 
   it("keeps the tables and columns that the app lacks", function()
@@ -83,7 +83,7 @@ describe("a deploy with drop_data", function()
 
   it("keeps the tables of a module whose state its migration deletes", function()
     start 'fsm.use("bank", { sql = { tables = { cards = cards } } })'
-    deploy("fsm.version = 2 function fsm.migrate(s) s.bank = nil return s end", DROP_DATA)
+    deploy("fsm.version = 2 function fsm.migrate(s) s.bank = nil return s end", KEEP_DATA)
     assert.same({ bank_cards = true }, machine:dormant().tables)
   end)
 end)

@@ -33,7 +33,7 @@ local function app(text) return fsm.bundle { ["fsm.lua"] = APP:format(text) } en
 
 local function entry()
   index = index + 1
-  return { index = index, time = index, may_drop = true }
+  return { index = index, time = index, keeps_data = true, shortens_retention = true }
 end
 
 -- Returns nothing, or why the deploy is rejected.

@@ -57,7 +57,7 @@ describe("a rollback to an app whose former names were dormant", function()
   end
 
   it("does not replace dropped data by that of the former names", function()
-    deploy("", { may_drop = true })
+    deploy("", { keeps_data = true })
     deploy("", { drops_dormant = true, dropped_names = "people.mobile tags" })
     assert.same({ fax = "f", label = { id = 2 } }, data_after_rollback())
   end)

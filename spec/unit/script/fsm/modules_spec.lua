@@ -10,7 +10,7 @@ function M.init(options) return { sum = options.from or 0 } end
 -- Adds to the sum.
 function M.commands.add(state, command, ctx)
   state.sum = state.sum + command.n
-  ctx.sql.put("log", { n = state.sum })
+  if M.sql then ctx.sql.put("log", { n = state.sum }) end
   if command.n == 0 then error { code = "nothing", message = "nothing" } end
   if command.n < 0 then error { code = "negative", sum = state.sum } end
   return command.n == 13 and state.unlucky.field or state.sum
@@ -37,6 +37,8 @@ end
 
 local A = 'a = fsm.use("a", tally) '
 local B = 'fsm.use("b", tally, { from = 100 }) '
+-- Removing a module that has SQL tables needs keeps_data, which also makes its state dormant.
+local NO_TABLES = "tally.sql = nil "
 
 local function new(uses)
   local machine = fsm.new()
@@ -49,7 +51,7 @@ local function reply(machine, name, arguments)
 end
 
 local function deploy(machine, uses, tally)
-  local code, text = machine:upgrade(app(uses, tally), { index = 3, time = 0, may_drop = true })
+  local code, text = machine:upgrade(app(uses, tally), { index = 3, time = 0 })
   return code == "ok" or text
 end
 
@@ -68,7 +70,7 @@ describe("an app without modules", function()
   it("has state._modules only from its first module until its last is removed", function()
     local machine = new "function fsm.init() return { own = 1 } end"
     assert.same({ own = 1 }, machine:state())
-    assert.is_true(deploy(machine, A))
+    assert.is_true(deploy(machine, NO_TABLES .. A))
     assert.same({ a = 1 }, machine:state()._modules)
     assert.matches("no longer uses the module a", deploy(machine, ""))
     assert.is_true(
@@ -258,26 +260,31 @@ describe("a deploy of an app with modules", function()
   end)
 
   it("rolls the app back before its modules, and lets it remove a module", function()
-    local machine = new(A)
+    local machine = new(NO_TABLES .. A)
     local V2 = "M.version, M.rollback = 2, { [2] = function(s) s.sum = -s.sum return s end }"
     local UNDO =
       "fsm.version, fsm.rollback = 2, { [2] = function() return { own = a.add() } end } "
-    assert.is_true(deploy(machine, A .. UNDO, V2))
-    assert.is_true(deploy(machine, A .. "function fsm.migrate() error 'not called' end"))
+    assert.is_true(deploy(machine, NO_TABLES .. A .. UNDO, V2))
+    assert.is_true(
+      deploy(machine, NO_TABLES .. A .. "function fsm.migrate() error 'not called' end")
+    )
     assert.same({ a = { sum = -1 }, own = 1, _modules = { a = 1 } }, machine:state())
     local REMOVE = "fsm.version, fsm.rollback = 2, { [2] = function(s) s.b = nil return s end }"
-    assert.is_true(deploy(machine, A .. B .. REMOVE))
-    assert.is_true(deploy(machine, A))
+    assert.is_true(deploy(machine, NO_TABLES .. A .. B .. REMOVE))
+    assert.is_true(deploy(machine, NO_TABLES .. A))
     assert.same({ a = { sum = -1 }, own = 1, _modules = { a = 1 } }, machine:state())
   end)
 
   it("removes a module only if the app's migrate deletes its data", function()
-    local machine = new(A .. B)
-    assert.matches("no longer uses the module b, whose data is still there", deploy(machine, A))
+    local machine = new(NO_TABLES .. A .. B)
+    assert.matches(
+      "no longer uses the module b, whose data is still there",
+      deploy(machine, NO_TABLES .. A)
+    )
     assert.is_true(
       deploy(
         machine,
-        A .. "fsm.version = 2 function fsm.migrate() return { own = a.add() } end"
+        NO_TABLES .. A .. "fsm.version = 2 function fsm.migrate() return { own = a.add() } end"
       )
     )
     assert.same({ a = { sum = 1 }, own = 1, _modules = { a = 1 } }, machine:state())
@@ -288,10 +295,10 @@ describe("a deploy of an app with modules", function()
     function()
       local function to_plain(machine, fields)
         local plain = fsm.bundle { ["fsm.lua"] = "return { commands = {}, " .. fields .. " }" }
-        local code, text = machine:upgrade(plain, { index = 3, time = 0, may_drop = true })
+        local code, text = machine:upgrade(plain, { index = 3, time = 0 })
         return code == "ok" or text
       end
-      local machine = new(A)
+      local machine = new(NO_TABLES .. A)
       assert.matches("no longer uses moonclave.app", to_plain(machine, "version = 1"))
       assert.matches(
         "no longer uses moonclave.app",

@@ -397,7 +397,10 @@ describe("keep_ms", function()
     assert.same({}, expired(machine, 7, 20000))
     assert.equal(
       "ok",
-      machine:upgrade(app(LOG:format(1000)), { index = 8, time = 20000, may_drop = true })
+      machine:upgrade(
+        app(LOG:format(1000)),
+        { index = 8, time = 20000, shortens_retention = true }
+      )
     )
     assert.same({}, expired(machine, 9, 20999))
     assert.same({ { EXPIRE, "log", 8 } }, expired(machine, 10, 21000))
@@ -440,7 +443,7 @@ describe("a new version of an app with SQL tables", function()
     assert.equal("ok", machine:upgrade(newer, { index = 2 }))
     local _, text = machine:upgrade(app(ENTRIES), { index = 3 })
     assert.matches("lacks the table log", text, 1, true)
-    assert.equal("ok", machine:upgrade(app(ENTRIES), { index = 4, may_drop = true }))
+    assert.equal("ok", machine:upgrade(app(ENTRIES), { index = 4, keeps_data = true }))
     assert.same(
       { { PUT, "log", 4, 1, 1 }, { SCHEMA, machine:sql().tables } },
       (machine:changes(4))
@@ -503,8 +506,9 @@ describe("a new version of an app with SQL tables", function()
       '"n", "account"'
     ),
   } do
-    it("is rejected even with --drop-data: " .. message, function()
-      local code, text = new():upgrade(app(tables), { index = 2, may_drop = true })
+    it("is rejected with any flag: " .. message, function()
+      local code, text =
+        new():upgrade(app(tables), { index = 2, keeps_data = true, shortens_retention = true })
       assert.equal("script_error", code)
       assert.matches(message, text, 1, true)
     end)
@@ -520,8 +524,15 @@ describe("a new version of an app with SQL tables", function()
       local hash, code, text = machine:hash(), machine:upgrade(app(tables), { index = 2 })
       assert.same({ "script_error", {}, hash }, { code, machine:changes(2), machine:hash() })
       assert.matches(lost, text, 1, true)
-      assert.matches(lost:find "rows" and "--drop-data" or "--keep-data", text, 1, true)
-      assert.equal("ok", machine:upgrade(app(tables), { index = 3, may_drop = true }))
+      local shortens = lost:find "rows" ~= nil
+      assert.matches(shortens and "--shorten-retention" or "--keep-data", text, 1, true)
+      local entry = { index = 3, keeps_data = shortens, shortens_retention = not shortens }
+      assert.same(
+        { code, text },
+        { table.unpack({ machine:upgrade(app(tables), entry) }, 1, 2) }
+      )
+      entry = { index = 3, keeps_data = not shortens, shortens_retention = shortens }
+      assert.equal("ok", machine:upgrade(app(tables), entry))
       assert.same({ { SCHEMA, machine:sql().tables } }, (machine:changes(3)))
     end)
   end

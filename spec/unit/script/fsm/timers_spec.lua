@@ -314,8 +314,8 @@ end)
 describe("a deploy with pending timers", function()
   local RENAMED = "fsm.commands.memo, fsm.commands.note = fsm.commands.note, nil "
 
-  local function deploy(more, may_drop)
-    local code, text = machine:upgrade(bundle(more), { time = 1000, may_drop = may_drop })
+  local function deploy(more, keeps_data)
+    local code, text = machine:upgrade(bundle(more), { time = 1000, keeps_data = keeps_data })
     return code == "ok" or text
   end
 
@@ -500,7 +500,7 @@ describe("a timer that has failed", function()
     machine = new(nil, "function fsm.commands.old() error 'broken' end")
     run "ctx.every(10, 'old')"
     machine:advance { time = 1010 }
-    assert.equal("ok", machine:upgrade(bundle(), { time = 1010, may_drop = true }))
+    assert.equal("ok", machine:upgrade(bundle(), { time = 1010, keeps_data = true }))
     local _, err = machine:apply(
       { time = 1010 },
       "$failures.retry",

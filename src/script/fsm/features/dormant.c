@@ -98,7 +98,6 @@ enum error_code dormant_extend_schema(struct fsm *fsm, struct fsm *next, struct 
     uint32_t count = 0;
     fsm_write_builds(fsm, mp_put(&map, "builds"));
     mp_write_raw(mp_put(&map, "declared"), rows_schema_map(next));
-    mp_put_boolean(&map, "drop_data", next->entry.may_drop);
     mp_put_boolean(&map, "drop_dormant", next->entry.drops_dormant);
     if (next->entry.dropped_names.size > 0)
         mp_write_string(mp_put(&map, "dropped_names"), next->entry.dropped_names);

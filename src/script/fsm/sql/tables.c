@@ -96,11 +96,12 @@ enum error_code rows_admit_schema(struct fsm *fsm, struct fsm *next, struct erro
 {
     struct buffer change = {0};
     struct slice why;
-    mp_write_array(&change, 4);
-    mp_write_raw(&change, rows_schema_map(fsm));
-    mp_write_raw(&change, rows_schema_map(next));
-    mp_write_boolean(&change, next->entry.may_drop || next->entry.drops_dormant);
-    mp_write_boolean(&change, next->entry.is_rollback);
+    struct mp_map map = mp_map_begin(&change);
+    mp_put_boolean(&map, "drop_dormant", next->entry.drops_dormant);
+    mp_put_boolean(&map, "is_rollback", next->entry.is_rollback);
+    mp_write_raw(mp_put(&map, "new"), rows_schema_map(next));
+    mp_write_raw(mp_put(&map, "old"), rows_schema_map(fsm));
+    mp_put_boolean(&map, "shorten_retention", next->entry.shortens_retention);
     enum error_code code = ERROR_OK;
     if (!fsm_convert("moonclave/sandbox/schema.lua", "admit", &change, &why))
         code = error_set(error, ERROR_SCRIPT, "%.*s", SLICE_PRINTF(why));

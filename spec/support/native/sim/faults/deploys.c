@@ -72,9 +72,8 @@ void deploys_write(const struct sim *sim, const struct sim_admin_request *admin,
     const struct sim_deploy *what = &admin->deploy;
     struct mp_map map = mp_map_begin(out);
     mp_write_string(mp_put(&map, "bundle"), buffer_slice(&versions_at(sim, what->version)->bytes));
-    if (admin_drops_data(sim)) mp_put_boolean(&map, "drop_data", true);
-    if (sim->admin.keeps_data) mp_put_boolean(&map, "keep_data", true);
     if (!what->any) mp_put_hex(&map, "replaces", what->replaces);
+    admin_put_flags(sim, &map);
 }
 
 /* ---- what is to run ---- */
