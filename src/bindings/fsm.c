@@ -163,6 +163,18 @@ static int machine_try_timer(lua_State *L)
     return reply.size > 0 || code == ERROR_TIMEOUT ? push_reply(L, code, &reply) : 0;
 }
 
+/* machine:rejects(body): the error, if the declared arguments of a command reject this msgpack of
+ * [name, arguments]; otherwise nothing */
+static int machine_rejects(lua_State *L)
+{
+    struct machine_object *self = check_machine(L, 1);
+    struct buffer reply = {0};
+    const bool rejects = self->machine.rejects(self->fsm, check_slice(L, 2), &reply);
+    const int count = rejects && value_push_bytes(L, buffer_slice(&reply));
+    buffer_deinit(&reply);
+    return count;
+}
+
 /* machine:query(name, arguments, user, caller): code, reply, the reply's bytes */
 static int machine_query(lua_State *L)
 {
@@ -524,6 +536,7 @@ int luaopen_moonclave_fsm(lua_State *L)
         {"upgrade", machine_upgrade_whole},
         {"advance", machine_advance},
         {"try_timer", machine_try_timer},
+        {"rejects", machine_rejects},
         {"fills", machine_fills},
         {"try_fill", machine_try_fill},
         {"builds", machine_builds},

@@ -6,8 +6,12 @@
  *   new() -> replica
  *   path_hash(parent, key) -> hash    Calls state_path_hash (state/state.h). No arguments stand for
  *                                     the root.
- *   replica:restore(meta, pieces)     Starts from a snapshot: its encoded meta, and a list of its
- *                                     bytes.
+ *   replica:restore(meta, pieces, bundle, level)
+ *       Starts from a snapshot: its encoded meta, and a list of its bytes. The last two arguments
+ *       are optional, and are those of replica_load_substitute.
+ *   replica:redeploy(folder)
+ *       Deploys the running app again, without an entry and without firing a timer. Modules convert
+ *       their data, and the on_deploy functions run. Uses the rows of the tables.db in the folder.
  *   replica:skip(entry)               Announces a SKIP, before the entry that it skips is applied.
  *   replica:apply(entry) -> outcome   Returns { code, answer, bytes (of the response), ran (the app
  *                                     was called), took_us, loaded (it brought an app), written =
@@ -222,7 +226,9 @@ static int restore(lua_State *L)
     raise_if_failed(L, &replay->error);
     buffer_append_slice(&replay->configuration, meta.configuration);
     replay->configuration_index = meta.configuration_index;
-    replica_load_begin(replica, &meta, LEVEL_0_6); /* A tool may read a backup of 0.6.0. */
+    replica_load_begin(replica, &meta, LEVEL_1_0); /* The apps of later levels stay loadable. */
+    if (!lua_isnoneornil(L, 4))
+        replica_load_substitute(replica, check_slice(L, 4), (uint32_t)luaL_checkinteger(L, 5));
     for (lua_Integer i = 1; i == 1 || replica->load.offset < meta.size; i++) {
         const struct slice bytes =
             lua_geti(L, 3, i) != LUA_TNIL ? check_slice(L, -1) : (struct slice){0};
@@ -490,6 +496,37 @@ static int advance(lua_State *L)
     return 1;
 }
 
+static int redeploy(lua_State *L)
+{
+    struct replay *replay = check_replay(L);
+    struct replica *replica = &replay->replica;
+    const char *folder = luaL_checkstring(L, 2);
+    const struct system *system = &replica->system;
+    const struct machine_entry entry = {.index = replica->applied + 1,
+                                        .term = replica->applied_term,
+                                        .fence_offset = system->fence_offset,
+                                        .time_ms = system_now_ms(system),
+                                        .downtime_ms = system->downtime_ms,
+                                        .seed = system->chain,
+                                        .keeps_data = true,
+                                        .is_substitute = true};
+    const struct row_source file = {look_up, replay, .applied = replica->applied,
+                                    .base = replica->applied};
+    struct machine_versions versions;
+    struct error error = {0};
+    replay->tables = store_sql_new(&(struct store_sql_options){.folder = folder});
+    replica->machine.follow_rows(replay->fsm, &file);
+    if (replica->machine.upgrade(replay->fsm, &entry, system_bundle(system), &versions, &error))
+        fail(replay, &error);
+    store_sql_free(replay->tables);
+    raise_if_failed(L, &replay->error);
+    system_set_version(&replica->system, versions.to);
+    if (replica->has_sql)
+        write_rows(replay, folder, replica->machine.changes(replay->fsm, entry.index));
+    check_replay(L);
+    return 0;
+}
+
 static int write_changes(lua_State *L)
 {
     write_rows(check_replay(L), luaL_checkstring(L, 2), check_slice(L, 3));
@@ -613,6 +650,7 @@ int luaopen_moonclave_replica(lua_State *L)
         {"check_hash", check_hash},
         {"ignore_hashes", ignore_hashes},
         {"advance", advance},
+        {"redeploy", redeploy},
         {"snapshot", take_snapshot},
         {"epoch", get_epoch},
         {"schema", get_schema},

@@ -36,6 +36,14 @@ void app_runs(struct replica *replica)
     effect_add(replica, REPLICA_EFFECT_APP_LOADED);
 }
 
+/* Like app_runs, for an app that INIT or DEPLOY has brought. */
+static void new_app_runs(struct replica *replica)
+{
+    const struct machine *machine = &replica->machine;
+    if (machine->version) system_set_version(&replica->system, machine->version(machine->context));
+    app_runs(replica);
+}
+
 /* ---- INIT ---- */
 
 /* Two leaders may each have proposed an INIT. Only the first one takes effect. */
@@ -65,7 +73,7 @@ enum error_code call_init(struct replica *replica)
 enum error_code init_returned(struct replica *replica, enum error_code code)
 {
     if (code == ERROR_OK) {
-        app_runs(replica);
+        new_app_runs(replica);
         return code;
     }
     replica->app_error = replica->call.error;
@@ -209,7 +217,7 @@ enum error_code deploy_returned(struct replica *replica, enum error_code code)
                 "the app is %016" PRIx64 " from index %" PRIu64 " on (its version %" PRId64
                 ", before %" PRId64 ")",
                 replica->system.app_hash, index, call->versions.to, call->versions.from);
-    app_runs(replica);
+    new_app_runs(replica);
     return reply_deployed(replica, &call->versions);
 }
 

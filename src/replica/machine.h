@@ -38,6 +38,9 @@ struct machine_entry {
     bool keeps_data;
     bool is_rollback;   /* for upgrade: the new version is the previous app */
     bool drops_dormant; /* for upgrade: dormant data is deleted */
+    /* for upgrade: the version stays the same, and has just taken the place of a backup's app. An
+     * unfinished import does not prevent that, and continues afterwards */
+    bool is_substitute;
     /* limits that to the tables, columns and modules in a list such as "cards users.fax"; empty:
      * no limit. It is borrowed for the call of upgrade */
     struct slice dropped_names;
@@ -162,6 +165,9 @@ struct machine {
     enum error_code (*upgrade)(void *context, const struct machine_entry *entry,
                                struct slice bundle, struct machine_versions *versions,
                                struct error *error);
+
+    /* Returns the `version` of the loaded app, or 0. May be null if apps have no versions. */
+    int64_t (*version)(void *context);
 
     /* Loads the running app's code again at another compatibility level, and keeps the state.
      * `entry` and `bundle` are as in restore_begin. Returns SCRIPT with the reason if the code does

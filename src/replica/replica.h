@@ -114,6 +114,9 @@ struct snapshot_load {
     uint64_t offset;                /* the bytes that have been fed */
     uint32_t level_min;
     struct system_intake intake;
+    /* see replica_load_substitute; an empty bundle means that the snapshot's own app runs */
+    struct slice bundle;
+    uint32_t level;
 };
 
 struct replica {
@@ -275,6 +278,10 @@ void replica_load_begin(struct replica *replica, const struct raft_snapshot_meta
                         uint32_t level_min);
 enum error_code replica_load_feed(struct replica *replica, struct slice bytes, struct error *error);
 enum error_code replica_load_finish(struct replica *replica, struct error *error);
+/* For a tool, before the first replica_load_feed: loads the state with the app in `bundle`, which
+ * is borrowed until the load ends. The snapshot's own app never runs, so its level may be one that
+ * this program does not run. The level is raised to `level` if it is lower. */
+void replica_load_substitute(struct replica *replica, struct slice bundle, uint32_t level);
 
 /* Returns true until the snapshot that is being loaded has given the replicated time. */
 static inline bool replica_is_loading_system(const struct replica *replica)

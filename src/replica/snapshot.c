@@ -77,6 +77,21 @@ void replica_load_begin(struct replica *replica, const struct raft_snapshot_meta
     };
 }
 
+void replica_load_substitute(struct replica *replica, struct slice bundle, uint32_t level)
+{
+    assert(replica->is_loading && replica->load.offset == 0);
+    replica->load.bundle = bundle;
+    replica->load.level = level;
+}
+
+static void substitute_app(struct replica *replica)
+{
+    struct snapshot_load *load = &replica->load;
+    system_substitute_app(&replica->system, load->bundle);
+    if (load->level > replica->system.level) system_set_level(&replica->system, load->level, 0);
+    load->intake.restored.settings.level = replica->system.level;
+}
+
 /* Returns false if the snapshot says that the app did not load. It then has no state. */
 static bool has_app(const struct snapshot_load *load)
 {
@@ -88,6 +103,7 @@ static bool has_app(const struct snapshot_load *load)
 static enum error_code begin_state(struct replica *replica, struct error *error)
 {
     const struct system_restored *restored = &replica->load.intake.restored;
+    if (replica->load.bundle.size > 0) substitute_app(replica);
     if (level_check(replica->system.level, replica->load.level_min, replica->level_max, "it has",
                     error) != ERROR_OK)
         return error->code;

@@ -260,6 +260,32 @@ void system_set_previous(struct system *system, bool keeps)
     buffer_deinit(&bundle);
 }
 
+void system_set_version(struct system *system, int64_t version)
+{
+    state_begin(system->tree);
+    put(system, find_table(system, "app"), "version",
+        version != 0 ? state_integer(version) : state_nil());
+    state_commit(system->tree);
+}
+
+int64_t system_version(const struct system *system)
+{
+    const struct state_value value =
+        state_get(find_table(system, "app"), state_key_text("version"));
+    return value.type == STATE_INTEGER ? value.integer : 0;
+}
+
+void system_substitute_app(struct system *system, struct slice bundle)
+{
+    struct state_table *app = find_table(system, "app");
+    system->app_hash = bundle_name(bundle);
+    state_begin(system->tree);
+    put(system, app, "bundle", state_string(bundle));
+    put(system, app, "hash", state_integer((int64_t)system->app_hash));
+    put(system, app, "previous", state_nil());
+    state_commit(system->tree);
+}
+
 struct slice system_previous(const struct system *system)
 {
     const struct state_table *app = find_table(system, "app");

@@ -39,10 +39,10 @@ enum error_code settings_payload_decode(struct slice bytes, struct settings_chan
                                         struct error *error);
 
 struct system {
-    /* The tree has app {bundle, config, hash, index, failed?, entry, previous?}, settings, changed?
-     * (the index of the last SETTINGS entry of each setting), level, level_index, learners?,
-     * purge_index?, revoked?, rewind_ms?, import_index?, skipped? and restored?. system_seal adds
-     * the rest. */
+    /* The tree has app {bundle, config, hash, index, failed?, entry, previous?, version?},
+     * settings, changed? (the index of the last SETTINGS entry of each setting), level,
+     * level_index, learners?, purge_index?, revoked?, rewind_ms?, import_index?, skipped? and
+     * restored?. system_seal adds the rest. */
     struct state *tree;
     bool initialised; /* an INIT has been applied */
     uint64_t level;   /* the compatibility level; 0 before INIT */
@@ -79,6 +79,12 @@ bool system_apply_init(struct system *system, const struct machine_entry *entry,
 void system_deploy(struct system *system, const struct machine_entry *entry, struct slice bundle);
 /* Makes the present bundle the previous one, or with `keeps` false forgets the previous one. */
 void system_set_previous(struct system *system, bool keeps);
+/* These two record and return the app's `version`, so that a tool can tell the form of a backup's
+ * data without running its app. 0: the app has none. Backups of LEVEL_0_6 do not record it. */
+void system_set_version(struct system *system, int64_t version);
+int64_t system_version(const struct system *system);
+/* Puts another bundle in the place of the app's, and forgets the previous one. */
+void system_substitute_app(struct system *system, struct slice bundle);
 /* Sets level and level_index. */
 void system_set_level(struct system *system, uint64_t level, raft_index index);
 /* Returns the stamps with which the app was loaded, after an INIT. */

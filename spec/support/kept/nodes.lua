@@ -87,7 +87,8 @@ local function send(c, client, scenario, step)
   return redis:call(table.unpack(step.redis))
 end
 
-local function run_steps(c, client, scenario, steps)
+---Sends the steps of the scenario in the folder `scenario` to n1, and checks their results.
+function M.run_steps(c, client, scenario, steps)
   for _, step in ipairs(steps) do
     local request = json.encode(step[1] and { step[1], step[2] } or step)
     local function attempt()
@@ -129,7 +130,7 @@ function M.record(folder, level)
   c.nodes.n1.data = folder .. "/data"
   shim.set(c, "n1", { clock_ms = M.MADE_AT_MS - os.time() * 1000 })
   local client <close> = connect(c:start())
-  run_steps(c, client, scenario, steps.before_deploy)
+  M.run_steps(c, client, scenario, steps.before_deploy)
 
   local follow = { "backup", "--follow", archive, "--addr", c:address "n1" }
   local archiver =
@@ -148,9 +149,9 @@ function M.record(folder, level)
 
   ask(c, "deploy", scenario .. "/app", "--yes")
   ask(c, "config", "set", "sessions_max=500")
-  run_steps(c, client, scenario, steps.before_backup)
+  M.run_steps(c, client, scenario, steps.before_backup)
   ask(c, "backup", folder .. "/backup") -- This also takes the data folder's last snapshot.
-  run_steps(c, client, scenario, steps.after_backup)
+  M.run_steps(c, client, scenario, steps.after_backup)
   await_archive(archive, assert(client:status()).applied_index)
   stop_archiver()
   c:kill "n1"
@@ -173,7 +174,7 @@ function M.continue(folder, source, upgrades)
   if source == "backup" then ask(c, "restore", path, "--yes") end
   if source == "archive" then ask(c, "restore", path, "--to=latest", "--yes") end
   local client <close> = connect(c)
-  run_steps(c, client, scenario, steps.before_upgrade or {})
+  M.run_steps(c, client, scenario, steps.before_upgrade or {})
   if upgrades then
     assert(client:admin("finalize", moonclave.object()))
     -- The additional file makes this a new app, even if no module has changed.
@@ -183,9 +184,9 @@ function M.continue(folder, source, upgrades)
     -- The current modules list the failed work that those of the release have left.
     assert(assert(client:query("$failures", { kind = "jobs" })).count == 1)
   end
-  run_steps(c, client, scenario, steps.after_upgrade)
+  M.run_steps(c, client, scenario, steps.after_upgrade)
   ask(c, "repair", "time", "--forward", "--yes")
-  run_steps(c, client, scenario, steps.after_jump)
+  M.run_steps(c, client, scenario, steps.after_jump)
 end
 
 return M

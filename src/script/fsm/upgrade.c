@@ -324,7 +324,7 @@ static enum error_code machine_upgrade(void *context, const struct machine_entry
     enum error_code code = fsm_load(next, entry, bundle, NULL, error);
     *versions = (struct machine_versions){.from = fsm->app->version, .to = next->app->version};
     if (code == ERROR_OK) code = dormant_extend_schema(fsm, next, error);
-    if (code == ERROR_OK) code = unfinished_admit_deploy(fsm, error);
+    if (code == ERROR_OK && !entry->is_substitute) code = unfinished_admit_deploy(fsm, error);
     if (code == ERROR_OK && rows_schema_differs(fsm, next))
         code = rows_admit_schema(fsm, next, error);
     if (code == ERROR_OK) code = convert(fsm, next, error);
@@ -351,8 +351,14 @@ static enum error_code machine_reload(void *context, const struct machine_entry 
     return conclude(fsm, next, code);
 }
 
+static int64_t machine_version(void *context)
+{
+    return fsm_version(context);
+}
+
 void fsm_machine_upgrade(struct machine *machine)
 {
+    machine->version = machine_version;
     machine->reload = machine_reload;
     machine->load = machine_load;
     machine->upgrade = machine_upgrade;

@@ -210,8 +210,9 @@ end
 --
 -- Returns true with `checksums_only`. Otherwise returns { app, bytes (of the snapshot), checksum,
 -- cluster, index, items, keys, level, members = list of { address, id, role }, sessions,
--- settings, state_hash, tables (the size of their file, if the app has any), term, time_ms }.
--- Hashes and the cluster are 16 hexadecimal digits.
+-- settings, state_hash, tables (the size of their file, if the app has any), term, time_ms,
+-- version (of the app; nil in a backup of release 0.6.0) }. Hashes and the cluster are 16
+-- hexadecimal digits.
 function Reader:finish(without_rows)
   local problem = check_end(self, without_rows)
   if problem then return nil, "corrupt", problem end

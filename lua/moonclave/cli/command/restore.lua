@@ -7,6 +7,7 @@ local fail = require "moonclave.cli.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
 local format = require "moonclave.cli.base.format"
+local fsm = require "moonclave.fsm"
 local iso8601 = require "moonclave.cli.base.iso8601"
 local moments = require "moonclave.cli.archive.moments"
 local offline = require "moonclave.cli.archive.offline"
@@ -14,10 +15,12 @@ local previews = require "moonclave.cli.archive.preview"
 local printer = require "moonclave.cli.printer"
 local program = require "moonclave.program"
 local readers = require "moonclave.cli.backups.reader"
+local rocks = require "moonclave.cli.base.rocks"
 local scripts = require "moonclave.cli.deploy.scripts"
 local source = require "moonclave.cli.check.source"
 local space = require "moonclave.cli.deploy.space"
 local storages = require "moonclave.cli.storage"
+local substitute = require "moonclave.cli.deploy.substitute"
 local terminal = require "moonclave.cli.shell.terminal"
 local process = require "moonclave.process"
 
@@ -213,6 +216,13 @@ local function print_what_is_replaced(cluster, status, about)
   )
 end
 
+local function print_moment(cluster, about)
+  local time = iso8601.format(about.time_ms)
+  cluster:print(
+    ("moment:   index %d, %s, state hash %s"):format(about.index, time, about.state_hash)
+  )
+end
+
 -- Returns true if the backup's value of a setting replaces the cluster's. A memory limit that
 -- suited the old servers may be too high for the new ones, so state_bytes_max is never raised. Its
 -- value 0 means no limit.
@@ -245,21 +255,22 @@ end
 
 -- Prints the change of the code, and what the restored state will do at once. Returns the same as a
 -- table. A cluster whose app does not load has no version.
-local function print_preview(cluster, options, about, status, api)
+local function print_preview(cluster, options, backup, status, api)
   local app = (status.app or {}).loaded and cluster:rpc "app"
-  local preview = previews.make(options.reader, about, status, app, options.without_rows, api)
+  local preview =
+    previews.make(backup.reader, backup.about, status, app, options.without_rows, api)
   for _, line in ipairs(previews.lines(preview)) do
     cluster:print(line)
   end
   return preview
 end
 
--- Reads a backup, and checks that it can be restored. Returns its reader and its description.
+-- Reads a backup, and checks that it can be restored. Returns { path, reader, about }.
 local function check_file(cluster, path, name, without_rows)
   local reader, about = backups.read(cluster, path, nil, without_rows)
   local wrong = reader:system().error
   if wrong then fail("script_error", "%s: the app in it does not load: %s", name, wrong) end
-  return reader, about
+  return { path = path, reader = reader, about = about }
 end
 
 -- The backup's api.lua must not run here: it has no sandbox, so its author would get the rights of
@@ -281,8 +292,7 @@ end
 -- Lets each member load the backup's app, as a deploy does. A cluster that needs a restore may be
 -- unable to run that trial, so only an objection stops the restore. Returns the leader's report
 -- about the app's API, or nil.
-local function try_on_members(cluster, options)
-  local app = options.reader:system()
+local function try_on_members(cluster, options, app)
   local response, err = cluster.client:admin("deploy", {
     bundle = app.bundle,
     config = app.config and channel.pack(app.config) or "",
@@ -330,15 +340,37 @@ local function make_moment(options, cluster, temporary)
   return moments.make_backup(cluster, kept, options.moment, temporary.path, options.verify)
 end
 
--- Implements --verify and --output for an archive.
-local function use_archive(options)
+-- Implements --app. `backup` has the `path` of a backup, and its `reader` and `about`. Returns the
+-- path of a new backup with that app, which is in the temporary folder.
+local function make_substitute(options, cluster, temporary, backup, level)
+  local path, objections =
+    substitute.make_backup(cluster, backup, options.bundle, level, temporary.path)
+  if objections[1] and not options.force then
+    local why = table.concat(objections, ";\n")
+    fail("script_error", "nothing has changed: %s; --force goes on anyway", why)
+  end
+  for _, objection in ipairs(objections) do
+    cluster:print("forced:   " .. objection)
+  end
+  return path
+end
+
+-- Implements --verify for an archive, and --output.
+local function run_without_cluster(options)
   local alone = terminal.alone(options)
-  if not options.to then
+  if options.verify and not options.to then
     local kept <close> = files.open(options[1], options.via)
     return moments.verify(alone, kept)
   end
   local temporary <close> = storages.temporary()
-  local path, unchecked = make_moment(options, alone, temporary)
+  local path, unchecked = options[1], 0
+  if options.moment then
+    path, unchecked = make_moment(options, alone, temporary)
+  end
+  if options.app then
+    local backup = options.backup or check_file(alone, path, options[1])
+    path = make_substitute(options, alone, temporary, backup, channel.level_min)
+  end
   local about, text = backups.describe(alone, path)
   about.unchecked_entries = unchecked
   if unchecked > 0 then text = text:gsub("checksums and hashes match", "checksums match") end
@@ -355,18 +387,61 @@ local function use_archive(options)
   return about, (options.output or options[1] .. " at " .. options.to) .. text:sub(#path + 1)
 end
 
-local function check_archive(options)
+local function question(options, about)
+  local text = "this replaces all data of the cluster"
+  if not options.app then return text end
+  return ("%s, and takes the backup's data to be of version %d"):format(text, about.version)
+end
+
+-- ---- the flags ----
+
+local function check_output(options)
   if options.output == "-" then flags.usage "--output needs the name of a file" end
-  if options.output and options.verify then
-    flags.usage "--output cannot be used with --verify"
+  if options.verify then flags.usage "--output cannot be used with --verify" end
+  local existing = program.path(options.output)
+  if existing and existing == program.path(options[1]) then
+    flags.usage "--output must not replace the backup that is read: choose another name"
   end
-  if options.verify and not options.to then return end
-  offline.check_moment(options, options[1])
+end
+
+local function read_app(options)
+  if options.verify then
+    flags.usage "--verify checks only the backup: use --dry-run with --app"
+  end
+  local bundle, code, text = fsm.bundle(options.app)
+  if bundle then
+    code, text = fsm.verify(bundle)
+  end
+  if code ~= "ok" then fail(code, "%s", text) end
+  rocks.add_to_cpath(options.app)
+  options.bundle = bundle
+end
+
+-- Checks the flags for a FILE, and the file itself. Returns the result of --verify.
+local function check_backup(options, path)
+  if options.to then
+    flags.usage("%s is not the folder of an archive, which --to needs", path)
+  end
+  if options.output and not options.app then
+    flags.usage("%s is not the folder of an archive, so --output needs --app", path)
+  end
+  if options.verify then
+    return backups.verify(terminal.alone(options), path, nil, options.without_rows)
+  end
+  if path == "-" then flags.usage "FILE is read twice, so it cannot be stdin" end
+  options.backup = check_file(terminal.alone(options), path, path, options.without_rows)
+  if options.backup.about.version or options.app then return end
+  fail(
+    "version",
+    "%s is a backup of release 0.6.0, whose apps this release does not run. Convert the app, and "
+      .. "give it with --app DIR: see `moonclave help move-from-old-releases`",
+    path
+  )
 end
 
 return {
   summary = "replace the cluster's state with a backup, or a moment of an archive",
-  usage = "FILE | DIR --to MOMENT [--addr HOST:PORT] [--yes] [flags]",
+  usage = "FILE | DIR --to MOMENT [--app APP] [--addr HOST:PORT] [--yes] [flags]",
   help = [[
 Replaces the data of a running cluster with a backup. The cluster may be new, and may run any app.
 All nodes switch at the same log index to the backup's state, SQL tables, app, app config and
@@ -386,12 +461,18 @@ Workflows, jobs and schedules call outside services again, even in a test cluste
 command lists these effects before you confirm. If you only want to look at a backup or recover a
 part of it, see `moonclave help recover-data`.
 
+With --app, the backup's own app never runs, and APP takes its place. A backup of release 0.6.0
+needs that. APP must have the same version, SQL tables and modules as the backup's app, because
+fsm.migrate does not run. Shipped modules convert their data, and on_deploy runs. Pending timers and
+open workflows are checked first, and need --force if they do not fit APP.
+
 To restore from an archive of `moonclave backup --follow`, give its folder DIR and a moment. --to
 INDEX restores the state after that log entry, and --to TIME restores the state just before that
 time, which is in UTC unless it has an offset. Use `moonclave inspect log DIR` to find an entry.
 
   moonclave restore kv.backup --addr 127.0.0.1:5001
   moonclave restore --verify kv.backup
+  moonclave restore shop.backup --app ./shop
   moonclave restore /mnt/archive/kv --to 2026-12-26T14:30:05Z
   moonclave restore s3:bucket/kv --via rclone --to 81233 --output before.backup
 
@@ -401,12 +482,17 @@ The exit code is 70 if a file is damaged.
   arguments = { "FILE" },
   flags = {
     { "abort", "cancel the restore in progress, no matter who began it; takes no FILE" },
+    { "app", "restore the data with this app instead of the backup's", value = "APP" },
     { "dry-run", "only print what the restore would replace, and what is overdue" },
-    { "force", "even if a node lacks disk space, or cannot load the backup's api.lua" },
+    { "force", "even if a node lacks disk space or cannot load api.lua, or APP may not fit" },
     { "json", "print the result as JSON; needs --yes" },
     offline.TO,
     offline.IGNORE_HASHES,
-    { "output", "with --to: only write that moment as a backup; asks no node", value = "FILE" },
+    {
+      "output",
+      "with --to or --app: only write the result as a backup; asks no node",
+      value = "FILE",
+    },
     files.VIA,
     {
       "settings",
@@ -433,24 +519,13 @@ The exit code is 70 if a file is damaged.
     if options.abort and options.dry_run then flags.usage "--abort has no dry run" end
     if options.abort then return end
     if not path then flags.usage("FILE is missing: %s restore FILE", arg[0]) end
-    if options.via or program.folder(path) then return check_archive(options) end
-    if options.to or options.output then
-      flags.usage(
-        "%s is not the folder of an archive, which --%s needs",
-        path,
-        options.to and "to" or "output"
-      )
-    end
-    if options.verify then
-      return backups.verify(terminal.alone(options), path, nil, options.without_rows)
-    end
-    if path == "-" then flags.usage "FILE is read twice, so it cannot be stdin" end
-    options.reader, options.about =
-      check_file(terminal.alone(options), path, path, options.without_rows)
+    if options.output then check_output(options) end
+    if options.app then read_app(options) end
+    if not (options.via or program.folder(path)) then return check_backup(options, path) end
+    if options.to or not options.verify then offline.check_moment(options, path) end
   end,
   run = function(options, cluster)
-    if not cluster then return use_archive(options) end
-    local path, about = options[1], options.about
+    if not cluster then return run_without_cluster(options) end
     local job = {
       client = cluster.client,
       timeout = options.timeout,
@@ -465,21 +540,22 @@ The exit code is 70 if a file is damaged.
           given_up.id
         )
     end
-    local temporary <close> = options.moment and storages.temporary()
-    local unchecked
-    if temporary then
+    local temporary <close> = (options.moment or options.app) and storages.temporary()
+    local backup, unchecked = options.backup, nil
+    if options.moment then
+      local path
       path, unchecked = make_moment(options, cluster, temporary)
-      options.reader, about = check_file(cluster, path, options[1])
-      cluster:print(
-        ("moment:   index %d, %s, state hash %s"):format(
-          about.index,
-          iso8601.format(about.time_ms),
-          about.state_hash
-        )
-      )
+      backup = check_file(cluster, path, options[1])
+      print_moment(cluster, backup.about)
     end
     local status, node = cluster:current_status()
-    if node then check_level(status, about) end -- Otherwise the first step finds out.
+    if node then check_level(status, backup.about) end -- Otherwise the first step finds out.
+    if options.app then
+      local level = math.max(status.level, channel.level_min) -- It is 0 if there is no app yet.
+      local path = make_substitute(options, cluster, temporary, backup, level)
+      backup = check_file(cluster, path, options[1])
+    end
+    local path, reader, about = backup.path, backup.reader, backup.about
     print_what_is_replaced(cluster, status, about)
     local settings = plan_settings(
       node or cluster,
@@ -489,11 +565,11 @@ The exit code is 70 if a file is damaged.
     )
     job.settings = next(settings.taken) and settings.taken
     if not options.force then
-      check_secrets(cluster, options.reader:system())
+      check_secrets(cluster, reader:system())
       check_space(cluster, about, job.without_rows)
     end
-    local api = try_on_members(cluster, options)
-    local preview = print_preview(node or cluster, options, about, status, api)
+    local api = try_on_members(cluster, options, reader:system())
+    local preview = print_preview(node or cluster, options, backup, status, api)
     local response = {
       from_index = about.index,
       items = about.items,
@@ -502,10 +578,10 @@ The exit code is 70 if a file is damaged.
       unchecked_entries = unchecked,
     }
     if options.dry_run then return response, "dry run: nothing has changed" end
-    if not options.yes then cluster:confirm "this replaces all data of the cluster" end
+    if not options.yes then cluster:confirm(question(options, about)) end
     if about.tables and not job.without_rows then send_tables(job, cluster, path) end
     job.answered_at = channel.clock()
-    response.index = restore(job, cluster, path, options.reader).index
+    response.index = restore(job, cluster, path, reader).index
     return response,
       ("restored at index %d: %s, as of index %d of the backup"):format(
         response.index,

@@ -34,6 +34,25 @@ function M.due(machine, commands, time_ms)
   return list
 end
 
+-- Returns a list of { name, count, error }, sorted by name, for the pending timers that have no
+-- command, or whose arguments their command does not accept. No timer runs.
+function M.unfit(machine)
+  local commands, by_name, list = collections.set(machine:names().commands), {}, {}
+  for timer in system_root.timers(machine) do
+    local name = timer.command
+    local err = not commands[name] and { message = "the app has no such command" }
+      or machine:rejects(system_root.timer_body(machine, timer))
+    if err then
+      by_name[name] = by_name[name] or { name = name, count = 0, error = err.message }
+      by_name[name].count = by_name[name].count + 1
+    end
+  end
+  for i, name in ipairs(collections.keys(by_name)) do
+    list[i] = by_name[name]
+  end
+  return list
+end
+
 -- Returns a list of { kind, count } for the failed timers and schedules that could be retried with
 -- the machine's app. A deploy does not retry them. `may_restart` is true if a retry may start a
 -- compensated workflow again.
@@ -53,7 +72,8 @@ end
 local function is_failure(code) return code and code ~= "ok" and code ~= "skipped" end
 
 -- Runs the earliest timers of each command on both machines, each at its own time, within the
--- limits of sample.lua. `last` is the entry of the deploy. Returns a table with these fields:
+-- limits of sample.lua. `last` is the entry of the deploy. `old` is nil if the old version cannot
+-- run, and a rejection then does not count as a failure. Returns a table with these fields:
 --   before, after  the number of pending timers with each version
 --   tried          the number of timers that were run
 --   skipped        nil, or those of the earliest timers that were not run (sample.lua)
@@ -62,7 +82,8 @@ local function is_failure(code) return code and code ~= "ok" and code ~= "skippe
 --                  the command or rejects the arguments, which the deploy's options have allowed
 function M.try(old, new, last, cache)
   local _, earliest, total = M.pending(new)
-  local found = { before = select(3, M.pending(old)), after = total, tried = 0, failing = {} }
+  local found =
+    { before = old and select(3, M.pending(old)), after = total, tried = 0, failing = {} }
   local commands, new_sample, old_sample = {}, samples.new(cache), samples.new(cache)
   for i, timer in ipairs(earliest) do
     local entry = {
@@ -80,7 +101,7 @@ function M.try(old, new, last, cache)
     end
     -- A machine lacks a timer that an earlier timer has cancelled, or that migrate has set.
     local code, text = try(new_sample, new)
-    local old_code = code ~= "skipped" and try(old_sample, old)
+    local old_code = old and code ~= "skipped" and try(old_sample, old)
     if code == "timeout" or old_code == "timeout" then
       fail("timeout", "a timer cannot read a row")
     end
@@ -92,7 +113,7 @@ function M.try(old, new, last, cache)
       found.tried, one.tried = found.tried + 1, one.tried + 1
     end
     -- A failure counts unless the running version is known to fail too.
-    if is_failure(code) and not is_failure(old_code) then
+    if is_failure(code) and not is_failure(old_code) and (old or code ~= "rejected") then
       if one.failed == 0 then table.insert(found.failing, one) end
       one.is_allowed = one.is_allowed ~= false
         and (code == "no_such_command" or code == "bad_request")

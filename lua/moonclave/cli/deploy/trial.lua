@@ -56,7 +56,7 @@ end
 
 -- Returns a machine with the cluster's app and the state that `each(take)` gives, and the size of
 -- the state.
-local function restored(app, about, each)
+function M.restored(app, about, each)
   local machine, size = fsm.new(about.settings, about.level), 0
   check(
     "the cluster's app does not load in this program: ",
@@ -197,14 +197,18 @@ local function run(reader, about, bundle, log, options, cache)
   local app, trial = reader:system(), { bytes_before = 0, bytes_after = 0 }
   local old, new = fsm.new(about.settings, about.level), fsm.new(about.settings, about.level)
   local function copy_old()
-    local copy = restored(app, about, function(take) return each_piece(old, take) end)
+    local copy = M.restored(app, about, function(take) return each_piece(old, take) end)
     copy:follow_rows(cache.read, about.index)
     return copy
   end
   -- If the old app does not load, the new app starts with its initial state.
   trial.had_app = not app.error
   if trial.had_app then
-    old, trial.bytes_before = restored(app, about, function(take) return reader:state(take) end)
+    old, trial.bytes_before = M.restored(
+      app,
+      about,
+      function(take) return reader:state(take) end
+    )
     reader:close()
     cache.schema = rows.schema(old)
     old:follow_rows(cache.read, about.index)

@@ -42,6 +42,11 @@ function M.timers(machine)
   end
 end
 
+-- Returns the msgpack of a pending timer's [command, argument].
+function M.timer_body(machine, timer)
+  return tree.get(at(machine, QUEUE, timer.key)):sub(COMMAND_AT - 1)
+end
+
 -- Returns a number that is below the ids of all timers that the machine sets from now on.
 function M.last_id(machine) return tree.get(at(machine, LAST_ID)) or 0 end
 

@@ -1,0 +1,252 @@
+-- Implements `moonclave restore --app`: makes a backup with the data of another backup, and with a
+-- substitute for its app. The cluster then restores an ordinary backup of a level that it runs.
+--
+-- The original app never runs, because this release may be unable to run it. So nothing can compare
+-- the two apps, and the substitute must fit the data as it is: it has the same version, SQL tables
+-- and modules. It is then deployed over itself, in which the shipped modules convert their data.
+local archive = require "moonclave.archive"
+local backups = require "moonclave.cli.backups"
+local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
+local fail = require "moonclave.cli.base.errors".fail
+local fsm = require "moonclave.fsm"
+local lookups = require "moonclave.cli.rows.lookups"
+local modules = require "moonclave.cli.stored.modules"
+local plural = require "moonclave.cli.base.format".plural
+local program = require "moonclave.program"
+local readers = require "moonclave.cli.backups.reader"
+local replicas = require "moonclave.replica"
+local row_caches = require "moonclave.cli.rows.cache"
+local rows = require "moonclave.cli.deploy.rows"
+local schema = require "moonclave.sandbox.schema"
+local storages = require "moonclave.cli.storage"
+local timers = require "moonclave.cli.deploy.timers"
+local tree = require "moonclave.cli.stored.tree"
+local trials = require "moonclave.cli.deploy.trial"
+local workflows = require "moonclave.cli.deploy.workflows"
+local writer = require "moonclave.cli.backups.writer"
+
+local M = {}
+
+local CURE =
+  "Give the app as it was when the backup was made, and deploy later changes afterwards"
+
+local function add(list, text, ...) list[#list + 1] = text:format(...) end
+
+-- ---- comparing the app with the data ----
+
+local function load_app(job)
+  local machine = fsm.new(job.about.settings, math.max(job.level, job.about.level))
+  local code, text = machine:restore_begin(job.bundle)
+  if code ~= "ok" then fail(code, "the app of --app does not load: %s", text) end
+  return machine
+end
+
+-- Returns the number in the first `version = N` of a bundle's fsm.lua, or 0.
+local function version_in_source(bundle)
+  local code = fsm.files(bundle)["fsm.lua"]:gsub("%-%-[^\n]*", "")
+  return math.tointeger(tonumber(code:match "%f[%w_]version%s*=%s*(%d+)")) or 0
+end
+
+-- A backup of release 0.6.0 does not record its version, so the operator confirms it. The source
+-- is only a hint, because the version may be computed. It stops a script that has --yes.
+local function check_version(job, version, objections)
+  local recorded = job.about.version
+  if recorded and recorded ~= version then
+    fail(
+      "conflict",
+      "the app of --app has version %d, but the backup's data has version %d, and fsm.migrate does "
+        .. "not run in a restore. %s",
+      version,
+      recorded,
+      CURE
+    )
+  end
+  local written = recorded or version_in_source(job.reader:system().bundle)
+  if written == version then return end
+  add(
+    objections,
+    "the app of --app has version %d, but the backup's fsm.lua seems to have version %d. "
+      .. "fsm.migrate does not run in a restore, so the app would misread the data. %s",
+    version,
+    written,
+    CURE
+  )
+end
+
+local function check_modules(job, machine)
+  local declared, shipped, differences = modules.versions(machine), modules.shipped(machine), {}
+  local stored = {}
+  for name, version in tree.entries(machine, (job.reader:roots()), "_modules") do
+    stored[name] = version
+    if not declared[name] then add(differences, "it lacks the module %s", name) end
+  end
+  for _, name in ipairs(collections.keys(declared)) do
+    local from, to = stored[name], declared[name]
+    if not from then
+      add(differences, "it adds the module %s", name)
+    elseif from ~= to and not (shipped[name] and from < to) then
+      add(differences, "its module %s has version %d instead of %s", name, to, from)
+    end
+  end
+  if not differences[1] then return end
+  local list = table.concat(differences, ", ")
+  fail("conflict", "the app of --app has other modules than the backup: %s. %s", list, CURE)
+end
+
+local function decode_schema(bytes) return bytes ~= "" and channel.unpack(bytes)[1] or {} end
+
+-- A reader treats a missing WAL as damage, and the writer deletes the WAL when it closes the file.
+local function create_wal(folder) storages.create(folder .. "/tables.db-wal"):close() end
+
+local function stored_schema(folder)
+  create_wal(folder)
+  local found, code, text = archive.select(folder, { sql = "SELECT schema FROM _moonclave" })
+  if not found then fail(code, "the backup's SQL tables cannot be read: %s", text) end
+  return decode_schema(found[1].schema)
+end
+
+local function reject_tables(differences)
+  local list = table.concat(differences, ", ")
+  fail("conflict", "the app of --app has other SQL tables than the backup: %s. %s", list, CURE)
+end
+
+-- Rejects all that a deploy from the schema `old` to `new` would report, except that it may drop
+-- a retired index.
+local function check_tables(old, new)
+  local found, differences = schema.compare(old, new), {}
+  for kind, verb in pairs {
+    adds = "it adds ",
+    changes = "it ",
+    dormant = "it lacks ",
+    drops = "it drops ",
+    rejected = "",
+    renames = "it renames ",
+    revived = "it brings back ",
+  } do
+    for _, text in ipairs(found[kind]) do
+      if not text:find "^drops the retired index" then add(differences, "%s%s", verb, text) end
+    end
+  end
+  table.sort(differences)
+  if differences[1] then reject_tables(differences) end
+end
+
+-- The machine takes its own schema for that of the file, so even a difference that needs no change
+-- of the rows is rejected.
+local function check_declarations(old, new)
+  check_tables(old, new)
+  for _, name in ipairs(collections.keys(old)) do
+    if not collections.equal(old[name], new[name]) then
+      reject_tables { ("it declares the table %s differently"):format(name) }
+    end
+  end
+end
+
+-- ---- the new backup ----
+
+-- Returns a replica with the backup's state and the substitute. Writes the SQL tables to a file.
+local function load_data(terminal, job, tables_path)
+  local reader <close>, pieces = readers.new(true), {}
+  local tables <close> = storages.create(tables_path)
+  local function write(bytes) storages.written(tables_path, tables:write(bytes)) end
+  backups.each_piece(terminal, "converting", job.path, function(bytes)
+    if not bytes then return reader:finish() end
+    local data, code, text = reader:feed(bytes, write)
+    pieces[#pieces + 1] = data ~= "" and data or nil
+    return data, code, text
+  end)
+  storages.written(tables_path, tables:flush())
+  local replica = replicas.new()
+  replica:restore(reader:origin().meta, pieces, job.bundle, job.level)
+  return replica, reader:origin().cluster
+end
+
+local function write_backup(terminal, job, path)
+  local replica, cluster = load_data(terminal, job, job.folder .. "/tables.db")
+  local old = job.about.tables and stored_schema(job.folder) or {}
+  check_declarations(old, decode_schema(replica:schema()))
+  local done, err = pcall(replica.redeploy, replica, job.folder)
+  if not done then
+    fail(err.code, "the app of --app cannot take over the backup's data: %s", err.message)
+  end
+  check_tables(old, decode_schema(replica:schema()))
+  writer.write(path, replica, cluster, job.folder)
+end
+
+-- ---- open work ----
+
+local function check_timers(machine, last, cache, objections)
+  for _, one in ipairs(timers.unfit(machine)) do
+    local text = "%s of %s cannot run, and would be listed by `moonclave failures` when due: %s"
+    add(objections, text, plural(one.count, "pending timer"), one.name, one.error)
+  end
+  local tried = timers.try(nil, machine, last, cache)
+  for _, one in ipairs(tried.failing) do
+    local text = "pending timers of %s fail, %d of the %d that were tried: %s"
+    if not one.is_allowed then
+      add(objections, text, one.name, one.failed, one.tried, one.error)
+    end
+  end
+  return tried
+end
+
+-- Checks the timers and the workflows on a copy of the new backup's state.
+local function check_open_work(terminal, job, path, objections)
+  local reader <close>, about = backups.read(terminal, path)
+  local app, cache = reader:system(), row_caches.new(lookups.in_folder(job.folder))
+  local machine = trials.restored(app, about, function(take) return reader:state(take) end)
+  cache.schema = rows.schema(machine)
+  create_wal(job.folder)
+  machine:follow_rows(cache.read, about.index)
+  local unfit = workflows.unfit(machine)
+  if unfit then
+    local text = "%s would be suspended, such as %s: %s"
+    local first = unfit.first[1]
+    add(objections, text, plural(unfit.count, "open workflow"), first.id, first.problem)
+  end
+  local last = {
+    index = about.index + 1,
+    term = about.term,
+    fence_offset = app.fence_offset,
+    time = about.time_ms,
+    seed = app.last.seed,
+  }
+  local tried = check_timers(machine, last, cache, objections)
+  local text = "checked:  the arguments of %s, of which %d were also run on a copy"
+  if tried.after > 0 then
+    terminal:print(text:format(plural(tried.after, "timer"), tried.tried))
+  end
+end
+
+-- Writes the new backup into a temporary folder, and prints what it has checked. Raises an error if
+-- the app in `bundle` does not fit the data. The new backup has at least the compatibility level
+-- `level`. `backup` has the original's `path`, and the results `reader` and `about` of
+-- backups.read. That reader is closed here.
+--
+-- Returns the new backup's path, and a list of the findings that should stop a restore unless the
+-- operator forces it.
+function M.make_backup(terminal, backup, bundle, level, folder)
+  local job = collections.merge({ bundle = bundle, level = level, folder = folder }, backup)
+  if job.about.tables and not job.reader:has_rows() then
+    fail(
+      "bad_request",
+      "--app needs a backup with its SQL tables: restore this one with the release that has made "
+        .. "it, and back up that cluster"
+    )
+  end
+  local machine, objections = load_app(job), {}
+  check_version(job, machine:version(), objections)
+  check_modules(job, machine)
+  job.reader:close()
+  local path, tables = folder .. "/backup", folder .. "/tables.db"
+  program.protect_output(path, tables, tables .. "-wal", tables .. "-shm", folder)
+  write_backup(terminal, job, path)
+  collectgarbage()
+  local text = "app:      %016x, version %d, takes the place of the backup's app %s"
+  terminal:print(text:format(select(2, fsm.files(bundle)), machine:version(), job.about.app))
+  check_open_work(terminal, job, path, objections)
+  return path, objections
+end
+
+return M

@@ -1,0 +1,9 @@
+local api = { actions = {}, access = { compute = "user" } }
+
+function api.authenticate() end
+
+function api.actions.double(number) return 2 * number end
+
+function api.actions.mail(body) assert(require("moonclave.cluster").command("finish", body)) end
+
+return api

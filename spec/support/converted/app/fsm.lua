@@ -1,0 +1,286 @@
+-- The app in the kept backup of release 0.6.0, converted to the present interfaces. It uses rows,
+-- timers and every shipped module. All background work reports its end to `finish`.
+local fsm = require "moonclave.app" { version = 2 }
+local base64 = require "moonclave.base64"
+local json = require "moonclave.json"
+local next_number = require "counter"
+local sha256 = require "moonclave.sha256"
+local timezones = require "moonclave.timezones"
+
+local DAY_MS = 86400000
+
+local flows = fsm.use("flows", require "moonclave.workflows", {
+  on_end = "flow_ended",
+  selects = { "tags" },
+})
+local jobs = fsm.use("jobs", require "moonclave.queue", { retry_ms = DAY_MS })
+local leases = fsm.use("leases", require "moonclave.leases", { on_end = "lease_ended" })
+fsm.use("mails", require "moonclave.queue", { action = "mail" })
+fsm.use("locks", require "moonclave.locks")
+fsm.use("quota", require "moonclave.limiter", { limit = 1, window_ms = DAY_MS })
+fsm.use("cron", require "moonclave.scheduler", {
+  commands = { "finish", "reject", "flows.start" },
+  timezones = timezones,
+})
+
+fsm.sql = {
+  tables = {
+    notes = {
+      columns = {
+        id = "integer",
+        text = { type = "string", renamed_from = "body" },
+        done = "boolean?",
+        share = "number?",
+        raw = "bytes?",
+        draft = { type = "integer?", references = "notes", on_delete = "set_null" },
+        multiple = { type = "integer?", computed = function(row) return 2 * #row.text end },
+        -- The note 2 stops the fill, so the kept data has a cursor and a failure.
+        size = {
+          type = "integer?",
+          fill_from = { "text" },
+          fill = function(row) return row.id ~= 2 and #row.text or error "no size" end,
+        },
+      },
+      key = { "id" },
+      indexes = { { "text" }, by_share = { "share" } },
+      search = { "text", ignore_accents = true },
+    },
+    tags = {
+      columns = {
+        id = "integer",
+        note = { type = "integer", references = "notes", on_delete = "cascade" },
+        name = "string",
+        active = { type = "boolean", default = true },
+      },
+      key = { "id" },
+      search = { "name" },
+      indexes = {
+        by_name = {
+          "name",
+          unique = true,
+          ignore_case = true,
+          where = { active = true, name = { except = "" } },
+        },
+      },
+    },
+    visits = { columns = { page = "string" }, key = { "page" }, keep_ms = DAY_MS },
+    codes = {
+      columns = { id = "integer", code = "string", n = "integer?" },
+      key = { "id" },
+      indexes = {
+        by_code = { "code", unique = true, ignore_case = true },
+        by_n = { "n", unique = true },
+      },
+    },
+    stock = { columns = { item = "string" }, key = { "item" } },
+  },
+  queries = {
+    texts = "SELECT text FROM notes WHERE id IN (1, 10) ORDER BY text",
+    tags = "SELECT count(*) AS n FROM tags WHERE note = :note",
+    found = "SELECT id FROM notes_search(prefixes('SÉC'))",
+    sizes = "SELECT id, size FROM notes WHERE id <= 10 AND size NOT NULL ORDER BY id",
+    outdated = "SELECT id FROM notes WHERE multiple IS NOT 2 * length(text)",
+    visits = "SELECT page FROM visits",
+  },
+}
+
+fsm.arguments.tags = { note = "integer" }
+fsm.arguments.finish_if_large = { reason = { type = "string", nullable = true } }
+
+fsm.reset_after_each_call = { "counter" }
+
+fsm.expected_errors = { "too_late" }
+
+function fsm.init() return { total = 0, finished = {}, values = {} } end
+
+function fsm.migrate() error "a restore must not run the migration" end
+
+local commands = fsm.commands
+
+-- The original only stored the result. `times` counts how often work has ended since the restore.
+local function finish(state, name, result)
+  state.finished[name], state.times = result, state.times or {}
+  state.times[name] = (state.times[name] or 0) + 1
+end
+
+function fsm.queries.times(state) return state.times end
+
+function fsm.queries.finished(state, args) return state.finished[args.name] end
+
+function commands.finish(state, args) finish(state, args.name, true) end
+
+function commands.reject() error { code = "rejected", message = "rejected on purpose" } end
+
+function commands.decline() error { code = "too_late", message = "this is expected" } end
+
+function commands.flow_ended(state, run) finish(state, run.id, run.result or run.status) end
+
+function commands.lease_ended(state, lease)
+  assert(not lease.values.Fragile or state.total > 100, "the total is too small")
+  finish(state, next(lease.values), lease.reason)
+end
+
+function commands.add(state, args)
+  state.total = state.total + args.amount
+  return state.total
+end
+
+function commands.rows(_, args, ctx)
+  local id = args.id
+  ctx.sql.insert("notes", { id = id, text = args.text, share = 0.1, raw = "\0\1" })
+  ctx.sql.put("notes", { id = id + 1, text = "deleted" })
+  ctx.sql.insert("tags", { id = 0, note = id + 1, name = "Deleted with its note" })
+  ctx.sql.update("notes", { id = 1 }, { done = true, draft = id + 1 })
+  ctx.sql.delete("notes", { id = id + 1 })
+  assert(ctx.sql.get("notes", { id = 1 }).draft == nil)
+  ctx.sql.put("visits", { page = args.text })
+  return {
+    ctx.sql.get("notes", { id = 1 }),
+    ctx.sql.range("notes", "all", { reverse = true })(),
+  }
+end
+
+function commands.tag(_, row, ctx)
+  ctx.sql.insert("tags", row)
+  return ctx.sql.get("tags.by_name", { name = row.name:upper() }).note
+end
+
+-- Stores values of all types, and results of the sandbox's libraries.
+function commands.compute(state, args, ctx)
+  assert(next_number() == 1, "the counter was not reset")
+  local words = {}
+  for word in args.text:gmatch "%a+" do
+    words[#words + 1] = word:upper()
+  end
+  table.sort(words)
+  state.values[args.text] = {
+    words = json.decode(json.encode(words)),
+    scalars = {
+      true,
+      null,
+      math.mininteger,
+      0.1,
+      math.sin(1),
+      2 ^ 0.5,
+      ("%5.2f"):format(1 / 3),
+    },
+    digest = base64.encode(sha256.digest(key(args.text, -1))),
+    dates = {
+      os.date("!%F %T", ctx.time // 1000),
+      timezones.date("Kept/Zone", "%F %T", ctx.time // 1000),
+    },
+    context = { ctx.index, ctx.new_id(), math.random(1 << 40), ctx.user and ctx.user.id },
+    caught = { select(2, json.decode "{"), (select(2, pcall(ctx.sql.get, "none", {}))) },
+  }
+  expire(state.values, args.text, ctx.time + args.ms)
+  return state.values[args.text]
+end
+
+function commands.timers(_, args, ctx)
+  ctx.cancel(ctx.after(1, "reject"))
+  ctx.every(DAY_MS, "finish", { name = "Repeated" })
+  return ctx.after(args.ms, "finish", { name = args.name })
+end
+
+-- The timer of `fail_later` fails while the total is at most 100.
+function commands.fail_later(_, _, ctx)
+  return ctx.after(1, "finish_if_large", { reason = null })
+end
+
+function commands.finish_if_large(state, args)
+  assert(state.total > 100, "the total is too small")
+  finish(state, "Retried timer", args.reason == null)
+end
+
+function commands.schedule(_, args, ctx) ctx.after(1, args.command, { name = args.name }) end
+
+function commands.fail() error "failed on purpose" end
+
+function commands.finish_or_refuse(state, args)
+  if state.total <= 100 then error { code = "busy", message = "try again", status = 429 } end
+  finish(state, args.name, true)
+end
+
+function commands.finish_if_stocked(state, args, ctx)
+  finish(state, args.name, ctx.sql.get("stock", { item = "Bolt" }) ~= nil)
+end
+
+function commands.imported(state) return state.imported.Bolt end
+
+function commands.put_note(_, row, ctx) ctx.sql.put("notes", row) end
+
+function commands.put_code(_, row, ctx) ctx.sql.put("codes", row) end
+
+function commands.delete_code(_, row_key, ctx) ctx.sql.delete("codes", row_key) end
+
+function commands.renew(_, args)
+  return assert(leases.renew { ids = { leases.get(args).lease } })
+end
+
+-- Acts as an outside worker: takes a new job, and reports on it with the command `args.report`.
+function commands.work(_, args)
+  assert(jobs.push { body = "Job", attempts = args.attempts })
+  local job = assert(jobs.take { lease_ms = DAY_MS })
+  return assert(jobs[args.report] { id = job.id, token = job.token })
+end
+
+-- Acts as an outside worker for the action `manual`.
+function commands.answer(_, answer)
+  local call = assert(flows.work { actions = { "manual" }, take = 1 }).calls[1]
+  answer.key, answer.token = call.key, call.token
+  return assert(flows.work { answers = { answer } })
+end
+
+function commands.revoke(_, args) return leases.revoke { id = leases.get(args).lease } end
+
+function flows.define.double(flow, number) return flow:call("double", number) end
+
+function flows.define.manual(flow) return flow:call("manual", 1, { retry_ms = DAY_MS }) end
+
+function flows.define.once(flow) return flow:call("manual", 1, { attempts = 1 }) end
+
+function flows.define.tag(flow, row) return flow:command("tag", row) end
+
+function flows.define.sleep(flow, number)
+  if number < 3 then flow:sleep(DAY_MS) end
+  return flow:call("double", number)
+end
+
+function flows.define.parent(flow)
+  return table.concat(flow:map("sleep", { 1, 2, 3 }, { concurrency = 2 }), " ")
+end
+
+function flows.define.order(flow)
+  flow:add_compensation("finish", { name = flow.id .. " compensated" })
+  flow:command("finish", { name = flow.id .. " begun" })
+  flow:query("finished", { name = "None" })
+  flow:all { function() return flow:now() end, function() return flow:random(9) end }
+  local _, number = flow:first {
+    function() return flow:wait "Go" end,
+    function() return flow:wait("Never", 2 * DAY_MS) end,
+  }
+  return flow:child("double", number)
+end
+
+function flows.define.report(flow, args)
+  local before = flow:select("tags", args)[1].n
+  flow:command("finish", { name = "Selected" })
+  flow:wait "Go"
+  return before .. " " .. flow:select("tags", args)[1].n
+end
+
+function flows.define.stocked(flow)
+  flow:command("finish_if_stocked", { name = "Unlocked step" })
+end
+
+function flows.define.refused(flow)
+  flow:add_compensation("finish_or_refuse", { name = "Refused compensation" })
+  flow:command "reject"
+end
+
+function flows.define.rounds(flow, round)
+  if round == 1 then flow:restart(2) end
+  flow:command "reject"
+end
+
+return fsm
