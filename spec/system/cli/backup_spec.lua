@@ -30,6 +30,26 @@ end
 
 -- Written at format version 1: a state of {a = 1, b = {true, "text"}}, a session, a key.
 local GOLDEN = base64 [[
+  bWNCMQEAAAAAAAEAyQAAAEqGg/e+G+3l8Ux6z6IBAABSSBiaSBkRgI5115IuX+aVAQAAAAAAAAAFAAAAAAAAAAEAAAAAAAAA
+  XoqEmYlHG+wS9Ib/PMor7VJJNVS6PDMYLgMAAAAAAAAAAAAAAAAAAHkAAAAAAAAAi8Bn9aZ377OEqG91dGdvaW5nkKhwcmV2
+  aW91cwCnc2VydmVyc5GGqWFkZHJlc3Nlc5GTpG5vZGWpMTI3LjAuMC4xzTHPomlkom4xq2luY2FybmF0aW9uz0N2MuXQNaFZ
+  pmxhYmVsc4CocHJpb3JpdHkApHJvbGUAp3ZlcnNpb24B7OqBjhgX6kmKo2FwcIamYnVuZGxlxKqDpWZpbGVzgadmc20ubHVh
+  2YFsb2NhbCBmc20gPSB7IHZlcnNpb24gPSA3LCBjb21tYW5kcyA9IHt9IH0KZnVuY3Rpb24gZnNtLmNvbW1hbmRzLnB1dChz
+  dGF0ZSwgYykgc3RhdGVbYy5rZXldID0gYy52YWx1ZSByZXR1cm4gdHJ1ZSBlbmQKcmV0dXJuIGZzbQqkaGFzaM+AERlImhhI
+  Uqd2ZXJzaW9uAaZjb25maWfEAYClZW50cnmHrGZlbmNlX29mZnNldAClaW5kZXgCpHNlZWTTk7iga08sQOyoc2VxdWVuY2UA
+  p3Nlc3Npb24ApHRlcm0Bp3RpbWVfbXPPAAABos96TL+kaGFzaNOAERlImhhIUqVpbmRleAKndmVyc2lvbgelY2hhaW7T5Fix
+  mDi6VxaoY2xvY2tfbXPPAAABos96TPGlZW50cnmHrGZlbmNlX29mZnNldAClaW5kZXgFpHNlZWTPENGYg9GK6g2oc2VxdWVu
+  Y2UAp3Nlc3Npb24ApHRlcm0Bp3RpbWVfbXPPAAABos96TPGsZmVuY2Vfb2Zmc2V0AKVsZXZlbAWrbGV2ZWxfaW5kZXgArnNl
+  c3Npb25fb2Zmc2V0zwACTuKBrTyxqHNlc3Npb25zzzb6cHatp+lJqHNldHRpbmdzgq5zZXNzaW9uX3dpbmRvd0Cvc3RhdGVf
+  Ynl0ZXNfbWF4zwAAAAJQIAAAhahjbG9ja19tc88AAAGiz3pM8ahrZXlfaGVhZMR4AAAAAAAAAAAAAAAAAAAAACAAAAAAAAAA
+  AQAAAAAAAABPSQAAAAAAAOCTBAAAAAAA4JMEAAAAAAAAAAAAAAAAAAzg2Qv5ZahUDeqK0YOY0RAAAAAAAAAAAHGkcvDmumDV
+  GzhC89EKGQJPSQAAAADRXODFi61epwHDpGtleXOApG9wZW6BzwACTuKBrTy0haZhY3RpdmXPAAABos96TOelZmxvb3IApW93
+  bmVyAKRyYW5rAKdyZXBsaWVzgQHEE9xdv3v4uaqsAAAAAAAAAAAAAMOndmVyc2lvbgGCoWEBoWKSw6R0ZXh0bWNCRQAAAAC1
+  3RuvRJS4+A==
+]]
+
+-- The same data at level 1, which is older than release 0.6.0.
+local OF_LEVEL_1 = base64 [[
   bWNCMQEAAAAAAAEAyQAAAE4gfvw2SnsnFt1kv6IBAAA3iXoli4Yg+aa6iJSJc/dvAQAAAAAAAAAFAAAAAAAAAAEAAAAAAAAA
   cODWtb8gqAaRaT8DGQHarFJJNVS6PDMY+wMAAAAAAAAAAAAAAAAAAHkAAAAAAAAACuCdTroQgG2EqG91dGdvaW5nkKhwcmV2
   aW91cwCnc2VydmVyc5GGqWFkZHJlc3Nlc5GTpG5vZGWpMTI3LjAuMC4xzWMSomlkom4xq2luY2FybmF0aW9uz+yZF8BOlscZ
@@ -105,31 +125,40 @@ describe("a backup file", function()
   it("of format version 1 is read with exactly the expected contents", function()
     local found = by_the_page(GOLDEN)
     assert.equal(5, found.meta.index)
-    assert.equal(1798507388182, found.time_ms)
+    assert.equal(1798777228529, found.time_ms)
     assert.equal("\x82\xa1a\x01\xa1b\x92\xc3\xa4text", found.data:sub(-13))
     local text = expect.exit(0, verify(GOLDEN, "--json"))
     for _, field in ipairs {
-      '"app":"f920868b257a8937"',
-      '"bytes":1019',
-      '"checksum":"6ff773899488baa6"',
-      '"cluster":"277b4a36fc7e204e"',
+      '"app":"801119489a184852"',
+      '"bytes":814',
+      '"checksum":"95e65f2e92d7758e"',
+      '"cluster":"e5ed1bbef783864a"',
       '"index":5',
       '"items":3',
       '"keys":1',
-      '"level":1',
+      '"level":5',
       '"sessions":1',
       '"term":1',
-      '"members":[{"address":"127.0.0.1:25362","id":"n1","role":"voter"}]',
-      '"session_window":128',
+      '"version":7',
+      '"members":[{"address":"127.0.0.1:12751","id":"n1","role":"voter"}]',
+      '"session_window":64',
       '"state_hash":"18333cba54354952"',
-      '"time_ms":1798507388182',
+      '"time_ms":1798777228529',
     } do
       assert.matches(field, text, 1, true)
     end
     text = expect.exit(0, verify(GOLDEN))
     assert.matches("a complete backup, all checksums and hashes match", text)
-    assert.matches("index     5, term 1, 2026-12-29 01:23:08 UTC", text, 1, true)
+    assert.matches("index     5, term 1, 2027-01-01 04:20:28 UTC", text, 1, true)
     assert.matches("sessions  1 open, 1 idempotency keys", text)
+  end)
+
+  it("of a release before 0.6.0 is rejected with the steps that convert it", function()
+    local text = expect.exit(1, verify(OF_LEVEL_1))
+    assert.matches(
+      "it has level 1, .* restore a backup on release 0.6.0.* deploy the app once",
+      text
+    )
   end)
 
   it("of another format version is rejected with a message that names both versions", function()
@@ -659,7 +688,7 @@ describe("Ctrl-C", function()
   local function restore(at, changes)
     local answers = merged({
       ["live/$failures"] = {},
-      status = { level = 1, time_ms = 0, wall_ms = 0 },
+      status = { level = 5, time_ms = 0, wall_ms = 0 },
       config = { settings = {} },
       begin = { id = 7 },
       chunk = { bytes = 1 },
@@ -693,7 +722,7 @@ describe("Ctrl-C", function()
   it("is not needed to end a restore whose --timeout is shorter than one attempt", function()
     with_file(GOLDEN, function(path)
       local began = uv.hrtime()
-      local answers = { status = { level = 1 }, config = { settings = {} }, begin = "silence" }
+      local answers = { status = { level = 5 }, config = { settings = {} }, begin = "silence" }
       local code = interrupted("nothing", answers, "restore", path, "--yes", "--timeout=1")
       assert.equal(1, code)
       assert.is_true(uv.hrtime() - began < 9e9) -- an attempt may take ten seconds
