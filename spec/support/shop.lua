@@ -1,7 +1,7 @@
 -- The environment of a real cluster of examples/orders: a payment service, the workers of
 -- examples/workers, and an audit.
 --
--- An order's fate follows from its number: the payment service rejects some, some are large and are
+-- An order's outcome follows from its number: the payment service rejects some, some are large and are
 -- approved or not, and some ask for an item that is sold out. The service also gives some first
 -- attempts the answers in MISHAPS, after it has charged.
 local clients = require "support.clients"
@@ -20,7 +20,7 @@ local WORKERS = {
   Node = { "node", "worker.mjs" },
 }
 local AGENTS = { LuaSocket = "Lua", Python = "Python", node = "Node", undici = "Node" }
-local FATES =
+local EXPECTED =
   { [3] = "payment_rejected", [7] = "approved", [11] = "not_approved", [13] = "sold_out" }
 
 -- By the order's number modulo 20: the status and the headers of a response, and its body.
@@ -42,14 +42,14 @@ local function response_of(status, body)
   )
 end
 
-local function fate_of(number) return FATES[number % 20] or "sold" end
+local function expected_outcome(number) return EXPECTED[number % 20] or "sold" end
 
 local function order_of(number)
-  local fate = fate_of(number)
+  local expected = expected_outcome(number)
   return {
     id = "o" .. number,
-    item = fate == "sold_out" and "gold" or "tea",
-    cents = number % 997 + (fate:find "approved" and 100001 or 1),
+    item = expected == "sold_out" and "gold" or "tea",
+    cents = number % 997 + (expected:find "approved" and 100001 or 1),
   }
 end
 
@@ -61,7 +61,7 @@ function shop:book(path, body)
   local number = tonumber((body.id or body.receipt):match "%d+")
   local keys = self.keys[path]
   keys[number] = (keys[number] or 0) + 1
-  if fate_of(number) == "payment_rejected" then return 402, "{}", number end
+  if expected_outcome(number) == "payment_rejected" then return 402, "{}", number end
   self.cents = self.cents + (path == "/charges" and body.cents or -body.cents)
   if path == "/refunds" then return 204, "", number end
   return 201, json.encode { receipt = "r" .. number, cents = body.cents }, number
@@ -203,12 +203,12 @@ end
 
 ---Places the order with this number, and decides on its approval if it needs one.
 function shop:order(number)
-  local order, fate = order_of(number), fate_of(number)
+  local order, expected = order_of(number), expected_outcome(number)
   self:ask("command/order", order, order.id)
-  if not fate:find "approved" then return end
+  if not expected:find "approved" then return end
   self:ask(
     "command/flows.signal",
-    { id = order.id, name = "approved", value = fate == "approved" },
+    { id = order.id, name = "approved", value = expected == "approved" },
     "s" .. number
   )
 end
@@ -227,7 +227,7 @@ function shop:is_quiet()
   return counts.running + counts.compensating == 0, json.encode(counts)
 end
 
----Raises unless the orders from 1 to `count` have their expected fates, each with one idempotency
+---Raises unless the orders from 1 to `count` have their expected outcomes, each with one idempotency
 ---key per charge or refund, and stock and money add up. Returns the number of sold orders, and
 ---their cents.
 function shop:audit(count)
@@ -239,18 +239,18 @@ function shop:audit(count)
     end
   until not page.after
   for number = 1, count do
-    local fate, order = fate_of(number), order_of(number)
-    local is_sold = fate == "sold" or fate == "approved"
+    local expected, order = expected_outcome(number), order_of(number)
+    local is_sold = expected == "sold" or expected == "approved"
     expect("the status of " .. order.id, statuses[order.id], is_sold and "done" or "failed")
     expect(
       "keys that charged " .. order.id,
       self.keys["/charges"][number] or 0,
-      fate == "sold_out" and 0 or 1
+      expected == "sold_out" and 0 or 1
     )
     expect(
       "keys that refunded " .. order.id,
       self.keys["/refunds"][number] or 0,
-      fate == "not_approved" and 1 or 0
+      expected == "not_approved" and 1 or 0
     )
     if is_sold then
       sold, cents = sold + 1, cents + order.cents

@@ -13,12 +13,12 @@ local M = setmetatable({}, { __index = sim })
 ---@class support.sim.options: moonclave.sim.options
 ---@field machine? "c"|"lua" "lua": the app follows the contract of spec/support/native/sim/workload.c
 ---@field outcome_only? boolean check only the effects that are visible to clients and on disk
----@field poison? boolean a command crashes every node that applies it, until it is skipped (only
+---@field crash_loop? boolean a command crashes every node that applies it, until it is skipped (only
 ---  without an app)
 ---@field restores? boolean operators restore backups through the log, too
 ---@field lost_writes? boolean a minority of the disks lose and misplace writes to the SQL file
 ---@field levels? boolean nodes change between two releases, and operators finalize
----@field holds? boolean wall clocks are set often, so that leaders hold the time
+---@field clock_jumps? boolean wall clocks are set often, so that leaders hold the time
 ---@field purges? boolean operators ask for purges instead of snapshots
 ---@field copies? boolean the data folders of a majority are replaced by older copies, which ends
 ---  the run
@@ -35,7 +35,7 @@ local M = setmetatable({}, { __index = sim })
 ---  random
 ---@field disk? "model"|"sqlite" a model of the store (default, fast), or the real store on the
 ---  lossy VFS
----@field policy? "none"|"script"|"dice" the membership policy: none, the script's (the app's own
+---@field policy? "none"|"script"|"random" the membership policy: none, the script's (the app's own
 ---  or the default one), or one with random answers; default: random
 
 ---@class support.sim.result: moonclave.sim.result
@@ -43,9 +43,9 @@ local M = setmetatable({}, { __index = sim })
 ---@field reachable? table<string, boolean> whether the code can reach each of those states
 
 -- The options that a replay command repeats.
-local REPEATED = "seed nodes duration steps machine app outcome_only poison "
+local REPEATED = "seed nodes duration steps machine app outcome_only crash_loop "
   .. "restores purges copies late frequent small_disks slow_links long_calls divergence "
-  .. "lost_writes levels holds deploys disk policy"
+  .. "lost_writes levels clock_jumps deploys disk policy"
 local KNOWN = collections.set { "config", "deploy", "replay", "trace", "record", "record_rows" }
 for name in REPEATED:gmatch "%S+" do
   KNOWN[name] = true
@@ -79,9 +79,9 @@ function M.run(options)
   if disk ~= "model" and disk ~= "sqlite" then
     error("disk is 'model' or 'sqlite', not '" .. tostring(disk) .. "'", 2)
   end
-  local policies = { none = true, script = true, dice = true }
+  local policies = { none = true, script = true, random = true }
   if options.policy and not policies[options.policy] then
-    error("policy is 'none', 'script' or 'dice', not '" .. tostring(options.policy) .. "'", 2)
+    error("policy is 'none', 'script' or 'random', not '" .. tostring(options.policy) .. "'", 2)
   end
   local machine = options.machine or "c"
   if machine ~= "c" and machine ~= "lua" then error("machine is 'c' or 'lua'", 2) end
@@ -100,7 +100,7 @@ function M.run(options)
     disk = options.disk,
     policy = options.policy,
     outcome_only = options.outcome_only,
-    poison = options.poison,
+    crash_loop = options.crash_loop,
     restores = options.restores,
     purges = options.purges,
     copies = options.copies,
@@ -112,7 +112,7 @@ function M.run(options)
     divergence = options.divergence,
     lost_writes = options.lost_writes,
     levels = options.levels,
-    holds = options.holds,
+    clock_jumps = options.clock_jumps,
     deploys = options.deploys,
     bundle = options.app and bundle_of(options.app),
     trace = not page and options.trace or nil,

@@ -4,7 +4,8 @@
  *
  *   run(options) -> result      Runs a simulation to its end.
  *   new(options) -> simulation  Makes one that the caller advances, and drives if it is `manual`.
- *   faults(), calms() -> names  The i-th name stands for bit i - 1 of the option `kinds` or `calm`.
+ *   faults() -> names           The i-th name stands for bit i - 1 of the option `kinds`.
+ *   disturbances() -> names     The same for the option `disabled`.
  *   moments() -> kinds, types   Describes what the option `moment` gets (sim/moments.c).
  *   pack(value) -> bytes; unpack(bytes) -> value
  *   watch_lines(on_load, on_line)  Reports the lines that apps run (script/lines.h).
@@ -364,11 +365,11 @@ static int faults(lua_State *L)
     return 1;
 }
 
-static int calms(lua_State *L)
+static int disturbances(lua_State *L)
 {
     lua_newtable(L);
-    for (unsigned calm = 0; calm < SIM_CALMS; calm++) {
-        lua_pushstring(L, sim_calm_name(calm));
+    for (unsigned i = 0; i < SIM_DISTURBANCES; i++) {
+        lua_pushstring(L, sim_disturbance_name(i));
         append_item(L);
     }
     return 1;
@@ -418,7 +419,7 @@ int luaopen_moonclave_simcore(struct lua_State *L)
         {"run", run},
         {"new", simulation_new},
         {"faults", faults},
-        {"calms", calms},
+        {"disturbances", disturbances},
         {"pack", pack},
         {"unpack", unpack},
         {"moments", push_moment_names},

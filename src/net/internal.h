@@ -50,7 +50,7 @@ struct stream_usage {
     size_t charged; /* the sum of net_stream_charge */
     uint64_t account;
     bool awaits_input;
-    bool holds; /* it is in net->holders */
+    bool is_holder; /* it is in net->holders */
     LIST_ENTRY(net_stream) link;
     uint64_t progress_ms; /* the net_loop_ms of its last progress */
     size_t moved;         /* bytes sent or received since then */

@@ -49,10 +49,10 @@ void usage_count(struct net_stream *stream)
     if (stream->closing) needed = counted = 0;
     net->held_bytes += counted - usage->counted;
     usage->counted = counted;
-    bool holds = usage->tracking == NET_CLIENT && needed >= NET_HOLDER_BYTES;
-    if (holds == usage->holds) return;
-    usage->holds = holds;
-    if (holds) {
+    bool is_holder = usage->tracking == NET_CLIENT && needed >= NET_HOLDER_BYTES;
+    if (is_holder == usage->is_holder) return;
+    usage->is_holder = is_holder;
+    if (is_holder) {
         usage_restart_stall(stream);
         LIST_INSERT_HEAD(&net->holders, stream, usage.link);
     } else {
@@ -62,7 +62,7 @@ void usage_count(struct net_stream *stream)
 
 void usage_moved(struct net_stream *stream, size_t bytes)
 {
-    if (!stream->usage.holds) return;
+    if (!stream->usage.is_holder) return;
     stream->usage.moved += bytes;
     if (stream->usage.moved >= needed_bytes(stream) / PROGRESS_SHARE) usage_restart_stall(stream);
 }
@@ -87,7 +87,8 @@ void net_stream_charge(struct net_stream *stream, int64_t bytes)
 
 void net_stream_await_input(struct net_stream *stream, bool awaits)
 {
-    if (awaits && !stream->usage.awaits_input && stream->usage.holds) usage_restart_stall(stream);
+    if (awaits && !stream->usage.awaits_input && stream->usage.is_holder)
+        usage_restart_stall(stream);
     stream->usage.awaits_input = awaits;
 }
 

@@ -15,8 +15,8 @@
 #include "sim/trace.h"
 #include "sim/world/clients.h"
 
-/* Only an extension enters PHASE_CALM. */
-enum sim_phase { PHASE_SAFETY, PHASE_MAJORITY, PHASE_CONVERGENCE, PHASE_CALM, PHASE_OVER };
+/* Only an extension enters PHASE_STABLE. */
+enum sim_phase { PHASE_SAFETY, PHASE_MAJORITY, PHASE_CONVERGENCE, PHASE_STABLE, PHASE_OVER };
 
 struct sim {
     struct sim_options options;

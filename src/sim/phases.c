@@ -41,7 +41,7 @@ void phases_poll_again(struct sim *sim)
 void phases_begin_majority(struct sim *sim, uint32_t healthy_bits)
 {
     unsigned nodes = sim->plan.nodes;
-    bool *healthy = sim->network.calm;
+    bool *healthy = sim->network.reliable;
     sim->healthy = healthy_bits;
     for (unsigned n = 0; n < nodes; n++)
         healthy[n] = sim->healthy >> n & 1;
@@ -51,8 +51,9 @@ void phases_begin_majority(struct sim *sim, uint32_t healthy_bits)
     sim->network.stranded = SIM_NOBODY;
     for (unsigned n = 0; n < nodes; n++) {
         struct sim_node *node = &sim->nodes[n];
-        uint64_t fate = draw(sim, STREAM_FAULTS, 5);
-        if (!healthy[n] && fate == 0) {
+        /* 0: down; 1: cut off; 2: cannot send; 3: cannot receive; 4: left as it is */
+        uint64_t isolation = draw(sim, STREAM_FAULTS, 5);
+        if (!healthy[n] && isolation == 0) {
             node->held = true;
             node_crash(node);
         } else {
@@ -61,11 +62,11 @@ void phases_begin_majority(struct sim *sim, uint32_t healthy_bits)
         for (unsigned other = 0; other < nodes; other++) {
             if (healthy[n] && healthy[other]) network_heal(sim, n, other);
             if (healthy[n] || !healthy[other]) continue;
-            sim->network.blocked[n][other] = fate == 1 || fate == 2;
-            sim->network.blocked[other][n] = fate == 1 || fate == 3;
+            sim->network.blocked[n][other] = isolation == 1 || isolation == 2;
+            sim->network.blocked[other][n] = isolation == 1 || isolation == 3;
         }
-        TRACE(sim, node, "--- majority phase: %s %u", healthy[n] ? "healthy" : "fate",
-              (unsigned)fate);
+        TRACE(sim, node, "--- majority phase: %s %u", healthy[n] ? "healthy" : "isolation",
+              (unsigned)isolation);
     }
     sim->clients.phase_us = sim->world.now_us;
     sim->clients.ok_since_phase = 0;
@@ -79,7 +80,7 @@ void phases_begin_convergence(struct sim *sim)
     sim->clients.quiet = true;
     memset(sim->network.blocked, 0, sizeof sim->network.blocked);
     FOR_EACH_NODE (node, sim) {
-        sim->network.calm[node->number] = true;
+        sim->network.reliable[node->number] = true;
         sim->extension->heal(node);
     }
     TRACE(sim, NULL, "--- convergence phase");

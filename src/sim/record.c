@@ -49,7 +49,7 @@ static void observe_phase(struct sim *sim)
         [PHASE_SAFETY] = "safety",
         [PHASE_MAJORITY] = "healed majority",
         [PHASE_CONVERGENCE] = "convergence",
-        [PHASE_CALM] = "calm",
+        [PHASE_STABLE] = "stable",
         [PHASE_OVER] = "over",
     };
     struct sim_recorder *recorder = &sim->recorder;
@@ -57,7 +57,7 @@ static void observe_phase(struct sim *sim)
     recorder->phase = sim->phase;
     uint64_t healthy = 0;
     for (unsigned n = 0; n < sim->plan.nodes; n++)
-        healthy |= (uint64_t)sim->network.calm[n] << n;
+        healthy |= (uint64_t)sim->network.reliable[n] << n;
     RECORD(sim, NULL, phase, .values = {healthy}, .text = names[sim->phase]);
 }
 

@@ -9,14 +9,14 @@
 #include <assert.h>
 
 /* A cluster driven by hand is healthy, except for the faults that are asked for. */
-#define MANUAL_CALM      (~(1u << SIM_CALM_jitter | 1u << SIM_CALM_drift))
+#define MANUAL_DISABLED  (~(1u << SIM_DISTURBANCE_jitter | 1u << SIM_DISTURBANCE_drift))
 #define DEFAULT_START_MS 1700000000000u
 
 struct sim *sim_new(const struct sim_options *options)
 {
     struct sim *sim = memory_zero(1, sizeof *sim);
     sim->options = *options;
-    if (options->manual) sim->options.trim.calm |= MANUAL_CALM;
+    if (options->manual) sim->options.trim.disabled |= MANUAL_DISABLED;
     if (options->start_ms == 0) sim->options.start_ms = DEFAULT_START_MS;
     sim->result.ok = true;
     sim->blobs_before = blob_count();

@@ -79,7 +79,7 @@ struct sim_workload {
  * is unchanged. */
 struct sim_trim {
     uint64_t kinds;         /* bit f: faults of kind f do not strike (faults_kinds) */
-    uint32_t calm;          /* bit of enum sim_calm: that disturbance is turned off */
+    uint32_t disabled;      /* bit of enum sim_disturbance: that disturbance is turned off */
     const uint32_t *faults; /* the faults to leave out, by ascending numbers from 1 */
     size_t fault_count;
     /* the requests of the safety phase to leave out, by ascending numbers from 1 */
@@ -90,7 +90,7 @@ struct sim_trim {
 
 /* The disturbances that the shrinker can turn off. Only the extension has the last two. */
 /* clang-format off */
-#define SIM_CALM_TABLE(X) \
+#define SIM_DISTURBANCE_TABLE(X) \
     X(drops) X(duplicates) X(late) /* of packets */ \
     X(resets)                      /* connections that break during their hellos */ \
     X(jitter)                      /* latencies that vary */ \
@@ -106,14 +106,14 @@ struct sim_trim {
     X(long_calls)                  /* commands and queries that take long */
 /* clang-format on */
 
-enum sim_calm {
-#define X(name) SIM_CALM_##name,
-    SIM_CALM_TABLE(X)
+enum sim_disturbance {
+#define X(name) SIM_DISTURBANCE_##name,
+    SIM_DISTURBANCE_TABLE(X)
 #undef X
-        SIM_CALMS
+        SIM_DISTURBANCES
 };
 
-const char *sim_calm_name(unsigned calm); /* null past the last */
+const char *sim_disturbance_name(unsigned disturbance); /* null past the last */
 
 /* A front serves HTTP clients and runs api.lua in each process of a manual run
  * (bindings/sim/front.c). It submits to the host directly, with request ids from SIM_FRONT_IDS on,
@@ -183,8 +183,8 @@ struct sim_options {
     /* processes and clocks */ \
     X(starts) X(crashes) X(crashes_midway) X(crashes_all) X(stops) X(pauses) X(fsm_exhausted) \
     X(clock_jumps) X(clock_rates) X(clocks_set) /* to another day or year */ \
-    X(holds) X(holds_of_new_leaders) /* of the replicated time */ \
-    X(holds_confirmed) X(holds_corrected) /* how they have ended */ \
+    X(time_holds) X(time_holds_of_new_leaders) /* of the replicated time */ \
+    X(time_holds_confirmed) X(time_holds_corrected) /* how they have ended */ \
     /* the network */ \
     X(messages) X(message_entries) X(forwards) X(forward_replies) X(state_notes) X(clock_requests) \
     X(dropped) X(duplicated) X(chunks_lost) X(late) /* delayed beyond an election timeout */ \

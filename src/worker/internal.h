@@ -47,7 +47,7 @@ struct worker {
     struct worker *parent; /* of an isolated worker; otherwise null */
     uint64_t number;       /* by which its parent knows it */
     uint64_t children;     /* the number of the last isolated worker that it has asked for */
-    bool holds;            /* It may have attempts or their responses, so it must not be stopped. */
+    bool has_attempts;     /* It may have attempts or their responses, so it must not be stopped. */
     char fault[17];        /* the id of its fault in the log and in answers; empty: it had none */
 };
 

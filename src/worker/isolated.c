@@ -60,7 +60,7 @@ void isolated_drain(struct worker *parent, uint64_t ms)
 bool isolated_any_held(const struct workers *pool)
 {
     const struct worker *at = pool->all;
-    while (at != NULL && !at->holds)
+    while (at != NULL && !at->has_attempts)
         at = at->next;
     return at != NULL;
 }

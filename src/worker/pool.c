@@ -132,7 +132,7 @@ static void terminate(struct worker *worker)
     retire(worker);
     worker->state = WORKER_DEAD;
     worker->parent = NULL;
-    worker->holds = false;
+    worker->has_attempts = false;
     for (struct worker *at = worker->pool->all; at != NULL; at = at->next) {
         if (at->parent == worker) terminate(at);
     }
@@ -283,7 +283,7 @@ static bool receive_post(struct worker *worker, const struct link_head *head, st
         if (child != NULL) stop(child);
         return true;
     case API_HOLD:
-        worker->holds = head->number != 0;
+        worker->has_attempts = head->number != 0;
         maintain_later(worker->pool);
         return true;
     default: return false;
@@ -417,7 +417,7 @@ static void maintain(void *context)
     for (struct worker *at = pool->all; at != NULL; at = at->next) {
         if (pool->stopped) retire(at);
         count += at->state <= WORKER_SERVING && at != pool->candidate;
-        bool is_busy = at->jobs.count > 0 || at->holds;
+        bool is_busy = at->jobs.count > 0 || at->has_attempts;
         if (at->state == WORKER_RETIRED && (!is_busy || (pool->stopped && !paused))) stop(at);
     }
     if (pool->stopped) {
@@ -502,7 +502,7 @@ void workers_drain(struct workers *pool, uint64_t ms)
 {
     pool->draining = true;
     for (struct worker *at = pool->all; at != NULL; at = at->next) {
-        if (at->holds) isolated_drain(at, ms);
+        if (at->has_attempts) isolated_drain(at, ms);
         dispatch_interrupt(at);
     }
 }

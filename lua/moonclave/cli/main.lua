@@ -91,7 +91,7 @@ end
 
 local function run(name, command, words)
   for _, word in ipairs(words) do
-    if credentials.holds_secret(word) then
+    if credentials.contains_secret(word) then
       flags.usage(
         "the command line holds a secret or a private key, where other users of this "
           .. "machine can see it: "

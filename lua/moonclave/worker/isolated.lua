@@ -379,11 +379,11 @@ end
 function M.drain() is_draining = true end
 
 ---Tells the node whether this worker must keep running. If not, its idle processes end too.
-function M.hold(holds)
+function M.hold(has_attempts)
   for _, process in pairs(processes) do
-    if not holds and is_idle(process) then dismiss(process) end
+    if not has_attempts and is_idle(process) then dismiss(process) end
   end
-  control(HOLD, holds and 1 or 0)
+  control(HOLD, has_attempts and 1 or 0)
 end
 
 return M

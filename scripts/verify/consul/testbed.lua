@@ -7,7 +7,7 @@ local uv = require "luv"
 
 local UNPACKED = shell.here .. "/build/unpacked"
 local KILLS = 10
-local CALM_MS = 3000 -- between two faults
+local PAUSE_MS = 3000 -- between two faults
 
 local testbed = {}
 testbed.__index = testbed
@@ -121,17 +121,17 @@ end
 function testbed:routine_faults(check)
   for _ = 1, KILLS do
     self:kill_leader()
-    cluster.sleep(CALM_MS)
+    cluster.sleep(PAUSE_MS)
   end
   check(KILLS .. " kills of the leader")
   self:deploy()
-  cluster.sleep(CALM_MS)
+  cluster.sleep(PAUSE_MS)
   check "a deploy"
   for _, name in ipairs(self.cluster.names) do
     self.cluster:stop(name)
     self.cluster:start(name)
     self:await_health()
-    cluster.sleep(CALM_MS)
+    cluster.sleep(PAUSE_MS)
   end
   check "a rolling restart"
 end

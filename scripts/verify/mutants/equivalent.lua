@@ -24,7 +24,7 @@ return {
   -- ---- host ----
   ["host/members/admin.c admin_promote remove: host->roster->learner_count == 0"] = SPEED,
   ["host/core/core.c address_valid remove: raft_address_split(address, name, &port)"] = "where there is no address no port is read",
-  ["host/snapshot/compare_states.c holds remove: member != NULL"] = "every server of the configuration is a member",
+  ["host/snapshot/compare_states.c has_tallied_hash remove: member != NULL"] = "every server of the configuration is a member",
   ["host/snapshot/compare_states.c has_answered remove: member != NULL"] = "every server of the configuration is a member",
   ["host/members/contacts.c contact_prove_lead remove: host->role != RAFT_LEADER"] = "the core rejects a proposal in any other role",
   ["host/snapshot/difference.c descend bound: order <= 0"] = EQUAL,

@@ -57,16 +57,16 @@ local function draw_program(nesting, deletes)
     program[2] = deletion(middle + random(-2, 3), ROWS - random(0, 1))
   end
   for _ = 1, random(2, 4) do
-    local dice, op = random(nesting < 2 and 6 or 4), { table = "u" }
-    if dice == 1 then
+    local choice, op = random(nesting < 2 and 6 or 4), { table = "u" }
+    if choice == 1 then
       op.kind, op.row = "put", draw_row(random(ROWS))
-    elseif dice == 6 then
+    elseif choice == 6 then
       op.kind, op.program = "savepoint", draw_program(nesting + 1, true)
       table.insert(op.program, { kind = "fail" })
     else
       op.kind, op.prefix, op.index = "range", "all", any { "i", "j", "k", false }
       op.options = { reverse = random(2) == 1, limit = any { 2, 300, 300, 300 } }
-      if dice == 5 then
+      if choice == 5 then
         op.at, op.program = random(3), draw_program(nesting + 1, deletes)
       end
     end
@@ -116,14 +116,14 @@ local function play(seed, counts)
     assert.equal("ok", (machine:apply_bytes(entry, pack { ["$import"] = pack(lines) })))
   end
   local function step()
-    local dice, b = random(8), random(ROWS)
-    if dice == 1 then return import(b, b + 1) end
-    if dice == 2 then return assert.equal("ok", (machine:upgrade(next_bundle(), entry))) end
-    if dice == 3 and machine:dormant() then
+    local choice, b = random(8), random(ROWS)
+    if choice == 1 then return import(b, b + 1) end
+    if choice == 2 then return assert.equal("ok", (machine:upgrade(next_bundle(), entry))) end
+    if choice == 3 and machine:dormant() then
       version, entry.drops_dormant = version - 1, true
       return assert.equal("ok", (machine:upgrade(next_bundle(), entry)))
     end
-    local program = draw_program(0, dice <= 5)
+    local program = draw_program(0, choice <= 5)
     local _, lines = machine:apply(entry, "run", program)
     assert.equal(run(program, model), lines)
   end

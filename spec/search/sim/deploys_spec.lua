@@ -53,7 +53,7 @@ describe("deploys under all faults", function()
         all({ first = 1, last = few, restores = true })["coverage.restores_versions"] > 0
       )
       assert.is_true(
-        all({ first = 1, last = few, poison = true })["coverage.poison_deploys"] > 0
+        all({ first = 1, last = few, crash_loop = true })["coverage.crash_loop_deploys"] > 0
       )
     end
   )

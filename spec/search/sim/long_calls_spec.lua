@@ -7,14 +7,14 @@ local trims = require "moonclave.kit.sim.trim"
 
 describe("commands and queries that take up to eight election timeouts", function()
   it("cause no election when there is no other fault", function()
-    local calm, long = {}, 0
-    for _, name in ipairs(trims.calm_names) do
-      calm[name] = name ~= "long_calls" or nil
+    local disabled, long = {}, 0
+    for _, name in ipairs(trims.disturbance_names) do
+      disabled[name] = name ~= "long_calls" or nil
     end
     for seed = 1, depth(2, 8) do
       local options =
         { seed = seed, long_calls = true, policy = "none", duration_us = 3000000, trace = true }
-      trims.apply({ calm = calm, faults = {} }, options)
+      trims.apply({ disabled = disabled, faults = {} }, options)
       local result = record.run(options, {})
       assert.is_nil(result.violation)
       local _, elections =

@@ -48,8 +48,8 @@ return {
   lease_after_transfer = { frequent = "transfer" },
   rejoined_trusted = { nodes = 5, frequent = "rejoin,wipe" },
   stranger_heeded = { nodes = 5, late = true, frequent = "remove,transfer,join" },
-  hold_skipped_by_new_leader = { holds = true },
+  hold_skipped_by_new_leader = { clock_jumps = true },
   deploy_over_restore = { restores = true },
-  deploy_not_skipped = { poison = true },
+  deploy_not_skipped = { crash_loop = true },
   migrate_half_kept = { machine = "lua", app = "spec/search/sim/app" },
 }

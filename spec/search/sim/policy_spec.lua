@@ -26,7 +26,7 @@ describe("a simulated cluster", function()
   end)
 
   it("carries out only the safe actions of a policy that asks for random changes", function()
-    local met = sound "dice"
+    local met = sound "random"
     if not depth.is_deep then return end
     for _, name in ipairs { "promotions", "losses", "transfers", "rejected", "failed" } do
       assert.is_true(met(name) > 0, name .. " was never met")
@@ -44,7 +44,7 @@ describe("a simulated cluster", function()
 
   it("plays the same run with the same policy, and a different run with another", function()
     local seen = {}
-    for _, policy in ipairs { "script", "dice", "none" } do
+    for _, policy in ipairs { "script", "random", "none" } do
       local first, again =
         sim.run { seed = 5, policy = policy }, sim.run { seed = 5, policy = policy }
       assert.are.equal(first.trace_hash, again.trace_hash)
@@ -76,7 +76,7 @@ describe("a simulated cluster", function()
   it("rejects an unknown value of the option `policy`", function()
     assert.has_error(
       function() sim.run { seed = 1, policy = "whim" } end,
-      "policy is 'none', 'script' or 'dice', not 'whim'"
+      "policy is 'none', 'script' or 'random', not 'whim'"
     )
   end)
 end)

@@ -50,11 +50,11 @@ describe("the program's simulator", function()
   it("rejects the options that only the specs' simulator has", function()
     local text = run [[
       print(pcall(sim.run, { app = "examples/kv", disk = "sqlite" }))
-      print(pcall(sim.run, { app = "examples/kv", poisen = true }))
+      print(pcall(sim.run, { app = "examples/kv", crash_lop = true }))
       print(pcall(sim.run, { seed = 1 }))
       print(pcall(sim.cluster, { app = "examples/kv", disk = "sqlite" }))]]
     assert.matches("sim.run has no option disk", text, 1, true)
-    assert.not_matches("poison", text, 1, true)
+    assert.not_matches("crash_loop", text, 1, true)
     assert.matches("sim.run needs an app", text, 1, true)
     assert.matches("only for Moonclave's own specs", text, 1, true)
   end)

@@ -12,7 +12,7 @@ local function complain(found, options)
       seed = violation.seed,
       machine = options.machine,
       app = options.app,
-      poison = options.poison,
+      crash_loop = options.crash_loop,
       late = options.late,
     }
     lines[#lines + 1] = violation.text .. "\n  replay: " .. sim.replay_command(replay)
@@ -58,7 +58,7 @@ describe("simulated clusters", function()
         local elsewhere = name:find "^coverage%.store_"
           or name:find "^coverage%.fsm_"
           or name:find "^state%.fault blackout," -- disk_spec.lua
-          or name:find "^coverage%.poison_" -- below
+          or name:find "^coverage%.crash_loop_" -- below
           or name:find "^coverage%.purge_" -- below
           or name:find "^coverage%.restores_" -- restores_spec.lua
           or name == "coverage.clock_requests" -- Only live queries send them: live_spec.lua.
@@ -84,14 +84,15 @@ describe("simulated clusters", function()
     "recover from a command that kills each node that applies it, once an operator skips it",
     function()
       local count = depth(4, 100)
-      local options = { first = 1, last = count, jobs = 2, poison = true }
+      local options = { first = 1, last = count, jobs = 2, crash_loop = true }
       local found = search.seeds(options)
       assert.are.equal(0, #found.violations, complain(found, options))
-      assert.is_true(found.sums["coverage.poison_strikes"] > 0)
+      assert.is_true(found.sums["coverage.crash_loop_strikes"] > 0)
       assert.is_true(
-        found.sums["coverage.poison_crashes"] >= 2 * found.sums["coverage.poison_strikes"]
+        found.sums["coverage.crash_loop_crashes"]
+          >= 2 * found.sums["coverage.crash_loop_strikes"]
       )
-      assert.is_true(found.sums["coverage.poison_skips"] > 0)
+      assert.is_true(found.sums["coverage.crash_loop_skips"] > 0)
     end
   )
 

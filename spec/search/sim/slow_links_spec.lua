@@ -9,8 +9,8 @@ describe("slow links", function()
   local count = depth(4, 100)
 
   it("cause no election when there is no other fault", function()
-    local trim = trims.parse "kinds=all calm=all"
-    trim.calm.bandwidth = nil
+    local trim = trims.parse "kinds=all disabled=all"
+    trim.disabled.bandwidth = nil
     local slow_packets = 0
     for seed = 1, count do
       local options = { seed = seed, slow_links = true, policy = "none" }

@@ -30,8 +30,13 @@ describe("seeds in which the clocks are often wrong", function()
     function()
       check_seeds(
         depth(3, 60),
-        { holds = true },
-        { "holds", "holds_of_new_leaders", "holds_confirmed", "holds_corrected" }
+        { clock_jumps = true },
+        {
+          "time_holds",
+          "time_holds_of_new_leaders",
+          "time_holds_confirmed",
+          "time_holds_corrected",
+        }
       )
     end
   )
@@ -41,8 +46,8 @@ describe("seeds in which the clocks are often wrong", function()
     function()
       check_seeds(
         depth(3, 60),
-        { holds = true, restores = true, machine = "lua", app = APP },
-        { "restores_held", "holds_confirmed" }
+        { clock_jumps = true, restores = true, machine = "lua", app = APP },
+        { "restores_held", "time_holds_confirmed" }
       )
     end
   )

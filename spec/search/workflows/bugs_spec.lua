@@ -56,9 +56,9 @@ local function play(seed)
   end
   app:start("w", plan(3))
   for _ = 1, 30 do
-    local dice = math.random(60)
-    if dice == 1 and app:command("flows.cancel", { id = "w" }) then is_cancelled = true end
-    if dice > 50 then app:must("flows.retry", { name = "main" }) end
+    local choice = math.random(60)
+    if choice == 1 and app:command("flows.cancel", { id = "w" }) then is_cancelled = true end
+    if choice > 50 then app:must("flows.retry", { name = "main" }) end
     answer_one(math.random(2) == 1)
   end
   assert(app:deploy(SOURCE))

@@ -4,9 +4,9 @@ local depth = require "support.depth"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
-local function run_until(cluster, what, holds)
+local function run_until(cluster, what, condition)
   for _ = 1, 600 do
-    if holds() then return end
+    if condition() then return end
     cluster:run(0.2)
   end
   error("this never happened: " .. what, 2)
@@ -93,7 +93,7 @@ describe("random workflows with unreliable workers", function()
         seed = seed,
         nodes = 1,
         duration = 8,
-        replay = "calm=all faults=none",
+        replay = "disabled=all faults=none",
       }
       assert(result.ok, sim.report(result))
     end

@@ -114,7 +114,7 @@ end
 
 -- The cluster has no faults here, because most checks demand a runner that is connected.
 local function violation_of(app, seed)
-  local result = run(app, seed, 1, "calm=all faults=none")
+  local result = run(app, seed, 1, "disabled=all faults=none")
   return not result.ok and result.violation.detail or nil
 end
 

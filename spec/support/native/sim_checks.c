@@ -40,9 +40,9 @@ static int push_violation(lua_State *L, struct sim *sim)
 }
 
 /* Handles events, one moment at a time, until the condition holds. */
-static void run_until(struct sim *sim, bool (*holds)(struct sim *sim))
+static void run_until(struct sim *sim, bool (*condition)(struct sim *sim))
 {
-    for (uint64_t until_us = sim_now_us(sim); !holds(sim); until_us++) {
+    for (uint64_t until_us = sim_now_us(sim); !condition(sim); until_us++) {
         bool runs = sim_advance(sim, until_us);
         assert(runs);
         assert(until_us < SETUP_US_MAX);

@@ -54,7 +54,7 @@ describe("moonclave sim", function()
     { "sim examples/kv --seed 1 --replay faults=x", 2, "numbers and ranges" },
     { "sim examples/kv --seed 1 --replay nodes=9", 2, "from 1 to 7" },
     {
-      "sim examples/kv --seed 1 --replay calm=drips",
+      "sim examples/kv --seed 1 --replay disabled=drips",
       2,
       "there is no drips: did you mean drops?",
     },

@@ -73,8 +73,8 @@ end
 -- The file `applying` is made to say that the newest entry has crashed the node twice.
 function RESTARTS.halted(c, node)
   c:kill(node)
-  command(c, c:leader(), "add", { name = "poison" })
-  local rows = c:http(c:leader(), "GET", "/v1/query/events?name=poison").body
+  command(c, c:leader(), "add", { name = "trigger" })
+  local rows = c:http(c:leader(), "GET", "/v1/query/events?name=trigger").body
   local file <close> = assert(io.open(c.nodes[node].data .. "/applying", "r+b"))
   file:seek("set", 8)
   file:write(string.pack("<I8I8I8", 0, json.decode(rows)[1]._index, 2)):flush()

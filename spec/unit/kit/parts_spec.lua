@@ -9,8 +9,8 @@ describe("a trim, which lists the parts to leave out of a run,", function()
     for _, text in ipairs {
       "",
       "nodes=3",
-      "nodes=3 clients=1 us=350000 kinds=crash,wipe calm=drops,late faults=3,9 asks=1-100,104",
-      "calm=all faults=none asks=none",
+      "nodes=3 clients=1 us=350000 kinds=crash,wipe disabled=drops,late faults=3,9 asks=1-100,104",
+      "disabled=all faults=none asks=none",
       "asks=1-3,5,7-9",
     } do
       assert.equal(text, trims.text(trims.parse(text)))
@@ -24,12 +24,12 @@ describe("a trim, which lists the parts to leave out of a run,", function()
 
   it("is converted to the simulator's options", function()
     local options = {}
-    trims.apply(trims.parse "nodes=5 us=7 kinds=crash calm=drops faults=2", options)
+    trims.apply(trims.parse "nodes=5 us=7 kinds=crash disabled=drops faults=2", options)
     assert.same({
       nodes = 5,
       duration_us = 7,
       kinds = 1,
-      calm = 1,
+      disabled = 1,
       faults = { 2 },
       only_faults = true,
       only_asks = false,

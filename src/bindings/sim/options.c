@@ -155,12 +155,12 @@ static bool on_state(void *context, uint64_t index, struct slice state, struct s
     push_data(L, state);
     value_push_bytes(L, health);
     if (!end_call(context, 3, 2)) return true;
-    bool holds = lua_toboolean(L, -2);
-    if (!holds)
+    bool is_true = lua_toboolean(L, -2);
+    if (!is_true)
         snprintf(why, why_size, "%s",
                  lua_isstring(L, -1) ? lua_tostring(L, -1) : luaL_typename(L, -1));
     lua_pop(L, 2);
-    return holds;
+    return is_true;
 }
 
 static void on_struck(void *context, uint64_t number, const char *kind, uint64_t at_us,
@@ -288,7 +288,7 @@ static void read_plain_options(lua_State *L, struct sim_options *options)
         {"manual", AT(manual)},
         {"statefulset", AT(statefulset)},
         {"kinds", AT(trim.kinds)},
-        {"calm", AT(trim.calm)},
+        {"disabled", AT(trim.disabled)},
         {"only_faults", AT(trim.only_faults)},
         {"only_asks", AT(trim.only_asks)},
         {"bundle", AT(bundle)},

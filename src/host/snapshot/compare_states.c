@@ -108,7 +108,7 @@ struct tally {
 };
 
 /* Returns whether this voter is known to have the tally's hash. */
-static bool holds(void *context, const struct raft_id *id)
+static bool has_tallied_hash(void *context, const struct raft_id *id)
 {
     const struct tally *tally = context;
     const struct member *member = member_find(tally->host, id->text);
@@ -119,7 +119,8 @@ static bool holds(void *context, const struct raft_id *id)
 
 static bool majority_has(const struct host *host, uint64_t hash)
 {
-    return raft_quorum_has(host->status.configuration, holds, &(struct tally){host, hash});
+    return raft_quorum_has(host->status.configuration, has_tallied_hash,
+                           &(struct tally){host, hash});
 }
 
 /* Returns whether this voter has given its final answer to the open question. */

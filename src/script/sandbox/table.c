@@ -16,7 +16,7 @@
 
 /* Returns true if the table has a value at this index. The value stays on the stack, because one
  * pop for a whole round is faster. */
-static bool holds(lua_State *L, int at, lua_Integer index)
+static bool has_item(lua_State *L, int at, lua_Integer index)
 {
     return lua_rawgeti(L, at, index) != LUA_TNIL;
 }
@@ -28,19 +28,19 @@ lua_Integer sandbox_border(lua_State *L, int at)
     int top = lua_gettop(L);
     luaL_checkstack(L, PROBES_MAX, NULL);
     for (lua_Integer low = 0, stride = 1;; stride = 1) {
-        while (stride <= HOLES_MAX + 1 && !holds(L, at, low + stride))
+        while (stride <= HOLES_MAX + 1 && !has_item(L, at, low + stride))
             stride++;
         if (stride > HOLES_MAX + 1) {
             lua_settop(L, top);
             return low;
         }
         uint64_t steps = 4;
-        for (low += stride, stride = 1; low < INT32_MAX && holds(L, at, low + stride); steps++) {
+        for (low += stride, stride = 1; low < INT32_MAX && has_item(L, at, low + stride); steps++) {
             low += stride;
             stride *= stride < 16 ? 2 : 8;
         }
         while ((stride /= 2) > 0)
-            low += holds(L, at, low + stride) ? stride : 0;
+            low += has_item(L, at, low + stride) ? stride : 0;
         lua_settop(L, top);
         budget_charge(L, steps);
     }

@@ -18,7 +18,7 @@ void admin_put_flags(const struct sim *sim, struct mp_map *deploy)
 void admin_begin(struct sim *sim)
 {
     uint64_t at_us = sim->plan.safety_us * draw(sim, STREAM_DEPLOYS, 900) / 1000 + 1;
-    bool left_out = sim->options.trim.calm >> SIM_CALM_deploys & 1;
+    bool left_out = sim->options.trim.disabled >> SIM_DISTURBANCE_deploys & 1;
     sim->admin.wants_next = sim->options.next.size > 0 && !left_out;
     if (sim->admin.wants_next) world_push(&sim->world, at_us, EVENT_DEPLOY, 0);
 }

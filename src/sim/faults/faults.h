@@ -66,12 +66,12 @@ uint64_t clocks_min_ms(struct sim *sim);
 #define SIM_CONFIRMATION_ID (SIM_ADMIN_IDS - 1) /* the request id of an operator's confirmation */
 
 /* Calls the operator if the node has begun to hold the time. Called after each call of its host. */
-void holds_see_host(struct sim_node *node);
+void time_hold_see_host(struct sim_node *node);
 /* Returns how far the node's replicated time is behind the time stamps of its log. That is 0 until
  * the restore of an old backup begins a hold. */
-uint64_t holds_rewind_ms(const struct sim_node *node);
+uint64_t time_hold_rewind_ms(const struct sim_node *node);
 /* Takes the reply to the request SIM_CONFIRMATION_ID. */
-void holds_reply(struct sim_node *node, const struct reply *reply);
+void time_hold_reply(struct sim_node *node, const struct reply *reply);
 
 /* ---- admin.c ---- */
 

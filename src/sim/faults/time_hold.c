@@ -31,7 +31,7 @@ static void schedule(struct sim_node *node, bool is_new_leader)
     world_push_to(node, delay_us, EVENT_HOLD, ++node->hold.generation);
 }
 
-void holds_see_host(struct sim_node *node)
+void time_hold_see_host(struct sim_node *node)
 {
     struct sim_hold *hold = &node->hold;
     int64_t off_ms;
@@ -39,17 +39,17 @@ void holds_see_host(struct sim_node *node)
     const bool is_held = time_held_ms(node->host) > 0;
     const bool is_new_leader = hold->term != node->term;
     if (is_held && !hold->is_held) {
-        COVER(node->sim, holds);
-        if (is_new_leader) COVER(node->sim, holds_of_new_leaders);
+        COVER(node->sim, time_holds);
+        if (is_new_leader) COVER(node->sim, time_holds_of_new_leaders);
         schedule(node, is_new_leader);
     } else if (!is_held && hold->is_held && knows_clocks && !hold->is_confirming) {
-        COVER(node->sim, holds_corrected);
+        COVER(node->sim, time_holds_corrected);
     }
     hold->is_held = is_held;
     if (knows_clocks) hold->term = node->term;
 }
 
-uint64_t holds_rewind_ms(const struct sim_node *node)
+uint64_t time_hold_rewind_ms(const struct sim_node *node)
 {
     return node->host->replica.system.rewind_ms;
 }
@@ -88,7 +88,7 @@ static void confirm(struct sim_node *node)
 }
 
 /* The operator returns until the hold has ended, because a request can fail. */
-void holds_on_event(struct sim *sim, struct sim_event *event)
+void time_hold_on_event(struct sim *sim, struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
     if (event->number != node->hold.generation || !node->hold.is_held) return;
@@ -100,11 +100,11 @@ void holds_on_event(struct sim *sim, struct sim_event *event)
         confirm(node);
 }
 
-void holds_reply(struct sim_node *node, const struct reply *reply)
+void time_hold_reply(struct sim_node *node, const struct reply *reply)
 {
     uint64_t forward_ms;
     node->hold.is_confirming = false;
     if (reply->code == ERROR_OK && mp_get_u64(reply->body, "forward_ms", &forward_ms) &&
         forward_ms > 0)
-        COVER(node->sim, holds_confirmed);
+        COVER(node->sim, time_holds_confirmed);
 }

@@ -391,10 +391,10 @@ void clients_check_state(struct sim_node *node, raft_index index)
     node->machine.inner.encode(node->machine.inner.context, state);
     struct buffer health = {0};
     fsm_health(node->machine.fsm, node->machine.clock_ms, &health);
-    const bool holds = workload->state(workload->context, index, buffer_slice(state),
-                                       buffer_slice(&health), why, sizeof why);
+    const bool is_true = workload->state(workload->context, index, buffer_slice(state),
+                                         buffer_slice(&health), why, sizeof why);
     buffer_deinit(&health);
-    if (!holds) violate(sim, node, "app_invariant", "after index %" PRIu64 ": %s", index, why);
+    if (!is_true) violate(sim, node, "app_invariant", "after index %" PRIu64 ": %s", index, why);
 }
 
 void clients_applied(struct sim_node *node, raft_index index, uint64_t number, struct slice body)
@@ -442,7 +442,7 @@ void clients_queried(struct sim_node *node, uint64_t number, uint64_t reply_hash
         return;
     }
     const struct sim_machine *machine = &node->machine;
-    const uint64_t rewind_ms = holds_rewind_ms(node), stamp_ms = machine->clock_ms + rewind_ms;
+    const uint64_t rewind_ms = time_hold_rewind_ms(node), stamp_ms = machine->clock_ms + rewind_ms;
     bool old = machine->fsm && node->term == op->min_term && stamp_ms + SLACK_MS < op->min_ms;
     bool behind = old && (machine->due_ms < op->min_ms - SLACK_MS - rewind_ms || saw_time);
     op->runs[op->run_count++ % SIM_QUERY_RUNS] =

@@ -26,7 +26,7 @@ void links_draw(struct sim *sim)
     struct sim_plan *plan = &sim->plan;
     const struct sim_options *options = &sim->options;
     bool some = chance(sim, STREAM_LINKS, SLOW_LINKS) || options->slow_links;
-    if (!some || options->manual || options->trim.calm >> SIM_CALM_bandwidth & 1) return;
+    if (!some || options->manual || options->trim.disabled >> SIM_DISTURBANCE_bandwidth & 1) return;
     uint64_t shape = draw(sim, STREAM_LINKS, 4), node = draw(sim, STREAM_LINKS, plan->founders);
     for (unsigned from = 0; from < plan->nodes; from++) {
         for (unsigned to = 0; to < plan->nodes; to++) {

@@ -118,7 +118,7 @@ static size_t payload_size(const struct sim_packet *packet)
     return size;
 }
 
-static void push_packet(struct sim *sim, struct sim_packet *packet, bool calm)
+static void push_packet(struct sim *sim, struct sim_packet *packet, bool reliable)
 {
     uint64_t delay =
         draw_between(sim, STREAM_NETWORK, sim->plan.latency_min_us, sim->plan.latency_max_us);
@@ -127,7 +127,7 @@ static void push_packet(struct sim *sim, struct sim_packet *packet, bool calm)
         lose(sim, packet, "queue full");
         return;
     }
-    if (!calm && chance(sim, STREAM_NETWORK, sim->plan.late))
+    if (!reliable && chance(sim, STREAM_NETWORK, sim->plan.late))
         delay += draw(sim, STREAM_NETWORK, sim->plan.late_max_us - sim->plan.backlog_max_us);
     if (delay > sim->plan.election_us) COVER(sim, late);
     world_push(&sim->world, delay, EVENT_DELIVER, packet->to)->data = packet;
@@ -136,25 +136,25 @@ static void push_packet(struct sim *sim, struct sim_packet *packet, bool calm)
 /* Takes the caller's reference. */
 static void dispatch(struct sim *sim, struct sim_packet *packet)
 {
-    bool calm = sim->network.calm[packet->from] && sim->network.calm[packet->to];
+    bool reliable = sim->network.reliable[packet->from] && sim->network.reliable[packet->to];
     trace_packet(sim, packet, true);
     RECORD(sim, &sim->nodes[packet->from], send, .peer = packet->to, .number = packet->number,
            .message = packet->kind == PACKET_MESSAGE ? &packet->message : NULL,
            .text = packet_names[packet->kind]);
     if (sim->network.blocked[packet->from][packet->to] ||
-        (!calm && chance(sim, STREAM_NETWORK, sim->plan.drop))) {
+        (!reliable && chance(sim, STREAM_NETWORK, sim->plan.drop))) {
         lose(sim, packet, sim->network.blocked[packet->from][packet->to] ? "cut off" : "dropped");
         return;
     }
-    if (!calm && packet->kind == PACKET_MESSAGE &&
+    if (!reliable && packet->kind == PACKET_MESSAGE &&
         chance(sim, STREAM_NETWORK, sim->plan.duplicate)) {
         COVER(sim, duplicated);
         RECORD(sim, &sim->nodes[packet->from], duplicate, .peer = packet->to,
                .number = packet->number);
         packet->references++;
-        push_packet(sim, packet, calm);
+        push_packet(sim, packet, reliable);
     }
-    push_packet(sim, packet, calm);
+    push_packet(sim, packet, reliable);
 }
 
 static struct sim_packet *packet_new(struct sim_node *from, const struct raft_id *id,
@@ -446,8 +446,8 @@ static bool handshake(struct sim *sim, struct sim_node *a, struct sim_node *b)
     notify_lost(b, a->number);
     if (!node_up(a) || !node_up(b) || !say_hello(a, b)) return false;
     if (!node_up(a) || !node_up(b)) return false;
-    bool calm = sim->network.calm[a->number] && sim->network.calm[b->number];
-    bool cut = !calm && chance(sim, STREAM_NETWORK, sim->plan.reset_in_hello);
+    bool reliable = sim->network.reliable[a->number] && sim->network.reliable[b->number];
+    bool cut = !reliable && chance(sim, STREAM_NETWORK, sim->plan.reset_in_hello);
     if (cut || !say_hello(b, a)) {
         notice_loss_later(sim, b->number, a->number);
         return false;

@@ -147,8 +147,8 @@ struct sim_network {
     /* connections are refused, although both nodes run */
     uint64_t refused_until_us[SIM_NODES_MAX][SIM_NODES_MAX];
     unsigned stranded; /* the node whose incoming packets are delayed, not lost; SIM_NOBODY: none */
-    uint64_t partition;       /* counts partitions, so that each heal ends its own */
-    bool calm[SIM_NODES_MAX]; /* nothing is lost, duplicated or late between two calm nodes */
+    uint64_t partition;           /* counts partitions, so that each heal ends its own */
+    bool reliable[SIM_NODES_MAX]; /* nothing is lost, duplicated or late between two such nodes */
 };
 
 /* The ports of host/host.h. Their context is a struct sim_node. */

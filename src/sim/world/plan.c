@@ -22,21 +22,21 @@
 #define SLUGGISH_TOGETHER 400 /* permille of those seeds in which it is not the only one */
 #define SETTING_CLOCKS    250 /* somebody sets wall clocks to another day or year */
 
-const char *sim_calm_name(unsigned calm)
+const char *sim_disturbance_name(unsigned disturbance)
 {
     static const char *const names[] = {
 #define X(name) #name,
-        SIM_CALM_TABLE(X)
+        SIM_DISTURBANCE_TABLE(X)
 #undef X
     };
-    return calm < SIM_CALMS ? names[calm] : NULL;
+    return disturbance < SIM_DISTURBANCES ? names[disturbance] : NULL;
 }
 
 /* ---- disturbances that the shrinker may turn off ---- */
 
 /* Returns to the default limits. The timeouts stay, because all timing of the run is based on them.
  */
-static void calm_limits(struct sim_plan *plan)
+static void restore_limits(struct sim_plan *plan)
 {
     struct settings shrunken = plan->settings;
     settings_init(&plan->settings);
@@ -51,26 +51,26 @@ static void calm_limits(struct sim_plan *plan)
     plan->apply_slice_us = 0;
 }
 
-static void calm_down(struct sim_plan *plan, uint32_t calm)
+static void disable_disturbances(struct sim_plan *plan, uint32_t disabled)
 {
-#define CALM(part) (calm >> SIM_CALM_##part & 1)
-    if (CALM(drops)) plan->drop = 0;
-    if (CALM(duplicates)) plan->duplicate = 0;
-    if (CALM(late)) plan->late = 0;
-    if (CALM(resets)) plan->reset_in_hello = 0;
-    if (CALM(jitter)) plan->latency_max_us = plan->latency_min_us;
-    if (CALM(slow_writes)) {
+#define DISABLED(part) (disabled >> SIM_DISTURBANCE_##part & 1)
+    if (DISABLED(drops)) plan->drop = 0;
+    if (DISABLED(duplicates)) plan->duplicate = 0;
+    if (DISABLED(late)) plan->late = 0;
+    if (DISABLED(resets)) plan->reset_in_hello = 0;
+    if (DISABLED(jitter)) plan->latency_max_us = plan->latency_min_us;
+    if (DISABLED(slow_writes)) {
         plan->write_max_us = plan->write_min_us;
         plan->slow_write = 0;
         plan->sluggish_us = 0;
     }
-    if (CALM(slow_reports)) plan->report_max_us = 0;
-    if (CALM(slow_turns)) plan->iteration_max_us = plan->reading_clock_us = 0;
-    if (CALM(drift)) plan->clock_drift_ppm = 0;
-    if (CALM(cancels)) plan->cancels = 0;
-    if (CALM(limits)) calm_limits(plan);
-    if (CALM(clocks)) plan->clocks_us = 0;
-#undef CALM
+    if (DISABLED(slow_reports)) plan->report_max_us = 0;
+    if (DISABLED(slow_turns)) plan->iteration_max_us = plan->reading_clock_us = 0;
+    if (DISABLED(drift)) plan->clock_drift_ppm = 0;
+    if (DISABLED(cancels)) plan->cancels = 0;
+    if (DISABLED(limits)) restore_limits(plan);
+    if (DISABLED(clocks)) plan->clocks_us = 0;
+#undef DISABLED
 }
 
 /* ---- the draw ---- */
@@ -258,7 +258,7 @@ void plan_draw(struct sim *sim)
     draw_sluggish(sim);
     draw_clocks(sim);
     links_draw(sim);
-    calm_down(plan, sim->options.trim.calm);
+    disable_disturbances(plan, sim->options.trim.disabled);
     plan->settings.state_bytes_max = sim->options.state_bytes_max;
     settings_change_apply(&sim->options.settings, &plan->settings);
     /* the checks compare all states; the extension turns this on to test it */

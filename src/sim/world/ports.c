@@ -87,7 +87,7 @@ static void port_reply(void *context, uint64_t request_id, const struct reply *r
     if (request_id >= SIM_ADMIN_IDS)
         admin_finish(node->sim, reply);
     else if (request_id == SIM_CONFIRMATION_ID)
-        holds_reply(node, reply);
+        time_hold_reply(node, reply);
     else if (request_id >= SIM_FRONT_IDS && request_id < SIM_LIVE)
         node->sim->options.front->reply(node->front, request_id, reply);
     else

@@ -79,7 +79,7 @@ static void end_of_call(struct sim_node *node)
         struct raft_status status = node_status(node);
         node->role = status.role;
         node->term = status.term;
-        holds_see_host(node);
+        time_hold_see_host(node);
     }
     record_state(node);
 }

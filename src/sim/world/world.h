@@ -33,7 +33,7 @@
     X(DEPLOY, admin_on_deploy, false)       /* an app's next version is deployed */ \
     X(ADMIN, admin_on_submit, true)         /* an operator's request arrives at its node */ \
     X(CLOCKS, clocks_on_jump, false)        /* somebody sets wall clocks */ \
-    X(HOLD, holds_on_event, true)           /* an operator acts on a hold of the time */ \
+    X(HOLD, time_hold_on_event, true)       /* an operator acts on a hold of the time */ \
     X(FRONT, node_on_front, true)           /* for the test kit's front (struct sim_front) */ \
     X(TABLES, sql_on_event, true)        /* a job on the SQL tables is done, or reported */ \
     X(SELECTED, selects_on_event, true)     /* a SELECT is reported */ \
@@ -77,7 +77,7 @@ enum sim_stream {
     STREAM_RETRYING,
     STREAM_SETTINGS,
     STREAM_POLICY,
-    STREAM_POISON,
+    STREAM_CRASH_LOOP,
     STREAM_RESTORES,
     STREAM_DEPLOYS,
     STREAM_MOVES,

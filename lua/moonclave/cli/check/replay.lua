@@ -142,9 +142,9 @@ function M.run(app, entries, seed, results, inspect)
   local restore_at = RESTORE_EVERY_MIN
   for index = 2, entries + 1 do
     local command = draw("command", index)
-    local time, dice =
+    local time, entry_seed =
       INIT.time + index * 7 + random(5) + index // PAUSE_EVERY * PAUSE_MS, random(1 << 40)
-    local entry = { index = index, term = 1 + index // 500, time = time, seed = dice }
+    local entry = { index = index, term = 1 + index // 500, time = time, seed = entry_seed }
     local first = apply(plain, entry, command)
     answered(command, first.code, first.reply)
     if type(first.reply) == "table" and first.reply.traceback then

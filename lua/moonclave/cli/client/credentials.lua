@@ -26,7 +26,7 @@ end
 function M.given() return (M.token or M.secret_file) ~= nil end
 
 -- Returns true if the text contains a cluster secret or a TLS private key.
-function M.holds_secret(text)
+function M.contains_secret(text)
   return text:find "mcs1%.%x" ~= nil or text:find("PRIVATE KEY-----", 1, true) ~= nil
 end
 

@@ -88,8 +88,8 @@ local function add_tasks(lines, leader)
 end
 
 local function add_warnings(lines, status)
-  local function warn(holds, text, ...)
-    if holds then lines[#lines + 1] = status.id .. text:format(...) end
+  local function warn(is_true, text, ...)
+    if is_true then lines[#lines + 1] = status.id .. text:format(...) end
   end
   local app, policy = status.app or {}, status.policy or {}
   warn(

@@ -68,7 +68,7 @@ function M.read(path)
   local done, response = pcall(run, path)
   debug.sethook()
   -- Lua's message may quote any part of the file.
-  if not done and (credentials.holds_secret(text) or credentials.redact(text) ~= text) then
+  if not done and (credentials.contains_secret(text) or credentials.redact(text) ~= text) then
     response = (
       "%s holds a secret, a token or a private key, so Lua's message is not shown: "
       .. "a config file returns a "

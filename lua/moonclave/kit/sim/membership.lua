@@ -277,8 +277,8 @@ local function rest(self)
   end
   local invariants = self.scenario.invariants or {}
   for _, name in ipairs(names.of(invariants)) do
-    local holds, why = invariants[name](self.view)
-    if not holds then
+    local is_true, why = invariants[name](self.view)
+    if not is_true then
       violate(self, "policy_invariant " .. name, "%s", why or "it does not hold")
     end
   end

@@ -39,11 +39,11 @@ local function add_module(scenario, module, settings, sends, files, config)
   end
   names.check(module.sim, part, FIELDS, 0)
   local invariants = {}
-  for name, holds in pairs(part.invariants or {}) do
+  for name, invariant in pairs(part.invariants or {}) do
     -- A deploy during the run may remove the module.
     invariants[name] = function(state)
       if state[module.name] == nil then return true end
-      return holds(state[module.name], state)
+      return invariant(state[module.name], state)
     end
   end
   add_named(scenario, "invariants", module.name .. ".", invariants)

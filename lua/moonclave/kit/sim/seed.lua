@@ -132,7 +132,11 @@ end
 function M.run(app, options)
   local trim = options.trim or {}
   if trim.events then return membership.run(app, options) end
-  local only_clients = not app.has_policy or trim.us or trim.calm or trim.faults or trim.asks
+  local only_clients = not app.has_policy
+    or trim.us
+    or trim.disabled
+    or trim.faults
+    or trim.asks
   local tested = not only_clients and membership.run(app, options)
   if tested and not tested.ok then return tested end
   local result = run_clients(app, options)

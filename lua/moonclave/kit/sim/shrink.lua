@@ -1,5 +1,5 @@
 -- Shrinks a failing run: leaves out everything that is not needed for the same invariant to fail.
--- It tries fewer nodes, less time, fewer kinds of faults and a calmer network and disk, then
+-- It tries fewer nodes, less time, fewer kinds of faults and a more reliable network and disk, then
 -- removes single faults and requests (Zeller and Hildebrandt's ddmin). Attempts run in child
 -- processes, several at a time, since each may be aborted.
 local channel = require "moonclave.channel"
@@ -105,12 +105,12 @@ end
 
 -- Tries to remove all disturbances except the deploy of the next version, which is the likely
 -- cause.
-local function calm_but_for_the_deploy(self)
+local function disable_all_but_the_deploy(self)
   local rest = {}
-  for _, name in ipairs(trims.calm_names) do
+  for _, name in ipairs(trims.disturbance_names) do
     if name ~= "deploys" then rest[#rest + 1] = name end
   end
-  return self.app.next_bundle ~= nil and all_of(self, "calm", rest)
+  return self.app.next_bundle ~= nil and all_of(self, "disabled", rest)
 end
 
 -- Tries to leave out the names of a list, one after the other.
@@ -203,7 +203,8 @@ end
 local function fewer_faults_and_requests(self)
   local no_faults = all_of(self, "kinds", trims.fault_names)
   shorter(self)
-  local calm = all_of(self, "calm", trims.calm_names) or calm_but_for_the_deploy(self)
+  local is_undisturbed = all_of(self, "disabled", trims.disturbance_names)
+    or disable_all_but_the_deploy(self)
   fewer(self, "nodes", { 1, 3, 5 }, self.best.result.nodes or 0)
   fewer(self, "clients", { 1, 2, 4, 8 }, words.client_count(self.best.result.asks or {}))
   shorter(self)
@@ -216,7 +217,7 @@ local function fewer_faults_and_requests(self)
     minimize(self, "asks")
     shorter(self)
   until measure(self) >= before or out_of_time(self)
-  if not calm then each_of(self, "calm", trims.calm_names) end
+  if not is_undisturbed then each_of(self, "disabled", trims.disturbance_names) end
   local trim = with(self, "faults", numbers_of(self, "faults"))
   -- The faults are listed by number, so their kinds need not be named.
   trim.kinds = nil

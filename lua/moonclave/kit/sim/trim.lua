@@ -1,13 +1,13 @@
 -- A trim describes the parts to leave out of a seed's run. This module converts a trim between a
 -- table, a string for the command line, and options of the simulator.
 --
---   nodes=3 clients=1 us=350000 kinds=pause,stop calm=drops,late faults=3,9 asks=1-100,104
+--   nodes=3 clients=1 us=350000 kinds=pause,stop disabled=drops,late faults=3,9 asks=1-100,104
 --
 --   nodes          the size of the cluster
 --   clients        the number of clients
 --   us             the duration of the phase with faults, in virtual microseconds
 --   kinds          the kinds of faults to leave out
---   calm           the disturbances to leave out
+--   disabled       the disturbances to leave out
 --   faults, asks   the numbers of the only faults and requests to keep
 --   events         runs only the test of the membership policy, and keeps only these of its events
 --
@@ -23,12 +23,12 @@ local M = {}
 ---@field clients? integer
 ---@field us? integer
 ---@field kinds? table<string, true>   left out
----@field calm? table<string, true>
+---@field disabled? table<string, true>
 ---@field faults? integer[]            ascending: only these; nil: all
 ---@field asks? integer[]
 ---@field events? integer[]
 
-M.fault_names, M.calm_names = core.faults(), core.calms()
+M.fault_names, M.disturbance_names = core.faults(), core.disturbances()
 
 local function mask(set, list)
   local bits = 0
@@ -46,7 +46,7 @@ function M.apply(trim, options)
   options.clients = trim.clients or options.clients
   options.duration_us = trim.us or options.duration_us
   options.kinds = mask(trim.kinds, M.fault_names)
-  options.calm = mask(trim.calm, M.calm_names)
+  options.disabled = mask(trim.disabled, M.disturbance_names)
   options.faults, options.only_faults = trim.faults, trim.faults ~= nil
   options.asks, options.only_asks = trim.asks, trim.asks ~= nil
 end
@@ -85,8 +85,8 @@ function M.text(trim)
   if trim.kinds and next(trim.kinds) then
     parts[#parts + 1] = "kinds=" .. set_text(trim.kinds, M.fault_names)
   end
-  if trim.calm and next(trim.calm) then
-    parts[#parts + 1] = "calm=" .. set_text(trim.calm, M.calm_names)
+  if trim.disabled and next(trim.disabled) then
+    parts[#parts + 1] = "disabled=" .. set_text(trim.disabled, M.disturbance_names)
   end
   if trim.faults then parts[#parts + 1] = "faults=" .. numbers_text(trim.faults) end
   if trim.asks then parts[#parts + 1] = "asks=" .. numbers_text(trim.asks) end
@@ -143,7 +143,7 @@ local parsers = {
   clients = function(text) return parse_integer(text, 1, 28, "clients") end,
   us = function(text) return parse_integer(text, 1, 1 << 50, "us") end,
   kinds = function(text) return parse_set(text, M.fault_names, "kinds") end,
-  calm = function(text) return parse_set(text, M.calm_names, "calm") end,
+  disabled = function(text) return parse_set(text, M.disturbance_names, "disabled") end,
   faults = parse_numbers,
   asks = parse_numbers,
   events = parse_numbers,

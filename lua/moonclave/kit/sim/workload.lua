@@ -64,8 +64,8 @@ local function state_check(invariants)
       end
     end
     for _, name in ipairs(list) do
-      local holds, why = invariants[name](state, problems)
-      if not holds then
+      local is_true, why = invariants[name](state, problems)
+      if not is_true then
         self.broken = name
         return false,
           ("%s: %s"):format(name, why == nil and "it does not hold" or tostring(why))
@@ -103,8 +103,8 @@ function M:attach(options)
     self.strikes[#self.strikes + 1] =
       { number = number, kind = kind, time_us = time_us, what = what }
   end
-  local holds = state_check(self.scenario.invariants or {})
-  options.state = function(_, state, health) return holds(self, state, health) end
+  local check = state_check(self.scenario.invariants or {})
+  options.state = function(_, state, health) return check(self, state, health) end
   options.state_every = settings.state_every or STATE_EVERY
   options.nodes = options.nodes or settings.nodes
   options.clients = options.clients or settings.clients

@@ -236,13 +236,13 @@ local function all_compensated(state)
   return true
 end
 
-local function ended_well(holds)
-  return holds
+local function ended_well(invariant)
+  return invariant
     and function(state, whole)
       for _, status in ipairs { "done", "failed", "cancelled" } do
         for _, id in ipairs(names.of(state.runs[status])) do
           local run = state.runs[status][id]
-          local fine, why = holds({
+          local fine, why = invariant({
             id = id,
             name = run.name,
             status = status,

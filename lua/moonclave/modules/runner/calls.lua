@@ -255,10 +255,10 @@ function M.is_held(world, call_key)
   return call and call.timer and call.timer == call.hold_timer
 end
 
----The timer of a pause. A held call stays held while world.holds(state, call) is true.
+---The timer of a pause. A held call stays held while world.is_suspended(state, call) is true.
 function M.on_pause_timer(world, call_key)
   local call = world.state.calls[call_key]
-  if M.is_held(world, call_key) and world.holds(world.state, call) then
+  if M.is_held(world, call_key) and world.is_suspended(world.state, call) then
     return set_hold_timer(world, call_key, call)
   end
   M.end_pause(world, call_key)

@@ -138,7 +138,7 @@ function M.compensate(world, run, step)
 end
 
 ---Returns true if a workflow has a child that is held, and is not about to be compensated.
-function M.holds_any(state, run)
+function M.has_held_children(state, run)
   for _, group in range(state.groups, { prefix = prefix_of(run) }) do
     if next(group.held) and not group.fate then return true end
   end

@@ -75,7 +75,7 @@ return function(name, given)
       versions = versions,
       on_failing = runs.on_failing,
       on_bug = runs.on_bug,
-      holds = runs.holds,
+      is_suspended = runs.is_suspended,
       replayed = 0,
     }
   end

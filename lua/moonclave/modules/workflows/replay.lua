@@ -497,7 +497,7 @@ function Flow:restart(input, given, surplus)
       history.title(carried[#carried])
     )
   end
-  if choice ~= "drop" and children.holds_any(pass.world.state, pass.run) then
+  if choice ~= "drop" and children.has_held_children(pass.world.state, pass.run) then
     bug(
       pass,
       "flow:restart cannot keep the compensations of children: give it the options "

@@ -109,7 +109,7 @@ function M.on_bug(state, call)
 end
 
 ---Returns true if a held call must go on waiting for a retry of its workflow.
-function M.holds(state, call) return state.runs.suspended[call.id] ~= nil end
+function M.is_suspended(state, call) return state.runs.suspended[call.id] ~= nil end
 
 -- Gives a workflow another status. Returns its new record.
 local function move(state, run, status)

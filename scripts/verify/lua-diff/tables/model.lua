@@ -58,18 +58,18 @@ end
 -- Length of a list with holes
 
 local function border(t, low)
-  local function holds(offset) return rawget(t, low + offset) ~= nil end
-  if stored[t] then return holds(1) and border(t, low + 1) or low end
+  local function has_item(offset) return rawget(t, low + offset) ~= nil end
+  if stored[t] then return has_item(1) and border(t, low + 1) or low end
   for gap = 1, 5 do
-    if holds(gap) then
+    if has_item(gap) then
       low = low + gap
       local stride = 1
-      while holds(stride) do
+      while has_item(stride) do
         low, stride = low + stride, stride * (stride < 16 and 2 or 8)
       end
       while stride > 1 do
         stride = stride // 2
-        if holds(stride) then low = low + stride end
+        if has_item(stride) then low = low + stride end
       end
       return border(t, low)
     end

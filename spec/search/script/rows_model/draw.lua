@@ -228,10 +228,10 @@ local function draw_deletion(declared)
 end
 
 local function draw_operation(schema, name, depth)
-  local declared, dice = schema[name], random(depth < 3 and 100 or 85)
-  if dice <= 35 then return { kind = "put", row = M.row(declared) } end
-  if dice <= 55 then return draw_get(declared) end
-  if dice <= 67 then
+  local declared, choice = schema[name], random(depth < 3 and 100 or 85)
+  if choice <= 35 then return { kind = "put", row = M.row(declared) } end
+  if choice <= 55 then return draw_get(declared) end
+  if choice <= 67 then
     local kind = any(TYPES)
     local clears = declared.columns[kind] and sometimes(3, kind)
     return {
@@ -241,12 +241,12 @@ local function draw_operation(schema, name, depth)
       clears = clears,
     }
   end
-  if dice <= 73 then return { kind = "delete", key = draw_key(declared) } end
-  if dice <= 75 then return draw_deletion(declared) end
-  if dice <= 78 then return { kind = "fail" } end
-  if dice <= 85 then return draw_range(declared) end
+  if choice <= 73 then return { kind = "delete", key = draw_key(declared) } end
+  if choice <= 75 then return draw_deletion(declared) end
+  if choice <= 78 then return { kind = "fail" } end
+  if choice <= 85 then return draw_range(declared) end
   local program = M.program(schema, name, depth + 1)
-  if dice <= 93 then
+  if choice <= 93 then
     program[#program + 1] = sometimes(2, { kind = "fail" })
     return { kind = "savepoint", program = program }
   end

@@ -4,9 +4,9 @@ local fsm = { commands = {}, queries = {} }
 
 local BEAT = 700
 
-local function note(state, ctx, holds, what)
+local function note(state, ctx, is_true, what)
   state.time = ctx.time
-  if not holds then state.wrong = state.wrong or what end
+  if not is_true then state.wrong = state.wrong or what end
 end
 
 local function set(state, ctx, ms, again)
@@ -29,7 +29,7 @@ function fsm.commands.ring(state, alarm, ctx)
     state.wrong = "an alarm rang twice, or after it was cancelled"
   end
   if ctx.time < ctx.due then state.wrong = "an alarm rang early" end
-  state.wanted[ctx.timer], state.dice = nil, math.random(1000)
+  state.wanted[ctx.timer], state.random_number = nil, math.random(1000)
   if alarm.again then set(state, ctx, 0) end
 end
 

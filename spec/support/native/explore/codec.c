@@ -7,8 +7,8 @@
  * - A time is reduced to the kind of jump that passes it (explore.h).
  * - The numbers of writes and tokens are saved relative to their counters.
  * - A field that the core must set before it reads it again is not saved, such as the progress of
- *   the followers on a server that does not lead. It is loaded as POISON, so that a core which does
- *   read it is likely to fail a check.
+ *   the followers on a server that does not lead. It is loaded as GARBAGE, so that a core which
+ *   does read it is likely to fail a check.
  * - Fields that only serve the status, priorities, or the effects ROLE, CONFIGURATION and DEADLINE
  *   are left out. So is the condition that the owner reports, which is always zero here,
  *   and the timing of votes, which has no effect then.
@@ -25,7 +25,7 @@ _Static_assert(sizeof(void *) != 8 ||
                    (sizeof(struct raft) == 2192 && sizeof(struct raft_peer) == 368),
                "the core has other fields now: save them in this file, and correct these sizes");
 
-#define POISON  77
+#define GARBAGE 77
 #define COUNTER 1000 /* the value of a counter after loading */
 
 struct codec {
@@ -40,7 +40,7 @@ struct codec {
 
 static uint64_t number(struct codec *codec, uint64_t value)
 {
-    if (codec->is_dead) return codec->loads ? POISON : value;
+    if (codec->is_dead) return codec->loads ? GARBAGE : value;
     if (codec->loads)
         mp_read_u64(&codec->in, &value);
     else

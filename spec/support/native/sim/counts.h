@@ -41,10 +41,10 @@
     X(sql_lookups_overtaken) /* by a write that was not reported yet */ \
     X(sql_replayed)          /* a lookup has returned a read record */ \
     X(sql_record_lacking)    /* steps of a node that waits for a snapshot instead */ \
-    /* divergence.c, poison.c and copies.c */ \
+    /* divergence.c, crash_loop.c and copies.c */ \
     X(divergences) X(divergences_found) X(divergences_repaired) X(divergences_disputed) \
     X(divergences_chosen) \
-    X(poison_strikes) X(poison_crashes) X(poison_skips) X(poison_deploys) \
+    X(crash_loop_strikes) X(crash_loop_crashes) X(crash_loop_skips) X(crash_loop_deploys) \
     X(copies_back) X(copies_leaderless) \
     X(copies_lost) /* the leader lacked committed entries that another node held */ \
     /* clients that retry */ \

@@ -21,7 +21,7 @@ static void begin(struct sim *sim)
     settings_schedule(sim);
     levels_begin(sim);
     if (!sim->options.workload) {
-        poison_begin(sim);
+        crash_loop_begin(sim);
         retrying_begin(sim);
         restores_begin(sim);
         versions_begin(sim);
@@ -35,7 +35,7 @@ static void handle_own(struct sim *sim, struct sim_event *event)
     switch (event->number) {
     case EXTENSION_RESTORE:
     case EXTENSION_RESTORE_STEP: restores_on_event(sim, event); break;
-    case EXTENSION_POISON: poison_on_event(sim); break;
+    case EXTENSION_CRASH_LOOP: crash_loop_on_event(sim); break;
     case EXTENSION_COPIES: copies_on_event(sim); break;
     case EXTENSION_DIVERGENCE: divergence_on_event(sim); break;
     case EXTENSION_DEPLOY: versions_on_event(sim); break;
@@ -144,7 +144,7 @@ static enum sim_outcome judge(struct sim_node *node, struct sim_op *op, uint64_t
                               const struct reply *reply, raft_index *shown)
 {
     struct sim *sim = node->sim;
-    if (poison_judge_skipped(node, number, reply->code)) return OUTCOME_DEFINITE;
+    if (crash_loop_judge_skipped(node, number, reply->code)) return OUTCOME_DEFINITE;
     bool of_session = reply->code == ERROR_SESSION_EXPIRED ||
                       reply->code == ERROR_SEQUENCE_TOO_OLD ||
                       reply->code == ERROR_IDEMPOTENCY_CONFLICT;

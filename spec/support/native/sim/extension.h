@@ -207,37 +207,37 @@ void retrying_settled(struct sim *sim, uint64_t number, enum sim_outcome outcome
                       const struct reply *reply);
 void retrying_end(struct sim *sim);
 
-/* ---- poison.c: a command that kills each node that applies it, until it is skipped ---- */
+/* ---- crash_loop.c: a command that kills each node that applies it, until it is skipped ---- */
 
 struct sim_crash_marker { /* as kept by node/disk/crash_marker.c: survives the process */
     raft_index applying, suspect;
     unsigned count;
 };
 
-struct sim_poison {
+struct sim_crash_loop {
     bool armed;
-    bool of_deploys;  /* a DEPLOY is poisoned, not a command */
-    uint64_t number;  /* of the command; POISON_DEPLOY for a DEPLOY; 0: none yet */
+    bool of_deploys;  /* the crashing entry is a DEPLOY, not a command */
+    uint64_t number;  /* of the command; CRASH_LOOP_DEPLOY for a DEPLOY; 0: none yet */
     raft_index index; /* of its entry */
     uint64_t asked;   /* the number of skips requested */
     uint64_t bogus;   /* the request id of the newest skip that must be rejected */
     struct sim_crash_marker markers[SIM_NODES_MAX];
 };
-#define POISON_DEPLOY UINT64_MAX
-#define SIM_SKIPS     (UINT64_C(3) << 62) /* the request ids of skips count up from here */
+#define CRASH_LOOP_DEPLOY UINT64_MAX
+#define SIM_SKIPS         (UINT64_C(3) << 62) /* the request ids of skips count up from here */
 
-void poison_begin(struct sim *sim);
-void poison_on_event(struct sim *sim); /* operators check for halted nodes */
-struct host_crash_marker poison_crashes(struct sim_node *node);
-void poison_applying(void *node, raft_index index);
-void poison_process_ended(struct sim_node *node);
+void crash_loop_begin(struct sim *sim);
+void crash_loop_on_event(struct sim *sim); /* operators check for halted nodes */
+struct host_crash_marker crash_loop_marker(struct sim_node *node);
+void crash_loop_applying(void *node, raft_index index);
+void crash_loop_process_ended(struct sim_node *node);
 /* The machine is about to apply the command of that number, or has just tried the DEPLOY. Returns
  * true if it must return INTERNAL. */
-bool poison_kills(struct sim_node *node, const struct machine_entry *entry, uint64_t number);
-bool poison_kills_deploy(struct sim_node *node, raft_index index);
-bool poison_may_kill_leader(struct sim *sim);
-bool poison_judge_skipped(struct sim_node *node, uint64_t number, enum error_code code);
-void poison_reply(struct sim_node *node, uint64_t request_id, const struct reply *reply);
+bool crash_loop_kills(struct sim_node *node, const struct machine_entry *entry, uint64_t number);
+bool crash_loop_kills_deploy(struct sim_node *node, raft_index index);
+bool crash_loop_may_kill_leader(struct sim *sim);
+bool crash_loop_judge_skipped(struct sim_node *node, uint64_t number, enum error_code code);
+void crash_loop_reply(struct sim_node *node, uint64_t request_id, const struct reply *reply);
 
 /* ---- copies.c: data folders that go back to an older copy ---- */
 
@@ -378,7 +378,7 @@ enum { EVENT_MEASURED = EVENT_EXTENSION + 1, EVENT_POLICY, EVENT_LONG_CALL };
 enum extension_event {
     EXTENSION_RESTORE,
     EXTENSION_RESTORE_STEP,
-    EXTENSION_POISON,
+    EXTENSION_CRASH_LOOP,
     EXTENSION_COPIES,
     EXTENSION_DEPLOY,
     EXTENSION_DIVERGENCE,
@@ -399,7 +399,7 @@ enum sim_policy {
     SIM_POLICY_DRAWN,
     SIM_POLICY_NONE,
     SIM_POLICY_SCRIPT, /* the app's policy.lua, or the default one */
-    SIM_POLICY_DICE,   /* random answers */
+    SIM_POLICY_RANDOM, /* random answers */
 };
 
 /* Whether operators deploy other versions. */
@@ -424,12 +424,12 @@ struct extension_options {
     bool outcome_only;
     bool lost_writes; /* disks lose and misplace writes to the SQL file */
     bool restores;    /* operators also restore backups */
-    bool holds;       /* wall clocks are set often, so that leaders hold the time */
+    bool clock_jumps; /* wall clocks are set often, so that leaders hold the time */
     bool levels;      /* nodes change between two releases, and operators finalize */
     /* the data folders of a majority are replaced by older copies, which ends the run */
     bool copies;
     bool divergence; /* nodes compare their states, and some diverge; false: drawn */
-    bool poison;     /* a command kills each node that applies it, until it is skipped */
+    bool crash_loop; /* a command kills each node that applies it, until it is skipped */
 };
 
 /* What a seed draws, in addition to struct sim_plan. */
@@ -464,12 +464,12 @@ struct extension_state {
     bool moved; /* some node has changed its address */
 
     /* The phases. */
-    uint64_t settled_us;  /* in the majority phase: when the leader is checked next */
-    bool was_calm;        /* the calm phase is over */
-    bool repair_waited;   /* an abandoned restore has delayed a repair after all was healed */
-    unsigned calm_leader; /* the node that must stay leader in calm_term */
-    raft_term calm_term;
-    bool calm_moving; /* the leader transfers leadership because of its slow disk */
+    uint64_t settled_us;    /* in the majority phase: when the leader is checked next */
+    bool was_stable;        /* the stable phase is over */
+    bool repair_waited;     /* an abandoned restore has delayed a repair after all was healed */
+    unsigned stable_leader; /* the node that must stay leader in stable_term */
+    raft_term stable_term;
+    bool stable_moving; /* the leader transfers leadership because of its slow disk */
 
     /* The workload and its faults. */
     struct buffer body; /* of the request that is being made */
@@ -480,7 +480,7 @@ struct extension_state {
     struct sim_once_plan plan;
     struct sim_retrying_client retrying_clients[SIM_CLIENTS_MAX];
     struct sim_restores restores;
-    struct sim_poison poison;
+    struct sim_crash_loop crash_loop;
     struct sim_copies copies;
     struct sim_divergence divergence;
     struct workload_note *notes; /* by request number */

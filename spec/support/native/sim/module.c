@@ -21,13 +21,15 @@ void simulation_read_extra(lua_State *L, struct sim_options *options)
 {
 #define ROW(member) FIELD_ROW(struct extension_options, member)
     static const struct field fields[] = {
-        ROW(small_disks),   ROW(long_calls),   ROW(outcome_only), ROW(restores), ROW(lost_writes),
-        ROW(purges),        ROW(copies),       ROW(divergence),   ROW(poison),   ROW(slow_nodes),
-        ROW(slow_apply_us), ROW(uneven_steps), ROW(levels),       ROW(holds),    {0},
+        ROW(small_disks), ROW(long_calls),    ROW(outcome_only),
+        ROW(restores),    ROW(lost_writes),   ROW(purges),
+        ROW(copies),      ROW(divergence),    ROW(crash_loop),
+        ROW(slow_nodes),  ROW(slow_apply_us), ROW(uneven_steps),
+        ROW(levels),      ROW(clock_jumps),   {0},
     };
 #undef ROW
     static const char *const disks[] = {"model", "sqlite", NULL};
-    static const char *const policies[] = {"drawn", "none", "script", "dice", NULL};
+    static const char *const policies[] = {"drawn", "none", "script", "random", NULL};
     options->extra = lua_newuserdatauv(L, sizeof *options->extra, 0);
     lua_setiuservalue(L, 1, USER_EXTRA);
     memset(options->extra, 0, sizeof *options->extra);

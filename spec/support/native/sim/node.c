@@ -71,7 +71,7 @@ static void port_reply(void *context, uint64_t request_id, const struct reply *r
     if (request_id < SIM_SKIPS)
         sim_admin_reply(context, request_id, reply);
     else if (request_id < SIM_CHOICES)
-        poison_reply(context, request_id, reply);
+        crash_loop_reply(context, request_id, reply);
 }
 
 static void port_role(void *context, enum raft_role role, raft_term term,
@@ -139,7 +139,7 @@ static void wrap_ports(const struct sim *sim, struct host_ports *ports)
     ports->loaded = port_loaded;
     ports->stopped = port_stopped;
     ports->fatal = port_fatal;
-    ports->applying = poison_applying;
+    ports->applying = crash_loop_applying;
     ports->store_hash = store_hash;
     if (sim->extra->drawn.policy != SIM_POLICY_NONE) ports->policy = policy_note;
     if (sim->extra->drawn.long_calls > 0 || sim->extra->drawn.slow_nodes != 0)
@@ -173,7 +173,7 @@ void extension_new_host(struct sim_node *node, struct host_options *options,
     struct sim *sim = node->sim;
     const char *join[SIM_NODES_MAX];
     if (!node->joins) choose_peers(node, options, join);
-    options->crash_marker = poison_crashes(node);
+    options->crash_marker = crash_loop_marker(node);
     options->last_hash = node->disk.extra->last_hash;
     *settings = settings_draw_for_boot(sim);
     levels_boot(node, &options->platform);
@@ -210,7 +210,7 @@ void extension_free_host(struct sim_node *node)
     node->extra->app = 0;
     node->extra->checker = (struct sim_checker){0};
     node->extra->machine = (struct extension_machine){0};
-    poison_process_ended(node);
+    crash_loop_process_ended(node);
     rows_damage(node);
     bool removed = node->stopped && !node->stopping;
     if (removed && !sim->options.manual) operators_retire(node);

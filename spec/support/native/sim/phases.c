@@ -3,8 +3,8 @@
  * EVENT_PHASE in src/sim/phases.c.
  *
  * The healed majority is a majority of every configuration that may still decide something. After
- * it has made progress, its leader must stay leader. Once all nodes agree, a calm phase follows in
- * which clients send requests again and the leader must stay leader too. Writes may be slow even
+ * it has made progress, its leader must stay leader. Once all nodes agree, a stable phase follows
+ * in which clients send requests again and the leader must stay leader too. Writes may be slow even
  * then, so a leader whose disk has stalled is allowed to transfer leadership.
  */
 #include "native/sim/extension.h"
@@ -52,8 +52,8 @@ static void resume_clients(struct sim *sim)
 
 static void note_leader(struct sim *sim, const struct sim_node *leader)
 {
-    sim->extra->calm_leader = leader->number;
-    sim->extra->calm_term = leader->term;
+    sim->extra->stable_leader = leader->number;
+    sim->extra->stable_term = leader->term;
     TRACE(sim, leader, "--- leads, and must stay leader");
 }
 
@@ -85,19 +85,19 @@ static bool healthy_decide(struct sim *sim)
     return electorates_have(&electorates, sim->healthy);
 }
 
-static void check_calm(struct sim *sim)
+static void check_stable(struct sim *sim)
 {
     const struct sim_node *leader = node_leading(sim);
-    if (leader && leader->number == sim->extra->calm_leader &&
-        leader->term == sim->extra->calm_term)
+    if (leader && leader->number == sim->extra->stable_leader &&
+        leader->term == sim->extra->stable_term)
         return;
-    /* Writes may be slow even in a calm phase, so a leader may transfer leadership. The preferred
+    /* Writes may be slow even in a stable phase, so a leader may transfer leadership. The preferred
      * server takes over again before the leader counts as settled. */
-    if (disk_has_stalled(&sim->nodes[sim->extra->calm_leader])) sim->extra->calm_moving = true;
-    if (sim->extra->calm_moving) {
+    if (disk_has_stalled(&sim->nodes[sim->extra->stable_leader])) sim->extra->stable_moving = true;
+    if (sim->extra->stable_moving) {
         if (!leader || !agreement_preferred(sim, leader, sim->phase == PHASE_MAJORITY)) return;
         note_leader(sim, leader);
-        sim->extra->calm_moving = false;
+        sim->extra->stable_moving = false;
         return;
     }
     if (sim->phase == PHASE_MAJORITY &&
@@ -107,7 +107,7 @@ static void check_calm(struct sim *sim)
     }
     violate(sim, leader, "leader_stays",
             "among healthy nodes, %s no longer leads as in term %" PRIu64,
-            sim->nodes[sim->extra->calm_leader].id.text, sim->extra->calm_term);
+            sim->nodes[sim->extra->stable_leader].id.text, sim->extra->stable_term);
 }
 
 /* Do these nodes lack a majority without those whose disks have dropped entries? Then only all
@@ -158,7 +158,7 @@ static void poll_majority(struct sim *sim, bool late)
     if (divergence_is_open(sim) || rows_are_lacking(sim)) {
         bool settled = now_us >= sim->clients.phase_us + 12 * sim->plan.slowest_us;
         if (settled && now_us >= sim->extra->operators.settled_us) begin_convergence(sim);
-    } else if (sim->clients.ok_since_phase == 0 || poison_may_kill_leader(sim)) {
+    } else if (sim->clients.ok_since_phase == 0 || crash_loop_may_kill_leader(sim)) {
         if (late && need_all_voters(sim, true))
             begin_convergence(sim);
         else
@@ -167,9 +167,9 @@ static void poll_majority(struct sim *sim, bool late)
     } else if (sim->extra->settled_us == 0) {
         sim->result.recovery_us = now_us - sim->clients.phase_us;
         sim->extra->settled_us = now_us + 4 * sim->plan.slowest_us + sim->plan.late_max_us;
-    } else if (now_us < sim->extra->operators.settled_us && sim->extra->calm_term == 0) {
+    } else if (now_us < sim->extra->operators.settled_us && sim->extra->stable_term == 0) {
         sim->extra->settled_us = now_us; /* admin requests may still take effect */
-    } else if (now_us >= sim->extra->settled_us && sim->extra->calm_term == 0) {
+    } else if (now_us >= sim->extra->settled_us && sim->extra->stable_term == 0) {
         const struct sim_node *leader = node_leading(sim);
         if (leader && (sim->healthy >> leader->number & 1) &&
             agreement_preferred(sim, leader, true))
@@ -179,8 +179,8 @@ static void poll_majority(struct sim *sim, bool late)
         sim->extra->settled_us = now_us + 8 * sim->plan.slowest_us;
     } else if (now_us >= sim->extra->settled_us) {
         begin_convergence(sim);
-    } else if (sim->extra->calm_term > 0) {
-        check_calm(sim);
+    } else if (sim->extra->stable_term > 0) {
+        check_stable(sim);
     }
     if (sim->phase == PHASE_MAJORITY) phases_poll_again(sim);
 }
@@ -201,12 +201,12 @@ static void mislead_one(struct sim *sim, const struct sim_node *leader)
 
 /* All nodes are healthy, and clients ask again: the leader must stay leader, whatever a wiped or
  * misled node does. */
-static void begin_calm(struct sim *sim)
+static void begin_stable(struct sim *sim)
 {
     const struct sim_node *leader = node_leading(sim);
-    sim->phase = PHASE_CALM;
-    sim->extra->was_calm = true;
-    TRACE(sim, leader, "--- calm phase");
+    sim->phase = PHASE_STABLE;
+    sim->extra->was_stable = true;
+    TRACE(sim, leader, "--- stable phase");
     note_leader(sim, leader);
     if (sim->plan.weight[FAULT_refuse] > 0) mislead_one(sim, leader);
     resume_clients(sim);
@@ -238,8 +238,8 @@ void phases_check(struct sim *sim)
     case PHASE_SAFETY: begin_majority(sim); break;
     case PHASE_MAJORITY: poll_majority(sim, late); break;
     case PHASE_CONVERGENCE:
-        if (members_agree(sim) && !sim->extra->was_calm) {
-            begin_calm(sim);
+        if (members_agree(sim) && !sim->extra->was_stable) {
+            begin_stable(sim);
         } else if (members_agree(sim) && levels_finish(sim)) {
             begin_convergence(sim);
         } else if (members_agree(sim)) {
@@ -255,8 +255,8 @@ void phases_check(struct sim *sim)
             phases_await_agreement(sim, late);
         }
         break;
-    case PHASE_CALM:
-        check_calm(sim);
+    case PHASE_STABLE:
+        check_stable(sim);
         if (late)
             begin_convergence(sim);
         else

@@ -12,9 +12,9 @@
 #define SLOW_NODES  150 /* of the seeds without those: some nodes apply everything slowly */
 #define SMALL_DISKS 150 /* disks are small, and fill up */
 
-static bool is_calm(const struct sim *sim, enum sim_calm part)
+static bool is_disabled(const struct sim *sim, enum sim_disturbance part)
 {
-    return sim->options.trim.calm >> part & 1;
+    return sim->options.trim.disabled >> part & 1;
 }
 
 static void limit_faults(struct sim *sim)
@@ -30,7 +30,7 @@ static void draw_settings(struct sim *sim)
     uint64_t pause_us = sim->plan.election_us * DRAW_ONE(sim, STREAM_SETTINGS, 2, 10, 40);
     bool mixed = chance(sim, STREAM_BOOT_SETTINGS, MIXED) && !sim->options.manual;
     if (mixed) sim->plan.slowest_us = 2 * sim->plan.election_us;
-    if (is_calm(sim, SIM_CALM_settings)) return;
+    if (is_disabled(sim, SIM_DISTURBANCE_settings)) return;
     sim->extra->drawn.mixed = mixed;
     sim->extra->drawn.settings_us = changing ? pause_us : 0;
 }
@@ -41,7 +41,7 @@ static void draw_deploys(struct sim *sim)
     uint64_t pause_us = sim->plan.election_us * DRAW_ONE(sim, STREAM_DEPLOYS, 2, 10, 40);
     if (sim->extra->options.deploys != SIM_DEPLOYS_DRAWN)
         some = sim->extra->options.deploys == SIM_DEPLOYS_ALWAYS;
-    if (some && !sim->options.workload && !is_calm(sim, SIM_CALM_deploys))
+    if (some && !sim->options.workload && !is_disabled(sim, SIM_DISTURBANCE_deploys))
         sim->extra->drawn.deploys_us = pause_us;
 }
 
@@ -51,7 +51,7 @@ static void draw_long_calls(struct sim *sim)
     bool some = chance(sim, STREAM_LONG_CALLS, LONG_CALLS) && !sim->options.workload;
     if (!some && !sim->extra->options.long_calls) return;
     unsigned permille = (unsigned)DRAW_ONE(sim, STREAM_LONG_CALLS, 5, 20, 100);
-    if (!is_calm(sim, SIM_CALM_long_calls)) sim->extra->drawn.long_calls = permille;
+    if (!is_disabled(sim, SIM_DISTURBANCE_long_calls)) sim->extra->drawn.long_calls = permille;
 }
 
 /* One node applies slowly, all but one do, or all. */
@@ -61,7 +61,7 @@ static void draw_slow_nodes(struct sim *sim)
     sim->extra->drawn.slow_apply_us = sim->extra->options.slow_apply_us;
     if (!chance(sim, STREAM_SLOW_APPLY, SLOW_NODES) || sim->options.workload ||
         sim->extra->drawn.slow_nodes != 0 || sim->extra->drawn.long_calls > 0 ||
-        is_calm(sim, SIM_CALM_long_calls))
+        is_disabled(sim, SIM_DISTURBANCE_long_calls))
         return;
     uint64_t one = UINT64_C(1) << draw(sim, STREAM_SLOW_APPLY, sim->plan.founders);
     sim->extra->drawn.slow_nodes = DRAW_ONE(sim, STREAM_SLOW_APPLY, one, ~one, UINT64_MAX);
@@ -76,15 +76,16 @@ static void draw_capacity(struct sim *sim)
     bool may = !sim->options.workload && !sim->extra->options.copies;
     bool some =
         sim->extra->options.small_disks || (may && chance(sim, STREAM_CAPACITY, SMALL_DISKS));
-    if (some && sim->extra->options.disk == SIM_DISK_MODEL && !is_calm(sim, SIM_CALM_limits)) {
+    if (some && sim->extra->options.disk == SIM_DISK_MODEL &&
+        !is_disabled(sim, SIM_DISTURBANCE_limits)) {
         sim->extra->drawn.small_disks = true;
         sim->plan.settings.disk_reserve_bytes = DRAW_ONE(sim, STREAM_CAPACITY, 4096, 4096, 16384);
     }
 }
 
-static void plan_holds(struct sim *sim)
+static void plan_clock_jumps(struct sim *sim)
 {
-    if (!sim->extra->options.holds) return;
+    if (!sim->extra->options.clock_jumps) return;
     sim->plan.clocks_us = 4 * sim->plan.election_us;
     sim->plan.clocks_of_few = false;
 }
@@ -93,7 +94,7 @@ void extension_plan(struct sim *sim)
 {
     plan_draw(sim);
     limit_faults(sim);
-    plan_holds(sim);
+    plan_clock_jumps(sim);
     draw_settings(sim);
     policy_draw(sim, sim->plan.spares > 0);
     draw_deploys(sim);

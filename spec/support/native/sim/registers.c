@@ -99,14 +99,14 @@ static enum error_code upgrade(struct registers *machine, const struct machine_e
     return ERROR_OK;
 }
 
-/* A poisoned upgrade ends the node. */
+/* An upgrade may be the entry that crashes every node. */
 static enum error_code machine_upgrade(void *context, const struct machine_entry *entry,
                                        struct slice bundle, struct machine_versions *versions,
                                        struct error *error)
 {
     struct registers *machine = context;
     enum error_code code = upgrade(machine, entry, bundle, versions, error);
-    return poison_kills_deploy(machine->node, entry->index) ? ERROR_INTERNAL : code;
+    return crash_loop_kills_deploy(machine->node, entry->index) ? ERROR_INTERNAL : code;
 }
 
 /* Changes the form of all registers, and records that, so that a second change would show. */
@@ -137,7 +137,7 @@ static enum error_code machine_apply(void *context, const struct machine_entry *
         return ERROR_BAD_REQUEST;
     }
     /* a value is its operation's number */
-    if (poison_kills(machine->node, entry, value)) return ERROR_INTERNAL;
+    if (crash_loop_kills(machine->node, entry, value)) return ERROR_INTERNAL;
     if (entry->seed % 1000 < machine->node->sim->extra->plan.busy) {
         struct mp_map rejection = mp_map_begin(reply);
         mp_put_text(&rejection, "code", "rate_limited");

@@ -361,7 +361,7 @@ static void check_switched(struct sim_node *node, const struct machine_entry *la
         return;
     }
     record->restored = true;
-    record->restored_clock_ms = last->time_ms + holds_rewind_ms(node);
+    record->restored_clock_ms = last->time_ms + time_hold_rewind_ms(node);
     history_add(sim, last, hash);
     check_brought(node, last, version, found->index);
     workload_restored(sim, last, found->index);

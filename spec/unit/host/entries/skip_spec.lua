@@ -24,7 +24,7 @@ end
 
 -- Has n1 propose a command that crashes every node that applies it. Returns its index and the
 -- request id.
-local function poison(w, options)
+local function propose_crashing(w, options)
   local request_id = w.n1:submit("exhaust it", options)
   w:settle()
   w:advance(150)
@@ -113,7 +113,7 @@ end
 describe("an entry that crashes a node", function()
   it("is tried twice, and then the node halts before it while Raft continues", function()
     local w <close> = cluster(1)
-    local index = poison(w)
+    local index = propose_crashing(w)
     assert.are.equal("internal", w.n1.fatal.code)
     assert.are.same({ index, 0 }, { w.n1.page.applying, w.n1.page.count })
     again(w, w.n1)
@@ -135,7 +135,7 @@ describe("an entry that crashes a node", function()
 
   it("is no longer suspect once the node has applied it", function()
     local w <close> = cluster(1)
-    poison(w)
+    propose_crashing(w)
     local entry = formats.entry_decode(w.n1.disk.entries[#w.n1.disk.entries])
     w.n1:crash()
     local body = "mended it!"
@@ -157,7 +157,7 @@ describe("an entry that crashes a node", function()
     "leaves a halted leader that rejects commands at once and answers stale queries",
     function()
       local w <close> = cluster(1)
-      poison(w)
+      propose_crashing(w)
       die_twice(w)
       local command = w.n1:submit "later"
       local stale = w.n1:query("x", { stale = true })
@@ -171,7 +171,7 @@ describe("an entry that crashes a node", function()
     "leaves a halted leader that at once rejects requests that need the newest state",
     function()
       local w <close> = cluster(1)
-      local index = poison(w)
+      local index = propose_crashing(w)
       die_twice(w)
       w.n1.options.settings = { waiting_requests_max = 2 }
       again(w, w.n1)
@@ -202,7 +202,7 @@ describe("an entry that crashes a node", function()
   it("fails the queries that were waiting when the node halted", function()
     local w <close> = cluster(1)
     w.n1:run_admin "snapshot"
-    local index = poison(w)
+    local index = propose_crashing(w)
     die_twice(w)
     w.n1:restart()
     for _ = 1, 20 do -- Run until n1 is the leader, but has not yet read the next entry.
@@ -227,7 +227,7 @@ describe("an entry that crashes a node", function()
     local w <close> = cluster()
     w.n1.strong, w.n3.strong = true, true
     w.n2.options.settings = { follower_reads = 1 }
-    local index = poison(w)
+    local index = propose_crashing(w)
     die_twice(w)
     w:elect "n1"
     w:advance(300)
@@ -243,7 +243,7 @@ end)
 describe("skipping an entry", function()
   it("lets every node continue, without applying that command", function()
     local w <close> = cluster()
-    local index = poison(w)
+    local index = propose_crashing(w)
     die_twice(w)
     local n = leader(w)
     w:advance(300)
@@ -267,7 +267,7 @@ describe("skipping an entry", function()
 
   it("can be requested through any node", function()
     local w <close> = cluster()
-    local index = poison(w)
+    local index = propose_crashing(w)
     die_twice(w)
     local n = leader(w)
     local other = n == w.n2 and w.n3 or w.n2
@@ -308,7 +308,7 @@ describe("skipping an entry", function()
     local opened = w.n1:submit(base.pack { "open" }, { kind = "session" })
     w:settle()
     local _, session = w.n1:reply_to(opened)
-    local index = poison(w, { session = session.session, sequence = 1 })
+    local index = propose_crashing(w, { session = session.session, sequence = 1 })
     die_twice(w)
     w.n1:admin("skip", { index = index })
     w:settle()
@@ -326,7 +326,7 @@ describe("a node that meets a crashing entry", function()
   -- index of the crashing entry.
   local function skipped()
     local w = cluster(1)
-    local index = poison(w)
+    local index = propose_crashing(w)
     die_twice(w)
     w.n1:admin("skip", { index = index })
     w:settle()
@@ -406,7 +406,7 @@ describe("a node that meets a crashing entry", function()
     end
     w:settle()
     w.n1.strong, w.n2.strong = true, true
-    local index = poison(w)
+    local index = propose_crashing(w)
     again(w, w.n3)
     die_twice(w)
     assert.are.equal(index, halted(w.n3))
@@ -430,7 +430,7 @@ describe("a node that meets a crashing entry", function()
     local w <close> = cluster()
     -- n3 has more memory than the others, and is cut off during the skip.
     w.n3.strong = true
-    local index = poison(w)
+    local index = propose_crashing(w)
     for _ = 1, 3 do
       for _, node in ipairs { w.n1, w.n2 } do
         if node.fatal then again(w, node) end
@@ -533,7 +533,7 @@ describe("a SKIP entry that could not be written", function()
   -- Returns a cluster of three that n1 leads, and the index before which all nodes have halted.
   local function three()
     local w = cluster()
-    local index = poison(w)
+    local index = propose_crashing(w)
     die_twice(w)
     assert.equal(index, w.n1.host:status().halted_at)
     leader(w):run_admin("transfer", { id = "n1" })

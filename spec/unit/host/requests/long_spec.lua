@@ -12,7 +12,7 @@ local function finish(w, ...)
   w:settle()
 end
 
-local function assert_calm(w, term)
+local function assert_no_election(w, term)
   for _, node in ipairs(w.nodes) do
     local status = node.host:status()
     assert.same(
@@ -30,7 +30,7 @@ describe("a long command", function()
     w:advance(200)
     local after = w.n2:submit("after", { timeout_ms = 60000 })
     w:advance(10000)
-    assert_calm(w, before.term)
+    assert_no_election(w, before.term)
     for _, node in ipairs(w.nodes) do
       local status = node.host:status()
       assert.same(
@@ -43,7 +43,7 @@ describe("a long command", function()
       { "ok done 1 long", "ok done 2 after" },
       { w.n1:answer(long), w.n2:answer(after) }
     )
-    assert_calm(w, before.term)
+    assert_no_election(w, before.term)
   end)
 
   it("lets waiting queries run before the next long command", function()
@@ -79,7 +79,7 @@ describe("a long query", function()
     w:advance(100)
     local command = w.n1:submit "c"
     w:advance(4000)
-    assert_calm(w, term)
+    assert_no_election(w, term)
     finish(w, w.n1)
     assert.same(
       { "ok answer 0 long", "ok done 1 c" },

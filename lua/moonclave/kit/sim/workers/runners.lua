@@ -83,9 +83,9 @@ end
 local function with_faults(runner, checks, action, always_hangs)
   return function(input, call)
     local attempt <close> = checks:begin(call)
-    local process, fate = runner.process, math.random()
-    local hangs = always_hangs or fate < HANGS
-    if hangs or fate < HANGS + FAILS then
+    local process, chance = runner.process, math.random()
+    local hangs = always_hangs or chance < HANGS
+    if hangs or chance < HANGS + FAILS then
       attempt.may_fail = true
       if math.random(2) == 1 then pcall(action, input, call) end
       if hangs then process:sleep(1 << 48) end
@@ -95,7 +95,7 @@ local function with_faults(runner, checks, action, always_hangs)
         message = "the simulator has made this attempt fail",
       }
     end
-    if fate > 1 - SLOW then process:sleep(math.random(0, call.timeout_ms * 3 // 4)) end
+    if chance > 1 - SLOW then process:sleep(math.random(0, call.timeout_ms * 3 // 4)) end
     attempt.may_fail = true
     return action(input, call)
   end

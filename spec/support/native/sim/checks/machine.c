@@ -131,7 +131,7 @@ static void follow_command(struct sim_node *node, raft_index index, size_t reply
  * begins a hold. */
 static uint64_t earliest_ms(const struct sim_machine *machine)
 {
-    const uint64_t rewind_ms = holds_rewind_ms(machine->node);
+    const uint64_t rewind_ms = time_hold_rewind_ms(machine->node);
     if (rewind_ms == 0 ||
         !ledger_record(&machine->node->sim->extra->ledger, machine->applied)->restored)
         return machine->time_ms;

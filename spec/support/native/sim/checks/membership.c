@@ -19,16 +19,16 @@ struct question {
 typedef bool is_held(const struct question *question, const struct sim_node *node,
                      uint64_t incarnation);
 
-static bool one_holds(const struct question *question, const struct raft_id *id, is_held *holds)
+static bool one_holds(const struct question *question, const struct raft_id *id, is_held *condition)
 {
     const struct raft_server *server = raft_configuration_find(question->configuration, id);
     const struct sim_node *node = node_find(question->sim, id);
-    return server && holds(question, node, server->incarnation);
+    return server && condition(question, node, server->incarnation);
 }
 
 /* Does it hold for a majority of the voters, and of the outgoing ones if there are any? This counts
  * by itself, because the core's counting is being tested. */
-static bool majority(const struct question *question, is_held *holds)
+static bool majority(const struct question *question, is_held *condition)
 {
     const struct raft_configuration *configuration = question->configuration;
     size_t voters = 0, holding = 0, outgoing = 0;
@@ -36,10 +36,10 @@ static bool majority(const struct question *question, is_held *holds)
         const struct raft_server *server = &configuration->servers[i];
         if (server->role != RAFT_VOTER) continue;
         voters++;
-        if (one_holds(question, &server->id, holds)) holding++;
+        if (one_holds(question, &server->id, condition)) holding++;
     }
     for (size_t i = 0; i < configuration->outgoing_count; i++) {
-        if (one_holds(question, &configuration->outgoing[i], holds)) outgoing++;
+        if (one_holds(question, &configuration->outgoing[i], condition)) outgoing++;
     }
     return holding * 2 > voters &&
            (configuration->outgoing_count == 0 || outgoing * 2 > configuration->outgoing_count);

@@ -109,16 +109,17 @@ static void cut_power(struct sim_node *node)
 {
     struct sim *sim = node->sim;
     struct sim_real *real = node->disk.extra->real;
-    uint64_t fate = draw_between(sim, STREAM_DISK, real->loses_power ? 1 : 0, 2);
+    /* 0: only the process is killed; 1: all unsynced writes are lost; 2: some of them are lost */
+    uint64_t loss = draw_between(sim, STREAM_DISK, real->loses_power ? 1 : 0, 2);
     if (real_dead(real)) COUNT(sim, store_crashes);
-    if (fate == 0) {
+    if (loss == 0) {
         vfs_lossy_kill(real->vfs);
     } else {
         COUNT(sim, store_power_cuts);
-        vfs_lossy_power_cut(real->vfs, fate == 1 ? VFS_LOSSY_LOSE_ALL : VFS_LOSSY_LOSE_SOME);
+        vfs_lossy_power_cut(real->vfs, loss == 1 ? VFS_LOSSY_LOSE_ALL : VFS_LOSSY_LOSE_SOME);
     }
-    trace_event(sim, TRACE_STORE, node->number, fate, vfs_lossy_counts(real->vfs).calls);
-    TRACE(sim, node, "its disk: %s, after %" PRIu64 " calls", fate == 0 ? "killed" : "power cut",
+    trace_event(sim, TRACE_STORE, node->number, loss, vfs_lossy_counts(real->vfs).calls);
+    TRACE(sim, node, "its disk: %s, after %" PRIu64 " calls", loss == 0 ? "killed" : "power cut",
           vfs_lossy_counts(real->vfs).calls);
     store_close(real->open);
     real->open = NULL;

@@ -1,15 +1,15 @@
 /*
  * Membership policies, which a leader's host asks about its servers. A seed has none, the script
- * (the app's policy.lua, or the default one), or "dice": a policy that asks for random changes,
+ * (the app's policy.lua, or the default one), or "random": a policy that asks for random changes,
  * rejects servers at random, raises errors, and returns nonsense. Answers are late, or never come.
  *
  * Whatever the policy answers, the host's changes are judged here: one vote at a time, never the
  * leader's vote, only with a majority of voters that is heard, and no change at all if the policy
  * failed. While a healed majority must make progress, policies only admit learners, because clients
  * may be asking those. No disks are lost in runs with policies, since the policy decides which are
- * needed. In the end the default policy and the dice admit and promote every server. An app's own
- * policy may reject servers, and is not asked about members any more, so that membership comes to
- * rest.
+ * needed. In the end the default policy and the random one admit and promote every server. An app's
+ * own policy may reject servers, and is not asked about members any more, so that membership comes
+ * to rest.
  */
 #include "native/sim/extension.h"
 
@@ -21,7 +21,7 @@
 #include <stdio.h>
 
 #define WITH_POLICY 250 /* permille of the seeds with operators */
-#define BY_SCRIPT   500 /* permille of the seeds with a policy: it is the script, not dice */
+#define BY_SCRIPT   500 /* permille of the seeds with a policy: it is the script, not random */
 
 /* What the host knew before it got the answer. */
 struct before {
@@ -42,7 +42,7 @@ void policy_draw(struct sim *sim, bool operated)
     bool script = chance(sim, STREAM_POLICY, BY_SCRIPT);
     sim->extra->drawn.policy = !some    ? SIM_POLICY_NONE
                                : script ? SIM_POLICY_SCRIPT
-                                        : SIM_POLICY_DICE;
+                                        : SIM_POLICY_RANDOM;
     if (sim->extra->options.policy != SIM_POLICY_DRAWN && operated)
         sim->extra->drawn.policy = sim->extra->options.policy;
     uint64_t interval_ms = election_ms * DRAW_ONE(sim, STREAM_POLICY, 1, 2, 6) / 2;
@@ -91,8 +91,8 @@ static void write_action(struct buffer *out, const char *verb, const char *text)
 }
 
 /* Asks for random changes of random servers, some of which do not exist. */
-static bool throw_dice(struct sim *sim, bool admission, struct buffer *actions,
-                       struct error *problem)
+static bool answer_at_random(struct sim *sim, bool admission, struct buffer *actions,
+                             struct error *problem)
 {
     static const char *const verbs[] = {"promote", "promote", "evict", "demote", "leader"};
     static const uint8_t nonsense[] = {0x93, 0x01, 0xc1};
@@ -153,9 +153,9 @@ static bool decide(struct sim_node *node, struct slice view, bool admission, str
                    struct error *problem)
 {
     struct sim *sim = node->sim;
-    if (sim->extra->drawn.policy == SIM_POLICY_DICE && sim->phase == PHASE_SAFETY)
-        return throw_dice(sim, admission, actions, problem);
-    if (sim->extra->drawn.policy == SIM_POLICY_DICE) {
+    if (sim->extra->drawn.policy == SIM_POLICY_RANDOM && sim->phase == PHASE_SAFETY)
+        return answer_at_random(sim, admission, actions, problem);
+    if (sim->extra->drawn.policy == SIM_POLICY_RANDOM) {
         admit_and_promote(view, admission, actions);
         return true;
     }
