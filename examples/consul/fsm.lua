@@ -205,7 +205,7 @@ fsm.arguments.transact = {
 -- Applies all operations and returns their entries, or is rejected with `rolled_back`.
 function fsm.commands.transact(state, args, ctx)
   local only = #args.operations == 1 and args.operations[1]
-  if only and only.verb == "lock" then ctx.overdraw(ELECTION_PERCENT) end
+  if only and only.verb == "lock" then ctx.exceed_limit(ELECTION_PERCENT) end
   for_each(admit, state, args.operations)
   return for_each(execute, state, args.operations, ctx.new_id())
 end
@@ -273,7 +273,7 @@ fsm.arguments.create_session = {
 }
 
 function fsm.commands.create_session(state, args, ctx)
-  ctx.overdraw(ELECTION_PERCENT)
+  ctx.exceed_limit(ELECTION_PERCENT)
   local session = copy(args)
   session.id, session.created = new_uuid(), ctx.new_id()
   state.sessions[session.id], state.locks[session.id] = session, {}
@@ -284,7 +284,7 @@ end
 fsm.arguments.renew_session = { id = SESSION }
 
 function fsm.commands.renew_session(state, args, ctx)
-  ctx.overdraw(100) -- A full state must not keep sessions from being renewed or ended.
+  ctx.exceed_limit(100) -- A full state must not keep sessions from being renewed or ended.
   if not state.sessions[args.id] then
     local message = ("Session id '%s' not found"):format(args.id)
     error { code = "no_such_session", status = 404, message = message }
@@ -295,7 +295,7 @@ end
 fsm.arguments.destroy_session = { id = SESSION }
 
 function fsm.commands.destroy_session(state, args, ctx)
-  ctx.overdraw(100)
+  ctx.exceed_limit(100)
   local id, session, index = args.id, state.sessions[args.id], ctx.new_id()
   if not session then return true end
   local delay_ms = math.min(session.lock_delay_ms, limits.lock_delay_ms)
@@ -320,7 +320,7 @@ fsm.arguments.expire_session =
 
 -- Nobody can renew a session while the cluster is unavailable, so that time does not count.
 function fsm.commands.expire_session(state, args, ctx)
-  ctx.overdraw(100)
+  ctx.exceed_limit(100)
   local deadline = ctx.due + (ctx.downtime - args.downtime)
   if deadline > ctx.time then return set_deadline(state, args.id, deadline, ctx) end
   return fsm.command("destroy_session", { id = args.id })

@@ -7,8 +7,8 @@ local shell = require "support.shell"
 
 local NAMES = [[
 assert at copy count ctx ctx.after ctx.at ctx.caller ctx.caller.role ctx.cancel ctx.downtime
-ctx.epoch ctx.every ctx.is_rollback
-ctx.new_id ctx.overdraw ctx.sql ctx.sql.delete ctx.sql.get ctx.sql.insert
+ctx.epoch ctx.every ctx.exceed_limit ctx.is_rollback
+ctx.new_id ctx.sql ctx.sql.delete ctx.sql.get ctx.sql.insert
 ctx.sql.put ctx.sql.range ctx.sql.update ctx.term ctx.time debug.getinfo debug.traceback error
 expire expires ipairs json json.decode json.encode key load log math.abs math.ceil math.max
 math.maxinteger math.min math.mininteger math.random math.tointeger math.type moonclave

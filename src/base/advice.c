@@ -113,7 +113,7 @@ static const struct row {
      ": there are from, to, after, prefix, limit, fields and reverse"},
     {"fields is a list of", " keys", ", such as { \"balance\" }"},
     /* Commands, queries and timers. */
-    {"", "a query cannot overdraw", ": use a command"},
+    {"", "a query cannot exceed the size limit", ": use a command"},
     {"", "a query has no rollback", ": use a command"},
     {"", "a query cannot call ctx.new_id", ": use a command"},
     {"", "a query cannot set or cancel a timer", ": use a command"},

@@ -12,7 +12,7 @@ M.TTL_MS = { type = "integer", default = 10000, min = 1, max = 24 * 60 * 60 * 10
 
 ---The percentages by which the state may exceed its limit, so that leases are renewed and end when
 ---it is full. A client gets less, because its share also applies to an enclosing command.
-M.OVERDRAFT = { client = 10, timer = 100 }
+M.EXCESS_PERCENT = { client = 10, timer = 100 }
 
 local HAS_NO_TOKEN = { user = true, anonymous = true, internal = true }
 
@@ -80,7 +80,7 @@ end
 
 ---Makes a lease last for at least `ttl_ms` from now.
 function M.renew(lease, lease_key, ttl_ms, ctx)
-  ctx.overdraw(M.OVERDRAFT.client)
+  ctx.exceed_limit(M.EXCESS_PERCENT.client)
   M.extend(lease, lease_key, math.max(ctx.time + ttl_ms, M.end_of(lease, ctx)), ctx)
 end
 
@@ -91,7 +91,7 @@ function M.on_timer(leases, lease_key, ctx)
   if not lease or lease.timer ~= ctx.timer then
     error { code = "bad_request", message = "only the timer of a lease calls this command" }
   end
-  ctx.overdraw(M.OVERDRAFT.timer)
+  ctx.exceed_limit(M.EXCESS_PERCENT.timer)
   local ends = ctx.due + ctx.downtime - lease.downtime
   if ends > ctx.time then M.extend(lease, lease_key, ends, ctx) end
   return ends <= ctx.time

@@ -13,7 +13,7 @@ local LIMIT_DEFAULT, LIMIT_MAX = 50, 500
 local ERROR_BYTES_MAX = 2000
 local PAGE_SHARE = 0.25 -- A page ends early when its items take this share of value_bytes_max.
 -- Retrying may add a little to the state, and the work that is retried may be what frees space.
-local OVERDRAFT_PERCENT = 5
+local EXCESS_PERCENT = 5
 
 local KNOWN = {
   ["$failures"] = "after kind limit",
@@ -235,7 +235,7 @@ local function change(kind, action)
   if (arguments.all == true) == (arguments.id ~= nil) then
     reject("bad_request", "give either the `id` of an item, or `all` as true")
   end
-  ctx.overdraw(OVERDRAFT_PERCENT)
+  ctx.exceed_limit(EXCESS_PERCENT)
   if arguments.all == true then return change_all(kind, action) end
   local id = check_id(kind, "id")
   if not kind.has(id) then

@@ -20,7 +20,7 @@ function flows.define.sleeper(flow)
   flow:command("note", { text = ("x"):rep(2000) })
 end
 function fsm.commands.fill(state, args, ctx)
-  ctx.overdraw(args.percent)
+  ctx.exceed_limit(args.percent)
   state.filling = state.filling or {}
   table.insert(state.filling, ("x"):rep(args.bytes))
 end

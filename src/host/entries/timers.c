@@ -110,9 +110,9 @@ uint64_t timers_first_ms(const struct host *host)
 
 /* ---- on the leader ---- */
 
-/* Proposes a pause if timers have overdrawn their budget unnoticed by the replicated bucket. It
+/* Proposes a pause if timers have exceeded their budget unnoticed by the replicated bucket. It
  * does not wait for commands or for slow nodes, because the timers may be what delays those. */
-static void pause_if_overdrawn(struct host *host, uint64_t now_ms)
+static void pause_if_over_budget(struct host *host, uint64_t now_ms)
 {
     struct timers *timers = &host->apply->timers;
     const uint64_t until_ms = timers->measured.from_ms;
@@ -195,7 +195,7 @@ uint64_t timers_poll(struct host *host)
     if (host->role != RAFT_LEADER) return 0;
     uint64_t now_ms = clock_ms(host), due_ms = entry_due_ms(host, now_ms);
     if (host->stop.stage != STOP_NONE || !state_trusted(host)) return 0;
-    pause_if_overdrawn(host, now_ms);
+    pause_if_over_budget(host, now_ms);
     uint64_t refill_ms = refill_due_ms(host, now_ms);
     if (refill_ms < due_ms) due_ms = refill_ms;
     if (due_ms == MACHINE_NEVER) return 0;

@@ -151,7 +151,7 @@ static const struct member {
     {"caller", .push = push_caller},
     {"denied", .push = push_denied},
     {"publish", .function = fsm_publish},
-    {"overdraw", .function = fsm_overdraw},
+    {"exceed_limit", .function = fsm_exceed_limit},
     {"is_rollback", .push = push_is_rollback},
 };
 

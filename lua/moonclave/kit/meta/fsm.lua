@@ -225,7 +225,7 @@ function ctx.publish(channel, message) end
 ---data first, such as a command that sets an expiry time. It has no effect in `init` or during a
 ---deploy.
 ---@param percent integer The percentage by which the state may exceed its limit, from 0 to 100.
-function ctx.overdraw(percent) end
+function ctx.exceed_limit(percent) end
 
 ---@class moonclave.context.sql
 ctx.sql = {}

@@ -78,7 +78,7 @@ end
 ---The timer that starts another attempt, because on_end has not succeeded.
 function M.retry(state, id, ctx)
   local ended = find_for_timer(state, id, ctx)
-  ctx.overdraw(leasing.OVERDRAFT.timer)
+  ctx.exceed_limit(leasing.EXCESS_PERCENT.timer)
   -- The first timer is still pending if it was refused for the moment, which is not a failure.
   if timers.is_pending(ctx, ended.run_timer) then
     ended.retry_timer = ctx.after(RETRY_MS_MAX, "retry_on_end", id)

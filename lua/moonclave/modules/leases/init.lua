@@ -190,7 +190,7 @@ end
 -- Ends the caller's lease.
 function commands.release(state, command, ctx)
   local lease = leasing.held(state.leases[command.id], ctx)
-  ctx.overdraw(leasing.OVERDRAFT.client)
+  ctx.exceed_limit(leasing.EXCESS_PERCENT.client)
   finish(state, lease, "released", ctx)
   return true
 end
@@ -198,7 +198,7 @@ end
 -- Ends a lease, whoever holds it.
 function commands.revoke(state, command, ctx)
   local lease = state.leases[command.id] or reject("not_held", "this lease has ended")
-  ctx.overdraw(leasing.OVERDRAFT.client)
+  ctx.exceed_limit(leasing.EXCESS_PERCENT.client)
   finish(state, lease, "revoked", ctx)
   return true
 end

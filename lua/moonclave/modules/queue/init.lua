@@ -14,7 +14,7 @@ local values = require "moonclave.runner.values"
 
 local ACTION = "job" -- the runner's name for all jobs, whichever function runs them
 local DEFAULTS = { attempts = 3, retry_ms = 1000 }
-local OVERDRAFT_PERCENT = 10
+local EXCESS_PERCENT = 10
 local YEAR_MS = 365 * 24 * 60 * 60 * 1000
 
 local function init() return calls.init { dead = {}, pushed = 0, done = 0 } end
@@ -92,7 +92,7 @@ end
 -- Passes a worker's report to the runner, and rejects the command if the report does not count.
 local function report(world, command, answer)
   answer.key, answer.token = tostring(command.id), command.token
-  world.ctx.overdraw(runner.OVERDRAFT_PERCENT.outcomes)
+  world.ctx.exceed_limit(runner.EXCESS_PERCENT.outcomes)
   local ending, code, message = calls.answer(world, answer)
   if code == "timed_out" then reject(code, message) end
   if code then
@@ -119,7 +119,7 @@ return function(name, given)
 
   -- A lease adds a little to the state, and workers must be able to empty a queue that fills it.
   local function worker_world(state, ctx)
-    ctx.overdraw(OVERDRAFT_PERCENT)
+    ctx.exceed_limit(EXCESS_PERCENT)
     return world(state, ctx)
   end
 

@@ -6,7 +6,7 @@ local M = {}
 ---The percentages by which a worker's command may exceed state_bytes_max if it takes no calls and
 ---runs no code of the app. Otherwise a full state would make finished work run again. Renewals add
 ---little, and must still fit when outcomes no longer do.
-M.OVERDRAFT_PERCENT = { outcomes = 20, renewals = 100 }
+M.EXCESS_PERCENT = { outcomes = 20, renewals = 100 }
 
 local ANSWER = {
   type = "table",
@@ -89,7 +89,7 @@ function M.mount(module, world_of, on_end)
     local world = world_of(state, ctx)
     local endings, rejected = calls.answer_all(world, command.answers or {}, command.lease_ms)
     if command.take == 0 and (command.careful or not endings[1]) then
-      ctx.overdraw(M.OVERDRAFT_PERCENT[endings[1] and "outcomes" or "renewals"])
+      ctx.exceed_limit(M.EXCESS_PERCENT[endings[1] and "outcomes" or "renewals"])
     end
     on_end(world, endings, command.careful)
     local taken, more = calls.take(world, command)

@@ -12,7 +12,7 @@ local NOT_ENDED = "the command has not ended"
 local ABORTED = "the command has exceeded a limit: the node's log has the error"
 local NOT_KEPT = "only the latest failed run was kept and retried: do the work of the earlier runs "
   .. "in another way, and then dismiss them"
-local OVERDRAFT_PERCENT = 5
+local EXCESS_PERCENT = 5
 local PAUSE_MIN_MS, PAUSE_MAX_MS = 1000, 60000
 
 -- The app passes this module as an option. If this file had its name in quotes, every app with a
@@ -250,7 +250,7 @@ function commands.wake(state, command, ctx)
   end
   -- The command may free space, so it must also run in a full state. If it needs space instead, its
   -- timer waits, and no further runs pile up behind it.
-  if schedule.failure ~= NOT_ENDED then ctx.overdraw(OVERDRAFT_PERCENT) end
+  if schedule.failure ~= NOT_ENDED then ctx.exceed_limit(EXCESS_PERCENT) end
   if not runs_now(state, command.name, schedule, ctx) then return end
   note_aborted_run(state, command.name, ctx)
   record(state, command.name, NOT_ENDED, ctx)

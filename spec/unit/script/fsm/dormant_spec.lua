@@ -223,7 +223,7 @@ describe("a rollback", function()
   local OTHER = 'fsm.use("other", {}) function fsm.on_deploy(state) state.flag = true end '
   local QUEUE = OTHER
     .. [[fsm.use("jobs", { commands = { push = function(state, _, ctx)
-    ctx.overdraw(50)
+    ctx.exceed_limit(50)
     state[#state + 1] = ("x"):rep(40000)
   end } })]]
 

@@ -238,7 +238,7 @@ describe("ctx.sql.put", function()
   end)
 
   it(
-    "is rejected while disk space is low, unless its command overdraws; a delete works",
+    "is rejected while disk space is low, unless its command calls ctx.exceed_limit; a delete works",
     function()
       local machine, entry = new(), { index = 2, no_growth = true }
       local changes, code, reply =
@@ -246,8 +246,8 @@ describe("ctx.sql.put", function()
       assert.same({ {}, "state_full" }, { changes, code })
       assert.matches("no space for more rows", reply.message)
       assert.equal(1, #run(machine, "delete('entries', { account = 'a', n = 1 })", entry))
-      local overdraws = "ctx.overdraw(1) put('entries', { account = 'a', n = 1 })"
-      assert.equal(1, #run(machine, overdraws, { index = 3, no_growth = true }))
+      local exceeds = "ctx.exceed_limit(1) put('entries', { account = 'a', n = 1 })"
+      assert.equal(1, #run(machine, exceeds, { index = 3, no_growth = true }))
     end
   )
 

@@ -21,8 +21,8 @@ end
 function fsm.commands.churn(state, command)
   for _ = 1, command.count do state.items.x = { {}, {}, {}, {} } state.items.x = nil end
 end
-function fsm.commands.overdraw(state, command, ctx)
-  ctx.overdraw(command.percent)
+function fsm.commands.exceed_limit(state, command, ctx)
+  ctx.exceed_limit(command.percent)
   state.items.extra = ("v"):rep(command.size)
 end
 function fsm.commands.double(state) state.twice = state.items end
@@ -71,15 +71,15 @@ describe("a state that has reached state_bytes_max", function()
     assert.same({ hash, bytes }, { machine:hash(), machine:bytes() })
   end)
 
-  it("grows by the percentage given to ctx.overdraw, and only in that command", function()
+  it("grows by the percentage given to ctx.exceed_limit, and only in that command", function()
     local machine = machine_of { state_bytes_max = MIB }
     fill(machine, 1000)
     local function apply(name, arguments)
       return (machine:apply({ index = 9000 }, name, arguments))
     end
-    assert.equal("state_full", apply("overdraw", { percent = 10, size = MIB // 5 }))
-    assert.equal("command_failed", apply("overdraw", { percent = 101, size = 1 }))
-    assert.equal("ok", apply("overdraw", { percent = 10, size = MIB // 20 }))
+    assert.equal("state_full", apply("exceed_limit", { percent = 10, size = MIB // 5 }))
+    assert.equal("command_failed", apply("exceed_limit", { percent = 101, size = 1 }))
+    assert.equal("ok", apply("exceed_limit", { percent = 10, size = MIB // 20 }))
     assert.equal("state_full", apply("put", { key = "new", value = "v" }))
   end)
 

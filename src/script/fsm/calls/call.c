@@ -312,7 +312,7 @@ static enum error_code run_transaction(struct fsm_call *call, uint64_t before)
     }
     const bool commits = code == ERROR_OK && !call->is_dry_run;
     fsm_end_transaction(fsm, commits);
-    fsm->overdraft_percent = 0;
+    fsm->excess_percent = 0;
     if (fsm->publisher->pending.size > 0) fsm_end_published(fsm, commits);
     return code;
 }

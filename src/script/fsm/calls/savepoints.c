@@ -49,7 +49,7 @@ static int run_with_rollback(struct fsm *fsm, uint64_t *written)
     const uint64_t puts = fsm->rows->puts;
     const size_t published = fsm->publisher->pending.size,
                  begun = state_savepoint_begin(fsm->state);
-    const uint64_t overdraft_percent = fsm->overdraft_percent;
+    const uint64_t excess_percent = fsm->excess_percent;
     /* fsm->expiries->detached is in no undo log, so a rollback needs a copy of it. */
     struct state_table *detached =
         fsm->expiries->detached ? state_copy(fsm->expiries->detached) : NULL;
@@ -61,7 +61,7 @@ static int run_with_rollback(struct fsm *fsm, uint64_t *written)
     if (status == LUA_OK) return status;
     fsm->expiries->detached = detached;
     fsm->publisher->pending.size = published;
-    fsm->overdraft_percent = overdraft_percent;
+    fsm->excess_percent = excess_percent;
     rows_roll_back(fsm, changes, puts);
     return status;
 }

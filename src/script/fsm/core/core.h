@@ -73,7 +73,7 @@ struct fsm {
     struct slice caller;               /* Its ctx.user and ctx.caller. */
     bool obeys_locks;                  /* An import has locked tables that it must not use. */
     bool is_pure;                      /* moonclave.pure is on. */
-    uint64_t overdraft_percent;        /* The argument of its ctx.overdraw, or 0. */
+    uint64_t excess_percent;           /* The argument of its ctx.exceed_limit, or 0. */
     uint64_t moved_bytes;              /* The part of state_grown that a deploy has only moved. */
     int rollback_hooks;                /* How often it has called moonclave.on_rollback. */
     struct buffer scratch;             /* A temporary buffer, which a Lua error cannot leak. */
@@ -148,9 +148,10 @@ const char *fsm_refusal_code(const struct fsm *fsm);
 /* Returns true if the open transaction has grown the state, which had `before` bytes, to more than
  * state_bytes_max. */
 bool fsm_is_full(const struct fsm *fsm, uint64_t before);
-/* Returns true if the state is larger than state_bytes_max and the running command's overdraft. */
+/* Returns true if the state is larger than state_bytes_max and the running command's allowed
+ * excess. */
 bool fsm_exceeds_limit(const struct fsm *fsm);
-int fsm_overdraw(lua_State *L); /* ctx.overdraw */
+int fsm_exceed_limit(lua_State *L); /* ctx.exceed_limit */
 /* Writes the error for a full state, and returns `text`. Call it while the transaction is open. */
 char *fsm_full_text(const struct fsm *fsm, char text[FSM_MESSAGE_MAX]);
 /* Ends the command if `grown`, the bytes that it has added to the state, exceed state_bytes_max. */

@@ -249,7 +249,8 @@ void fsm_write_refusal(struct fsm *fsm, struct buffer *reply)
  * state is above the limit and larger than before, the transaction is rolled back. So commands that
  * delete, or replace a value by one of the same size, still work, also after the limit was lowered
  * below the size of the state. An entry with no_growth is treated as if the state were above the
- * limit, unless its command overdraws. Such an entry cannot put rows into SQL tables either.
+ * limit, unless its command calls ctx.exceed_limit. Such an entry cannot put rows into SQL tables
+ * either.
  *
  * Until it ends, a transaction keeps everything that it has put or replaced in memory. So it may
  * add at most state_bytes_max, whatever it deletes. This rule applies only if there is a limit.
@@ -261,7 +262,7 @@ void fsm_write_refusal(struct fsm *fsm, struct buffer *reply)
 bool fsm_exceeds_limit(const struct fsm *fsm)
 {
     uint64_t bytes = state_bytes(fsm->state), max = fsm->settings.state_bytes_max;
-    return max > 0 && bytes > max && bytes - max > max / 100 * fsm->overdraft_percent;
+    return max > 0 && bytes > max && bytes - max > max / 100 * fsm->excess_percent;
 }
 
 /* The keys after a gap in a list count as more bytes. A full state allows that growth for a command
@@ -277,18 +278,18 @@ bool fsm_is_full(const struct fsm *fsm, uint64_t before)
 {
     const bool grown = has_grown(fsm->state, before);
     if (!grown && fsm->rows->puts == 0) return false;
-    return (grown && fsm_exceeds_limit(fsm)) ||
-           (fsm->entry.no_growth && fsm->overdraft_percent == 0);
+    return (grown && fsm_exceeds_limit(fsm)) || (fsm->entry.no_growth && fsm->excess_percent == 0);
 }
 
-int fsm_overdraw(lua_State *L)
+int fsm_exceed_limit(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
     lua_Integer percent = luaL_checkinteger(L, 1);
     luaL_argcheck(L, percent >= 0 && percent <= 100, 1, "a percentage from 0 to 100 expected");
-    if (fsm->mode == FSM_QUERY) return sandbox_raise(L, "a query cannot overdraw");
-    /* An init or a deploy may call commands that overdraw, but must keep to the limit itself. */
-    if (fsm->loaded && !fsm_is_deploying(fsm)) fsm->overdraft_percent = (uint64_t)percent;
+    if (fsm->mode == FSM_QUERY) return sandbox_raise(L, "a query cannot exceed the size limit");
+    /* An init or a deploy may call commands that use ctx.exceed_limit, but must keep to the limit
+     * itself. */
+    if (fsm->loaded && !fsm_is_deploying(fsm)) fsm->excess_percent = (uint64_t)percent;
     return 0;
 }
 

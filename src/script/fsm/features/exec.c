@@ -28,8 +28,8 @@
 #define OUTPUT_BYTES_MAX (16u << 10)
 #define REPORT_STEPS     50000000 /* for comparing the old and the new values */
 
-#define RUNS_DEPTH             2 /* in the system root */
-#define RUNS_OVERDRAFT_PERCENT 100
+#define RUNS_DEPTH          2 /* in the system root */
+#define RUNS_EXCESS_PERCENT 100
 
 #define PAGE_ROWS  256
 #define ARRAY_MARK "\xc3"  /* true in msgpack, which no key can be */
@@ -309,12 +309,12 @@ static int push_runs(lua_State *L)
 }
 
 /* (table): stores it in the transaction. Batches may be the way to shrink a full state, so this
- * may overdraw if the batch itself fits. */
+ * may exceed the size limit if the batch itself fits. */
 static int keep_runs(lua_State *L)
 {
     const struct exec *exec = lua_touserdata(L, lua_upvalueindex(1));
     struct fsm *fsm = fsm_of(L);
-    if (!fsm_is_full(fsm, exec->before)) fsm->overdraft_percent = RUNS_OVERDRAFT_PERCENT;
+    if (!fsm_is_full(fsm, exec->before)) fsm->excess_percent = RUNS_EXCESS_PERCENT;
     system_root_extend(fsm, PART_RUNS);
     system_root_put(fsm, PART_RUNS, state_of_table(fsm_build(L, 1, RUNS_DEPTH)));
     return 0;

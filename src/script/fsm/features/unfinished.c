@@ -18,8 +18,8 @@
 #include "script/fsm/core/system_root.h"
 #include "script/fsm/handles/handles.h"
 
-#define IMPORT_RECORD_DEPTH      3  /* in the system root */
-#define IMPORT_OVERDRAFT_PERCENT 10 /* An import may be the way to shrink a full state. */
+#define IMPORT_RECORD_DEPTH   3  /* in the system root */
+#define IMPORT_EXCESS_PERCENT 10 /* An import may be the way to shrink a full state. */
 
 /* ---- records ---- */
 
@@ -37,7 +37,7 @@ void unfinished_add(lua_State *L, int at)
     struct state_table *record = fsm_build(L, at, IMPORT_RECORD_DEPTH);
     state_put(fsm->state, system_root_table(fsm, PART_IMPORTS), state_key_integer(id),
               state_of_table(record));
-    fsm->overdraft_percent = IMPORT_OVERDRAFT_PERCENT;
+    fsm->excess_percent = IMPORT_EXCESS_PERCENT;
 }
 
 void unfinished_advance(struct fsm *fsm, int64_t id, int64_t line)
