@@ -23,9 +23,9 @@ local rows = {
   },
 }
 
--- Three nodes of the program, filled with keys. setup: { secret, handler, redis, script }.
+-- Three nodes of the program, filled with keys. setup: { secret, handler }.
 local function start(name, program, setup)
-  local c = (setup.redis and systems.redis_app or systems.moonclave) {
+  local c = systems.moonclave {
     flags = kit.split(options.flags),
     secret = setup.secret,
     program = program,
@@ -37,9 +37,6 @@ local function start(name, program, setup)
     error(problem, 0)
   end
   if setup.handler then systems.use_handlers(c) end
-  if setup.script then
-    function c.requests(key) return systems.resp("EVAL", setup.script, "1", key) end
-  end
   return c
 end
 
@@ -67,11 +64,6 @@ local function section(name, title, work, setup)
   }
 end
 
--- A script in Lua 5.1 that visits the keys of a table, and encodes it.
-local SCRIPT = "local t = {} for i = 1, 20 do t['f' .. i] = i end for k, "
-  .. "v in pairs(t) do t[k] = v + 1 end "
-  .. "return redis.call('SET', KEYS[1], cjson.encode(t))"
-
 kit.main({
   section("puts", "puts, 64 clients", { clients = 64 }),
   section("gets", "gets, 64 clients", { clients = 64, gets = true }),
@@ -88,12 +80,6 @@ kit.main({
     "GET through a handler, 64 clients",
     { clients = 64, gets = true },
     { handler = true }
-  ),
-  section(
-    "script",
-    "Redis' EVAL, 64 clients",
-    { clients = 64 },
-    { redis = true, script = SCRIPT }
   ),
 }, function()
   print(

@@ -180,15 +180,15 @@ local function run(load, phase, seconds)
 end
 
 -- Where clients connect: a list of { host, port }.
-function M.servers(c, clients)
+local function servers_of(c, clients)
   local servers = {}
   for i, name in
     ipairs((options.leader or c.only_leader or clients == 1) and { c:leader() } or c.names)
   do
     local node = c.nodes[name]
     servers[i] = {
-      node.redis_host or "127.0.0.1",
-      c.redis_port or node.tls_port or node[c.over_http and "http_port" or "port"],
+      "127.0.0.1",
+      node.tls_port or node[c.over_http and "http_port" or "port"],
     }
   end
   return servers
@@ -201,7 +201,7 @@ local function connect(c, work)
   end
   local put, get = c.requests(M.KEY, table.concat(digits):sub(1, work.size))
   local load = engine.open {
-    servers = M.servers(c, work.clients),
+    servers = servers_of(c, work.clients),
     protocol = c.protocol,
     token = c.token,
     unverified_tls = c.unverified_tls,
@@ -292,9 +292,6 @@ function M.output(process)
   return text
 end
 
--- Runs a program of Node.js to its end, and returns what it printed.
-function M.nodejs(arguments) return M.output(cluster.nodejs(arguments)) end
-
 -- ---- rounds ----
 
 -- Returns an empty list that closes its elements when it is closed.
@@ -371,17 +368,6 @@ function M.markdown(rows)
       io.write("| ", cell, (" "):rep(widths[i] - utf8.len(cell) + 1))
     end
     print "|"
-  end
-end
-
--- Appends a row to `rows` for each system: its median rate, latencies and processor times.
-function M.add_details(rows, title, group, results)
-  for i, c in ipairs(group) do
-    local cells = { i == 1 and title or "", c.title }
-    for j, field in ipairs { "rate", "p50_ms", "p99_ms", "server_us", "client_us" } do
-      cells[j + 2] = M.median(results[c.name], field)
-    end
-    rows[#rows + 1] = cells
   end
 end
 

@@ -35,15 +35,13 @@ local function rpc(method, arguments)
   return "\x94\0\xce\0\0\0\0" .. channel.pack(method) .. channel.pack { arguments }
 end
 
--- options: nodes, flags, secret, app (default: the built-in kv), redis, program (default: this
--- build).
+-- options: nodes, flags, secret, app (default: the built-in kv), program (default: this build).
 function M.moonclave(options)
   local c = cluster.new {
     nodes = options.nodes,
     app = options.app or false,
     patient = true,
     stable = true,
-    redis = options.redis,
     flags = { table.unpack(options.flags) },
     wrap = options.program
       and function(_, _, _, arguments) return options.program, arguments end,
@@ -197,19 +195,6 @@ local function resp(...)
 end
 
 local function set_and_get(key, value) return resp("SET", key, value), resp("GET", key) end
-
--- Moonclave with examples/redis. options: nodes, flags, program.
-function M.redis_app(options)
-  local c = M.moonclave {
-    nodes = options.nodes,
-    flags = options.flags,
-    app = "examples/redis",
-    redis = true,
-    program = options.program,
-  }
-  c.protocol, c.requests = native.resp, set_and_get
-  return c
-end
 
 local REDIS = [[
 bind 127.0.0.1

@@ -22,10 +22,10 @@ describe("the benchmarks #extra", function()
     cluster.in_folder(function(folder)
       local text = expect.exit(
         0,
-        run("builds", folder, "--only=secret,handler,script --against=" .. cluster.program)
+        run("builds", folder, "--only=secret,handler --against=" .. cluster.program)
       )
       assert.equal(
-        3,
+        2,
         select(2, text:gsub(" clients? +| [%d,.]+ +| [%d,.]+ +| [%d.]+ ", "")),
         text
       )
@@ -137,25 +137,6 @@ describe("the benchmarks #extra", function()
       assert.matches("\n| context switches[^|]*| %d", text)
     end)
   end)
-
-  it(
-    "compare examples/redis with Redis, and account for each job while a leader is killed",
-    function()
-      cluster.in_folder(function(folder)
-        local text =
-          expect.exit(0, run("redis", folder, "--only=pipelined-get,bullmq,pipelined-bullmq"))
-        assert.equal(
-          3,
-          select(2, text:gsub("| [%d.]+x +| [%d.]+ to [%d.]+ +| [%d.]+x +| [%d.]+x +|", "")),
-          text
-        )
-        assert.matches(
-          "never done%*%* +| 0 ",
-          expect.exit(0, run("jobs", folder, "--only=moonclave"))
-        )
-      end)
-    end
-  )
 
   it("account for each order while a leader is killed", function()
     cluster.in_folder(function(folder)
