@@ -17,7 +17,6 @@ files["examples/**/fsm.lua"] = { std = "fsm" }
 files["examples/chat"] = { read_globals = { "key", "moonclave", "null" } }
 files["examples/consul"] = { read_globals = { "null" } }
 files["examples/streams/api.lua"] = { read_globals = { "moonclave" } }
-files["examples/redis"] = { std = "fsm" }
 files["examples/counter"] = { std = "fsm" }
 files["lua/moonclave/modules"] = { std = "fsm", read_globals = { debug = { fields = { "traceback" } } } }
 files["src/template"] = { std = "+fsm+busted" }

@@ -100,14 +100,12 @@ local MAY_INCLUDE = {
     "protocol/request.h",
   },
   server = BELOW,
-  redis = { "server", table.unpack(BELOW) },
   worker = { "server/app_errors.h", "server/operations.h", table.unpack(SERVER_AND_BELOW) },
-  node = { "worker/pool.h", "redis/redis.h", table.unpack(SERVER_AND_BELOW) },
+  node = { "worker/pool.h", table.unpack(SERVER_AND_BELOW) },
   bindings = {
     "sim",
     "server/operations.h",
     "worker/protocol.h",
-    "redis/machine/batch.h",
     table.unpack(SERVER_AND_BELOW),
   },
   cli = { "node", "worker/pool.h", "bindings", "sim", table.unpack(BELOW) },
@@ -125,10 +123,10 @@ local MAY_INCLUDE = {
 -- Which files may include a library's header, by the beginnings of their paths.
 local LIBRARIES = {
   ["sqlite3.h"] = { "store/", "sim/disk/vfs" },
-  ["lua.h"] = { "script/", "redis/", "bindings/", "native/" },
-  ["lauxlib.h"] = { "script/", "redis/", "bindings/", "native/" },
-  ["lualib.h"] = { "script/", "redis/", "bindings/", "native/" },
-  ["luaconf.h"] = { "script/", "redis/", "bindings/", "native/" },
+  ["lua.h"] = { "script/", "bindings/", "native/" },
+  ["lauxlib.h"] = { "script/", "bindings/", "native/" },
+  ["lualib.h"] = { "script/", "bindings/", "native/" },
+  ["luaconf.h"] = { "script/", "bindings/", "native/" },
   ["uv.h"] = { "net/", "node/", "server/", "worker/", "cli/" },
   ["msgpack.h"] = { "base/msgpack/write.c" },
   ["xxhash.h"] = { "base/hash.c" },
@@ -359,15 +357,6 @@ describe("the layers", function()
       end
     end
     assert(#list == 0, report(list))
-  end)
-
-  it("mention Redis in at most six C files outside src/redis", function()
-    local list = {}
-    for _, path in ipairs(SOURCES) do
-      local is_outside = path:find "^src/" and not path:find "^src/redis/"
-      if is_outside and read(path):lower():find "redis" then list[#list + 1] = path end
-    end
-    assert(#list <= 6, report(list))
   end)
 
   it("open every C file with its purpose, and guard every header", function()

@@ -92,7 +92,6 @@ describe("the guide's reference", function()
     -- The fields of ctx.caller are documented with its class.
     real["ctx.caller"], real["ctx.caller.name"], real["ctx.caller.role"] = true, nil, nil
     real["ctx.user"] = true -- nil unless a user has called
-    real["ctx.denied"] = true -- nil unless the Redis port has given names
     local written = documented("fsm", { ["moonclave.context"] = "ctx" })
     for library, names in shell.read(META .. "/fsm.lua"):gmatch "\n%- (%w+): `(.-)`" do
       for name in names:gmatch "%S+" do
@@ -100,14 +99,6 @@ describe("the guide's reference", function()
       end
     end
     assert_same(real, written)
-  end)
-
-  it("lists exactly the names in moonclave.lua51", function()
-    local real = fsm.value(
-      "local set = {} for name in pairs(lua51) do set['lua51.' .. name] = true end return set",
-      { before = 'local lua51 = require "moonclave.lua51"' }
-    )
-    assert_same(real, documented("lua51", {}))
   end)
 
   it("lists exactly the names in the pure modules", function()

@@ -287,15 +287,6 @@ end
 -- Runs `moonclave` with these arguments, as M.execute does.
 function M.moonclave(...) return M.execute(M.program, { ... }) end
 
--- Starts a Node.js program that may use the packages of spec/system/redis/package.json.
-function M.nodejs(arguments, options)
-  return M.process(
-    "env",
-    { "NODE_PATH=build/redis/node_modules", "node", table.unpack(arguments) },
-    options
-  )
-end
-
 -- ---- HTTP ----
 
 local client = {}
@@ -403,9 +394,8 @@ cluster.__index = cluster
 cluster.__close = function(self) self:close() end
 
 -- Returns a cluster that is not yet started. The main options are `nodes` (default 3), `app`
--- (default "examples/kv", or false to name none), `flags` (a list, for every node) and `redis`. If
--- `redis` is true, all nodes serve the port `redis_port`, each at its own `redis_host`, and n1 has
--- 127.0.0.1. Nodes are started with --experimental, unless `stable` is true.
+-- (default "examples/kv", or false to name none) and `flags` (a list, for every node).
+-- Nodes are started with --experimental, unless `stable` is true.
 --
 -- A leader that was stalled for a little longer than a heartbeat adds an entry to its log, which
 -- shifts all later indexes and runs all live queries again. A spec that predicts either on a single
@@ -430,10 +420,8 @@ function M.new(options)
       port = free_port(self.claims),
       http_port = free_port(self.claims),
       data = self.folder .. "/" .. name,
-      redis_host = options.redis and "127.0.0." .. i,
     }
   end
-  self.redis_port = options.redis and free_port(self.claims)
   return self
 end
 
@@ -511,9 +499,6 @@ function cluster:arguments(name, extra)
   end
   if node.join and self.options.label then
     arguments[#arguments + 1] = "--label=" .. self.options.label
-  end
-  if node.redis_host then
-    arguments[#arguments + 1] = ("--redis=%s:%d"):format(node.redis_host, self.redis_port)
   end
   local experimental = not self.options.stable
     and { "--experimental", table.unpack(NEVER_SLOW) }

@@ -9,7 +9,7 @@
 --                             `command`
 --   ```lua fragment           is not a part of the example, and only has to compile
 --   moonclave dev APP         in a ```sh block or in the text, starts three nodes. It may have the
---                             flags --no-reload and --redis-port 6380. Without --no-reload, each
+--                             flag --no-reload. Without that flag, each
 --                             command waits until the nodes serve the app's present files
 --   NAME=value moonclave dev  sets the nodes' environment; the value may be $(moonclave secret)
 --   Press Ctrl-D              in the text, stops those nodes
@@ -77,11 +77,10 @@ end
 function reader:start(app, flags, variables)
   if self.nodes then stop(self.nodes, "sigterm") end
   local reloads = not flags:find "%-%-no%-reload"
-  local line = ("%s exec '%s' dev %s --port=5001 --http-port=9091%s%s"):format(
+  local line = ("%s exec '%s' dev %s --port=5001 --http-port=9091%s"):format(
     variables:gsub("build/moonclave", "moonclave"),
     cluster.program,
     app,
-    flags:match " %-%-redis%-port 6380" or "",
     reloads and "" or " --no-reload"
   )
   self.nodes = cluster.process("sh", self:shell(line), { cwd = self.folder })

@@ -20,6 +20,8 @@
 #include "store/store.h"
 #include "worker/pool.h"
 
+struct wire_frame;
+
 /* A deferred call with a copy of some bytes: `run` gets this struct, and frees it. */
 struct deferred_bytes {
     struct deferred deferred;
@@ -243,10 +245,10 @@ void peers_forward_reply(void *node, const struct raft_id *to, uint64_t request_
 void peers_send_clock_request(void *node, const struct raft_id *to);
 void peers_send_state_note(void *node, const struct raft_id *to, struct slice note);
 /* Queues a frame for another node. Returns false if the frame was certainly not sent. */
-bool peers_send_frame(void *node, const struct raft_id *to, const struct wire_frame *frame);
+bool peers_send_frame(struct node *node, const struct raft_id *to, const struct wire_frame *frame);
 bool peers_is_behind(void *node, const struct raft_id *id); /* for host_ports.peer_is_behind */
 /* Returns true if frames can be sent to that node. */
-bool peers_connected(void *node, const struct raft_id *id);
+bool peers_connected(const struct node *node, const struct raft_id *id);
 /* Returns "id: reason" if a connection with another node was closed for a protocol error within the
  * last minute, or else null. The text is borrowed. */
 const char *peers_protocol_error(const struct node *node);

@@ -243,8 +243,6 @@ struct server_ports ports_for_server(struct node *node)
         .backup_is_busy = backup_is_busy,
         .backup_next = backup_next,
         .backup_end = backup_end,
-        .send_frame = peers_send_frame,
-        .is_connected = peers_connected,
         .renew_peers = peers_renew,
         .drop_peers = peers_close_revoked,
     };

@@ -51,10 +51,6 @@ struct machine_versions {
     int64_t from, to;
 };
 
-/* A request that runs many calls stops when its reply has reached this size, so a reply exceeds
- * value_bytes_max by at most this much. Changing the value changes the outcome of entries. */
-#define MACHINE_REPLY_EXTRA_BYTES 1048576
-
 /* What a query has met: ctx.time, ctx.user, or a table that an import has locked. */
 enum machine_seen { MACHINE_TIME = 1, MACHINE_USER = 2, MACHINE_LOCK = 4 };
 #define MACHINE_NEVER UINT64_MAX
@@ -317,8 +313,8 @@ struct machine {
      * May be null. */
     struct machine_peaks (*take_peaks)(void *context);
     /* Returns the name of the command that took the most steps in the latest entry, which is at
-     * `index`. That may be the entry's own command, a command of its batch, or a timer's. The name
-     * is empty if no command ran, and is borrowed until the next call. May be null. */
+     * `index`. That may be the entry's own command or a timer's. The name is empty if no command
+     * ran, and is borrowed until the next call. May be null. */
     struct slice (*heaviest)(void *context, uint64_t index);
 
     /* Returns the current state tree, if queries record what they read in it (state/readers.h). May

@@ -135,7 +135,7 @@ static int decode_base64(lua_State *L)
 static int hash(lua_State *L)
 {
     struct buffer *out = begin(L, check_text(L).size / 2, 0);
-    digest_append("SHA256", value_text(L, 1), lua_toboolean(L, lua_upvalueindex(2)), out);
+    digest_append(value_text(L, 1), lua_toboolean(L, lua_upvalueindex(2)), out);
     value_push_text(L, buffer_slice(out));
     return 1;
 }

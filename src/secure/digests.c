@@ -1,4 +1,4 @@
-/* SHA-256 and SHA-1, with OpenSSL. See digests.h. */
+/* SHA-256, with OpenSSL. See digests.h. */
 #include "secure/digests.h"
 
 #include <openssl/evp.h>
@@ -6,26 +6,16 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#define DIGEST_BYTES 32
+
 /* Finding an algorithm by its name costs more than hashing a short text, so it is done once. */
 static EVP_MD *sha256;
 
-static _Noreturn void fail(const char *algorithm)
+static _Noreturn void fail(void)
 {
-    fprintf(stderr,
-            "moonclave: OpenSSL cannot compute %s: check the providers in its configuration\n",
-            algorithm);
+    fputs("moonclave: OpenSSL cannot compute SHA256: check the providers in its configuration\n",
+          stderr);
     abort();
-}
-
-void digest_append(const char *algorithm, struct slice bytes, bool as_text, struct buffer *out)
-{
-    uint8_t digest[EVP_MAX_MD_SIZE];
-    size_t size;
-    if (!EVP_Q_digest(NULL, algorithm, NULL, bytes.data, bytes.size, digest, &size))
-        fail(algorithm);
-    if (!as_text) buffer_append(out, digest, size);
-    for (size_t i = 0; as_text && i < 2 * size; i++)
-        buffer_append(out, &"0123456789abcdef"[digest[i / 2] >> (i % 2 ? 0 : 4) & 15], 1);
 }
 
 static void fetch_sha256(void)
@@ -33,12 +23,26 @@ static void fetch_sha256(void)
     sha256 = EVP_MD_fetch(NULL, "SHA256", NULL);
 }
 
-void digest_128(struct slice bytes, uint64_t hash[2])
+static void compute(struct slice bytes, uint8_t digest[DIGEST_BYTES])
 {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
-    uint8_t digest[EVP_MAX_MD_SIZE];
     pthread_once(&once, fetch_sha256);
-    if (!sha256 || !EVP_Digest(bytes.data, bytes.size, digest, NULL, sha256, NULL)) fail("SHA256");
+    if (!sha256 || !EVP_Digest(bytes.data, bytes.size, digest, NULL, sha256, NULL)) fail();
+}
+
+void digest_append(struct slice bytes, bool as_text, struct buffer *out)
+{
+    uint8_t digest[DIGEST_BYTES];
+    compute(bytes, digest);
+    if (!as_text) buffer_append(out, digest, sizeof digest);
+    for (size_t i = 0; as_text && i < 2 * sizeof digest; i++)
+        buffer_append(out, &"0123456789abcdef"[digest[i / 2] >> (i % 2 ? 0 : 4) & 15], 1);
+}
+
+void digest_128(struct slice bytes, uint64_t hash[2])
+{
+    uint8_t digest[DIGEST_BYTES];
+    compute(bytes, digest);
     hash[0] = get_u64(digest);
     hash[1] = get_u64(digest + 8);
 }

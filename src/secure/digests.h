@@ -4,10 +4,9 @@
 
 #include "base/buffer.h"
 
-/* Appends the "SHA256" or "SHA1" of the bytes, as bytes or as lowercase hexadecimal digits. SHA-1
- * is broken, and must not be used for security. Aborts if OpenSSL fails, because a state machine
- * must get the same result on every node. */
-void digest_append(const char *algorithm, struct slice bytes, bool as_text, struct buffer *out);
+/* Appends the SHA-256 of the bytes, as bytes or as lowercase hexadecimal digits. Aborts if OpenSSL
+ * fails, because a state machine must get the same result on every node. */
+void digest_append(struct slice bytes, bool as_text, struct buffer *out);
 
 /* Stores the first 128 bits of the SHA-256 of the bytes in `hash`, as two little-endian numbers.
  * Use it to identify names that clients choose. Aborts if OpenSSL fails. */

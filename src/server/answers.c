@@ -1,5 +1,5 @@
 /*
- * Large answers that go to many clients: the result of a live query, a published message, a popular
+ * Large answers that go to many clients: the result of a live query, or a popular
  * value. The last few are remembered for a moment, so that each is encoded once and exists once,
  * however many clients have yet to read it.
  */

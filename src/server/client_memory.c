@@ -18,15 +18,14 @@ size_t client_memory_used(const struct server *server)
            host_client_bytes(server->host) + server->api.held_bytes(server->api.context);
 }
 
-size_t client_memory_connection_max(const struct server *server)
+static size_t connection_bytes_max(const struct server *server)
 {
     return server->settings->client_memory_max / 8;
 }
 
 size_t client_memory_pause_bytes(const struct server *server)
 {
-    return server->client_memory.is_near ? SMALL_REQUEST_BYTES
-                                         : client_memory_connection_max(server);
+    return server->client_memory.is_near ? SMALL_REQUEST_BYTES : connection_bytes_max(server);
 }
 
 void client_memory_keep(struct connection *connection, size_t bytes, bool awaits_input)
@@ -40,7 +39,7 @@ void client_memory_keep(struct connection *connection, size_t bytes, bool awaits
 void client_memory_log_pause(const struct connection *connection)
 {
     struct server *server = connection->server;
-    if (net_stream_queued(connection->stream) <= client_memory_connection_max(server)) return;
+    if (net_stream_queued(connection->stream) <= connection_bytes_max(server)) return;
     const char *name = net_stream_name(connection->stream);
     if (net_may_log(server->net, &server->client_memory.pause_gate, name))
         log_write(LOG_LEVEL_WARN, "net",
@@ -104,8 +103,7 @@ enum error_code client_memory_check_request(struct connection *connection, size_
 
 static enum error_code check_connection(const struct connection *connection, struct error *error)
 {
-    if (connection->type->waits_for_reader ||
-        net_stream_queued(connection->stream) <= client_memory_connection_max(connection->server))
+    if (net_stream_queued(connection->stream) <= connection_bytes_max(connection->server))
         return ERROR_OK;
     return reject("the answers that this connection has not read take more than an eighth of "
                   "client_memory_max",

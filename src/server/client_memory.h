@@ -5,7 +5,6 @@
  *
  *   one connection   an eighth of client_memory_max. The connection is not read while its waiting
  *                    requests or unsent answers exceed this, and gets no large result of a query
- *                    unless its protocol holds queries back instead (waits_for_reader)
  *   one client       a quarter of it for a user, whose further requests are then rejected. A token
  *                    gets no large request or result beyond its share (base/shares.h)
  *   all clients      client_memory_max. Large requests and large results of queries are rejected
@@ -15,7 +14,7 @@
  * memory that is held already, so a single request or result passes whatever its size.
  *
  * Stalled clients must not make the node reject others. So they are closed as soon as the total is
- * near its limit. Results of commands, updates of live queries and published messages cannot be
+ * near its limit. Results of commands and updates of live queries cannot be
  * rejected. If those push the total far beyond the limit, the largest holders are closed, too.
  *
  * The queues to other nodes are not counted here: peer_queue_bytes_max bounds each of them.
@@ -59,8 +58,6 @@ void client_memory_close(struct server *server);
 void client_memory_poll(struct server *server);
 
 size_t client_memory_used(const struct server *server); /* returns the bytes of all clients */
-/* Returns the limit for one connection. */
-size_t client_memory_connection_max(const struct server *server);
 /* Returns how many bytes of waiting requests, or of unsent answers, a connection may have and still
  * be read. That is its limit, or much less while the total is near its own. */
 size_t client_memory_pause_bytes(const struct server *server);
@@ -73,7 +70,7 @@ void client_memory_keep(struct connection *connection, size_t bytes, bool awaits
 
 /* Checks the limit of the connection's user or anonymous address. Fails with OVERLOADED. */
 enum error_code client_memory_check_user(struct connection *connection, struct error *error);
-/* Checks that a request may be read on, or a list of subscriptions may grow, after `arrived` bytes
+/* Checks that a request may be read on after `arrived` bytes
  * of it. Fails with OVERLOADED, and the caller must then send the error. It must close a connection
  * with a partial request. */
 enum error_code client_memory_check_request(struct connection *connection, size_t arrived,

@@ -324,17 +324,6 @@ void connection_broken(void *context, const char *why)
     connection->type->close(connection);
 }
 
-bool connection_is_backlogged(struct connection *connection)
-{
-    size_t max = connection_is_anonymous(connection)
-                     ? connection->type->anonymous_bytes_max
-                     : client_memory_pause_bytes(connection->server);
-    if (net_stream_queued(connection->stream) <= max) return false;
-    client_memory_log_pause(connection);
-    net_stream_want_drained(connection->stream);
-    return true;
-}
-
 /* ---- access control ---- */
 
 /* Dry runs, exports and imports repeat one request many times. Its audit event has no arguments, so
@@ -515,10 +504,11 @@ static bool is_built_in(struct slice name)
     return slice_is(name, SELECT_NAME) || fsm_names_repair(name);
 }
 
-/* An admin can replace the app, and so need not wait for its roles: the last ones that are known
- * apply. */
-enum error_code connection_may_name(const struct connection *connection, struct slice name,
-                                    enum role usual, struct error *error)
+/* Checks that api.access lets the client call this name. `usual` is READ for a query and WRITE for
+ * a command. An admin can replace the app, and so need not wait for its roles: the last ones that
+ * are known apply. */
+static enum error_code check_name(const struct connection *connection, struct slice name,
+                                  enum role usual, struct error *error)
 {
     const struct outline *outline = connection->server->app.outline;
     enum role role = connection->principal.access.role;
@@ -526,9 +516,6 @@ enum error_code connection_may_name(const struct connection *connection, struct 
     enum role rule = declared.role;
     assert(usual == ROLE_READ || usual == ROLE_WRITE);
     if (rule == ROLE_READ) rule = usual; /* a wildcard does not let the role read send commands */
-    /* A command that runs other commands cannot be opened, because that would open them too. */
-    if (rule != ROLE_UNSET && rule < usual && fsm_dispatches(connection->server->fsm, name))
-        rule = usual;
     /* Built-in names can read any data, as a backup does. */
     if (is_built_in(name)) rule = slice_is(name, FSM_EXEC_NAME) ? ROLE_ADMIN : ROLE_OPERATE;
     if (role < ROLE_ADMIN && connections_know_roles(connection->server, error) != ERROR_OK)
@@ -553,7 +540,7 @@ static enum error_code check_call(const struct connection *connection,
     const struct access *access = &connection->principal.access;
     const struct fsm *fsm = connection->server->fsm;
     const bool is_query = request->kind == REQUEST_QUERY;
-    if (connection_may_name(connection, name, is_query ? ROLE_READ : ROLE_WRITE, error) != ERROR_OK)
+    if (check_name(connection, name, is_query ? ROLE_READ : ROLE_WRITE, error) != ERROR_OK)
         return error->code;
     /* A deploy that this node has not applied yet may have added the name, with any rule. */
     if (access->role < ROLE_ADMIN && !(is_query ? fsm_has_query : fsm_has_command)(fsm, name) &&
@@ -562,15 +549,7 @@ static enum error_code check_call(const struct connection *connection,
         return error_set(error, ERROR_NO_SUCH_COMMAND, "the app has no %s '%.*s'",
                          is_query ? "query" : "command", SLICE_PRINTF(name));
     }
-    /* A command that runs other commands must be told which of them its client may not call. HTTP
-     * and msgpack-RPC do not tell it (ctx.denied). */
-    enum role highest = outline_access_max(connection->server->app.outline);
-    if (access->role >= highest || !fsm_dispatches(fsm, name)) return ERROR_OK;
-    audit(connection, EVENT_DENIED, access->name, name);
-    return error_set(error, ERROR_FORBIDDEN,
-                     "%.*s can run other commands, so it needs the highest role in api.access, "
-                     "which is %s: use such a token, or the port for which the app declares it",
-                     SLICE_PRINTF(name), role_name(highest));
+    return ERROR_OK;
 }
 
 enum error_code connection_may_call(const struct connection *connection,
@@ -597,7 +576,7 @@ static enum error_code check_as_user(const struct connection *connection, struct
             error, ERROR_BAD_REQUEST,
             "a user is a map of at most 4 KiB with a string `id`, as in {\"id\":\"ann\"}");
     if (connections_know_roles(server, error) != ERROR_OK) return error->code;
-    if (rule == ROLE_UNSET || rule > ROLE_USER || fsm_dispatches(server->fsm, name))
+    if (rule == ROLE_UNSET || rule > ROLE_USER)
         return error_set(error, ERROR_FORBIDDEN, NOT_FOR_USERS);
     snprintf(asked, sizeof asked, "%.*s as the user %.*s", SLICE_PRINTF(name), SLICE_PRINTF(id));
     if (auth_required(server))

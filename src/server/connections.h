@@ -1,4 +1,4 @@
-/* The code that the connections of all protocols share: the limit on their number, and the checks
+/* The code that the connections of both protocols share: the limit on their number, and the checks
  * of their requests. */
 #ifndef MOONCLAVE_SERVER_CONNECTIONS_H
 #define MOONCLAVE_SERVER_CONNECTIONS_H
@@ -13,14 +13,10 @@ struct connection_type {
     size_t size; /* of the protocol's struct, which begins with a struct connection */
     struct net_stream_events events; /* `received` also runs after connection_wake */
     bool uses_certificate;           /* the connection uses TLS if the node has --tls-cert */
-    size_t anonymous_bytes_max;      /* of unsent answers, until the client has authenticated */
-    /* The protocol submits only a bounded batch of queries at a time, and none while the connection
-     * is backlogged. So the limit of a connection need not reject their results. */
-    bool waits_for_reader;
     bool (*is_busy)(const void *connection);
     /* must call connection_deinit, and frees the connection now or later */
     void (*close)(void *connection);
-    /* Answers the message `id`. Null if the protocol has no live queries or long polls. */
+    /* Answers the message `id`. */
     void (*reply)(void *connection, uint64_t id, const struct reply *reply);
 };
 
@@ -68,9 +64,6 @@ void connection_wake(void *connection);
 /* for net_stream_events.ended: sets `ended`, and serves the input */
 void connection_ended(void *connection);
 void connection_broken(void *connection, const char *why); /* for net_stream_events.closed */
-/* Returns true if the client has too many unread answers. The stream's `drained` event then
- * follows. */
-bool connection_is_backlogged(struct connection *connection);
 /* Records a DENIED event for a client that has no identity. `asked` names its request. */
 void connection_deny(const struct connection *connection, struct slice asked);
 /* Records the client for the health report, if this body of an error has the code OVERLOADED. */
@@ -81,7 +74,7 @@ void connection_note_error(const struct connection *connection, struct slice bod
 void connections_recheck(struct server *server, bool secrets_changed);
 
 /* Checks that the client may request the operation, which is null for a request to the app. Every
- * request of every protocol passes this check. `asked` names the request in events. Fails with
+ * request of either protocol passes this check. `asked` names the request in events. Fails with
  * UNAUTHORIZED or FORBIDDEN, with OVERLOADED if there are too many clients, and with UNAVAILABLE if
  * the node has not caught up. */
 enum error_code connection_admit(struct connection *connection, const struct operation *operation,
@@ -98,12 +91,8 @@ struct outline_rule;
 enum error_code connection_check_listed(const struct connection *connection,
                                         const struct outline_rule *rule, struct slice asked,
                                         struct error *error);
-/* Checks that api.access lets the client call this name. `usual` is READ for a query and WRITE for
- * a command. Fails with UNAUTHORIZED or FORBIDDEN, or as connections_know_roles does. */
-enum error_code connection_may_name(const struct connection *connection, struct slice name,
-                                    enum role usual, struct error *error);
-/* Applies connection_may_name to a command or query. It may also fail with NO_SUCH_COMMAND. Other
- * kinds of requests pass. */
+/* Checks that api.access lets the client call a command or query. Other kinds of requests pass.
+ * Fails with UNAUTHORIZED, FORBIDDEN or NO_SUCH_COMMAND, or as connections_know_roles does. */
 enum error_code connection_may_call(const struct connection *connection,
                                     const struct request *request, struct error *error);
 /* Makes `body` the body of the request, applies connection_may_call, and adds the caller to a

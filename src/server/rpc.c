@@ -441,12 +441,25 @@ static bool reject_message(struct rpc_client *client, enum error_code code, cons
     return true;
 }
 
+/* Returns true if the client has too many unread answers. The stream's `drained` event then
+ * follows. */
+static bool is_backlogged(struct connection *connection)
+{
+    size_t max = connection_is_anonymous(connection)
+                     ? ANONYMOUS_BYTES_MAX
+                     : client_memory_pause_bytes(connection->server);
+    if (net_stream_queued(connection->stream) <= max) return false;
+    client_memory_log_pause(connection);
+    net_stream_want_drained(connection->stream);
+    return true;
+}
+
 /* The next response, or the stream's `drained` event, resumes a client that must pause. */
 static bool must_pause(struct connection *connection)
 {
     return connection->pending.count >= IN_FLIGHT_MAX ||
            connection->pending.bytes > client_memory_pause_bytes(connection->server) ||
-           connection_is_backlogged(connection);
+           is_backlogged(connection);
 }
 
 static bool waits_for_roles(const struct rpc_client *client, struct slice method)
@@ -535,7 +548,6 @@ static void close_client(void *context)
 static const struct connection_type rpc_type = {
     .size = sizeof(struct rpc_client),
     .events = {pump, connection_ended, connection_wake, connection_broken},
-    .anonymous_bytes_max = ANONYMOUS_BYTES_MAX,
     .is_busy = is_busy,
     .close = close_client,
     .reply = send_reply,

@@ -20,10 +20,8 @@ struct fsm;
 struct host;
 struct mp_map;
 struct outline;
-struct raft_id;
 struct server;
 struct web_connection;
-struct wire_frame;
 
 /* All pointers are borrowed until server_free. */
 struct server_options {
@@ -90,9 +88,6 @@ struct server_ports {
     void (*backup_next)(struct backup *backup); /* must not be called while the backup is busy */
     void (*backup_end)(struct backup *backup);  /* frees the backup; accepts null */
 
-    /* Sends a frame to another node. False means that the frame was certainly not sent. */
-    bool (*send_frame)(void *context, const struct raft_id *to, const struct wire_frame *frame);
-    bool (*is_connected)(void *context, const struct raft_id *peer);
     /* After the secret file has changed, the server calls `renew_peers` once a second for a grace
      * period. Then it calls `drop_peers`, which closes the connections between nodes that still use
      * a removed secret. */

@@ -56,9 +56,7 @@ local function preview_text(report)
   for _, name in ipairs { "keys", "timers", "expiries" } do
     add_effects(lines, name, "", report[name])
   end
-  if report.published > 0 then
-    add(lines, "publishes", plural(report.published, "message"))
-  elseif report.total_rows + report.total_keys == 0 then
+  if report.total_rows + report.total_keys == 0 then
     add(lines, "changes", "no row, and no value in the state")
   end
   return table.concat(lines, "\n")

@@ -433,7 +433,6 @@ local result =
   result_of(code, state, ctx, calls_of "command", calls_of "query", request.cursor, host.print)
 local report = { applied = not is_dry_run, run = run_id }
 report.result, report.output = host.begin_report(result)
-report.published = host.count_published()
 report.index, report.epoch = ctx.index - ctx.epoch, ctx.epoch
 if outline_of_modules() ~= modules then
   reject(

@@ -7,7 +7,6 @@ local M = {}
 
 local NAME_MAX = 64 -- of a token, as in src/secure/access.h
 local MODULE_DEFAULT = "operate"
-local CHANNELS = "SUBSCRIBE" -- stands for all subscriptions on the Redis port
 
 local function fail(format, ...) error("api.lua: " .. format:format(...), 0) end
 
@@ -95,7 +94,7 @@ end
 function M.resolve(api, names, owners)
   local access, modules = api.access or {}, modules_of(names)
   local rules = { commands = {}, queries = {}, routes = {} }
-  local declared = { [CHANNELS] = effective(rule_of_name(access, modules, CHANNELS), "read") }
+  local declared = {}
   for list, usual in pairs { commands = "write", queries = "read" } do
     for _, name in ipairs(names[list] or {}) do
       local rule = rule_of_name(access, modules, name)
@@ -111,7 +110,7 @@ end
 
 -- Returns all keys that would cover something. The value is "command" for the name of a command.
 local function valid_keys(api, names)
-  local valid = { ["*"] = true, [CHANNELS] = true }
+  local valid = { ["*"] = true }
   for _, name in ipairs(names.queries) do
     valid[name] = true
   end
@@ -208,8 +207,6 @@ function M.check(api, names, distance)
         "the rule of `%s` admits users, but the app has no api.authenticate to identify them",
         key
       )
-    elseif key == CHANNELS and (rule == "public" or rule == "user") then
-      fail('api.access cannot make `%s` "%s": the Redis port always needs a token', key, rule)
     elseif valid and not valid[key] then
       reject_unknown(key, valid, distance)
     elseif valid and valid[key] == "command" and rule == "read" then

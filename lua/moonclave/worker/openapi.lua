@@ -6,13 +6,10 @@
 --   files       the app's source, by path
 --   api         the report of worker/load.lua, or nil
 --   errors      a list of { code, status, help }
---   dispatches  the set of names that run other commands, and so need api.access's highest role
-local object, null, about, declaration, hash, app, files, api, errors, dispatches = ...
+local object, null, about, declaration, hash, app, files, api, errors = ...
 local names_of = declaration().names_of
-api = api or { declared = {}, routes = {} }
+api = api or { routes = {} }
 
-local RANKS =
-  { public = 0, user = 0, read = 1, write = 2, operate = 3, admin = 4, internal = 5 }
 -- The methods that OpenAPI knows, and whether a request may have a body.
 local METHODS = {
   get = false,
@@ -176,16 +173,12 @@ local function add(method, path, tag, name, comment, rule, result)
 end
 
 -- Queries are described with POST, too: JSON keeps the types of arguments, and a URL does not.
-local function add_call(kind, tag, name, role, parameters)
+local function add_call(kind, tag, name, parameters)
   local declared, properties = app.types[name], object()
   for _, field in ipairs(app.arguments[kind][name]) do
     properties[field] = ANY
   end
-  if not dispatches[name] then role = app.access[tag][name] end
-  for _, raised in pairs(dispatches[name] and api.declared or {}) do
-    local passes = type(raised) == "table" and "admin" or raised
-    if RANKS[passes] > RANKS[role] then role = passes end
-  end
+  local role = app.access[tag][name]
   if role == "internal" then return end
   local path = ("/v1/%s/%s"):format(kind, escaped(name))
   local result = app.sql and app.sql.queries[name] and ROWS or ANY
@@ -337,7 +330,6 @@ for _, name in ipairs(app.commands) do
     "command",
     "commands",
     name,
-    "write",
     { key_parameter(keyed[name] or keyed[""]), shared "timeout" }
   )
 end
@@ -346,7 +338,6 @@ for _, name in ipairs(app.queries) do
     "query",
     "queries",
     name,
-    "read",
     { shared "consistency", shared "timeout", shared "wait", shared "after" }
   )
 end

@@ -71,7 +71,7 @@ end
 --
 --   fsm      Lua source that adds to the variable `fsm`, which is a moonclave.app
 --   api      the source of api.lua, if the app has one
---   flags    and `wrap` and `redis`, as for cluster.new
+--   flags    and `wrap`, as for cluster.new
 --   prepare  function(c): runs before the time starts, if given
 --   greedy   function(c, going): takes the resource while going() is true, and prints its figures
 --
@@ -79,7 +79,7 @@ end
 -- role) returns the headers of any other token, and c.secret is the path of the secret file.
 function M.run(case)
   cluster.run(function()
-    local c <close> = cluster.new { wrap = case.wrap, redis = case.redis }
+    local c <close> = cluster.new { wrap = case.wrap }
     c.app, c.secret = c.folder .. "/app", c.folder .. "/secret"
     c.flags = { "--secret-file=" .. c.secret, table.unpack(case.flags or {}) }
     assert(uv.fs_mkdir(c.app, tonumber("700", 8)))

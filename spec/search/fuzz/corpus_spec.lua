@@ -2,7 +2,7 @@
 local shell = require "support.shell"
 
 describe("the fuzzing corpus", function()
-  for _, target in ipairs { "http", "rpc", "redis", "frames", "hello" } do
+  for _, target in ipairs { "http", "rpc", "frames", "hello" } do
     it("of " .. target .. " replays without a crash or a failed assertion", function()
       local folder <close> = shell.folder()
       shell.must("lua5.4 spec/search/fuzz/corpus.lua unpack %s '%s'", target, folder.path)

@@ -86,26 +86,10 @@ local MISTAKES = {
     "  if old.time",
     "alive",
   },
-  {
-    "redis",
-    "hides writes from WATCH",
-    "watched[key(database, name)] = nil",
-    "",
-    "model",
-    "keyspace.lua",
-  },
-  {
-    "redis",
-    "leaves old scores",
-    "order[key(old, member)], updated = nil,",
-    "updated =",
-    "scores_ordered",
-    "commands/sorted_sets.lua",
-  },
 }
 
 -- Without `--all`, only these apps are simulated.
-local QUICK = { bank = true, locks = true, redis = true }
+local QUICK = { bank = true, locks = true }
 
 describe("under the simulator's faults", function()
   for _, app in ipairs {
@@ -118,14 +102,13 @@ describe("under the simulator's faults", function()
     "quota",
     "scheduler",
     "mailer",
-    "redis",
     "warehouse",
     "consul",
   } do
     it(app .. " passes `sim` and `check`" .. (QUICK[app] and "" or " #extra"), function()
       sim.check(
         "examples/" .. app,
-        { seeds = depth(1, ({ billing = 1, redis = 2, warehouse = 1 })[app] or 5) }
+        { seeds = depth(1, ({ billing = 1, warehouse = 1 })[app] or 5) }
       )
       local entries = "--entries=" .. depth(300, 500)
       local code, findings = shell.moonclave { "check", "examples/" .. app, entries }

@@ -4,7 +4,6 @@ local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
 local json = require "moonclave.json"
 local moonclave = require "moonclave"
-local resp = require "support.resp"
 local shell = require "support.shell"
 local shim = require "support.shim"
 local tzdata = require "support.tzdata"
@@ -80,11 +79,7 @@ local function send(c, client, scenario, step)
     return (assert(client:status()).tables_indexes or {})[step.indexes] or 0
   end
   if step.query then return client:query(step.query, step.arguments) end
-  if step[1] then
-    return client:command(step[1], step[2], { key = step.key, user = step.user })
-  end
-  local redis <close> = resp.connect(c.redis_port)
-  return redis:call(table.unpack(step.redis))
+  return client:command(step[1], step[2], { key = step.key, user = step.user })
 end
 
 ---Sends the steps of the scenario in the folder `scenario` to n1, and checks their results.
@@ -123,7 +118,6 @@ function M.record(folder, level)
     nodes = 1,
     app = scenario .. "/first.lua",
     flags = { "--initial-level=" .. level },
-    redis = true,
     wrap = shim.wrap,
   }
   local _ <close> = M.use_zones(c.folder .. "/zones")

@@ -90,18 +90,6 @@ describe("the program alone in an empty " .. (rooted and "root" or "folder"), fu
     end
   )
 
-  cluster.it("formats numbers as Lua 5.1 does in a client's script", function()
-    shell.write(
-      folder.path .. "/client.lua",
-      [[
-      local lua51 = require "moonclave.lua51"
-      local _, text = lua51.call({ globals = lua51.globals {}, name = "@s" }, "return ('%.14g'):format(5) .. 10 / 2")
-      assert(text == "55", text)
-      return { commands = { nothing = function() end } }]]
-    )
-    alone("check", "client.lua", "--entries=1")
-  end)
-
   cluster.it("reports that other Lua programs need the library as files", function()
     local text = expect.exit(1, cluster.execute(command { "env" }))
     assert.not_matches("traceback", text)

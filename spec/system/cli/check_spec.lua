@@ -601,7 +601,6 @@ describe("moonclave check", function()
       "the rule of `audit` is not one of public, user",
     },
     { "access = { FLUSHALL = 'read' }", "", "the role read, which cannot write" },
-    { "access = { SUBSCRIBE = 'public' }", "", "the Redis port always needs a token" },
     { "ACCESS = { audit = 'admin' }", "", "an api has no `ACCESS`: it has `access`" },
     {
       "limits = {}",
@@ -620,8 +619,7 @@ describe("moonclave check", function()
       "access = { audit = 'admin' }",
       "`access`: move it to the table that api.lua returns [loading]",
     },
-    { "", "Redis = { FLUSHALL = 'command' }", "write `redis`, or make it a local [loading]" },
-    { "", "redis = { FLUSHALL = { 'command', arty = 1 } }", "redis['FLUSHALL'] is not valid" },
+    { "", "Queries = {}", "write `queries`, or make it a local [loading]" },
   } do
     it("rejects a declaration that would have no effect: " .. row[1] .. row[2], function()
       local code, _, text = check {

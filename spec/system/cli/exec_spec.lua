@@ -74,10 +74,6 @@ describe("moonclave exec", function()
       'orders[1].ref  "A" -> "dry"',
       "keys      1 changed"
     )
-    assert.equal(
-      "publishes 1 message\n",
-      expect.exit(0, exec("ctx.publish('a', 'b')", "--dry-run"))
-    )
     has(select(2, exec(REPAIR)), "add --yes")
     assert.equal("0AAA", all())
     shell.write(path "repair.lua", REPAIR)

@@ -103,14 +103,9 @@ describe("an app that people copy", function()
     assert_bounded(path, rules)
   end)
 
-  it("opens nothing to clients without a token: redis", function()
-    local open = open_names(rules_of "examples/redis")
-    assert.is_nil(open.public or open.user)
-  end)
-
   it("is listed in this spec", function()
     for name in select(2, shell.run "ls examples/*/fsm.lua"):gmatch "examples/(.-)/" do
-      assert(APPS[name] or name == "chat" or name == "redis", name)
+      assert(APPS[name] or name == "chat", name)
     end
   end)
 end)

@@ -60,7 +60,6 @@ describe("the commands of", function()
     "write-a-module",
     "workflows",
     "tokens",
-    "redis",
     "unstable-routes",
   } do
     follows(reader.path(topic))

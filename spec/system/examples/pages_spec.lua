@@ -48,7 +48,6 @@ describe("the commands of", function()
     "quota",
     "scheduler",
     "mailer",
-    "redis",
     "consul",
     "streams",
   } do

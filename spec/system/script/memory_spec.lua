@@ -10,7 +10,7 @@ local SLACK_BYTES = 2 * MIB
 local PROGRAM = [[
 local support = require "support.fsm"
 local function peak() return 1024 * io.open "/proc/self/status":read "a":match "VmHWM:%%s*(%%d+)" end
-local before = "local lua51, json = require 'moonclave.lua51', require 'moonclave.json'"
+local before = "local json = require 'moonclave.json'"
 local machine = support.machine(support.app(%q, before))
 machine:configure { command_steps_max = %d }
 local peak_before = peak()
@@ -42,10 +42,6 @@ end
 local function keeping(expression)
   local eight = "{ " .. times(8, expression) .. " }"
   return "local keep for i = 1, 1e9 do keep = { keep, " .. times(7, eight) .. " } end"
-end
-
-local function script(text)
-  return ("assert(lua51.call({ globals = lua51.globals {}, name = '@s' }, %q))"):format(text)
 end
 
 local function capturing(count)
@@ -122,8 +118,6 @@ describe("a command allocates at most 80 bytes for each step", function()
       "one large chunk",
       "load('local t return ' .. ('#t+'):rep(120000) .. '1', '=') while true do end",
     },
-    { "tables in Lua 5.1", script(keeping "{}") },
-    { "closures in Lua 5.1", script(capturing(3)) },
   } do
     it("for " .. case[1], function()
       if (os.getenv "SANITIZE" or "") ~= "" then
@@ -169,12 +163,11 @@ describe("query_memory_max", function()
       local app = support.app(
         [[
       local held = { moonclave.object {}, moonclave.array {}, copy(state), Class:new {}.name }
-      held[5] = { lua51.call({ globals = globals, name = "@s" }, "return { math.random(9) .. 'a' }") }
+      held[5] = { load "return { math.random(9) .. 'a' }"() }
       for _, value in pairs(state) do held[6] = value end
       return held]],
         [[
-      local lua51, Class = require "moonclave.lua51", { name = "class" }
-      local globals = lua51.globals {}
+      local Class = { name = "class" }
       function Class:new(object) self.__index = self return setmetatable(object, self) end]]
       )
       local options = { settings = { query_memory_max = MIB } }
@@ -225,12 +218,9 @@ describe("query_memory_max", function()
     assert.equal("ok", (machine:query "run"))
   end)
 
-  it("does not apply to a command, nor to a query within a log entry", function()
+  it("does not apply to a command", function()
     local machine = machine_of(HOLD)
     assert.equal("command_failed", (machine:query("run", 2000)))
     assert.equal(2000, (select(2, machine:apply({}, "run", 2000))))
-    local batch = { 0, { "run", true, 0, 2000 } }
-    assert.matches("query_memory_max", (select(2, machine:query("$redis", batch))))
-    assert.equal("\0\xCD\x07\xD0", (select(2, machine:apply({}, "$redis", batch))))
   end)
 end)

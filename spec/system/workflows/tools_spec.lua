@@ -3,7 +3,6 @@ local apps = require "support.workflows"
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local moonclave = require "moonclave"
-local resp = require "support.resp"
 local shell = require "support.shell"
 
 local function has(text, ...)
@@ -49,7 +48,7 @@ describe("a node with suspended workflows", function()
         folder .. "/api.lua",
         'return { access = { ["quota.take"] = "internal" } }'
       )
-      c = cluster.started { nodes = 1, app = folder, redis = true, exact_indexes = true }
+      c = cluster.started { nodes = 1, app = folder, exact_indexes = true }
       c:http(
         "n1",
         "POST",
@@ -120,13 +119,10 @@ describe("a node with suspended workflows", function()
     end
   end)
 
-  cluster.it("rejects the internal commands of modules over RPC and the Redis port", function()
+  cluster.it("rejects the internal commands of modules over RPC", function()
     local client <close> = assert(moonclave.connect { addresses = { c:address "n1" } })
-    local redis <close> = assert(resp.connect(c.redis_port))
     for _, name in ipairs { "flows.wake", "quota.take" } do
       assert.equal("forbidden", select(2, client:command(name, { name = "a" })).code)
-      has(redis:call(name, "name", "a").err, "internal")
-      has(redis:call(name:upper(), "name", "a").err, "internal")
     end
   end)
 end)

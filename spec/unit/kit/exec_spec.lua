@@ -134,11 +134,6 @@ describe("a one-off transaction", function()
     end
   end)
 
-  it(
-    "counts the messages that it publishes",
-    function() assert.equal(2, preview("ctx.publish('a', 'x') ctx.publish('a', '')").published) end
-  )
-
   it("changes no dormant value with the inputs of its fill", function()
     local filled =
       'ref = "string", size = { type = "integer?", fill = function() return 2 end }'

@@ -135,17 +135,6 @@ describe("a workflow", function()
     assert.same({ "meitnow", "cancelled" }, { app:notes(), app:get "w".status })
   end)
 
-  it("cannot call math.random through a Lua 5.1 script", function()
-    local app = apps.new [[
-      local lua51 = require "moonclave.lua51"
-      local globals = lua51.globals {}
-      function flows.define.main()
-        return (select(2, lua51.call({ globals = globals, name = "@script" }, "return math.random()")))
-      end]]
-    app:start "w"
-    has(app:get "w".result, "use flow:random")
-  end)
-
   it(
     "lets its commands, and the command that woke it, use math.random and fsm.command",
     function()

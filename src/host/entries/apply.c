@@ -268,7 +268,7 @@ static enum replica_progress make_call(struct host *host)
     const enum error_code code = replica_call(replica);
     if (code != ERROR_TIMEOUT) return finish_call(host, code, 0);
     struct machine_figures figures = machine_figures(host);
-    figures.hash = hash; /* A batch may already have committed its first commands. */
+    figures.hash = hash; /* An interrupted call may have been executed in part. */
     struct raft_entry entry = replica->entry;
     raft_entry_take(&entry); /* The replica borrows the payload until call_ended. */
     background_start(host, &long_call, figures);

@@ -36,7 +36,7 @@ static bool checks_early(const struct host *host, const struct waiter *waiter)
 {
     uint64_t owner = waiter->provenance.owner;
     bool of_token =
-        (owner <= OWNER_NODE || owner & CLIENT_TOKEN) && waiter->provenance.inputs_hash == 0;
+        (owner == OWNER_OPERATOR || owner & CLIENT_TOKEN) && waiter->provenance.inputs_hash == 0;
     return (!of_token || waiter->size > SMALL_COMMAND_BYTES) && waiter->kind != REQUEST_SESSION &&
            host->machine.rejects != NULL && !host->replica.is_loading &&
            host->replica.applied_term == host->term &&

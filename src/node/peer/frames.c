@@ -10,7 +10,9 @@
 #include <string.h>
 
 #define AT_TYPE        4    /* the offset of the type in a frame's header */
-#define REPLY_OVERHEAD 4096 /* more than the bytes that a frame and a batch add to a reply */
+#define REPLY_OVERHEAD 4096 /* more than the bytes that a frame adds to a reply */
+/* for replies that value_bytes_max does not limit, such as the overview */
+#define REPORT_BYTES 1048576
 
 /* Returns the size limit for the frame at the start of `input`. A reply may exceed frame_bytes_max,
  * because the app decides its size. A node that rejected the reply would ask again, and break the
@@ -18,7 +20,7 @@
 static size_t frame_bytes_max(const struct node *node, struct slice input)
 {
     const struct settings *settings = &node->options->settings;
-    size_t reply = settings->value_bytes_max + MACHINE_REPLY_EXTRA_BYTES + REPLY_OVERHEAD;
+    size_t reply = settings->value_bytes_max + REPORT_BYTES + REPLY_OVERHEAD;
     unsigned type = input.size > AT_TYPE ? input.data[AT_TYPE] : 0;
     if (type == WIRE_REPORT_REPLY) return WIRE_REPORT_MAX + REPLY_OVERHEAD;
     bool replies = type == WIRE_FORWARD_REPLY || type == WIRE_OVERVIEW_REPLY;

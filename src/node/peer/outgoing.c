@@ -49,18 +49,16 @@ bool peers_is_behind(void *context, const struct raft_id *id)
            net_stream_queued(peer->stream) > node->options->settings.peer_queue_bytes_max / 8;
 }
 
-bool peers_send_frame(void *context, const struct raft_id *to, const struct wire_frame *frame)
+bool peers_send_frame(struct node *node, const struct raft_id *to, const struct wire_frame *frame)
 {
-    struct node *node = context;
     struct outgoing *peer = peers_find(node->peers, to);
     if (peer == NULL || !peer->ready || !can_queue(peer)) return false;
     wire_encode(frame, net_stream_output(peer->stream));
     return true;
 }
 
-bool peers_connected(void *context, const struct raft_id *id)
+bool peers_connected(const struct node *node, const struct raft_id *id)
 {
-    struct node *node = context;
     const struct outgoing *peer = peers_find(node->peers, id);
     return peer != NULL && peer->ready;
 }

@@ -96,14 +96,6 @@ static const struct field own_fields[][20] = {
         {.name = "index", PLAIN(forward_reply.reply.index)},
         {.name = "body", AT(forward_reply.reply.body), .kind = FIELD_REST},
     },
-    [WIRE_SUBSCRIPTIONS - WIRE_HELLO] = {
-        {.name = "previous", PLAIN(subscriptions.previous)},
-        {.name = "sequence", PLAIN(subscriptions.sequence)},
-        {.name = "changes", PLAIN(subscriptions.changes)},
-    },
-    [WIRE_SUBSCRIPTIONS_ACK - WIRE_HELLO] = {
-        {.name = "sequence", PLAIN(subscriptions_ack.sequence)},
-    },
     [WIRE_STATE_NOTE - WIRE_HELLO] = {
         {.name = "note", PLAIN(state_note.note)},
     },
@@ -130,8 +122,12 @@ static const struct field own_fields[][20] = {
 
 const struct field *wire_fields(unsigned type)
 {
-    bool own = type >= WIRE_HELLO && type - WIRE_HELLO < sizeof own_fields / sizeof *own_fields;
-    return own ? own_fields[type - WIRE_HELLO] : raft_message_fields(type);
+    switch (type) {
+#define X(name, number, text) case number:
+        WIRE_TABLE(X) return own_fields[type - WIRE_HELLO];
+#undef X
+    default: return raft_message_fields(type);
+    }
 }
 
 /* ---- encoding a body ---- */

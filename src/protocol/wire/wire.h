@@ -61,8 +61,6 @@ enum wire_protocol wire_protocol_of(uint8_t first);
     X(HELLO_REJECTED,     65, "hello_rejected") \
     X(FORWARD,           66, "forward") \
     X(FORWARD_REPLY,     67, "forward_reply") \
-    X(SUBSCRIPTIONS,     68, "subscriptions") \
-    X(SUBSCRIPTIONS_ACK, 69, "subscriptions_ack") \
     X(STATE_NOTE,        70, "state_note") \
     X(OVERVIEW_REQUEST,  71, "overview_request") \
     X(OVERVIEW_REPLY,    72, "overview_reply") \
@@ -96,20 +94,6 @@ struct wire_frame {
             uint64_t request_id;
             struct reply reply; /* body: one msgpack value, checked to be one, or empty */
         } forward_reply;
-        /* Which channels of ctx.publish the clients of the sender subscribe to. */
-        struct wire_subscriptions {
-            /* the sequence of the frame before it; 0: the list begins again, empty */
-            uint64_t previous;
-            uint64_t sequence;
-            /* msgpack; each change has whether it is an addition, whether it is a pattern, and the
-             * name */
-            struct slice changes;
-        } subscriptions;
-        struct {
-            /* the last frame that was applied; 0: a frame is missing, so the whole list must be
-             * sent */
-            uint64_t sequence;
-        } subscriptions_ack;
         /* Compares or repairs the states of two nodes (host/snapshot/divergence.h). */
         struct {
             struct slice note; /* one msgpack value, checked to be one */

@@ -203,12 +203,6 @@ void outline_each_stats(const struct outline *outline, stats_visit *visit, void 
 struct outline_rule outline_access(const struct outline *outline, struct slice name);
 /* Returns true if api.require_key covers this command. */
 bool outline_requires_key(const struct outline *outline, struct slice name);
-/* Counts the names in api.access that the client may not call. Unless `out` is null, appends them
- * as {NAME: true}. */
-uint32_t outline_denied(const struct outline *outline, const struct access *access,
-                        struct buffer *out);
-/* Returns the highest role in api.access, or UNSET. A rule with callers counts as ADMIN. */
-enum role outline_access_max(const struct outline *outline);
 /* Returns true if api.access opens anything to anonymous clients. */
 bool outline_is_public(const struct outline *outline);
 /* Returns true if the app has api.authenticate. */

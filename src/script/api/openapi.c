@@ -35,7 +35,7 @@ static int describe(lua_State *L)
     value_push_null(L);
     library_push(L, "moonclave/worker/about.lua");
     library_push(L, "moonclave/sandbox/declaration.lua");
-    for (int i = 0; i < 6; i++)
+    for (int i = 0; i < 5; i++)
         value_push(L, &facts);
     lua_call(L, lua_gettop(L) - 2, 1);
     buffer_clear(bytes);
@@ -57,7 +57,6 @@ enum error_code openapi_write(struct fsm *fsm, struct slice bundle, const struct
     mp_write_raw(&bytes, files);
     mp_write_raw(&bytes, outline_report(outline));
     write_errors(&bytes);
-    mp_write_raw(&bytes, fsm_dispatching(fsm));
 
     lua_State *L = lua_newstate(heap_allocate, &heap);
     lua_pushcfunction(L, describe);

@@ -123,7 +123,6 @@ struct outline {
     struct buffer access;
     struct named_rule *names; /* the commands and queries that a rule covers */
     size_t name_count, name_capacity;
-    enum role rule_max; /* the role that passes every rule in `names` */
     bool hears_events, authenticates, is_public;
     char token_header[TOKEN_HEADER_BYTES_MAX + 1]; /* empty: none */
     struct slice errors; /* within `access`: the report of worker/routes/errors.lua */
@@ -226,12 +225,9 @@ static void read_rules(struct outline *outline, struct slice report)
         (void)slice_to_text(name, outline->token_header, sizeof outline->token_header);
     struct mp_reader pairs = mp_get_pairs(report, "declared");
     while (mp_read_string(&pairs, &name) && mp_skip(&pairs, &value)) {
-        const struct outline_rule rule = rule_of(value);
-        const enum role passes = rule.callers.size > 0 ? ROLE_ADMIN : rule.role;
         outline->names = memory_grow(outline->names, outline->name_count, &outline->name_capacity,
                                      sizeof *outline->names);
-        outline->names[outline->name_count++] = (struct named_rule){name, rule};
-        if (passes > outline->rule_max) outline->rule_max = passes;
+        outline->names[outline->name_count++] = (struct named_rule){name, rule_of(value)};
     }
     const bool has_rules = mp_map_get(report, "rules", &map) && mp_map_get(map, "routes", &map);
     outline->served = memory_zero(outline->routes.count + 1, sizeof *outline->served);
@@ -331,27 +327,6 @@ struct outline_rule outline_access(const struct outline *outline, struct slice n
         if (slice_equal(outline->names[i].name, name)) return outline->names[i].rule;
     }
     return (struct outline_rule){.role = ROLE_UNSET};
-}
-
-enum role outline_access_max(const struct outline *outline)
-{
-    return outline != NULL ? outline->rule_max : ROLE_UNSET;
-}
-
-uint32_t outline_denied(const struct outline *outline, const struct access *access,
-                        struct buffer *out)
-{
-    uint32_t count = 0;
-    if (out != NULL) mp_write_map(out, outline_denied(outline, access, NULL));
-    for (size_t i = 0; outline != NULL && i < outline->name_count; i++) {
-        const struct outline_rule rule = outline->names[i].rule;
-        if (rule.role <= access->role && outline_rule_lists(rule, access)) continue;
-        count++;
-        if (out == NULL) continue;
-        mp_write_string(out, outline->names[i].name);
-        mp_write_boolean(out, true);
-    }
-    return count;
 }
 
 bool outline_requires_key(const struct outline *outline, struct slice name)

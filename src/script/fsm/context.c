@@ -46,11 +46,6 @@ static int push_time(lua_State *L)
     return push_of_entry(L, fsm_of(L)->entry.time_ms);
 }
 
-static int push_session(lua_State *L)
-{
-    return push_of_entry(L, fsm_of(L)->entry.session);
-}
-
 static int push_epoch(lua_State *L)
 {
     return push_integer(L, fsm_of(L)->entry.fence_offset);
@@ -115,16 +110,6 @@ static int push_caller(lua_State *L)
     return 1;
 }
 
-static int push_denied(lua_State *L)
-{
-    struct slice denied = fsm_of(L)->call->denied;
-    if (denied.size == 0) return 0;
-    budget_charge(L, denied.size);
-    return value_push_bytes(L, denied)
-               ? 1
-               : sandbox_raise(L, "the denied names of this call are not valid");
-}
-
 /* ---- the object ---- */
 
 /* A member is either a value, which `push` computes at each access, or a function. The most
@@ -145,12 +130,9 @@ static const struct member {
     {"timer", .push = push_timer},
     {"due", .push = push_due},
     {"downtime", .push = push_downtime},
-    {"session", .push = push_session},
     {"term", .push = push_term},
     {"epoch", .push = push_epoch},
     {"caller", .push = push_caller},
-    {"denied", .push = push_denied},
-    {"publish", .function = fsm_publish},
     {"exceed_limit", .function = fsm_exceed_limit},
     {"is_rollback", .push = push_is_rollback},
 };

@@ -19,7 +19,6 @@ static void machine_set_run_limits(void *context, struct machine_run_limits limi
 {
     struct fsm *fsm = context;
     fsm_take_successor(fsm);
-    fsm_send_published(fsm, &fsm->publisher->unsent);
     fsm->budget.work_max = limits.steps_max;
     fsm->budget.work_us_max = limits.us_max;
     fsm->budget.interrupt = limits.interrupt;

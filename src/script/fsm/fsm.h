@@ -62,7 +62,7 @@ bool fsm_first_row(struct fsm *fsm, struct slice low, struct slice high, struct 
 
 void fsm_end_thread(void); /* A thread that has run calls of a machine calls this before it ends. */
 
-/* The functions from here to fsm_dispatches may be called while another thread runs a call of the
+/* The functions from here to fsm_about may be called while another thread runs a call of the
  * machine. */
 
 /* These two return whether the app has a command, or a query, of this name. Both return false
@@ -91,32 +91,9 @@ void fsm_each_stats(const struct fsm *fsm, stats_visit *visit, void *context);
  * from outline_report. Runs no code of the app. */
 void fsm_about(struct fsm *fsm, struct slice bundle, struct slice api, struct buffer *out);
 
-/* Returns the commands and queries that dispatch to others chosen by the client, as a msgpack map
- * {NAME: true}. It is borrowed until the next call of the machine. */
-struct slice fsm_dispatching(const struct fsm *fsm);
-/* Returns true if fsm_dispatching has this name. */
-bool fsm_dispatches(const struct fsm *fsm, struct slice name);
-
-/* `message` receives each message that a command has passed to ctx.publish, when the command
- * commits. `skipped` reports that the state was restored from a snapshot, so messages may be
- * missing or repeated. Both run within a call of the machine, never in the background. */
-struct fsm_subscriber {
-    void *context;
-    void (*message)(void *context, struct slice channel, struct slice message);
-    void (*skipped)(void *context);
-};
-/* The subscriber is borrowed. Null unsubscribes. */
-void fsm_subscribe(struct fsm *fsm, const struct fsm_subscriber *subscriber);
-
 /* Returns the state, which is valid until the next call of the machine: a snapshot or an upgrade
  * may replace it. */
 const struct state *fsm_state(const struct fsm *fsm);
-/* Counts the keys of the table with this name in the state's root, and the expiries within it.
- * O(log n). */
-struct fsm_key_counts {
-    uint64_t keys, expiries;
-};
-struct fsm_key_counts fsm_count_keys(struct fsm *fsm, const char *name);
 
 /* Appends a msgpack map of the indexes and references that are not ready:
  *

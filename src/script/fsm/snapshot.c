@@ -111,8 +111,6 @@ static enum error_code restore_finish(void *context, const struct machine_entry 
     fsm->entry = *entry;
     dormant_adopt(fsm, fsm);
     dormant_summarize(fsm);
-    if (fsm->publisher->subscriber)
-        fsm->publisher->subscriber->skipped(fsm->publisher->subscriber->context);
     return code;
 }
 

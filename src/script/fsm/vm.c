@@ -52,7 +52,6 @@ struct fsm *fsm_new(const struct settings *settings, void (*log)(void *context, 
     struct fsm *fsm = memory_zero(1, sizeof *fsm);
     fsm->log = log;
     fsm->log_context = log_context;
-    fsm->publisher = memory_zero(1, sizeof *fsm->publisher);
     fsm->snapshots = snapshots_new();
     open_fsm(fsm);
     fsm_set_limits(fsm, settings);
@@ -79,7 +78,6 @@ void fsm_free(struct fsm *fsm)
     fsm_free(fsm->checker);
     close_fsm(fsm);
     snapshots_free(fsm->snapshots);
-    publisher_free(fsm->publisher);
     buffer_deinit(&fsm->scratch);
     buffer_deinit(&fsm->traceback);
     memory_free(fsm);
@@ -109,7 +107,7 @@ bool fsm_exhausted(const struct fsm *fsm)
 }
 
 /* Takes the VM of `from` with everything that belongs to it, except the state, its snapshots and
- * restores, the changes of rows, and the published messages. */
+ * restores, and the changes of rows. */
 static void take_vm(struct fsm *fsm, const struct fsm *from)
 {
     const struct fsm before = *fsm;
@@ -117,7 +115,6 @@ static void take_vm(struct fsm *fsm, const struct fsm *from)
     fsm->state = before.state;
     fsm->rows = before.rows;
     fsm->snapshots = before.snapshots;
-    fsm->publisher = before.publisher;
     fsm->successor = NULL;
     *(struct fsm **)lua_getextraspace(fsm->L) = fsm;
     lua_setallocf(fsm->L, budget_allocate, &fsm->budget);

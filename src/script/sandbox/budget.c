@@ -106,7 +106,6 @@ static enum budget_stop check_limits(lua_State *L, struct budget *budget)
     budget->charged = 0;
     if (budget->steps_left < 0) return BUDGET_STEPS;
     if (must_interrupt(budget, STEPS_PER_TICK)) return BUDGET_INTERRUPTED;
-    budget->ticked_in_script = budget->lua51;
     /* The check may enlarge the stack, and would mistake a rejected block for an overflow. */
     const uint64_t memory_max = budget->memory_max;
     if (memory_max > 0) collect_near_limit(budget);
@@ -125,9 +124,7 @@ static bool has_cause(const struct budget *budget)
  * and the stack; the VM's owner replaces them for other reasons. */
 static int raise_spent(lua_State *L, const struct budget *budget)
 {
-    if (budget->stop == BUDGET_STACK && budget->ticked_in_script)
-        lua_pushliteral(L, "stack overflow"); /* This is the message of Lua 5.1. */
-    else if (budget->stop == BUDGET_STACK)
+    if (budget->stop == BUDGET_STACK)
         lua_pushfstring(
             L, "stack overflow: more than %d nested calls, or %d values in their variables",
             CALLS_MAX, SLOTS_MAX);
@@ -389,11 +386,6 @@ void budget_resume(lua_State *L)
     budget->stop = BUDGET_RUNS;
     tick_after(L, budget, STEPS_PER_TICK);
     budget_charge(L, STEPS_PER_TICK);
-}
-
-void budget_forgive_overflow(struct budget *budget)
-{
-    if (budget->stop == BUDGET_STACK && budget->ticked_in_script) budget->stop = BUDGET_RUNS;
 }
 
 void budget_rethrow(lua_State *L, int status)

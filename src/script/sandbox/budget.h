@@ -66,7 +66,6 @@ enum budget_stop {
 
 struct budget {
     lua_State *L;
-    bool lua51;                      /* A script in Lua 5.1 is running. */
     bool has_frozen_writes;          /* The running call has changed frozen values (frozen.c). */
     const struct frozen_set *frozen; /* null until the app has loaded (frozen.c) */
     const struct sandbox_handles *handles; /* null if scripts have no handles */
@@ -99,7 +98,6 @@ struct budget {
     /* The call is interrupted when another thread sets this. May be null. */
     const atomic_bool *interrupt;
     bool running;           /* A command has begun, and has not finished. */
-    bool ticked_in_script;  /* The last tick fell in Lua 5.1 code, not in a function of the app. */
     bool compiling;         /* Lua's compiler runs, and its strings are not charged. */
     uint64_t memory_used;   /* The bytes of all blocks of the VM, which differ between nodes. */
     uint64_t memory_before; /* The value of memory_used when the call began. */
@@ -184,10 +182,6 @@ int budget_end(lua_State *L, enum budget_stop why);
 /* Lets the script continue after a protected call has ended with BUDGET_REFUSED or
  * BUDGET_VIOLATION. May raise, because it charges for the instructions since the last tick. */
 void budget_resume(lua_State *L);
-/* A script in Lua 5.1 may survive its own stack overflow. Call this before budget_rethrow to allow
- * that. The next instruction ticks, so the command ends after all if its stack is still too
- * deep. */
-void budget_forgive_overflow(struct budget *budget);
 /* Call it after every protected call. It raises again the errors that a script must not catch: a
  * spent budget, a violation, and moonclave.stop. */
 void budget_rethrow(lua_State *L, int status);

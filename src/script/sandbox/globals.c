@@ -29,22 +29,23 @@ static int charged(lua_State *L)
     return results;
 }
 
-void sandbox_check_slice(lua_State *L, lua_Integer bytes_max)
+/* For functions like string.byte(s, i, j): raises if there are too many bytes from i to j. */
+static void check_slice(lua_State *L)
 {
-    if (lua_type(L, 1) != LUA_TSTRING || lua_rawlen(L, 1) <= (lua_Unsigned)bytes_max) return;
+    if (lua_type(L, 1) != LUA_TSTRING || lua_rawlen(L, 1) <= RESULTS_MAX) return;
     lua_Integer size = (lua_Integer)lua_rawlen(L, 1);
     lua_Integer first = luaL_optinteger(L, 2, 1), last = luaL_optinteger(L, 3, first);
     if (first < 0) first += size + 1;
     if (last < 0) last += size + 1;
     if (first < 1) first = 1;
     if (last > size) last = size;
-    if (last >= first && last - first >= bytes_max)
+    if (last >= first && last - first >= RESULTS_MAX)
         luaL_error(L, "stack overflow (string slice too long)");
 }
 
 static int charged_slice(lua_State *L)
 {
-    sandbox_check_slice(L, RESULTS_MAX);
+    check_slice(L);
     return charged(L);
 }
 

@@ -58,7 +58,7 @@ static bool whole_power(double x, double y, double *result)
 /* This cannot raise, because Lua does not expect that of pow. When the budget is spent, the hook
  * raises before the next instruction, so no script sees the NaN. Lua's compiler does not fold a NaN
  * either. */
-double numbers_power(struct budget *budget, double x, double y)
+static double charged_power(struct budget *budget, double x, double y)
 {
     double result;
     if (y == 2) return x * x; /* Squares are free: only some releases of Lua call pow for them. */
@@ -87,7 +87,7 @@ void numbers_end_thread(void)
 /* The whole program uses this function in place of the C library's. */
 __attribute__((visibility("default"))) double pow(double x, double y)
 {
-    return numbers_power(running, x, y);
+    return charged_power(running, x, y);
 }
 
 /* Tests whether Lua calls this file's pow, which is the only one that charges a budget. */
@@ -103,7 +103,8 @@ void numbers_verify(void)
     if (budget.steps_left == 0) return;
     fputs("moonclave: this Lua does not call the program's pow, so replicas could compute "
           "different numbers: "
-          "use another build of Lua, or the program of `make static`\n",
+          "use another build of Lua, or build with `make RELEASE=1`, which links Lua into the "
+          "program\n",
           stderr);
     exit(1);
 }
@@ -148,9 +149,6 @@ static int call(lua_State *L)
     const struct function *function = lua_touserdata(L, lua_upvalueindex(1));
     double x = luaL_checknumber(L, 1), y = function->two ? luaL_optnumber(L, 2, 1) : 0;
     budget_charge(L, STEPS_PER_CALL);
-    /* Arguments that are strings are charged by their length. */
-    if (budget_of(L)->lua51)
-        budget_charge(L, lua_rawlen(L, 1) + (function->two ? lua_rawlen(L, 2) : 0));
     lua_pushnumber(L, rounded(function->one, function->two, x, y));
     return 1;
 }
@@ -164,15 +162,6 @@ static int math_log(lua_State *L)
     return 1;
 }
 
-static void add_functions(lua_State *L, const struct function *row)
-{
-    for (; row->name; row++) {
-        lua_pushlightuserdata(L, (void *)(uintptr_t)row);
-        lua_pushcclosure(L, call, 1);
-        lua_setfield(L, -2, row->name);
-    }
-}
-
 void numbers_functions(lua_State *L)
 {
     static const struct function functions[] = {
@@ -180,20 +169,13 @@ void numbers_functions(lua_State *L)
         {"asin", mpfr_asin, NULL}, {"acos", mpfr_acos, NULL}, {"atan", NULL, mpfr_atan2},
         {"exp", mpfr_exp, NULL},   {NULL, NULL, NULL},
     };
-    add_functions(L, functions);
+    for (const struct function *row = functions; row->name; row++) {
+        lua_pushlightuserdata(L, (void *)(uintptr_t)row);
+        lua_pushcclosure(L, call, 1);
+        lua_setfield(L, -2, row->name);
+    }
     lua_pushcfunction(L, math_log);
     lua_setfield(L, -2, "log");
-}
-
-void numbers_functions_51(lua_State *L)
-{
-    static const struct function functions[] = {
-        {"atan", mpfr_atan, NULL}, {"atan2", NULL, mpfr_atan2}, {"cosh", mpfr_cosh, NULL},
-        {"log", mpfr_log, NULL},   {"log10", mpfr_log10, NULL}, {"sinh", mpfr_sinh, NULL},
-        {"tanh", mpfr_tanh, NULL}, {NULL, NULL, NULL},
-    };
-    numbers_functions(L);
-    add_functions(L, functions);
 }
 
 /* ---- numbers as text ---- */
@@ -213,26 +195,10 @@ size_t numbers_text_whole(char text[NUMBER_TEXT_MAX], bool negative, uint64_t wh
     return length;
 }
 
-size_t numbers_text_51(char text[NUMBER_TEXT_MAX], double number, int digits)
-{
-    if (!(fabs(number) < (digits < 17 ? 1e14 : 1e17)) || number != (double)(int64_t)number)
-        return (size_t)snprintf(text, NUMBER_TEXT_MAX, "%.*g", digits,
-                                isnan(number) ? copysign(NAN, -1) : number);
-    return numbers_text_whole(text, signbit(number), (uint64_t)fabs(number));
-}
-
 void numbers_prepare_text(lua_State *L, int at)
 {
-    char text[NUMBER_TEXT_MAX];
-    if (lua_type(L, at) != LUA_TNUMBER) return;
+    if (lua_type(L, at) != LUA_TNUMBER || !isnan(lua_tonumber(L, at))) return;
     at = lua_absindex(L, at);
-    if (budget_of(L)->lua51) {
-        size_t length = numbers_text_51(text, lua_tonumber(L, at), 14);
-        budget_charge(L, 4 * length);
-        lua_pushlstring(L, text, length);
-        lua_replace(L, at);
-    } else if (isnan(lua_tonumber(L, at))) {
-        lua_pushnumber(L, copysign(NAN, 1));
-        lua_replace(L, at);
-    }
+    lua_pushnumber(L, copysign(NAN, 1));
+    lua_replace(L, at);
 }

@@ -13,22 +13,13 @@
 
 /* Adds math's transcendental functions to the table on top. */
 void numbers_functions(lua_State *L);
-/* Adds the larger set of such functions that Lua 5.1 has. */
-void numbers_functions_51(lua_State *L);
-/* Returns x ^ y, and charges the budget if that is not null. If the budget is spent, the next
- * instruction raises. */
-double numbers_power(struct budget *budget, double x, double y);
 
 #define NUMBER_TEXT_MAX 32
-/* Prints like "%.*g" on x86-64, where a computed NaN is "-nan". `digits` is at least 14. Returns
- * the length. */
-size_t numbers_text_51(char text[NUMBER_TEXT_MAX], double number, int digits);
 /* Prints a whole number faster than snprintf does. Returns the length. */
 size_t numbers_text_whole(char text[NUMBER_TEXT_MAX], bool negative, uint64_t whole);
 
 /* Call it before Lua converts the value at `at` to text. Lua would print the sign of a NaN, which
- * depends on the processor, so a NaN loses its sign. In a script in Lua 5.1, a number is replaced
- * by its text: "5", not "5.0". */
+ * depends on the processor, so a NaN loses its sign. */
 void numbers_prepare_text(lua_State *L, int at);
 
 /* From now on, `^` charges this budget in this thread; null: it charges nothing. Returns the

@@ -48,8 +48,6 @@ void pattern_push_capture(struct pattern *pattern, int i, const uint8_t *start, 
     if (i >= pattern->count) {
         if (i > 0) luaL_error(L, "invalid capture index %%%d", i + 1);
         lua_pushlstring(L, (const char *)start, (size_t)(end - start));
-    } else if (pattern->captures[i].size == CAPTURE_POSITION && budget_of(L)->lua51) {
-        lua_pushnumber(L, (lua_Number)(pattern->captures[i].start - pattern->subject + 1));
     } else if (pattern->captures[i].size == CAPTURE_POSITION) {
         lua_pushinteger(L, pattern->captures[i].start - pattern->subject + 1);
     } else {

@@ -5,7 +5,7 @@
  * Stock Lua lets a script see things that differ between nodes. The sandbox removes them:
  *
  * - `pairs` and `next` visit keys in sorted order, and no text contains a real address.
- * - The length of a table with holes depends only on its contents (sandbox_border).
+ * - The length of a table with holes depends only on its contents (table.c).
  * - Mathematics is correctly rounded, and a NaN has one text and one packed form (math.h).
  * - In string.pack, `l`, `L`, `T`, `s` and `!` mean 8 bytes, and `=` means little-endian.
  * - string.format rejects the conversions that C libraries print differently.
@@ -86,9 +86,6 @@ void sandbox_push_globals(lua_State *L);
  * instead of each function, and gets that function as its upvalue. */
 void sandbox_keep(lua_State *L, const char *library, const char *const *names,
                   lua_CFunction wrapper);
-/* For functions like string.byte(s, i, j): raises if there are more than `bytes_max` bytes from i
- * to j. */
-void sandbox_check_slice(lua_State *L, lua_Integer bytes_max);
 
 /* ---- base.c, strings.c, table.c ---- */
 /* Each of these three adds its library to the table on top. */
@@ -111,9 +108,6 @@ int sandbox_run_file(lua_State *L, const char *name, const char *path, struct sl
  * the table of loaded modules. If `why_not` is not null, loading a new module raises with that
  * reason. */
 int sandbox_require(lua_State *L, struct slice bundle, int modules, const char *why_not);
-/* Returns the length of a Lua table without __len: a border that depends only on its contents.
- * Charges steps. */
-lua_Integer sandbox_border(lua_State *L, int at);
 /* Returns the length of a Lua table or handle, ignoring __len, and warns if it depends on holes. */
 lua_Integer sandbox_length(lua_State *L, int at);
 bool sandbox_has_own_length(lua_State *L, int at); /* Returns true if the value has a __len. */

@@ -1,9 +1,6 @@
 /*
  * The string functions that differ from Lua's own: those with patterns (pattern.c charges their
  * work), rep, format and pack. Strings are charged when their blocks are allocated (budget.h).
- *
- * For a script in Lua 5.1 a search may begin after the end, an empty match may follow another
- * match, and any character may follow a percent sign in a replacement.
  */
 #include "script/sandbox/sandbox.h"
 
@@ -66,7 +63,6 @@ static int find_or_match(lua_State *L, bool find)
 {
     struct slice subject = sandbox_check_text(L, 1), text = sandbox_check_text(L, 2);
     size_t start = start_offset(L, 3, subject.size);
-    if (start > subject.size && budget_of(L)->lua51) start = subject.size;
     if (start > subject.size) return push_nil(L);
     if (find && (lua_toboolean(L, 4) || !has_specials(L, text)))
         return find_plain(L, subject, text, start);
@@ -114,7 +110,7 @@ static int gmatch_next(lua_State *L)
         pattern_finish(&pattern);
         lua_pushinteger(L, end - subject.data);
         lua_copy(L, -1, lua_upvalueindex(3));
-        if (end == at || !budget_of(L)->lua51) lua_copy(L, -1, lua_upvalueindex(4));
+        lua_copy(L, -1, lua_upvalueindex(4));
         return pattern_push_captures(&pattern, at, end, true);
     }
     pattern_finish(&pattern);
@@ -160,7 +156,7 @@ static void add_expanded(struct pattern *pattern, luaL_Buffer *out, const uint8_
             lua_remove(L, -2);
             budget_charge_text(L, out, lua_rawlen(L, -1));
             luaL_addvalue(out);
-        } else if (c == '%' || budget_of(L)->lua51) {
+        } else if (c == '%') {
             luaL_addchar(out, (char)c);
         } else {
             luaL_error(L, "invalid use of '%%' in replacement string");
@@ -215,8 +211,7 @@ static int string_gsub(lua_State *L)
         if (end && end != last) {
             done++;
             (expanded ? add_expanded : add_computed)(&pattern, &out, at, end);
-            if (end == at || !budget_of(L)->lua51) last = end;
-            at = end;
+            at = last = end;
         } else if (at < pattern.subject_end) {
             luaL_addchar(&out, (char)*at++);
         } else {

@@ -10,7 +10,7 @@
 #include "script/sandbox/warnings.h"
 
 #define HOLES_MAX  4  /* `#` looks past up to this many consecutive nils. */
-#define PROBES_MAX 64 /* One round of sandbox_border pushes fewer values. */
+#define PROBES_MAX 64 /* One round of find_border pushes fewer values. */
 
 /* ---- length ---- */
 
@@ -23,7 +23,7 @@ static bool has_item(lua_State *L, int at, lua_Integer index)
 
 /* Any border is a valid length. Lua's own choice depends on the table's layout, which differs
  * between nodes. This one lies after small holes, as the length of `{ 1, nil, 3 }` does in Lua. */
-lua_Integer sandbox_border(lua_State *L, int at)
+static lua_Integer find_border(lua_State *L, int at)
 {
     int top = lua_gettop(L);
     luaL_checkstack(L, PROBES_MAX, NULL);
@@ -49,7 +49,7 @@ lua_Integer sandbox_border(lua_State *L, int at)
 lua_Integer sandbox_length(lua_State *L, int at)
 {
     const lua_Integer length =
-        sandbox_is_handle(L, at) ? budget_of(L)->handles->length(L, at) : sandbox_border(L, at);
+        sandbox_is_handle(L, at) ? budget_of(L)->handles->length(L, at) : find_border(L, at);
     if (warnings_are_wanted()) warnings_check_length(L, at, length);
     return length;
 }
@@ -66,7 +66,7 @@ static lua_Integer check_list(lua_State *L, int at)
 {
     if (sandbox_is_handle(L, at)) return budget_of(L)->handles->length(L, at);
     luaL_checktype(L, at, LUA_TTABLE);
-    return sandbox_has_own_length(L, at) ? luaL_len(L, at) : sandbox_border(L, at);
+    return sandbox_has_own_length(L, at) ? luaL_len(L, at) : find_border(L, at);
 }
 
 /* Works like check_list, for a function whose result depends on the length. */

@@ -11,7 +11,7 @@
 static int raise_message(lua_State *L)
 {
     struct budget *budget = budget_of(L);
-    if (!frozen_is_closed(L) || budget->lua51 || budget->stop != BUDGET_RUNS) return lua_error(L);
+    if (!frozen_is_closed(L) || budget->stop != BUDGET_RUNS) return lua_error(L);
     const struct slice text = slice_text(lua_tostring(L, -1));
     const size_t size = utf8_prefix_size(text, sizeof budget->violation - 1);
     memcpy(budget->violation, text.data, size);

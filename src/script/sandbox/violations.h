@@ -3,8 +3,8 @@
  * as a write outside the state. Code that caught such an error would go on to another result than
  * in Lua. So a violation ends the call as the step limit does.
  *
- * It is an ordinary error while the app loads, when libraries test what their Lua can do, and in
- * scripts in Lua 5.1. A missing function or module is never a violation.
+ * It is an ordinary error while the app loads, when libraries test what their Lua can do. A missing
+ * function or module is never a violation.
  */
 #ifndef MOONCLAVE_SCRIPT_SANDBOX_VIOLATIONS_H
 #define MOONCLAVE_SCRIPT_SANDBOX_VIOLATIONS_H

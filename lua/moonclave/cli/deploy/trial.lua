@@ -82,14 +82,13 @@ end
 local function calls_of(log, last)
   local calls = {}
   for i, logged in ipairs(log) do
-    local _, time, seed, session, command = table.unpack(logged)
+    local _, time, seed, _, command = table.unpack(logged)
     local entry = {
       index = last.index + i,
       term = last.term,
       fence_offset = last.fence_offset,
       time = time,
       seed = integer(seed),
-      session = integer(session),
     }
     local name, arguments, user, caller = table.unpack(command, 1, 4)
     if type(user) == "string" then

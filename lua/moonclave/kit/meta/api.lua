@@ -40,8 +40,8 @@ the node. The functions [`key`](#key) and [`unkey`](#unkey) are the same as in `
 ---  for [an error on the app's routes](routes.md#the-form-of-errors). It must not wait.
 ---@field access? table<string, moonclave.role|"public"|"user"|"internal"|{ callers: string[] }> The
 ---  [access rules](security.md#access-rules), which determine who may call what. Each key is a
----  command, a query, a route, "GET /prefix/*", "MODULE.*", "*" for all of the app's own commands
----  and queries, or "SUBSCRIBE" for Redis subscriptions. A key that matches nothing is an error.
+---  command, a query, a route, "GET /prefix/*", "MODULE.*", or "*" for all of the app's own
+---  commands and queries. A key that matches nothing is an error.
 ---  The rules do not apply to the app's own handlers, tasks and timers.
 ---@field token_header? string The name of [another header](security.md#tokens) in which clients may
 ---  send a cluster token, such as "x-token".

@@ -46,8 +46,6 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---  [argument declarations](apps.md#arguments) of each command and query, as in
 ---  `{ buy = { name = "string" } }`. A request that does not match is rejected with `bad_request`.
 ---  Functions without a declaration accept any arguments.
----@field redis? table<string, "command"|"query"|table> The commands and queries that clients can
----  call through [the Redis port](../appendix/redis.md).
 ---@field sql? moonclave.sql The app's [SQL tables](sql.md), and the SELECT statements that read
 ---  them.
 ---@field expected_errors? string[] The error codes that end background work without
@@ -170,7 +168,6 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---@field time integer The current time, in milliseconds since 1970.
 ---@field downtime integer The total number of milliseconds for which the cluster has been
 ---  unavailable. Use it to [extend deadlines after an outage](timers.md#deadlines-and-outages).
----@field session integer The id of the client's session, or 0 if the command was sent without one.
 ---@field caller moonclave.caller The role and name of the client that sent the request.
 ---@field user? moonclave.user A copy of the user that `api.authenticate` returned. It is nil for
 ---  anonymous clients, tokens, timers and tasks.
@@ -178,8 +175,6 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---  command.
 ---@field timer? integer The id of the running timer, or nil if a client sent the command.
 ---@field is_rollback boolean True during `moonclave rollback`.
----@field denied? table<string, true> The names that the client is not allowed to call. It is set
----  only in a Redis command that is declared with `dispatches`.
 local ctx = {}
 
 ---Sets a [timer](timers.md#timers) that runs a command once at the given time. Under load, the
@@ -213,12 +208,6 @@ function ctx.every(ms, command, argument) end
 ---@return boolean pending True if the timer was pending. False if it has already run, was already
 ---  cancelled, or never existed.
 function ctx.cancel(id) end
-
----Publishes a message to the subscribers of [the Redis port](../appendix/redis.md) on all nodes.
----The message is sent only if the command succeeds.
----@param channel string The name of the channel to publish to.
----@param message string The message that subscribers receive.
-function ctx.publish(channel, message) end
 
 ---Allows the current command to grow the state beyond its size limit, `state_bytes_max`, and to add
 ---data while disk space is low. Use it in commands that help to free space but have to add a little
@@ -340,7 +329,7 @@ function moonclave.object(table) end
 function moonclave.array(table) end
 
 ---Calls a function as `xpcall` does, and rolls back its changes if it raises an error. The rollback
----covers the state, expiry times, timers, SQL rows and published messages, but not Lua variables.
+---covers the state, expiry times, timers and SQL rows, but not Lua variables.
 ---Restoring a value counts towards the command's instruction limit as much as writing it. Such a
 ---call is a *savepoint*, and savepoints can be nested.
 ---@param f function The function to call.

@@ -1,5 +1,5 @@
 -- The scenario's requests. A step is { COMMAND, ARGUMENTS } with the options of the RPC client,
--- or names a `query` or the words of a `redis` command. `gives` is the result that the step must
+-- or names a `query`. `gives` is the result that the step must
 -- have, and `rejects` its error code. A query, or a step with `repeats`, is repeated until it gives
 -- its result.
 --
@@ -135,7 +135,7 @@ return {
 
   -- Only the data folder and the archive have these steps, so later steps must not depend on them.
   after_backup = {
-    { redis = { "INCRBY", 10 }, gives = 10 },
+    { "count", { by = 10 }, gives = 10 },
     { "rows", { id = 20, text = "third" } },
     { "rows", { id = 20, text = "twice" }, rejects = "duplicate" },
     { "tag", { id = 2, note = 20, name = "Later" }, gives = 20 },
@@ -145,7 +145,7 @@ return {
     { "$exec", { code = REPAIR, cursor = 5, max_rows = 1, max_keys = 1, reason = "kept" } },
     { "$exec", { code = REPAIR, cursor = 5, fingerprint = "other" }, rejects = "data_changed" },
     batch(1, "wrong_batch"),
-    { redis = { "INCRBY", 1 }, gives = 16 },
+    { "count", { by = 1 }, gives = 16 },
     { "compute", { text = "Soon gone", ms = 1 } },
     { "timers", { name = "Early timer", ms = 1 } },
     { "leases.grant", { ttl_ms = 1, values = { Brief = "here" } } },

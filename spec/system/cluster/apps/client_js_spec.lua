@@ -57,7 +57,7 @@ describe("/v1/client.js", function()
     for _, name in ipairs { leader, table.unpack(c:others(leader)) } do
       words[#words + 1] = c.nodes[name].http_port
     end
-    local process = cluster.nodejs(words, { log = c.folder .. "/node.log" })
+    local process = cluster.process("node", words, { log = c.folder .. "/node.log" })
     local _ <close> = setmetatable(
       {},
       { __close = function() cluster.signal(process, "sigkill") end }

@@ -3,14 +3,18 @@
 local base = require "native.base"
 local cluster = require "support.cluster"
 local container = require "support.container"
-local resp = require "support.resp"
 local shell = require "support.shell"
 local sockets = require "support.sockets"
 
 local MIB = 1 << 20
 local APP = [[
 local fsm = { commands = {}, queries = {} }
-function fsm.init() return { writes = 0 } end
+function fsm.init() return { writes = 0, holds = 0 } end
+function fsm.commands.hold(state)
+  state.holds = state.holds + 1
+  return state.writes
+end
+function fsm.queries.holds(state) return state.holds end
 function fsm.commands.write(state, args)
   state.writes = state.writes + 1
   return #(args.text or "")
@@ -30,6 +34,16 @@ return {
   access = { text = "user" },
   authenticate = function(request) return { id = request.headers.authorization } end,
 }
+]]
+
+-- The handler answers after the next write.
+local API_THAT_HOLDS = [[
+local cluster = require "moonclave.cluster"
+return { routes = { ["POST /hold"] = function()
+  local before = assert(cluster.command "hold")
+  while cluster.query "writes" == before do sleep(20) end
+  return 200, "released"
+end } }
 ]]
 
 local node = {}
@@ -92,6 +106,16 @@ function node:read(size, last)
   )
 end
 
+-- Sends a request to API_THAT_HOLDS, and returns its connection once the handler runs. The bytes
+-- after the request stay in the node's memory, although the client does not count as stalled.
+function node:hold(crowd)
+  local function holds() return tonumber(self.c:http("n1", "GET", "/v1/query/holds").body) end
+  local before = holds()
+  local one = crowd:open(self.http, "POST /hold HTTP/1.1\r\n\r\n" .. ("x"):rep(60000))
+  cluster.eventually("the handler runs", function() return holds() > before end)
+  return one
+end
+
 function node:serves_others()
   self:write(1)
   self:write(300000)
@@ -119,7 +143,6 @@ local function scenario(title, body, options)
       local c <close> = cluster.started {
         nodes = options.nodes or 1,
         app = folder,
-        redis = true,
         flags = {
           "--user-rate-max=0",
           "--client-memory-max=" .. (options.budget or "8MiB"),
@@ -167,16 +190,15 @@ describe("readers that stall", function()
     { budget = "64MiB" }
   )
 
-  scenario("share one copy of identical responses on every port #extra", function(self, crowd)
+  scenario("share one copy of identical responses on both ports #extra", function(self, crowd)
     for _ = 1, 10 do
       crowd:open(self.http, get("text?size=" .. MIB)):read_until "vvv"
       crowd:open(self.rpc, call(1, "text", { size = MIB })):read_until "vvv"
-      crowd:open(self.c.redis_port, "text size " .. MIB .. "\r\nPING\r\n"):read_until "vvv"
     end
     self:grew_less(20 * MIB)
+    local whole = base.pack(("v"):rep(MIB))
     assert.is_true(
-      crowd[3]:read_until "PONG\r\n"
-        == "$" .. MIB .. "\r\n" .. ("v"):rep(MIB) .. "\r\n+PONG\r\n"
+      crowd[2]:read_until(function(text) return #text > #whole end):sub(-#whole) == whole
     )
   end, { budget = "64MiB" })
 
@@ -191,9 +213,6 @@ describe("readers that stall", function()
         calls[id] = call(id, "text", { size = MIB, last = i .. "." .. id })
       end
       return self.rpc, calls
-    end,
-    ["the Redis port #extra"] = function(self, i)
-      return self.c.redis_port, ("text size %d last %d\r\n"):format(MIB + i, i):rep(10)
     end,
   }
   for protocol, request in pairs(requests) do
@@ -225,19 +244,18 @@ describe("readers that stall", function()
 end)
 
 describe("the client memory limit", function()
-  scenario(
-    "of a connection is logged when it pauses a Redis pipeline #extra",
-    function(self, crowd)
-      local commands = {}
-      for i = 1, 150 do
-        commands[i] = ("text size %d\r\n"):format(70000 + i)
-      end
-      local reader = crowd:open(self.c.redis_port, table.concat(commands) .. "PING\r\n")
-      self:logs "the client 127.0.0.1:%d+ does not read its answers.*config set client_memory_max"
-      assert.equal(150, select(2, reader:read_until("+PONG\r\n"):gsub("%$70%d+\r\n", "")))
-    end,
-    { budget = "16MiB" }
-  )
+  scenario("of a connection is logged when it pauses a pipeline #extra", function(self, crowd)
+    local reader = crowd:open(self.rpc)
+    local batch = call(1, "text", { size = 10000 }):rep(100)
+    cluster.eventually("the log says why", function()
+      reader.stream:write(batch)
+      return self.c
+        :log("n1")
+        :find "the client 127.0.0.1:%d+ does not read its answers.*config set client_memory_max"
+    end)
+    reader.stream:write(call(2, "text", { size = 1, last = "resumed" }))
+    assert.is_truthy(reader:read_until("vresumed"):find("vresumed", 1, true))
+  end, { budget = "16MiB" })
 
   scenario(
     "of a connection rejects its large results until it has read the others #extra",
@@ -260,17 +278,6 @@ describe("the client memory limit", function()
       )
     end,
     { budget = "16MiB" }
-  )
-
-  scenario(
-    "of a connection makes a Redis pipeline wait, and rejects none of its queries",
-    function(self, crowd)
-      local pipeline = ("text size 100000\r\n"):rep(30) .. "PING\r\n"
-      local replies = crowd:open(self.c.redis_port, pipeline):read_until "+PONG"
-      assert.is_nil(replies:match "TRYAGAIN[^\r]*")
-      assert.equal(30, select(2, replies:gsub("%$100000\r\n", "")))
-    end,
-    { budget = "4MiB" }
   )
 
   scenario(
@@ -307,14 +314,8 @@ describe("the client memory limit", function()
   scenario(
     "of all clients rejects large requests and results, but not small ones",
     function(self, crowd)
-      -- Subscriptions fill the memory, because silent subscribers do not count as stalled.
-      local channel = ("c"):rep(20000)
-      for i = 1, 10 do
-        local subscriber = crowd:open(self.c.redis_port)
-        for j = 1, 45 do
-          subscriber.stream:write(("SUBSCRIBE %s%d.%d\r\n"):format(channel, i, j))
-          subscriber:read_until((":%d\r\n"):format(j))
-        end
+      while self:used() < 8 * MIB + 200000 do
+        self:hold(crowd)
       end
       local why = "hold all of client_memory_max.*config set client_memory_max"
       local head = "POST /v1/command/write HTTP/1.1\r\ncontent-length: 200000\r\n\r\n"
@@ -326,23 +327,18 @@ describe("the client memory limit", function()
           { "\x94\0\1\xa5write\x91\xdb" .. (">I4"):pack(200000), text },
           "overloaded.*",
         },
-        {
-          self.c.redis_port,
-          { "*3\r\n$5\r\nwrite\r\n$4\r\ntext\r\n$200000\r\n", text },
-          "^%-TRYAGAIN.*",
-        },
         { self.http, get "text?size=100000", "^HTTP/1.1 429.*" },
         { self.rpc, call(1, "text", { size = 100000 }), "overloaded.*" },
-        { self.c.redis_port, "text size 100000\r\n", "^%-TRYAGAIN.*" },
       } do
         assert.matches(row[3] .. why, (crowd:open(row[1], row[2]):read_until "--addr NODE"))
       end
-      self:write(1)
       self:read(1000, "small")
+      self:write(1)
       crowd:close()
       cluster.eventually("the memory is free", function() return self:used() < MIB end)
       self:serves_others()
-    end
+    end,
+    { api = API_THAT_HOLDS }
   )
 end)
 
@@ -367,26 +363,15 @@ describe("uploads that stall", function()
     end)
   end
 
-  scenario("do not keep out other uploads, on the Redis port #extra", function(self, crowd)
-    for _ = 1, 30 do
-      crowd:open(self.c.redis_port, { "*3\r\n$5\r\nwrite\r\n$4\r\ntext\r\n$1500001\r\n", text })
-    end
-    self:closes_some()
-    self:serves_others_in_the_end()
-    self:grew_less(20 * MIB)
-  end)
-
-  scenario("do not get an idle subscriber closed #extra", function(self, crowd)
-    local subscriber <close> = resp.connect(self.c.redis_port)
-    for i = 1, 50 do
-      subscriber:call("SUBSCRIBE", ("c"):rep(200) .. i)
-    end
+  scenario("do not get a client closed that waits for its answer #extra", function(self, crowd)
+    local waiting = self:hold(crowd)
     for _ = 1, 6 do
       crowd:open(self.http, { uploads.HTTP[2], text })
     end
     self:closes_some()
-    assert.same({ "pong", "" }, subscriber:call "PING")
-  end)
+    self:write(1)
+    assert.matches("^HTTP/1.1 200.*released", (waiting:read_until "released"))
+  end, { api = API_THAT_HOLDS })
 end)
 
 describe("clients that together need more than client_memory_max", function()
@@ -440,6 +425,18 @@ describe("a JSON body", function()
 end)
 
 describe("a large answer", function()
+  cluster.it("reaches a follower even if it exceeds frame_bytes_max #extra", function()
+    local c <close> = cluster.new {
+      flags = { "--frame-bytes-max=3MiB", "--value-bytes-max=4MiB", "--follower-reads=off" },
+    }
+    c.app = c.folder .. "/app.lua"
+    cluster.write_file(c.app, APP)
+    c:start()
+    local answer =
+      c:http(c:others(c:leader())[1], "GET", "/v1/query/text?size=4000000&timeout=60")
+    assert.same({ 200, 4000002 }, { answer.status, #answer.body })
+  end)
+
   cluster.it("with too many floats for JSON is an error, even in a stream", function()
     local c <close> = cluster.new { nodes = 1 }
     c.app = c.folder .. "/app.lua"

@@ -1,7 +1,6 @@
 -- A greedy token or user leaves a part of each resource to the others (guide/reference/sharing.md).
 local cluster = require "support.cluster"
 local pack = require("native.base").pack
-local resp = require "support.resp"
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
 local sockets = require "support.sockets"
@@ -81,7 +80,7 @@ end
 
 local function scenario(title, flag, body)
   cluster.it(title, function()
-    local node <close> = cluster.new { nodes = 1, redis = true }
+    local node <close> = cluster.new { nodes = 1 }
     local connections <close> = sockets.crowd()
     c, crowd = node, connections
     c.app, c.flags = c.folder .. "/app", { "--secret-file=" .. c.folder .. "/secret", flag }
@@ -142,7 +141,6 @@ describe("a greedy token", function()
     "--clients-max=9",
     function()
       for _ = 1, 30 do
-        crowd:open(c.redis_port, resp.encode { "AUTH", token "greedy" }):read_until "\r\n"
         crowd:open(c.nodes.n1.port, pack { 0, 1, "auth", { token "greedy" } }):read_until "\xc0"
       end
       assert_served(bearer "other", "/hello")
@@ -184,18 +182,24 @@ describe("a greedy token", function()
   )
 
   scenario(
-    "leaves memory to other tokens when it subscribes to channels",
+    "leaves memory to other tokens when its connections wait for handlers",
     "--client-memory-max=4MiB",
     function()
-      local commands = { resp.encode { "AUTH", token "greedy" } }
-      for i = 1, 25 do
-        commands[i + 1] = resp.encode { "SUBSCRIBE", ("c"):rep(16000) .. i }
+      -- A connection holds the requests that follow a waiting one, without counting as stalled.
+      local waiting = ("GET /hang HTTP/1.1\r\nauthorization: %s\r\n\r\n"):format(
+        bearer "greedy"
+      )
+      local large, visits = "/v1/query/text?size=70000", 0
+      while get(bearer "greedy", large).status == 200 do
+        crowd:open(c.nodes.n1.http_port, waiting .. ("x"):rep(60000))
+        visits = visits + 1
+        cluster.eventually(
+          "the handler has sent its command",
+          function() return tonumber(get(bearer "other", "/v1/query/visits").body) == visits end
+        )
       end
-      for _ = 1, 11 do
-        crowd:open(c.redis_port, table.concat(commands) .. "PING done\r\n"):read_until "done"
-      end
-      assert_served(bearer "other", "/v1/query/text?size=70000")
-      assert.matches("its share", crowd[11].text)
+      assert.matches("its share of client_memory_max", get(bearer "greedy", large).body)
+      assert_served(bearer "other", large)
     end
   )
 

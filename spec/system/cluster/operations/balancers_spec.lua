@@ -2,7 +2,6 @@
 -- guide/howto/balancers.md. Only the addresses are replaced. The nodes have no secret, so their
 -- HTTP port stands in for the public port.
 local cluster = require "support.cluster"
-local resp = require "support.resp"
 local shell = require "support.shell"
 
 local UNPACKED = shell.here .. "/build/unpacked"
@@ -45,26 +44,15 @@ describe("#extra with a load balancer in front of three nodes,", function()
   local c, folder
   local fronts = {}
 
-  -- Returns the guide's code blocks in `language`, with the addresses of the nodes and of this load
+  -- Returns the guide's code block in `language`, with the addresses of the nodes and of this load
   -- balancer filled in.
-  local function blocks(language, front)
-    local list = {}
-    for block in PAGE:gmatch("```" .. language .. "\n(.-)```") do
-      list[#list + 1] = block
-        :gsub(
-          "10%.0%.0%.(%d):(%d+)",
-          function(number, port)
-            return ("127.0.0.%d:%d"):format(
-              number,
-              port == "8081" and c.http_port or c.redis_port
-            )
-          end
-        )
+  local function block(language, front)
+    return (
+      PAGE:match("```" .. language .. "\n(.-)```")
+        :gsub("10%.0%.0%.(%d):8081", "127.0.0.%1:" .. c.http_port)
         :gsub("port 8081", "port " .. c.http_port)
         :gsub("( :?)8080%f[%D]", " 127.0.0.1:" .. front.http)
-        :gsub("( :?)6379%f[%D]", " 127.0.0.1:" .. front.redis)
-    end
-    return table.unpack(list)
+    )
   end
 
   local function launch(name, configuration, ...)
@@ -106,13 +94,15 @@ describe("#extra with a load balancer in front of three nodes,", function()
     end)
   end
 
+  local function host_of(name) return "127.0.0." .. name:match "%d" end
+
   -- The guide gives all nodes the same HTTP port. Each node opens it on its own address, and
   -- support.cluster finds n1 there.
   local function start(...)
     c:launch(...)
     for _, name in ipairs { ... } do
       cluster.eventually(name .. " is ready", function()
-        local url = ("http://%s:%d/readyz"):format(c.nodes[name].redis_host, c.http_port)
+        local url = ("http://%s:%d/readyz"):format(host_of(name), c.http_port)
         return cluster.execute("curl", { "-sf", "--noproxy", "*", url }) == 0, c:log(name)
       end)
     end
@@ -120,22 +110,19 @@ describe("#extra with a load balancer in front of three nodes,", function()
 
   setup(function()
     cluster.run(function()
-      c = cluster.new { redis = true, flags = { "--election-timeout-ms=300" } }
+      c = cluster.new { flags = { "--election-timeout-ms=300" } }
       folder, c.app, c.http_port = c.folder, c.folder .. "/app", c.nodes.n1.http_port
       shell.must("mkdir '%s'", c.app)
       cluster.write_file(c.app .. "/fsm.lua", FSM)
       cluster.write_file(c.app .. "/api.lua", API)
       for _, name in ipairs { "haproxy", "nginx", "plain", "portless" } do
-        fronts[name] =
-          { http = cluster.free_port(c.claims), redis = cluster.free_port(c.claims) }
+        fronts[name] = { http = cluster.free_port(c.claims) }
       end
       table.insert(c.flags, "--http-origins=http://shop.test:" .. fronts.nginx.http)
       c.options.wrap = function(_, name, program, arguments)
         for i, word in ipairs(arguments) do
-          arguments[i] = word:gsub(
-            "^%-%-http%-port=.*",
-            ("--http=%s:%d"):format(c.nodes[name].redis_host, c.http_port)
-          )
+          arguments[i] =
+            word:gsub("^%-%-http%-port=.*", ("--http=%s:%d"):format(host_of(name), c.http_port))
         end
         return program, arguments
       end
@@ -146,16 +133,14 @@ describe("#extra with a load balancer in front of three nodes,", function()
         :gsub("errorfile[^\n]*", "")
       launch(
         "haproxy",
-        "global\n maxconn 200\n" .. debian .. "\n" .. blocks("haproxy", fronts.haproxy),
+        "global\n maxconn 200\n" .. debian .. "\n" .. block("haproxy", fronts.haproxy),
         "-db",
         "-f",
         "haproxy.conf"
       )
-      local http, stream = blocks("nginx", fronts.nginx)
       launch(
         "nginx",
         ([[
-        load_module "%s/usr/lib/nginx/modules/ngx_stream_module.so";
         daemon off; master_process off; pid pid; error_log stderr;
         events {}
         http {
@@ -163,12 +148,9 @@ describe("#extra with a load balancer in front of three nodes,", function()
           client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
           %s
           %s
-        }
-        %s]]):format(
-          UNPACKED,
-          http,
-          MISTAKES:format(fronts.plain.http, fronts.portless.http),
-          stream
+        }]]):format(
+          block("nginx", fronts.nginx),
+          MISTAKES:format(fronts.plain.http, fronts.portless.http)
         ),
         "-p",
         folder,
@@ -214,13 +196,6 @@ describe("#extra with a load balancer in front of three nodes,", function()
     end)
   end
 
-  -- Returns the reply, or nil if the connection breaks.
-  local function over_redis(front, ...)
-    local client <close> = assert(resp.connect(front.redis))
-    client:send { ... }
-    return (client:receive())
-  end
-
   for _, name in ipairs { "haproxy", "nginx" } do
     cluster.it(
       name .. " streams live queries without delay, and only same-origin requests succeed",
@@ -264,24 +239,17 @@ describe("#extra with a load balancer in front of three nodes,", function()
     cluster.it(
       name .. " loses no acknowledged command, and repeats none, while nodes are killed",
       function()
-        local front, sent, answered = fronts[name], {}, {}
+        local front, sent = fronts[name], {}
         local function wait_for_writes()
-          local http, redis = #sent, #answered
-          cluster.eventually(
-            "both ports take writes",
-            function() return #sent > http + 5 and #answered > redis + 5 end
-          )
+          local before = #sent
+          cluster.eventually("commands are applied", function() return #sent > before + 5 end)
         end
         cluster.with_clients(4, function(number, going)
           for sequence = 1, 100000 do
             local id = ("%s-%d-%d"):format(name, number, sequence)
             if not going() then return end
-            if number <= 2 then
-              add_over_http(front, id)
-              sent[#sent + 1] = id
-            elseif over_redis(front, "add", "id", id) == 1 then
-              answered[#answered + 1] = id
-            end
+            add_over_http(front, id)
+            sent[#sent + 1] = id
             cluster.sleep(5)
           end
         end, function()
@@ -296,7 +264,7 @@ describe("#extra with a load balancer in front of three nodes,", function()
         for id, count in query "counts":gmatch '"([^"]+)":(%d+)' do
           counts[id] = count
         end
-        for _, id in ipairs(table.move(answered, 1, #answered, #sent + 1, sent)) do
+        for _, id in ipairs(sent) do
           assert.equal("1", counts[id], id)
         end
       end

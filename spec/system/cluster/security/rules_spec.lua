@@ -1,8 +1,7 @@
 -- api.access on a node with a secret: every kind of caller against every kind of entry point, over
--- HTTP, the public port, msgpack-RPC and the Redis port.
+-- HTTP, the public port and msgpack-RPC.
 local base = require "native.base"
 local cluster = require "support.cluster"
-local resp = require "support.resp"
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
 local uv = require "luv"
@@ -135,14 +134,6 @@ local function rpc(caller, method, options, arguments)
   return type(answer[3]) == "table" and answer[3].code, answer[4]
 end
 
-local function redis(caller, ...)
-  local client = assert(resp.connect(c.redis_port))
-  if token(caller) then client:call("AUTH", token(caller)) end
-  local reply = client:call(...)
-  client:close()
-  return reply
-end
-
 -- Each of these returns true if the call ran, and fails unless a rejection has the right code.
 local ADMITS = {}
 
@@ -160,12 +151,6 @@ function ADMITS.RPC(caller, method)
   local code = rpc(caller, method)
   if not code then return true end
   assert.equal(token(caller) and "forbidden" or "unauthorized", code)
-end
-
-function ADMITS.Redis(caller, name)
-  local reply = redis(caller, name)
-  if not reply.err then return true end
-  assert.matches(token(caller) and "^NOPERM" or "^NOAUTH", reply.err)
 end
 
 local function admitted(protocol, request, port)
@@ -202,15 +187,11 @@ local ENTRY_POINTS = { -- @ stands for the rule
   { "RPC", READS, "live/get_@" },
   { "RPC", WRITES, "@.set", in_module = true },
   { "RPC", READS, "@.get", in_module = true },
-  { "Redis", WRITES, "set_@" },
-  { "Redis", READS, "GET_@" },
-  { "Redis", WRITES, "@.set", in_module = true },
-  { "Redis", READS, "@.get", in_module = true },
 }
 
 setup(function()
   cluster.run(function()
-    c = cluster.new { nodes = 1, redis = true }
+    c = cluster.new { nodes = 1 }
     c.app, c.flags = c.folder .. "/app", { "--secret-file=" .. c.folder .. "/secret" }
     public_port = cluster.free_port(c.claims)
     table.insert(c.flags, "--public-http=127.0.0.1:" .. public_port)
@@ -365,7 +346,7 @@ describe("the public port", function()
 
   cluster.it("lets nobody call a built-in name or a module's repair", function()
     for path in
-      ([[command/$exec command/%24exec command/$failures.retry command/$redis
+      ([[command/$exec command/%24exec command/$failures.retry
       command/$failures.dismiss command/public.fix query/$sql query/$failures]]):gmatch "%S+"
     do
       assert.equal("", admitted("HTTP", "POST /v1/" .. path, public_port), path)
@@ -409,16 +390,6 @@ describe("a one-off transaction", function()
     { "a live query", call "live/$exec", "no_such_command" },
     { "HTTP as a user", post("/v1/exec", JSON, '{"id":"bob"}'), "forbidden" },
     { "RPC as a user", call("command/$exec", { user = { id = "bob" } }), "forbidden" },
-    {
-      "the Redis port",
-      function(caller) return redis(caller, "$exec", JSON).err end,
-      "unknown command",
-    },
-    {
-      "a Redis batch",
-      post("/v1/command/$redis", ('[0,["$exec",false,0,%s]]'):format(JSON)),
-      "forbidden",
-    },
     {
       "a handler",
       function(caller) return http(caller, "PUT /exec").body end,
@@ -502,10 +473,7 @@ describe("ctx.caller", function()
         assert.matches('"' .. expected .. '"', http(caller, request).body, 1, true)
       end
       for _, name in ipairs(token(caller) and { "who", "me" } or {}) do
-        assert.same(
-          { expected, expected },
-          { redis(caller, name), (select(2, rpc(caller, name))) }
-        )
+        assert.equal(expected, (select(2, rpc(caller, name))))
       end
     end
   end)

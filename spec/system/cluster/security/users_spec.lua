@@ -3,7 +3,6 @@
 local cluster = require "support.cluster"
 local moonclave = require "moonclave"
 local pack = require("native.base").pack
-local resp = require "support.resp"
 local rpc = require "moonclave.channel"
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
@@ -94,7 +93,6 @@ local function closes_the_rest()
     "/v1/command/sweep",
     "/v1/command/none",
     "/v1/query/get",
-    "/v1/command/$redis",
   } do
     rejected(403, "not open to users", "ann", "POST", path, "{}")
   end
@@ -132,7 +130,6 @@ describe("an app with users", function()
         "--user-rate-max=0",
         "--user-body-bytes-max=8MiB",
       },
-      redis = true,
     }
     new.headers = { authorization = "Bearer " .. admin }
     return new
@@ -195,11 +192,6 @@ describe("an app with users", function()
       assert.equal("forbidden", select(2, client:command("sweep", {})).code)
       local listed = client:rpc "app".about.command
       assert.same({ true, false }, { listed.caller ~= nil, listed.sweep ~= nil })
-      local redis <close> = assert(resp.connect(c.redis_port))
-      assert.truthy(redis:call("AUTH", "ann").err)
-      assert.same({ ok = "OK" }, redis:call("AUTH", admin))
-      assert.matches("internal", redis:call("sweep").err)
-      assert.equal("nobody", redis:call("caller", "user", "bob"))
       must("ann", "POST", "/sweep")
       assert.equal("ann", client:query("get", { key = "swept_by" }))
       must("ann", "POST", "/v1/command/sweep_soon")

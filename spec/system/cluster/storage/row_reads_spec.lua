@@ -2,7 +2,6 @@
 -- state, so the app itself notices a read that is stale, or that comes from the future.
 local cluster = require "support.cluster"
 local json = require "moonclave.json"
-local resp = require "support.resp"
 local shim = require "support.shim"
 local streams = require "support.streams"
 
@@ -117,7 +116,7 @@ describe("reads of rows", function()
 
   local function new_cluster(flags)
     if c then c:close() end
-    c = cluster.new { wrap = shim.wrap, redis = true, flags = flags }
+    c = cluster.new { wrap = shim.wrap, flags = flags }
     c.app = c.folder .. "/fsm.lua"
     cluster.write_file(c.app, FSM)
     c:start()
@@ -181,28 +180,35 @@ describe("reads of rows", function()
     range:sees '"id":299'
   end)
 
-  cluster.it(
-    "see the earlier commands of a Redis batch, also on a slow disk and in a replay",
-    function()
-      local client <close> = assert(resp.connect(c.redis_port, c.nodes[leader].redis_host))
-      local term = status(leader).term
-      shim.set(c, leader, { sql_read_ms = 30, sql_write_ms = 30 })
-      client:write(("add id 30\r\nadd id 999\r\nadd id 230\r\nget id 180\r\n"):rep(10))
+  cluster.it("see the rows of earlier commands, also on a slow disk and in a replay", function()
+    local term = status(leader).term
+    shim.set(c, leader, { sql_read_ms = 30, sql_write_ms = 30 })
+    local function add_ten_times(id)
       for value = 1, 10 do
-        assert.equal(value, (client:receive()))
-        assert.matches("^%-", (select(2, client:receive())))
-        assert.equal(value, (client:receive()))
-        assert.matches("row 180;", (select(2, client:receive())))
+        assert.equal(value, add(id))
       end
-      assert.equal(term, status(leader).term)
-      shim.set(c, leader, {})
-      expect_agreement()
-      c:kill(leader)
-      c:start(leader)
-      expect_agreement()
-      assert.equal(0, logged(leader, "newer snapshot"))
     end
-  )
+    cluster.all {
+      function() add_ten_times(30) end,
+      function() add_ten_times(230) end,
+      function()
+        for _ = 1, 10 do
+          assert.matches(
+            "command_failed",
+            c:http(leader, "POST", "/v1/command/add", '{"id":999}').body
+          )
+          assert.matches("row 180;", post(leader, "query/get", '{"id":180}').text)
+        end
+      end,
+    }
+    assert.equal(term, status(leader).term)
+    shim.set(c, leader, {})
+    expect_agreement()
+    c:kill(leader)
+    c:start(leader)
+    expect_agreement()
+    assert.equal(0, logged(leader, "newer snapshot"))
+  end)
 
   cluster.it("cause no election while the leader's file is stalled #extra", function()
     local term = status(leader).term

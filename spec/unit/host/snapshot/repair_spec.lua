@@ -31,7 +31,7 @@ describe("the repair of a diverged node", function()
   it("names the commands that this node has answered from the wrong state", function()
     local w <close>, node = cluster "n1"
     write(w, 1, base.pack { "pay\n", {} })
-    write(w, 2, base.pack { "$redis", { 0, { "INCR", false, 0, {} } } })
+    write(w, 2, base.pack { "add", { 1 } })
     support.answer(node, "n2", last(node, "round").hash)
     write(w, 0)
     assert.equal(8, last(node, "round").index)
@@ -40,7 +40,7 @@ describe("the repair of a diverged node", function()
       1,
       node:logged "answered 'pay%?' at entry 6 with ok, and the repair undoes that outcome; 2 later"
     )
-    assert.equal(2, node:logged "also answered '$redis' at entry")
+    assert.equal(2, node:logged "also answered 'add' at entry")
   end)
 
   it("reports all answers since the last agreement if the faulty entry is not known", function()

@@ -335,18 +335,6 @@ local golden = {
       99a26e32a26e3109cd03e808030100cd03ea]],
   },
   {
-    "subscriptions",
-    { type = "subscriptions", previous = 4, sequence = 7, changes = "\xc3\xc2\xa4news" },
-    [[0c000000 44 00 0000 966f6096d3c31ff9
-      930407c407c3c2a46e657773]],
-  },
-  {
-    "subscriptions_ack",
-    { type = "subscriptions_ack", sequence = 7 },
-    [[02000000 45 00 0000 d4f77e49dd949a32
-      9107]],
-  },
-  {
     "state_note",
     { type = "state_note", note = "\x81\xa5least\x07" },
     [[0b000000 46 00 0000 c7234d2cd1fba65d
@@ -411,8 +399,6 @@ local NUMBERS = {
   hello_rejected = 65,
   forward = 66,
   forward_reply = 67,
-  subscriptions = 68,
-  subscriptions_ack = 69,
   state_note = 70,
   overview_request = 71,
   overview_reply = 72,
@@ -537,7 +523,7 @@ describe("a frame's header", function()
   end)
 
   it("of an unknown type gives the size to skip, and the checksum is still verified", function()
-    for _, number in ipairs { 0, 5, 7, 14, 31, 63, 99, 255 } do
+    for _, number in ipairs { 0, 5, 7, 14, 31, 63, 68, 69, 99, 255 } do
       local frame = framed(number, "new")
       assert.equal(#frame, wire.frame_size(frame, 1000))
       local text = expect.failure("not_found", wire.decode(frame))

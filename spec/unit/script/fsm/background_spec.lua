@@ -62,20 +62,6 @@ describe("a command that is repeated in the background has the same result", fun
     end)
   end
 
-  it("in a batch, whose earlier commands are applied only once", function()
-    local add =
-      { "RUN", false, 0, "state.n = state.n + 1 return { state.n, math.random(1 << 30) }" }
-    same_with_every_limit(
-      function(machine)
-        return machine:apply(
-          { time = 1000, seed = 5 },
-          "$redis",
-          { 7, add, add, { "RUN", false, 0, WORK }, add }
-        )
-      end
-    )
-  end)
-
   it("in a timer, which fires once, as does the expiry of a large table", function()
     for _, code in ipairs {
       ("ctx.every(50, 'RUN', %q)"):format(WORK .. "state.n = state.n + 1"),

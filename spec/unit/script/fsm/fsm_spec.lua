@@ -190,16 +190,16 @@ describe("a state machine", function()
   end)
 
   it("gives a command the entry's fields in ctx, and random numbers from its seed", function()
-    local body = "return { ctx.index, ctx.term, ctx.time, ctx.session, math.random(1000000), "
+    local body = "return { ctx.index, ctx.term, ctx.time, math.random(1000000), "
       .. "math.random(1000000) }"
     local function run(entry) return support.value(body, { entry = entry }) end
-    local entry = { index = 5, term = 3, time = 1700000000123, session = 9, seed = 42 }
+    local entry = { index = 5, term = 3, time = 1700000000123, seed = 42 }
     local first = run(entry)
-    assert.same({ 5, 3, 1700000000123, 9 }, { table.unpack(first, 1, 4) })
+    assert.same({ 5, 3, 1700000000123 }, { table.unpack(first, 1, 3) })
     assert.same(first, run(entry))
     entry.seed = 43
     local other = run(entry)
-    assert.is_true(first[5] ~= other[5] or first[6] ~= other[6])
+    assert.is_true(first[4] ~= other[4] or first[5] ~= other[5])
     assert.equal("fsm.lua:3: ctx cannot be changed", (support.failure "ctx.index = 1"))
   end)
 

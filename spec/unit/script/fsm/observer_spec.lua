@@ -22,10 +22,7 @@ local function profiled(source, settings, arguments)
 end
 
 local function app(body)
-  return "local lua51 = require 'moonclave.lua51'\nlocal globals = lua51.globals {}\n"
-    .. "return { commands = { run = function(state, n)\n"
-    .. body
-    .. "\nend } }"
+  return "return { commands = { run = function(state, n)\n" .. body .. "\nend } }"
 end
 
 describe("an observed command", function()
@@ -43,10 +40,6 @@ describe("an observed command", function()
     callbacks = "while true do\ntable.sort({ 3, 1, 2 }, function(a, b)\n"
       .. LINES
       .. "return a < b end) end",
-    script = "assert(lua51.call({ globals = globals, name = '@s' }, [[local n = 0\n"
-      .. "while true do\n"
-      .. LINES
-      .. "end]]))",
   }
 
   for name, body in pairs(ENDLESS) do

@@ -276,7 +276,7 @@ describe("ctx.sql.put", function()
   end)
 
   it(
-    "numbers the rows of timers and batches consecutively, skipping failed commands",
+    "numbers the rows of timers and a command consecutively, skipping failed commands",
     function()
       local machine, put = new(), "put('entries', { account = 'a', n = %d }) %s"
       run(
@@ -287,12 +287,7 @@ describe("ctx.sql.put", function()
         )
       )
       machine:advance { index = 3, time = 10 }
-      local function call(n, rest) return { "run", false, 0, put:format(n, rest) } end
-      machine:apply(
-        { index = 3, time = 10 },
-        fsm.BATCH,
-        { 0, call(3, ""), call(4, "error 'x'"), call(5, "") }
-      )
+      run(machine, put:format(3, "") .. put:format(5, ""), { index = 3, time = 10 })
       assert.same(
         { entry_row(3, 1, "a", 1), entry_row(3, 2, "a", 3), entry_row(3, 3, "a", 5) },
         (machine:changes(3))

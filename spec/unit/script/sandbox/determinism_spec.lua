@@ -12,9 +12,6 @@ local ROOMY = { value_bytes_max = 16 * MIB }
 -- The command and the query `run` execute BODY with the size `n`. So do the timer that `later`
 -- sets, and `migrate`.
 local APP = [[
-local lua51 = require "moonclave.lua51"
-local globals = lua51.globals {}
-local function script(text, ...) return select(2, assert(lua51.call({ globals = globals, name = "@s" }, text, ...))) end
 local function deep(depth) return depth > 0 and 1 + deep(depth - 1) or 0 end
 local function linger() for _ = 1, 20000 do end end
 local function body(n, state, command, ctx)
@@ -40,7 +37,6 @@ return {
     wide = function(_, n) return select("#", table.unpack({}, 1, n)) end,
     litter = function() local a, b, c, d, e, f, g, h = ("x"):rep(300000):match "((((((((.*))))))))" end,
     rows = function(state, n) for i = 1, n do local _ = state.rows[i] end end,
-    scripts = function(_, n) for i = 1, n do script("return " .. i) end end,
   },
 }]]
 
@@ -88,15 +84,6 @@ local HISTORIES = {
   { "a wide call", asked("wide", 70001) },
   { "leftovers on the stack", asked("litter", 0) },
   { "many handles", asked("rows", 300, 60) },
-  {
-    "a cache of scripts that is nearly full",
-    function(machine, bundle, settings, _, body)
-      if not body:find "script" then return end
-      machine = restarted(machine, bundle, settings)
-      asked("scripts", 511)(machine)
-      return machine
-    end,
-  },
 }
 
 -- The ways to run a body. Each returns everything that a node reveals about the outcome.
@@ -111,12 +98,6 @@ function WAYS.timer(machine, arguments)
   assert.equal("ok", (machine:apply({ time = 10 }, "later", arguments)))
   local fired = machine:advance { time = 20 }[1]
   return fired.code == "ok" and "ok" or fired.reply.message
-end
-
-function WAYS.batch(machine, arguments)
-  local call, before = { "run", false, 0, arguments }, machine:state().done
-  local _, result = machine:apply({}, "$redis", { 0, call, call })
-  return machine:state().done == before + 2 and "ok" or "the batch ends", result
 end
 
 function WAYS.exec(machine, arguments)
@@ -148,7 +129,7 @@ local function sweep(case)
       merged(case.settings or SMALL, case.setting and { [case.setting] = size } or {})
     local arguments = { n = size }
     machine:configure(settings)
-    machine = history and history(machine, bundle, settings, arguments, case.body) or machine
+    machine = history and history(machine, bundle, settings, arguments) or machine
     machine:configure(settings)
     return machine, { way(machine, arguments, case.body) }
   end
@@ -244,12 +225,6 @@ describe("a command that allocates has the same outcome at the step limit", func
       local errors = {}
       for i = 1, 50 do errors[i] = select(2, pcall(load(("error('wrong') --"):rep(20)))) end]],
     },
-    {
-      "constants of scripts in Lua 5.1",
-      [[
-      local text = "return '" .. ("c"):rep(5000) .. "'"
-      local a, b, c = script(text), script "return 0", script(text)]],
-    },
   } do
     it(
       "for " .. case[1] .. " #extra",
@@ -264,11 +239,6 @@ describe("a command that allocates has the same outcome at the step limit", func
       end
     )
   end
-
-  it("for a script in Lua 5.1", function()
-    local body = [[script("local t = {} for i = 1, ... do t['k' .. i] = i end", n)]]
-    sweep { body = body, settings = STEPS, limit = "steps", low = 1000, high = 60000 }
-  end)
 
   it(
     "for a timer",
@@ -292,7 +262,6 @@ describe("a command has the same outcome on every node at value_bytes_max", func
     [[local s = ("x"):rep(30000) .. ("y"):rep(n)]],
     [[local s = table.concat { ("x"):rep(30000), ("y"):rep(n) }]],
     [[deep(3000) return pcall(string.format, "%s%s", ("x"):rep(30000), ("y"):rep(n)) and 1]],
-    [[script("local s = ('x'):rep(30000) .. ('y'):rep(...)", n)]],
   } do
     it(
       "for " .. body,
@@ -350,10 +319,6 @@ describe("a call has the same outcome on every node at the step limit", function
       pcall(function() state.t = t end)
       moonclave.limited(1 << 40, next, tostring, t)]],
     },
-    {
-      "a script in Lua 5.1, cached or not",
-      [[script("for i = 1, 100 do end return '" .. ("c"):rep(900) .. "'")]],
-    },
   } do
     it("for " .. case[1], function() sweep_steps(case[2] .. " linger()") end)
   end
@@ -369,24 +334,6 @@ describe("a call has the same outcome on every node at the step limit", function
   )
 
   it("for migrate", function() sweep_steps("linger()", "migrate", "migrate_steps_max") end)
-
-  it("for a batch that ends early #extra", function()
-    sweep {
-      body = [[load(("-"):rep(100):rep(85000), "=") load(("-"):rep(n))]],
-      way = "batch",
-      settings = ROOMY,
-      limit = "the batch ends",
-      low = 300000,
-      high = 400000,
-    }
-    sweep {
-      body = "for _ = 1, n do local _ = state.done end",
-      way = "batch",
-      limit = "the batch ends",
-      low = 49000,
-      high = 51000,
-    }
-  end)
 end)
 
 describe("a table that cannot be stored for several reasons", function()
@@ -412,12 +359,6 @@ describe("a command has the same outcome on every node at the stack limit", func
   for _, case in ipairs {
     { "nested calls", "deep(n)", 1000, 30000 },
     { "nested calls within a pcall", "return pcall(deep, n)", 1000, 30000 },
-    {
-      "nested calls of a script in Lua 5.1",
-      [[script("local function f(d) return d > 0 and 1 + f(d - 1) or 0 end f(...)", n)]],
-      1000,
-      30000,
-    },
     {
       "large frames #extra",
       "local function f(d) local " .. registers .. "x if d > 0 then f(d - 1) end end f(n)",

@@ -401,21 +401,6 @@ describe("garbage collection", function()
     assert.is_true(value("return mode == nil", { before = library }))
   end)
 
-  it(
-    "cannot be observed through a table that a script in Lua 5.1 can change",
-    function()
-      assert.matches(
-        "cannot be a metatable",
-        value(
-          [[
-      local globals = lua51.globals { use = function(_, m) setmetatable({}, m) end }
-      return select(2, lua51.call({ globals = globals, name = "@s" }, "return select(2, pcall(use, {}))"))]],
-          { before = "local lua51 = require 'moonclave.lua51'" }
-        )
-      )
-    end
-  )
-
   it("is hidden without affecting other assignments, even to a metatable", function()
     assert.same(
       { "v", "v", 1, 2, 3, "k" },

@@ -139,7 +139,6 @@ static void end_check(lua_State *L, int at, const struct fsm_call *call)
 {
     assert(fsm_of(L)->mode == FSM_QUERY);
     assert(call->function->rule != NULL); /* fsm_mark_checks requires declared arguments. */
-    if (call->has_database) luaL_error(L, NOT_IN_BATCH);
     if (!lua_toboolean(L, at)) {
         const char *name = value_push_text(L, call->name);
         lua_createtable(L, 0, 3);
@@ -170,7 +169,7 @@ static int run_named(lua_State *L)
     const struct fsm_function *function = call->function =
         fsm_find(query ? &fsm->app->queries : &fsm->app->commands, call->name);
     if (!fsm->loaded || !function) {
-        if (query && !call->has_database && slice_is(call->name, SELECT_NAME))
+        if (query && slice_is(call->name, SELECT_NAME))
             return reject(
                 call, ERROR_BAD_REQUEST,
                 "the app has no SQL tables: `moonclave help guide/sql` says how to declare them");
@@ -184,8 +183,7 @@ static int run_named(lua_State *L)
     const char *objection = fsm_push_declared_arguments(L, function, call->arguments);
     if (objection) return reject(call, ERROR_BAD_REQUEST, objection);
     app_push(L, APP_CONTEXT);
-    if (call->has_database) lua_pushinteger(L, call->database);
-    lua_call(L, 3 + call->has_database, 2);
+    lua_call(L, 3, 2);
     if (!lua_toboolean(L, -2) && !lua_isnil(L, -1)) {
         /* `return queue.push {...}` passes on the rejection of a nested call as nil and a table. */
         const int err = lua_gettop(L);
@@ -313,7 +311,6 @@ static enum error_code run_transaction(struct fsm_call *call, uint64_t before)
     const bool commits = code == ERROR_OK && !call->is_dry_run;
     fsm_end_transaction(fsm, commits);
     fsm->excess_percent = 0;
-    if (fsm->publisher->pending.size > 0) fsm_end_published(fsm, commits);
     return code;
 }
 
@@ -341,7 +338,7 @@ enum error_code fsm_call_command(struct fsm_call *call, uint64_t before)
         struct fsm_call hooks = {fsm, call->name, .run = run_rollback_hooks, .caller = call->caller,
                                  .reply = &error};
         const enum error_code failure = run_transaction(&hooks, before);
-        fsm->budget.steps_left = steps_left; /* Timers and batches are charged for the command. */
+        fsm->budget.steps_left = steps_left; /* A timer is charged for the command. */
         if (failure == ERROR_OK) {
             fsm->budget.stop = stop;
         } else {

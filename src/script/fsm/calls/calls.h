@@ -23,7 +23,6 @@ enum error_code fsm_call_query(struct fsm_call *call);
 int fsm_check_arguments(lua_State *L);
 /* Returns the entry's random number generator, for a draw. Raises while moonclave.pure is on. */
 struct random *fsm_generator(lua_State *L);
-#define NOT_IN_BATCH "this port cannot run a SELECT: use HTTP or msgpack-RPC"
 
 /* ---- arguments.c ---- */
 /* Validates and stores module.arguments. Raises an error if it is invalid. */

@@ -47,8 +47,7 @@ static int run_with_rollback(struct fsm *fsm, uint64_t *written)
 {
     const size_t changes = fsm->rows->overlay.changes.size;
     const uint64_t puts = fsm->rows->puts;
-    const size_t published = fsm->publisher->pending.size,
-                 begun = state_savepoint_begin(fsm->state);
+    const size_t begun = state_savepoint_begin(fsm->state);
     const uint64_t excess_percent = fsm->excess_percent;
     /* fsm->expiries->detached is in no undo log, so a rollback needs a copy of it. */
     struct state_table *detached =
@@ -60,7 +59,6 @@ static int run_with_rollback(struct fsm *fsm, uint64_t *written)
     if (unused) state_discard(unused);
     if (status == LUA_OK) return status;
     fsm->expiries->detached = detached;
-    fsm->publisher->pending.size = published;
     fsm->excess_percent = excess_percent;
     rows_roll_back(fsm, changes, puts);
     return status;

@@ -18,7 +18,6 @@ struct fsm_app *app_new(void)
     struct mp_map names = mp_map_begin(&app->names);
     mp_write_array(mp_put(&names, "commands"), 0);
     mp_write_array(mp_put(&names, "queries"), 0);
-    mp_write_map(&app->dispatching, 0);
     return app;
 }
 
@@ -32,7 +31,6 @@ void app_free(struct fsm_app *app)
     buffer_deinit(&app->watches);
     buffer_deinit(&app->dormant);
     buffer_deinit(&app->expected_errors);
-    buffer_deinit(&app->dispatching);
     buffer_deinit(&app->places);
     memory_free(app->commands.all);
     memory_free(app->queries.all);
@@ -90,22 +88,6 @@ struct slice fsm_sql(const struct fsm *fsm)
 struct slice fsm_names(const struct fsm *fsm)
 {
     return buffer_slice(&fsm->app->names);
-}
-
-struct slice fsm_dispatching(const struct fsm *fsm)
-{
-    return buffer_slice(&fsm->app->dispatching);
-}
-
-bool fsm_dispatches(const struct fsm *fsm, struct slice name)
-{
-    struct mp_reader reader = mp_reader_of(fsm_dispatching(fsm));
-    struct slice listed;
-    (void)mp_read_map(&reader, &(uint32_t){0});
-    while (mp_read_string(&reader, &listed) && mp_skip(&reader, NULL)) {
-        if (slice_equal(name, listed)) return true;
-    }
-    return false;
 }
 
 void fsm_each_stats(const struct fsm *fsm, stats_visit *visit, void *context)

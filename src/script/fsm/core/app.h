@@ -58,7 +58,6 @@ struct fsm_app {
     struct buffer watches;  /* The result of lua/moonclave/node/dependencies.lua, or empty. */
     struct buffer dormant;  /* The result of fsm_dormant. */
     struct buffer expected_errors; /* The codes of fsm.expected_errors, as msgpack strings. */
-    struct buffer dispatching;     /* The result of fsm_dispatching. */
     struct buffer places; /* Where the commands and queries are defined (features/describe.c). */
 };
 

@@ -25,9 +25,6 @@ struct fsm_call {
     lua_CFunction run; /* If not null, this runs instead of the app's function of that name. */
     bool is_dry_run;   /* The command is rolled back even if it succeeds. */
     bool skips_rollback_hooks;
-    bool has_database; /* In a batch, the function gets `database` as a fourth parameter. */
-    int64_t database;
-    struct slice denied; /* for ctx.denied: one msgpack value, or empty */
     struct slice caller; /* for ctx.user and ctx.caller, as from call_split */
     struct buffer *reply;
     enum error_code code;
@@ -50,7 +47,6 @@ struct fsm {
     /* Each part defines its own struct, and vm.c creates them. None is null. */
     struct fsm_app *app;             /* core/app.h */
     struct fsm_rows *rows;           /* core/transaction.h */
-    struct fsm_publisher *publisher; /* core/transaction.h */
     struct fsm_handles *handles;     /* handles/internal.h */
     struct fsm_expiries *expiries;   /* handles/expiry.h */
     struct sql_buffers *sql;         /* sql/rows.h */
@@ -84,7 +80,6 @@ struct fsm {
     struct buffer traceback;
     /* After BUDGET_REFUSED: "TABLE.INDEX", or "" if an import has locked a table. */
     char missed_index[2 * ROWS_NAME_MAX + 1];
-    uint64_t reads; /* The number of values read from the state since the last batch began. */
     unsigned seen; /* The fields of ctx that were read since the last query began (machine_seen). */
     struct machine_peaks peaks;
     struct fsm_heaviest { /* The command that has taken the most steps for the entry at `index`. */

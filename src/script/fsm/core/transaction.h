@@ -1,11 +1,9 @@
-/* What a transaction covers beside the state tree: rows, and published messages. */
+/* What a transaction covers beside the state tree: the rows of SQL tables. */
 #ifndef MOONCLAVE_SCRIPT_FSM_CORE_TRANSACTION_H
 #define MOONCLAVE_SCRIPT_FSM_CORE_TRANSACTION_H
 
 #include "rows/record.h"
 #include "script/fsm/core/core.h"
-
-/* ---- transaction.c ---- */
 
 /* The rows that entries have changed and read. */
 struct fsm_rows {
@@ -34,22 +32,5 @@ void rows_truncate(struct fsm_rows *rows, size_t size);
 /* Returns to the point of the open transaction at which the changes had `size` bytes, and
  * fsm->rows->puts was `puts`. The transaction stays open. */
 void rows_roll_back(struct fsm *fsm, size_t size, uint64_t puts);
-
-/* ---- publish.c ---- */
-
-/* Each message is its channel and its text, as msgpack. */
-struct fsm_publisher {
-    const struct fsm_subscriber *subscriber; /* may be null */
-    struct buffer pending;                   /* The messages of the running command. */
-    /* The messages of committed commands, held until the call in the background has ended. */
-    struct buffer unsent;
-};
-
-void publisher_free(struct fsm_publisher *publisher);
-int fsm_publish(lua_State *L); /* ctx.publish */
-/* Passes on or drops the pending messages. */
-void fsm_end_published(struct fsm *fsm, bool committed);
-/* Passes the messages to the subscriber, and frees them. */
-void fsm_send_published(struct fsm *fsm, struct buffer *messages);
 
 #endif

@@ -360,17 +360,6 @@ static int print_to_output(lua_State *L)
     return 0;
 }
 
-/* () -> the number of messages of ctx.publish */
-static int count_published(lua_State *L)
-{
-    struct mp_reader reader = mp_reader_of(buffer_slice(&fsm_of(L)->publisher->pending));
-    lua_Integer count = 0;
-    while (mp_skip(&reader, NULL) && mp_skip(&reader, NULL)) /* the channel and the message */
-        count++;
-    lua_pushinteger(L, count);
-    return 1;
-}
-
 /* (table) -> the name of its tag, which getmetatable hides, or nothing */
 static int tag_of(lua_State *L)
 {
@@ -403,7 +392,6 @@ static int run(lua_State *L)
                                          {"prepare", fsm_prepare_call},
                                          {"read_only", fsm_call_read_only},
                                          {"print", print_to_output},
-                                         {"count_published", count_published},
                                          {"tag_of", tag_of},
                                          {"begin_report", begin_report},
                                          {"each_written_key", each_written_key},

@@ -245,22 +245,6 @@ bool expiry_is_within(struct fsm *fsm, const struct state_table *table)
     return expiries && tree_next(expiries, (struct state_range){.prefix = path}, &own, &key, &time);
 }
 
-struct fsm_key_counts fsm_count_keys(struct fsm *fsm, const char *name)
-{
-    const struct state_table *table = state_get_table(state_root(fsm->state), state_key_text(name));
-    struct fsm_key_counts counts = {.keys = table ? state_count(table) : 0};
-    if (!table || !expiry_is_within(fsm, table)) return counts;
-    const struct slice path = find_path(fsm, table, NULL);
-    const struct state_table *expiries = expiries_of(fsm, path);
-    struct state_cursor cursor;
-    struct state_key last;
-    state_scan(&cursor, expiries, &(struct state_range){.prefix = path, .reverse = true});
-    state_scan_next(&cursor, &last, &(struct state_value){0});
-    counts.expiries = state_keys_below(expiries, last, true) -
-                      state_keys_below(expiries, state_key_string(path), true);
-    return counts;
-}
-
 static void move_with_elements(lua_State *L, const struct state_table *table,
                                struct reordering moved)
 {

@@ -41,7 +41,6 @@ struct state_table *fsm_check_writable(lua_State *L, int at)
 
 static void push_value(struct fsm *fsm, struct state_value value)
 {
-    fsm->reads++;
     if (tree_push_plain(fsm->L, value)) return;
     if (fsm->obeys_locks) locks_check_use(fsm->L, value.table);
     fsm_push_table(fsm, value.table);

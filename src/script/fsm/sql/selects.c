@@ -13,11 +13,9 @@
 
 #include <assert.h>
 
-/* Stands in for a query of the app, and returns its checked arguments. Only a batch passes a fourth
- * argument. */
+/* Stands in for a query of the app, and returns its checked arguments. */
 static int return_arguments(lua_State *L)
 {
-    if (lua_gettop(L) > 3) return luaL_error(L, NOT_IN_BATCH);
     lua_settop(L, 2);
     return 1;
 }

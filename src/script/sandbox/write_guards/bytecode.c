@@ -17,15 +17,11 @@
  * differs between nodes. If the call returns a length, the instruction is skipped.
  *
  * Concatenation: before `..`, a call of the same kind replaces each operand that is a NaN, because
- * Lua would print its sign. In Lua 5.1 every operand is passed to the call, because whole numbers
- * are printed without ".0" there.
+ * Lua would print its sign.
  *
  * Equality: Lua calls no __eq for a table and a userdata, which most tables of the state are. A
  * call of the same kind replaces the left operand of each `==` and `~=`, unless an operand is a
  * constant.
- *
- * Code in Lua 5.1 gets no guards, but calls of the same kind (enum bytecode_event). Its `%` is
- * always a metamethod.
  *
  * Charges: Lua's hook counts every instruction as one step, but four instructions can fill any
  * number of slots: `...`, a large constructor, a closure with many upvalues, and a long run of
@@ -44,21 +40,16 @@ _Static_assert(LUA_VERSION_NUM == 504, "the instructions are those of Lua 5.4");
 enum {
     MOVE = 0,
     LOADI = 1,
-    LOADF = 2,
     LOADK = 3,
     LFALSESKIP = 6,
     LOADNIL = 8,
     GETUPVAL = 9,
     SETUPVAL = 10,
     GETTABUP = 11,
-    GETTABLE = 12,
     SETTABUP = 15,
     SETTABLE = 16,
     SETFIELD = 18,
     NEWTABLE = 19,
-    SELF = 20,
-    MODK = 25,
-    MOD = 37,
     BAND = 41,
     BXOR = 43,
     MMBIN = 46,
@@ -69,8 +60,6 @@ enum {
     CLOSE = 54,
     JMP = 56,
     EQ = 57,
-    EQK = 60,
-    EQI = 61,
     TEST = 66,
     FORLOOP = 73,
     FORPREP = 74,
@@ -117,15 +106,12 @@ struct function {
     const uint8_t *locals, *end; /* The debug information about its variables. */
     struct instruction *code;    /* count + 1 elements */
     int count, line, registers;
-    int require;          /* The number of its upvalue of that name, from 1, or 0. */
-    bool is_number[256];  /* Which of the first constants are numbers. */
-    bool has_long_string; /* A constant is a long string, which is compared by its bytes. */
+    int require; /* The number of its upvalue of that name, from 1, or 0. */
 };
 
 struct pass {
     const uint8_t *at;
     struct buffer *required; /* may be null */
-    bool lua51;
     bool rewrites_equality;
     struct buffer *lines; /* If not null, this gets the rows of bytecode_lines. */
     int too_long; /* The line of a loop that is too long for its jump after rewriting, or 0. */
@@ -187,8 +173,6 @@ static void read_constants(const uint8_t **at, struct function *f)
     const uint8_t *start = *at;
     for (int i = 0, count = read_number(at); i < count; i++) {
         int tag = *(*at)++;
-        if (tag == LUA_TSTRING + 16) f->has_long_string = true;
-        if (tag % 16 == LUA_TNUMBER && i < (int)sizeof f->is_number) f->is_number[i] = true;
         size_t size = tag % 16 == LUA_TSTRING ? (size_t)read_number(at) - 1 : 0;
         buffer_append(&f->texts, &(struct slice){*at, size}, sizeof(struct slice));
         *at += size;
@@ -403,22 +387,17 @@ static void write_charge(const struct function *f, int pc, struct buffer *out)
         write_charge_of(f, CHARGE_STEPS, slots < LOADI_ZERO ? slots : LOADI_ZERO, out);
 }
 
-/* ---- length, and Lua 5.1 ---- */
-
-static void write_event(struct buffer *out, int event, int from, int into)
-{
-    write_call(out, (uint32_t)(MOVE | from << 16), (uint32_t)into, METHOD_GC, (uint32_t)event);
-}
+/* ---- length, concatenation and equality ---- */
 
 /* Appends the calls that go before a CONCAT. Only a NaN is not equal to itself. The CLOSE does
  * nothing to a temporary: it names the register for the call's result, where a MOVE would hide the
  * operand's name from error messages. */
-static void write_operands(struct buffer *out, struct instruction concat, bool only_nan)
+static void write_operands(struct buffer *out, struct instruction concat)
 {
     for (int operand = a_of(concat); operand < a_of(concat) + b_of(concat); operand++) {
         const uint32_t skip[] = {(uint32_t)(EQ | operand << 7 | operand << 16) | FLAG_K,
                                  jump(0, 3)};
-        if (only_nan) buffer_append(out, skip, sizeof skip);
+        buffer_append(out, skip, sizeof skip);
         write_call(out, CLOSE, (uint32_t)operand, METHOD_GC, EVENT_CONCAT);
     }
 }
@@ -433,7 +412,8 @@ static void write_length(struct buffer *out, struct instruction length, int spar
         (uint32_t)(LEN | spare << 7 | b_of(length) << 16),
         (uint32_t)(MOVE | a_of(length) << 7 | spare << 16),
     };
-    write_event(out, EVENT_LENGTH, b_of(length), spare);
+    write_call(out, (uint32_t)(MOVE | b_of(length) << 16), (uint32_t)spare, METHOD_GC,
+               EVENT_LENGTH);
     buffer_append(out, words, sizeof words);
 }
 
@@ -444,30 +424,6 @@ static void write_equality(struct buffer *out, struct instruction equal, uint32_
     write_call(out, (uint32_t)(MOVE | a_of(equal) << 16), spare, METHOD_UNM,
                (uint32_t)(b_of(equal) - BYTECODE_REGISTER_BIAS));
     buffer_append(out, &word, sizeof word);
-}
-
-/* Appends the replacement for the instruction at pc. `word` is that instruction with its new
- * target. */
-static void write_51(const struct function *f, int pc, uint32_t word, struct buffer *out)
-{
-    struct instruction now = f->code[pc], before = f->code[pc > 0 ? pc - 1 : pc];
-    int op = op_of(now), a = a_of(now), key = op == SETTABLE ? b_of(now) : c_of(now);
-    bool has_key = op == GETTABLE || op == SETTABLE || (op == SELF && !(word & FLAG_K));
-    bool is_number = op_of(before) == LOADF && a_of(before) == key && !now.reached;
-    if (has_key && !is_number) write_event(out, EVENT_WEIGH, key, f->registers);
-    bool compares =
-        op == EQK ? f->has_long_string || f->is_number[b_of(now)] : op >= EQ && op <= EQI;
-    for (int i = op == FORPREP ? 3 : compares; i > 0; i--)
-        write_event(out, EVENT_WEIGH, a + i - 1, f->registers);
-    if (op == EQ) write_event(out, EVENT_WEIGH, b_of(now), f->registers);
-    /* goes on to the MMBIN after it */
-    if (op == MOD || op == MODK) word = (uint32_t)(MOVE | a << 7 | a << 16);
-    if (op == LEN)
-        write_event(out, EVENT_LENGTH, b_of(now), a);
-    else
-        buffer_append(out, &word, sizeof word);
-    if (op == EXTRAARG && op_of(before) == NEWTABLE)
-        write_event(out, EVENT_TABLE, a_of(before), f->registers);
 }
 
 /* ---- writing a dump ---- */
@@ -491,11 +447,9 @@ static void write_instruction(const struct pass *pass, const struct function *f,
                               uint32_t word, struct buffer *out)
 {
     write_charge(f, pc, out);
-    if (op_of(f->code[pc]) == CONCAT) write_operands(out, f->code[pc], !pass->lua51);
+    if (op_of(f->code[pc]) == CONCAT) write_operands(out, f->code[pc]);
     if (f->code[pc].guarded) word = write_guard(out, f->code[pc], (uint32_t)f->registers);
-    if (pass->lua51)
-        write_51(f, pc, word, out);
-    else if (op_of(f->code[pc]) == LEN)
+    if (op_of(f->code[pc]) == LEN)
         write_length(out, f->code[pc], f->registers);
     else if (op_of(f->code[pc]) == EQ && pass->rewrites_equality)
         write_equality(out, f->code[pc], (uint32_t)f->registers);
@@ -529,28 +483,6 @@ static void write_code(struct pass *pass, const struct function *f, struct buffe
         }
         write_instruction(pass, f, pc, word, out);
     }
-}
-
-/* Removes the suffix from the names that lua51/source.c has changed. */
-static void write_constants_51(struct slice constants, struct buffer *out)
-{
-    const uint8_t *at = constants.data, *written = at;
-    const struct slice suffix = slice_text(BYTECODE_NAME_SUFFIX);
-    for (int left = read_number(&at); left > 0; left--) {
-        int tag = *at++;
-        if (tag % 16 == LUA_TNUMBER) at += sizeof(lua_Number);
-        if (tag % 16 != LUA_TSTRING) continue;
-        struct slice string = read_string(&at);
-        if (string.size <= suffix.size || !slice_equal(slice_between(at - suffix.size, at), suffix))
-            continue;
-        struct slice name = slice_between(string.data + 1, at - suffix.size);
-        if (!slice_is_listed(name, BYTECODE_NAMES)) continue;
-        buffer_append_slice(out, slice_between(written, string.data));
-        write_number(out, (int)name.size + 1);
-        buffer_append_slice(out, name);
-        written = at;
-    }
-    buffer_append_slice(out, slice_between(written, constants.data + constants.size));
 }
 
 static void write_debug(const struct function *f, struct buffer *out)
@@ -615,16 +547,13 @@ static uint8_t rewrite_function(struct pass *pass, struct buffer *out)
     if (pass->required && f.line > 0) find_required(&f, pass->required);
     repair(&f);
     find_targets(&f);
-    if (!pass->lua51) find_writes(&f);
+    find_writes(&f);
     lay_out_code(pass, &f);
     if (f.code[f.count].new_pc > JUMP_ZERO) pass->too_long = f.code[0].line;
     buffer_append_slice(out, f.head);
     write_byte(out, f.registers + 1); /* the compiler uses at most 254 */
     write_code(pass, &f, out);
-    if (pass->lua51)
-        write_constants_51(f.constants, out);
-    else
-        buffer_append_slice(out, f.constants);
+    buffer_append_slice(out, f.constants);
     write_number(out, upvalues);
     buffer_append_slice(out, f.upvalues);
     buffer_append_slice(out, buffer_slice(&f.inner));
@@ -661,7 +590,7 @@ static bool rewrite(lua_State *L, struct pass pass, const char *name, struct buf
 }
 
 /* The caller has charged for the text. Its strings are not charged again: Lua may find the name in
- * a cache, and a script in Lua 5.1 is not loaded at all if it is in the cache of lua51/source.c. */
+ * a cache. */
 static int load(lua_State *L, struct slice chunk, const char *name, const char *mode)
 {
     budget_of(L)->compiling = true;
@@ -687,14 +616,6 @@ int bytecode_load(lua_State *L, struct slice text, const char *name)
     status = bytecode_undump(L, buffer_slice(&changed), name);
     buffer_deinit(&changed);
     return status;
-}
-
-bool bytecode_compile_51(lua_State *L, struct slice text, const char *name, struct buffer *out)
-{
-    int status = luaL_loadbufferx(L, (const char *)text.data, text.size, name, "t");
-    if (status == LUA_OK && rewrite(L, (struct pass){.lua51 = true}, name, out)) return true;
-    buffer_append_text(out, luaL_gsub(L, lua_tostring(L, -1), " <eof>", " '<eof>'"));
-    return false;
 }
 
 int bytecode_lines(lua_State *L)

@@ -109,22 +109,16 @@ static int charge_event(lua_State *L)
     return 0;
 }
 
-void write_guards_add_charges(lua_State *L)
-{
-    lua_pushcfunction(L, charge_event);
-    lua_setfield(L, -2, "__eq");
-}
-
 void write_guards_open(lua_State *L)
 {
     static const luaL_Reg events[] = {{"__mode", guard_event},
-                                      {BYTECODE_EVENT_NAME, operator_event},
+                                      {"__gc", operator_event},
                                       {"__unm", equality_event},
+                                      {"__eq", charge_event},
                                       {NULL, NULL}};
     lua_pushinteger(L, 0);
     lua_newtable(L);
     luaL_setfuncs(L, events, 0);
-    write_guards_add_charges(L);
     lua_setmetatable(L, -2);
     lua_pop(L, 1);
 }

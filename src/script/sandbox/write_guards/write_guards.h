@@ -17,7 +17,7 @@
  * - lua_getlocal can read any register of a function that waits for a metamethod.
  * - The allocator gets LUA_NUMTYPES as the type of a new upvalue. lua_topointer and lua_upvalueid
  *   return the address of a table's or an upvalue's block.
- * - The constants NEWINDEX_CHAIN_MAX and BYTECODE_GROWTH_MAX, and the fact in stack.h.
+ * - The constant NEWINDEX_CHAIN_MAX, and the fact in stack.h.
  *
  * No code includes Lua's private headers. Outside this folder, the sandbox relies on one more fact:
  * the functions of `string`, `utf8` and `math` that it wraps have no upvalues, so it calls them as
@@ -37,9 +37,6 @@
 #define FROZEN_VARIABLE "'%s' is outside the state and cannot be changed after loading"
 
 void write_guards_open(lua_State *L); /* Gives numbers the metatable that rewritten code needs. */
-/* Adds the metamethod that charges steps to the table on top, which is another metatable for
- * numbers. */
-void write_guards_add_charges(lua_State *L);
 /* Returns true if only rewritten code calls the function. Tracebacks leave such functions out. */
 bool write_guards_is_event(lua_CFunction function);
 

@@ -1,4 +1,4 @@
--- An app that uses rows, timers, the Redis port and every shipped module. All background work
+-- An app that uses rows, timers and every shipped module. All background work
 -- reports its end to the command `finish`.
 local fsm = require "moonclave.app" { version = 2 }
 local base64 = require "moonclave.base64"
@@ -91,8 +91,6 @@ fsm.reset_after_each_call = { "counter" }
 
 fsm.expected_errors = { "too_late" }
 
-fsm.redis = { INCRBY = { "command", arity = 2 } }
-
 function fsm.init() return { total = 0, finished = {}, values = {} } end
 
 function fsm.migrate(state)
@@ -122,9 +120,8 @@ function commands.add(state, args)
   return state.total
 end
 
-function commands.INCRBY(state, args, ctx)
-  ctx.publish("added", args[1])
-  state.counter = (state.counter or 0) + math.tointeger(args[1])
+function commands.count(state, args)
+  state.counter = (state.counter or 0) + args.by
   return state.counter
 end
 
