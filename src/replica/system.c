@@ -196,14 +196,19 @@ static void put_setting(struct system *system, struct state_table *table,
         value == row->initial ? state_nil() : state_integer((int64_t)value));
 }
 
+static void put_bundle(struct system *system, struct state_table *app, struct slice bundle)
+{
+    system->app_hash = bundle_name(bundle);
+    put(system, app, "bundle", state_string(bundle));
+    put(system, app, "hash", state_integer((int64_t)system->app_hash));
+}
+
 static void put_app(struct system *system, struct state_table *app,
                     const struct machine_entry *entry, struct slice bundle)
 {
-    system->app_hash = bundle_name(bundle);
     system->app_index = entry->index;
     system->entry = *entry;
-    put(system, app, "bundle", state_string(bundle));
-    put(system, app, "hash", state_integer((int64_t)system->app_hash));
+    put_bundle(system, app, bundle);
     put(system, app, "index", state_integer((int64_t)entry->index));
     put_entry(system, app, entry);
 }
@@ -278,10 +283,8 @@ int64_t system_version(const struct system *system)
 void system_substitute_app(struct system *system, struct slice bundle)
 {
     struct state_table *app = find_table(system, "app");
-    system->app_hash = bundle_name(bundle);
     state_begin(system->tree);
-    put(system, app, "bundle", state_string(bundle));
-    put(system, app, "hash", state_integer((int64_t)system->app_hash));
+    put_bundle(system, app, bundle);
     put(system, app, "previous", state_nil());
     state_commit(system->tree);
 }
