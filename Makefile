@@ -40,7 +40,6 @@ PKG_CFLAGS := $(shell $(PKG_CONFIG) --cflags $(LUA_PKG) libuv sqlite3 jansson li
 LUA_LIBS   := $(shell $(PKG_CONFIG) --libs $(LUA_PKG) 2>/dev/null)
 LIBS       := $(shell $(PKG_CONFIG) --libs libuv sqlite3 jansson openssl 2>/dev/null) $(HTTP_LIBS) -lz -lmpfr -lm -lpthread
 CURL_LIBS  := $(shell $(PKG_CONFIG) --libs libcurl 2>/dev/null || echo -lcurl)
-STATIC_LIBS = $(shell $(PKG_CONFIG) --static --libs $(LUA_PKG) libuv-static sqlite3 jansson openssl mpfr) $(HTTP_LIBS)
 
 SEARCHED   := $(patsubst %,-isystem %,$(filter-out /usr/include,$(sort $(INCLUDE_DIRS))))
 override LDFLAGS += $(patsubst %,-L%,$(filter-out /usr/lib,$(sort $(LIBRARY_DIRS))))
@@ -53,7 +52,7 @@ override CFLAGS += -std=c11 -D_GNU_SOURCE -I$(SOURCE) $(PKG_CFLAGS) $(SEARCHED) 
 # gcc on x86 clears a struct with `rep stos`, which is slow to start. With memset, seeds run 9% faster.
 CLEARING := $(shell $(CC) -mstringop-strategy=libcall -E - </dev/null >/dev/null 2>&1 && echo -mstringop-strategy=libcall)
 override CFLAGS += $(CLEARING)
-# RELEASE=1 builds as for the packages: with link-time optimisation, and with Lua inside the program, which exports it to
+# RELEASE=1 builds as for the .deb: with link-time optimisation, and with Lua inside the program, which exports it to
 # modules in C. Each link then takes about a minute. Other builds keep frame pointers, for profilers and sanitizers.
 ifneq ($(RELEASE),)
 override CFLAGS  += -flto=auto
@@ -97,7 +96,7 @@ EXPLORE_OBJ  := $(patsubst spec/support/%.c,$(BUILD)/%.o,$(wildcard spec/support
 EMBEDDED_DIRS := lua/moonclave src/guide src/web src/template src/clients/javascript examples/kv
 EMBEDDED     := $(sort $(shell find $(EMBEDDED_DIRS) ! -name README.md ! -path examples/kv/sim.lua) src/guide/README.md)
 
-.PHONY: needs all program modules natives release static check test asan mutants fuzz bench compare-lua \
+.PHONY: needs all program modules natives release check test asan mutants fuzz bench compare-lua \
         explore explore-mutants seeds soak reference behaviour format lint lint-lua lint-c lint-format clean help install uninstall
 all: program
 
@@ -111,18 +110,6 @@ natives: modules $(NATIVES)
 
 $(BUILD)/moonclave: $(PROGRAM_OBJ) $(BUILD)/embedded.o
 	$(CC) $(LDFLAGS) -o $@ $^ $(LUA_LIBS) $(LIBS) $(CURL_LIBS) -ldl
-
-# The program for a system without any package: all libraries are linked in, from the .a files of Debian's -dev packages.
-# It cannot load modules in C. ld warns about getaddrinfo (DNS and /etc/hosts work; other name services need glibc's
-# files) and about dlopen and getpwuid_r, which are not called.
-static: $(BUILD)/static/moonclave
-$(BUILD)/static/moonclave: $(filter-out %/worker/http_client.o,$(PROGRAM_OBJ)) $(BUILD)/static/http_client.o $(BUILD)/embedded.o
-	$(CC) $(LDFLAGS) -static -s -o $@ $^ $(STATIC_LIBS)
-
-# The static program has no HTTP client: Debian's libcurl.a needs Kerberos, of which Debian has no .a file.
-$(BUILD)/static/http_client.o: $(SOURCE)/worker/http_client.c
-	@mkdir -p $(@D)
-	$(CC) $(CFLAGS) -DMOONCLAVE_WITHOUT_CURL -MMD -MP -c -o $@ $<
 
 # These files change only when their value does. A new commit compiles no C; a new version only the files that name it.
 $(BUILD)/VERSION $(BUILD)/COMMIT $(BUILD)/HTTP_PARSER: FORCE
@@ -207,7 +194,7 @@ $(BUILD)/native/%.o: spec/support/native/%.c | needs
 	@mkdir -p $(@D)
 	$(CC) $(CFLAGS) -Ispec/support -MMD -MP -c -o $@ $<
 
--include $(PROGRAM_OBJ:.o=.d) $(BUILD)/static/http_client.d $(SIM_OBJ:.o=.d) $(EXPLORE_OBJ:.o=.d) \
+-include $(PROGRAM_OBJ:.o=.d) $(SIM_OBJ:.o=.d) $(EXPLORE_OBJ:.o=.d) \
     $(NATIVES:$(BUILD)/spec/%.so=$(BUILD)/%.d)
 
 clean:
@@ -297,7 +284,7 @@ lint-lua:
 QUEUE_HEADER = $(firstword $(wildcard /usr/include/sys/queue.h /usr/include/*/sys/queue.h))
 lint-c:
 	cppcheck --quiet --std=c11 --enable=warning,portability --inline-suppr -Isrc -Ispec/support --include=$(QUEUE_HEADER) \
-	    -DMOONCLAVE_WITHOUT_CURL '--suppress=nullPointer:src/bindings/sim/options.c' \
+	    '-D__has_include(header)=1' '--suppress=nullPointer:src/bindings/sim/options.c' \
 	    '--suppress=nullPointer:spec/support/native/sim/module.c' --error-exitcode=1 src spec/support/native
 lint-format:
 	@clang-format --dry-run --Werror $(C_FILES)
@@ -318,7 +305,6 @@ help:
 	@echo 'Build'
 	@echo '  make                the program ($(BUILD)/moonclave) and the Lua modules'
 	@echo '  make natives        the Lua modules that only specs need'
-	@echo '  make static         one program that needs no packages: $(BUILD)/static/moonclave'
 	@echo '  make install        install under PREFIX=$(PREFIX); make uninstall removes the files'
 	@echo '  make release        archives, packages and the rockspec in build/release, each tested'
 	@echo '  make clean          remove $(BUILD)'

@@ -7,7 +7,7 @@ COPY scripts/deps scripts/
 RUN scripts/deps && apt-get install -y --no-install-recommends dpkg-dev git
 COPY . .
 ENV RELEASE=1
-RUN make -s -j"$(nproc)" CFLAGS= && scripts/package/package deb /packages
+RUN make -s -j"$(nproc)" CFLAGS= && scripts/package/deb /packages
 
 FROM $BASE
 COPY --from=build /packages /packages

@@ -23,9 +23,6 @@
  * with it. */
 extern const char library_files[] __attribute__((weak));
 extern const char library_commit[] __attribute__((weak));
-/* Defined by the linker; null in a program that is linked with `-static`, which cannot load modules
- * in C. */
-extern const char _DYNAMIC[] __attribute__((weak));
 
 /* ---- for require ---- */
 
@@ -44,9 +41,8 @@ void library_open(lua_State *L)
     char folder[PATH_MAX];
     library_push(L, "moonclave/node/searchers.lua");
     lua_pushstring(L, program_folder(folder) ? folder : NULL);
-    lua_pushboolean(L, _DYNAMIC == NULL);
     lua_pushcfunction(L, library_search);
-    lua_call(L, 3, 0);
+    lua_call(L, 2, 0);
 }
 
 int library_search(lua_State *L)

@@ -7,23 +7,6 @@
 #include "protocol/http/json.h"
 #include "worker/public_address.h"
 
-#ifdef MOONCLAVE_WITHOUT_CURL /* `make static`: see the Makefile */
-
-enum error_code fetch_start(uv_loop_t *loop, fetch_done *done, uint64_t request_id,
-                            struct slice options, struct error *error)
-{
-    (void)loop, (void)done, (void)request_id, (void)options;
-    return error_set(error, ERROR_USAGE,
-                     "the static program has no HTTP client: use the dynamically linked program");
-}
-
-void fetch_cancel(uint64_t request_id)
-{
-    (void)request_id;
-}
-
-#else
-
 #if !__has_include(<curl/curl.h>) /* LuaRocks cannot check this: see the rockspec */
 #error "curl/curl.h is missing: install libcurl4-openssl-dev (Debian) or libcurl-devel (Fedora)"
 #endif
@@ -309,5 +292,3 @@ enum error_code fetch_start(uv_loop_t *loop, fetch_done *done, uint64_t request_
     transfer_free(transfer);
     return error->code;
 }
-
-#endif

@@ -1,9 +1,8 @@
 -- Lets `require` find this library inside the program, and other modules beside the program.
 -- src/script/library.c runs this in the Lua states of commands and of api.lua.
 --   folder      the folder of the program's executable, or nil if it is unknown
---   is_static   true if the program cannot load C modules
 --   search      the searcher for the library
-local folder, is_static, search = ...
+local folder, search = ...
 
 -- These folders exist beside a program that is installed or built. No wrapper script sets the
 -- paths.
@@ -13,13 +12,7 @@ if folder then
     "@/../share/lua/5.4/?.lua;@/../share/lua/5.4/?/init.lua;"
       .. "@/../lua/?.lua;@/../lua/?/init.lua;"
   ) .. package.path
-  package.cpath = is_static and ""
-    or beside "@/../lib/lua/5.4/?.so;@/lua/?.so;" .. package.cpath
+  package.cpath = beside "@/../lib/lua/5.4/?.so;@/lua/?.so;" .. package.cpath
 end
 
-local function explain_static()
-  return "this program is static: for modules in C use the ordinary one"
-end
-
-if is_static then table.insert(package.searchers, 2, explain_static) end
 table.insert(package.searchers, 2, search)

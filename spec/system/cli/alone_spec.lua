@@ -1,19 +1,11 @@
--- The program needs no other file: copied alone into an empty folder, it does everything. The
--- program of `make static` needs no library either (scripts/package/release runs this spec with
--- MOONCLAVE_BUILD=build/static). That one runs with the folder as its root, if the system allows
--- users to change their root.
+-- The program needs no other file: copied alone into an empty folder, it does everything.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
 
 local IN_FOLDER = [[cd "$0" && exec env -i TERM=xterm ./moonclave "$@"]]
-local AS_ROOT =
-  [[mkdir -p "$0/proc" "$0/dev" && mount --rbind /proc "$0/proc" && mount --rbind /dev "$0/dev" &&
-  exec env -i TERM=xterm "$(PATH=$PATH:/usr/sbin command -v chroot)" "$0" /moonclave "$@"]]
-local rooted = not shell.must("readelf -d '%s'", shell.program):find "NEEDED"
-  and shell.run "unshare -rm true" == 0
 
-describe("the program alone in an empty " .. (rooted and "root" or "folder"), function()
+describe("the program alone in an empty folder", function()
   local folder
   setup(function()
     folder = shell.folder()
@@ -23,9 +15,6 @@ describe("the program alone in an empty " .. (rooted and "root" or "folder"), fu
 
   -- Returns the command that runs the program in that folder, and its arguments.
   local function command(arguments)
-    if rooted then
-      return "unshare", { "-rm", "sh", "-c", AS_ROOT, folder.path, table.unpack(arguments) }
-    end
     return "sh", { "-c", IN_FOLDER, folder.path, table.unpack(arguments) }
   end
 

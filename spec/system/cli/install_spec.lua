@@ -243,44 +243,18 @@ describe("the commands in the guide install", function()
     types 'eval "$(~/moon/'
   end)
 
-  -- The page names the files of Debian on x86-64. A program with sanitizers cannot be linked
-  -- statically.
-  local sanitized = shell.must("readelf -Ws '%s'", shell.program):find "__asan_init"
-  if sanitized or select(2, shell.run "dpkg --print-architecture") ~= "amd64\n" then
-    return pending "the packages (they need Debian on x86-64, and no sanitizers)"
-  end
-
-  cluster.it("the single-file program #extra", function()
-    expect.exit(
-      0,
-      cluster.execute(
-        "env",
-        { "BUILD=" .. shell.build, "scripts/package/package", "tar", home.path },
-        { limit_ms = 120000 }
-      )
-    )
-    for _, start in ipairs { "tar", "install", "~/.local/bin/moonclave" } do
-      types(start)
-    end
-  end)
-
-  -- The other packages are slow to build. scripts/package/release builds them, and passes their
-  -- folder in MOONCLAVE_RELEASE.
+  -- The .deb is slow to build. scripts/package/release builds it, and passes its folder in
+  -- MOONCLAVE_RELEASE.
   if not os.getenv "MOONCLAVE_RELEASE" then return end
+  if select(2, shell.run "dpkg --print-architecture") ~= "amd64\n" then
+    return pending "the .deb (the page names the file for x86-64)"
+  end
 
   cluster.it("the .deb (apt only resolves its dependencies)", function()
     local text =
       types("sudo apt", 'cd "$MOONCLAVE_RELEASE"; sudo() { "$@" --simulate --reinstall; }')
     assert.matches("\nInst moonclave ", text)
     shell.must([[dpkg-deb -x "$MOONCLAVE_RELEASE"/*.deb '%s']], home)
-    assert.matches("^moonclave %d", shell.must("'%s/usr/bin/moonclave' version", home))
-  end)
-
-  if shell.run "unshare -r true" ~= 0 then
-    return pending "the .rpm (there are no user namespaces)"
-  end
-  cluster.it("the .rpm, into an empty root", function()
-    types("sudo rpm", 'cd "$MOONCLAVE_RELEASE"; sudo() { unshare -r "$@" --root "$HOME"; }')
     assert.matches("^moonclave %d", shell.must("'%s/usr/bin/moonclave' version", home))
   end)
 end)

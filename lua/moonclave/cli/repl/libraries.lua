@@ -66,9 +66,7 @@ function M.install(env, folder)
     if not has_paths then
       has_paths = true
       package.path = PATH:gsub("@", { ["@"] = folder }) .. package.path
-      if package.cpath ~= "" then -- a static program cannot load modules in C
-        package.cpath = CPATH:gsub("@", { ["@"] = folder }) .. package.cpath
-      end
+      package.cpath = CPATH:gsub("@", { ["@"] = folder }) .. package.cpath
     end
     local module = require(name)
     proxies[module] = proxies[module] or has_functions(module) and proxy_of(module) or module

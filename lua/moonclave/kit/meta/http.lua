@@ -38,8 +38,7 @@ local http = {}
 ---  an error if the body is invalid.
 
 ---Sends an HTTP request, and waits for the response while other handlers keep running. The request
----is aborted if its caller is cancelled. This function is not available in the statically linked
----build of Moonclave.
+---is aborted if its caller is cancelled.
 ---
 ---An HTTP request can reach every address that the node can reach, including the node itself.
 ---Always set `public_only` for a URL that comes from a client.

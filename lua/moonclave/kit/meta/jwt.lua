@@ -57,8 +57,7 @@ function jwt.verifier(options) end
 ---To verify tokens from an OpenID provider, each process that runs `api.lua` fetches the provider's
 ---public keys. It caches them for five minutes, or for up to a day while the provider is down. A
 ---token with an unknown key makes the process fetch the keys again, unless such a fetch was
----unsuccessful within the last ten seconds. The statically linked build of Moonclave cannot use a
----provider, because it has no HTTP client.
+---unsuccessful within the last ten seconds.
 ---@param token string The encoded token to verify.
 ---@param options moonclave.jwt.options The provider or key with which to verify the token.
 ---@return table? claims The claims of the token, or nil after an error.
