@@ -184,8 +184,9 @@ struct machine {
      * `outcome` is null, and otherwise its time and error. */
     bool (*find_select)(void *context, struct slice body, struct select_query *select);
     void (*count_select)(void *context, struct slice name, const struct select_outcome *outcome);
-    /* Returns true if `query` would refuse this SELECT, because an import has locked one of its
-     * tables. Must not be called while a call runs in the background. Null like those two. */
+    /* Returns true if `query` would temporarily reject this SELECT, because an import has locked
+     * one of its tables. Must not be called while a call runs in the background. Null like those
+     * two. */
     bool (*is_locked_out)(void *context, const struct select_query *select);
 
     /* Timers and expiries, which are part of the state. A machine without them leaves all these

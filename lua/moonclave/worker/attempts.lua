@@ -29,7 +29,8 @@ M.now_ms = now_ms
 ---Takes a log level and the values of a line. The app may have replaced the global `log`.
 M.log = native.log
 
----Takes a time of M.now_ms, until which the calling attempt's refused requests are repeated.
+---Takes a time of M.now_ms, until which the calling attempt's temporarily rejected requests are
+---repeated.
 M.begin_action = native.begin_action
 
 local function protected(body, ...)

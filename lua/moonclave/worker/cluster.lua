@@ -16,7 +16,7 @@ local REJECTION = define("moonclave.rejection", error_type {})
 
 local REFUSALS = require "moonclave.worker.refusals"
 local PAUSE_MS, PAUSE_MS_MAX = 100, 10000
-local LAST_TRY_MS = 200 -- before the action's timeout, so that its failure can name the refusal
+local LAST_TRY_MS = 200 -- before the action's timeout, so that its failure can name the rejection
 
 local function is_refusal(err)
   if getmetatable(err) == ERROR then return REFUSALS[err.code] end
@@ -24,9 +24,9 @@ local function is_refusal(err)
   return status == 408 or status == 429 or status > 500
 end
 
--- Sends a request of an action, and repeats it while it is refused, because another attempt would
--- also repeat the action's earlier effects. The refusal is returned after the request's own
--- timeout_ms, and raised at the action's deadline.
+-- Sends a request of an action, and repeats it while it is temporarily rejected, because another
+-- attempt would also repeat the action's earlier effects. The rejection is returned after the
+-- request's own timeout_ms, and raised at the action's deadline.
 registry["moonclave.action_request"] = function(send, deadline_ms, name, arguments, options)
   local own_ms = native.now_ms() + (options and options.timeout_ms or math.huge)
   local last_ms, pause_ms = math.min(own_ms, deadline_ms - LAST_TRY_MS), PAUSE_MS
@@ -37,7 +37,10 @@ registry["moonclave.action_request"] = function(send, deadline_ms, name, argumen
     if not is_refusal(err) or now_ms >= own_ms then return nil, err end
     if now_ms >= last_ms then error(err) end
     if pause_ms == PAUSE_MS then
-      native.log("warn", ("an action waits, because %s was refused: %s"):format(name, err))
+      native.log(
+        "warn",
+        ("an action waits, because %s was temporarily rejected: %s"):format(name, err)
+      )
     end
     local wanted_ms = math.max(pause_ms, tonumber(err.retry_after_ms) or 0)
     native.sleep(math.min(wanted_ms, last_ms - now_ms))

@@ -1,4 +1,4 @@
--- The errors with which the cluster refuses a request for the moment. After a timeout, the request
+-- The errors with which the cluster temporarily rejects a request. After a timeout, the request
 -- may have been applied, so it must not be repeated.
 return {
   disk_full = true,

@@ -268,7 +268,7 @@ end
 -- and the state.
 local function await_work(run, kind)
   local problem
-  for doublings = 0, 7 do -- Refused work pauses for up to a minute.
+  for doublings = 0, 7 do -- Temporarily rejected work pauses for up to a minute.
     run.c:run((DELAY_MS_MAX / 1000 + 0.2) * 2 ^ doublings)
     local state = catch_up(run)
     local listed = list_failures(run)

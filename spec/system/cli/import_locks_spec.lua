@@ -106,7 +106,7 @@ describe("a table that an import is replacing", function()
   cluster.it("makes a workflow's SELECT wait", function()
     begin()
     c:http("n1", "POST", "/v1/command/flows.start", '{"id":"a","name":"counting"}')
-    cluster.eventually("the SELECT is refused", function()
+    cluster.eventually("the SELECT is rejected", function()
       assert.is_nil(query("flows.get?id=a").result)
       return get("/v1/query/flows.get?id=a").body:find "importing"
     end)

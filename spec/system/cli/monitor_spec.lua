@@ -44,7 +44,7 @@ local SERIES = {
   { 'problems{remedy="repair",severity="warning"}', "1x9 0x10", NeedsRemedy = "1x20" },
   { 'problems{remedy="repair",severity="note"}', "1x20" },
   { 'problems{remedy="wait",severity="warning"}', "1x20" },
-  { "timers_failed_total", "0+1x20" }, -- A brief refusal counts here too.
+  { "timers_failed_total", "0+1x20" }, -- A temporary rejection counts here too.
   { 'app_problems{code="timer_failed",severity="note"}', "1x20" },
   { 'app_problems{code="timer_failed",severity="warning"}', "0x20", TimersFail = "0x9 1x10" },
   -- Half of this route's calls are rejected, and the others get 503 while the leader changes.

@@ -167,7 +167,7 @@ describe("the check of a cluster whose level this program does not run", functio
 end)
 
 describe("the check of a node that lags behind the leader", function()
-  it("is refused if the node has another app or level", function()
+  it("is rejected if the node has another app or level", function()
     local function answering(hash, level)
       local status = { id = "n2", level = level, app = { index = 1, hash = hash } }
       return function(self) return status, self end
@@ -179,7 +179,7 @@ describe("the check of a node that lags behind the leader", function()
     end
   end)
 
-  it("is refused if no node can confirm the cluster's app", function()
+  it("is rejected if no node can confirm the cluster's app", function()
     local function stale() return { level = 0, level_max = 0, app = { index = 1 } } end
     local _, err = pcall(check, { address = "", rpc = stale, current_status = stale })
     assert.equal("unavailable", err.code)

@@ -1,5 +1,5 @@
 -- The rule for background work that fails: it is kept until an operator retries or dismisses it,
--- and work that is only refused for the moment waits.
+-- and work that is only rejected temporarily waits.
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
@@ -119,7 +119,7 @@ describe("failed background work", function()
       end
     )
 
-    it("is not lost if its timer repeats, and its retry is refused for a while", function()
+    it("is not lost if its timer repeats, and its retry is rejected for a while", function()
       local c <close> = start "broken"
       c:command "every"
       c:run(11)
@@ -133,7 +133,7 @@ describe("failed background work", function()
       assert.equal(due, c:query("runs")[1])
     end)
 
-    it("keeps its due time if its timer repeats, and is refused for several periods", function()
+    it("keeps its due time if its timer repeats and is rejected for several periods", function()
       local c <close> = start()
       c:command "every"
       c:run(11)
@@ -205,7 +205,7 @@ describe("failed background work", function()
   end)
 
   describe(
-    "does not include work that is refused for the moment, or an expected error:",
+    "does not include work that is temporarily rejected, or an expected error:",
     function()
       local BEGIN = {
         ["a timer"] = { "after" },

@@ -1,4 +1,4 @@
--- Jobs and workflows whose requests the cluster refuses for the moment.
+-- Jobs and workflows whose requests the cluster temporarily rejects.
 local problems = require "support.problems"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
@@ -116,7 +116,7 @@ local function attempts(id)
   return select(2, log:gsub("attempt of " .. id, ""))
 end
 
-describe("an action whose request is refused", function()
+describe("an action whose request is temporarily rejected", function()
   before_each(start)
   after_each(function() c:close() end)
 
@@ -153,14 +153,14 @@ describe("an action whose request is refused", function()
     assert.matches("^index_not_ready", c:query("jobs.dead").jobs[1].failure)
   end)
 
-  it("receives the refusal after the request's own timeout_ms", function()
+  it("receives the rejection after the request's own timeout_ms", function()
     local body = { id = "a", command = "find", ignores = true, options = { timeout_ms = 2000 } }
     run("jobs.push", { body = body })
     c:run(3)
     assert.equal(1, c:query("jobs.counts").done)
   end)
 
-  it("uses up its attempts if the refusal is not the cluster's", function()
+  it("uses up its attempts if the rejection is not the cluster's", function()
     run(
       "jobs.push",
       { body = { id = "a", raises = { code = "index_not_ready", status = 503 } } }
@@ -172,7 +172,7 @@ describe("an action whose request is refused", function()
   end)
 end)
 
-describe("a workflow whose step is refused", function()
+describe("a workflow whose step is temporarily rejected", function()
   before_each(start)
   after_each(function() c:close() end)
 

@@ -169,8 +169,9 @@ static int all_results(lua_State *L, int status, lua_KContext context)
     return lua_gettop(L);
 }
 
-/* Passes a checked request to worker/cluster.lua, which repeats it while it is refused. Routes do
- * not go through that function, so their errors keep their lines, and they cost nothing more. */
+/* Passes a checked request to worker/cluster.lua, which repeats it while it is temporarily
+ * rejected. Routes do not go through that function, so their errors keep their lines, and they cost
+ * nothing more. */
 static int call_from_action(lua_State *L)
 {
     lua_settop(L, 3);
@@ -184,7 +185,8 @@ static int call_from_action(lua_State *L)
     return lua_gettop(L);
 }
 
-/* begin_action(deadline_ms): makes the refused requests of the running exchange wait */
+/* begin_action(deadline_ms): from now on, the running exchange repeats a request that is
+ * temporarily rejected. */
 static int begin_action(lua_State *L)
 {
     vm_of(L)->api->running->deadline_ms = lua_tointeger(L, 1);

@@ -79,7 +79,7 @@ end
 function M.retry(state, id, ctx)
   local ended = find_for_timer(state, id, ctx)
   ctx.exceed_limit(leasing.EXCESS_PERCENT.timer)
-  -- The first timer is still pending if it was refused for the moment, which is not a failure.
+  -- The first timer is still pending if it was temporarily rejected, which is not a failure.
   if timers.is_pending(ctx, ended.run_timer) then
     ended.retry_timer = ctx.after(RETRY_MS_MAX, "retry_on_end", id)
     return

@@ -39,7 +39,8 @@ local M = {}
 
 -- A pause doubles until it is a minute, or PAUSE_GROWTH_MAX times the first pause if that is more.
 local PAUSE_MS_MAX, PAUSE_GROWTH_MAX = 60000, 120
-local REFUSED_PAUSE_MS = 1000 -- the first pause after a refusal, whatever the call's retry_ms
+-- The first pause after a temporary rejection, whatever the call's retry_ms.
+local REFUSED_PAUSE_MS = 1000
 local RETRY_AFTER_MS_MAX = 3600000
 local BATCH_BYTES = 1 << 20 -- a worker gets no further call after inputs of this size
 -- A call whose attempts are lost or released this often is reported as failing, although it was not
@@ -439,7 +440,7 @@ local function pause(world, call_key, call, pause_ms, retry_after_ms)
   call.timer = world.ctx.after(pause_ms + math.random(0, pause_ms // 4), "end_pause", call_key)
 end
 
----Returns the pause in milliseconds after work was refused this many times in a row.
+---Returns the pause in milliseconds after work was temporarily rejected this many times in a row.
 function M.refused_pause_ms(refusals)
   return math.min(REFUSED_PAUSE_MS << math.min(refusals - 1, 15), PAUSE_MS_MAX)
 end
@@ -480,7 +481,8 @@ function M.hold(world, call_key, call, failure)
   world.state.calls[call_key] = call
 end
 
--- Ends an attempt of which the cluster has refused a request. The call waits, and tries again.
+-- Ends an attempt of which the cluster has temporarily rejected a request. The call waits, and
+-- tries again.
 local function postpone(world, call_key, call, answer)
   unlease(world, call_key, call)
   call.refusals = (call.refusals or 0) + 1
@@ -690,7 +692,8 @@ local function old_actions(state, before_ms)
 end
 
 -- Looks at an action's entries in state.retrying or state.renewed from before a time. Returns their
--- number, the oldest call, the ids of the first few, and whether all of those few were refused.
+-- number, the oldest call, the ids of the first few, and whether all of those few were temporarily
+-- rejected.
 local function oldest(state, index, action, before_ms)
   local within, first, ids = { from = key(action), to = key(action, before_ms) }, nil, {}
   local total, are_refused = count(index, within), true
@@ -722,7 +725,7 @@ end
 ---  action       the name
 ---  failing      the number of open calls whose first failure was before `before_ms`
 ---  ids          the ids of the oldest three of them. `failure` is the last failure of the oldest
----  are_refused  true if the last attempts of those three were only refused for the moment
+---  are_refused  true if the last attempts of those three were only rejected temporarily
 ---  running      the number of attempts that began before `before_ms`, and are being renewed
 ---  running_ids  the ids of the oldest three of them. The oldest began at `running_since`
 ---  ready_since  since when a call could have been taken, but was not; nil if none can be taken

@@ -62,14 +62,14 @@ local function waiting_problem(one, subject, now_ms, words)
   return problem
 end
 
----Returns the problem of `total` pieces of work that wait after a refusal. `subject` names them in
----the plural, and `reason` is the refusal of the first of the `ids`.
+---Returns the problem of `total` pieces of work that wait after a temporary rejection. `subject`
+---names them in the plural, and `reason` is the rejection of the first of the `ids`.
 function M.refused_problem(subject, ids, total, reason)
   return {
     code = "refused",
     count = total,
     message = subject
-      .. " are waiting, because the cluster keeps refusing their requests: they continue by "
+      .. " are waiting, because the cluster keeps rejecting their requests: they continue by "
       .. "themselves when the cause is gone",
     detail = M.detail(ids, total, reason),
   }
@@ -128,7 +128,7 @@ function M.add_problems(problems, state, ctx, words)
         count = one.running,
         message = (
           "%s have been running for up to %s: the leader's log says whether they wait for a "
-          .. "refused request. If they hang, lower timeout_ms"
+          .. "temporarily rejected request. If they hang, lower timeout_ms"
         ):format(subject, M.duration(ctx.time - one.running_since)),
         detail = M.detail(one.running_ids, one.running),
       }

@@ -3,15 +3,15 @@ local values = require "moonclave.runner.values"
 
 local M = {}
 
----Returns true if the timer with this id is pending, as it is after a refusal. Only ctx.cancel
----tells that, so its effect on a pending timer is rolled back. If the timer has failed instead, the
----caller must record that, because ctx.cancel takes it off the list of failed timers. A query
----cannot call this function.
+---Returns true if the timer with this id is pending, as it is after a temporary rejection. Only
+---ctx.cancel tells that, so its effect on a pending timer is rolled back. If the timer has failed
+---instead, the caller must record that, because ctx.cancel takes it off the list of failed timers.
+---A query cannot call this function.
 function M.is_pending(ctx, timer)
   return not moonclave.savepoint(function() assert(not ctx.cancel(timer)) end, tostring)
 end
 
----Takes the error of ctx.try in a timer's command. If it only refuses the work for the moment, this
+---Takes the error of ctx.try in a timer's command. If it only rejects the work temporarily, this
 ---raises it, so that the timer waits.
 function M.wait_if_refused(err)
   if values.is_refusal(err) then error(err) end

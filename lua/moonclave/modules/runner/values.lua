@@ -105,7 +105,7 @@ end
 ---is a bug.
 function M.is_rejection(err) return type(err) == "table" and type(err.code) == "string" end
 
----Returns true if a rejection of a command or query only refuses it for the moment, because its
+---Returns true if the rejection of a command or query is only temporary, because its
 ---HTTP status means "try again". The program's rule is reply_is_final in src/protocol/request.c.
 function M.is_refusal(err)
   local status = err.status

@@ -165,7 +165,7 @@ end
 
 ---Runs the command of a compensation or queues its call, unless that has happened. If the
 ---compensation has failed, returns the error, and leaves the step open for another try. A command
----that is refused for the moment has not failed, and leaves the step open too.
+---that is temporarily rejected has not failed, and leaves the step open too.
 function M.run(world, run, step)
   local err = values.decode(step.error)
   if M.is_unserved(world.state, step) then follow_deploy(world, run, step) end

@@ -1,4 +1,5 @@
--- The module's health function: suspended, kept and refused workflows, and calls that are stuck.
+-- The module's health function: suspended, kept and temporarily rejected workflows, and calls that
+-- are stuck.
 local health = require "moonclave.runner.health"
 local listing = require "moonclave.workflows.listing"
 

@@ -1,15 +1,15 @@
--- Workflows that wait because the app's code was refused for the moment: it needs an index that is
+-- Workflows that wait because the app's code was temporarily rejected: it needs an index that is
 -- not ready or a table that an import has locked, or a compensation or on_end was rejected with a
 -- status that means "try again".
 --
 --   state.refused[key(run.refused_at, id)]  a workflow that waits. The table exists only if needed:
---     steps[place]  the `kind`, `name` and `failure` of each refused step
---     count, due    the number of refusals in a row, and the time of the next try
+--     steps[place]  the `kind`, `name` and `failure` of each temporarily rejected step
+--     count, due    the number of temporary rejections in a row, and the time of the next try
 --
--- A refused step is not recorded, so a later pass finds it new, and tries it again. In a branch it
--- stops only that branch. A pass that delivers an event does not try such steps, so that the
--- event decides a race as if they were still waiting. Any other refused step rolls back its whole
--- wake-up, so that it stays in one transaction with the steps before it.
+-- A temporarily rejected step is not recorded, so a later pass finds it new, and tries it again. In
+-- a branch it stops only that branch. A pass that delivers an event does not try such steps, so
+-- that the event decides a race as if they were still waiting. Any other temporarily rejected step
+-- rolls back its whole wake-up, so that it stays in one transaction with the steps before it.
 --
 -- During a wake-up, `world.refusals` has the `old` record and the `steps` for the next one. It has
 -- `has_event` if an event was delivered, and `is_refused` if a step was tried in vain.
@@ -22,7 +22,7 @@ local NONE = {}
 
 local function position_of(run) return key(run.refused_at, run.id) end
 
----Returns the record of a workflow that waits after a refusal, or nil.
+---Returns the record of a workflow that waits after a temporary rejection, or nil.
 function M.of(state, run) return run.refused_at and (state.refused or NONE)[position_of(run)] end
 
 ---Deletes the record of a workflow, if it has one.
@@ -64,7 +64,7 @@ function M.call(call, name, arguments)
   return results_of(moonclave.refusable(call, pass_on, name, arguments))
 end
 
----Notes that a step was refused with the rejection `err`, and that the workflow must try again.
+---Notes that a step has met the temporary rejection `err`, and that the workflow must try again.
 function M.note(world, step, err)
   local failure = values.cut(values.text_of(err))
   world.refusals.is_refused = true

@@ -553,7 +553,7 @@ end
 
 local function as_bug(err) return type(err) == "table" and err or { message = tostring(err) } end
 
--- Cancels the timer that would wake a workflow after a refusal, and its guard.
+-- Cancels the timer that would wake a workflow after a temporary rejection, and its guard.
 local function end_pause(world, run)
   if not run.pause then return end
   world.ctx.cancel(run.pause)
@@ -568,7 +568,8 @@ local function set_timers(world, run, delay_ms)
   return wake
 end
 
--- Lets a workflow try again later if its wake-up has met a refusal. Returns the workflow.
+-- Lets a workflow try again later if its wake-up has met a temporary rejection. Returns the
+-- workflow.
 local function pause_if_refused(world, run, is_rolled_back)
   local pause_ms = refusals.settle(world, run, is_rolled_back)
   if pause_ms and not run.guard then run.pause = set_timers(world, run, pause_ms) end
@@ -620,7 +621,8 @@ end
 
 ---Wakes a workflow in a separate transaction, using two timers. If the wake-up exceeds a limit that
 ---cannot be caught, such as value_bytes_max, the second timer suspends the workflow. Otherwise the
----first timer cancels the second. `delay_ms` is 0 by default. This ends a pause after a refusal.
+---first timer cancels the second. `delay_ms` is 0 by default. This ends a pause after a temporary
+---rejection.
 function M.wake_later(world, run, delay_ms)
   end_pause(world, run)
   if not run.guard then set_timers(world, run, delay_ms or 0) end

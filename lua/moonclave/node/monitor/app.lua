@@ -14,7 +14,7 @@ local M = {}
 local PROBLEMS_MAX = 20 -- of one health function, and of failing calls
 local CODE_BYTES_MAX, TEXT_BYTES_MAX = 40, 400
 local COUNT_MAX = 1 << 53
-local TIMER_WAIT_MS = 30000 -- a timer that is refused for longer is a warning
+local TIMER_WAIT_MS = 30000 -- a timer that keeps being rejected for longer is a warning
 local TIMERS_LATE_MS, TIMERS_CRITICAL_MS = 10000, 300000
 local TASK_FAILURE_MS = 60000 -- the failure of a task is reported for this long
 local TASK_FAILURES_IN_ROW = 3 -- from this many on, a task counts as failing even while it runs
@@ -289,7 +289,7 @@ local function add_refused_timers(problems, app_health)
   for _, command in ipairs(sorted_keys(app_health.failed_timers)) do
     local failed = app_health.failed_timers[command]
     if failed.pending then
-      local text = "timers of the command %s are refused, and wait: "
+      local text = "timers of the command %s are temporarily rejected, and wait: "
         .. "`moonclave events --type timer_failed` shows why"
       local severity = failed.failed_ms - failed.due_ms >= TIMER_WAIT_MS and "warning" or "note"
       add(problems, "timer_failed", severity, failed.count, text:format(printable(command)))

@@ -33,8 +33,8 @@ local function is_bug(err)
   return not kind or (getmetatable(err) or {}).is_http_mistake
 end
 
--- A SELECT has no effects to repeat, so a refusal does not count as one of its attempts. It can
--- therefore wait for an import of any length.
+-- A SELECT has no effects to repeat, so a temporary rejection does not count as one of its
+-- attempts. It can therefore wait for an import of any length.
 local function is_refused_select(call, err)
   if not call.action:find "^select:" then return false end
   if kind_of(err) == "moonclave.error" then return REFUSALS[err.code] end

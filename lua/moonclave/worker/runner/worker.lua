@@ -372,7 +372,8 @@ function M.task(name, actions)
     table.insert(worker.names, action)
     worker.held[action] = 0
     attempts.define(name .. "." .. action, function(call)
-      if not action:find "^select:" then -- A refused SELECT waits between attempts (action.lua).
+      -- A temporarily rejected SELECT waits between attempts (action.lua).
+      if not action:find "^select:" then
         attempts.begin_action(attempts.now_ms() + call.timeout_ms)
       end
       local answer, bytes = run_action(body, call)

@@ -697,7 +697,7 @@ for kind, text in pairs { fill = CENTS, ["computed column"] = COMPUTED } do
     local REGISTER = "sql.insert('t', { id = 0, euros = 900 })"
     before_each(function() begin() end)
 
-    it("refuses a miss, a range and a new value, but allows other reads and writes", function()
+    it("rejects a miss, a range and a new value, but allows other reads and writes", function()
       for _ = 1, 2 do
         deploy(text .. UNIQUE)
         step()

@@ -80,7 +80,7 @@ describe("an import that has locked tables", function()
     "table.remove(state.dbs, 1)",
     "expire(state, 'dbs', 0)",
   } do
-    it("refuses this until it has ended: " .. code, function()
+    it("temporarily rejects this until it has ended: " .. code, function()
       local hash = machine:hash()
       assert.equal("importing", run(code))
       assert.equal(hash, machine:hash())
@@ -89,7 +89,7 @@ describe("an import that has locked tables", function()
     end)
   end
 
-  it("refuses to show that a locked table does not exist yet", function()
+  it("does not show that a locked table does not exist yet", function()
     import { unfinished = { name = "g", line = 1, keys = { banned = true } } }
     assert.equal("importing", run "state.admitted = not (state.banned and state.banned.eve)")
     assert.equal("ok", run "state.admitted = not state.other")
@@ -103,7 +103,7 @@ describe("an import that has locked tables", function()
     "copy(state.dbs[2])",
     "expires(state.dbs[2], 'banned')",
   } do
-    it("refuses this while a locked table does not exist yet: " .. code, function()
+    it("temporarily rejects this while a locked table does not exist yet: " .. code, function()
       assert.equal("ok", run(code))
       local keys = { dbs = { [2] = { banned = true } } }
       import { unfinished = { name = "g", line = 1, keys = keys } }
@@ -116,7 +116,7 @@ describe("an import that has locked tables", function()
     "return state.dbs[1].keys.a",
     "return state",
   } do
-    it("refuses this query until it has ended: " .. code, function()
+    it("temporarily rejects this query until it has ended: " .. code, function()
       local result, reply = machine:query("run", code)
       assert.equal("rejected", result)
       assert.same({ "importing", 503 }, { reply.code, reply.status })
@@ -131,7 +131,7 @@ describe("an import that has locked tables", function()
     assert.equal(1, (select(2, machine:query("run", "return state.dbs[2].keys.a"))))
   end)
 
-  it("refuses a one-off transaction", function()
+  it("temporarily rejects a one-off transaction", function()
     local code = "ctx.sql.put('orders', { id = 2 })"
     assert.equal("importing", select(2, support.exec(machine, { code = code }, entry())).code)
     assert.equal("ok", (support.exec(machine, { code = "state.n = 1" }, entry())))

@@ -13,8 +13,9 @@ struct fsm_function {
     const struct type_rule *rule;
     struct slice watch; /* select_query.watch, within fsm->app->watches */
     struct stats stats;
-    /* The refusals of timers that ran this command, with the id and the replicated time of the
-     * last one. They are forgotten when that timer runs again and is not refused. */
+    /* The temporary rejections of timers that ran this command, with the id and the replicated time
+     * of the last one. They are forgotten when that timer runs again and is not temporarily
+     * rejected. */
     struct fsm_failed_timers {
         uint64_t count, last_id, last_ms;
         uint64_t last_due_ms;

@@ -2,10 +2,10 @@
  * The locks on the tables that an import is replacing. features/unfinished.c keeps them in the
  * records of the imports, and describes those.
  *
- * A command or query of the app that reads or writes a locked table is refused like one that needs
- * an unfinished index, so clients, timers and workflows try again. A read counts, because whoever
- * misses a row for the moment may make a lasting decision. Fills, imports, health functions and the
- * operator's own reads are not locked out.
+ * A command or query of the app that reads or writes a locked table is temporarily rejected like
+ * one that needs an unfinished index, so clients, timers and workflows try again. A read counts,
+ * because whoever misses a row for the moment may make a lasting decision. Fills, imports, health
+ * functions and the operator's own reads are not locked out.
  */
 #include "script/fsm/core/locks.h"
 
@@ -34,7 +34,7 @@ bool locks_exist(const struct fsm *fsm)
 void locks_refuse(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
-    if (state_reading) state_read_anything(); /* A live query may catch the refusal. */
+    if (state_reading) state_read_anything(); /* A live query may catch the rejection. */
     fsm->seen |= MACHINE_LOCK;
     fsm->missed_index[0] = '\0';
     budget_end(L, BUDGET_REFUSED);

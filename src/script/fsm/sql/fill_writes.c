@@ -1,5 +1,5 @@
-/* Gives a write the values of its filled and computed columns, and refuses the calls that would
- * rely on an index which a first pass has not completed. */
+/* Gives a write the values of its filled and computed columns, and temporarily rejects the calls
+ * that would rely on an index which a first pass has not completed. */
 #include "script/fsm/sql/fills.h"
 
 #include "script/fsm/core/system_root.h"

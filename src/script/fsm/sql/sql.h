@@ -27,7 +27,8 @@ struct sql_buffers *sql_buffers_new(void);
 void sql_buffers_free(struct sql_buffers *buffers);
 /* These two fill their parts of the machine's table. */
 void fsm_machine_rows(struct machine *machine);
-/* If the query in `body` is a SELECT of a locked table, makes `call` end with a refusal. */
+/* If the query in `body` is a SELECT of a locked table, makes `call` end with a temporary
+ * rejection. */
 void fsm_lock_out_select(struct fsm_call *call, struct slice body);
 void fsm_machine_selects(struct machine *machine);
 

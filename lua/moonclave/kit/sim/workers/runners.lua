@@ -52,7 +52,7 @@ local function command(runner, checks, arguments)
 end
 
 -- Stands in for cluster.query. A request without an outcome is repeated, and so is one that the
--- cluster has refused for the moment.
+-- cluster has temporarily rejected.
 local function query(runner, name, arguments)
   while true do
     local operation = ask(runner, runner.queues.ready, arguments or {}, name).operation or {}
