@@ -5,7 +5,6 @@ local library = ...
 local M = {}
 
 local TABLE_DEPTH_MAX = 64 -- more than any valid declaration has
-local ANY_LEVEL = math.maxinteger -- api.lua is not replicated, so it can use every option.
 
 local convert -- sandbox/arguments.lua, once an app needs it
 
@@ -31,7 +30,7 @@ end
 function M.read(place, fields)
   convert = convert or library "moonclave/sandbox/arguments.lua"(function() return {} end)
   -- The fields are read as if they were the arguments of a command named "it".
-  local ok, read = pcall(convert, { it = copy(place, fields, 1) }, ANY_LEVEL)
+  local ok, read = pcall(convert, { it = copy(place, fields, 1) })
   if not ok then fail(place, (read:gsub("^fsm%.lua: arguments%.it", ""))) end
   for _, rule in ipairs(read.rules) do
     rule.place = "api.lua: " .. place .. rule.place:gsub("^arguments%.it", "")

@@ -198,14 +198,14 @@ local function check_without_state(options, cluster, found)
     keep_data = options.keep_data or options.rollback,
     drop_dormant = options.drop_dormant,
     dropped_names = options.dropped_names,
-  }, found.status.level)
+  })
   if fits then
     for _, what in ipairs(schema.compare(old, tables).revived) do
       table.insert(found.report.warnings, what .. " returns with its dormant data")
     end
     collections.append(found.report.warnings, dormant.unenforced(old, tables))
     if not options.replaces then
-      found.report.rollback = rollback_advice.of_tables(old, tables, found.status.level)
+      found.report.rollback = rollback_advice.of_tables(old, tables)
     end
   end
   if fits and not options.force then check_space(options, cluster, found, tables) end
