@@ -8,13 +8,14 @@ local shell = require "support.shell"
 local HOW = ': see "Making a release" in CONTRIBUTING.md'
 
 for _, release in ipairs(releases.kept()) do
+  local is_0_6 = release.level == releases.LEVEL_0_6
   describe("since release " .. release.version .. ",", function()
     it("its kept files are unchanged", function() checks.files(release) end)
 
-    it("each shipped module has the same shape or a new version", function()
-      local is_0_6 = release.level == releases.LEVEL_0_6
-      checks[is_0_6 and "modules_of_0_6" or "modules"](release)
-    end)
+    it(
+      "each shipped module has the same shape or a new version",
+      function() checks[is_0_6 and "modules_of_0_6" or "modules"](release) end
+    )
 
     if release.level >= channel.level_min then
       it("no golden value or record was rewritten", function() checks.records(release) end)
@@ -25,7 +26,10 @@ for _, release in ipairs(releases.kept()) do
       )
     end
 
-    it("its backup has the same contents", function() checks.backup(release) end)
+    it(
+      "its backup has the same contents",
+      function() checks[is_0_6 and "backup_of_0_6" or "backup"](release) end
+    )
   end)
 end
 

@@ -71,6 +71,15 @@ M.backup = with_advice("The backups of all releases must stay readable.", functi
   assert_same(recorded(release, "backup"), observe.backup(folder.path))
 end)
 
+---The app of 0.6.0 no longer loads, so the values are read after `restore --app`.
+M.backup_of_0_6 = with_advice("The backups of 0.6.0 must stay readable.", function(release)
+  local folder <close> = unpack(release, "backup")
+  local _ <close> = nodes.use_zones(folder.path .. "/zones")
+  local app, new = "--app=spec/support/converted/app", folder.path .. "/converted"
+  nodes.must("restore", folder.path .. "/backup", app, "--output", new, "--force")
+  assert_same(recorded(release, "backup"), observe.backup(folder.path, new))
+end)
+
 M.replay = with_advice(NEW_LEVEL, function(release)
   local folder <close> = unpack(release)
   assert_same(recorded(release, "replay"), observe.replay(folder.path))
