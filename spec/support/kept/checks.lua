@@ -177,7 +177,13 @@ M.old_archive = with_advice(
     local text = expect.exit(0, cluster.moonclave("restore", "--verify", archive))
     assert(text:find("has level " .. release.level .. ", so this program"), text)
     local index = math.tointeger(text:match "restores  index (%d+)")
-    expect.exit(0, restore(index))
+    if release.level == releases.LEVEL_0_6 then
+      local file = shell.lines(shell.must("ls '%s'/*.backup", archive))[1]
+      expect.exit(0, cluster.moonclave("backup", "--verify", file))
+      assert_gives_steps(release, expect.exit(1, restore(index)))
+    else
+      expect.exit(0, restore(index))
+    end
     assert_gives_steps(release, expect.exit(1, restore(index + 1)))
   end
 )

@@ -388,7 +388,7 @@ local function check_ranges(terminal, kept, findings)
   if dropped then
     findings:note(
       "the snapshot at index %d has level %d, so this program cannot replay the log after it or "
-        .. "after an earlier snapshot. It can restore the snapshots themselves",
+        .. "after an earlier snapshot. It can restore the .backup file of each snapshot",
       dropped.index,
       dropped.level
     )
