@@ -1,8 +1,8 @@
 -- The environment of a real cluster of examples/orders: a payment service, the workers of
 -- examples/workers, and an audit.
 --
--- An order's outcome follows from its number: the payment service rejects some, some are large and are
--- approved or not, and some ask for an item that is sold out. The service also gives some first
+-- An order's outcome follows from its number: the payment service rejects some, some are large and
+-- are approved or not, and some ask for an item that is sold out. The service also gives some first
 -- attempts the answers in MISHAPS, after it has charged.
 local clients = require "support.clients"
 local cluster = require "support.cluster"
@@ -227,9 +227,9 @@ function shop:is_quiet()
   return counts.running + counts.compensating == 0, json.encode(counts)
 end
 
----Raises unless the orders from 1 to `count` have their expected outcomes, each with one idempotency
----key per charge or refund, and stock and money add up. Returns the number of sold orders, and
----their cents.
+---Raises unless the orders from 1 to `count` have their expected outcomes, each with one
+---idempotency key per charge or refund, and stock and money add up. Returns the number of sold
+---orders, and their cents.
 function shop:audit(count)
   local statuses, page, sold, cents = {}, {}, 0, 0
   repeat

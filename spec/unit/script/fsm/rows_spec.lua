@@ -238,7 +238,7 @@ describe("ctx.sql.put", function()
   end)
 
   it(
-    "is rejected while disk space is low, unless its command calls ctx.exceed_limit; a delete works",
+    "is rejected while disk space is low, unless it calls ctx.exceed_limit; a delete works",
     function()
       local machine, entry = new(), { index = 2, no_growth = true }
       local changes, code, reply =
