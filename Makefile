@@ -20,7 +20,7 @@ RELEASE  ?=
 MUTANTS  ?=
 SOURCE   ?= src
 OPTIMIZE ?= $(if $(RELEASE),-O3,-O2)
-VERSION  ?= 0.6.0
+VERSION  ?= 0.7.0
 COMMIT   ?= $(shell scripts/package/commit)
 
 # ---- what the code needs: found by pkg-config, or in folders that are named here (a rock names them) ----

@@ -37,7 +37,7 @@ spec:
                   matchLabels: { app: moonclave }
       containers:
         - name: moonclave
-          image: moonclave:0.6.0
+          image: moonclave:0.7.0
           args:
             - start
             - --id=$(POD)
