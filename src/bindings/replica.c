@@ -9,9 +9,11 @@
  *   replica:restore(meta, pieces, bundle, level)
  *       Starts from a snapshot: its encoded meta, and a list of its bytes. The last two arguments
  *       are optional, and are those of replica_load_substitute.
- *   replica:redeploy(folder)
+ *   replica:redeploy(folder, now_ms)
  *       Deploys the running app again, without an entry and without firing a timer. Modules convert
  *       their data, and the on_deploy functions run. Uses the rows of the tables.db in the folder.
+ *       The replicated time stays. The real time `now_ms` keeps new ids above those that the
+ *       original cluster may have given out since.
  *   replica:skip(entry)               Announces a SKIP, before the entry that it skips is applied.
  *   replica:apply(entry) -> outcome   Returns { code, answer, bytes (of the response), ran (the app
  *                                     was called), took_us, loaded (it brought an app), written =
@@ -60,6 +62,7 @@
 #include "bindings/common/lookups.h"
 #include "bindings/modules.h"
 #include "raft/entry.h"
+#include "replica/offsets.h"
 #include "replica/replica.h"
 #include "rows/changes.h"
 #include "script/cache.h"
@@ -502,10 +505,13 @@ static int redeploy(lua_State *L)
     struct replica *replica = &replay->replica;
     const char *folder = luaL_checkstring(L, 2);
     const struct system *system = &replica->system;
+    const struct history_end end = {system->fence_offset, replica->applied, replica->applied_term,
+                                    system_now_ms(system)};
+    const uint64_t now_ms = check_u64(L, 3) > end.time_ms ? check_u64(L, 3) : end.time_ms;
     const struct machine_entry entry = {.index = replica->applied + 1,
                                         .term = replica->applied_term,
-                                        .fence_offset = system->fence_offset,
-                                        .time_ms = system_now_ms(system),
+                                        .fence_offset = fence_offset_between(&end, now_ms),
+                                        .time_ms = end.time_ms,
                                         .downtime_ms = system->downtime_ms,
                                         .seed = system->chain,
                                         .keeps_data = true,

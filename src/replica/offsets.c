@@ -30,6 +30,11 @@ uint64_t fence_offset_after(const struct history_end *end, uint64_t now_ms)
     return clock_fence(now_ms) + (reached > then ? reached - then : 0);
 }
 
+uint64_t fence_offset_between(const struct history_end *end, uint64_t now_ms)
+{
+    return fence_offset_after(end, now_ms) - MARGIN / 2 - end->index;
+}
+
 uint64_t session_offset_of(uint64_t seed)
 {
     return seed >> (64 - SESSION_BITS);

@@ -39,6 +39,10 @@ struct history_end {
  * `now_ms`. */
 uint64_t fence_offset_after(const struct history_end *end, uint64_t now_ms);
 
+/* Returns the fence offset for one entry that a tool appends to that history. Its numbers are above
+ * those that the history may have reached elsewhere, and below those of a later restore. */
+uint64_t fence_offset_between(const struct history_end *end, uint64_t now_ms);
+
 /* Returns the session offset for the random `seed` of an entry. It is less than 2^50. */
 uint64_t session_offset_of(uint64_t seed);
 

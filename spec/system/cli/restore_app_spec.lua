@@ -126,6 +126,26 @@ describe("restore --app", function()
     end
   )
 
+  cluster.it("gives on_deploy ids between those of the old and the restored cluster", function()
+    local app = variant(
+      "return fsm",
+      [[function fsm.commands.new_id(_, _, ctx) return ctx.new_id() end
+      function fsm.on_deploy(state, ctx) state.id = ctx.new_id() end
+      function fsm.queries.id(state) return state.id end
+      return fsm]]
+    )
+    local old <close> = cluster.started { nodes = 1, app = app }
+    local new <close> = cluster.started { nodes = 1 }
+    local before <close> = connect(old)
+    must(old, "backup", old.folder .. "/backup")
+    local lost_id = assert(before:command "new_id")
+    must(new, "restore", old.folder .. "/backup", "--app", app, "--yes")
+    local after <close> = connect(new)
+    local id = assert(after:query "id")
+    assert.is_true(lost_id < id)
+    assert.is_true(id < after:command "new_id")
+  end)
+
   cluster.it("restores a moment of an archive", function()
     local c <close> = cluster.started { nodes = 1, app = variant() }
     local archive = c.folder .. "/archive"
@@ -244,6 +264,12 @@ describe("restore --app", function()
       )
     end
   )
+
+  it("writes no file in a dry run", function()
+    local code, output = convert(variant(), "--dry-run")
+    assert.equal(2, code)
+    assert.matches("--output has no dry run", output, 1, true)
+  end)
 
   it("does not overwrite the backup that it reads", function()
     local code, _, errors =

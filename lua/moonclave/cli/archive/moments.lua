@@ -71,8 +71,15 @@ local function load(terminal, kept, file, tables_path)
   )
   storages.written(tables_path, tables:flush())
   base.replica, base.time_ms, base.checked = replicas.new(), file.time_ms, base.index
-  base.replica:restore(base.meta, pieces)
-  return base
+  local loaded, err = pcall(base.replica.restore, base.replica, base.meta, pieces)
+  if loaded then return base end
+  if err.code ~= "version" then error(err, 0) end
+  fail(
+    err.code,
+    "%s. To make that backup from this archive, run `moonclave restore ARCHIVE --to MOMENT "
+      .. "--output FILE` with the release that has written the archive",
+    err.message
+  )
 end
 
 -- Loads the newest snapshot within the limits that is not damaged.
@@ -235,13 +242,9 @@ end
 function M.make_backup(terminal, kept, to, folder, verifies)
   local path, tables = folder .. "/backup", folder .. "/tables.db"
   program.protect_output(
-    path,
-    tables,
-    tables .. "-wal",
-    tables .. "-shm",
-    folder,
     kept.storage.via and kept.storage.scratch .. "/fetched",
-    kept.storage.via and kept.storage.scratch
+    kept.storage.via and kept.storage.scratch,
+    table.unpack(backups.temporary_paths(folder))
   )
   local ignores_hashes = to.ignores_hashes
   to = { index = to.index, before_ms = to.before_ms, rewind = last_rewind(kept, to.before_ms) }

@@ -61,10 +61,16 @@ local function destination(path)
   return program.path(path) or path
 end
 
+-- Returns the paths that a signal should remove if a backup is made in a temporary folder.
+function M.temporary_paths(folder)
+  local tables = folder .. "/tables.db"
+  return { folder .. "/backup", tables, tables .. "-wal", tables .. "-shm", folder }
+end
+
 -- Opens a backup file for writing; "-" is standard output. The file is called PATH.partial until
 -- keep() has made it durable. It is removed if it is closed before that, or if a signal ends the
--- program.
-function M.create(path)
+-- program. Until then, a signal also removes the optional list of paths `others`.
+function M.create(path, others)
   path = path == "-" and path or destination(path)
   local partial, file = path ~= "-" and path .. ".partial" or nil, io.stdout
   local function check(name, done, why, number)
@@ -81,7 +87,7 @@ function M.create(path)
     )
   end
   if partial then file = check(partial, program.open_private(partial, "w")) end
-  program.protect_output(partial)
+  program.protect_output(partial, table.unpack(others or {}))
   file:setvbuf "no"
   local function keep()
     if not partial then return end

@@ -323,6 +323,11 @@ end
 
 -- A cluster without an app has no level yet, and its leader decides.
 local function check_level(status, about)
+  if status.level > 0 and status.level < channel.level_min then
+    local text =
+      "nothing was sent: the cluster runs level %d, which this program does not run: %s"
+    fail("version", text, status.level, channel.upgrade_steps(status.level))
+  end
   if status.level == 0 or about.level <= status.level then return end
   fail(
     "bad_request",
@@ -375,7 +380,7 @@ local function run_without_cluster(options)
   about.unchecked_entries = unchecked
   if unchecked > 0 then text = text:gsub("checksums and hashes match", "checksums match") end
   if options.output then
-    local file <close> = backups.create(options.output)
+    local file <close> = backups.create(options.output, backups.temporary_paths(temporary.path))
     backups.each_piece(
       alone,
       "writing",
@@ -398,6 +403,7 @@ end
 local function check_output(options)
   if options.output == "-" then flags.usage "--output needs the name of a file" end
   if options.verify then flags.usage "--output cannot be used with --verify" end
+  if options.dry_run then flags.usage "--output has no dry run" end
   local existing = program.path(options.output)
   if existing and existing == program.path(options[1]) then
     flags.usage "--output must not replace the backup that is read: choose another name"

@@ -166,7 +166,7 @@ local function write_backup(terminal, job, path)
   local replica, cluster = load_data(terminal, job, job.folder .. "/tables.db")
   local old = job.about.tables and stored_schema(job.folder) or {}
   check_declarations(old, decode_schema(replica:schema()))
-  local done, err = pcall(replica.redeploy, replica, job.folder)
+  local done, err = pcall(replica.redeploy, replica, job.folder, os.time() * 1000)
   if not done then
     fail(err.code, "the app of --app cannot take over the backup's data: %s", err.message)
   end
@@ -239,8 +239,8 @@ function M.make_backup(terminal, backup, bundle, level, folder)
   check_version(job, machine:version(), objections)
   check_modules(job, machine)
   job.reader:close()
-  local path, tables = folder .. "/backup", folder .. "/tables.db"
-  program.protect_output(path, tables, tables .. "-wal", tables .. "-shm", folder)
+  local path = folder .. "/backup"
+  program.protect_output(table.unpack(backups.temporary_paths(folder)))
   write_backup(terminal, job, path)
   collectgarbage()
   local text = "app:      %016x, version %d, takes the place of the backup's app %s"

@@ -40,10 +40,11 @@ local OPEN_WORK = {
   "Waiting",
 }
 
--- Returns a temporary folder that has the file `backup`.
-local function unpack_backup()
+-- Returns a temporary folder that has the file `backup`, or another part of the kept data.
+local function unpack_backup(part)
   local folder = shell.folder()
-  shell.must("tar -xf %s/0.6.0/data.tar.xz -C '%s' backup", releases.FOLDER, folder.path)
+  local path = releases.FOLDER .. "/0.6.0/data.tar.xz"
+  shell.must("tar -xf %s -C '%s' %s", path, folder.path, part or "backup")
   return folder
 end
 
@@ -135,6 +136,20 @@ describe("the kept backup of release 0.6.0", function()
     end
   )
 
+  it("has an archive whose moments need the old release, as the error says", function()
+    local kept <close> = unpack_backup "archive"
+    local words = { "restore", kept.path .. "/archive", "--to=latest", "--app", APP }
+    local code, _, errors =
+      shell.moonclave(table.move({ "--output", kept.path .. "/new" }, 1, 2, 6, words))
+    assert.equal(1, code)
+    assert.matches(
+      "--to MOMENT --output FILE` with the release that has written the archive",
+      errors,
+      1,
+      true
+    )
+  end)
+
   it("can be exported once --output has written it with the converted app", function()
     local kept <close> = unpack_backup()
     local _ <close> = nodes.use_zones(kept.path .. "/zones")
@@ -201,8 +216,12 @@ describe("a route's idempotency key from a real node of release 0.6.0", function
       (cluster.execute(program, { "backup", backup, "--addr", old:address "n1" }))
     )
 
+    local code, output = restore(old, backup, "--app", folder.path .. "/new")
+    assert.equal(1, code)
+    assert.matches("the cluster runs level 4.* start a new cluster with this release", output)
+
     local new <close> = cluster.started { nodes = 1 }
-    local code, output = restore(new, backup, "--app", folder.path .. "/new")
+    code, output = restore(new, backup, "--app", folder.path .. "/new")
     assert(code == 0, output)
     cluster.eventually("the route is served", function() return pay(new, 10).status == 200 end)
     assert.equal('{"paid":11}', pay(new, 10).body)
