@@ -224,6 +224,11 @@ describe("restore --app", function()
   end
 
   for _, case in ipairs {
+    {
+      "fsm.lua:%d+ uses ctx.overdraw, which this release lacks",
+      "ctx.sql.put(",
+      "ctx.overdraw(1) ctx.sql.put(",
+    },
     -- Only the ten earliest timers of a command are run.
     {
       "2 pending timers of ring cannot run",
@@ -241,18 +246,15 @@ describe("restore --app", function()
       "flow:sleep(1)",
     },
   } do
-    it(
-      ("needs --force for open work that does not fit, and says %q"):format(case[1]),
-      function()
-        local app = variant(case[2], case[3])
-        local code, output = convert(app)
-        assert.equal(1, code)
-        assert.matches("nothing has changed: " .. case[1], output)
-        code, output = convert(app, "--force")
-        assert.equal(0, code)
-        assert.matches("forced: +" .. case[1], output)
-      end
-    )
+    it(("needs --force for an app that may not fit, and says %q"):format(case[1]), function()
+      local app = variant(case[2], case[3])
+      local code, output = convert(app)
+      assert.equal(1, code)
+      assert.matches("nothing has changed: " .. case[1], output)
+      code, output = convert(app, "--force")
+      assert.equal(0, code)
+      assert.matches("forced: +" .. case[1], output)
+    end)
   end
 
   it(

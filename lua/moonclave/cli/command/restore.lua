@@ -9,6 +9,7 @@ local flags = require "moonclave.cli.shell.flags"
 local format = require "moonclave.cli.base.format"
 local fsm = require "moonclave.fsm"
 local iso8601 = require "moonclave.cli.base.iso8601"
+local missing = require "moonclave.cli.upgrade.missing"
 local moments = require "moonclave.cli.archive.moments"
 local offline = require "moonclave.cli.archive.offline"
 local previews = require "moonclave.cli.archive.preview"
@@ -350,6 +351,10 @@ end
 local function make_substitute(options, cluster, temporary, backup, level)
   local path, objections =
     substitute.make_backup(cluster, backup, options.bundle, level, temporary.path)
+  for _, use in ipairs(missing.select(missing.uses((fsm.files(options.bundle))), level)) do
+    local text = "%s:%d uses %s, which this release lacks"
+    table.insert(objections, text:format(use.file, use.line, use.name))
+  end
   if objections[1] and not options.force then
     local why = table.concat(objections, ";\n")
     fail("script_error", "nothing has changed: %s; --force goes on anyway", why)
@@ -429,7 +434,7 @@ local function check_backup(options, path)
     flags.usage("%s is not the folder of an archive, which --to needs", path)
   end
   if options.output and not options.app then
-    flags.usage("%s is not the folder of an archive, so --output needs --app", path)
+    flags.usage("--output needs --app, or the folder of an archive with --to")
   end
   if options.verify then
     return backups.verify(terminal.alone(options), path, nil, options.without_rows)

@@ -42,10 +42,11 @@ local function load_app(job)
   return machine
 end
 
--- Returns the number in the first `version = N` of a bundle's fsm.lua, or 0.
+-- Returns the number in the first `version = ...` of a bundle's fsm.lua: 0 if the file has no such
+-- text, and nil if the value is not a plain number.
 local function version_in_source(bundle)
   local code = fsm.files(bundle)["fsm.lua"]:gsub("%-%-[^\n]*", "")
-  return math.tointeger(tonumber(code:match "%f[%w_]version%s*=%s*(%d+)")) or 0
+  return math.tointeger(tonumber(code:match "%f[%w_]version%s*=%s*([%w_]*)" or "0"))
 end
 
 -- A backup of release 0.6.0 does not record its version, so the operator confirms it. The source
@@ -64,13 +65,14 @@ local function check_version(job, version, objections)
   end
   local written = recorded or version_in_source(job.reader:system().bundle)
   if written == version then return end
+  local text = "the app of --app has version %d, %s. fsm.migrate does not run in a restore, so the "
+    .. "two versions must be the same"
   add(
     objections,
-    "the app of --app has version %d, but the backup's fsm.lua seems to have version %d. "
-      .. "fsm.migrate does not run in a restore, so the app would misread the data. %s",
+    text,
     version,
-    written,
-    CURE
+    written and "but the backup's fsm.lua seems to have version " .. written
+      or "and the version of the backup's app cannot be told from its source"
   )
 end
 
