@@ -381,6 +381,14 @@ void host_peer_lost(struct host *host, const struct raft_id *id)
     leave(host);
 }
 
+void host_peer_replies_lost(struct host *host, const struct raft_id *id)
+{
+    if (!enter(host)) return;
+    host_now(host);
+    forward_replies_lost(host, id);
+    leave(host);
+}
+
 void host_peer_gone(struct host *host, const struct raft_id *id)
 {
     if (!enter(host)) return;

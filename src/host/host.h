@@ -388,6 +388,8 @@ void host_receive_state_note(struct host *host, const struct identity *from, str
 void host_receive_clock_request(struct host *host, const struct identity *from);
 /* Reports that the connection to that node has broken. */
 void host_peer_lost(struct host *host, const struct raft_id *id);
+/* Reports that the connection from that node has broken, so its replies may have been lost. */
+void host_peer_replies_lost(struct host *host, const struct raft_id *id);
 /* Reports that no connection to or from that node is left, and that its address refuses new
  * connections, so its process has probably exited. */
 void host_peer_gone(struct host *host, const struct raft_id *id);

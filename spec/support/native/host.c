@@ -583,6 +583,11 @@ static int peer_gone(lua_State *L)
     return report_peer(L, host_peer_gone);
 }
 
+static int peer_replies_lost(lua_State *L)
+{
+    return report_peer(L, host_peer_replies_lost);
+}
+
 static int peer_reached(lua_State *L)
 {
     return report_peer(L, host_peer_reached);
@@ -815,6 +820,7 @@ int luaopen_native_host(lua_State *L)
         {"submit", submit},
         {"peer_lost", peer_lost},
         {"peer_gone", peer_gone},
+        {"peer_replies_lost", peer_replies_lost},
         {"peer_arriving", peer_arriving},
         {"peer_reached", peer_reached},
         {"divergence", divergence},

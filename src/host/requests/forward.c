@@ -9,8 +9,9 @@
  * - The request and its entry have the request id as their `sequence`. The ids of each process
  *   start at a random 64-bit number.
  * - If the follower applies that entry before the reply arrives, it keeps its own result. It uses
- *   that result only if it doubts that the reply will come, or the term has changed. Its state may
- *   be wrong without its knowing, for example if its disk has lost a write.
+ *   that result only if it doubts that the reply will come, the term has changed, or the deadline
+ *   has come. Its state may be wrong without its knowing, for example if its disk has lost a
+ *   write.
  * - Terms never decrease along a log. So if the follower applies an entry of a later term first,
  *   the command can never commit, and is sent again with a new id.
  *
@@ -239,6 +240,22 @@ void forward_doubt(struct host *host, const struct raft_id *id)
         if (raft_id_equal(&waiter->peer, id) && !waiter->doubted && !may_ask_again(host, waiter))
             doubt(host, waiter);
     }
+}
+
+/* The node may still answer on its next connection. An untracked request would give up if it were
+ * doubted, so it keeps waiting. */
+void forward_replies_lost(struct host *host, const struct raft_id *id)
+{
+    for (struct waiter *waiter = host->waiters.lists[WAITER_FORWARDED].first; waiter != NULL;
+         waiter = waiter->next) {
+        if (raft_id_equal(&waiter->peer, id) && !waiter->doubted && waiter->tracked)
+            doubt(host, waiter);
+    }
+}
+
+bool forward_expire(struct host *host, struct waiter *waiter)
+{
+    return has_own_result(waiter) && answer_with_own_result(host, waiter);
 }
 
 void forward_slow(struct host *host, const char *id)

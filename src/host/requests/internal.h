@@ -305,8 +305,12 @@ void forward_slow(struct host *host, const char *id);
 void forward_overdue(struct host *host, struct waiter *waiter);
 /* Sends again the requests that a previous leader has not answered, where that is safe. */
 void forward_reconsider(struct host *host);
-/* After a change of the term, answers the tracked commands that this node has applied, and has
- * those routed again that can no longer commit. */
+/* Records that replies from that node may have been lost. */
+void forward_replies_lost(struct host *host, const struct raft_id *id);
+/* Answers a forwarded request at its deadline and returns true, if this node knows its result. */
+bool forward_expire(struct host *host, struct waiter *waiter);
+/* After a change of the term, answers the tracked commands that this node has applied, and sends
+ * again the commands that can no longer commit. */
 void forward_poll(struct host *host);
 
 #endif

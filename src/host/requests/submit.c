@@ -368,6 +368,7 @@ static const char *why_late(const struct host *host, const struct waiter *waiter
 static void expire(struct host *host, struct waiter *waiter)
 {
     enum waiter_state state = waiter->state;
+    if (state == WAITER_FORWARDED && forward_expire(host, waiter)) return;
     bool not_begun = state == WAITER_ARRIVED || state == WAITER_COMMAND ||
                      (state == WAITER_READING && waiter->consistency == CONSISTENCY_STALE) ||
                      (state == WAITER_LONG && waiter->kind == REQUEST_ADMIN);

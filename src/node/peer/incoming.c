@@ -70,7 +70,10 @@ static void replace_older(struct incoming *incoming)
         next = LIST_NEXT(at, link);
         if (at == incoming || !at->accepted || strcmp(at->from.id, incoming->from.id) != 0)
             continue;
-        if (!renews) incoming_close(at);
+        if (!renews) {
+            host_peer_replies_lost(at->node->host, &at->id);
+            incoming_close(at);
+        }
         renews = false;
     }
 }
@@ -236,9 +239,11 @@ static void received(void *context)
 static void closed(void *context, const char *why)
 {
     struct incoming *incoming = context;
-    if (incoming->accepted)
+    if (incoming->accepted) {
         log_write(LOG_LEVEL_DEBUG, "net", "%s has closed its connection to this node: %s",
                   incoming->from.id, why);
+        host_peer_replies_lost(incoming->node->host, &incoming->id);
+    }
     incoming_close(incoming);
 }
 

@@ -197,6 +197,19 @@ describe("a forwarded command without a key", function()
       assert.same({ "ok done 4 x", 4 }, outcome(w, request))
     end)
 
+    it("gets the follower's result if only the connection from the leader breaks", function()
+      local w <close>, request = apply_before_reply()
+      w.n2.host:peer_replies_lost "n1"
+      w:advance(1500)
+      assert.same({ "ok done 4 x", 4 }, outcome(w, request))
+    end)
+
+    it("gets the follower's result at its deadline if the reply never comes", function()
+      local w <close>, request = apply_before_reply()
+      w:advance(60000)
+      assert.same({ "ok done 4 x", 4 }, outcome(w, request))
+    end)
+
     it("does not get the follower's result once the follower's state is outvoted", function()
       local w <close>, request = apply_before_reply()
       w.n2.muted = true
