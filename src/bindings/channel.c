@@ -18,7 +18,7 @@
  *   clock() -> seconds                 Reads the monotonic clock.
  *   random() -> number                 Returns a number from 0 up to, but not including, 1.
  *   upgrade_steps(level) -> text       Says how to get from a level that is too old to this
- * release.
+ *                                      release.
  *
  *   channel:send(method, params) -> id, offset    Queues a request with packed params, which ends
  *                                                 at this offset.

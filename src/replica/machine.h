@@ -38,7 +38,7 @@ struct machine_entry {
     bool keeps_data;
     bool is_rollback;   /* for upgrade: the new version is the previous app */
     bool drops_dormant; /* for upgrade: dormant data is deleted */
-    /* for upgrade: the version stays the same, and has just taken the place of a backup's app. An
+    /* for upgrade: the app has just replaced a backup's app of the same version. An
      * unfinished import does not prevent that, and continues afterwards */
     bool is_substitute;
     /* limits that to the tables, columns and modules in a list such as "cards users.fax"; empty:

@@ -1,7 +1,7 @@
 /*
- * Large answers that go to many clients: the result of a live query, or a popular
- * value. The last few are remembered for a moment, so that each is encoded once and exists once,
- * however many clients have yet to read it.
+ * Large answers that go to many clients: the result of a live query, or a popular value. The last
+ * few are remembered for a moment, so that each is encoded once and exists once, however many
+ * clients have yet to read it.
  */
 #include "protocol/http/json.h"
 #include "server/connections.h"

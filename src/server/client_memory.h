@@ -70,9 +70,8 @@ void client_memory_keep(struct connection *connection, size_t bytes, bool awaits
 
 /* Checks the limit of the connection's user or anonymous address. Fails with OVERLOADED. */
 enum error_code client_memory_check_user(struct connection *connection, struct error *error);
-/* Checks that a request may be read on after `arrived` bytes
- * of it. Fails with OVERLOADED, and the caller must then send the error. It must close a connection
- * with a partial request. */
+/* Checks that a request may be read on after `arrived` bytes of it. Fails with OVERLOADED, and the
+ * caller must then send the error. It must close a connection with a partial request. */
 enum error_code client_memory_check_request(struct connection *connection, size_t arrived,
                                             struct error *error);
 /* Returns the reply to a query, or an OVERLOADED from server_error if the reply is large and one of

@@ -157,9 +157,9 @@ static enum error_code open_parts(struct store *store, const struct store_option
     if ((code = store_schema_open(store, options, error))) return code;
     if (store->is_of_0_6)
         return error_set(error, ERROR_VERSION,
-                         "%s: release 0.6.0 or an earlier one has written this folder, and this "
-                         "program cannot run it. The folder is unchanged: %s. Upgrade an earlier "
-                         "release to 0.6.0 first, and deploy the app once there",
+                         "%s: release 0.6.0 or an earlier one has written this folder. This "
+                         "program cannot run it, and has not changed it. Upgrade an earlier "
+                         "release to 0.6.0, and deploy the app once there. Then %s",
                          store->names.database, level_upgrade_steps(LEVEL_0_6));
     if ((code = store_load(store, options, error))) return code;
     if ((code = check_watermark(store, error))) return code;

@@ -2,8 +2,8 @@
  * Reports that one node gathers from all members, such as GET /v1/errors.
  *
  * The node sends a REPORT_REQUEST frame to the other members, and waits briefly for their
- * REPORT_REPLY frames. This needs no leader. A member of an older release skips the request, and is
- * listed as unanswered, like one that is down. Clients that ask during a round share its result.
+ * REPORT_REPLY frames. This needs no leader. A member that does not reply in time is listed as
+ * unanswered. Clients that ask during a round share its result.
  */
 #include "node/monitor/monitor.h"
 

@@ -352,8 +352,7 @@ int sandbox_next(lua_State *L)
     struct sort_key key = {.kind = SORT_NUMBER};
     const struct sort_key *last = lua_isnil(L, 2) ? NULL : &key;
     if (last && !to_sort_key(L, 2, &key)) reject_key(L, 1);
-    const bool is_nan = !lua_rawequal(L, 2, 2);
-    if (is_nan) return luaL_error(L, "invalid key to 'next'");
+    if (!lua_rawequal(L, 2, 2)) return luaL_error(L, "invalid key to 'next'"); /* NaN */
     struct key_index *index = push_note(L, 1);
     return index ? next_by_index(L, index, last) : next_by_scan(L, last);
 }
