@@ -12,6 +12,7 @@
  *   replica:redeploy(folder, now_ms)
  *       Deploys the running app again, without an entry and without firing a timer. Modules convert
  *       their data, and the on_deploy functions run. Uses the rows of the tables.db in the folder.
+ *       The caller must check that the schema is still the same.
  *       The replicated time stays. The real time `now_ms` keeps new ids above those that the
  *       original cluster may have given out since.
  *   replica:skip(entry)               Announces a SKIP, before the entry that it skips is applied.
@@ -514,6 +515,7 @@ static int redeploy(lua_State *L)
                                         .time_ms = end.time_ms,
                                         .downtime_ms = system->downtime_ms,
                                         .seed = system->chain,
+                                        .shortens_retention = true,
                                         .keeps_data = true,
                                         .is_substitute = true};
     const struct row_source file = {look_up, replay, .applied = replica->applied,

@@ -79,6 +79,7 @@ end
 
 -- Returns true for an index that only the stored schema has (retired.lua).
 local function is_retired(index) return index.name:find "^_%d" ~= nil end
+M.is_retired = is_retired
 
 local function compare_named(name, old, new, note)
   local function describe(index)

@@ -76,7 +76,7 @@ M.backup_of_0_6 = with_advice("The backups of 0.6.0 must stay readable.", functi
   local folder <close> = unpack(release, "backup")
   local _ <close> = nodes.use_zones(folder.path .. "/zones")
   local app, new = "--app=spec/support/converted/app", folder.path .. "/converted"
-  nodes.must("restore", folder.path .. "/backup", app, "--output", new, "--force")
+  nodes.must("restore", folder.path .. "/backup", app, "--output", new, "--force", "--yes")
   assert_same(recorded(release, "backup"), observe.backup(folder.path, new))
 end)
 

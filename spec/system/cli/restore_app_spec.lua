@@ -209,6 +209,11 @@ describe("restore --app", function()
       'key = { "id" }',
       'key = { "id" }, renamed_from = "old"',
     },
+    {
+      "it deletes the rows of notes after 5 ms",
+      'key = { "id" }',
+      'key = { "id" }, keep_ms = 5',
+    },
     { "does not load", "return fsm", "return" },
     {
       "data: fsm.lua:%d+: broken",
@@ -258,7 +263,7 @@ describe("restore --app", function()
   end
 
   it(
-    "does not take a timer that its command rejects for a failure",
+    "needs no --force if a timer's command rejects the timer",
     function()
       assert.equal(
         0,

@@ -29,6 +29,8 @@ local ATTEMPT_S, PAUSE_S, CHECK_S = 10.0, 0.2, 3600
 local TRIAL_S = 20.0 -- well above the default of api_stall_ms
 local PIECE_BYTES, PIECE_BYTES_MIN = 131072, 512 -- a piece takes some milliseconds to apply
 
+local ASSUMPTION = "takes the backup's data to be of version %d"
+
 -- A retry may succeed after these errors. The value is true if the step may have been applied.
 local RETRYABLE = {
   timeout = true,
@@ -373,15 +375,19 @@ local function run_without_cluster(options)
     return moments.verify(alone, kept)
   end
   local temporary <close> = storages.temporary()
-  local path, unchecked = options[1], 0
+  local path, unchecked, is_version_assumed = options[1], 0, false
   if options.moment then
     path, unchecked = make_moment(options, alone, temporary)
   end
   if options.app then
     local backup = options.backup or check_file(alone, path, options[1])
+    is_version_assumed = not backup.about.version
     path = make_substitute(options, alone, temporary, backup, channel.level_min)
   end
   local about, text = backups.describe(alone, path)
+  if is_version_assumed and not options.yes then
+    alone:confirm("this " .. ASSUMPTION:format(about.version))
+  end
   about.unchecked_entries = unchecked
   if unchecked > 0 then text = text:gsub("checksums and hashes match", "checksums match") end
   if options.output then
@@ -400,7 +406,7 @@ end
 local function question(options, about)
   local text = "this replaces all data of the cluster"
   if not options.app then return text end
-  return ("%s, and takes the backup's data to be of version %d"):format(text, about.version)
+  return text .. ", and " .. ASSUMPTION:format(about.version)
 end
 
 -- ---- the flags ----
@@ -408,6 +414,7 @@ end
 local function check_output(options)
   if options.output == "-" then flags.usage "--output needs the name of a file" end
   if options.verify then flags.usage "--output cannot be used with --verify" end
+  if options.without_rows then flags.usage "--output cannot be used with --without-rows" end
   if options.dry_run then flags.usage "--output has no dry run" end
   local existing = program.path(options.output)
   if existing and existing == program.path(options[1]) then

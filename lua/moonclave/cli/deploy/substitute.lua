@@ -10,6 +10,7 @@ local channel = require "moonclave.channel"
 local collections = require "moonclave.cli.base.collections"
 local fail = require "moonclave.cli.base.errors".fail
 local fsm = require "moonclave.fsm"
+local is_retired = require "moonclave.sandbox.index_changes".is_retired
 local lookups = require "moonclave.cli.rows.lookups"
 local modules = require "moonclave.cli.stored.modules"
 local plural = require "moonclave.cli.base.format".plural
@@ -113,10 +114,22 @@ local function reject_tables(differences)
   fail("conflict", "the app of --app has other SQL tables than the backup: %s. %s", list, CURE)
 end
 
--- Rejects all that a deploy from the schema `old` to `new` would report, except that it may drop
--- a retired index.
+-- Returns a copy of a schema without its retired indexes, which any deploy may drop.
+local function without_retired(tables)
+  local copy = {}
+  for name, declared in pairs(tables) do
+    copy[name] = collections.merge({}, declared)
+    copy[name].named_indexes = {}
+    for _, index in ipairs(declared.named_indexes or {}) do
+      if not is_retired(index) then table.insert(copy[name].named_indexes, index) end
+    end
+  end
+  return copy
+end
+
+-- Rejects all that a deploy from the schema `old` to `new` would report.
 local function check_tables(old, new)
-  local found, differences = schema.compare(old, new), {}
+  local found, differences = schema.compare(without_retired(old), without_retired(new)), {}
   for kind, verb in pairs {
     adds = "it adds ",
     changes = "it ",
@@ -125,9 +138,10 @@ local function check_tables(old, new)
     rejected = "",
     renames = "it renames ",
     revived = "it brings back ",
+    shortens = "it deletes ",
   } do
     for _, text in ipairs(found[kind]) do
-      if not text:find "^drops the retired index" then add(differences, "%s%s", verb, text) end
+      add(differences, "%s%s", verb, text)
     end
   end
   table.sort(differences)

@@ -138,9 +138,9 @@ describe("the kept backup of release 0.6.0", function()
 
   it("has an archive whose moments need the old release, as the error says", function()
     local kept <close> = unpack_backup "archive"
-    local words = { "restore", kept.path .. "/archive", "--to=latest", "--app", APP }
+    local archive, output = kept.path .. "/archive", "--output=" .. kept.path .. "/new"
     local code, _, errors =
-      shell.moonclave(table.move({ "--output", kept.path .. "/new" }, 1, 2, 6, words))
+      shell.moonclave { "restore", archive, "--to=latest", "--app", APP, output }
     assert.equal(1, code)
     assert.matches(
       "--to MOMENT --output FILE` with the release that has written the archive",
@@ -157,7 +157,11 @@ describe("the kept backup of release 0.6.0", function()
     local code, _, errors = shell.moonclave { "export", "-", "--backup", old }
     assert.equal(1, code)
     assert.matches("restore FILE --app DIR --output NEW_FILE", errors, 1, true)
-    nodes.must("restore", old, "--app", APP, "--output", new, "--force")
+    code, _, errors =
+      shell.moonclave { "restore", old, "--app", APP, "--output", new, "--force" }
+    assert.equal(2, code)
+    assert.matches("takes the backup's data to be of version 2; add --yes", errors, 1, true)
+    nodes.must("restore", old, "--app", APP, "--output", new, "--force", "--yes")
     assert.matches('"text":"second"', nodes.must("export", "-", "--backup", new))
   end)
 end)
