@@ -401,15 +401,20 @@ static int upgrade(lua_State *L)
     struct error error = {0};
     if (!replica->app_loaded) return 0;
     struct machine_entry entry = replica->system.entry;
-    entry.keeps_data = entry.shortens_retention = true; /* A replica's data is only a copy. */
-    error.code = replica->machine.upgrade(replica->machine.context, &entry, check_slice(L, 2),
-                                          &versions, &error);
+    const struct slice bundle = check_slice(L, 2);
+    entry.shortens_retention = true; /* A replica's data is only a copy. */
+    error.code = replica->machine.upgrade(replay->fsm, &entry, bundle, &versions, &error);
+    /* This flag comes second, because it hides the data of a removed module from `migrate`. */
+    if (error.code == ERROR_SCRIPT) {
+        entry.keeps_data = true;
+        error.code = replica->machine.upgrade(replay->fsm, &entry, bundle, &versions, &error);
+    }
     raise_if_failed(L, &error);
     fsm_skip_builds(replay->fsm); /* The log has no steps for this app's new indexes. */
     replay->upgraded = true;
     replay->bundle_stamps = entry;
     buffer_clear(&replay->bundle);
-    buffer_append_slice(&replay->bundle, check_slice(L, 2));
+    buffer_append_slice(&replay->bundle, bundle);
     replay->replica.machine.reload = NULL; /* It would bring the cluster's app back. */
     replay->ignores_hashes = true;         /* The recorded hashes are another app's. */
     lua_pushinteger(L, versions.from);

@@ -47,7 +47,8 @@ static enum error_code checked_upgrade(void *context, const struct machine_entry
           (unsigned long long)entry->index, code == ERROR_OK ? "it runs" : error->text);
     trace_event(sim, TRACE_DEPLOY, node->number, entry->index, hash);
     history_check_load(node, entry->index, code, hash);
-    if (code != ERROR_OK && sim->options.next.size > 0 && !sim->options.manual)
+    /* An attempt without keep_data is repeated with it (faults/admin.c). */
+    if (code != ERROR_OK && entry->keeps_data && sim->options.next.size > 0 && !sim->options.manual)
         violate(sim, node, "deploy_accepted",
                 "the app's next version is rejected at index %llu: %s",
                 (unsigned long long)entry->index, error->text);

@@ -7,19 +7,12 @@
 
 #include "base/msgpack/mp.h"
 
-void admin_put_flags(const struct sim *sim, struct mp_map *deploy)
-{
-    const bool allows_all = !sim->options.manual && sim->sql_bytes > 0;
-    if (allows_all || sim->admin.keeps_data) mp_put_boolean(deploy, "keep_data", true);
-    if (allows_all || sim->admin.shortens_retention)
-        mp_put_boolean(deploy, "shorten_retention", true);
-}
-
 void admin_begin(struct sim *sim)
 {
     uint64_t at_us = sim->plan.safety_us * draw(sim, STREAM_DEPLOYS, 900) / 1000 + 1;
     bool left_out = sim->options.trim.disabled >> SIM_DISTURBANCE_deploys & 1;
     sim->admin.wants_next = sim->options.next.size > 0 && !left_out;
+    sim->admin.shortens_retention = sim->admin.wants_next;
     if (sim->admin.wants_next) world_push(&sim->world, at_us, EVENT_DEPLOY, 0);
 }
 
@@ -78,7 +71,8 @@ static void write_body(const struct sim_node *node, struct buffer *body)
     struct mp_map arguments = mp_map_begin(body);
     if (bundle.size > 0) {
         mp_write_string(mp_put(&arguments, "bundle"), bundle);
-        admin_put_flags(sim, &arguments);
+        if (sim->admin.keeps_data) mp_put_boolean(&arguments, "keep_data", true);
+        if (sim->admin.shortens_retention) mp_put_boolean(&arguments, "shorten_retention", true);
     }
     TRACE(sim, node, "an operator asks for a %s", action);
 }
@@ -102,6 +96,9 @@ void admin_finish(struct sim *sim, const struct reply *reply)
     admin->code = reply->code;
     buffer_append_slice(&admin->reply, reply->body);
     if (reply->code == ERROR_OK) admin->wants_next = false;
+    /* The first attempt lacks this flag, which hides the data of a removed module from `migrate`.
+     */
+    if (admin->wants_next && reply->code == ERROR_SCRIPT) admin->keeps_data = true;
     if (admin->wants_next) world_push(&sim->world, 1 + sim->plan.election_us / 4, EVENT_DEPLOY, 0);
 }
 

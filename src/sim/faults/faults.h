@@ -90,10 +90,6 @@ struct sim_admin {
     bool wants_next;                     /* options.next is still to be deployed */
 };
 
-/* Adds keep_data and shorten_retention to the arguments of a deploy: as the test kit asks, or else
- * both if the app has tables. */
-struct mp_map;
-void admin_put_flags(const struct sim *sim, struct mp_map *deploy);
 void admin_begin(struct sim *sim); /* schedules the deploy of options.next, if there is one */
 /* Asks a node that is up to deploy the bundle, or with an empty bundle to take a snapshot. */
 void admin_ask(struct sim *sim, unsigned node, struct slice bundle, uint32_t timeout_ms);

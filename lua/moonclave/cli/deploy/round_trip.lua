@@ -40,8 +40,8 @@ end
 
 local function begin_run(trip)
   local entry = collections.merge({}, trip.entry)
-  -- The next upgrade may need these flags, although the rollback does not.
-  entry.index, entry.keeps_data, entry.shortens_retention = entry.index - 1, true, true
+  -- The next upgrade may need this flag, although the rollback does not.
+  entry.index, entry.shortens_retention = entry.index - 1, true
   return { machine = trip.copy_old(), entry = entry }
 end
 
@@ -101,6 +101,12 @@ local function deploy(trip, run, bundle)
   local tables, last_id = rows.schema(machine), system_root.last_id(machine)
   entry.index = entry.index + 1
   local code, text = machine:upgrade(bundle, entry)
+  -- This flag comes second, because it hides the data of a removed module from `migrate`.
+  if code == "script_error" and not entry.keeps_data then
+    local keeping = collections.merge({}, entry)
+    keeping.keeps_data = true
+    code, text = machine:upgrade(bundle, keeping)
+  end
   check_outcome(code)
   if code ~= "ok" then return text end
   rows.note_writes(trip.written, machine, entry.index, tables)

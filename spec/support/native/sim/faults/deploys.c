@@ -73,7 +73,10 @@ void deploys_write(const struct sim *sim, const struct sim_admin_request *admin,
     struct mp_map map = mp_map_begin(out);
     mp_write_string(mp_put(&map, "bundle"), buffer_slice(&versions_at(sim, what->version)->bytes));
     if (!what->any) mp_put_hex(&map, "replaces", what->replaces);
-    admin_put_flags(sim, &map);
+    const bool allows_all = !sim->options.manual && sim->sql_bytes > 0;
+    if (allows_all || sim->admin.keeps_data) mp_put_boolean(&map, "keep_data", true);
+    if (allows_all || sim->admin.shortens_retention)
+        mp_put_boolean(&map, "shorten_retention", true);
 }
 
 /* ---- what is to run ---- */
