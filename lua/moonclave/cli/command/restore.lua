@@ -452,7 +452,7 @@ local function check_backup(options, path)
   fail(
     "version",
     "%s is a backup of release 0.6.0, whose apps this release does not run. Convert the app, and "
-      .. "give it with --app DIR: see `moonclave help move-from-old-releases`",
+      .. "give it with --app DIR: see `moonclave help old-releases`",
     path
   )
 end
