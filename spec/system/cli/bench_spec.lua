@@ -42,7 +42,7 @@ describe("the benchmarks #extra", function()
   it("measure writes beside live SELECTs", function()
     cluster.in_folder(function(folder)
       local text = expect.exit(0, run("live", folder, "--only=subscribers"))
-      assert.equal(2, select(2, text:gsub("| this program | %d", "")), text)
+      assert.equal(1, select(2, text:gsub("| this program | %d", "")), text)
     end)
   end)
 

@@ -86,6 +86,10 @@ describe("the command line", function()
       "member",
       "inspect",
       "repair",
+      "snapshot",
+      "bench",
+      "dormant",
+      "failures",
     } do
       assert.is_truthy(text:find("\n  " .. name .. " ", 1, true), text)
       local help_code, help = run("help", name)
@@ -93,11 +97,6 @@ describe("the command line", function()
       assert.is_truthy(help:find("usage: moonclave " .. name, 1, true), help)
       local flag_code, flag_help = run(name, "--help")
       assert.are.same({ 0, help }, { flag_code, flag_help })
-    end
-    assert.matches("`snapshot`%s+takes%s+a%s+snapshot", text)
-    for _, name in ipairs { "bench", "dormant", "failures" } do
-      assert.matches("`" .. name .. "`", text, 1, true)
-      assert.matches("usage: moonclave " .. name, expect.exit(0, run("help", name)), 1, true)
     end
     text = expect.exit(0, run "--version")
     assert.is_truthy(text:match "^moonclave %d+%.%d+%.%d+ %(commit [%w, ]+%)\n$", text)

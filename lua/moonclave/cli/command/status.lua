@@ -164,7 +164,9 @@ local function describe(status, members, leader)
   add_tasks(lines, leader)
   add_warnings(lines, status)
   lines[#lines + 1] = view.members(members)
-  if status.level > 0 then lines[#lines + 1] = "the cluster runs level " .. status.level end
+  if (status.level or 0) > 0 then
+    lines[#lines + 1] = "the cluster runs level " .. status.level
+  end
   collections.append(lines, view.releases(servers_of(leader)))
   return table.concat(lines, "\n")
 end

@@ -368,7 +368,7 @@ describe("a deploy with pending timers", function()
     assert.same({ "b 1010 1010" }, notes(1010))
   end)
 
-  it("deletes none if it may drop data, and they do not hold up the next deploy", function()
+  it("deletes none with keep_data, and they do not hold up the next deploy", function()
     run "ctx.after(1, 'run', '') ctx.after(1, 'note', 'a')"
     assert.is_true(deploy(RENAMED, true))
     assert.matches("1 of the pending timers cannot run.* stay pending", machine:logged())

@@ -199,7 +199,7 @@ void live_serve(struct host *host, struct live_result *result, struct waiter *wa
 void live_dismiss_requests(struct host *host);
 
 /* ---- watch.c ---- */
-/* Returns true for a SELECT with `watch` whose value is right as far as the file is written. */
+/* Returns true for a sleeping SELECT whose value is right as far as the file is written. */
 bool live_is_unconcerned(const struct host *host, const struct live_result *result);
 /* Returns true if an entry has changed a table of the SELECT since the SELECT began. */
 bool live_tables_have_changed(const struct live_select *select);

@@ -2,7 +2,7 @@
  * Decides which writes make a live SELECT dirty. By default, that is every applied entry that
  * changes one of its SQL tables.
  *
- * A SELECT with a `watch` sleeps instead, until the file's writer reports a change of its rows
+ * A SELECT whose rows are known sleeps instead, until the file's writer reports a change of them
  * (rows/watch.h): only the writer knows their old values. So a write does no work for the SELECTs
  * of other rows. A sleeping result may lag behind the applied entries, which is harmless while its
  * requests only wait for a change. Any other request makes it dirty. It then waits for the writer's
