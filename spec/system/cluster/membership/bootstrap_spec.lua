@@ -126,7 +126,7 @@ describe("the app", function()
       c.app = other
       c:start("n1")
       assert.are.equal("1", assert(c:http("n1", "GET", "/kv/a")).body)
-      assert.is_truthy(c:log("n1"):find("differs", 1, true), c:log("n1"))
+      assert.is_truthy(c:log("n1"):find("is not the cluster's", 1, true), c:log("n1"))
     end
   )
 
