@@ -402,7 +402,7 @@ end
 describe("an operator who deploys and rolls back under faults", function()
   it("loses no value and no work, and suspends no rule that both versions declare", function()
     local counts = {}
-    depth.each_seed(depth(3, 16), function(seed) play(seed, counts) end)
+    depth.each_seed(depth(3, 32), function(seed) play(seed, counts) end)
     if not depth.is_deep then return end
     for _, situation in ipairs {
       "a corrected function",

@@ -28,16 +28,12 @@ describe("seeds in which the clocks are often wrong", function()
   it(
     "keep every invariant while operators confirm or correct the clocks",
     function()
-      check_seeds(
-        depth(3, 60),
-        { clock_jumps = true },
-        {
-          "time_holds",
-          "time_holds_of_new_leaders",
-          "time_holds_confirmed",
-          "time_holds_corrected",
-        }
-      )
+      check_seeds(depth(3, 60), { clock_jumps = true }, {
+        "time_holds",
+        "time_holds_of_new_leaders",
+        "time_holds_confirmed",
+        "time_holds_corrected",
+      })
     end
   )
 
