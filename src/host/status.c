@@ -380,7 +380,6 @@ static void write_member(const struct host *host, const struct raft_status *stat
     mp_put_optional(&map, "lag", known,
                     status->last_index > match ? status->last_index - match : 0);
     mp_put_optional(&map, "match", known, match);
-    mp_put_u64(&map, "priority", server->priority);
     mp_put_text(&map, "role", server->role == RAFT_VOTER ? "voter" : "learner");
     const char *state = own || !raft_id_none(&host->leader) ? "follower" : "unknown";
     mp_put_text(&map, "state", raft_id_equal(&server->id, &host->leader) ? "leader" : state);

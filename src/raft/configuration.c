@@ -316,16 +316,6 @@ enum error_code raft_configuration_set_role(struct raft_configuration *configura
     return ERROR_OK;
 }
 
-enum error_code raft_configuration_set_priority(struct raft_configuration *configuration,
-                                                const char *id, uint32_t priority,
-                                                struct error *error)
-{
-    struct raft_server *server = server_named(configuration, id, error);
-    if (!server) return ERROR_NOT_FOUND;
-    server->priority = priority;
-    return ERROR_OK;
-}
-
 enum error_code raft_configuration_set_address(struct raft_configuration *configuration,
                                                const char *id, const char *kind,
                                                const char *address, struct error *error)
@@ -458,7 +448,6 @@ static void write_server(struct buffer *out, const struct raft_server *server)
         assert(i == 0 || strcmp(server->labels[i - 1].name, server->labels[i].name) < 0);
         mp_put_text(&labels, server->labels[i].name, server->labels[i].value);
     }
-    mp_put_u64(&map, "priority", server->priority);
     mp_put_u64(&map, "role", server->role);
 }
 
@@ -577,9 +566,7 @@ static enum error_code read_server_field(struct mp_reader *reader, struct slice 
                    ? ERROR_OK
                    : malformed(error, "an incarnation is not a number");
     if (slice_is(key, "priority"))
-        return read_u32(reader, UINT32_MAX, &server->priority)
-                   ? ERROR_OK
-                   : malformed(error, "a priority is not a number");
+        return mp_skip(reader, NULL) ? ERROR_OK : malformed(error, "it ends too early");
     if (slice_is(key, "role")) {
         uint32_t role;
         if (!read_u32(reader, UINT32_MAX, &role)) return malformed(error, "a role is not a number");
@@ -695,6 +682,17 @@ static bool is_canonical(const struct raft_configuration *configuration, struct 
     return same;
 }
 
+/* A configuration of release 0.6.0 cannot be encoded again, because its priorities are skipped. */
+static bool has_priorities(struct slice bytes)
+{
+    struct slice servers = {0}, first, priority;
+    uint32_t count;
+    mp_map_get(bytes, "servers", &servers);
+    struct mp_reader reader = mp_reader_of(servers);
+    return mp_read_array(&reader, &count) && mp_skip(&reader, &first) &&
+           mp_map_get(first, "priority", &priority);
+}
+
 enum error_code raft_configuration_decode(struct slice bytes,
                                           struct raft_configuration *configuration,
                                           struct error *error)
@@ -704,7 +702,7 @@ enum error_code raft_configuration_decode(struct slice bytes,
     struct raft_configuration read = {0};
     struct mp_reader reader = mp_reader_of(bytes);
     code = read_configuration(&reader, &read, error);
-    if (code == ERROR_OK && !is_canonical(&read, bytes))
+    if (code == ERROR_OK && !is_canonical(&read, bytes) && !has_priorities(bytes))
         code =
             error_set(error, ERROR_CORRUPT, "configuration: its bytes are not in canonical form");
     if (code) {

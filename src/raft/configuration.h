@@ -2,9 +2,10 @@
  * Configurations: how to build, encode and query them, and their majorities.
  *
  * The encoding is a msgpack map {"version": 1, "previous": index, "servers": [...], "outgoing":
- * [id, ...]}, each server a map {"id", "incarnation", "role", "priority", "addresses": [[kind,
- * host, port], ...], "labels": {name: value}}. It is canonical (keys sorted, servers sorted by id),
- * so that equal configurations have equal bytes. Decoding returns VERSION for an unknown key.
+ * [id, ...]}, each server a map {"id", "incarnation", "role", "addresses": [[kind, host, port],
+ * ...], "labels": {name: value}}. It is canonical (keys sorted, servers sorted by id), so that
+ * equal configurations have equal bytes. Decoding returns VERSION for an unknown key, but skips the
+ * key "priority", which the servers in a backup of release 0.6.0 have.
  *
  * A joint configuration has outgoing voters. An outgoing voter that is being removed stays in the
  * list of servers, with the role LEAVING, until the next configuration. Its address and incarnation
@@ -38,9 +39,6 @@ enum error_code raft_configuration_remove(struct raft_configuration *configurati
 enum error_code raft_configuration_set_role(struct raft_configuration *configuration,
                                             const char *id, enum raft_server_role role,
                                             struct error *error);
-enum error_code raft_configuration_set_priority(struct raft_configuration *configuration,
-                                                const char *id, uint32_t priority,
-                                                struct error *error);
 /* Sets a label or, with a null value, removes it. BAD_REQUEST: the name is empty. */
 enum error_code raft_configuration_set_label(struct raft_configuration *configuration,
                                              const char *id, const char *name, const char *value,

@@ -131,7 +131,6 @@ struct raft_asking {
 enum raft_successors {
     RAFT_SUCCESSORS_ALL,        /* the leader must step down */
     RAFT_SUCCESSORS_ACCEPTABLE, /* the owner has asked for a transfer */
-    RAFT_SUCCESSORS_PREFERRED,  /* voters of higher priority that are as fit as the leader */
     RAFT_SUCCESSORS_FITTER,
 };
 
@@ -143,7 +142,6 @@ struct raft_transfer {
     uint64_t next_us;                /* when another voter replaces the target; 0: never */
     enum raft_successors successors; /* the voters that may replace it */
 };
-#define RAFT_OFFER_TIMEOUTS 4 /* election timeouts before a leader offers a transfer */
 
 /* An early election: the server believes that there is no leader, and does not wait for its timeout
  * (election.c). */
@@ -258,10 +256,9 @@ struct raft {
     size_t uncommitted_bytes; /* of the entries in memory after settled_index */
     struct raft_reads reads;
     struct raft_transfer transfer;
-    bool lease_forgone;         /* a server was told to campaign in this term */
-    uint64_t offer_transfer_us; /* leadership is offered to a voter of higher priority after this */
-    uint64_t fitter_since_us;   /* a voter has been fitter since then; 0: none is */
-    uint64_t log_read_token;    /* of the last READ_LOG */
+    bool lease_forgone;       /* a server was told to campaign in this term */
+    uint64_t fitter_since_us; /* a voter has been fitter since then; 0: none is */
+    uint64_t log_read_token;  /* of the last READ_LOG */
 
     struct raft_arena arena;
     struct raft_emitted emitted;
@@ -379,7 +376,7 @@ raft_event_handler raft_request_transfer;
 raft_message_handler raft_receive_timeout_now;
 /* Sends TIMEOUT_NOW once the target has the whole log. */
 void raft_advance_transfer(struct raft *raft);
-/* Abandons a transfer that has timed out, or begins a transfer to a fitter or preferred server. */
+/* Abandons a transfer that has timed out, or begins a transfer to a fitter server. */
 void raft_transfer_timer(struct raft *raft);
 uint64_t raft_transfer_deadline(const struct raft *raft);
 /* Sends TIMEOUT_NOW to the best voter whose match index is at least `match`, if there is one. */

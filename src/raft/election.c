@@ -43,7 +43,6 @@
 #include <assert.h>
 #include <string.h>
 
-#define PREFERRED_MAX 2 /* a server waits for at most this many voters of higher priority */
 /* The number of steps of an early election per heartbeat interval. A step should be long enough for
  * a pre-vote and a write. */
 #define EARLY_STEPS 5
@@ -89,28 +88,13 @@ static void enter_term(struct raft *raft, raft_term term, const struct raft_id *
 
 /* ---- the election timeout ---- */
 
-/* Counts the voters whose priority is higher than this server's. */
-static size_t preferred_count(const struct raft *raft)
-{
-    const struct raft_configuration *configuration = raft_effective(raft);
-    const struct raft_server *self = raft_configuration_find(configuration, &raft->id);
-    size_t count = 0;
-    for (size_t i = 0; self && i < configuration->server_count; i++) {
-        const struct raft_server *server = &configuration->servers[i];
-        if (server->role == RAFT_VOTER && server->priority > self->priority) count++;
-    }
-    return count;
-}
-
 /* The timeout is drawn between the setting and twice that, so that few servers campaign at once
- * (§5.2). A server waits for preferred servers to go first: it adds the setting once, or twice if
- * there are several. */
+ * (§5.2). */
 void raft_restart_election_timeout(struct raft *raft)
 {
     uint64_t min_us = raft->settings.election_timeout_us;
     raft->waiting_since_us = raft->now_us;
     raft->election_timeout_us = min_us + random_below(&raft->random, min_us);
-    raft->election_timeout_us += min_us * raft_min(preferred_count(raft), PREFERRED_MAX);
 }
 
 /* ---- a voter's promise to its leader ---- */
@@ -220,15 +204,14 @@ static uint64_t early_step_us(const struct raft *raft)
 }
 
 /* Servers begin an early election together. To avoid a split vote they campaign one after another,
- * ordered by priority and then by id. */
+ * ordered by id. */
 static bool goes_before(const struct raft *raft, const struct raft_id *one,
                         const struct raft_id *other)
 {
     const struct raft_server *a = raft_configuration_find(raft_effective(raft), one);
     const struct raft_server *b = raft_configuration_find(raft_effective(raft), other);
     if (!a || !b || a->role != RAFT_VOTER) return false;
-    return a->priority != b->priority ? a->priority > b->priority
-                                      : strcmp(one->text, other->text) < 0;
+    return strcmp(one->text, other->text) < 0;
 }
 
 /* Counts the voters that go before this server. */

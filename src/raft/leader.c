@@ -504,8 +504,6 @@ void raft_begin_leadership(struct raft *raft)
     raft->commit_push_us = 0;
     raft->lease_forgone = false;
     raft->fitter_since_us = 0;
-    raft->offer_transfer_us =
-        raft->now_us + RAFT_OFFER_TIMEOUTS * raft->settings.election_timeout_us;
     forget_progress(raft);
 
     raft->settled_index = raft_min(raft->commit_index, raft->gate.durable.index);

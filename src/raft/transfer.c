@@ -1,6 +1,6 @@
 /*
- * Leadership transfer (Ongaro §3.10): to a server that an operator names, to a fitter or preferred
- * one, or because a leader must step down.
+ * Leadership transfer (Ongaro §3.10): to a server that the owner names, to a fitter one, or because
+ * a leader must step down.
  *
  * The paper's steps:
  * 1. The leader accepts no more proposals, so that the target can catch up.
@@ -16,22 +16,15 @@
  * next best voter gets the other half. A voter that has ignored an offer is the last choice for the
  * next one. A target with a slow disk gets more time, because it must store its vote.
  *
- * Fitness and preference are not in the paper. A leader hands over to a fitter voter (fitness.c)
- * that has caught up. A leader that has led for a while also offers leadership to a voter of higher
- * priority, unless that voter is less fit: it would transfer leadership back.
+ * Fitness is not in the paper. A leader hands over to a fitter voter (fitness.c) that has caught
+ * up. The core never moves a fit leader by itself.
  */
 #include "raft/core.h"
 
-#define TRANSFER_FAILED_TIMEOUTS 16 /* election timeouts until leadership is offered again */
+#define TRANSFER_FAILED_TIMEOUTS 16 /* election timeouts for which an ignored offer counts */
 #define GRACE_TIMEOUTS           2  /* election timeouts before a mild problem counts */
 
 /* ---- choosing the target ---- */
-
-static uint32_t priority_of(const struct raft *raft, const struct raft_id *id)
-{
-    const struct raft_server *server = raft_configuration_find(raft_effective(raft), id);
-    return server ? server->priority : 0;
-}
 
 static bool reachable(const struct raft *raft, const struct raft_peer *peer)
 {
@@ -76,9 +69,6 @@ static bool is_among(const struct raft *raft, const struct raft_peer *peer,
     switch (successors) {
     case RAFT_SUCCESSORS_ALL: break;
     case RAFT_SUCCESSORS_ACCEPTABLE: return is_acceptable(raft, peer);
-    case RAFT_SUCCESSORS_PREFERRED:
-        return priority_of(raft, &peer->id) > priority_of(raft, &raft->id) &&
-               raft_eligible(raft, peer) && is_worth_offering(raft, peer);
     case RAFT_SUCCESSORS_FITTER:
         return raft_compare_fitness(raft, peer) > 0 && is_worth_offering(raft, peer);
     }
@@ -88,7 +78,7 @@ static bool is_among(const struct raft *raft, const struct raft_peer *peer,
 /* Returns true if `a` is a better target than `b`. Servers that have ignored an offer come last,
  * the most recent at the very end. Before them come servers that could not serve. The others are
  * ordered by whether they have caught up (otherwise the transfer would take too long), then by
- * fitness, then by priority, then by the length of their logs. */
+ * fitness, then by the length of their logs. */
 static bool is_better_target(const struct raft *raft, const struct raft_peer *a,
                              const struct raft_peer *b)
 {
@@ -99,8 +89,7 @@ static bool is_better_target(const struct raft *raft, const struct raft_peer *a,
     bool keeps_up = raft_caught_up(raft, a);
     if (keeps_up != raft_caught_up(raft, b)) return keeps_up;
     if (of_a != of_b) return of_a < of_b;
-    uint32_t priority = priority_of(raft, &a->id), other = priority_of(raft, &b->id);
-    return priority != other ? priority > other : a->match > b->match;
+    return a->match > b->match;
 }
 
 /* Returns the best of the successors that answer and have at least `match`, or null. */
@@ -188,8 +177,6 @@ static void abandon_transfer(struct raft *raft)
     note_ignored(raft);
     raft_emit(raft, RAFT_EFFECT_TRANSFER_FAILED)->target = raft->transfer.target;
     raft->transfer = (struct raft_transfer){0};
-    raft->offer_transfer_us =
-        raft->now_us + TRANSFER_FAILED_TIMEOUTS * raft->settings.election_timeout_us;
 }
 
 enum error_code raft_request_transfer(struct raft *raft, const struct raft_event *event)
@@ -231,7 +218,7 @@ void raft_transfer_at_once(struct raft *raft, raft_index match)
     if (peer) send_timeout_now(raft, &peer->id);
 }
 
-/* ---- fitness and preference ---- */
+/* ---- fitness ---- */
 
 /* A mild problem often reaches all servers, but not at the same moment, as after a deploy. A slow
  * disk has already been observed for several writes. If both disks are slow, a transfer costs more,
@@ -245,46 +232,32 @@ static uint64_t grace_us(const struct raft *raft, const struct raft_peer *peer,
            raft_shared_allowance_us(raft, peer);
 }
 
-/* Begins a transfer to a fitter voter if that is due, and returns true if it has done so. */
-static bool hand_over(struct raft *raft)
+/* Begins a transfer to a fitter voter if that is due. */
+static void hand_over(struct raft *raft)
 {
     const struct raft_peer *best = best_of(raft, RAFT_SUCCESSORS_FITTER, 0);
     if (!best) {
         raft->fitter_since_us = 0;
-        return false;
+        return;
     }
     if (raft->fitter_since_us == 0) raft->fitter_since_us = raft->now_us;
     enum raft_fitness reason = raft_leader_fitness(raft, best);
-    if (raft->now_us - raft->fitter_since_us < grace_us(raft, best, reason)) return false;
+    if (raft->now_us - raft->fitter_since_us < grace_us(raft, best, reason)) return;
     begin_transfer(raft, best);
     allow_fallback_target(raft, RAFT_SUCCESSORS_FITTER);
     struct raft_effect *effect = raft_emit(raft, RAFT_EFFECT_HAND_OVER);
     effect->hand_over.target = best->id;
     effect->hand_over.reason = reason;
-    return true;
-}
-
-/* Begins a transfer to a voter of higher priority than this leader's, if one has caught up. */
-static void offer_to_preferred(struct raft *raft)
-{
-    raft->offer_transfer_us =
-        raft->now_us + RAFT_OFFER_TIMEOUTS * raft->settings.election_timeout_us;
-    const struct raft_peer *best = best_of(raft, RAFT_SUCCESSORS_PREFERRED, 0);
-    if (!best) return;
-    begin_transfer(raft, best);
-    allow_fallback_target(raft, RAFT_SUCCESSORS_PREFERRED);
 }
 
 void raft_transfer_timer(struct raft *raft)
 {
-    if (raft_transferring(raft)) {
-        if (raft->now_us >= raft->transfer.deadline_us)
-            abandon_transfer(raft);
-        else if (raft->transfer.next_us != 0 && raft->now_us >= raft->transfer.next_us)
-            try_fallback_target(raft);
-    } else if (!hand_over(raft) && raft->now_us >= raft->offer_transfer_us) {
-        offer_to_preferred(raft);
-    }
+    if (!raft_transferring(raft))
+        hand_over(raft);
+    else if (raft->now_us >= raft->transfer.deadline_us)
+        abandon_transfer(raft);
+    else if (raft->transfer.next_us != 0 && raft->now_us >= raft->transfer.next_us)
+        try_fallback_target(raft);
 }
 
 uint64_t raft_transfer_deadline(const struct raft *raft)

@@ -125,7 +125,6 @@ struct raft_server {
     struct raft_id id;
     uint64_t incarnation;
     enum raft_server_role role;
-    uint32_t priority; /* 0 by default; higher is preferred as leader */
     struct raft_address *addresses;
     size_t address_count;
     struct raft_label *labels; /* ascending by name, bytewise; no name twice */

@@ -383,9 +383,6 @@ function cluster:await_applied(index)
 end
 
 function cluster:transfer(id) return self:admin("transfer", id and { id = id } or nil) end
-function cluster:priority(id, number)
-  return self:admin("priority", { id = id, priority = number })
-end
 function cluster:snapshot() return self:admin "snapshot" end
 
 return cluster

@@ -195,7 +195,6 @@ return {
   ["raft/log.c raft_log_slice bound: last - first + 1 < until_wrap"] = EQUAL,
   ["raft/reads.c raft_advance_reads bound: reads->asked.count > 0"] = "where nothing is asked nothing is answered",
   ["raft/raft.c on_receive bound: (size_t)message->type >= sizeof rows / sizeof *rows"] = "wire decodes no such type; this protects the table",
-  ["raft/election.c goes_before bound: a->priority > b->priority"] = "the priorities differ here",
   ["raft/election.c goes_before bound: strcmp(one->text, other->text) < 0"] = "no server is compared with itself",
   ["raft/raft.c trim_unneeded bound: unneeded > SPARE_ENTRIES"] = EQUAL,
   ["raft/leader.c raft_advance_commit never: raft->role != RAFT_LEADER"] = CALLERS,
@@ -252,7 +251,6 @@ return {
   ["raft/transfer.c raft_advance_transfer remove: !peer"] = HANDED,
   ["raft/transfer.c raft_advance_transfer remove: !raft_configuration_stays_voter(raft_effective(raft), &peer->id)"] = HANDED,
   ["raft/transfer.c best_of bound: i < raft->peers.count"] = SPARE,
-  ["raft/transfer.c is_better_target bound: priority > other"] = "they differ here",
   ["raft/install.c log_covers bound: meta->index <= raft->commit_index"] = "an entry that is committed has the leader's term: "
     .. "it is here by that too",
   ["raft/log.c raft_log_keep_payload never: payload->blob || payload->bytes.size == 0"] = "a copy is as good as a reference",

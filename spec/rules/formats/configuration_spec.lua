@@ -15,7 +15,6 @@ local function server(id, role, more)
     id = id,
     incarnation = 1,
     role = role or VOTER,
-    priority = 0,
     labels = {},
     addresses = { { kind = "node", host = "h", port = 5001 } },
   }, more)
@@ -25,7 +24,7 @@ local function of_servers(...) return { previous = 0, servers = { ... }, outgoin
 
 local empty = { previous = 0, servers = {}, outgoing = {} }
 
--- Everything a configuration can hold: several addresses, labels, a priority, a learner, outgoing
+-- Everything a configuration can hold: several addresses, labels, a learner, outgoing
 -- voters.
 local full = {
   previous = 300,
@@ -33,7 +32,6 @@ local full = {
   servers = {
     server("n1", VOTER, {
       incarnation = 2,
-      priority = 5,
       labels = { { "rack", "a1" }, { "zone", "eu" } },
       addresses = {
         { kind = "node", host = "::1", port = 5001 },
@@ -48,18 +46,16 @@ local FULL = [[
   84 a8 6f7574676f696e67  92 a26e31 a26e39
      a8 70726576696f7573  cd012c
      a7 73657276657273    92
-       86 a9 616464726573736573      92 93 a46e6f6465 a33a3a31 cd1389
+       85 a9 616464726573736573      92 93 a46e6f6465 a33a3a31 cd1389
                                         93 a468747470 ae6e312e6578616d706c652e6f7267 cdffff
           a2 6964                    a26e31
           ab 696e6361726e6174696f6e  02
           a6 6c6162656c73            82 a47261636b a26131  a47a6f6e65 a26575
-          a8 7072696f72697479        05
           a4 726f6c65                00
-       86 a9 616464726573736573      91 93 a46e6f6465 a168 cd1389
+       85 a9 616464726573736573      91 93 a46e6f6465 a168 cd1389
           a2 6964                    a26e32
           ab 696e6361726e6174696f6e  cf0000001234567890
           a6 6c6162656c73            80
-          a8 7072696f72697479        00
           a4 726f6c65                01
      a7 76657273696f6e    01]]
 
@@ -75,6 +71,12 @@ describe("an encoded configuration", function()
   it("decodes to the original configuration", function()
     assert.same(full, formats.configuration_decode(unhex(FULL)))
     assert.same(empty, formats.configuration_decode(unhex(EMPTY)))
+  end)
+
+  it("of release 0.6.0 decodes without the priorities of its servers", function()
+    local map = base.unpack(unhex(FULL))
+    map.servers[1].priority, map.servers[2].priority = 5, 0
+    assert.same(full, formats.configuration_decode(base.pack(map)))
   end)
 
   it("keeps a leaving server, with its role, in a joint configuration", function()
@@ -225,15 +227,13 @@ describe("a configuration change", function()
     assert.equal("h:7777", formats.configuration_address(joint, "n3", "node"))
   end)
 
-  it("can remove one server, or set its role, priority or address", function()
+  it("can remove one server, or set its role or address", function()
     local changed = assert(formats.configuration_change(of("n1 n2"), "role", "n2", LEARNER))
     assert.equal("n1 / n2 / ", (show(changed)))
     assert.equal(
       "n2 /  / ",
       (show(assert(formats.configuration_change(of("n1 n2"), "remove", "n1"))))
     )
-    changed = assert(formats.configuration_change(of("n1 n2"), "priority", "n1", 9))
-    assert.equal(9, changed.servers[1].priority)
     changed =
       assert(formats.configuration_change(of("n1"), "address", "n1", "[::1]:77", "node"))
     changed = assert(formats.configuration_change(changed, "address", "n1", "web:80", "http"))
@@ -245,7 +245,7 @@ describe("a configuration change", function()
   end)
 
   it("is rejected for an unknown server or a malformed address", function()
-    for _, what in ipairs { "remove", "role", "priority", "address" } do
+    for _, what in ipairs { "remove", "role", "address" } do
       local value = what == "address" and "h:1" or 1
       local none, code, text = formats.configuration_change(of("n1"), what, "n9", value, "node")
       assert.same({ code = "not_found" }, { none, code = code })
@@ -365,16 +365,6 @@ describe("decoding a configuration", function()
       "a label is not a text",
     },
     {
-      "a priority below 0",
-      function(map) map.servers[1].priority = -1 end,
-      "a priority is not a number",
-    },
-    {
-      "a priority beyond 32 bits",
-      function(map) map.servers[1].priority = 1 << 32 end,
-      "a priority is not a number",
-    },
-    {
       "an incarnation of text",
       function(map) map.servers[1].incarnation = "x" end,
       "an incarnation is not a number",
@@ -401,12 +391,13 @@ describe("decoding a configuration", function()
 
   it("returns CORRUPT for unsorted keys, duplicate keys and overlong encodings", function()
     for from, to in pairs {
-      ["a87072696f7269747905" .. "a4726f6c6500"] = "a4726f6c6500" .. "a87072696f7269747905",
-      ["86" .. "a9616464726573736573" .. "91"] = "87"
+      ["a26964a26e31" .. "ab696e6361726e6174696f6e02"] = "ab696e6361726e6174696f6e02"
+        .. "a26964a26e31",
+      ["85" .. "a9616464726573736573" .. "91"] = "86"
         .. "a4726f6c6500"
         .. "a9616464726573736573"
         .. "91",
-      ["a87072696f7269747905"] = "a87072696f72697479cc05",
+      ["a4726f6c6501"] = "a4726f6c65cc01",
       ["a26e31ab"] = "d9026e31ab",
     } do
       local changed, count = hex(unhex(FULL)):gsub(from, to)
@@ -481,7 +472,6 @@ describe("the fields of an encoded configuration", function()
       { "id", base.pack "n1" },
       { "incarnation", "\1" },
       { "labels", "\x80" },
-      { "priority", "\0" },
       { "role", "\0" },
     }
     for _, field in ipairs(list) do
@@ -540,7 +530,6 @@ describe("the fields of an encoded configuration", function()
       labels = "labels is not a map",
       id = "an id is not valid",
       incarnation = "an incarnation is not a number",
-      priority = "a priority is not a number",
       role = "a role is not a number",
     } do
       assert.matches(

@@ -6,7 +6,6 @@ local function server(id, labels)
     id = id,
     incarnation = 1,
     role = 0,
-    priority = 0,
     labels = labels or {},
     addresses = { { kind = "node", host = "h", port = 5001 } },
   }

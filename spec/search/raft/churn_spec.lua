@@ -16,7 +16,7 @@ local function any(list) return list[math.random(#list)] end
 
 -- Returns a random next configuration, which differs in one server or in several.
 local function another(members)
-  local role, priorities = {}, {}
+  local role, ports = {}, {}
   for _, id in ipairs(members.voters) do
     role[id] = "voters"
   end
@@ -34,10 +34,10 @@ local function another(members)
       role[id] = chance(40) and "learners" or nil
     end
   end
-  local next_one = { voters = {}, learners = {}, priorities = priorities }
+  local next_one = { voters = {}, learners = {}, ports = ports }
   for id, kind in pairs(role) do
     table.insert(next_one[kind], id)
-    if chance(20) then priorities[id] = math.random(0, 2) end
+    if chance(20) then ports[id] = math.random(7000, 7002) end
   end
   return next_one
 end

@@ -91,7 +91,6 @@ static void check_server(lua_State *L, struct raft_server *server)
     field_copy_text(L, table, "id", server->id.text, sizeof server->id.text);
     server->incarnation = field_u64(L, table, "incarnation");
     server->role = (enum raft_server_role)field_u64(L, table, "role");
-    server->priority = (uint32_t)field_u64(L, table, "priority");
     check_addresses(L, table, server);
     check_labels(L, table, server);
     lua_settop(L, table);
@@ -134,7 +133,6 @@ static void push_server(lua_State *L, const struct raft_server *server)
     set_text(L, "id", server->id.text);
     set_u64(L, "incarnation", server->incarnation);
     set_u64(L, "role", server->role);
-    set_u64(L, "priority", server->priority);
     lua_newtable(L);
     for (size_t i = 0; i < server->address_count; i++) {
         lua_createtable(L, 0, 3);
@@ -223,7 +221,7 @@ static int configuration_make(lua_State *L)
     return 1;
 }
 
-/* configuration_change(configuration, "remove" | "role" | "priority" | "address" | "label", id,
+/* configuration_change(configuration, "remove" | "role" | "address" | "label", id,
  * value, kind): with that change, or nil, code, text. A label's kind is its name; without a value
  * it goes. */
 static int configuration_change(lua_State *L)
@@ -240,12 +238,9 @@ static int configuration_change(lua_State *L)
     } else if (strcmp(what, "label") == 0) {
         const char *name = luaL_checkstring(L, 5), *value = luaL_optstring(L, 4, NULL);
         code = raft_configuration_set_label(&configuration, id, name, value, &error);
-    } else if (strcmp(what, "role") == 0) {
+    } else {
         enum raft_server_role role = (enum raft_server_role)luaL_checkinteger(L, 4);
         code = raft_configuration_set_role(&configuration, id, role, &error);
-    } else {
-        uint32_t priority = (uint32_t)luaL_checkinteger(L, 4);
-        code = raft_configuration_set_priority(&configuration, id, priority, &error);
     }
     int results = 1;
     if (code) {

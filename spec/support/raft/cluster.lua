@@ -48,7 +48,7 @@ function Cluster.log(terms, special)
 end
 
 -- { "a", "b" } or { voters = {}, learners = {}, leaving = {}, outgoing = {} } -> bytes; by id:
--- priorities, incarnations, ports, where they are not the usual ones.
+-- incarnations, ports, where they are not the usual ones.
 function Cluster.configuration(members)
   local servers = {}
   local function of(table, id, usual) return table and table[id] or usual end
@@ -58,7 +58,6 @@ function Cluster.configuration(members)
         id = id,
         incarnation = of(members.incarnations, id, 1),
         role = role,
-        priority = of(members.priorities, id, 0),
         addresses = {
           { kind = "node", host = "127.0.0.1", port = of(members.ports, id, 5000 + id:byte()) },
         },

@@ -59,7 +59,6 @@ describe("the command line", function()
         remove = "ID",
         promote = "ID",
         demote = "ID",
-        priority = "ID",
         address = "ID",
       } do
         local text = expect.exit(2, run("member", name))

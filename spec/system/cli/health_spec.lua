@@ -73,7 +73,7 @@ describe("moonclave health", function()
       end
 
       c:kill(two)
-      for _, words in ipairs { { "remove", one, "--yes" }, { "priority", leader, "1" } } do
+      for _, words in ipairs { { "remove", one, "--yes" }, { "label", leader, "rack=1" } } do
         text = select(
           2,
           moonclave("member", words[1], words[2], words[3], "--addr", c:address(leader))

@@ -24,7 +24,6 @@ local function configuration_of(servers, previous)
       id = server.id,
       incarnation = server.incarnation,
       role = server.role == "learner" and 1 or 0,
-      priority = 0,
       addresses = { { "node", "127.0.0.1", tonumber(server.address:match "%d+$") } },
       labels = base.object {},
     }

@@ -169,15 +169,12 @@ end)
 describe("a preferred leader", function()
   local PREFERS_N1 = 'return { prefer_leader = function() return "n1" end }'
 
-  for source, policy in pairs { ["its priority"] = false, ["the policy"] = PREFERS_N1 } do
-    it("does not get the leadership back by " .. source .. " while it is leaving", function()
-      local cluster <close> = cluster_with(policy)
-      if not policy then assert(cluster:admin("priority", { id = "n1", priority = 5 })) end
-      cluster:run(60)
-      assert.equal("n1", cluster:leader())
-      local term = cluster:status("n2").term
-      cluster:stop("n1", 60)
-      assert.equal(term + 1, cluster:status("n2").term)
-    end)
-  end
+  it("does not get the leadership back while it is leaving", function()
+    local cluster <close> = cluster_with(PREFERS_N1)
+    cluster:run(60)
+    assert.equal("n1", cluster:leader())
+    local term = cluster:status("n2").term
+    cluster:stop("n1", 60)
+    assert.equal(term + 1, cluster:status("n2").term)
+  end)
 end)

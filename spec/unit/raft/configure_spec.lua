@@ -112,14 +112,9 @@ describe("a membership change (§4.1)", function()
     )
   end)
 
-  it("can change only the addresses and priorities of servers", function()
+  it("can change only the addresses of servers", function()
     local c = led { "a", "b", "c" }
-    assert.equal(
-      "ok",
-      (
-        c.a:configure { voters = { "a", "b", "c" }, ports = { b = 7777 }, priorities = { c = 3 } }
-      )
-    )
+    assert.equal("ok", (c.a:configure { voters = { "a", "b", "c" }, ports = { b = 7777 } }))
     c:settle()
     assert.equal("127.0.0.1:7777", c.c:status().configuration.addresses.b)
     assert.same({ "leader", 3 }, { c.a:role(), #c.a:status().configuration.voters })
@@ -495,20 +490,6 @@ describe("a learner", function()
     end
     c:ack("c", "a", 2)
     assert.is_false(peer(c, "c").stuck)
-  end)
-
-  it("with a high priority does not delay a voter's campaign", function()
-    for seed = 1, 20 do
-      local c = Cluster.new {
-        ids = { "a", "b", "c" },
-        run = { "a" },
-        seed = seed,
-        members = { voters = { "a", "b" }, learners = { "c" }, priorities = { c = 9 } },
-      }
-      c:timeout "a"
-      assert.equal("pre-candidate", c.a:role())
-      c:close()
-    end
   end)
 
   it("whose response has a higher term does not make a follower campaign", function()

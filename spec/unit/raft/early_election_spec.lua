@@ -30,14 +30,6 @@ describe("a leader that is reported gone", function()
     assert_leads(c.b, 2)
   end)
 
-  it("is replaced by the follower with the highest priority", function()
-    local c =
-      scenes.led { members = { voters = { "a", "b", "c" }, priorities = { a = 2, c = 1 } } }
-    kill_leader(c)
-    c:settle()
-    assert_leads(c.c, 2)
-  end)
-
   it("is replaced without waiting for a learner", function()
     local c = scenes.led {
       ids = { "a", "b", "c", "d" },

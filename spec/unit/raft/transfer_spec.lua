@@ -1,4 +1,4 @@
--- Leadership transfer (Ongaro §3.10), and priorities. The known bugs are in bugs/transfer.lua.
+-- Leadership transfer (Ongaro §3.10). The known bugs are in bugs/transfer.lua.
 local Cluster = require "support.raft.cluster"
 local scenes = require "support.raft.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
@@ -65,9 +65,8 @@ describe("a leadership transfer", function()
     assert.is_true(c.a.steps - before < 60, c.a.steps - before)
   end)
 
-  it("without a target chooses a caught-up voter over a lagging preferred one", function()
-    local c =
-      scenes.led { members = { voters = { "a", "b", "c" }, priorities = { a = 1, b = 1 } } }
+  it("without a target chooses a caught-up voter over a lagging one", function()
+    local c = scenes.led()
     c.b.stuck = true
     c.a:propose "x"
     c:advance(T + T // 2)
@@ -121,58 +120,13 @@ describe("a leadership transfer", function()
   end)
 end)
 
-describe("a higher priority", function()
-  it("makes a server campaign first, but others are elected if it is down", function()
-    local first = 0
-    for seed = 1, 20 do
-      local c = Cluster.new {
-        ids = { "a", "b", "c" },
-        seed = seed * 100,
-        members = { voters = { "a", "b", "c" }, priorities = { c = 5 } },
-      }
-      c:advance(3 * T)
-      if c.leaders[1] == "c" then first = first + 1 end
-      c.c:crash()
-      c:advance(7 * T)
-      assert.truthy(c:leader() and c:leader().id:match "[ab]", "nobody leads without c")
-      c:close()
-    end
-    assert.equal(20, first)
-  end)
-
-  it("makes the leader transfer leadership to that server, where it stays", function()
-    local c = scenes.led()
-    assert.equal("ok", (c.a:configure { voters = { "a", "b", "c" }, priorities = { b = 1 } }))
-    c:advance(3 * T)
-    assert.equal("leader", c.a:role()) -- not at once
-    c:advance(3 * T)
-    assert.equal("leader", c.b:role())
-    local term = c.b:status().term
-    c:advance(20 * T)
-    assert.same({ "leader", term }, { c.b:role(), c.b:status().term }) -- and it rests there
-  end)
-
-  it("does not depose the current leader if that server cannot take over", function()
-    local c = scenes.led()
-    assert.equal("ok", (c.a:configure { voters = { "a", "b", "c" }, priorities = { b = 1 } }))
-    c:settle()
-    c.b.full = true
-    for i = 1, 12 do
-      c.a:propose("x" .. i)
-      c:advance(T)
-    end
-    assert.equal("leader", c.a:role())
-    assert.is_true(c.a.applied >= 8, c.a.applied)
-  end)
-end)
-
 -- Makes a the leader of scripted peers, which have acknowledged its NOOP.
 local function leader(members, options)
   options = options or {}
   local ids = options.ids or { "a", "b", "c", "d" }
   local c =
     Cluster.new { ids = ids, run = { "a" }, members = members, settings = options.settings }
-  c.now_us = c.now_us + 2 * T -- others may be preferred
+  c.now_us = c.now_us + 2 * T
   c:crown "a"
   c.since_us = c.now_us
   c.a:persist()
@@ -204,16 +158,7 @@ describe("the automatically chosen transfer target", function()
     return code == "ok" and target(c) or code
   end
 
-  it("is the caught-up voter with the highest priority", function()
-    for _, preferred in ipairs { "b", "c", "d" } do
-      local c =
-        leader { voters = { "a", "b", "c", "d" }, priorities = { [preferred] = 2, a = 1 } }
-      assert.equal(preferred, chosen(c))
-      c:close()
-    end
-  end)
-
-  it("has the longest log among equal priorities, and then the first id", function()
+  it("has the longest log, and then the first id", function()
     for _, furthest in ipairs { "b", "c", "d" } do
       local c = leader()
       c.a:propose("x", "y")
@@ -226,7 +171,7 @@ describe("the automatically chosen transfer target", function()
   end)
 
   it("is never a learner, however long its log is", function()
-    local c = leader { voters = { "a", "c", "d" }, learners = { "b" }, priorities = { b = 9 } }
+    local c = leader { voters = { "a", "c", "d" }, learners = { "b" } }
     c.a:propose "x"
     c:ack("b", "a", 2)
     assert.equal("c", chosen(c))
@@ -234,7 +179,7 @@ describe("the automatically chosen transfer target", function()
 
   it("is never a voter that has been silent for an election timeout", function()
     for _, silent_us in ipairs { T - 1, T } do
-      local c = leader { voters = { "a", "b", "c", "d" }, priorities = { b = 9 } }
+      local c = leader { voters = { "a", "b", "c", "d" } }
       local heard_us = c.now_us
       live(c, heard_us + silent_us, { "c", "d" })
       assert.equal(silent_us < T and "b" or "c", chosen(c))
@@ -369,10 +314,9 @@ describe("TimeoutNow", function()
 end)
 
 describe("a leader that is removed", function()
-  it("hands over to a voter with the whole log, not to a lagging preferred one", function()
-    local c = leader { voters = { "a", "b", "c", "d" }, priorities = { d = 9 } }
-    local priorities = { d = 9 }
-    assert.equal("ok", (c.a:configure { voters = { "b", "c", "d" }, priorities = priorities }))
+  it("hands over to a voter with the whole log, not to a lagging one", function()
+    local c = leader { voters = { "a", "b", "c", "d" } }
+    assert.equal("ok", (c.a:configure { voters = { "b", "c", "d" } }))
     c.a:persist()
     c:ack("d", "a", 1)
     c:ack("c", "a", 2)
@@ -386,71 +330,32 @@ describe("a leader that is removed", function()
   end)
 end)
 
-describe("a transfer to a server of higher priority", function()
-  local PREFERS_C = { voters = { "a", "b", "c" }, priorities = { c = 1 } }
-  local THREE = { "a", "b", "c" }
+describe("a leader with a mild problem", function()
+  local THREE, NO_API = { "a", "b", "c" }, 30
 
-  it("begins after four election timeouts of leadership, even in an idle cluster", function()
-    local c = leader(PREFERS_C, { ids = THREE })
-    live(c, c.since_us + 4 * T - 1, { "b", "c" })
-    assert.equal("", target(c))
-    live(c, c.since_us + 4 * T, { "b", "c" })
-    assert.same({ "c", 1 }, { target(c), timeout_nows(c, "c") })
-  end)
-
-  it("does not begin before the leader has committed an entry of its term", function()
-    local c = Cluster.new { ids = THREE, run = { "a" }, members = PREFERS_C }
-    c.now_us = c.now_us + 2 * T
-    c:crown "a" -- and its disk is slow from now on, b's is full
-    c.since_us = c.now_us
-    c:ack("c", "a", 1)
-    live(c, c.since_us + 4 * T + HEARTBEAT, { "b", "c" })
-    assert.same(
-      { "leader", 0, true },
-      { c.a:role(), c.a:status().commit_index, c.a:status().peers.c.caught_up }
-    )
-    assert.same({ "", 0 }, { target(c), timeout_nows(c, "c") })
-  end)
-
-  it("does not begin during a membership change", function()
-    local c = leader(PREFERS_C, { ids = THREE })
-    assert.equal("ok", (c.a:configure { voters = { "a", "b", "c" }, priorities = { c = 2 } }))
-    c:ack("c", "a", 2)
-    live(c, c.since_us + 4 * T + HEARTBEAT, { "b", "c" })
-    assert.same(
-      { "leader", 1, true },
-      { c.a:role(), c.a:status().commit_index, c.a:status().peers.c.caught_up }
-    )
-    assert.same({ "", 0 }, { target(c), timeout_nows(c, "c") })
-  end)
-end)
-
-describe("a voter", function()
-  it("waits one extra election timeout per voter of higher priority, at most two", function()
-    for count = 0, 3 do
-      local priorities = {}
-      for _, id in ipairs({ table.unpack({ "b", "c", "d" }, 1, count) }) do
-        priorities[id] = 1
-      end
-      local waits = math.min(count, 2)
-      for seed = 1, 5 do
-        local c = Cluster.new {
-          ids = { "a", "b", "c", "d" },
-          run = { "a" },
-          seed = 10 * seed,
-          members = { voters = { "a", "b", "c", "d" }, priorities = priorities },
-        }
-        local began_us = c.now_us
-        c.now_us = began_us + (1 + waits) * T - 1
-        c.a:timer()
-        assert.same({ count, "follower" }, { count, c.a:role() })
-        c.now_us = began_us + (2 + waits) * T
-        c.a:timer()
-        assert.same({ count, "pre-candidate" }, { count, c.a:role() })
-        assert.equal(c.now_us + HEARTBEAT, c.a.deadline_us) -- when it asks again
-        c:close()
-      end
+  -- Returns the target of the transfer after the others have been fitter than a for long enough.
+  local function target_later(c)
+    c.a.fitness = NO_API
+    for _ = 1, 2 * T // HEARTBEAT + 2 do
+      live(c, c.now_us + HEARTBEAT, { "b", "c" })
     end
+    assert.same({ "leader", true }, { c.a:role(), c.a:status().peers.c.caught_up })
+    return target(c)
+  end
+
+  it("begins no transfer before it has committed an entry of its term", function()
+    local c = Cluster.new { ids = THREE, run = { "a" } }
+    c:crown "a" -- and its disk is slow from now on, b's is full
+    c:ack("c", "a", 1)
+    assert.equal("", target_later(c))
+  end)
+
+  it("begins a transfer only if no membership change is in progress", function()
+    assert.equal("b", target_later(leader(nil, { ids = THREE })))
+    local c = leader(nil, { ids = THREE })
+    assert.equal("ok", (c.a:configure { voters = THREE, ports = { c = 7777 } }))
+    c:ack("c", "a", 2)
+    assert.equal("", target_later(c))
   end)
 end)
 
@@ -506,15 +411,4 @@ describe("a transfer whose target the leader chooses", function()
       assert.same({ { "b", "c", "d" }, "leader" }, { offered, c.d:role() })
     end
   )
-
-  it("goes to the voter of the next priority if the preferred one ignores it", function()
-    local c = scenes.led()
-    assert.equal(
-      "ok",
-      (c.a:configure { voters = { "a", "b", "c" }, priorities = { b = 2, c = 1 } })
-    )
-    local offered = ignore(c, { b = true })
-    c:advance(5 * T)
-    assert.same({ { "b", "c" }, "leader" }, { offered, c.c:role() })
-  end)
 end)

@@ -80,7 +80,6 @@ static void push_server(lua_State *L, const struct raft_server *server)
     set_u64(L, "incarnation", server->incarnation);
     set_text(L, "role", roles[server->role]);
     if (raft_server_address(server, "node", address)) set_text(L, "address", address);
-    set_u64(L, "priority", server->priority);
     lua_createtable(L, (int)server->label_count, 0);
     for (size_t i = 0; i < server->label_count; i++) {
         lua_pushfstring(L, "%s=%s", server->labels[i].name, server->labels[i].value);

@@ -29,7 +29,7 @@ enum error_code trees_feed(struct trees *trees, struct slice bytes, struct error
 enum error_code trees_finish(const struct trees *trees, struct error *error);
 
 /* Sets `servers` and `outgoing` in the table on top of the stack. A server is { id, incarnation,
- * role, address, priority, labels = list of "name=text" }; `outgoing` is a list of ids. */
+ * role, address, labels = list of "name=text" }; `outgoing` is a list of ids. */
 void set_configuration(lua_State *L, const struct raft_configuration *configuration);
 
 #endif

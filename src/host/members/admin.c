@@ -231,15 +231,6 @@ static enum error_code edit_address(struct task *task)
                                           &task->error);
 }
 
-static enum error_code edit_priority(struct task *task)
-{
-    uint64_t priority = argument_u64(task, "priority", UINT64_MAX);
-    if (priority > UINT32_MAX)
-        return error_set(&task->error, ERROR_BAD_REQUEST, "`priority` is a number from 0 on");
-    return raft_configuration_set_priority(task->wanted, task->id, (uint32_t)priority,
-                                           &task->error);
-}
-
 /* Sets these labels; null removes a label. */
 static enum error_code edit_labels(struct task *task)
 {
@@ -377,7 +368,6 @@ static const struct {
     {"promote", edit_promote, NULL, NULL, true, "force"},
     {"demote", edit_demote, NULL, NULL, true, "force"},
     {"address", edit_address, NULL, NULL, true, "address"},
-    {"priority", edit_priority, NULL, NULL, true, "priority"},
     {"set", edit_set, NULL, NULL, false, "force, voters"},
     {"labels", edit_labels, NULL, NULL, true, "labels"},
     {"choose", NULL, run_choose, NULL, true, ""},

@@ -38,7 +38,6 @@ static void write_server(const struct host *host, const struct raft_server *serv
     mp_put_u64(&map, "lag", last > match ? last - match : 0);
     mp_put_boolean(&map, "leader", own);
     if (!candidate && member_is_leaving(host, member)) mp_put_boolean(&map, "leaving", true);
-    mp_put_u64(&map, "priority", server->priority);
     mp_put_boolean(&map, "promotable", strcmp(server_wants(server), WANTS_POLICY) == 0);
     mp_put_text(&map, "role", server->role == RAFT_VOTER ? "voter" : "learner");
     mp_put_u64(&map, "silent_ms", own || candidate ? 0 : silent_us(host, member, peer) / 1000);

@@ -10,7 +10,6 @@ local TAKES_ID = {
   ["member.demote"] = true,
   ["member.transfer"] = true,
   on = true,
-  ["member.priority"] = true,
   kill = true,
   start = true,
   pause = true,

@@ -268,10 +268,6 @@ function M.install(session, env)
     return session:admin("choose", { id = id })
   end
 
-  function env.member.priority(id, number)
-    return session:priority(check_id("member.priority", id), number)
-  end
-
   function env.snapshot() return session:snapshot() end
 
   function env.config(changes)

@@ -76,12 +76,6 @@ M.functions = {
     { 'member.transfer "n2"', "member.transfer()" },
   },
   {
-    "member.priority",
-    'member.priority("n2", 5)',
-    "set a node's priority for becoming the leader",
-    "The cluster prefers the node with the highest priority as its leader.",
-  },
-  {
     "repair.choose",
     'repair.choose "n2"',
     "choose the correct state when the nodes disagree",

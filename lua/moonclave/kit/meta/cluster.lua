@@ -114,7 +114,7 @@ function cluster.live(query, arguments, options) end
 ---
 ---The operations of `cluster.admin` that change the cluster's members take the `id` of a node.
 ---"add" also takes an `address`, and optionally `learner` and `labels`. "remove", "promote" and
----"demote" need nothing else, while "address", "priority" and "labels" take the new value in a
+---"demote" need nothing else, while "address" and "labels" take the new value in a
 ---field of the same name. "set" takes a list of `voters` instead of an id. The operations that add
 ---or remove nodes or votes also accept `force`.
 ---

@@ -843,10 +843,10 @@ end
 
 -- ---- members ----
 
-local ADMIN_ACTIONS = { "demote", "labels", "priority", "promote", "remove", "set", "transfer" }
+local ADMIN_ACTIONS = { "demote", "labels", "promote", "remove", "set", "transfer" }
 
 ---Changes the members as an operator does with POST /v1/admin/ACTION, and waits for the response.
----@param action "demote"|"labels"|"priority"|"promote"|"remove"|"set"|"transfer"
+---@param action "demote"|"labels"|"promote"|"remove"|"set"|"transfer"
 ---@param arguments? table  for example { id = "n2", labels = { zone = "a" } }
 ---@return table? result
 ---@return moonclave.error? err

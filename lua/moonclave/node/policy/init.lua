@@ -188,18 +188,6 @@ end
 -- An operator decides about a member that has lost its data.
 function policy.replace() return false end
 
--- Returns the stable voter with the highest priority, if that is higher than the leader's.
-function policy.prefer_leader(view)
-  local best
-  for _, member in ipairs(view.voters) do
-    if member.leader then
-      if not best or member.priority >= best.priority then best = member end
-    elseif is_stable(member, view) and (not best or member.priority > best.priority) then
-      best = member
-    end
-  end
-  if best and not best.leader then return best.id end
-  return nil
-end
+function policy.prefer_leader() return nil end
 
 return policy

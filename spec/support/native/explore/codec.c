@@ -9,7 +9,7 @@
  * - A field that the core must set before it reads it again is not saved, such as the progress of
  *   the followers on a server that does not lead. It is loaded as GARBAGE, so that a core which
  *   does read it is likely to fail a check.
- * - Fields that only serve the status, priorities, or the effects ROLE, CONFIGURATION and DEADLINE
+ * - Fields that only serve the status or the effects ROLE, CONFIGURATION and DEADLINE
  *   are left out. So is the condition that the owner reports, which is always zero here,
  *   and the timing of votes, which has no effect then.
  *
@@ -22,7 +22,7 @@
 #include "raft/snapshot_meta.h"
 
 _Static_assert(sizeof(void *) != 8 ||
-                   (sizeof(struct raft) == 2192 && sizeof(struct raft_peer) == 368),
+                   (sizeof(struct raft) == 2184 && sizeof(struct raft_peer) == 368),
                "the core has other fields now: save them in this file, and correct these sizes");
 
 #define GARBAGE 77

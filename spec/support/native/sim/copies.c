@@ -41,7 +41,7 @@ void copies_plan(struct sim *sim)
     plan->nodes = plan->founders;
     for (unsigned i = 0; i < sizeof without / sizeof *without; i++)
         plan->weight[without[i]] = 0;
-    for (unsigned i = FAULT_join; i <= FAULT_priority; i++)
+    for (unsigned i = FAULT_join; i <= FAULT_order; i++)
         plan->weight[i] = 0;
     plan->settings.snapshot_log_bytes = NEVER;
     plan->settings.snapshot_idle_entries = 1000000000;

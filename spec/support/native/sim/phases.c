@@ -91,11 +91,10 @@ static void check_stable(struct sim *sim)
     if (leader && leader->number == sim->extra->stable_leader &&
         leader->term == sim->extra->stable_term)
         return;
-    /* Writes may be slow even in a stable phase, so a leader may transfer leadership. The preferred
-     * server takes over again before the leader counts as settled. */
+    /* Writes may be slow even in a stable phase, so a leader may transfer leadership. */
     if (disk_has_stalled(&sim->nodes[sim->extra->stable_leader])) sim->extra->stable_moving = true;
     if (sim->extra->stable_moving) {
-        if (!leader || !agreement_preferred(sim, leader, sim->phase == PHASE_MAJORITY)) return;
+        if (!leader || !agreement_stays_leader(leader, sim->phase == PHASE_MAJORITY)) return;
         note_leader(sim, leader);
         sim->extra->stable_moving = false;
         return;
@@ -171,8 +170,7 @@ static void poll_majority(struct sim *sim, bool late)
         sim->extra->settled_us = now_us; /* admin requests may still take effect */
     } else if (now_us >= sim->extra->settled_us && sim->extra->stable_term == 0) {
         const struct sim_node *leader = node_leading(sim);
-        if (leader && (sim->healthy >> leader->number & 1) &&
-            agreement_preferred(sim, leader, true))
+        if (leader && (sim->healthy >> leader->number & 1) && agreement_stays_leader(leader, true))
             note_leader(sim, leader);
         else
             begin_convergence(sim);

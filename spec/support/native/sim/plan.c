@@ -19,7 +19,7 @@ static bool is_disabled(const struct sim *sim, enum sim_disturbance part)
 
 static void limit_faults(struct sim *sim)
 {
-    for (unsigned i = FAULT_join; i <= FAULT_priority && sim->plan.spares == 0; i++)
+    for (unsigned i = FAULT_join; i <= FAULT_order && sim->plan.spares == 0; i++)
         sim->plan.weight[i] = 0;
     if (sim->extra->options.disk != SIM_DISK_SQLITE) sim->plan.weight[FAULT_blackout] = 0;
 }

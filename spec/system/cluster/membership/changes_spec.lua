@@ -1,7 +1,6 @@
 -- Real processes join and leave a cluster under load. The client history must be linearizable, and
 -- no write may be lost.
 local cluster = require "support.cluster"
-local expect = require "support.expect"
 local linearizable = require "moonclave.kit.linearizable"
 local uv = require "luv"
 
@@ -200,33 +199,6 @@ describe("a cluster of real processes", function()
       return a and a.status == 200 and a
     end)
     assert.are.equal(200, answer.status)
-  end)
-
-  cluster.it("makes the voter with the highest priority its leader", function()
-    local c <close> = cluster.started { nodes = 3, flags = FLAGS }
-    local preferred = c:leader() == "n1" and "n2" or "n1"
-    local at = "127.0.0.1:" .. c.nodes.n3.port
-    local code, text =
-      cluster.execute(cluster.program, { "member", "priority", preferred, "10", "--addr", at })
-    assert.are.same({ 0, preferred .. " has priority 10\n" }, { code, text })
-    cluster.eventually(preferred .. " to lead", function() return c:leader() == preferred end)
-    cluster.eventually("its priority is told", function()
-      -- A new leader's first entry may not be durable yet.
-      local members = c:http(preferred, "GET", "/v1/members").body
-      return members:find('"id":"' .. preferred .. '","lag":0,"match":%d+,"priority":10,'),
-        members
-    end)
-    text = expect.exit(
-      2,
-      cluster.execute(
-        cluster.program,
-        { "member", "priority", preferred, "first", "--addr", at }
-      )
-    )
-    assert.is_truthy(
-      text:find('priority: "first" is not a number from 0 to 4294967295', 1, true),
-      text
-    )
   end)
 
   cluster.it("removes a member through the key-value example's POST /config", function()

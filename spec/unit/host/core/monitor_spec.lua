@@ -226,34 +226,30 @@ describe("a leader whose writes are slow", function()
     end
   end
 
-  it(
-    "hands over to a much faster voter, and its priority is ignored until it is fast",
-    function()
-      local w <close> = world.cluster()
-      w.n1:admin("priority", { id = "n1", priority = 5 })
-      w:advance(500)
-      writes(w, 3, { "n1" })
-      assert.is_true(w.n1.host:is_leader())
-      writes(w, 1, { "n1" })
-      w:advance(100)
-      assert.is_false(w.n1.host:is_leader())
-      assert.same({ { reason = "slow_disk" } }, w.n1:events_of "transfer")
-      assert.equal(
-        1,
-        w.n1:logged "warn is not fit to lead %(slow_disk%): transferring leadership to n[23]"
-      )
-      local quick = w.n2.host:is_leader() and w.n2 or w.n3
-      assert.is_true(quick.host:is_leader())
-      local term = quick.host:status().term
-      writes(w, 30, { "n1" })
-      -- n1 has not been the leader in between.
-      assert.same({ true, term }, { quick.host:is_leader(), quick.host:status().term })
-      w:advance(20 * ELECTION_MS)
-      writes(w, 1, {}) -- n1's disk is now fast.
-      w:advance(20 * ELECTION_MS)
-      assert.is_true(w.n1.host:is_leader())
-    end
-  )
+  it("hands over to a much faster voter, which stays the leader", function()
+    local w <close> = world.cluster()
+    w:advance(500)
+    writes(w, 3, { "n1" })
+    assert.is_true(w.n1.host:is_leader())
+    writes(w, 1, { "n1" })
+    w:advance(100)
+    assert.is_false(w.n1.host:is_leader())
+    assert.same({ { reason = "slow_disk" } }, w.n1:events_of "transfer")
+    assert.equal(
+      1,
+      w.n1:logged "warn is not fit to lead %(slow_disk%): transferring leadership to n[23]"
+    )
+    local quick = w.n2.host:is_leader() and w.n2 or w.n3
+    assert.is_true(quick.host:is_leader())
+    local term = quick.host:status().term
+    writes(w, 30, { "n1" })
+    -- n1 has not been the leader in between.
+    assert.same({ true, term }, { quick.host:is_leader(), quick.host:status().term })
+    w:advance(20 * ELECTION_MS)
+    writes(w, 1, {}) -- n1's disk is now fast.
+    w:advance(20 * ELECTION_MS)
+    assert.same({ true, term }, { quick.host:is_leader(), quick.host:status().term })
+  end)
 
   it("stays the leader if all disks are as slow, or if it is slow only at times", function()
     local w <close> = world.cluster()
@@ -710,18 +706,6 @@ describe("disks of different speeds", function()
       end
       w:advance(100)
       assert.equal(row[4], w.n3.leader, i)
-    end
-  end)
-
-  it("keep leadership from a preferred voter for a while after a slow write", function()
-    for ms, leader in pairs { [249] = "n2", [250] = "n1" } do
-      local w <close> = cluster()
-      w.n1:admin("priority", { id = "n2", priority = 1 })
-      timed_write(w, { 1, ms, 1 })
-      w:advance(5000)
-      assert.equal(leader, w.n3.leader)
-      if leader == "n1" then w:advance(16000) end
-      assert.equal("n2", w.n3.leader)
     end
   end)
 end)

@@ -385,24 +385,25 @@ describe("an admin request", function()
 
   it("with `expected` is carried out only if the configuration has that index", function()
     local w <close> = cluster()
-    local code, answer = admin(w, "priority", { id = "n2", priority = 7, expected = 0 })
+    local code, answer =
+      admin(w, "labels", { id = "n2", labels = { rack = "7" }, expected = 0 })
     assert.equal("ok", code)
-    assert.equal(7, server(w.n1, "n2").priority)
+    assert.same({ { "rack", "7" } }, server(w.n1, "n2").labels)
     assert.equal(answer.index, select(2, configuration(w.n1)))
-    code = admin(w, "priority", { id = "n2", priority = 8, expected = 0 })
+    code = admin(w, "labels", { id = "n2", labels = { rack = "8" }, expected = 0 })
     assert.equal("conflict", code)
     assert.equal(
       "ok",
-      (admin(w, "priority", { id = "n2", priority = 9, expected = answer.index }))
+      (admin(w, "labels", { id = "n2", labels = { rack = "9" }, expected = answer.index }))
     )
-    assert.equal(9, server(w.n1, "n2").priority)
+    assert.same({ { "rack", "9" } }, server(w.n1, "n2").labels)
   end)
 
   it("that changes nothing returns the current configuration's index at once", function()
     local w <close> = cluster()
-    assert.equal("ok", (admin(w, "priority", { id = "n2", priority = 7 })))
+    assert.equal("ok", (admin(w, "labels", { id = "n2", labels = { rack = "7" } })))
     local index = w.n1.host:status().configuration_index
-    local t = w.n1:admin("priority", { id = "n2", priority = 7 })
+    local t = w.n1:admin("labels", { id = "n2", labels = { rack = "7" } })
     w.n1:iterate()
     local code, answer = w.n1:reply_to(t)
     assert.same({ "ok", index }, { code, answer and answer.index })
@@ -450,18 +451,6 @@ describe("an admin request", function()
     assert.equal("ok", (admin(w, "address", { id = "n2", address = "127.0.0.1:5002" })))
   end)
 
-  it("accepts only a priority that is an unsigned 32-bit integer", function()
-    local w <close> = cluster()
-    for _, bad in ipairs { "high", -1, 1.5, 0x100000000, base.null } do
-      local code, answer = admin(w, "priority", { id = "n3", priority = bad })
-      assert.equal("bad_request", code)
-      assert.matches("`priority` is a number", answer.message)
-    end
-    assert.equal("not_found", (admin(w, "priority", { id = "n9", priority = 1 })))
-    assert.equal("ok", (admin(w, "priority", { id = "n3", priority = 0xffffffff })))
-    assert.equal(0xffffffff, server(w.n1, "n3").priority)
-  end)
-
   it("waits until a new leader is allowed to change the configuration", function()
     local w <close> = world.new { nodes = 3 }
     w:bootstrap()
@@ -473,11 +462,11 @@ describe("an admin request", function()
       w:deliver_all(function(p) return p.to == "n1" end)
       w.n1:iterate()
     end
-    local t = w.n1:admin("priority", { id = "n2", priority = 3 })
+    local t = w.n1:admin("labels", { id = "n2", labels = { rack = "3" } })
     w.n1:iterate()
     assert.is_nil(w.n1:reply_to(t)) -- The leader's first entry is not committed yet.
     assert.equal("ok", (done(w, w.n1, t)))
-    assert.equal(3, server(w.n1, "n2").priority)
+    assert.same({ { "rack", "3" } }, server(w.n1, "n2").labels)
   end)
 
   it("that is waiting at a deposed leader is forwarded to the next leader", function()

@@ -60,7 +60,10 @@ end
 -- Makes a membership change that does not affect any address.
 local function change(w)
   w.changes = (w.changes or 0) + 1
-  assert.equal("ok", (w.n1:run_admin("priority", { id = "n1", priority = w.changes })))
+  assert.equal(
+    "ok",
+    (w.n1:run_admin("labels", { id = "n1", labels = { rack = tostring(w.changes) } }))
+  )
 end
 
 local function remove(w, id) assert.equal("ok", (w.n1:run_admin("remove", { id = id }))) end

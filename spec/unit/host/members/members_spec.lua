@@ -75,7 +75,10 @@ end
 -- Makes a membership change that affects no role and no address.
 local function change(w)
   w.changes = (w.changes or 0) + 1
-  assert.equal("ok", (w.n1:run_admin("priority", { id = "n1", priority = w.changes })))
+  assert.equal(
+    "ok",
+    (w.n1:run_admin("labels", { id = "n1", labels = { rack = tostring(w.changes) } }))
+  )
 end
 
 local function forwards(w)
@@ -88,7 +91,7 @@ describe("the transport", function()
     w.n3:crash()
     w:lose("n1", "n3")
     local told = w.n1.peers_updates
-    assert.equal("ok", (admin(w, "priority", { id = "n2", priority = 5 })))
+    assert.equal("ok", (admin(w, "labels", { id = "n2", labels = { rack = "5" } })))
     assert.equal(told, w.n1.peers_updates)
     assert.equal("ok", (admin(w, "address", { id = "n3", address = "127.0.0.1:5333" })))
     assert.equal(told + 1, w.n1.peers_updates)
@@ -100,10 +103,10 @@ describe("the transport", function()
     assert.equal(told + 2, w.n1.peers_updates)
     -- n3 must still learn of its removal.
     assert.same({ id = "n3", address = "127.0.0.1:5333" }, w.n1.peers[2])
-    assert.equal("ok", (admin(w, "priority", { id = "n2", priority = 6 })))
+    assert.equal("ok", (admin(w, "labels", { id = "n2", labels = { rack = "6" } })))
     assert.equal(told + 2, w.n1.peers_updates)
     w:advance(6000)
-    assert.equal("ok", (admin(w, "priority", { id = "n2", priority = 7 })))
+    assert.equal("ok", (admin(w, "labels", { id = "n2", labels = { rack = "7" } })))
     assert.equal(told + 3, w.n1.peers_updates)
     -- The address has now expired.
     assert.same({ { id = "n2", address = w.peers[2] } }, w.n1.peers)
@@ -148,7 +151,7 @@ end)
 describe("a membership change", function()
   it("does not make a node forget that a connection is broken", function()
     local w <close> = cluster()
-    w.n1:admin("priority", { id = "n3", priority = 1 })
+    w.n1:admin("labels", { id = "n3", labels = { rack = "1" } })
     w.n1:iterate()
     local packet = w:take(function(p) return p.to == "n2" end)[1]
     w.n2.host:peer_lost "n1"
@@ -166,7 +169,7 @@ describe("a membership change", function()
   it("does not repeat the warning about a member's Lua release", function()
     local w <close> = cluster()
     assert(w:hello("n2", "n1", { lua_release = "5.4.6" }))
-    assert.equal("ok", (admin(w, "priority", { id = "n3", priority = 1 })))
+    assert.equal("ok", (admin(w, "labels", { id = "n3", labels = { rack = "1" } })))
     assert(w:hello("n2", "n1", { lua_release = "5.4.6" }))
     assert.equal(1, w.n1:logged "n2 runs Lua 5.4.6")
   end)
@@ -319,7 +322,7 @@ end)
 describe("a node", function()
   it("stops at the entry that removes it, even right after another change", function()
     local w <close> = cluster()
-    local _, first = admin(w, "priority", { id = "n3", priority = 1 })
+    local _, first = admin(w, "labels", { id = "n3", labels = { rack = "1" } })
     local _, second = admin(w, "remove", { id = "n3" })
     assert.equal(first.index + 1, second.index)
     w:advance(300)

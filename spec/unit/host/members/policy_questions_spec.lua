@@ -219,7 +219,7 @@ describe("a policy's answer to a review", function()
     local request_id = next_review(w, asked)
     w.n2.held, w.n3.held = true, true
     add(w, "n4", { timeout_ms = 500 })
-    w.n1:admin("priority", { id = "n1", priority = 3 })
+    w.n1:admin("labels", { id = "n1", labels = { rack = "3" } })
     w.n1:iterate()
     w.n1.host:policy_decided(request_id, nobody)
     assert.equal(0, status(w.n1).rejected)

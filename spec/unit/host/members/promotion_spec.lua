@@ -281,7 +281,6 @@ describe("a learner", function()
         id = node.id,
         incarnation = node.disk.incarnation,
         role = i == 1 and 0 or 1,
-        priority = 0,
         labels = i == 2 and { { "moonclave.wants", "later" } } or {},
         addresses = { { kind = "node", host = "127.0.0.1", port = 5000 + i } },
       }
@@ -337,7 +336,7 @@ describe("the promotion of a learner that has caught up", function()
     local t
     caught_up_while(w, function()
       w.n2.held, w.n3.held = true, true
-      t = w.n1:admin("priority", { id = "n2", priority = 2 })
+      t = w.n1:admin("labels", { id = "n2", labels = { rack = "2" } })
       w:settle()
     end)
     w:advance(500)

@@ -17,7 +17,6 @@ local function with_a_learner(settings)
       id = node.id,
       incarnation = node.disk.incarnation,
       role = i - 1,
-      priority = 0,
       labels = {},
       addresses = { { kind = "node", host = "127.0.0.1", port = 5000 + i } },
     }

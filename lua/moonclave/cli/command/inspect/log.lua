@@ -95,7 +95,6 @@ local function text_of_servers(entry)
   local texts = {}
   for i, server in ipairs(entry.servers) do
     local words = { server.id, server.role, server.address or "-", table.unpack(server.labels) }
-    if server.priority ~= 0 then table.insert(words, 4, "priority " .. server.priority) end
     texts[i] = table.concat(words, " ")
   end
   local also = entry.outgoing[1]

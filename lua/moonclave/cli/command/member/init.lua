@@ -16,7 +16,6 @@ leader.
     "demote",
     "set-voters",
     "transfer",
-    "priority",
     "label",
     "address",
   },

@@ -115,7 +115,7 @@ bool machine_is_wrong(const struct sim_node *node);
 /* ---- members.c: what a healed cluster converges to ---- */
 
 bool members_agree(struct sim *sim);
-bool agreement_preferred(struct sim *sim, const struct sim_node *leader, bool for_good);
+bool agreement_stays_leader(const struct sim_node *leader, bool for_good);
 void members_check_end(struct sim *sim);
 
 /* ---- coverage.c: counts the states that a run meets ---- */

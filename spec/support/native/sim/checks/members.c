@@ -1,7 +1,6 @@
 /*
  * The membership that a healed cluster converges to, and what must hold then: every member has the
- * same state, no other node takes part, no acknowledged command is missing, and the preferred
- * server leads.
+ * same state, no other node takes part, and no acknowledged command is missing.
  */
 #include "native/sim/extension.h"
 
@@ -29,7 +28,7 @@ static bool stays_out(const struct sim_node *node, const struct raft_configurati
 }
 
 /* Returns whether every member that has kept its disk has applied the whole log, and no change is
- * left to make: the preferred server leads, every server has its intended role and address, and no
+ * left to make: the leader is a member, every server has its intended role and address, and no
  * other server takes part. */
 bool members_agree(struct sim *sim)
 {
@@ -43,8 +42,8 @@ bool members_agree(struct sim *sim)
         return agreement_missing(sim, leader, "leads, and lacks entries");
     if (status.configuration_pending)
         return agreement_missing(sim, leader, "has a configuration under way");
-    if (!agreement_preferred(sim, leader, false))
-        return agreement_missing(sim, leader, "leads, and another one is preferred");
+    if (!agreement_stays_leader(leader, false))
+        return agreement_missing(sim, leader, "leads, and is not a member");
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         const struct sim_node *node = &sim->nodes[n];
         const struct raft_server *server = configuration_names(now, node);
@@ -112,21 +111,11 @@ void members_check_end(struct sim *sim)
     sim_admin_check_end(sim);
 }
 
-/* Is this leader the preferred server, so that no other should be offered leadership? With
- * `for_good` that must also hold after learners are promoted and a pending membership change, which
- * may remove this leader, is done. */
-bool agreement_preferred(struct sim *sim, const struct sim_node *leader, bool for_good)
+/* Returns whether the leader is in its own configuration. With `for_good`, no membership change may
+ * be pending either, because it may remove this leader. */
+bool agreement_stays_leader(const struct sim_node *leader, bool for_good)
 {
     struct raft_status status = node_status(leader);
-    const struct raft_configuration *now = status.configuration;
-    const struct raft_server *own = raft_configuration_find(now, &leader->id);
     if (for_good && status.configuration_pending) return false;
-    for (size_t i = 0; own && i < now->server_count; i++) {
-        const struct raft_server *server = &now->servers[i];
-        const struct sim_node *node = node_find(sim, &server->id);
-        bool there = configuration_names(now, node) != NULL && !node->abandoned;
-        bool votes = server->role == RAFT_VOTER || (for_good && server->role == RAFT_LEARNER);
-        if (there && votes && server->priority > own->priority) return false;
-    }
-    return own != NULL;
+    return raft_configuration_find(status.configuration, &leader->id) != NULL;
 }

@@ -10,13 +10,16 @@
 #include "base/msgpack/mp.h"
 
 #include <inttypes.h>
+#include <string.h>
 
 static const char *const actions[] = {
-    [ACTION_ADD] = "add",           [ACTION_REMOVE] = "remove",     [ACTION_PROMOTE] = "promote",
-    [ACTION_DEMOTE] = "demote",     [ACTION_SET] = "set",           [ACTION_TRANSFER] = "transfer",
-    [ACTION_PRIORITY] = "priority", [ACTION_SNAPSHOT] = "snapshot", [ACTION_CONFIG] = "config",
-    [ACTION_DEPLOY] = "deploy",     [ACTION_RESTORE] = "restore",   [ACTION_FINALIZE] = "finalize",
+    [ACTION_ADD] = "add",       [ACTION_REMOVE] = "remove",     [ACTION_PROMOTE] = "promote",
+    [ACTION_DEMOTE] = "demote", [ACTION_SET] = "set",           [ACTION_TRANSFER] = "transfer",
+    [ACTION_LABELS] = "labels", [ACTION_SNAPSHOT] = "snapshot", [ACTION_CONFIG] = "config",
+    [ACTION_DEPLOY] = "deploy", [ACTION_RESTORE] = "restore",   [ACTION_FINALIZE] = "finalize",
 };
+
+static const char *const racks[] = {"0", "1", "2"};
 
 const char *action_name(enum sim_action action)
 {
@@ -96,7 +99,6 @@ static void write_body(const struct sim *sim, const struct sim_admin_request *ad
         return;
     }
     bool adds = admin->action == ACTION_ADD, sets = admin->action == ACTION_SET;
-    bool prefers = admin->action == ACTION_PRIORITY;
     bool expects = admin->expects && admin->action != ACTION_SNAPSHOT;
     mp_write_array(out, 2);
     mp_write_text(out, admin->purges ? "purge" : actions[admin->action]);
@@ -113,8 +115,11 @@ static void write_body(const struct sim *sim, const struct sim_admin_request *ad
     if (expects) mp_put_u64(&map, "expected", admin->expected);
     if (admin->forced) mp_put_boolean(&map, "force", true);
     if (subject) mp_put_text(&map, "id", subject->id.text);
+    if (admin->action == ACTION_LABELS) {
+        struct mp_map labels = mp_put_map(&map, "labels");
+        mp_put_text(&labels, "rack", racks[admin->rack]);
+    }
     if (adds && admin->learner) mp_put_boolean(&map, "learner", true);
-    if (prefers) mp_put_u64(&map, "priority", admin->priority);
     if (!sets) return;
     mp_write_array(mp_put(&map, "voters"), (uint32_t)__builtin_popcount(admin->set));
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
@@ -216,6 +221,15 @@ static void judge_snapshot(struct sim_node *node, const struct reply *reply)
             index, size, node->disk.snapshots.meta.index);
 }
 
+static bool has_label(const struct raft_server *server, const char *name, const char *value)
+{
+    for (size_t i = 0; i < server->label_count; i++) {
+        if (strcmp(server->labels[i].name, name) == 0)
+            return strcmp(server->labels[i].value, value) == 0;
+    }
+    return false;
+}
+
 /* For a learner that is to be promoted, "done" means that it has the label that says so. */
 static bool done(const struct sim *sim, const struct sim_admin_request *admin,
                  const struct raft_configuration *configuration)
@@ -234,7 +248,7 @@ static bool done(const struct sim *sim, const struct sim_admin_request *admin,
                           (server->role == RAFT_LEARNER && server->label_count > 0));
     case ACTION_DEMOTE: return server && server->role == RAFT_LEARNER;
     case ACTION_SET: return voters == admin->set;
-    case ACTION_PRIORITY: return server && server->priority == admin->priority;
+    case ACTION_LABELS: return server && has_label(server, "rack", racks[admin->rack]);
     default: return false;
     }
 }

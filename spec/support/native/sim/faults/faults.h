@@ -9,7 +9,7 @@
 
 /* All faults, those of src/sim included, with the fields of struct sim_fault_kind. A new row goes
  * at the end, with a stream of its own, so that the seeds without it keep their runs. The rows from
- * `join` to `priority` occur only in seeds with operators. */
+ * `join` to `order` occur only in seeds with operators. */
 /* clang-format off */
 #define EXTENSION_FAULT_TABLE(X) \
     X(crash, 500, 8, PLAN) X(crash_midway, 600, 10, PLAN) X(crash_all, 300, 3, PLAN) \
@@ -21,7 +21,7 @@
     X(lost_tail, 100, 2, PLAN) X(clock_rate, 250, 4, PLAN) X(no_memory, 200, 3, PLAN) \
     X(join, 800, 5, PLAN) X(rejoin, 700, 3, PLAN) X(remove, 600, 4, PLAN) \
     X(promote, 500, 5, PLAN) X(demote, 500, 5, PLAN) X(replace, 500, 5, PLAN) \
-    X(transfer, 800, 10, PLAN) X(priority, 200, 3, PLAN) X(forget, 400, 4, PLAN) \
+    X(transfer, 800, 10, PLAN) X(order, 200, 3, PLAN) X(forget, 400, 4, PLAN) \
     X(snapshot, 400, 6, SNAPSHOTS) X(move, 150, 4, MOVES) X(refuse, 300, 8, MOVES) \
     X(blackout, 500, 8, BLACKOUTS)
 /* clang-format on */
@@ -156,7 +156,7 @@ enum sim_action {
     ACTION_DEMOTE,
     ACTION_SET,
     ACTION_TRANSFER,
-    ACTION_PRIORITY,
+    ACTION_LABELS,
     ACTION_SNAPSHOT,
     ACTION_CONFIG,
     ACTION_DEPLOY,
@@ -171,7 +171,7 @@ struct sim_admin_request {
     enum sim_action action;
     unsigned subject; /* the node that it is about; SIM_NOBODY: none */
     uint32_t set;     /* SET: the voters, as bits */
-    uint32_t priority;
+    uint32_t rack;    /* LABELS: the value of the label `rack` */
     bool forced, learner, expects;
     bool purges;         /* SNAPSHOT: it asks for a purge, which makes every node take a snapshot */
     raft_index expected; /* with `expects`: the index of the configuration that is to be changed */
