@@ -341,6 +341,8 @@ static void route_note(struct host *host, const struct identity *from, struct sl
         repair_serve(host, &id, note);
     else if (member != NULL && mp_map_get(note, "leaving", &value))
         leaving_on_note(host, member, note);
+    else if (mp_map_get(note, "labels", &value) || mp_map_get(note, "labelled", &value))
+        labels_on_note(host, id, note);
     else if (member != NULL && mp_map_get(note, "rows", &value))
         compare_rows_on_note(host, &id, note);
     else if (mp_map_get(note, "apply_window", &value))

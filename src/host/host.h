@@ -282,7 +282,7 @@ struct host_options {
     /* with `auto_join`: the node has set its old data aside, so a cluster exists and the node must
      * not found one */
     bool was_removed;
-    struct slice labels;      /* for --join: a msgpack map of texts, or empty. Copied */
+    struct slice labels;      /* a msgpack map of texts or nils, or empty. Copied */
     struct slice bundle;      /* the local app (script/bundle.h), or empty. Copied */
     struct slice config;      /* the app's config: one msgpack value. Copied */
     struct platform platform; /* a level of 0 stands for this program's */

@@ -36,7 +36,7 @@ struct node_options {
     bool auto_join; /* with peers: joins a cluster that exists, and joins again after a removal */
     /* the library module that replaces the default policy, or null */
     const char *policy;
-    struct slice labels;     /* with join: one msgpack map; empty: none */
+    struct slice labels;     /* one msgpack map; empty: none */
     const char *http;        /* host:port; null: no HTTP */
     const char *public_http; /* host:port that serves only the app, or null; needs secret_file */
     const char *data;        /* the data folder */

@@ -155,9 +155,12 @@ describe("the command line", function()
     { { "bench", "--addr", "nowhere" }, "bench: --addr nowhere: an address is HOST:PORT" },
     { { "bench", "--addr", "," }, "bench: --addr: no address given" },
     {
-      { "start", "--id", "n1", "--addr", "127.0.0.1:1", "--label", "zone=a" },
-      "start: --label needs --join: label other nodes once the cluster runs, with "
-        .. "`moonclave member label ID NAME=TEXT`",
+      { "start", "--id", "n1", "--addr", "127.0.0.1:1", "--label", "moonclave.pin=voter" },
+      "start: --label moonclave.pin=voter: names that begin with moonclave. are reserved",
+    },
+    {
+      { "start", "--id", "n1", "--addr", "127.0.0.1:1", "--label", "a=" .. ("x"):rep(128) },
+      "start: --label a=" .. ("x"):rep(128) .. ": a name or a text has at most 127 bytes",
     },
     {
       {

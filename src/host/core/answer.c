@@ -13,6 +13,15 @@ bool admin_request_read(const struct waiter *waiter, struct slice *action, struc
            mp_skip(&reader, arguments);
 }
 
+bool admin_argument(struct slice arguments, const char *key, struct slice *value)
+{
+    struct mp_item item = {.type = MP_NIL};
+    if (!mp_map_get(arguments, key, value)) return false;
+    struct mp_reader reader = mp_reader_of(*value);
+    mp_read(&reader, &item);
+    return item.type != MP_NIL;
+}
+
 bool is_admin_action(const struct waiter *waiter, const char *action, struct slice *arguments)
 {
     struct slice name, ignored;

@@ -342,6 +342,8 @@ void machine_end_snapshot(struct host *host);
 /* Splits an ADMIN request into [action, arguments], borrowed from its body. Returns false if it is
  * malformed. */
 bool admin_request_read(const struct waiter *waiter, struct slice *action, struct slice *arguments);
+/* Finds an argument of an admin action. An argument that is null counts as missing. */
+bool admin_argument(struct slice arguments, const char *key, struct slice *value);
 /* Returns whether this is a local client's ADMIN request for that action. `arguments` may be
  * null. */
 bool is_admin_action(const struct waiter *waiter, const char *action, struct slice *arguments);

@@ -63,7 +63,7 @@ static bool check_replaced_index(struct host *host, struct waiter *waiter, struc
     const raft_index running = host->replica.system.app_index;
     uint64_t expected;
     struct error error;
-    if (!mp_map_get(arguments, "replaces_index", &(struct slice){0})) return true;
+    if (!admin_argument(arguments, "replaces_index", &(struct slice){0})) return true;
     if (!mp_get_u64(arguments, "replaces_index", &expected)) {
         answer_error(host, waiter, ERROR_BAD_REQUEST,
                      "`replaces_index` is the index of the running app, as in the status");
@@ -93,7 +93,7 @@ void deploy_propose(struct host *host, struct waiter *waiter, struct slice argum
         return;
     }
     struct slice config;
-    if (mp_map_get(arguments, "config", &config) &&
+    if (admin_argument(arguments, "config", &config) &&
         !(mp_get_string(arguments, "config", &config) && mp_is_true(arguments, "trial_only"))) {
         answer_error(host, waiter, ERROR_BAD_REQUEST,
                      "`config` is the app's config as bytes of msgpack, and needs `trial_only`");

@@ -37,14 +37,9 @@ static const struct raft_server *find_server(const struct task *task, const char
     return raft_configuration_find(task->wanted, &wanted);
 }
 
-/* An argument that is null counts as missing. */
 static bool argument(const struct task *task, const char *key, struct slice *value)
 {
-    struct mp_item item = {.type = MP_NIL};
-    if (!mp_map_get(task->arguments, key, value)) return false;
-    struct mp_reader reader = mp_reader_of(*value);
-    mp_read(&reader, &item);
-    return item.type != MP_NIL;
+    return admin_argument(task->arguments, key, value);
 }
 
 static uint64_t argument_u64(const struct task *task, const char *key, uint64_t otherwise)
@@ -84,31 +79,8 @@ static enum error_code check_address_unused(struct task *task)
 static enum error_code take_labels(struct task *task)
 {
     struct slice map;
-    uint32_t count = 0;
     if (!argument(task, "labels", &map)) return ERROR_OK;
-    struct mp_reader reader = mp_reader_of(map);
-    bool valid = mp_read_map(&reader, &count);
-    for (uint32_t i = 0; i < count; i++) {
-        char name[128], value[128];
-        struct slice key;
-        struct mp_item item = {.type = MP_MAP};
-        valid = mp_read_string(&reader, &key) && slice_to_text(key, name, sizeof name) &&
-                mp_read(&reader, &item) &&
-                (item.type == MP_NIL ||
-                 (item.type == MP_STRING && slice_to_text(item.string, value, sizeof value)));
-        if (!valid) break;
-        if (strncmp(name, HOST_OWN_LABELS, strlen(HOST_OWN_LABELS)) == 0)
-            return error_set(&task->error, ERROR_BAD_REQUEST,
-                             "labels that begin with " HOST_OWN_LABELS
-                             " are reserved for the program");
-        const char *label = item.type == MP_NIL ? NULL : value;
-        if (raft_configuration_set_label(task->wanted, task->id, name, label, &task->error) !=
-            ERROR_OK)
-            return task->error.code;
-    }
-    if (valid) return ERROR_OK;
-    return error_set(&task->error, ERROR_BAD_REQUEST,
-                     "`labels` is a map of names to texts, each shorter than 128 bytes");
+    return labels_apply(task->wanted, task->id, map, &task->error);
 }
 
 /* ---- changes of the configuration ---- */
@@ -191,6 +163,7 @@ static enum error_code edit_join(struct task *task)
         return error_set(&task->error, ERROR_WIPED,
                          "the cluster knows another %s: remove it first, then let this one join",
                          task->id);
+    if (take_labels(task) != ERROR_OK) return task->error.code;
     return raft_configuration_set_address(task->wanted, task->id, "node", task->address,
                                           &task->error);
 }
@@ -623,17 +596,21 @@ bool admin_may_edit(struct host *host)
     return !host->status.configuration_pending && raft_id_none(&host->status.transfer_target);
 }
 
+enum error_code admin_propose(struct host *host, const struct raft_configuration *wanted)
+{
+    assert(host->role == RAFT_LEADER);
+    struct raft_configure change = {.expected = host->status.configuration_index, .wanted = wanted};
+    const enum error_code code = check_rows_remain(host, wanted, NULL);
+    return code == ERROR_OK ? step_configure(host, &change) : code;
+}
+
 enum error_code admin_edit(struct host *host, configuration_edit *edit, const struct raft_id *id,
                            const char *value)
 {
-    assert(host->role == RAFT_LEADER);
     struct raft_configuration wanted = {0};
     raft_configuration_copy(&wanted, host->status.configuration);
-    struct raft_configure change = {.expected = host->status.configuration_index,
-                                    .wanted = &wanted};
     enum error_code code = edit(&wanted, id->text, value);
-    if (code == ERROR_OK) code = check_rows_remain(host, &wanted, NULL);
-    if (code == ERROR_OK) code = step_configure(host, &change);
+    if (code == ERROR_OK) code = admin_propose(host, &wanted);
     raft_configuration_deinit(&wanted);
     return code;
 }

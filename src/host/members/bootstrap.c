@@ -423,6 +423,7 @@ bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t
         uint64_t added_at;
         host_log(host, LOG_LEVEL_INFO, "%s has added this node", from->id);
         if (mp_get_u64(reply->body, "index", &added_at)) members_note_self_at(host, added_at);
+        buffer_clear(&bootstrap->labels);
         store(host);
         return true;
     }

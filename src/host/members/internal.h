@@ -35,6 +35,7 @@ struct roster {
     bool asked_if_member;
     uint64_t hello_again_us; /* when to repeat the hellos if no leader is heard */
     uint64_t silence_check_us;
+    uint64_t labels_us; /* when this node may ask for its labels again */
     /* the address of the last node that was rejected for belonging to another cluster */
     char foreign_address[ADDRESS_MAX + 1];
     uint64_t foreign_us; /* when that node was rejected */
@@ -120,6 +121,14 @@ void address_on_conflict(struct host *host, const char *text);
 size_t addresses_add_hints(struct host *host, struct host_peer *peers, size_t count);
 void addresses_poll(struct host *host);
 
+/* ---- labels.c ---- */
+#define LABEL_MAX 127 /* the bytes of a name or a value */
+/* Sets the server's labels from a msgpack map, in which nil removes a label. Returns BAD_REQUEST
+ * for a malformed or reserved label. `error` may be null. */
+enum error_code labels_apply(struct raft_configuration *wanted, const char *id, struct slice map,
+                             struct error *error);
+void labels_poll(struct host *host);
+
 /* ---- leaving.c ---- */
 void leaving_begin(struct host *host, uint64_t delay_ms);
 void leaving_poll(struct host *host);
@@ -177,7 +186,7 @@ struct bootstrap {
     bool ask_again, asked_again;
     uint64_t request_id;  /* of the pending request; 0: none */
     uint64_t rejected;    /* hash of the last temporary rejection, which is not logged again */
-    struct buffer labels; /* the labels that this node asks for */
+    struct buffer labels; /* of --label, until the cluster has committed them */
     raft_term init_term;  /* the term in which this node proposed INIT; 0: never */
 };
 
@@ -204,10 +213,11 @@ bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t
 void admin_promote(struct host *host);
 /* The leader also changes the configuration by itself. admin_may_edit refreshes host->status, and
  * returns whether no other change or transfer is in progress. Then admin_edit proposes the
- * configuration as modified by `edit`. */
+ * configuration as modified by `edit`, and admin_propose a copy that the caller has modified. */
 typedef enum error_code configuration_edit(struct raft_configuration *wanted, const char *id,
                                            const char *value);
 bool admin_may_edit(struct host *host);
+enum error_code admin_propose(struct host *host, const struct raft_configuration *wanted);
 enum error_code admin_edit(struct host *host, configuration_edit *edit, const struct raft_id *id,
                            const char *value);
 configuration_edit edit_to_voter;

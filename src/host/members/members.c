@@ -491,6 +491,7 @@ void members_poll(struct host *host)
     check_own_removal(host);
     repeat_hello(host);
     addresses_poll(host);
+    labels_poll(host);
     check_silence(host);
     leaving_poll(host);
     loss_poll(host);

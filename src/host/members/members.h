@@ -16,6 +16,9 @@
 /* Returns the address to connect to, or "". */
 const char *member_address(const struct member *member);
 
+/* ---- labels.c ---- */
+void labels_on_note(struct host *host, struct raft_id from, struct slice note);
+
 /* ---- leaving.c ---- */
 void leaving_on_note(struct host *host, struct member *member, struct slice note);
 

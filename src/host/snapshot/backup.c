@@ -93,7 +93,7 @@ bool backup_needs_rows(const struct host *host, const struct waiter *waiter)
     if (!host->replica.has_sql || host->ports.tables == NULL ||
         !is_admin_action(waiter, "backup", &arguments))
         return false;
-    return !mp_map_get(arguments, "tables", &value) || mp_is_true(arguments, "tables");
+    return !admin_argument(arguments, "tables", &value) || mp_is_true(arguments, "tables");
 }
 
 void backup_answer(struct host *host, struct waiter *waiter)

@@ -22,7 +22,7 @@
  * JSON, a number that a float cannot hold, NUL in a key, a duplicate key or invalid base64. `out`
  * is then unchanged. */
 enum error_code json_to_value(struct slice json, struct buffer *out, struct error *error);
-/* Like json_to_value, but a null in an object is kept as nil. Apps use this variant. */
+/* Like json_to_value, but a null in an object is kept as nil. Apps and admin actions use this. */
 enum error_code json_to_data(struct slice json, struct buffer *out, struct error *error);
 /* Like json_to_data, but "$bytes" and "$float" are ordinary keys. */
 enum error_code json_to_plain_data(struct slice json, struct buffer *out, struct error *error);

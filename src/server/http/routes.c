@@ -30,7 +30,7 @@ struct call {
 
 /* ---- requests for the host ---- */
 
-static enum error_code read_json(const struct call *call, bool for_app, struct buffer *out,
+static enum error_code read_json(const struct call *call, bool keeps_nulls, struct buffer *out,
                                  struct error *error)
 {
     const struct http_request *http = call->http;
@@ -40,7 +40,7 @@ static enum error_code read_json(const struct call *call, bool for_app, struct b
     if (code == ERROR_OK) code = http_check_charset(type, error);
     struct error why;
     if (code != ERROR_OK) return code;
-    code = for_app ? json_to_data(http->body, out, &why) : json_to_value(http->body, out, &why);
+    code = keeps_nulls ? json_to_data(http->body, out, &why) : json_to_value(http->body, out, &why);
     return code == ERROR_OK ? code
                             : error_set(error, code, "the body, read as JSON: %.400s", why.text);
 }
@@ -70,7 +70,7 @@ static enum error_code write_call(const struct call *call, struct slice argument
         code = error_set(error, ERROR_BAD_REQUEST,
                          "arguments are in the body or in the query string, not in both");
     } else if (body.size > 0) {
-        code = read_json(call, kind != REQUEST_ADMIN, out, error);
+        code = read_json(call, true, out, error);
     } else if (arguments.size > 0) {
         mp_write_raw(out, arguments);
     } else {

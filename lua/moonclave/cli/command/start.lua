@@ -173,12 +173,6 @@ end
 
 local function read_labels(options)
   if not options.label then return nil end
-  if not options.join then
-    usage(
-      "--label needs --join: label other nodes once the cluster runs, with "
-        .. "`moonclave member label ID NAME=TEXT`"
-    )
-  end
   return channel.pack(require "moonclave.cli.shell.labels".read("--label", options.label))
 end
 
@@ -231,7 +225,7 @@ may be a list, `app` is the path of the app, and `app_config` is passed to fsm.i
       value = "NAME",
       one_of = { "default", "statefulset" },
     },
-    { "label", "with --join: labels of this node, as in zone=a", value = "NAME=TEXT,..." },
+    { "label", "set these labels of this node, as in zone=a", value = "NAME=TEXT,..." },
     {
       "http-port",
       "port for HTTP, on the host of --addr",

@@ -5,8 +5,11 @@ local moonclave = require "moonclave"
 local M = {}
 
 local LABELS_MAX = 16
+local BYTES_MAX = 127
+local RESERVED = "^moonclave%."
 
--- Returns the value "zone=a,rack=7" of a flag as a map, and an empty map for nil.
+-- Returns the value "zone=a,rack=7" of a flag as a map, and an empty map for nil. NAME= gives
+-- null, which removes the label.
 function M.read(flag, text)
   local labels, count = moonclave.object {}, 0
   for pair in (text or ""):gmatch "[^,]+" do
@@ -21,7 +24,12 @@ function M.read(flag, text)
         LABELS_MAX
       )
     end
-    labels[name] = value
+    if #name > BYTES_MAX or #value > BYTES_MAX then
+      fail("usage", "%s %s: a name or a text has at most %d bytes", flag, pair, BYTES_MAX)
+    elseif name:find(RESERVED) then
+      fail("usage", "%s %s: names that begin with moonclave. are reserved", flag, pair)
+    end
+    labels[name] = value ~= "" and value or moonclave.null
   end
   return labels
 end

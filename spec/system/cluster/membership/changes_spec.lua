@@ -201,6 +201,23 @@ describe("a cluster of real processes", function()
     assert.are.equal(200, answer.status)
   end)
 
+  cluster.it("takes a founder's --label, and removes a label for a JSON null", function()
+    local c <close> = cluster.started { nodes = 1, flags = { "--label=zone=a,rack=7" } }
+    local function has_labels(json)
+      local members = c:http("n1", "GET", "/v1/members").body
+      return members:find('"labels":' .. json, 1, true), members
+    end
+    local function post(action, body) return c:http("n1", "POST", "/v1/admin/" .. action, body) end
+    cluster.eventually("its labels", function() return has_labels '{"rack":"7","zone":"a"}' end)
+    cluster.eventually("the labels are committed, and can change", function()
+      local answer = post("labels", '{"id":"n1","labels":{"rack":null},"expected":null}')
+      return answer.status == 200 and has_labels '{"zone":"a"}', answer.body
+    end)
+    local answer = post("config", '{"request_timeout_ms":4000,"heartbeat_ms":null}')
+    assert.equal(400, answer.status)
+    assert.matches("heartbeat_ms: a value is a whole number", answer.body, 1, true)
+  end)
+
   cluster.it("removes a member through the key-value example's POST /config", function()
     local c <close> = cluster.started { nodes = 3, flags = FLAGS }
     local leader = c:leader()
