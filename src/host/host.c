@@ -343,6 +343,10 @@ static void route_note(struct host *host, const struct identity *from, struct sl
         leaving_on_note(host, member, note);
     else if (mp_map_get(note, "labels", &value) || mp_map_get(note, "labelled", &value))
         labels_on_note(host, id, note);
+    else if (member != NULL && mp_map_get(note, "survey", &value))
+        survey_on_note(host, member, note);
+    else if (member != NULL && mp_map_get(note, "surveyed", &value))
+        survey_on_reply(host, member, note);
     else if (member != NULL && mp_map_get(note, "rows", &value))
         compare_rows_on_note(host, &id, note);
     else if (mp_map_get(note, "apply_window", &value))
@@ -429,6 +433,7 @@ void host_peer_arriving(struct host *host, const struct identity *from)
 void host_submit(struct host *host, uint64_t request_id, const struct request *request)
 {
     if (!enter(host)) return;
+    host->counters.client_requests += request->kind != REQUEST_ADMIN;
     submit_admit(host, request_id, request, NULL);
     leave(host);
 }
@@ -457,12 +462,12 @@ void host_client_ended(struct host *host, uint64_t request_id)
     leave(host);
 }
 
-void host_policy_decided(struct host *host, uint64_t request_id, struct slice actions,
+void host_policy_decided(struct host *host, uint64_t request_id, struct slice answer,
                          const struct error *problem)
 {
     if (!enter(host)) return;
     host_now(host);
-    policy_on_answer(host, request_id, actions, problem);
+    policy_on_answer(host, request_id, answer, problem);
     leave(host);
 }
 

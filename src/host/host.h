@@ -419,10 +419,10 @@ size_t host_client_bytes(const struct host *host);
 /* ---- the membership policy ---- */
 /* Appends the view that the policy would get now. The node must be the leader. */
 void host_policy_view(struct host *host, struct buffer *out);
-/* Takes the policy's response to a view: a msgpack array of [verb, text] (members/policy.c). The
- * host rejects unsafe actions. `problem` is null unless the policy has failed; then nothing
- * changes. */
-void host_policy_decided(struct host *host, uint64_t request_id, struct slice actions,
+/* Takes the policy's response to a view: a plan, or its decision about a node that asks to join
+ * (members/policy.c). The host takes only safe steps. `problem` is null unless the policy has
+ * failed; then nothing changes. */
+void host_policy_decided(struct host *host, uint64_t request_id, struct slice answer,
                          const struct error *problem);
 
 /* Returns whether the tokens of this name are revoked, as far as this node has applied its log. */
@@ -577,9 +577,9 @@ struct host_counters {
     uint64_t steps;                     /* events given to the core */
     uint64_t transfers;                 /* started because this node was not fit to lead */
     uint64_t slow_writes, slow_applies; /* slower than slow_disk_ms, slow_apply_ms */
-    /* views given to the policy and views on which it failed; actions carried out and actions
-     * rejected */
-    uint64_t policy_asked, policy_failed, policy_done, policy_rejected;
+    uint64_t client_requests;           /* commands and queries of this node's own clients */
+    /* views given to the policy and views on which it failed; steps and admissions decided */
+    uint64_t policy_asked, policy_failed, policy_done;
 };
 struct host_counters host_counters(const struct host *host);
 

@@ -363,6 +363,8 @@ static void write_member(const struct host *host, const struct raft_status *stat
     uint64_t now_us = host->ports.now_us(host->ports.context);
     uint64_t match = own ? status->durable_index : peer->match;
     raft_server_address(server, "node", address);
+    const char *pin = pin_name(server_pin(server)), *zone = server_label(server, "zone");
+    const char *reason, *wanted = policy_wanted(host, server->id.text, &reason);
     bool known = own || !raft_id_none(&peer->id);
     bool heard = peer->contact_us != 0 && now_us >= peer->contact_us, labelled = false;
     for (size_t i = 0; i < server->label_count; i++)
@@ -371,6 +373,7 @@ static void write_member(const struct host *host, const struct raft_status *stat
     mp_put_text(&map, "address", address);
     mp_put_hex(&map, "cluster", host->identity.cluster);
     mp_put_optional(&map, "contact_ms", heard, heard ? (now_us - peer->contact_us) / 1000 : 0);
+    if (server_is_drained(server)) mp_put_boolean(&map, "drained", true);
     if (known)
         mp_put_boolean(&map, "heard", own || policy_answers(host, peer));
     else
@@ -380,9 +383,13 @@ static void write_member(const struct host *host, const struct raft_status *stat
     mp_put_optional(&map, "lag", known,
                     status->last_index > match ? status->last_index - match : 0);
     mp_put_optional(&map, "match", known, match);
+    if (pin != NULL) mp_put_text(&map, "pin", pin);
+    if (reason != NULL) mp_put_text(&map, "reason", reason);
     mp_put_text(&map, "role", server->role == RAFT_VOTER ? "voter" : "learner");
     const char *state = own || !raft_id_none(&host->leader) ? "follower" : "unknown";
     mp_put_text(&map, "state", raft_id_equal(&server->id, &host->leader) ? "leader" : state);
+    if (wanted != NULL) mp_put_text(&map, "wanted", wanted);
+    if (zone != NULL) mp_put_text(&map, "zone", zone);
 }
 
 uint64_t host_cluster(const struct host *host)

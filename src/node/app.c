@@ -211,16 +211,16 @@ static void decide(void *context)
 {
     struct deferred_bytes *question = context;
     struct node *node = question->node;
-    struct buffer actions = {0};
+    struct buffer answer = {0};
     struct error error;
     if (node->policy != NULL) {
         /* A new app may have arrived in this same iteration of the event loop. */
         if (server_app(node->server)->load_due) app_load(node);
-        enum error_code code = policy_vm_decide(node->policy, question->bytes, &actions, &error);
-        host_policy_decided(node->host, question->request_id, buffer_slice(&actions),
+        enum error_code code = policy_vm_decide(node->policy, question->bytes, &answer, &error);
+        host_policy_decided(node->host, question->request_id, buffer_slice(&answer),
                             code != ERROR_OK ? &error : NULL);
     }
-    buffer_deinit(&actions);
+    buffer_deinit(&answer);
     memory_free(question);
 }
 

@@ -70,11 +70,6 @@
     X(frame_bytes_max,         16777216, 65536, 1073741824, "bytes", NODE, false, EXPERIMENTAL, "maximum size of one message between nodes, and of one msgpack-RPC message") \
     X(http_header_bytes_max,   65536, 1024, 1048576, "bytes", NODE, true, STABLE, "maximum size of the request line and headers of an HTTP request") \
     X(http_body_bytes_max,     8388608, 1024, 1073741824, "bytes", NODE, true, STABLE, "maximum size of the body of an HTTP request") \
-    X(policy_interval_ms,      1000, 0, 600000, "ms", NODE, false, STABLE, "how often a leader runs the membership policy; 0: no policy, and a node that joins votes once it has caught up") \
-    X(policy_stable_ms,        10000, 0, 86400000, "ms", NODE, false, STABLE, "the default policy promotes a learner that has been healthy for this long") \
-    X(policy_lag_max,          1000, 0, 1000000000, "entries", NODE, false, EXPERIMENTAL, "the default policy does not promote a learner that lags by more entries than this") \
-    X(policy_dead_ms,          86400000, 1, 2592000000, "ms", NODE, false, STABLE, "the default policy removes a member that is unreachable for this long, if enough healthy voters remain") \
-    X(policy_voters_min,       3, 1, 100, "voters", NODE, false, STABLE, "no policy removes a voter if fewer than this would remain") \
     X(http_idle_ms,            60000, 100, 3600000, "ms", NODE, true, EXPERIMENTAL, "an HTTP connection that sends no request for this long is closed") \
     X(api_workers,             1, 0, 32, "processes", NODE, false, STABLE, "number of processes that run api.lua; 0: its routes are not served") \
     X(api_stall_ms,            5000, 100, 600000, "ms", NODE, true, STABLE, "a worker that does not respond for this long is restarted") \
@@ -92,7 +87,12 @@
     X(idempotency_min_ms,      300000, 1000, 2592000000, "ms", REPLICATED, true, STABLE, "every idempotency key is kept for at least this long") \
     X(idempotency_max_ms,      86400000, 1000, 2592000000, "ms", REPLICATED, true, EXPERIMENTAL, "while there is capacity, an idempotency key is kept for this long") \
     X(idempotency_bytes_max,   167772160, 1024, 17179869184, "bytes", REPLICATED, true, STABLE, "memory for idempotency keys and their replies; the oldest keys make room for new ones. By default a new cluster takes at most a sixteenth of its smallest node's memory") \
-    X(state_bytes_max,         0, 0, 1099511627776, "bytes", REPLICATED, true, STABLE, "maximum memory for the app's state; commands that would exceed it are rejected. 0: no limit. By default a new cluster chooses a limit that fits its smallest node")
+    X(state_bytes_max,         0, 0, 1099511627776, "bytes", REPLICATED, true, STABLE, "maximum memory for the app's state; commands that would exceed it are rejected. 0: no limit. By default a new cluster chooses a limit that fits its smallest node") \
+    X(policy_interval_ms,      1000, 1, 600000, "ms", REPLICATED, true, STABLE, "how often the leader asks the membership policy for its plan, and takes a step towards it") \
+    X(policy_stable_ms,        10000, 0, 86400000, "ms", REPLICATED, true, STABLE, "a member is stable after it has been healthy for this long, and may lose its vote after it has been silent for this long") \
+    X(policy_dead_ms,          86400000, 1, 2592000000, "ms", REPLICATED, true, STABLE, "a policy can remove a member only after it has been silent for this long") \
+    X(policy_voters_min,       3, 1, 100, "voters", REPLICATED, true, STABLE, "no policy takes a vote away if fewer voters than this would remain") \
+    X(policy_paused,           0, 0, 1, "0 or 1", REPLICATED, true, STABLE, "1: the membership policy changes no role and does not move the leadership; admission, pins and drains still work")
 /* clang-format on */
 
 enum setting_scope { SETTING_NODE, SETTING_REPLICATED };

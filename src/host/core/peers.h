@@ -45,6 +45,10 @@ struct apply_report {
     uint64_t until_us;   /* when the report expires */
 };
 
+/* What the policy's plan, with the pins and drains applied, wants a member to be. */
+enum wanted { WANTED_UNKNOWN, WANTED_LEADER, WANTED_VOTER, WANTED_LEARNER, WANTED_REMOVED };
+#define REASON_MAX 200
+
 /* A node of the effective configuration, this node included. */
 struct member {
     struct raft_id id;
@@ -78,6 +82,14 @@ struct member {
     struct clock_reading clock;
     struct apply_report applying;
     uint64_t passed_trial; /* the last trial in which it has loaded the app (requests/trial.c) */
+    enum wanted wanted;
+    char reason[REASON_MAX + 1]; /* the plan's reason for `wanted`; "": none */
+
+    /* members/policy_survey.c keeps these. */
+    uint64_t silent_us; /* for how long it has not answered this leader and the ones before */
+    uint64_t rtt_us;    /* the smoothed round trip from this leader; 0: not known */
+    uint64_t requests;  /* its average of clients' requests */
+    unsigned moved;     /* enum moved: what recent steps of the policy have changed */
 
     /* members/loss.c takes these from its last hello. */
     raft_index committed; /* its commit index; 0: not known */

@@ -4,9 +4,8 @@
  *
  * A change of membership edits a copy of the effective configuration and passes it to the core with
  * the index of the original. It is answered when its entry is applied, like a command. A new node
- * starts as a learner. If it is to vote, it has the label WANTS, and whichever node is the leader
- * when it has caught up promotes it. The membership policy (policy.c), if there is one, is asked
- * before a node joins, and decides when nodes that join by themselves vote.
+ * starts as a learner. The membership policy (policy.c) is asked before a node joins, and its plan
+ * or a pin gives the node a vote.
  */
 #include "host/members/internal.h"
 
@@ -85,32 +84,23 @@ static enum error_code take_labels(struct task *task)
 
 /* ---- changes of the configuration ---- */
 
-/* Asks the policy whether the node may join and, unless an operator adds it, whether it will
- * vote. */
-static enum error_code ask_policy(struct task *task, bool by_itself, const char **wants)
+static enum error_code set_pin(struct task *task, const char *id, enum pin pin)
 {
-    bool votes = true;
-    *wants = mp_is_true(task->arguments, "learner") ? NULL : WANTS_VOTER;
-    if (!policy_runs(task->host) || (!by_itself && mp_is_true(task->arguments, "force")))
-        return ERROR_OK;
-    enum error_code code =
-        policy_admit(task->host, find_server(task, task->id), &votes, &task->final, &task->error);
-    if (by_itself && !votes) *wants = WANTS_POLICY;
-    return code;
+    return raft_configuration_set_label(task->wanted, id, LABEL_PIN, pin_name(pin), &task->error);
 }
 
 static enum error_code add_server(struct task *task, uint64_t incarnation, bool by_itself)
 {
     const struct contact *contact = contact_find(task->host, task->id);
-    const char *wants = NULL;
     enum error_code code = raft_configuration_add(task->wanted, task->id, incarnation,
                                                   task->address, RAFT_LEARNER, &task->error);
     if (code == ERROR_OK && contact != NULL && contact->incarnation == incarnation)
         code = level_admit(task->host, task->id, &contact->info.platform, &task->error);
     if (code == ERROR_OK) code = take_labels(task);
-    if (code == ERROR_OK) code = ask_policy(task, by_itself, &wants);
-    if (code == ERROR_OK && wants != NULL)
-        code = raft_configuration_set_label(task->wanted, task->id, WANTS, wants, &task->error);
+    if (code == ERROR_OK && !by_itself && mp_is_true(task->arguments, "learner"))
+        code = set_pin(task, task->id, PIN_LEARNER);
+    if (code == ERROR_OK && (by_itself || !mp_is_true(task->arguments, "force")))
+        code = policy_admit(task->host, find_server(task, task->id), &task->final, &task->error);
     return code;
 }
 
@@ -180,12 +170,10 @@ static enum error_code edit_promote(struct task *task)
     const struct raft_server *server = find_server(task, task->id);
     if (server == NULL)
         return error_set(&task->error, ERROR_NOT_FOUND, "there is no node %s", task->id);
+    set_pin(task, task->id, PIN_VOTER);
     if (server->role == RAFT_VOTER) return ERROR_OK;
     task->forced = mp_is_true(task->arguments, "force");
-    if (!task->forced && !peer_status(&task->host->status, task->id)->caught_up)
-        return raft_configuration_set_label(task->wanted, task->id, WANTS, WANTS_VOTER,
-                                            &task->error);
-    raft_configuration_set_label(task->wanted, task->id, WANTS, NULL, NULL);
+    if (!task->forced && !peer_status(&task->host->status, task->id)->caught_up) return ERROR_OK;
     return raft_configuration_set_role(task->wanted, task->id, RAFT_VOTER, &task->error);
 }
 
@@ -193,8 +181,7 @@ static enum error_code edit_demote(struct task *task)
 {
     enum error_code code =
         raft_configuration_set_role(task->wanted, task->id, RAFT_LEARNER, &task->error);
-    if (code == ERROR_OK) raft_configuration_set_label(task->wanted, task->id, WANTS, NULL, NULL);
-    return code;
+    return code == ERROR_OK ? set_pin(task, task->id, PIN_LEARNER) : code;
 }
 
 static enum error_code edit_address(struct task *task)
@@ -235,7 +222,7 @@ static enum error_code edit_set(struct task *task)
         if (raft_configuration_set_role(task->wanted, text, RAFT_VOTER, NULL) != ERROR_OK)
             return error_set(&task->error, ERROR_NOT_FOUND,
                              "there is no node %s: it joins as a learner first", text);
-        raft_configuration_set_label(task->wanted, text, WANTS, NULL, NULL);
+        set_pin(task, text, PIN_VOTER);
     }
     for (size_t i = task->wanted->server_count; i > 0; i--) {
         /* Learners that were not named stay, and voters that were not named are removed. */
@@ -571,24 +558,7 @@ void admin_run(struct host *host, struct waiter *waiter)
                  valid ? "there is no such action" : "an action is [name, arguments]");
 }
 
-/* ---- every iteration ---- */
-
-const char *server_wants(const struct raft_server *server)
-{
-    for (size_t i = 0; i < server->label_count; i++) {
-        if (strcmp(server->labels[i].name, WANTS) == 0) return server->labels[i].value;
-    }
-    return "";
-}
-
-/* Without a policy, nodes that wait for its decision become voters, too. */
-static bool wants_vote(const struct host *host, const struct raft_server *server)
-{
-    const char *wants = server_wants(server);
-    return server->role == RAFT_LEARNER &&
-           (strcmp(wants, WANTS_VOTER) == 0 ||
-            (strcmp(wants, WANTS_POLICY) == 0 && !policy_runs(host)));
-}
+/* ---- the leader's own changes ---- */
 
 bool admin_may_edit(struct host *host)
 {
@@ -613,27 +583,4 @@ enum error_code admin_edit(struct host *host, configuration_edit *edit, const st
     if (code == ERROR_OK) code = admin_propose(host, &wanted);
     raft_configuration_deinit(&wanted);
     return code;
-}
-
-enum error_code edit_to_voter(struct raft_configuration *wanted, const char *id, const char *value)
-{
-    (void)value;
-    raft_configuration_set_label(wanted, id, WANTS, NULL, NULL);
-    return raft_configuration_set_role(wanted, id, RAFT_VOTER, NULL);
-}
-
-/* Promotes a learner that wants to vote and has caught up, one at a time. */
-void admin_promote(struct host *host)
-{
-    if (host->roster->learner_count == 0 || !host_is_leader(host) ||
-        host->stop.stage != STOP_NONE || !admin_may_edit(host))
-        return;
-    for (size_t i = 0; i < host->status.configuration->server_count; i++) {
-        const struct raft_server *server = &host->status.configuration->servers[i];
-        if (!wants_vote(host, server) || !peer_status(&host->status, server->id.text)->caught_up)
-            continue;
-        host_log(host, LOG_LEVEL_INFO, "%s has caught up: it becomes a voter", server->id.text);
-        admin_edit(host, edit_to_voter, &server->id, NULL);
-        return;
-    }
 }

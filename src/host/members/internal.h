@@ -17,7 +17,7 @@ struct leaving {
 
 /* This node's own membership, and the other nodes that it communicates with. */
 struct roster {
-    size_t learner_count;
+    bool all_may_lead; /* every member is a voter, and none is drained */
     struct contact *contacts;
     size_t contact_count, contact_capacity;
     /* this node's address before it moved, where a copy of it may still run; "": no need to
@@ -210,7 +210,6 @@ bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t
                         const struct reply *reply);
 
 /* ---- admin.c ---- */
-void admin_promote(struct host *host);
 /* The leader also changes the configuration by itself. admin_may_edit refreshes host->status, and
  * returns whether no other change or transfer is in progress. Then admin_edit proposes the
  * configuration as modified by `edit`, and admin_propose a copy that the caller has modified. */
@@ -220,20 +219,12 @@ bool admin_may_edit(struct host *host);
 enum error_code admin_propose(struct host *host, const struct raft_configuration *wanted);
 enum error_code admin_edit(struct host *host, configuration_edit *edit, const struct raft_id *id,
                            const char *value);
-configuration_edit edit_to_voter;
-/* This label says when a learner becomes a voter: once it has caught up, or when the policy
- * decides. */
-#define WANTS        HOST_OWN_LABELS "wants"
-#define WANTS_VOTER  "voter"
-#define WANTS_POLICY "policy"
-/* Returns the value of the label, or "". */
-const char *server_wants(const struct raft_server *server);
 
 /* ---- policy.c ---- */
 #define ADMISSIONS_MAX 16
 #define POLICY_LOGGED  8
 
-enum policy_decision { POLICY_ASKED, POLICY_LEARNER, POLICY_VOTER, POLICY_REJECTED, POLICY_FAILED };
+enum policy_decision { POLICY_ASKED, POLICY_ADMITTED, POLICY_REJECTED, POLICY_FAILED };
 
 /* A node that asks to join, and the response of the policy. */
 struct admission {
@@ -244,33 +235,83 @@ struct admission {
     struct error error; /* REJECTED, FAILED: why */
 };
 
+/* The leader's observations, and on other nodes those of its last survey (policy_survey.c). */
+struct survey {
+    uint64_t next_us;        /* when to send the next survey */
+    uint64_t counted_us;     /* the members' silence has been counted up to this time */
+    uint64_t fresh_until_us; /* a new leader continues the members' silence until this time */
+    /* this node's average of requests, and the counter and the time of its last update */
+    uint64_t requests, requests_seen, averaged_us;
+    uint64_t circumstances;  /* a hash; the members' `moved` is cleared when it changes */
+    uint64_t steps_until_us; /* `moved` is also cleared at this time */
+    uint64_t oscillations, oscillations_until_us;
+};
+
 struct policy {
     bool leads;           /* this node is the leader, and the next two times are valid */
     uint64_t review_us;   /* when to ask about all nodes next */
     uint64_t transfer_us; /* the policy may not transfer leadership before this time */
     uint64_t last_request_id;
     uint64_t request_id, asked_us; /* the pending request about all nodes; 0: none */
+    raft_index asked_index;        /* of the configuration in that request's view */
     struct admission admissions[ADMISSIONS_MAX];
     uint64_t logged[POLICY_LOGGED]; /* hashes of the last log messages, which are not repeated */
     size_t logged_at;
-    struct error problem;   /* why the policy failed last time; code OK: it did not */
-    struct error rejection; /* the last rejected action and the reason */
-    struct error done;      /* the last action that was carried out */
+    struct error problem;  /* why the policy failed last time; code OK: it did not */
+    struct error done;     /* the last step that was taken */
+    uint64_t stuck_us;     /* since when no step towards the plan has been possible; 0: not stuck */
+    struct error obstacle; /* why not */
+    struct survey survey;
 };
 
-bool policy_runs(const struct host *host); /* Returns true if a policy decides who votes. */
 void policy_poll(struct host *host);
-void policy_on_answer(struct host *host, uint64_t request_id, struct slice actions,
+void policy_on_answer(struct host *host, uint64_t request_id, struct slice answer,
                       const struct error *problem);
 uint64_t policy_wakes_us(const struct host *host);
-/* Asks the policy whether a new node may join. Requires a fresh host->status. On OK the node
- * joins as a learner, and if *votes is set it becomes a voter once it has caught up. UNAVAILABLE
- * means that there is no response yet or, if *failed is set, that the policy has failed.
+/* Asks the policy whether a new node may join. Requires a fresh host->status. UNAVAILABLE means
+ * that there is no response yet or, if *failed is set, that the policy has failed.
  * MEMBERSHIP_DENIED means that the policy rejects the node. */
-enum error_code policy_admit(struct host *host, const struct raft_server *server, bool *votes,
-                             bool *failed, struct error *error);
+enum error_code policy_admit(struct host *host, const struct raft_server *server, bool *failed,
+                             struct error *error);
+/* Returns a hash of the node's id, incarnation, address and labels. */
+uint64_t policy_hash_server(const struct raft_server *server);
+
+/* ---- policy_steps.c ---- */
+/* Applies the pins and drains to the members' `wanted`, and takes one step towards the result.
+ * Requires admin_may_edit. If a step is needed but none is possible, `obstacle` says why. Otherwise
+ * its code is OK. */
+void policy_step(struct host *host, struct error *obstacle);
+void policy_delay_transfers(struct host *host); /* Starts the pause between two transfers. */
+
+/* ---- policy_survey.c ---- */
+enum moved { MOVED_ROLE = 1, MOVED_LEADERSHIP = 2 };
+
+void survey_begin_leading(struct host *host);
+void survey_poll(struct host *host);
+/* These three require a fresh host->status. */
+void survey_count_silence(struct host *host);
+void survey_note_circumstances(struct host *host);
+/* Returns the member's share of the clients' recent requests, from 0 to 1. */
+double survey_load(const struct host *host, const struct member *member);
+/* Records that a step has changed the member's role, or is moving the leadership to it. */
+void survey_note_step(struct host *host, const char *id, enum moved what);
+uint64_t survey_oscillations(const struct host *host);
 
 /* ---- policy_view.c ---- */
+/* An operator's orders are reserved labels. The value of LABEL_PIN is a pin_name, and a node is
+ * drained if it has LABEL_DRAINED. */
+#define LABEL_PIN     HOST_OWN_LABELS "pin"
+#define LABEL_DRAINED HOST_OWN_LABELS "drained"
+enum pin { PIN_NONE, PIN_VOTER, PIN_LEARNER };
+
+enum pin server_pin(const struct raft_server *server);
+const char *pin_name(enum pin pin); /* "voter", "learner", or null for PIN_NONE */
+bool server_is_drained(const struct raft_server *server);
+/* Returns the value of a label, or null. */
+const char *server_label(const struct raft_server *server, const char *name);
+/* Returns "leader", "voter", "learner" or "removed", and sets *reason. Either is null if this node
+ * knows none. */
+const char *policy_wanted(const struct host *host, const char *id, const char **reason);
 /* Writes the view of all nodes in host->status, and of `candidate`, which asks to join and may be
  * null. */
 void policy_write_view(const struct host *host, const struct raft_server *candidate,
@@ -283,12 +324,14 @@ bool label_is_own(const struct raft_label *label);
 /* Returns true if the node is this leader, or has answered it within an election timeout. */
 bool policy_heard(const struct host *host, const char *id);
 /* Returns true if a node without data has taken the node's place. */
-bool policy_wiped(const struct host *host, const char *id);
+bool policy_wiped(const struct host *host, const struct member *member);
+/* Returns true if the node has been silent for `ms`, and for at least an election timeout. */
+bool policy_silent_for(const struct host *host, const struct member *member, uint64_t ms);
 /* Returns whether the peer is connected, and has answered within an election timeout. */
 bool policy_answers(const struct host *host, const struct raft_peer_status *peer);
-/* Returns the number of voters other than `without`, and sets *heard to the number of them for
- * which policy_heard is true. */
-size_t policy_voters(const struct host *host, const struct raft_server *without, size_t *heard);
+/* Returns the number of voters, and sets *heard to the number of them for which policy_heard is
+ * true. */
+size_t policy_voters(const struct host *host, size_t *heard);
 /* Returns the status of that peer, which is all zero if the node is not a peer. */
 const struct raft_peer_status *peer_status(const struct raft_status *status, const char *id);
 

@@ -49,7 +49,7 @@ void members_set(struct host *host, const struct raft_configuration *configurati
     size_t count = configuration->server_count;
     struct member *members = memory_zero(count, sizeof *members);
     bool same = count == host->member_count;
-    size_t learners = 0;
+    roster->all_may_lead = true;
     for (size_t i = 0; i < count; i++) {
         const struct raft_server *server = &configuration->servers[i];
         const struct member *before = member_find(host, server->id.text);
@@ -59,7 +59,7 @@ void members_set(struct host *host, const struct raft_configuration *configurati
         member->id = server->id;
         member->incarnation = server->incarnation;
         member->votes = server->role == RAFT_VOTER;
-        learners += server->role == RAFT_LEARNER;
+        if (!member->votes || server_is_drained(server)) roster->all_may_lead = false;
         if (!raft_server_address(server, "node", member->address)) member->address[0] = 0;
         if (!known) begin_member(host, member);
         if (known && strcmp(member->address, before->address) != 0) address_changed(host, member);
@@ -73,7 +73,6 @@ void members_set(struct host *host, const struct raft_configuration *configurati
     memory_free(host->members);
     host->members = members;
     host->member_count = count;
-    roster->learner_count = learners;
     addresses_compare(host);
     if (contacts_prune(host) || !same) members_update_peers(host);
     const struct member *self = member_find(host, host->identity.id);
@@ -394,7 +393,11 @@ void members_store_info(struct host *host, const struct hello *hello)
                                    .platform = hello->platform};
     struct member *member = member_find(host, id);
     struct contact *contact = contact_find(host, id);
-    if (member != NULL && member->incarnation == hello->identity.incarnation) member->info = info;
+    if (member != NULL && member->incarnation == hello->identity.incarnation) {
+        member->info = info;
+        /* The member is back, whatever the last survey has said. */
+        if (!host_is_leader(host)) member->silent_us = 0;
+    }
     if (contact != NULL && contact->incarnation == hello->identity.incarnation)
         contact->info = info;
     for (size_t i = 0; i < host->bootstrap->count; i++) {
@@ -448,6 +451,7 @@ static void check_silence(struct host *host)
     if (!host_is_leader(host) || host->now_us < host->roster->silence_check_us) return;
     host->roster->silence_check_us = host->now_us + timeouts_us(host, 1) / 4;
     raft_status(host->raft, &host->status);
+    survey_count_silence(host);
     for (size_t i = 0; i < host->status.peer_count; i++) {
         const struct raft_peer_status *peer = &host->status.peers[i];
         struct member *member = member_find(host, peer->id.text);
@@ -474,6 +478,7 @@ void members_begin_leading(struct host *host)
     host->roster->led_us = host->now_us;
     host->roster->resumed = false; /* a leader's log has every committed configuration */
     host->roster->silence_check_us = 0;
+    survey_begin_leading(host);
     for (size_t i = 0; i < host->member_count; i++) {
         struct member *member = &host->members[i];
         member->contact_us = 0;
@@ -486,7 +491,6 @@ void members_poll(struct host *host)
 {
     bootstrap_poll(host);
     bootstrap_app(host);
-    admin_promote(host);
     policy_poll(host);
     check_own_removal(host);
     repeat_hello(host);

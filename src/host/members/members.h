@@ -22,6 +22,10 @@ void labels_on_note(struct host *host, struct raft_id from, struct slice note);
 /* ---- leaving.c ---- */
 void leaving_on_note(struct host *host, struct member *member, struct slice note);
 
+/* ---- policy_survey.c ---- */
+void survey_on_note(struct host *host, struct member *from, struct slice note);
+void survey_on_reply(struct host *host, struct member *from, struct slice note);
+
 /* ---- admin.c ---- */
 void admin_run(struct host *host, struct waiter *waiter); /* Carries out a request on the leader. */
 /* Answers a request whose transfer of leadership has begun, or lets it wait for the outcome. */

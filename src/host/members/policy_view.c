@@ -8,16 +8,7 @@
 
 #include <string.h>
 
-/* Returns how long a server has been silent. If it has never answered this leader, that time begins
- * with the election or with its membership. */
-static uint64_t silent_us(const struct host *host, const struct member *member,
-                          const struct raft_peer_status *peer)
-{
-    uint64_t last_us = host->roster->led_us;
-    if (member->since_us > last_us) last_us = member->since_us;
-    if (peer->contact_us != 0) last_us = peer->contact_us;
-    return host->now_us - last_us;
-}
+static const char *const pin_names[] = {[PIN_VOTER] = "voter", [PIN_LEARNER] = "learner"};
 
 static void write_server(const struct host *host, const struct raft_server *server, bool candidate,
                          struct buffer *out)
@@ -31,6 +22,7 @@ static void write_server(const struct host *host, const struct raft_server *serv
     raft_server_address(server, "node", address);
     struct mp_map map = mp_map_begin(out);
     mp_put_text(&map, "address", address);
+    mp_put_boolean(&map, "drained", server_is_drained(server));
     mp_put_text(&map, "fitness", raft_fitness_name(own ? host->fitness : peer->fitness));
     mp_put_boolean(&map, "healthy", healthy_us != 0);
     mp_put_text(&map, "id", server->id.text);
@@ -38,30 +30,32 @@ static void write_server(const struct host *host, const struct raft_server *serv
     mp_put_u64(&map, "lag", last > match ? last - match : 0);
     mp_put_boolean(&map, "leader", own);
     if (!candidate && member_is_leaving(host, member)) mp_put_boolean(&map, "leaving", true);
-    mp_put_boolean(&map, "promotable", strcmp(server_wants(server), WANTS_POLICY) == 0);
+    mp_write_float(mp_put(&map, "load"), candidate ? 0 : survey_load(host, member));
+    if (server_pin(server) != PIN_NONE) mp_put_text(&map, "pin", pin_names[server_pin(server)]);
     mp_put_text(&map, "role", server->role == RAFT_VOTER ? "voter" : "learner");
-    mp_put_u64(&map, "silent_ms", own || candidate ? 0 : silent_us(host, member, peer) / 1000);
+    if (!candidate && (own || member->rtt_us != 0))
+        mp_put_u64(&map, "rtt_ms", (member->rtt_us + 500) / 1000);
+    mp_put_u64(&map, "silent_ms", candidate ? 0 : member->silent_us / 1000);
     mp_put_u64(&map, "stable_ms", healthy_us != 0 ? (host->now_us - healthy_us) / 1000 : 0);
-    if (!candidate && policy_wiped(host, server->id.text)) mp_put_boolean(&map, "wiped", true);
+    if (!candidate && policy_wiped(host, member)) mp_put_boolean(&map, "wiped", true);
 }
 
 static void write_settings(const struct settings *settings, struct buffer *out)
 {
     struct mp_map map = mp_map_begin(out);
     mp_put_u64(&map, "dead_ms", settings->policy_dead_ms);
-    mp_put_u64(&map, "lag_max", settings->policy_lag_max);
     mp_put_u64(&map, "stable_ms", settings->policy_stable_ms);
     mp_put_u64(&map, "voters_min", settings->policy_voters_min);
 }
 
-size_t policy_voters(const struct host *host, const struct raft_server *without, size_t *heard)
+size_t policy_voters(const struct host *host, size_t *heard)
 {
     const struct raft_configuration *now = host->status.configuration;
     size_t voters = 0;
     *heard = 0;
     for (size_t i = 0; i < now->server_count; i++) {
         const struct raft_server *server = &now->servers[i];
-        if (server == without || server->role != RAFT_VOTER) continue;
+        if (server->role != RAFT_VOTER) continue;
         voters++;
         *heard += policy_heard(host, server->id.text);
     }
@@ -73,7 +67,7 @@ void policy_write_view(const struct host *host, const struct raft_server *candid
                        struct buffer *out)
 {
     const struct raft_configuration *now = host->status.configuration;
-    size_t heard, voters = policy_voters(host, NULL, &heard);
+    size_t heard, voters = policy_voters(host, &heard);
     struct mp_map map = mp_map_begin(out);
     if (candidate != NULL) write_server(host, candidate, true, mp_put(&map, "candidate"));
     mp_put_text(&map, "leader", host->identity.id);
@@ -95,13 +89,18 @@ bool policy_heard(const struct host *host, const char *id)
     return !peer->forgot && peer->contact_us != 0 && host->now_us < peer->contact_us + limit_us;
 }
 
-/* The server must also have been silent for an election timeout, because a new leader may not have
+/* This leader must have waited for an election timeout itself, because a new leader may not have
  * heard from a running server yet. */
-bool policy_wiped(const struct host *host, const char *id)
+bool policy_silent_for(const struct host *host, const struct member *member, uint64_t ms)
 {
-    const struct member *member = member_find(host, id);
-    return member->wiped &&
-           silent_us(host, member, peer_status(&host->status, id)) >= timeouts_us(host, 1);
+    const uint64_t timeout_us = timeouts_us(host, 1);
+    return member->silent_us / 1000 >= ms && member->silent_us >= timeout_us &&
+           host->now_us >= host->roster->led_us + timeout_us;
+}
+
+bool policy_wiped(const struct host *host, const struct member *member)
+{
+    return member->wiped && policy_silent_for(host, member, 0);
 }
 
 /* After a broken connection the core stays in `probe` until an append arrives again. */
@@ -135,17 +134,63 @@ bool label_is_own(const struct raft_label *label)
     return strncmp(label->name, HOST_OWN_LABELS, strlen(HOST_OWN_LABELS)) == 0;
 }
 
+const char *server_label(const struct raft_server *server, const char *name)
+{
+    for (size_t i = 0; i < server->label_count; i++) {
+        if (strcmp(server->labels[i].name, name) == 0) return server->labels[i].value;
+    }
+    return NULL;
+}
+
+enum pin server_pin(const struct raft_server *server)
+{
+    const char *value = server_label(server, LABEL_PIN);
+    if (value == NULL) return PIN_NONE;
+    return strcmp(value, pin_names[PIN_VOTER]) == 0 ? PIN_VOTER : PIN_LEARNER;
+}
+
+const char *pin_name(enum pin pin)
+{
+    return pin_names[pin];
+}
+
+bool server_is_drained(const struct raft_server *server)
+{
+    return server_label(server, LABEL_DRAINED) != NULL;
+}
+
+static bool policy_is_active(const struct host *host)
+{
+    return host->policy->leads && host->ports.policy != NULL;
+}
+
+const char *policy_wanted(const struct host *host, const char *id, const char **reason)
+{
+    static const char *const names[] = {[WANTED_LEADER] = "leader",
+                                        [WANTED_VOTER] = "voter",
+                                        [WANTED_LEARNER] = "learner",
+                                        [WANTED_REMOVED] = "removed"};
+    const struct member *member = member_find(host, id);
+    const bool is_known =
+        policy_is_active(host) && member != NULL && member->wanted != WANTED_UNKNOWN;
+    *reason = is_known && member->reason[0] != 0 ? member->reason : NULL;
+    return is_known ? names[member->wanted] : NULL;
+}
+
 /* Writes the outcomes of the policy's answers. Keys must be sorted. */
 void policy_write_status(const struct host *host, struct buffer *out)
 {
     const struct policy *policy = host->policy;
+    const bool is_active = policy_is_active(host), is_stuck = is_active && policy->stuck_us != 0;
     struct mp_map map = mp_map_begin(out);
-    mp_put_boolean(&map, "active", policy->leads);
+    mp_put_boolean(&map, "active", is_active);
     mp_put_u64(&map, "asked", host->counters.policy_asked);
     mp_put_u64(&map, "done", host->counters.policy_done);
     mp_put_text(&map, "done_last", policy->done.text);
     mp_put_u64(&map, "failed", host->counters.policy_failed);
+    mp_put_u64(&map, "oscillations", is_active ? survey_oscillations(host) : 0);
+    mp_put_boolean(&map, "paused", host->settings.policy_paused != 0);
     mp_put_text(&map, "problem", policy->problem.code != ERROR_OK ? policy->problem.text : "");
-    mp_put_text(&map, "rejection", policy->rejection.text);
-    mp_put_u64(&map, "rejected", host->counters.policy_rejected);
+    mp_put_u64(&map, "stuck_ms", is_stuck ? (host->now_us - policy->stuck_us) / 1000 : 0);
+    mp_put_text(&map, "stuck_reason", is_stuck ? policy->obstacle.text : "");
 }

@@ -4,12 +4,13 @@
 -- Reading an unknown field raises an error. A misspelled `member.helthy` would otherwise be nil,
 -- and make every member look unhealthy.
 local error, ipairs, setmetatable, tostring, type = error, ipairs, setmetatable, tostring, type
+local OPTIONAL = { zone = true, pin = true, rtt_ms = true } -- fields of a member
 
--- Returns a metatable that rejects all absent fields except `optional`.
+-- Returns a metatable that rejects all absent fields except those in the set `optional`.
 local function strict(what, optional, on_unknown)
   return {
     __index = function(_, name)
-      if name ~= optional then
+      if not optional[name] then
         if on_unknown then on_unknown() end
         error(("%s has no field `%s`"):format(what, tostring(name)), 2)
       end
@@ -29,13 +30,13 @@ return function(view, on_unknown)
   if type(view) ~= "table" or type(view.members) ~= "table" then
     error("the view has no members", 0)
   end
-  local candidate, of_member = view.candidate, strict("a member", "zone", on_unknown)
+  local candidate, of_member = view.candidate, strict("a member", OPTIONAL, on_unknown)
   view.voters, view.learners, view.candidate = {}, {}, nil
   for _, member in ipairs(view.members) do
     local list = member.role == "learner" and view.learners or view.voters
     list[#list + 1] = complete_member(member, of_member)
   end
-  setmetatable(view.settings, strict("view.settings", nil, on_unknown))
-  setmetatable(view, strict("the view", "promoting", on_unknown))
+  setmetatable(view.settings, strict("view.settings", {}, on_unknown))
+  setmetatable(view, strict("the view", {}, on_unknown))
   return view, candidate and complete_member(candidate, of_member)
 end

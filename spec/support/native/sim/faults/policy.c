@@ -236,7 +236,6 @@ static void judge(struct sim_node *node, const struct before *before, bool faile
     struct raft_status status = node_status(node);
     struct host_counters now = host_counters(node->host);
     sim->extra->counts.policy_done += now.policy_done - before->counters.policy_done;
-    sim->extra->counts.policy_rejected += now.policy_rejected - before->counters.policy_rejected;
     sim->extra->counts.policy_failed += now.policy_failed - before->counters.policy_failed;
     bool changed = status.configuration_index != before->index;
     bool moves = !raft_id_equal(&status.transfer_target, &before->target) &&
