@@ -12,7 +12,7 @@ assert(vm:load(base.pack {
   hash = 0,
   files = base.object {
     ["fsm.lua"] = "",
-    ["policy.lua"] = 'return require "moonclave.policy.statefulset"',
+    ["policy.lua"] = 'return require "moonclave.policy.statefulset" {}',
   },
 }))
 
@@ -140,7 +140,7 @@ describe("nodes with --auto-join", function()
     run(w, 10, function()
       if roles(w) ~= seen[#seen] then seen[#seen + 1] = roles(w) end
     end)
-    assert.same({ "0, 1, 2", "0, 1", "0, 1, 2?", "0, 1, 2" }, seen)
+    assert.same({ "0, 1, 2", "0, 1, 2?", "0, 1", "0, 1, 2?", "0, 1, 2" }, seen)
     assert.equal("x", w[pod(2)].machine.commands[1].body)
   end)
 
@@ -165,12 +165,12 @@ describe("nodes with --auto-join", function()
   end)
 
   it("are not replaced at a policy's request unless a blank node is waiting", function()
-    local w <close> =
-      replicas(3, 0, { decide = function() return { { "replace", pod(2) } } end })
+    local plan = base.pack { voters = { pod(0), pod(1) }, remove = { pod(2) } }
+    local w <close> = replicas(3, 0, { decide = function() return plan end })
     w:kill(pod(2))
     run(w, 5)
     assert.equal("0, 1, 2", roles(w))
-    assert.matches("no node without data", leader(w).host:status().policy.rejection)
+    assert.matches("policy_voters_min", leader(w).host:status().policy.stuck_reason)
   end)
 
   it("neither form a cluster nor vote if two of three are blank", function()
