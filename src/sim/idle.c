@@ -1,10 +1,11 @@
 /*
  * Skips the time in which a cluster of the test kit would only exchange heartbeats.
  *
- * The skipped time passes for the app, but not for Raft. The wall clocks and the replicated time
- * move forward, while the nodes' monotonic clocks stand still. So no heartbeat is missed, and no
- * election starts. A skip ends before the app's next timer or expiry, and before the next event
- * that is not a part of the heartbeats, such as the end of a `sleep` in api.lua.
+ * The skipped time passes for the app and the membership policy, but not for Raft. The wall clocks
+ * and the replicated time move forward, while the nodes' monotonic clocks stand still. So no
+ * heartbeat is missed, and no election starts. A skip ends before the app's next timer or expiry,
+ * and before the next event that is not a part of the heartbeats, such as the end of a `sleep` in
+ * api.lua.
  *
  * No real node experiences this, so the host has no interface for it: this file shifts the host's
  * readings of the time directly.
@@ -14,6 +15,7 @@
 #include "base/memory.h"
 #include "host/core/peers.h"
 #include "host/entries/internal.h"
+#include "host/members/internal.h"
 
 #define MARGIN_US 10000 /* a skip ends this long before the next thing that is due */
 
@@ -101,6 +103,19 @@ static void shift_host(struct host *host, uint64_t ms)
     }
 }
 
+/* Each member stays healthy or silent for `us`. The time since which it is healthy may wrap around,
+ * which keeps the duration right. */
+static void shift_policy(struct host *host, uint64_t us)
+{
+    for (size_t i = 0; i < host->member_count; i++) {
+        struct member *member = &host->members[i];
+        if (member->healthy_us != 0) member->healthy_us -= us;
+        if (member->silent_us >= timeouts_us(host, 1)) member->silent_us += us;
+    }
+    uint64_t *transfer_us = &host->policy->transfer_us;
+    *transfer_us = *transfer_us > us ? *transfer_us - us : 0;
+}
+
 void sim_skip_idle(struct sim *sim, uint64_t quiet_us, uint64_t max_us)
 {
     const uint64_t free_us = is_idle(sim, quiet_us) ? idle_us(sim, max_us) : 0;
@@ -112,6 +127,7 @@ void sim_skip_idle(struct sim *sim, uint64_t quiet_us, uint64_t max_us)
         node->clock_born_us += ms * 1000;
         if (!node_up(node)) continue;
         shift_host(node->host, ms);
+        shift_policy(node->host, ms * 1000);
         world_push_to(node, 0, EVENT_ITERATION, 0); /* The host sets its timer again. */
     }
 }

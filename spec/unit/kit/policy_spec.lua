@@ -14,6 +14,13 @@ local function cluster_with(policy, options)
   return sim.cluster(options)
 end
 
+-- Returns a policy that runs this code, and then returns the default policy's `plan`.
+local function planning(code)
+  local source = [[local default = require "moonclave.policy" {}
+    return { plan = function(view) local plan = default.plan(view) %s return plan end }]]
+  return source:format(code)
+end
+
 describe("a cluster of the test kit", function()
   it("replaces a dead voter by the default policy if the app has none", function()
     local cluster <close> = cluster_with()
@@ -67,11 +74,20 @@ describe("a cluster of the test kit", function()
     )
   end)
 
+  it("survives a further failure once a new node has joined in a dead voter's zone", function()
+    local labels = { { zone = "a" }, { zone = "b" }, { zone = "c" } }
+    local cluster <close> = cluster_with(nil, { labels = labels })
+    cluster:crash "n3"
+    assert(cluster:join("n4", { zone = "c" }))
+    cluster:run(20)
+    cluster:crash "n1"
+    assert.is_true(cluster:command("ping", {}))
+  end)
+
   it("counts skipped time as stable or silent only while the member is so", function()
-    local cluster <close> = cluster_with [[return { prefer_leader = function(view)
+    local cluster <close> = cluster_with(planning [[
       log(view.members[3].stable_ms // 3600000, view.members[3].silent_ms // 3600000)
-      return "n1"
-    end }]]
+      plan.leader = "n1"]])
     local function after(hours)
       cluster:run(hours * HOUR + 60)
       return table.remove(cluster:log())
@@ -85,9 +101,7 @@ describe("a cluster of the test kit", function()
 
   it("gives the policy the labels and settings from its first call on", function()
     local cluster <close> = cluster_with(
-      [[return { prefer_leader = function(view)
-        log(view.members[1].zone .. view.members[2].labels.rack, view.settings.dead_ms)
-      end }]],
+      planning "log(view.members[1].zone .. view.members[2].labels.rack, view.settings.dead_ms)",
       { labels = { { zone = "a" }, { rack = "7" } }, settings = { policy_dead_ms = 5000 } }
     )
     cluster:run(3)
@@ -167,10 +181,8 @@ describe("a cluster of the test kit", function()
 end)
 
 describe("a preferred leader", function()
-  local PREFERS_N1 = 'return { prefer_leader = function() return "n1" end }'
-
   it("does not get the leadership back while it is leaving", function()
-    local cluster <close> = cluster_with(PREFERS_N1)
+    local cluster <close> = cluster_with(planning 'plan.leader = "n1"')
     cluster:run(60)
     assert.equal("n1", cluster:leader())
     local term = cluster:status("n2").term

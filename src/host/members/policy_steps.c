@@ -210,7 +210,8 @@ static bool is_better_successor(const struct steps *steps, const struct seat *a,
 {
     if (a == steps->preferred || b == steps->preferred) return a == steps->preferred;
     if (a->should_vote != b->should_vote) return a->should_vote;
-    return a->healthy_us < b->healthy_us;
+    const uint64_t now_us = steps->host->now_us;
+    return now_us - a->healthy_us > now_us - b->healthy_us;
 }
 
 /* Returns the best voter that can take over now, or null. */

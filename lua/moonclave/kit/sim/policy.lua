@@ -1,10 +1,8 @@
 -- The membership policy of a cluster in the test kit. It takes each view from the leader's host,
--- has that node's policy VM decide, and returns the actions to the host.
+-- has that node's policy VM decide, and returns the answer to the host.
 --
--- `cluster:run` skips idle time, during which the hosts' monotonic clocks stand still
--- (src/sim/idle.c). For a policy that time must pass, or no member would ever be silent for a day.
--- So this file adds the skipped time to the durations in each view, and keeps skips short enough
--- that the policy runs in between.
+-- `cluster:run` skips idle time, in which members stay healthy or silent. This file keeps the skips
+-- short enough that the policy runs in between.
 local core = require "moonclave.simcore"
 local fsm = require "moonclave.fsm"
 local names = require "moonclave.cli.base.names"
@@ -12,7 +10,6 @@ local names = require "moonclave.cli.base.names"
 local M = {}
 
 local HOUR_US = 3600 * 1000000
-local NO_ACTIONS = "\x90" -- an empty msgpack array
 local SETTINGS = { "policy_dead_ms", "policy_stable_ms", "policy_voters_min" }
 
 M.NODES_MAX = 7
@@ -50,7 +47,7 @@ local policy = {}
 policy.__index = policy
 
 ---@param cluster moonclave.sim.cluster
----@param observe? fun(view: table, actions: string[][]) gets each view, and the actions for it
+---@param observe? fun(view: table, answer: any) gets each view, and the policy's answer to it
 function M.new(cluster, observe)
   return setmetatable({
     cluster = cluster,
@@ -58,34 +55,24 @@ function M.new(cluster, observe)
     suspended = false, -- true while the first members get their labels
     own = false, -- whether an app with a policy.lua has run
     failure = nil, -- the policy's first error, as a violation
-    members = {}, -- by id: the member's health in the last view, and the time skipped in that state
-    shape = nil, -- the last term, members, health and actions, as a string
+    shape = nil, -- the last term, members, health and answer, as a string
     changed_us = 0, -- when the shape has last changed
     at_rest = true, -- whether the last view had only healthy voters without labels
     ran = false, -- whether the policy has run since the last skip
   }, policy)
 end
 
--- A member is either healthy or silent during a skip, because the cluster is idle.
-local function add_skipped_time(self, view)
-  local members = {}
+-- Returns a packed plan that changes nothing.
+local function present_plan(view)
+  local voters = {}
   for _, member in ipairs(view.members) do
-    local field = member.healthy and "stable_ms" or "silent_ms"
-    local last = self.members[member.id]
-    local continues = last
-      and last.term == view.term
-      and last.field == field
-      and last.ms <= member[field]
-    local skipped_ms = continues and last.skipped_ms or 0
-    members[member.id] =
-      { term = view.term, field = field, ms = member[field], skipped_ms = skipped_ms }
-    member[field] = member[field] + skipped_ms
+    if member.role == "voter" then table.insert(voters, member.id) end
   end
-  self.members = members
+  return core.pack { voters = voters }
 end
 
-local function note_changes(self, view, actions)
-  local parts = { view.term, actions }
+local function note_changes(self, view, answer)
+  local parts = { view.term, answer }
   self.at_rest = true
   for _, member in ipairs(view.members) do
     parts[#parts + 1] = ("%s %s %s"):format(member.id, member.role, member.healthy)
@@ -99,23 +86,22 @@ local function note_changes(self, view, actions)
   end
 end
 
----Returns the packed actions for a view of the leader with this number.
+---Returns the packed answer for a view of the leader with this number.
 function policy:decide(node, view)
-  if self.suspended or self.failure then return NO_ACTIONS end
+  if self.suspended or self.failure then return present_plan(view) end
   local box, front = self.cluster.box, self.cluster.front
-  add_skipped_time(self, view)
   self.ran = true
-  local log, actions, _, why = box:decide(node, view)
+  local log, answer, _, why = box:decide(node, view)
   for line in (front and log or ""):gmatch "(.-)\n" do
     table.insert(front.lines, ("%s policy: %s"):format(view.leader, line))
   end
-  if not actions then
+  if not answer then
     self.failure = { invariant = "policy_runs", detail = why, time_us = box:now() }
-    actions = NO_ACTIONS
+    answer = present_plan(view)
   end
-  note_changes(self, view, actions)
-  if self.observe then self.observe(view, core.unpack(actions)) end
-  return actions
+  note_changes(self, view, answer)
+  if self.observe then self.observe(view, core.unpack(answer)) end
+  return answer
 end
 
 -- A policy's deadlines count from some change, so skips may grow with the time since the last
@@ -133,12 +119,7 @@ function policy:skip_idle(quiet_us, began_us, left_us)
   local box = self.cluster.box
   local before_us = box:now()
   box:skip_idle(quiet_us, skip_max_us(self, began_us, left_us))
-  local skipped_ms = (box:now() - before_us) // 1000
-  if skipped_ms == 0 then return end
-  self.ran = false
-  for _, member in pairs(self.members) do
-    member.skipped_ms = member.skipped_ms + skipped_ms
-  end
+  if box:now() > before_us then self.ran = false end
 end
 
 return M
