@@ -35,10 +35,10 @@ describe("moonclave check", function()
   teardown(function() folder.remove() end)
 
   it("finds a misspelled field in each function of policy.lua", function()
-    for _, name in ipairs { "admit", "promote", "demote", "evict", "replace" } do
-      local policy = ("return { %s = function(server)\nreturn server.labls.zone end }"):format(
-        name
-      )
+    for _, policy in ipairs {
+      "return { admit = function(server)\nreturn server.labls.zone end }",
+      "return { plan = function(view)\nreturn view.learners[1].labls.zone end }",
+    } do
       local code, lines = check { ["fsm.lua"] = machine "", ["policy.lua"] = policy }
       assert.same(
         { 1, "app/policy.lua:2: a member has no field `labls` [raises]" },
@@ -54,13 +54,13 @@ describe("moonclave check", function()
   end)
 
   it("finds an invalid result of policy.lua", function()
-    local policy = "return { promote = function() return 1 end }"
+    local policy = "return { plan = function() return 1 end }"
     local lines = expect.exit(1, check { ["fsm.lua"] = machine "", ["policy.lua"] = policy })
-    assert.matches("^app/policy.lua:1: promote must return true or false", lines[1])
+    assert.matches("^app/policy.lua:1: plan must return a table", lines[1])
   end)
 
   it("accepts a policy that relies on labels of the real members", function()
-    local policy = "return { promote = function(member) return #member.labels.rack > 1 end }"
+    local policy = "return { admit = function(member) return #member.labels.rack > 1 end }"
     assert.equal(0, (check { ["fsm.lua"] = machine "", ["policy.lua"] = policy }))
   end)
 

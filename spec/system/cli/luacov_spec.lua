@@ -18,8 +18,8 @@ return { routes = { ["GET /a"] = function()
   end)()
 end } }]]
 local POLICY = [[
-return { promote = function()
-  return false
+return { admit = function()
+  return true
 end }]]
 local TEST = [[
 local folder, seen = ..., {}

@@ -1,6 +1,6 @@
 -- Calls an app's policy.lua in the VM that runs it on a leader, for `moonclave check` and
--- `moonclave deploy`. In a healthy cluster, only some functions of a policy are called. So the
--- policy also gets views in which one member joins, waits for its vote, stops or dies.
+-- `moonclave deploy`. In a healthy cluster, only some lines of a policy run. So the policy also gets
+-- views in which one member joins, waits for its vote, stops, is drained or dies.
 local channel = require "moonclave.channel"
 local collections = require "moonclave.cli.base.collections"
 local scripts = require "moonclave.scripts"
@@ -27,10 +27,8 @@ end
 
 -- Returns the views to try, each with the words that describe it. The first is the given view.
 local function situations(view)
-  local new =
-    { role = "learner", promotable = false, healthy = false, stable_ms = 0, silent_ms = 0 }
-  local ready =
-    with(new, { promotable = true, healthy = true, stable_ms = view.settings.stable_ms })
+  local new = { role = "learner", healthy = false, stable_ms = 0, silent_ms = 0, load = 0 }
+  local ready = with(new, { healthy = true, stable_ms = view.settings.stable_ms })
   local dead = { healthy = false, stable_ms = 0, silent_ms = view.settings.dead_ms }
   local list = { { view = view, when = "with the present members" } }
   for at, member in ipairs(view.members) do
@@ -41,6 +39,7 @@ local function situations(view)
       add("asks to join", with(with_member(view, at), { candidate = with(member, new) }))
       add("is a learner", with_member(view, at, with(member, ready)))
       add("is about to stop", with_member(view, at, with(member, { leaving = true })))
+      add("is drained", with_member(view, at, with(member, { drained = true })))
       add("is dead", with_member(view, at, with(member, dead)))
       add("loses its data", with_member(view, at, with(with(member, dead), { wiped = true })))
     end
@@ -49,8 +48,8 @@ local function situations(view)
 end
 
 local function decide(bundle, view, default)
-  local actions, _, why, is_misused = scripts.run_policy(bundle, channel.pack(view), default)
-  return actions and channel.unpack(actions)[1], why, is_misused
+  local answer, _, why, is_misused = scripts.run_policy(bundle, channel.pack(view), default)
+  return answer and channel.unpack(answer)[1], why, is_misused
 end
 
 local function made_up_view()
@@ -66,8 +65,9 @@ local function made_up_view()
       silent_ms = 0,
       lag = 0,
       fitness = "fit",
-      promotable = false,
-      priority = 0,
+      drained = false,
+      rtt_ms = i == 1 and 0 or 1,
+      load = 0.2,
       labels = { zone = zone },
     }
   end
@@ -78,7 +78,7 @@ local function made_up_view()
     quorum = 3,
     tolerance = 2,
     time = 1700049600000, -- noon on a Wednesday
-    settings = { stable_ms = 10000, dead_ms = 86400000, lag_max = 1000, voters_min = 3 },
+    settings = { stable_ms = 10000, dead_ms = 86400000, voters_min = 3 },
   }
 end
 
@@ -94,15 +94,24 @@ function M.find_mistake(bundle)
   end
 end
 
-local function changes_of(actions, view)
-  local changes = {}
-  for _, action in ipairs(actions) do
-    local name, id = table.unpack(action)
-    if name ~= "leader" or id ~= view.leader then
-      changes[#changes + 1] = { action = name == "leader" and "prefer_leader" or name, id = id }
-    end
+-- Returns a row for each member, with its present role and the one that the plan gives it.
+local function rows_of(plan, view)
+  local voters, removed = collections.set(plan.voters), collections.set(plan.remove or {})
+  local leader, rows = plan.leader or view.leader, {}
+  for i, member in ipairs(view.members) do
+    local id = member.id
+    rows[i] = {
+      id = id,
+      role = member.leader and "leader" or member.role,
+      planned = removed[id] and "removed"
+        or voters[id] and (id == leader and "leader" or "voter")
+        or "learner",
+      reason = (plan.reasons or {})[id],
+      pin = member.pin,
+      drained = member.drained or nil,
+    }
   end
-  return changes
+  return rows
 end
 
 ---Calls the policy on a cluster's real members. Where the running policy fails too, a failure is
@@ -110,22 +119,22 @@ end
 ---@param bundle string
 ---@param running string  the bundle that the cluster runs
 ---@param leader { view: table?, default: string? }  the response to `policy/view`
----@return { error: string?, changes: { action: string, id: string }[]? }? outcome  the policy's
----  first new error, or else the changes that it asks for now; nil if those are unknown
+---@return { error: string?, plan: table[]? }? outcome  the policy's first new error, or else its
+---  plan for the present members, as the rows of `rows_of`; nil if that is unknown
 ---@return string? warning
 function M.try(bundle, running, leader)
   local outcome, old_error
   for i, situation in ipairs(leader.view and situations(leader.view) or {}) do
-    local actions, why = decide(bundle, situation.view, leader.default)
-    if not actions then
+    local answer, why = decide(bundle, situation.view, leader.default)
+    if not answer then
       why = ("%s (%s)"):format(why, situation.when)
       if decide(running, situation.view, leader.default) then return { error = why } end
       old_error = old_error or why
     elseif i == 1 then
-      outcome = { changes = changes_of(actions, leader.view) }
+      outcome = { plan = rows_of(answer, leader.view) }
     end
   end
-  -- A small cluster does not reach every function.
+  -- A small cluster does not reach every line.
   local mistake = M.find_mistake(bundle)
   if mistake and not M.find_mistake(running) then return { error = mistake } end
   old_error = old_error or mistake

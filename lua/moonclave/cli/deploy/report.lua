@@ -406,11 +406,18 @@ end
 
 local function add_policy(lines, policy)
   if policy.error then return add(lines, "policy    ! %s", policy.error) end
-  local changes = {}
-  for i, change in ipairs(policy.changes) do
-    changes[i] = change.action .. " " .. change.id
+  for i, row in ipairs(policy.plan) do
+    local order = row.drained and "drained" or row.pin and "pinned as a " .. row.pin
+    add(
+      lines,
+      "%-9s %s: %s%s%s",
+      i == 1 and "policy" or "",
+      row.id,
+      row.role == row.planned and row.role or row.role .. " -> " .. row.planned,
+      order and ", " .. order or "",
+      row.reason and (" (%s)"):format(row.reason) or ""
+    )
   end
-  add(lines, "policy    asks for %s", changes[1] and table.concat(changes, ", ") or "no change")
 end
 
 function M.text(found)

@@ -6,6 +6,7 @@ local FLAGS = {
   "--election-timeout-ms=500",
   "--heartbeat-ms=80",
   "--policy-interval-ms=200",
+  "--policy-stable-ms=500",
   "--request-timeout-ms=3000",
   "--log-level=info",
 }
@@ -15,12 +16,20 @@ local policy = {}
 
 function policy.admit(server, view)
   if server.id:match "^x" then return nil, "names that begin with x are not for the cluster of " .. view.leader end
-  return server.zone == "b" and server.labels.rack == "7" and "learner" or nil, "its zone is not b"
+  return server.zone == "b" and server.labels.rack == "7" or nil, "its zone is not b"
 end
 
-function policy.promote(server) return server.healthy and server.stable_ms > 500 end
-
-function policy.evict(server, view) return server.silent_ms > 1500 and #view.voters > 3 end
+function policy.plan(view)
+  local plan = { voters = {}, remove = {} }
+  for _, member in ipairs(view.members) do
+    if member.silent_ms >= view.settings.dead_ms then
+      table.insert(plan.remove, member.id)
+    elseif member.role == "voter" or member.stable_ms > 500 then
+      table.insert(plan.voters, member.id)
+    end
+  end
+  return plan
+end
 
 return policy
 ]]
@@ -73,8 +82,9 @@ describe("a cluster with its own policy.lua", function()
     "admits, evicts and rejects servers by the policy, and loses no acknowledged write",
     function()
       local own <close> = app(POLICY)
+      local flags = { "--policy-dead-ms=3000", table.unpack(FLAGS) }
       local c <close> =
-        cluster.started { nodes = 3, app = own.path, flags = FLAGS, label = "zone=b,rack=7" }
+        cluster.started { nodes = 3, app = own.path, flags = flags, label = "zone=b,rack=7" }
       local acknowledged = under_load(c, function()
         c:join("n4", "n1")
         c:wait_for_members("n1", "n1 voter, n2 voter, n3 voter, n4 voter")
@@ -126,7 +136,7 @@ describe("a cluster with its own policy.lua", function()
 
   cluster.it("reports a failing policy, which then changes no membership", function()
     local own <close> = app [[return { admit = function() while true do end end,
-      evict = function() return "all of them" end }]]
+      plan = function(view) return #view.members == 1 and { voters = { "n1" } } or "all" end }]]
     local c <close> = cluster.started { nodes = 1, app = own.path, flags = FLAGS }
     local failed = "the membership policy has failed, and nothing is changed: policy.lua:1: "
     c:join("n2", "n1")
@@ -154,9 +164,8 @@ describe("a cluster with its own policy.lua", function()
     local forced = '{"id":"n2","address":"127.0.0.1:' .. c.nodes.n2.port .. '","force":true}'
     local answer = c:http("n1", "POST", "/v1/admin/add", forced, { limit_ms = 8000 })
     assert.are.equal(200, answer.status, answer.body)
-    c:wait_for_members("n1", "n1 voter, n2 voter")
-    cluster.eventually("its other word is nonsense, too", function()
-      local text = 'policy.lua:2: evict must return true or false; it returned "all of them"'
+    cluster.eventually("its plan is nonsense, too", function()
+      local text = 'policy.lua:2: plan must return a table with `voters`; it returned "all"'
       return c:log("n1"):find(text, 1, true)
     end)
     cluster.eventually("and so says health", function()
@@ -166,7 +175,7 @@ describe("a cluster with its own policy.lua", function()
       )
       assert.are.equal(1, code)
       return text:find(
-        "the membership policy fails: policy.lua:2: evict must return true or false",
+        "the membership policy fails: policy.lua:2: plan must return a table",
         1,
         true
       ),
@@ -176,11 +185,13 @@ describe("a cluster with its own policy.lua", function()
 end)
 
 cluster.it("the dry run of a deploy calls the new policy on the real members", function()
-  local running <close> = app "return { promote = function() return false end }"
+  local running <close> = app 'return { plan = function() return { voters = { "n1" } } end }'
   local c <close> =
     cluster.started { nodes = 1, app = running.path, flags = FLAGS, label = "rack=7" }
   local function deploy(policy, ...)
-    local new <close> = app("return { " .. policy .. " end }")
+    local source =
+      'local policy = require "moonclave.policy" { fixed_role = function(member) %s end } '
+    local new <close> = app(source:format(policy) .. "return policy")
     local address = "127.0.0.1:" .. c.nodes.n1.port
     return cluster.execute(cluster.program, { "deploy", new.path, "--addr", address, ... })
   end
@@ -188,15 +199,19 @@ cluster.it("the dry run of a deploy calls the new policy on the real members", f
     assert.matches(pattern, output)
     assert.equal(code, exit_code)
   end
-  local typo = "promote = function(server) return server.labls.zone ~= nil"
+  local typo = "return member.labls.zone"
   shows(1, "policy.lua:1: a member has no field `labls`", deploy(typo, "--dry-run"))
   c:join("n2", "n1")
   c:wait_for_members("n1", "n1 voter, n2 learner")
   shows(1, "nothing was sent: .*`labls` %(with the present members%)", deploy(typo, "--yes"))
-  local by_rack = "promote = function(member) return member.labels.rack == '7'"
-  shows(0, "\npolicy    asks for promote n2\n", deploy(by_rack, "--dry-run"))
-  local by_zone =
-    "evict = function(member) return member.silent_ms > 3600000 and #member.zone > 1"
+  local by_rack = "if member.labels.rack == '7' then return 'voter', 'it is in rack 7' end"
+  local plan =
+    "\npolicy    n1: leader %(it is in rack 7%)\n +n2: learner %-> voter %(it is in rack 7%)\n"
+  cluster.eventually("n2 is stable", function()
+    local code, output = deploy(by_rack, "--dry-run")
+    return code == 0 and output:find(plan), output
+  end)
+  local by_zone = "local _ = member.silent_ms > 3600000 and #member.zone > 1"
   shows(1, "field 'zone'%) %(if n2 is dead%); %-%-force sends it", deploy(by_zone, "--yes"))
 
   -- An error that the cluster already has does not hold up other changes, but a further one does.
@@ -206,8 +221,8 @@ cluster.it("the dry run of a deploy calls the new policy on the real members", f
     "as does the running one: .*if n2 is dead.*deployed at",
     deploy(by_zone .. "0", "--yes")
   )
-  local worse = by_zone .. " end, admit = function(member) return member.zone:lower()"
-  shows(1, "nothing was sent: .*if n2 asks to join", deploy(worse, "--yes"))
+  local worse = by_zone .. " if member.leaving then member.zone:lower() end"
+  shows(1, "nothing was sent: .*if n2 is about to stop", deploy(worse, "--yes"))
 end)
 
 describe("moonclave start", function()
@@ -217,8 +232,7 @@ describe("moonclave start", function()
       for source, text in pairs {
         ["local p = {}\nfunction p.admit(\nreturn p"] = "policy.lua:3: ",
         ["local p = {}\n\nfunction p.promot() end\nreturn p"] = "policy.lua:3: a policy has no `promot`",
-        ["return { voters = 3 }"] = "policy.lua:1: a policy has no `voters`: it has admit, "
-          .. "promote, demote, evict",
+        ["return { voters = 3 }"] = "policy.lua:1: a policy has no `voters`: it has admit and plan",
       } do
         local own <close> = app(source)
         local code, output = cluster.execute(cluster.program, {
