@@ -1,49 +1,78 @@
--- A membership policy: only nodes with a zone may join. For functions that are not defined here,
--- the default policy applies (moonclave.policy): voters are spread over zones, and dead
--- members are replaced before they are removed.
-local default = require "moonclave.policy"
+-- A membership policy that adds its own rules to the default policy: only nodes with a zone may
+-- join, no member is removed at night, and the leader follows the clients.
+local default = require "moonclave.policy" { replicas = "role=replica" }
 
-local HOME = "a" -- the zone nearest to the clients, where the leader should be
+local SHARE_MIN = 2 / 3 -- of all requests, which a zone needs to attract the leader
+local RTT_MS_MIN = 10 -- a zone that is nearer than this would gain too little
+local PATIENCE_MS = 60 * 1000 -- for which the same zone must stay that busy
 
 local policy = {}
-
--- A member with the label role=replica only keeps a copy. It is never promoted.
-local function is_replica(member) return member.labels.role == "replica" end
 
 function policy.admit(member, view)
   if not member.zone then return nil, "it has no zone: start it with --label zone=NAME" end
   if #view.members >= 9 then return nil, "the cluster has nine members, which is enough" end
-  return "learner"
+  return true
 end
 
--- The default policy promotes the best learner that is ready. This marks replicas as not promotable
--- first; the view may be changed.
-function policy.promote(member, view)
-  for _, learner in ipairs(view.learners) do
-    if is_replica(learner) then learner.promotable = false end
+local function busy_zone(view)
+  local shares = {}
+  for _, member in ipairs(view.members) do
+    if member.zone then
+      shares[member.zone] = (shares[member.zone] or 0) + member.load
+      if shares[member.zone] >= SHARE_MIN then return member.zone end
+    end
   end
-  return default.promote(member, view)
 end
 
--- No member is removed at night, when nobody is there to start a replacement. view.time is UTC.
-function policy.evict(member, view)
-  local hour = view.time // 3600000 % 24
-  return hour >= 7 and hour < 19 and default.evict(member, view)
+-- The busy zone, and since when this leader has seen it so. A policy's variables last only until
+-- the next deploy or restart, and each node has its own. Here that merely restarts the wait.
+local seen = {}
+
+-- Returns the zone that has been busy for long enough, so that a burst does not move the leader.
+local function steady_zone(view)
+  local zone = busy_zone(view)
+  if zone ~= seen.zone or view.term ~= seen.term then
+    seen = { zone = zone, term = view.term, since = view.time }
+  end
+  return view.time - seen.since >= PATIENCE_MS and zone or nil
 end
 
--- If the leader is outside the home zone, this returns the voter there that has been stable for
--- longest.
-function policy.prefer_leader(view)
-  local best
+-- Returns a distant voter in the zone that can lead, or nil if the leader is there already.
+local function leader_in(zone, view, plan)
+  local votes, found = {}, nil
+  for _, id in ipairs(plan.voters) do
+    votes[id] = true
+  end
   for _, member in ipairs(view.voters) do
-    if member.zone == HOME and member.leader then return nil end
-    local well = member.zone == HOME
-      and member.healthy
-      and not member.leaving
-      and member.stable_ms >= view.settings.stable_ms
-    if well and (not best or member.stable_ms > best.stable_ms) then best = member end
+    if member.zone == zone and votes[member.id] and not member.drained then
+      if member.leader then return nil end
+      local is_stable = member.healthy and member.stable_ms >= view.settings.stable_ms
+      local can_lead = is_stable and member.fitness == "fit" and not member.leaving
+      if can_lead and (member.rtt_ms or 0) >= RTT_MS_MIN then found = found or member end
+    end
   end
-  return best and best.id
+  return found
+end
+
+function policy.plan(view)
+  local plan = default.plan(view)
+
+  -- At night, nobody is there to start a replacement. view.time is UTC.
+  local hour = view.time // 3600000 % 24
+  if hour < 7 or hour >= 19 then
+    for _, id in ipairs(plan.remove) do
+      plan.reasons[id] = "it is dead, and will be removed in the morning"
+    end
+    plan.remove = nil
+  end
+
+  local zone = steady_zone(view)
+  local leader = zone and leader_in(zone, view, plan)
+  if leader then
+    plan.leader = leader.id
+    plan.reasons[leader.id] = "most requests arrive in zone " .. zone
+  end
+  return plan
 end
 
 return policy

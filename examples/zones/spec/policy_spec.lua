@@ -34,13 +34,4 @@ describe("the policy", function()
     cluster:run(2 * HOUR)
     assert.same({ n1 = "voter", n2 = "voter", n4 = "voter" }, cluster:roles())
   end)
-
-  it("moves the leadership back to zone a after a restart", function()
-    local cluster <close> = three_zones()
-    cluster:crash "n1"
-    cluster:run(60)
-    cluster:restart "n1"
-    cluster:run(60)
-    assert.equal("n1", cluster:leader())
-  end)
 end)

@@ -1,104 +1,68 @@
 -- The example of a membership policy, in the VM in which a leader runs it. The last spec covers the
 -- example's few commands.
-local base = require "native.base"
 local fsm = require "moonclave.fsm"
-local merged = require "support.merged"
-local policyvm = require "native.policyvm"
+local shell = require "support.shell"
+local views = require "support.policy_views"
 
-local NOON, NIGHT = 12 * 3600000, 3 * 3600000
+local NIGHT = 3 * 3600000
 
-local function server(id, zone, more)
-  local one = merged({
-    id = id,
-    role = "voter",
-    address = "127.0.0.1:5001",
-    healthy = true,
-    lag = 0,
-    leader = false,
-    priority = 0,
-    promotable = false,
-    silent_ms = 0,
-    stable_ms = 100000,
-    labels = { zone = zone },
-  }, more)
-  one.labels = base.object(one.labels)
-  return one
-end
+local function new_policy() return views.policy(shell.read "examples/zones/policy.lua") end
 
-local function decided(servers, more)
-  local view = merged({
-    leader = servers[1].id,
-    quorum = 2,
-    members = servers,
-    term = 1,
-    time = NOON,
-    tolerance = 1,
-    settings = { dead_ms = 1000000, stable_ms = 10000, lag_max = 1000, voters_min = 3 },
-  }, more)
-  local vm = policyvm.new()
-  assert(vm:load(assert(fsm.bundle "examples/zones")))
-  local words = {}
-  for _, action in ipairs((base.unpack(assert(vm:decide(base.pack(view)))))) do
-    words[#words + 1] = table.concat(action, " ")
+-- Runs the policy once per second for three voters that are `rtt_ms` apart. `shares(second)` returns
+-- the load of each. Returns the changes of leader, as in "60 b1, 200 a1".
+local function moves(seconds, rtt_ms, shares)
+  local policies = { a1 = new_policy(), b1 = new_policy(), c1 = new_policy() }
+  local leader, changes = "a1", {}
+  for second = 0, seconds do
+    local view = views.view((("a1 b1 c1"):gsub(leader, "%0*")))
+    view.time, view.term = view.time + second * 1000, #changes + 1
+    for i, member in ipairs(view.members) do
+      member.load, member.rtt_ms = shares(second)[i], member.leader and 0 or rtt_ms
+    end
+    local wanted = policies[leader](view).leader
+    if wanted and wanted ~= leader then
+      leader, changes[#changes + 1] = wanted, second .. " " .. wanted
+    end
   end
-  return table.concat(words, ", ")
-end
-
-local function three(leader, more)
-  local servers = { server("n1", "a"), server("n2", "b"), server("n3", "c") }
-  servers[leader].leader = true
-  for _, one in ipairs(more or {}) do
-    servers[#servers + 1] = one
-  end
-  return servers
+  return table.concat(changes, ", ")
 end
 
 describe("the zones example", function()
+  it("admits only servers with a zone label, up to nine", function()
+    local function answer(members, candidate)
+      local view = views.view(members)
+      view.candidate = views.view(candidate).members[1]
+      return new_policy()(view)
+    end
+    assert.is_true(answer("a1* b1 c1", "b2?"))
+    assert.matches("it has no zone", answer("a1* b1 c1", "4?"))
+    assert.matches("has nine members", answer("a1* a2 a3 b1 b2 b3 c1 c2 c3", "d1?"))
+  end)
+
   it(
-    "is a valid policy",
-    function() assert(policyvm.check(assert(fsm.bundle "examples/zones"))) end
+    "gives votes by the default rules, but never to replicas",
+    function()
+      assert.equal("a1 b1 c1 e1", views.words(new_policy()(views.view "a1* b1 c1 d1?r e1?")))
+    end
   )
 
-  it("admits only servers with a zone label, up to nine", function()
-    assert.are.equal(
-      "reject it has no zone: start it with --label zone=NAME",
-      decided(three(1), { candidate = server("n4", nil) })
-    )
-    assert.are.equal("admit learner", decided(three(1), { candidate = server("n4", "b") }))
-    local more = {}
-    for i = 4, 9 do
-      more[#more + 1] = server("n" .. i, "d")
-    end
-    assert.are.equal(
-      "reject the cluster has nine members, which is enough",
-      decided(three(1, more), { candidate = server("n10", "b") })
-    )
+  it("removes dead servers only during the day", function()
+    local view = views.view "a1* b1 c1 d1!"
+    assert.equal("a1 b1 c1, remove d1", views.words(new_policy()(view)))
+    view.time = NIGHT
+    assert.equal("a1 b1 c1", views.words(new_policy()(view)))
   end)
 
-  it("promotes learners by the default rules, but never replicas", function()
-    local learner = { role = "learner", promotable = true }
-    assert.are.equal("promote n4", decided(three(1, { server("n4", "d", learner) })))
-    -- Zone a would hold a quorum by itself.
-    assert.are.equal("", decided(three(1, { server("n4", "a", learner) })))
-    learner.labels = { zone = "d", role = "replica" }
-    local replica = server("n4", "d", learner)
-    assert.are.equal("", decided(three(1, { replica })))
-    local other = server("n5", "e", { role = "learner", promotable = true })
-    assert.are.equal("promote n5", decided(three(1, { replica, other })))
+  it("lets the leader follow the load after a minute, and stay when the load ends", function()
+    local day = { { 0.1, 0.8, 0.1 }, { 0, 0.3, 0.7 }, { 0, 0, 0 } }
+    assert.equal("60 b1, 360 c1", moves(899, 70, function(s) return day[s // 300 + 1] end))
   end)
 
-  it("evicts dead servers only during the day", function()
-    local dead = server("n4", "d", { healthy = false, silent_ms = 2000000, stable_ms = 0 })
-    assert.are.equal("evict n4", decided(three(1, { dead })))
-    assert.are.equal("", decided(three(1, { dead }), { time = NIGHT }))
-  end)
-
-  it("prefers a leader in zone a", function()
-    assert.are.equal("", decided(three(1)))
-    assert.are.equal("leader n1", decided(three(2)))
-    local servers = three(2)
-    servers[1].stable_ms = 5000
-    assert.are.equal("", decided(servers))
+  it("does not move the leader for bursts, for nearly even load, or to a near zone", function()
+    local bursts, even = { { 0, 1, 0 }, { 0, 0, 1 } }, { { 0.4, 0.6, 0 }, { 0.6, 0.4, 0 } }
+    assert.equal("", moves(600, 70, function(s) return bursts[s // 50 % 2 + 1] end))
+    assert.equal("", moves(600, 70, function(s) return even[s // 100 % 2 + 1] end))
+    assert.equal("", moves(200, 2, function() return bursts[1] end))
   end)
 
   it("stores settings with its commands", function()
