@@ -59,6 +59,7 @@ struct waiter {
     raft_term term;
     uint64_t arrival; /* a serial number, which orders equal deadlines */
     uint64_t arrived_us;
+    uint64_t confirmed_us; /* when a follower first got a read index for this query; 0: not yet */
     uint64_t deadline_us;
     uint64_t wake_us; /* key of the heap: the deadline, or earlier to retry */
     size_t heap_index;

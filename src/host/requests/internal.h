@@ -144,7 +144,7 @@ void reads_add(struct host *host, struct waiter *waiter);
 /* Returns true if this follower should run the query itself, instead of forwarding it. */
 bool reads_suit_follower(const struct host *host, const struct waiter *waiter);
 /* Returns the time at which the query is forwarded unless it has begun. For a query that must run
- * on this node, returns its deadline. */
+ * on this node, or that still waits for the leader's read index, returns its deadline. */
 uint64_t reads_begin_by_us(const struct host *host, const struct waiter *waiter);
 /* Routes a query again because it has not begun by its wake_us. */
 void reads_overdue(struct host *host, struct waiter *waiter);

@@ -10,8 +10,9 @@
  * times, so the time that clients see never goes back.
  *
  * A follower asks the leader for the round's index, and runs the queries itself. It forwards a
- * query that has not begun after a heartbeat, whether the cause is its link, its disk, its SQL
- * tables or a long call.
+ * query that has not begun a heartbeat after that index arrived, whether the cause is its log, its
+ * disk, its SQL tables or a long call. The wait for the index does not count, because a forwarded
+ * query would wait for the same leader over the same link.
  */
 #include "host/requests/internal.h"
 
@@ -111,12 +112,13 @@ static bool may_forward(const struct host *host, const struct waiter *waiter)
            !waiter->live && waiter->consistency != CONSISTENCY_STALE;
 }
 
-/* At least half of the query's timeout is left for the leader. */
+/* At least half of the query's remaining time is left for the leader. */
 uint64_t reads_begin_by_us(const struct host *host, const struct waiter *waiter)
 {
-    if (!may_forward(host, waiter) || is_ad_hoc(host, waiter)) return waiter->deadline_us;
-    return sooner(waiter->arrived_us + host->settings.heartbeat_ms * 1000,
-                  (waiter->arrived_us + waiter->deadline_us) / 2);
+    if (waiter->confirmed_us == 0 || !may_forward(host, waiter) || is_ad_hoc(host, waiter))
+        return waiter->deadline_us;
+    return sooner(waiter->confirmed_us + host->settings.heartbeat_ms * 1000,
+                  (waiter->confirmed_us + waiter->deadline_us) / 2);
 }
 
 bool reads_suit_follower(const struct host *host, const struct waiter *waiter)
@@ -136,7 +138,7 @@ void reads_overdue(struct host *host, struct waiter *waiter)
 {
     struct reads *reads = &host->requests->reads;
     const bool waited_long =
-        host->now_us >= waiter->arrived_us + host->settings.heartbeat_ms * 1000;
+        host->now_us >= waiter->confirmed_us + host->settings.heartbeat_ms * 1000;
     if (waited_long && !reads->has_backlog)
         reads->forward_until_us = host->now_us + timeouts_us(host, 1);
     arrive_again(host, waiter);
@@ -158,8 +160,14 @@ void reads_ready(struct host *host, const struct raft_effect *effect)
     struct round *round = round_find(&host->requests->reads, effect->read.context);
     round->answered = true;
     round->index = effect->read.index;
-    if (host->role != RAFT_LEADER) round->time_ms = host->requests->reads.leader_time_ms;
     histogram_observe(&host->monitor.timings.read_round, host->now_us - round->asked_us);
+    if (host->role == RAFT_LEADER) return;
+    round->time_ms = host->requests->reads.leader_time_ms;
+    for (struct waiter *waiter = round->waiters.first; waiter != NULL; waiter = waiter->next) {
+        if (!may_forward(host, waiter)) continue;
+        if (waiter->confirmed_us == 0) waiter->confirmed_us = host->now_us;
+        waiter_wake_at(&host->waiters, waiter, reads_begin_by_us(host, waiter));
+    }
 }
 
 /* The queries are suspended; a change of role routes them again at once. */

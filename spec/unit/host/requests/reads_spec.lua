@@ -261,6 +261,26 @@ describe("a follower that cannot begin a query #extra", function()
     assert.same({ 0, false }, ask(w))
   end)
 
+  it("does not count the time that the leader's read index takes to arrive", function()
+    for _, lags in ipairs { false, true } do
+      local w <close> = lagging()
+      w.n2.held = lags
+      local q = w.n2:query "q"
+      w.n2:iterate()
+      w:isolate "n2"
+      w:advance(290)
+      w:heal "n2"
+      w:advance(10) -- The request is repeated, and answered.
+      w:advance(90)
+      assert.same({ not lags, 0 }, { w.n2:answer(q) ~= nil, w.n2:counters().forwards })
+      w:advance(10)
+      assert.same(
+        { "ok answer 1 q", lags and 1 or 0 },
+        { w.n2:answer(q), w.n2:counters().forwards }
+      )
+    end
+  end)
+
   it("forwards it after half of a short timeout, which affects no other query", function()
     local w <close> = lagging()
     assert.same({ 20, true }, ask(w, { timeout_ms = 40 }))
