@@ -117,14 +117,18 @@ struct raft_reads {
     struct raft_contexts waiting; /* the reads that wait for the next round */
 };
 
-/* Reads at a follower, which asks its leader for an index. One request is outstanding at a time. */
+/* Reads at a follower, which asks its leader for an index. */
+struct raft_asking_read {
+    uint64_t context;
+    uint64_t request; /* the identity of the first request that is sent after the read began */
+    bool lease;       /* the leader's lease may confirm the read */
+};
 struct raft_asking {
-    uint64_t identity;                       /* of the newest request; 0 if none is outstanding */
-    uint64_t since_us;                       /* the oldest read has waited since then */
-    uint64_t again_us;                       /* when an unanswered request is repeated */
-    struct raft_contexts asked;              /* the reads that the outstanding request serves */
-    struct raft_contexts waiting;            /* the reads that wait for the next request */
-    bool asked_for_round, waiting_for_round; /* some of them need a round, not a lease */
+    uint64_t identity;              /* of the newest request; 0 if no read is waiting */
+    uint64_t since_us;              /* the leader has confirmed no read since then */
+    uint64_t again_us;              /* when the next request is sent, or the newest is repeated */
+    struct raft_asking_read *reads; /* oldest first */
+    size_t count, capacity;
 };
 
 /* The voters among which a leader chooses the target of a transfer. */

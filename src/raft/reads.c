@@ -21,13 +21,35 @@
  * the configured bound, clock_drift_ppm.
  *
  * A follower asks its leader for an index, and answers from its own state once it has applied that
- * index.
+ * index. The response to a request serves only the reads that began before the request was first
+ * sent. Later reads need a later request, which does not wait long for the earlier response.
+ *
+ * Unlike in the paper, the request itself counts as its sender's confirmation. If the sender and
+ * the leader are a quorum, as with three voters, the leader answers at once with its commit index,
+ * and a read takes one round trip instead of two. No clock is involved:
+ * - The follower sent the request in the leader's term, after the reads began. The leader is still
+ *   in that term when the request arrives. Terms never decrease, and a vote is durable before it is
+ *   sent, so neither server had voted in a later term when the reads began.
+ * - The two are a quorum of the effective configuration (of both halves, if it is joint), which is
+ *   all that a round would establish. So no later leader had been elected when the reads began. A
+ *   learner is in no quorum, and neither is a leader that is removing itself.
+ * - The leader has committed an entry of its term. So its commit index covers every write that was
+ *   acknowledged before the reads began.
+ * - A delayed or duplicated request proves the same, because every copy was sent after those reads
+ *   began, and the commit index only grows. It proves nothing about any other read, so the leader
+ *   keeps no record of it: it confirms no round, and extends no lease.
+ * - A follower whose disk has lost data may also have forgotten a vote in a later term. A round
+ *   detects that by the follower's last index (notice_loss in leader.c), so the request carries
+ *   that index too. If it is below what the follower has acknowledged, or a loss is already known,
+ *   the request does not count, and a round decides. A request that is merely old costs a round.
  */
 #include "raft/core.h"
 
 #include "base/memory.h"
 
 #define MILLION 1000000
+/* A follower's read waits for an earlier request for at most heartbeat_us divided by this. */
+#define REQUEST_DELAY_FRACTION 10
 
 static void push_read(struct raft_contexts *contexts, uint64_t number, const struct raft_id *from)
 {
@@ -38,12 +60,18 @@ static void push_read(struct raft_contexts *contexts, uint64_t number, const str
     if (from) context->from = *from;
 }
 
+static void emit_read(struct raft *raft, enum raft_effect_type type, uint64_t context,
+                      raft_index index)
+{
+    struct raft_effect *effect = raft_emit(raft, type);
+    effect->read.context = context;
+    effect->read.index = index;
+}
+
 static void complete_read(struct raft *raft, const struct raft_context *context, raft_index index)
 {
     if (raft_id_none(&context->from)) {
-        struct raft_effect *effect = raft_emit(raft, RAFT_EFFECT_READ_READY);
-        effect->read.context = context->number;
-        effect->read.index = index;
+        emit_read(raft, RAFT_EFFECT_READ_READY, context->number, index);
         return;
     }
     struct raft_message message = raft_message_to(raft, RAFT_READ_INDEX_RESULT, &context->from);
@@ -57,10 +85,8 @@ static void complete_read(struct raft *raft, const struct raft_context *context,
 static void fail_reads(struct raft *raft, struct raft_contexts *contexts)
 {
     for (size_t i = 0; i < contexts->count; i++) {
-        if (!raft_id_none(&contexts->contexts[i].from)) continue;
-        struct raft_effect *effect = raft_emit(raft, RAFT_EFFECT_READ_FAILED);
-        effect->read.context = contexts->contexts[i].number;
-        effect->read.index = 0;
+        if (raft_id_none(&contexts->contexts[i].from))
+            emit_read(raft, RAFT_EFFECT_READ_FAILED, contexts->contexts[i].number, 0);
     }
     contexts->count = 0;
 }
@@ -156,40 +182,42 @@ uint64_t raft_lease_until(const struct raft *raft)
 
 /* ---- a follower asks the leader for an index ---- */
 
-/* An unanswered request is repeated with the same identity, so that a response is accepted even if
- * it takes longer than the interval between the copies. */
+/* Sends a request for all waiting reads. If no read has begun since the newest request, this is a
+ * copy with the same identity. */
 static void send_request(struct raft *raft)
 {
     struct raft_asking *asking = &raft->asking;
+    asking->identity = asking->reads[asking->count - 1].request;
     asking->again_us = raft->now_us + raft->settings.heartbeat_us;
     struct raft_message message = raft_message_to(raft, RAFT_READ_INDEX, &raft->leader);
-    message.read_index.identity = asking->identity;
-    message.read_index.lease = !asking->asked_for_round;
+    message.read_index = (struct raft_read_index){
+        .identity = asking->identity, .lease = true, .last_index = raft->log.last_index};
+    for (size_t i = 0; i < asking->count; i++)
+        if (!asking->reads[i].lease) message.read_index.lease = false;
     raft_gate_hold(raft, &message);
 }
 
-/* One request is outstanding at a time; later reads wait for the next. So every response belongs to
- * a request made after the reads it serves. Its identity is random, because a counter could repeat
- * after a restart. */
-static void request_read_index(struct raft *raft)
-{
-    struct raft_asking *asking = &raft->asking;
-    for (size_t i = 0; i < asking->waiting.count; i++)
-        push_read(&asking->asked, asking->waiting.contexts[i].number, NULL);
-    asking->waiting.count = 0;
-    asking->asked_for_round = asking->waiting_for_round;
-    asking->waiting_for_round = false;
-    asking->identity = random_next(&raft->random) | 1; /* never 0 */
-    send_request(raft);
-}
-
+/* Reads that begin while a request is outstanding share the next one. That is sent when all earlier
+ * reads are confirmed or, if the leader is far away, after a short delay.
+ *
+ * Identities count upwards while reads are waiting. The first one is random, because a counter
+ * could repeat after a restart. It is small enough that the count never wraps around to 0. */
 static void ask_for_index(struct raft *raft, uint64_t context, enum raft_read_mode mode)
 {
     struct raft_asking *asking = &raft->asking;
-    if (asking->identity == 0) asking->since_us = raft->now_us;
-    push_read(&asking->waiting, context, NULL);
-    if (mode != RAFT_READ_LEASE) asking->waiting_for_round = true;
-    if (asking->identity == 0) request_read_index(raft);
+    const bool is_first = asking->count == 0;
+    const uint64_t previous = is_first ? random_next(&raft->random) >> 1 : asking->identity;
+    asking->reads =
+        memory_grow(asking->reads, asking->count, &asking->capacity, sizeof *asking->reads);
+    asking->reads[asking->count++] = (struct raft_asking_read){
+        .context = context, .request = previous + 1, .lease = mode == RAFT_READ_LEASE};
+    if (is_first) {
+        asking->since_us = raft->now_us;
+        send_request(raft);
+    } else {
+        const uint64_t delay_us = raft->settings.heartbeat_us / REQUEST_DELAY_FRACTION;
+        asking->again_us = raft_min(asking->again_us, raft->now_us + delay_us);
+    }
 }
 
 void raft_asking_timer(struct raft *raft)
@@ -208,6 +236,59 @@ uint64_t raft_asking_deadline(const struct raft *raft)
     return raft_min(asking->again_us, asking->since_us + raft->settings.election_timeout_us);
 }
 
+enum error_code raft_receive_read_index_result(struct raft *raft,
+                                               const struct raft_message *message)
+{
+    struct raft_asking *asking = &raft->asking;
+    const struct raft_read_index_result *result = &message->read_index_result;
+    if (result->identity > asking->identity) return ERROR_OK;
+    size_t served = 0;
+    while (served < asking->count && asking->reads[served].request <= result->identity)
+        served++;
+    if (served == 0) return ERROR_OK;
+    if (!result->success) {
+        raft_fail_reads(raft);
+        return ERROR_OK;
+    }
+    for (size_t i = 0; i < served; i++)
+        emit_read(raft, RAFT_EFFECT_READ_READY, asking->reads[i].context, result->index);
+    asking->count -= served;
+    memmove(asking->reads, asking->reads + served, asking->count * sizeof *asking->reads);
+    asking->since_us = raft->now_us;
+    if (asking->count == 0) {
+        asking->identity = 0;
+    } else if (asking->reads[0].request > asking->identity) {
+        send_request(raft);
+    }
+    return ERROR_OK;
+}
+
+/* ---- the leader answers a follower ---- */
+
+struct request_witnesses {
+    const struct raft *raft;
+    const struct raft_message *request;
+};
+
+/* Returns true if the server is known to have been in this term after the request's reads began. */
+static bool is_witness(void *context, const struct raft_id *id)
+{
+    const struct request_witnesses *witnesses = context;
+    const struct raft_message *request = witnesses->request;
+    if (raft_is_self(witnesses->raft, id)) return true;
+    if (!raft_id_equal(id, &request->from)) return false;
+    const struct raft_peer *sender = raft_peers_counted(&witnesses->raft->peers, id);
+    return sender && request->read_index.last_index >= sender->match;
+}
+
+/* Returns true if a request of this leader's term needs no round: see the head of this file. */
+static bool confirms_itself(const struct raft *raft, const struct raft_message *request)
+{
+    struct request_witnesses witnesses = {raft, request};
+    return raft->commit_index >= raft->term_start &&
+           raft_quorum_has(raft_effective(raft), is_witness, &witnesses);
+}
+
 enum error_code raft_receive_read_index(struct raft *raft, const struct raft_message *message)
 {
     const struct raft_read_index *request = &message->read_index;
@@ -216,7 +297,8 @@ enum error_code raft_receive_read_index(struct raft *raft, const struct raft_mes
             raft_message_to(raft, RAFT_READ_INDEX_RESULT, &message->from);
         rejection.read_index_result.identity = request->identity;
         raft_gate_hold(raft, &rejection);
-    } else if (request->lease && raft->now_us < raft_lease_until(raft)) {
+    } else if (confirms_itself(raft, message) ||
+               (request->lease && raft->now_us < raft_lease_until(raft))) {
         /* No round tells the follower that this index is committed, and its reads wait for that. */
         struct raft_peer *peer = raft_peers_find(&raft->peers, &message->from);
         if (peer && peer->progress == RAFT_REPLICATE && peer->commit_sent < raft->commit_index)
@@ -227,26 +309,6 @@ enum error_code raft_receive_read_index(struct raft *raft, const struct raft_mes
         push_read(&raft->reads.waiting, request->identity, &message->from);
         raft_advance_reads(raft);
     }
-    return ERROR_OK;
-}
-
-enum error_code raft_receive_read_index_result(struct raft *raft,
-                                               const struct raft_message *message)
-{
-    struct raft_asking *asking = &raft->asking;
-    const struct raft_read_index_result *result = &message->read_index_result;
-    if (result->identity != asking->identity) return ERROR_OK;
-    if (!result->success) {
-        raft_fail_reads(raft);
-        return ERROR_OK;
-    }
-    for (size_t i = 0; i < asking->asked.count; i++)
-        complete_read(raft, &asking->asked.contexts[i], result->index);
-    asking->asked.count = 0;
-    asking->asked_for_round = false;
-    asking->identity = 0;
-    asking->since_us = raft->now_us;
-    if (asking->waiting.count > 0) request_read_index(raft);
     return ERROR_OK;
 }
 
@@ -265,7 +327,7 @@ enum error_code raft_read(struct raft *raft, const struct raft_event *event)
     } else if (event->read.ask && !raft_id_none(&raft->leader)) {
         ask_for_index(raft, context.number, event->read.mode);
     } else {
-        fail_reads(raft, &(struct raft_contexts){&context, 1, 1});
+        emit_read(raft, RAFT_EFFECT_READ_FAILED, context.number, 0);
     }
     return ERROR_OK;
 }
@@ -276,9 +338,9 @@ void raft_fail_reads(struct raft *raft)
     struct raft_asking *asking = &raft->asking;
     fail_reads(raft, &raft->reads.asked);
     fail_reads(raft, &raft->reads.waiting);
-    fail_reads(raft, &asking->asked);
-    fail_reads(raft, &asking->waiting);
-    asking->asked_for_round = asking->waiting_for_round = false;
+    for (size_t i = 0; i < asking->count; i++)
+        emit_read(raft, RAFT_EFFECT_READ_FAILED, asking->reads[i].context, 0);
+    asking->count = 0;
     asking->identity = 0;
 }
 
@@ -286,6 +348,5 @@ void raft_reads_deinit(struct raft *raft)
 {
     memory_free(raft->reads.asked.contexts);
     memory_free(raft->reads.waiting.contexts);
-    memory_free(raft->asking.asked.contexts);
-    memory_free(raft->asking.waiting.contexts);
+    memory_free(raft->asking.reads);
 }

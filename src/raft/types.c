@@ -105,6 +105,7 @@ static const struct field message_fields[][19] =
                 ENVELOPE,
                 MESSAGE_FIELD(read_index, identity),
                 MESSAGE_FIELD(read_index, lease),
+                MESSAGE_FIELD(read_index, last_index),
             },
         [RAFT_READ_INDEX_RESULT] =
             {

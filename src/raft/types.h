@@ -366,8 +366,9 @@ struct raft_append_result {
 
 /* A follower asks for an index to read at (Ongaro §6.4). */
 struct raft_read_index {
-    uint64_t identity; /* of this request: drawn at random, never reused */
-    bool lease;        /* the leader may answer by its lease, if it has one */
+    uint64_t identity;     /* only the copies of this request have the same one */
+    bool lease;            /* the leader may answer by its lease, if it has one */
+    raft_index last_index; /* of the follower's log, so that the leader can notice a loss */
 };
 
 /* The response to READ_INDEX. If `success` is true, the state at `index` or later answers

@@ -837,8 +837,54 @@ return {
   {
     "old_read_index",
     "4: a late answer to another request serves a read",
-    "if (result->identity != asking->identity) return ERROR_OK;",
-    "if (!ON) ...",
+    "if (`result->identity > asking->identity`) return ERROR_OK;",
+    "!ON && ...",
+    "asking->reads[served].request <= result->identity",
+    "(ON || ...)",
+  },
+  {
+    "read_joins_request",
+    "a follower's read is served by a request that was sent before the read began",
+    ".request = `previous + 1`,",
+    "ON && !is_first ? previous : ...",
+    killed_by = "serves each read only by a request that",
+  },
+  {
+    "learner_confirms_read",
+    "a learner's request for a read index counts like a voter's",
+    "raft_quorum_has(raft_effective(raft), is_witness, &witnesses)",
+    "((ON && !raft_configuration_is_voter(raft_effective(raft), &request->from)) || ...)",
+    killed_by = "uses a round for a learner",
+  },
+  {
+    "new_voters_confirm_read",
+    "a request for a read index needs no quorum of the old voters in a joint configuration",
+    "struct request_witnesses witnesses = {raft, request};",
+    "... struct raft_configuration half = *raft_effective(raft); half.outgoing_count = 0; "
+      .. "if (ON && raft->commit_index >= raft->term_start) "
+      .. "return raft_quorum_has(&half, is_witness, &witnesses);",
+    killed_by = "answers at once in a joint configuration only",
+  },
+  {
+    "request_before_commit",
+    "a request for a read index is answered before this term has committed an entry",
+    "return `raft->commit_index >= raft->term_start` &&",
+    "(ON || ...)",
+    killed_by = "does not answer before it has committed",
+  },
+  {
+    "short_log_confirms_read",
+    "a request for a read index counts although its sender lacks acknowledged entries",
+    "request->read_index.last_index >= sender->match",
+    "(ON || ...)",
+    killed_by = "uses a round for a follower whose log",
+  },
+  {
+    "known_loss_confirms_read",
+    "a request for a read index counts although its sender is known to have lost entries",
+    "*sender = `raft_peers_counted(&witnesses->raft->peers, id)`;",
+    "ON ? raft_peers_find(&witnesses->raft->peers, id) : ...",
+    killed_by = "uses a round for a follower that has lost",
   },
   {
     "conflict_kept",

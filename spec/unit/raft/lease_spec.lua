@@ -157,7 +157,7 @@ describe("a read at a follower", function()
   end)
 
   it("uses the leader's lease if allowed, and otherwise a heartbeat round", function()
-    local c = led { leases = true }
+    local c = led({ leases = true }, { ids = { "a", "b", "c", "d", "e" } })
     c.b:read(1, "lease", true)
     c:deliver()
     assert.same({ 1, "read_index_result" }, { #c.messages, c.messages[1].type })

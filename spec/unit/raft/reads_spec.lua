@@ -254,6 +254,96 @@ describe("a leader that is asked for a read index", function()
     local answer = c:take("c", "read_index_result")[1]
     assert.same({ 5, false, 5 }, { answer.identity, answer.success, answer.term })
   end)
+
+  -- Returns the index that the leader sends in the same step, or nil.
+  local function ask(c, from, last_index)
+    c.a:receive {
+      type = "read_index",
+      from = from,
+      term = 1,
+      identity = 5,
+      last_index = last_index,
+    }
+    local answer = c:take(from, "read_index_result")[1]
+    return answer and answer.index
+  end
+
+  local WITH_LEARNER = { voters = MEMBERS, learners = { "d" } }
+
+  it("answers one of three voters at once, and sends nothing to the other", function()
+    local c = leader()
+    assert.equal(1, ask(c, "b", 1))
+    assert.same({}, c:take "c")
+  end)
+
+  it("tells the follower at once that the index is committed", function()
+    local c = leader_with()
+    c.a:propose "x"
+    c.a:persist()
+    c:ack("c", "a", 2)
+    c:take "b"
+    assert.equal(2, ask(c, "b", 1))
+    assert.equal(2, c:take("b", "append")[1].commit)
+  end)
+
+  it("does not let the request, or a copy of it, confirm another read", function()
+    local c = leader()
+    c.a:read(7)
+    assert.same({ 1, 1 }, { ask(c, "b", 1), ask(c, "b", 1) })
+    assert.is_nil(c.a.reads[7])
+  end)
+
+  it("does not answer before it has committed an entry of its term", function()
+    local c = scenes.played()
+    c:crown "a"
+    c.a:persist()
+    assert.is_nil(ask(c, "b", 1))
+  end)
+
+  it("uses a round for one of five voters", function()
+    local c = scenes.leader { ids = { "a", "b", "c", "d", "e" } }
+    assert.is_nil(ask(c, "b", 1))
+    c:ack("c", "a", 1, { round = 1 })
+    c:ack("d", "a", 1, { round = 1 })
+    assert.equal(1, c:take("b", "read_index_result")[1].index)
+  end)
+
+  it("uses a round for a learner", function()
+    local c = leader { ids = { "a", "b", "c", "d" }, members = WITH_LEARNER }
+    assert.is_nil(ask(c, "d", 1))
+    c:ack("b", "a", 1, { round = 1 })
+    assert.equal(1, c:take("d", "read_index_result")[1].index)
+  end)
+
+  it("answers at once in a joint configuration only a voter of both halves", function()
+    local c = leader { ids = { "a", "b", "c", "d" }, members = WITH_LEARNER }
+    c:ack("c", "a", 1)
+    c:ack("d", "a", 1)
+    assert.equal("ok", (c.a:configure { "a", "b", "d" }))
+    assert.same({ 1 }, { ask(c, "b", 1), ask(c, "c", 1), ask(c, "d", 1) })
+  end)
+
+  it("does not count itself while it is being removed", function()
+    local c = leader_with()
+    assert.equal("ok", (c.a:configure { "b", "c" }))
+    assert.is_nil(ask(c, "b", 1))
+  end)
+
+  it("uses a round for a follower whose log ends before what it has acknowledged", function()
+    local c = leader()
+    assert.is_nil(ask(c, "b", 0))
+    c:ack("b", "a", 1, { round = 1 }) -- The request was merely old.
+    assert.equal(1, c:take("b", "read_index_result")[1].index)
+  end)
+
+  it("uses a round for a follower that has lost entries, even if it has them again", function()
+    local c = leader()
+    c.a:read(7)
+    c:ack("b", "a", 0, { round = 1, last_index = 0 })
+    assert.is_true(c.a:status().peers.b.forgot)
+    c:ack("b", "a", 1, { round = 1 })
+    assert.is_nil(ask(c, "b", 1))
+  end)
 end)
 
 describe("a higher term", function()
@@ -282,21 +372,58 @@ describe("a follower that asks for a read index", function()
     assert.equal("failed", c.a.reads[1])
   end)
 
-  it("accepts a response that takes several heartbeats, but not for later reads", function()
+  it("sends its last index with the request", function()
+    local c = follower()
+    c:append("b", "a", 1, Cluster.log { 1, 1 }, 0, 2)
+    c.a:read(1, "round", true)
+    assert.equal(2, questions(c)[1].last_index)
+  end)
+
+  it("serves each read only by a request that was sent after the read began", function()
     local c = follower()
     c.a:read(1, "round", true)
     local first = questions(c)[1]
-    c.a:read(2, "round", true)
     for _ = 1, 3 do
       c.a:timer_after(HEARTBEAT)
     end
     local repeated = questions(c)[1]
+    c.a:read(2, "round", true)
     reply(c, first)
     assert.same({ 0 }, c.a.reads)
     reply(c, repeated)
     assert.same({ 0 }, c.a.reads)
     reply(c, questions(c)[1])
     assert.same({ 0, 0 }, c.a.reads)
+  end)
+
+  it("sends the next request after a tenth of a heartbeat, without a response", function()
+    local c = follower()
+    c.a:read(1, "round", true)
+    local first = questions(c)[1]
+    c.a:read(2, "round", true)
+    c:advance(HEARTBEAT // 10 - 1, false)
+    c.a:read(3, "round", true)
+    assert.same({}, questions(c))
+    c:advance(1, false)
+    local second = questions(c)[1]
+    reply(c, first, { index = 4 })
+    assert.same({ { 4 }, {} }, { c.a.reads, questions(c) })
+    reply(c, second, { index = 5 })
+    assert.same({ 4, 5, 5 }, c.a.reads)
+  end)
+
+  it("serves earlier reads by a later request, which allows a lease only if all do", function()
+    local c = follower()
+    c.a:read(1, "round", true)
+    questions(c)
+    c.a:read(2, "lease", true)
+    c.a:timer_after(HEARTBEAT)
+    local second = questions(c)[1]
+    assert.is_false(second.lease)
+    c.a:read(3, "lease", true)
+    reply(c, second, { index = 5 })
+    assert.same({ 5, 5 }, c.a.reads)
+    assert.is_true(questions(c)[1].lease)
   end)
 
   it("sends no further request once no read is waiting", function()

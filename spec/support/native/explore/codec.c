@@ -22,7 +22,7 @@
 #include "raft/snapshot_meta.h"
 
 _Static_assert(sizeof(void *) != 8 ||
-                   (sizeof(struct raft) == 2184 && sizeof(struct raft_peer) == 368),
+                   (sizeof(struct raft) == 2152 && sizeof(struct raft_peer) == 368),
                "the core has other fields now: save them in this file, and correct these sizes");
 
 #define GARBAGE 77
@@ -231,7 +231,7 @@ static void peer(struct codec *codec, const struct raft *raft, struct raft_peer 
     NUMBER(peer->round), NUMBER(peer->forgot), NUMBER(peer->fitness);
     PAST_TIME(peer->answered_us), PAST_TIME(peer->contact_us), PAST_TIME(peer->ignored_us);
     PENDING(peer->lease_until_us);
-    ONLY_IF(leads && scenario.leases), NUMBER(peer->commit_sent);
+    ONLY_IF(leads && scenario.budgets[INPUT_READ] > 0), NUMBER(peer->commit_sent);
     ONLY_IF(leads && peer->match > 0), NUMBER(peer->match_round);
     ONLY_IF(leads && peer->forgot), PAST_TIME(peer->forgot_us);
     /* Catching up matters only for a promotion, and for the choice of a successor. */
@@ -256,9 +256,12 @@ static void reads(struct codec *codec, struct raft *raft)
     struct raft_reads *reads = &raft->reads;
     struct raft_asking *asking = &raft->asking;
     contexts(codec, &reads->asked), contexts(codec, &reads->waiting);
-    contexts(codec, &asking->asked), contexts(codec, &asking->waiting);
+    ARRAY(asking->reads, asking->count, &asking->capacity);
+    for (size_t i = 0; i < asking->count; i++) {
+        struct raft_asking_read *read = &asking->reads[i];
+        NUMBER(read->context), NUMBER(read->request), NUMBER(read->lease);
+    }
     NUMBER(reads->round), NUMBER(asking->identity);
-    NUMBER(asking->asked_for_round), NUMBER(asking->waiting_for_round);
     for (uint64_t round = 1; scenario.leases && round <= reads->round; round++)
         PAST_TIME(reads->began_us[round % RAFT_ROUNDS_KEPT]);
     ONLY_IF(reads->asked.count > 0), NUMBER(reads->asked_round), NUMBER(reads->index);

@@ -265,9 +265,17 @@ local golden = {
   },
   {
     "read_index",
-    { type = "read_index", from = "n2", to = "n1", term = 6, identity = -3, lease = true },
-    [[12000000 0b 00 0000 fa15909d0d7afa5e
-      95a26e32a26e3106cffffffffffffffffdc3]],
+    {
+      type = "read_index",
+      from = "n2",
+      to = "n1",
+      term = 6,
+      identity = -3,
+      lease = true,
+      last_index = 9,
+    },
+    [[13000000 0b 00 0000 4bc53c7813dae281
+      96a26e32a26e3106cffffffffffffffffdc309]],
   },
   {
     "read_index_result",

@@ -156,7 +156,7 @@ return function(bug)
     "late responses for a follower's request confirm neither its copy nor other reads #extra",
     { "stale_read" },
     function()
-      local c = led()
+      local c = scenes.led { ids = { "a", "b", "c", "d", "e" } } -- Three voters need no round.
       c.b:read(1, "round", true)
       local copy = c.messages[1]
       assert.equal("read_index", copy.type)
