@@ -67,10 +67,10 @@ function M.search(scenario, states_max)
   local played = M.play(scenario, start)
   assert(not played.impossible, played.impossible)
   if played.problem then return played end
-  local result = native.search(states_max)
+  local result, ending = native.search(states_max), scenario.rollbacks and "" or RECOVER
   for _, schedule in ipairs(result.schedules) do
     played =
-      M.play(scenario, ("%s\n%s\n%s"):format(start, table.concat(schedule, "\n"), RECOVER))
+      M.play(scenario, ("%s\n%s\n%s"):format(start, table.concat(schedule, "\n"), ending))
     assert(not played.impossible, played.impossible)
     if played.problem or result.problem then
       result.problem, result.story = played.problem or result.problem, played.story

@@ -9,6 +9,9 @@
 --   leases          leaders answer reads by a lease, and all clocks run at the same rate
 --   pauses          an election timeout may also pass while a write is outstanding, and before
 --                   the timer of a leader or candidate has run
+--   rollbacks       a server may lose any entries, and with them its later terms and votes. No
+--                   election is safe after that, so all servers must be passive, and recovery is
+--                   not checked
 --   long            the fields that `make explore` replaces
 --
 -- Bounds on a state:
@@ -50,6 +53,14 @@ n3 receives request_vote from n2: term=2 pre last_index=1 last_term=1
 n2 receives vote from n3: term=2 pre granted
 n3 receives request_vote from n2: term=2 last_index=1 last_term=1
 n2 receives vote from n3: term=2 granted]]
+-- n1 still leads in term 1, but n2 has committed an entry of term 2 with n3. Then n3 loses all but
+-- its first entry, and is in term 1 again.
+local ROLLED_BACK = LED
+  .. "n1 proposes a command\n"
+  .. settle "n1 n2 n3"
+  .. N2_ELECTED:gsub("last_index=1", "last_index=2")
+  .. "\nn2 n3 exchange all messages\n"
+  .. "n3 restarts without noticing that its log now ends at 1"
 
 local scenarios = {
   {
@@ -98,6 +109,39 @@ local scenarios = {
     proposals = 1,
     reads = 2,
     rounds = 2,
+    writes = 1, -- The leader's own write can commit an entry while a response is in flight.
+    long = { reads = 3, rounds = 3 },
+  },
+  {
+    name = "learner-reads",
+    members = "VVVL",
+    start = LED_4 .. N2_ELECTED,
+    terms = 2,
+    passive = 4,
+    reads = 1,
+    rounds = 1,
+    long = { start = LED_4, passive = 2 },
+  },
+  {
+    name = "joint-reads",
+    members = "VVVL",
+    start = LED_4 .. "n1 changes the members to VV-V\n" .. N2_ELECTED,
+    configurations = { "VV-V" },
+    terms = 2,
+    passive = 4,
+    reads = 1,
+    rounds = 1,
+    long = { reads = 2 },
+  },
+  {
+    name = "reads-after-loss",
+    start = ROLLED_BACK,
+    rollbacks = true,
+    terms = 2,
+    passive = 3,
+    reads = 1,
+    rounds = 1,
+    long = { reads = 2, rounds = 2 },
   },
   {
     name = "leases",

@@ -122,6 +122,7 @@ static int open_cluster(lua_State *L)
         .batches = read_number(L, "batches", 1),
         .leases = read_number(L, "leases", 1),
         .pauses = read_number(L, "pauses", 1),
+        .rollbacks = read_number(L, "rollbacks", 1),
     };
     for (unsigned kind = 0; kind < INPUT_BUDGETS; kind++)
         scenario.budgets[kind] = read_number(L, inputs[kind].budget, BUDGET_MAX);

@@ -50,7 +50,7 @@ static uint32_t arguments_of(const struct cluster *cluster, unsigned server, uns
     case INPUT_TRANSFER: return others | 1u << SERVERS_MAX;
     case INPUT_DAMAGE: return 3;
     case INPUT_LOSE:
-        return may_lose_log(cluster, server)
+        return scenario.rollbacks || may_lose_log(cluster, server)
                    ? (1u << log_last(summary_of(cluster, server)->durable)->index) - 1
                    : 0;
     case INPUT_REACHED:

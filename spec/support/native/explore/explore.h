@@ -78,7 +78,7 @@ struct scenario {
     unsigned server_count, change_count;
     const char *members, *changes[CHANGES_MAX];
     unsigned terms, messages, writes, rounds, offers, passive, budgets[INPUT_BUDGETS];
-    bool batches, leases, pauses;
+    bool batches, leases, pauses, rollbacks;
 };
 extern struct scenario scenario;
 

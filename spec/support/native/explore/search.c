@@ -201,6 +201,7 @@ struct search_result search(const struct cluster *start, uint64_t states_max)
         expand(&search, &state);
         for (size_t i = 0; i < search.successor_count; i++)
             visit(&search, &search.successors[i].state, search.successors[i].hash, at);
+        if (scenario.rollbacks) continue; /* A recovery may lose committed entries then. */
         if (unrecovered != 0 || (at >= RECOVERY_FIRST && at % RECOVERY_STRIDE != 0)) continue;
         result->recoveries++;
         unrecovered = recovery_check(&state.cluster, NULL);

@@ -356,6 +356,8 @@ static bool run_input(struct server *server, enum input_kind kind, uint32_t argu
         if (argument < ((const struct raft_snapshot_meta *)value_of(disk->snapshot))->index)
             return false;
         set_log(disk, log_prefix(disk->log, argument));
+        if (scenario.rollbacks)
+            disk->hard_state = (struct raft_hard_state){.term = log_last(disk->log)->term};
         return restart(server);
     case INPUT_DISK_FULL:
         if (server->write_count == 0) return complete_file_job(server, true);
@@ -415,8 +417,8 @@ static uint32_t possible_inputs(const struct server *server)
 static bool is_within_bounds(const struct server *server)
 {
     const struct raft *core = server->core;
-    if (core->role != RAFT_FOLLOWER && server->number + scenario.passive >= scenario.server_count)
-        return false;
+    const bool campaigns = core->role == RAFT_PRE_CANDIDATE || core->role == RAFT_CANDIDATE;
+    if (campaigns && server->number + scenario.passive >= scenario.server_count) return false;
     /* Each duplicate of a follower's request is another read at the leader. */
     if (core->reads.waiting.count > scenario.budgets[INPUT_READ]) return false;
     return core->hard_state.term + (core->role == RAFT_PRE_CANDIDATE) <= scenario.terms &&
