@@ -137,18 +137,22 @@ local function grpc(method, message, serial)
 end
 
 -- etcd serves gRPC and HTTP at `port`, so `http_port` is free for the other members. With
--- options.tls, the members use TLS, and so does the load, at `tls_port`.
+-- options.tls, the members use TLS, and so does the load, at `tls_port`. options.nodes is the
+-- number of members. options.relay(port, claims) returns the port at which the others reach one.
 function M.etcd(options)
+  options = options or {}
   local function url(port, tls) return (tls and "https" or "http") .. "://127.0.0.1:" .. port end
-  local c, members, tls_flags = cluster.new(), {}, {}
-  if options and options.tls then
+  local c, members, tls_flags = cluster.new { nodes = options.nodes }, {}, {}
+  if options.tls then
     local certificate, key = M.certificate(c.folder)
     c.unverified_tls = true
     tls_flags = { "--cert-file=" .. certificate, "--key-file=" .. key, "--peer-auto-tls" }
   end
   for i, name in ipairs(c.names) do
     local node = c.nodes[name]
-    node.peer, node.http_port = url(node.http_port, c.unverified_tls), node.port
+    local port = node.http_port
+    node.listen, node.http_port = url(port, c.unverified_tls), node.port
+    node.peer = url(options.relay and options.relay(port, c.claims) or port, c.unverified_tls)
     node.tls_port = c.unverified_tls and cluster.free_port(c.claims)
     members[i] = name .. "=" .. node.peer
   end
@@ -162,7 +166,7 @@ function M.etcd(options)
         "--initial-cluster=" .. table.concat(members, ","),
         "--listen-client-urls=" .. urls,
         "--advertise-client-urls=" .. urls,
-        "--listen-peer-urls=" .. node.peer,
+        "--listen-peer-urls=" .. node.listen,
         "--initial-advertise-peer-urls=" .. node.peer,
         table.unpack(tls_flags),
       }

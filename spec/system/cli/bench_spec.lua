@@ -46,6 +46,14 @@ describe("the benchmarks #extra", function()
     end)
   end)
 
+  it("measure reads at a distant follower", function()
+    cluster.in_folder(function(folder)
+      local flags = "--only=three --distance=10 --without=etcd"
+      local text = expect.exit(0, run("regions", folder, flags))
+      assert.equal(3, select(2, text:gsub("\n| 3 +| [^|]+| %-?%d", "")), text)
+    end)
+  end)
+
   it("measure a deploy and a new member", function()
     cluster.in_folder(function(folder)
       local text = expect.exit(0, run("operations", folder, "--only=deploy,join"))
