@@ -124,10 +124,9 @@ describe("the default policy with options", function()
     { "does not remove a wiped member that is drained", "1* 2 3 4?wd", "1 2 3" },
   })
 
-  it("gives the reason for each member's role", function()
+  it("gives the reason for each member that is not an ordinary voter", function()
     local view = views.view "a1* a2? a3?~ a4?r b1:V b2?L b3?d c1- c2?! c3?-"
     assert.same({
-      a1 = "it votes for zone a",
       a2 = "it is a spare, because 3 voters are enough",
       a3 = "it has not yet been healthy for policy_stable_ms",
       a4 = "it is a replica, which never votes",

@@ -89,6 +89,7 @@ local function fixed_role(member, view, options)
     local responds = member.healthy or member.role == "voter" and not is_silent(member, view)
     if responds then return "voter", "an operator has pinned it as a voter" end
   elseif has_label(member, options.replicas) then
+    -- The health report recognises a replica by this reason (monitor/zones.lua).
     return "learner", "it is a replica, which never votes"
   end
   if not options.fixed_role or member.drained then return nil end
@@ -294,6 +295,7 @@ end
 
 -- ---- reasons ----
 
+-- An ordinary voter needs no reason, so that the list of members shows only what is unusual.
 local function why_voter(member, view, options)
   local failure = failure_of(member, view)
   if failure then
@@ -302,7 +304,6 @@ local function why_voter(member, view, options)
   if has_label(member, options.tiebreakers) then
     return "it is a tiebreaker, which does not lead"
   end
-  return member.zone and "it votes for zone " .. member.zone or "it is available to vote"
 end
 
 local function why_learner(member, view, options, voter_count)
