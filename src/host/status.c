@@ -65,20 +65,26 @@ static void write_server(const struct host *host, const struct raft_configuratio
     const struct platform *levels = level_platform(host, id);
     char address[ADDRESS_MAX + 1] = "";
     raft_server_address(server, "node", address);
+    const char *reason, *wanted = policy_wanted(host, id, &reason);
     struct mp_map map = mp_map_begin(out);
     mp_put_text(&map, "address", address);
     write_clock(host, id, mp_put(&map, "clock_off_ms"));
     mp_put_boolean(&map, "connection_lost", host_member_lost(host, id));
     mp_put_text(&map, "current_address", host_member_address(host, id));
+    mp_put_boolean(&map, "drained", server_is_drained(server));
     mp_put_optional_text(&map, "duplicate_address", host_duplicate_address(host, id));
     mp_put_text(&map, "id", id);
     mp_put_optional(&map, "level_max", levels != NULL, levels != NULL ? levels->level_max : 0);
     mp_put_optional(&map, "level_min", levels != NULL, levels != NULL ? levels->level_min : 0);
     mp_put_optional_text(&map, "lua", platform != NULL ? platform->lua : NULL);
+    mp_put_optional_text(&map, "pin", pin_name(server_pin(server)));
+    mp_put_optional_text(&map, "reason", reason);
     mp_put_text(&map, "role", roles[server->role]);
     mp_put_optional_text(&map, "sqlite", platform != NULL ? platform->sqlite : NULL);
     mp_put_optional_text(&map, "version", platform != NULL ? platform->version : NULL);
     mp_put_boolean(&map, "votes", raft_configuration_is_voter(configuration, &server->id));
+    mp_put_optional_text(&map, "wanted", wanted);
+    mp_put_optional_text(&map, "zone", server_label(server, "zone"));
 }
 
 static void write_configuration(const struct host *host,

@@ -114,7 +114,7 @@ describe("moonclave health", function()
     end
   )
 
-  cluster.it("notes a learner, and reports a single voter as degraded", function()
+  cluster.it("reports a single voter as degraded", function()
     local c <close> = cluster.started { nodes = 1 }
     local code, text = health(c, "n1")
     assert.same({
@@ -123,16 +123,6 @@ describe("moonclave health", function()
         .. "remedy: add_capacity. Add the disk space, memory, workers or voters that are lacking. "
         .. "See `moonclave help troubleshoot`.\n",
     }, { code, text })
-    c:join("n2", "n1")
-    cluster.eventually("n2 votes", function() -- retried until n2 has been admitted
-      local done, output = moonclave("member", "promote", "n2", "--addr", c:address "n1")
-      return done == 0, output
-    end)
-    assert.equal(0, (moonclave("member", "demote", "n2", "--yes", "--addr", c:address "n1")))
-    cluster.eventually("a note", function()
-      local _, output = health(c, "n1")
-      return output:match "n2 is a learner: it does not vote", output
-    end)
   end)
 
   cluster.it("skips a process that hangs, and exits with code 3 if no node responds", function()

@@ -127,7 +127,8 @@ describe("the health rules", function()
       version = "1", wall_ms = 100000, consistency = "consistent", leaderless_us = 0, halted_at = 0,
       deploying_at = 0, lost_index = 0, dropped_index = 0, disk_waits_us = 0,
       state_bytes = 0, memory_bytes = 0, app = {}, limits = {}, tasks = {}, timers = {},
-      policy = { problem = "" }, snapshot = { installing = 0 }, state_bytes_max = 0,
+      policy = { problem = "", oscillations = 0, stuck_ms = 0, stable_ms = 10000, voters_min = 3 },
+      snapshot = { installing = 0 }, state_bytes_max = 0,
       workers = { serving = 1, wanted = 1 }, process = { log_lines_unreported = 0 },
       divergence = { key = "", repairs = 0 }, sessions = { bytes = 0, key_bytes = 0 },
       purge_index = 0, purged_index = 0, time_ms = 0, app_health = { time_ms = 0 },
@@ -152,6 +153,120 @@ describe("the health rules", function()
     end
     return table.concat(lines, "\n")
   end
+
+  -- Returns the status of the leader n1 of working members, each given as a word. The word is the
+  -- member's zone, or "-" for none. A capital letter or "+" makes it a voter.
+  local function in_zones(words)
+    local status = healthy()
+    status.configuration, status.peers = {}, {}
+    for word in words:gmatch "%S+" do
+      local id = "n" .. #status.configuration + 1
+      local member =
+        { id = id, votes = word:find "[%u+]" ~= nil, zone = word:lower():match "%l" }
+      member.wanted = member.votes and "voter" or "learner"
+      table.insert(status.configuration, member)
+      if id ~= "n1" then
+        status.connected[id] = true
+        table.insert(status.peers, { id = id, silent_us = 0, caught_up = true, lag = 0 })
+      end
+    end
+    return status
+  end
+
+  local function why(status) return health.report(status).why end
+
+  it("name a zone whose loss is fatal only if the members allow better voters", function()
+    for words, code in pairs {
+      ["A A B c"] = "zone",
+      ["A A B C"] = "zone",
+      ["A A + -"] = "zone",
+      ["A A A B B c"] = "zone",
+      ["A A B"] = "",
+      ["A A B b b"] = "",
+      ["A A A a"] = "",
+      ["A B C a"] = "",
+      ["A A B B C"] = "",
+      ["+ + + a"] = "",
+    } do
+      assert.equal(code, why(in_zones(words)), words)
+    end
+    assert.matches(
+      "^degraded: 3 of 3 voters, survives the loss of 1, but not of zone a: zone a has 2 of the 3",
+      health.report(in_zones "A A B c").text
+    )
+  end)
+
+  it("do not propose voters that policy_voters_min rules out", function()
+    local status = in_zones "A A A B C"
+    assert.equal("zone", why(status))
+    status.policy.voters_min = 5
+    assert.equal("", why(status))
+  end)
+
+  it(
+    "do not propose a member that is drained, a replica, behind or not yet in a plan",
+    function()
+      for _, change in ipairs {
+        function(status) status.configuration[4].drained = true end,
+        function(status) status.configuration[4].pin = "learner" end,
+        function(status) status.configuration[4].reason = "it is a replica, which never votes" end,
+        function(status) status.configuration[4].wanted = nil end,
+        function(status) status.peers[3].caught_up = false end,
+        function(status) status.connected.n4 = false end,
+      } do
+        local status = in_zones "A A B c"
+        change(status)
+        assert.not_matches("zone", problems(status))
+      end
+    end
+  )
+
+  it("say which zones the working voters can lose", function()
+    local status = in_zones "A A B B C c"
+    local summary = "healthy: 5 of 5 voters, survives the loss of 2 or of any zone"
+    assert.equal(summary, health.report(status).text)
+    status.peers[4].silent_us = 2000000
+    assert.matches("loss of 1, but not of zone a or b: n5 silent", health.report(status).text)
+    assert.same({ "a", "b" }, health.report(status).fatal_zones)
+    assert.is_nil(health.report(in_zones "+ + + a").fatal_zones)
+  end)
+
+  it("report a plan that has been stuck for long, or has undone itself repeatedly", function()
+    local status = in_zones "+ + +"
+    status.policy.stuck_ms, status.policy.stuck_reason = 29999, "n4 has not caught up"
+    status.policy.oscillations = 1
+    assert.equal("", problems(status))
+    status.policy.stuck_ms = 30000
+    assert.matches("^plan_stuck : .* for 30 s: n4 has not caught up$", problems(status))
+    status.policy.stuck_ms, status.policy.oscillations = 0, 2
+    assert.matches("^plan_oscillates : .* has undone 2 of its own", problems(status))
+  end)
+
+  it("note a pause, the drained members, and a pinned voter that is silent", function()
+    local status = in_zones "+ + + - -"
+    status.policy.paused, status.configuration[2].pin = true, "voter"
+    status.configuration[4].drained, status.configuration[5].drained = true, true
+    assert.matches(
+      "^paused%? : [^\n]*\ndrained%? : n4, n5 are drained[^\n]*$",
+      problems(status)
+    )
+    assert.equal("healthy", health.report(status).state)
+    status.peers[1].silent_us = 2000000
+    assert.matches(
+      "\npinned%? n2: is pinned as a voter, but does not respond",
+      problems(status)
+    )
+  end)
+
+  it("accept the silence of a drained member, unless it still votes", function()
+    local status = in_zones "+ + + -"
+    status.peers[3].silent_us = 2000000
+    assert.equal("degraded", health.report(status).state)
+    status.configuration[4].drained = true
+    assert.equal("healthy", health.report(status).state)
+    status.configuration[4].votes = true
+    assert.matches("^degraded: 3 of 4 voters", health.report(status).text)
+  end)
 
   it("give a connected peer time to answer a leader that has just taken over", function()
     local status = healthy()
@@ -185,7 +300,7 @@ describe("the health rules", function()
   it("report only the most serious problem of a peer, and none of a removed peer", function()
     local status = healthy()
     assert.equal("", problems(status))
-    status.peers[1] = { id = "n2", silent_us = 0, lag = 7, learner = true }
+    status.peers[1] = { id = "n2", silent_us = 0, lag = 7 }
     assert.equal("lag n2: is 7 entries behind", problems(status))
     status.peers[1].silent_us = 2000000
     assert.equal("silent n2: silent for 2.0 s", problems(status))

@@ -191,6 +191,8 @@ void policy_write_status(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "oscillations", is_active ? survey_oscillations(host) : 0);
     mp_put_boolean(&map, "paused", host->settings.policy_paused != 0);
     mp_put_text(&map, "problem", policy->problem.code != ERROR_OK ? policy->problem.text : "");
+    mp_put_u64(&map, "stable_ms", host->settings.policy_stable_ms);
     mp_put_u64(&map, "stuck_ms", is_stuck ? (host->now_us - policy->stuck_us) / 1000 : 0);
     mp_put_text(&map, "stuck_reason", is_stuck ? policy->obstacle.text : "");
+    mp_put_u64(&map, "voters_min", host->settings.policy_voters_min);
 }

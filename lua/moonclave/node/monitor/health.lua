@@ -8,6 +8,7 @@ local app = require "moonclave.node.monitor.app"
 local remedies = require "moonclave.node.monitor.remedies"
 local rules = require "moonclave.node.monitor.rules"
 local servers_of = require "moonclave.node.monitor.servers"
+local zones = require "moonclave.node.monitor.zones"
 
 local TEXT_BYTES_MAX = 320 -- the text of a problem may contain a long error message of the app
 
@@ -93,9 +94,10 @@ local SYMPTOMS = { silent = 6, behind = 6, snapshot = 7 }
 local SEVERITIES = { warning = 2, critical = 3 }
 
 local function importance(problem)
+  if problem.note then return 1 end
   if problem.disables then return SYMPTOMS[problem.code] or 8 end
   if problem.code == "no_api" then return 5 end
-  return problem.note and 1 or SEVERITIES[problem.severity] or 4
+  return SEVERITIES[problem.severity] or 4
 end
 
 local function most_important(problems)
@@ -104,6 +106,19 @@ local function most_important(problems)
     if not first or importance(problem) > importance(first) then first = problem end
   end
   return first
+end
+
+local ABSENCES = { no_answer = true, silent = true, stopping = true }
+
+-- A drained member is expected to stop, so its absence is only a note unless it still votes.
+local function excuse_drained(report)
+  local excused = {}
+  for _, server in ipairs(report.servers) do
+    excused[server.id] = server.drained and not server.votes
+  end
+  for _, problem in ipairs(report.problems) do
+    if excused[problem.id] and ABSENCES[problem.code] then problem.note = true end
+  end
 end
 
 -- Marks each node as good or not. Returns the number of voters, and of good voters.
@@ -119,6 +134,8 @@ local function count_voters(report)
   end
   return voters, good
 end
+
+local function is_good(server) return server.good end
 
 -- Returns the number of good voters that run api.lua. The others still count towards a majority,
 -- but they send clients away.
@@ -150,11 +167,17 @@ local function why_unavailable(report)
   if report.leads and count_serving(report) == 0 then return "no healthy voter runs api.lua" end
 end
 
+local function describe_zones(fatal)
+  if not fatal then return "" end
+  return fatal[1] and ", but not of zone " .. table.concat(fatal, " or ") or " or of any zone"
+end
+
 local function describe_voters(report)
   if not report.leads then
     return ("as far as %s can tell; %s leads and knows more"):format(report.id, report.leader)
   end
-  local margin = report.survives > 0 and "survives the loss of " .. report.survives
+  local margin = report.survives > 0
+      and "survives the loss of " .. report.survives .. describe_zones(report.fatal_zones)
     or report.voters_good < report.voters and "no further failure can be survived"
     or "no failure can be survived"
   return ("%d of %d voters, %s"):format(report.voters_good, report.voters, margin)
@@ -173,13 +196,16 @@ local function describe_problems(report, reason)
 end
 
 ---Draws the conclusions from the `servers` and `problems` of a report. Sets `state`, `text`, `why`,
----`remedy`, `voters`, `voters_good`, `survives`, `good` of each node, and each problem's `remedy`.
+---`remedy`, `voters`, `voters_good`, `survives`, `fatal_zones`, `good` of each node, and each
+---problem's `remedy`.
 ---@param report table  changed in place
 ---@param null any      stands for `voters_good` and `survives` unless the report is the leader's
 ---@return table report
 function M.evaluate(report, null)
+  excuse_drained(report)
   local voters, good = count_voters(report)
   report.voters, report.voters_good, report.survives = voters, null, null
+  report.fatal_zones = report.leads and zones.fatal(report.servers, is_good) or nil
   if report.leads then
     local spare = math.min(good - (voters // 2 + 1), count_serving(report) - 1)
     report.voters_good, report.survives = good, math.max(spare, 0)

@@ -19,8 +19,8 @@ M.LIST = {
     name = "check_machine",
     advice = "Check that the process runs, and check its machine's network, disk and clock.",
     codes = [[apply_stopped archive clock copied disk_stalled dropped foreign
-      leader_silent log no_answer protocol_error repaired rows_uncompared silent slow_disk stuck
-      tables tables_damage tables_wal unasked uninitialized]],
+      leader_silent log no_answer pinned plan_stuck protocol_error repaired rows_uncompared silent
+      slow_disk stuck tables tables_damage tables_wal unasked uninitialized]],
   },
   {
     name = "add_capacity",
@@ -31,8 +31,8 @@ M.LIST = {
   {
     name = "change_setting",
     advice = "Change the setting, credential or release that the problem names.",
-    codes = [[certificate credentials exposed insecure learner lua no_workers rejected_token
-      rejected_user select sqlite token upgrade version volatile
+    codes = [[certificate credentials drained exposed insecure lua no_workers paused rejected_token
+      rejected_user select sqlite token upgrade version volatile zone
       client_memory command_size command_steps connections idempotency_keys live_results
       query_memory query_steps session_replies sessions state uncommitted value_size
       waiting_requests worker_memory]],
@@ -41,7 +41,8 @@ M.LIST = {
     name = "fix_app",
     advice = "Correct the app, its data or a service that it uses.",
     codes = [[app call_failing exec_stopped fill_failed health_failed import_stopped index_failed
-      module_dormant no_api policy slow_apply task timer_failed timers_late tzdata worker]],
+      module_dormant no_api plan_oscillates policy slow_apply task timer_failed timers_late tzdata
+      worker]],
     module_codes = [[dead_letters failed failing not_started on_end_failed runs_failed
       schedule_failed schedule_late schedule_unfit suspended unchecked]],
   },

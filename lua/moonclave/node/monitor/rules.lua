@@ -23,8 +23,13 @@
 local expiry = require "moonclave.node.monitor.expiry"
 local purge = require "moonclave.node.monitor.purge"
 local rows = require "moonclave.node.monitor.rows"
+local zones = require "moonclave.node.monitor.zones"
 
 local SILENT_TIMEOUTS = 2 -- a peer counts as silent after this many election timeouts
+-- A plan may wait for policy_stable_ms and this many election timeouts without being stuck. This
+-- exceeds TRANSFER_TIMEOUTS in src/host/members/policy_steps.c.
+local STUCK_TIMEOUTS = 20
+local OSCILLATIONS_MIN = 2 -- a policy may undo one of its changes without being at fault
 local HANDOVER_LAG_MAX = 1000 -- the entries that a peer may lack just after a change of leader
 local CLOCK_OFF_MS = 2000 -- the same as HOST_CLOCK_OFF_MS, from which the node logs a warning
 local TIME_AHEAD_MS = 60000 -- a replicated time that is further ahead degrades the cluster
@@ -54,6 +59,40 @@ local function is_awaited(s, peer)
   return s.handover
     and s.connected[peer.id]
     and (peer.match == 0 or peer.lag <= HANDOVER_LAG_MAX)
+end
+
+local function peer_silence(s, peer)
+  if is_awaited(s, peer) then return nil end
+  if not peer.silent_us then return "has not answered in this term" end
+  local text = ("silent for %.1f s"):format(peer.silent_us / 1e6)
+  local limit_us = SILENT_TIMEOUTS * s.settings.election_timeout_ms * 1000
+  if peer.silent_us >= limit_us then return text end
+  return not s.connected[peer.id] and text .. ": its connection has broken"
+end
+
+-- A node that is not the leader knows only which of its own connections have broken.
+local function is_disconnected(s, server)
+  return not s.leads and server.connection_lost and not s.connected[server.id]
+end
+
+local function is_silent(s, server)
+  for _, peer in ipairs(s.leads and s.peers or {}) do
+    if peer.id == server.id then return peer_silence(s, peer) end
+  end
+  return is_disconnected(s, server)
+end
+
+local function drains(s)
+  local ids = {}
+  for _, server in ipairs(s.configuration) do
+    if server.drained then ids[#ids + 1] = server.id end
+  end
+  return when(
+    ids[1],
+    "%s %s drained, until `moonclave member undrain`",
+    table.concat(ids, ", "),
+    ids[2] and "are" or "is"
+  )
 end
 
 -- Describes the last rejection of a client, if it is recent. A user may have chosen its id, and a
@@ -185,6 +224,33 @@ return {
       and "is not a member yet: it waits for the other nodes of --peers, or to be let in"
   end },
 
+  -- ---- the membership policy, and the operator's orders ----
+  { "policy", "cluster", "degrades", function(s)
+    return when(s.policy.problem ~= "", "the membership policy fails: %s", s.policy.problem)
+  end },
+  { "plan_oscillates", "cluster", "degrades", function(s)
+    return when(s.policy.oscillations >= OSCILLATIONS_MIN,
+      "the membership policy has undone %d of its own recent changes: correct policy.lua, and "
+        .. "stop it meanwhile with `moonclave member pause`", s.policy.oscillations)
+  end },
+  { "plan_stuck", "cluster", "degrades", function(s)
+    local limit_ms = s.policy.stable_ms + STUCK_TIMEOUTS * s.settings.election_timeout_ms
+    return when(s.policy.stuck_ms >= limit_ms,
+      "the wanted membership has been out of reach for %d s: %s",
+      s.policy.stuck_ms // 1000, s.policy.stuck_reason)
+  end },
+  { "zone", "cluster", "degrades", zones.problem },
+  -- Pauses and drains are notes, so that they do not stop the maintenance that they are meant for.
+  { "paused", "cluster", "note", function(s)
+    return s.policy.paused and "the membership policy is paused, so no spare replaces a failed "
+      .. "voter until `moonclave member resume`"
+  end },
+  { "drained", "cluster", "note", drains },
+  { "pinned", "server", "note", function(s, server)
+    return server.pin == "voter" and not server.drained and is_silent(s, server)
+      and "is pinned as a voter, but does not respond: start it, or unpin or remove it"
+  end },
+
   -- ---- the condition of this node ----
   { "wiped", "node", "disables", function(s)
     return s.wiped and "has lost its data: remove it and let it join again"
@@ -226,9 +292,6 @@ return {
   -- ---- the app ----
   { "app", "cluster", "degrades", function(s)
     return when((s.app.error or "") ~= "", "the app does not load: %s", s.app.error)
-  end },
-  { "policy", "cluster", "degrades", function(s)
-    return when(s.policy.problem ~= "", "the membership policy fails: %s", s.policy.problem)
   end },
   { "no_api", "node", "degrades", function(s)
     return when(lacks_api(s), "cannot load api.lua: %s. It keeps trying: remove the cause, or "
@@ -455,14 +518,7 @@ return {
   { "forgot", "peer", "disables", function(_, peer)
     return peer.forgot and "has lost entries that it acknowledged: remove it and let it join again"
   end },
-  { "silent", "peer", "disables", function(s, peer)
-    if is_awaited(s, peer) then return nil end
-    if not peer.silent_us then return "has not answered in this term" end
-    local text = ("silent for %.1f s"):format(peer.silent_us / 1e6)
-    local limit_us = SILENT_TIMEOUTS * s.settings.election_timeout_ms * 1000
-    if peer.silent_us >= limit_us then return text end
-    return not s.connected[peer.id] and text .. ": its connection has broken"
-  end },
+  { "silent", "peer", "disables", peer_silence },
   { "diverged", "peer", "disables", function(_, peer)
     return peer.diverged and "has a wrong state and waits for its repair"
   end },
@@ -488,13 +544,8 @@ return {
     return peer.fitness == "behind"
       and ("is far behind: it has %d entries to apply"):format(s.commit_index - peer.applied_index)
   end },
-  { "learner", "peer", "note", function(_, peer)
-    return peer.learner and "is a learner: it does not vote"
-  end },
-  -- A node that is not the leader knows only which of its own connections have broken.
   { "silent", "server", "disables", function(s, server)
-    return when(not s.leads and server.connection_lost and not s.connected[server.id],
-      "has lost its connection to %s", s.id)
+    return when(is_disconnected(s, server), "has lost its connection to %s", s.id)
   end },
 
   -- ---- clocks and releases, which only the leader compares ----
