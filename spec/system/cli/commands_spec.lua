@@ -530,6 +530,34 @@ node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
     end
   end)
 
+  it("shows zones, pins, drains, roles that are still wanted, and the reasons", function()
+    local list = {
+      {
+        zone = "a",
+        labels = { zone = "a" },
+        state = "leader",
+        wanted = "voter",
+        pin = "voter",
+      },
+      { zone = "b", labels = { zone = "b" }, wanted = "learner", drained = true },
+      { role = "learner", wanted = "learner", reason = "a spare" },
+      { role = "learner", wanted = "learner", reason = "a spare" },
+    }
+    for i, member in ipairs(list) do
+      member.id, member.role = "n" .. i, member.role or "voter"
+    end
+    assert.are.equal(
+      [[
+id  address  role     state   match  lag  contact  zone  pin    drained  wanted
+n1        -  voter    leader      -    -        -  a     voter  -        -
+n2        -  voter    -           -    -        -  b     -      yes      learner
+n3        -  learner  -           -    -        -  -     -      -        -
+n4        -  learner  -           -    -        -  -     -      -        -
+n3, n4: a spare]],
+      require("moonclave.cli.shell.view").members(list)
+    )
+  end)
+
   cluster.it("shows the commit latency that the leader measures", function()
     local latency = { count = 9, p50_us = 1234, p99_us = 45678 }
     local leader <close> = fake_node(function(method)

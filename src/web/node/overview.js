@@ -58,6 +58,8 @@ const failingCalls = () => [
   failing.length > CALLS_NAMED && h("p.bad", {}, "More failing calls are listed below."),
 ];
 
+const zones = fatal => !fatal ? "" : fatal.length ? `, but not of zone ${fatal.join(" or ")}` : " or of any zone";
+
 // The leader knows most about the cluster, but not the problems within this node.
 function showHealth(best, local, detailed) {
   const isSound = health => health.state === "healthy" || health.state === "app_degraded";
@@ -72,7 +74,7 @@ function showHealth(best, local, detailed) {
   });
   const summary = best.survives == null || state === "unavailable" ? best.text.replace(/^[\w ]+: /, "")
     : `${best.voters_good} of ${best.voters} voters in service. The cluster ` +
-      (best.survives > 0 ? `survives the loss of ${best.survives}.` : "stops if a voter is lost.");
+      (best.survives > 0 ? `survives the loss of ${best.survives}${zones(best.fatal_zones)}.` : "stops if a voter is lost.");
   document.title = `${word} · ${local.id} · Moonclave`;
   show($("health"), h(`svg.sign.${tone}`, { viewBox: "0 0 24 24", "aria-hidden": true }, h("path", { d })),
     h("div", {}, h("h1", { "aria-live": "polite" }, word), h("p.soft", {}, summary), failingCalls(),
@@ -85,12 +87,16 @@ function showHealth(best, local, detailed) {
 function row(member, health, self) {
   const { id, heard } = member, good = health.servers.find(server => server.id === id)?.good;
   const labels = Object.entries(member.labels ?? {}).map(pair => " " + pair.join("="));
+  const isSettled = !member.wanted || member.wanted === member.role || member.wanted === member.state;
+  const orders = [member.pin && `pinned as a ${member.pin}`, member.drained && "drained",
+    !isSettled && `wanted: ${member.wanted}`].filter(Boolean);
   return h("tr", {},
     h("td", {}, h("b", {}, id), h("small", {}, id === self && " this node", labels)),
-    h("td", {}, heard === null ? badge("soft", "Unknown") : !heard ? badge("bad", "No answer")
+    h("td", {}, heard === null ? badge("soft", "Unknown") : !heard ? badge(member.drained ? "soft" : "bad", "No answer")
       : member.state === "leader" ? badge("accent", "★ Leader")
       : good ? badge("good", "Follower") : badge("warn", "Impaired")),
-    h("td.wide", {}, member.role), h("td.wide", {}, h("code", {}, member.address)),
+    h("td.wide", {}, [member.role, ...orders].join(", "), member.reason && h("div", {}, h("small", {}, member.reason))),
+    h("td.wide", {}, h("code", {}, member.address)),
     // A new leader does not know the log of a node that has never answered it.
     h("td.number.wide", {}, number(member.match || null)), h("td.number", {}, number(member.match ? member.lag : null)),
     h("td.number.wide", {}, millis(heard || member.match ? member.contact_ms : null)),
@@ -141,13 +147,14 @@ function order(title, given, fields) {
 }
 
 function manage(id) {
-  const { role, state } = members.find(member => member.id === id);
+  const { role, state, pin } = members.find(member => member.id === id);
   const choice = (value, text, effect) => h("label.choice", {},
     h("input", { type: "radio", name: "action", value, required: true }), text, h("small", {}, effect));
   order(`Manage ${id}`, { id }, [
     role === "voter" && state !== "leader" && choice("transfer", "Make it the leader", "Requests wait for a moment."),
-    role === "voter" ? choice("demote", "Demote it to a learner", "The node keeps its copy, but does not vote.")
-      : choice("promote", "Promote it to a voter", "The node votes once it has caught up."),
+    role === "voter" ? choice("demote", "Demote it to a learner", "The node keeps its copy, and is pinned as a learner.")
+      : choice("promote", "Promote it to a voter", "The node is pinned as a voter, and votes once it has caught up."),
+    pin && choice("unpin", "Release its pin", "The membership policy decides its role again."),
     choice("remove", "Remove it from the cluster", "The node stops."),
   ]);
 }

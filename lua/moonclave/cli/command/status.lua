@@ -119,6 +119,7 @@ local function add_warnings(lines, status)
     ": the membership policy fails, and nothing is changed: %s",
     policy.problem
   )
+  warn(policy.paused, ": the membership policy is paused (`%s member resume`)", arg[0])
   warn(status.disk_full, " has a full disk: free some space, and it resumes by itself")
   warn(
     status.tables_wait,
@@ -179,10 +180,8 @@ return {
 Shows the cluster as one node sees it: the leader, the term, the commit index, the recent commit
 latency (p50 is the median), the node's snapshot, and the status of each task of api.lua.
 
-In the table of members, `match` is the last log index that a member has stored, `lag` is the number
-of entries that it is behind, and `contact` is the time since the leader last heard from it. Only
-the leader knows these three values. Below the table are the members' supported levels and their
-releases of Moonclave, Lua and SQLite.
+`moonclave help member list` explains the table of members. Below it are the members' supported
+levels and their releases of Moonclave, Lua and SQLite.
 
   moonclave status --addr 127.0.0.1:5002
   moonclave status --json

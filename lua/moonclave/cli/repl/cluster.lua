@@ -198,7 +198,10 @@ function M.install(session, env)
   function env.members()
     local list = session:ask_leader "members"
     local _, columns = view.member_rows(list)
-    session:hint(list, { rows = view.member_rows, columns = columns })
+    session:hint(
+      list,
+      { rows = view.member_rows, columns = columns, remarks = view.member_reasons(list) }
+    )
     return list
   end
 

@@ -1,59 +1,44 @@
 -- Texts that several commands show: the table of members, how long commits take, and the
 -- idempotency keys.
+local collections = require "moonclave.cli.base.collections"
 local format = require "moonclave.cli.base.format"
 local printer = require "moonclave.cli.printer"
 
 local M = {}
 
-M.MEMBER_COLUMNS = { "id", "address", "role", "state", "match", "lag", "contact" }
+local COLUMNS = { "id", "address", "role", "state", "match", "lag", "contact" }
+local OPTIONAL_COLUMNS = { "zone", "pin", "drained", "wanted", "labels" }
 
 local SILENT_MS = 3000 -- a busy member may pause for less
 
 local function labels_of(member)
   local labels = {}
   for name, text in pairs(member.labels or {}) do
-    labels[#labels + 1] = name .. "=" .. text
+    if name ~= "zone" then labels[#labels + 1] = name .. "=" .. text end
   end
   table.sort(labels)
   return labels[1] and table.concat(labels, ",")
 end
 
--- Returns the rows and columns of the table of members. There is a column for labels only if a
--- member has labels.
-function M.member_rows(members)
-  local rows, columns = {}, { table.unpack(M.MEMBER_COLUMNS) }
-  for i, member in ipairs(members) do
-    local row = setmetatable({
-      labels = labels_of(member),
-      contact = member.contact_ms and ("%d ms"):format(member.contact_ms),
-    }, { __index = member })
-    if member.heard == false and (member.contact_ms or math.huge) >= SILENT_MS then
-      row.state = "silent"
-    end
-    if row.labels then columns[#M.MEMBER_COLUMNS + 1] = "labels" end
-    rows[i] = row
+local function member_row(member)
+  local row = collections.merge({}, member)
+  row.labels = labels_of(member)
+  row.contact = member.contact_ms and ("%d ms"):format(member.contact_ms)
+  row.drained = member.drained and "yes" or nil
+  if member.wanted == member.role or member.wanted == member.state then row.wanted = nil end
+  if member.heard == false and (member.contact_ms or math.huge) >= SILENT_MS then
+    row.state = "silent"
   end
-  return rows, columns
+  return row
 end
 
-function M.members(members)
-  local rows, columns = M.member_rows(members)
-  return printer.columns(rows, { columns = columns })
-end
-
---- Returns a line for each group of members that run the same releases. `servers` is the list of a
---- health report. Members whose releases are not known are left out.
-function M.releases(servers)
+-- Returns a line for each text that `text_of` returns for an element of the list, after the ids of
+-- the elements that share it.
+local function grouped(list, text_of)
   local lines, ids = {}, {}
-  for _, one in ipairs(servers) do
-    if one.version then
-      local text = ("Moonclave %s, %s, Lua %s, SQLite %s"):format(
-        one.version,
-        one.level_min == one.level_max and "level " .. one.level_max
-          or ("levels %d to %d"):format(one.level_min, one.level_max),
-        one.lua,
-        one.sqlite
-      )
+  for _, one in ipairs(list) do
+    local text = text_of(one)
+    if text then
       if not ids[text] then
         lines[#lines + 1], ids[text] = text, {}
       end
@@ -64,6 +49,63 @@ function M.releases(servers)
     lines[i] = table.concat(ids[text], ", ") .. ": " .. text
   end
   return lines
+end
+
+-- Returns the rows and columns of the table of members. An optional column appears only if a row
+-- has a value for it, and a member has a `wanted` role only until it has reached that role.
+function M.member_rows(members)
+  local rows, columns = {}, { table.unpack(COLUMNS) }
+  for i, member in ipairs(members) do
+    rows[i] = member_row(member)
+  end
+  for _, name in ipairs(OPTIONAL_COLUMNS) do
+    for _, row in ipairs(rows) do
+      if row[name] and columns[#columns] ~= name then columns[#columns + 1] = name end
+    end
+  end
+  return rows, columns
+end
+
+-- Returns the policy's reasons as lines for below the table, because a column would be too wide.
+function M.member_reasons(members)
+  return grouped(
+    members,
+    function(member) return member.reason and member.reason:gsub("%c", "?") end
+  )
+end
+
+-- Returns a member's address, followed by its optional columns and its reason.
+function M.member_line(member)
+  local row, parts = member_row(member), { member.address }
+  for _, name in ipairs(OPTIONAL_COLUMNS) do
+    if row[name] then parts[#parts + 1] = name .. ": " .. row[name] end
+  end
+  parts[#parts + 1] = member.reason
+  return table.concat(parts, "   ")
+end
+
+function M.members(members)
+  local rows, columns = M.member_rows(members)
+  local text = printer.columns(rows, { columns = columns })
+  return text and table.concat({ text, table.unpack(M.member_reasons(members)) }, "\n")
+end
+
+--- Returns a line for each group of members that run the same releases. `servers` is the list of a
+--- health report. Members whose releases are not known are left out.
+function M.releases(servers)
+  return grouped(
+    servers,
+    function(one)
+      return one.version
+        and ("Moonclave %s, %s, Lua %s, SQLite %s"):format(
+          one.version,
+          one.level_min == one.level_max and "level " .. one.level_max
+            or ("levels %d to %d"):format(one.level_min, one.level_max),
+          one.lua,
+          one.sqlite
+        )
+    end
+  )
 end
 
 -- Says how long commits took in the last seconds, as in "p50 1.2 ms, p99 4.1 ms". `status` is the

@@ -163,7 +163,7 @@ end
 local function draw_chosen(self, node)
   local status = node.status
   line(self, "0", "")
-  line(self, "1", "%s   %s", node.id, node.member.address)
+  line(self, "1", "%s   %s", node.id, view.member_line(node.member))
   if not status then return end
   local snapshot = status.snapshot
   line(

@@ -823,7 +823,7 @@ error "not reached"
       end
       local heads, of_n1 = {}, "\nn1  [^\n]*  (%S+)\n"
       local rows = {
-        { { "zone=b", "rack=7" }, "rack=7,zone=b" },
+        { { "zone=b", "rack=7" }, "rack=7" },
         { { "zone=", "row=2" }, "rack=7,row=2" },
       }
       for i, row in ipairs(rows) do
@@ -839,7 +839,8 @@ error "not reached"
           answer.body
         )
       end
-      assert.matches("contact  labels$", heads[1])
+      assert.matches("contact  zone  labels$", heads[1])
+      assert.matches("contact  labels$", heads[2])
       assert.same({ 0, "n1 is labelled\n" }, { member("label", "n1", "rack=", "row=") })
       local _, text = member "list"
       assert.matches("contact\n", text)
