@@ -61,6 +61,7 @@ describe("the commands of", function()
     "workflows",
     "tokens",
     "unstable-routes",
+    "zones",
   } do
     follows(reader.path(topic))
   end
