@@ -89,6 +89,26 @@ static enum error_code set_pin(struct task *task, const char *id, enum pin pin)
     return raft_configuration_set_label(task->wanted, id, LABEL_PIN, pin_name(pin), &task->error);
 }
 
+/* A drained voter may be pinned for the time after its drain, but a drained learner gets no vote.
+ */
+static enum error_code pin_as_voter(struct task *task, const struct raft_server *server)
+{
+    if (server->role != RAFT_VOTER && server_is_drained(server))
+        return error_set(&task->error, ERROR_CONFLICT, "%s is drained: undrain it first",
+                         server->id.text);
+    return set_pin(task, server->id.text, PIN_VOTER);
+}
+
+/* A silent node may have just started, or this leader may be new. So a request that fails because
+ * nodes do not respond first waits an election timeout for them. */
+static bool waits_for_responses(const struct task *task)
+{
+    const struct host *host = task->host;
+    uint64_t since_us = task->waiter->arrived_us > host->roster->led_us ? task->waiter->arrived_us
+                                                                        : host->roster->led_us;
+    return host->now_us < since_us + timeouts_us(host, 1);
+}
+
 static enum error_code add_server(struct task *task, uint64_t incarnation, bool by_itself)
 {
     const struct contact *contact = contact_find(task->host, task->id);
@@ -97,6 +117,7 @@ static enum error_code add_server(struct task *task, uint64_t incarnation, bool 
     if (code == ERROR_OK && contact != NULL && contact->incarnation == incarnation)
         code = level_admit(task->host, task->id, &contact->info.platform, &task->error);
     if (code == ERROR_OK) code = take_labels(task);
+    if (code == ERROR_OK) drains_inherit(task->host, task->wanted, task->id);
     if (code == ERROR_OK && !by_itself && mp_is_true(task->arguments, "learner"))
         code = set_pin(task, task->id, PIN_LEARNER);
     if (code == ERROR_OK && (by_itself || !mp_is_true(task->arguments, "force")))
@@ -170,7 +191,7 @@ static enum error_code edit_promote(struct task *task)
     const struct raft_server *server = find_server(task, task->id);
     if (server == NULL)
         return error_set(&task->error, ERROR_NOT_FOUND, "there is no node %s", task->id);
-    set_pin(task, task->id, PIN_VOTER);
+    if (pin_as_voter(task, server) != ERROR_OK) return task->error.code;
     if (server->role == RAFT_VOTER) return ERROR_OK;
     task->forced = mp_is_true(task->arguments, "force");
     if (!task->forced && !peer_status(&task->host->status, task->id)->caught_up) return ERROR_OK;
@@ -182,6 +203,35 @@ static enum error_code edit_demote(struct task *task)
     enum error_code code =
         raft_configuration_set_role(task->wanted, task->id, RAFT_LEARNER, &task->error);
     return code == ERROR_OK ? set_pin(task, task->id, PIN_LEARNER) : code;
+}
+
+static enum error_code edit_unpin(struct task *task)
+{
+    return set_pin(task, task->id, PIN_NONE);
+}
+
+static enum error_code mark_drain(struct task *task, bool drains)
+{
+    char zone[LABEL_MAX + 1];
+    struct slice value;
+    const bool has_id = task->id[0] != 0, has_zone = argument(task, "zone", &value);
+    if (has_id && !has_zone) return drain_member(task->wanted, task->id, drains, &task->error);
+    if (!has_id && mp_get_text(task->arguments, "zone", zone, sizeof zone) && zone[0] != 0)
+        return drain_zone(task->wanted, zone, drains, &task->error);
+    return error_set(&task->error, ERROR_BAD_REQUEST,
+                     "give either the `id` of a member or a `zone`");
+}
+
+static enum error_code edit_drain(struct task *task)
+{
+    if (mark_drain(task, true) != ERROR_OK) return task->error.code;
+    if (drains_check_possible(task->host, task->wanted, &task->error) == ERROR_OK) return ERROR_OK;
+    return waits_for_responses(task) ? ERROR_UNAVAILABLE : task->error.code;
+}
+
+static enum error_code edit_undrain(struct task *task)
+{
+    return mark_drain(task, false);
 }
 
 static enum error_code edit_address(struct task *task)
@@ -203,7 +253,8 @@ static enum error_code edit_labels(struct task *task)
     return take_labels(task);
 }
 
-/* Makes exactly these nodes voters, by joint consensus. */
+/* Makes exactly these nodes voters, by joint consensus, and pins them. The others become learners,
+ * and keep only a pin as a learner. */
 static enum error_code edit_set(struct task *task)
 {
     struct slice list = {0};
@@ -212,28 +263,24 @@ static enum error_code edit_set(struct task *task)
     struct mp_reader reader = mp_reader_of(list);
     mp_read_array(&reader, &count);
     if (count == 0) return error_set(&task->error, ERROR_BAD_REQUEST, "`voters` is a list of ids");
-    for (size_t i = 0; i < task->wanted->server_count; i++)
-        task->wanted->servers[i].role = RAFT_LEAVING; /* unless it is named below */
+    for (size_t i = 0; i < task->wanted->server_count; i++) {
+        const struct raft_server *server = &task->wanted->servers[i];
+        if (server_pin(server) == PIN_VOTER) set_pin(task, server->id.text, PIN_NONE);
+    }
     for (uint32_t i = 0; i < count; i++) {
         char text[ID_MAX + 1];
         struct slice id;
         if (!mp_read_string(&reader, &id) || !slice_to_text(id, text, sizeof text))
             return error_set(&task->error, ERROR_BAD_REQUEST, "`voters` is a list of ids");
-        if (raft_configuration_set_role(task->wanted, text, RAFT_VOTER, NULL) != ERROR_OK)
+        const struct raft_server *server = find_server(task, text);
+        if (server == NULL)
             return error_set(&task->error, ERROR_NOT_FOUND,
                              "there is no node %s: it joins as a learner first", text);
-        set_pin(task, text, PIN_VOTER);
+        if (pin_as_voter(task, server) != ERROR_OK) return task->error.code;
     }
-    for (size_t i = task->wanted->server_count; i > 0; i--) {
-        /* Learners that were not named stay, and voters that were not named are removed. */
-        struct raft_server *server = &task->wanted->servers[i - 1];
-        if (server->role != RAFT_LEAVING) continue;
-        const struct raft_server *before =
-            raft_configuration_find(task->host->status.configuration, &server->id);
-        if (before->role == RAFT_LEARNER)
-            server->role = RAFT_LEARNER;
-        else
-            raft_configuration_remove(task->wanted, server->id.text, NULL);
+    for (size_t i = 0; i < task->wanted->server_count; i++) {
+        struct raft_server *server = &task->wanted->servers[i];
+        server->role = server_pin(server) == PIN_VOTER ? RAFT_VOTER : RAFT_LEARNER;
     }
     task->forced = mp_is_true(task->arguments, "force");
     return ERROR_OK;
@@ -241,12 +288,27 @@ static enum error_code edit_set(struct task *task)
 
 /* ---- other actions ---- */
 
+static void answer_new_leader(struct host *host, struct waiter *waiter)
+{
+    struct slice action, arguments = {0}, wanted = slice_text(host->leader.text);
+    struct error error;
+    (void)admin_request_read(waiter, &action, &arguments);
+    mp_get_string(arguments, "id", &wanted);
+    if (slice_is(wanted, host->leader.text)) {
+        answer_text(host, waiter, "leader", host->leader.text);
+        return;
+    }
+    error_set(&error, ERROR_CONFLICT, "%s has become the leader instead of %.*s", host->leader.text,
+              SLICE_PRINTF(wanted));
+    answer_error(host, waiter, error.code, error.text);
+}
+
 /* A change of leader and a failed transfer both route the request again. */
 void admin_follow_transfer(struct host *host, struct waiter *waiter)
 {
     raft_status(host->raft, &host->status);
     if (!raft_id_none(&host->leader) && host->role != RAFT_LEADER) {
-        answer_text(host, waiter, "leader", host->leader.text);
+        answer_new_leader(host, waiter);
     } else if (host->role == RAFT_LEADER && raft_id_none(&host->status.transfer_target)) {
         answer_error(host, waiter, ERROR_UNAVAILABLE,
                      "no other node took over in time: the leader is the same");
@@ -257,6 +319,26 @@ void admin_follow_transfer(struct host *host, struct waiter *waiter)
     }
 }
 
+/* Sets the target of a transfer. The core knows nothing of drains, so it may choose the target only
+ * if no voter is drained. */
+static enum error_code choose_target(struct task *task, struct raft_id *target)
+{
+    const struct raft_configuration *now = task->host->status.configuration;
+    *target = raft_id_of(task->id);
+    for (size_t i = 0; i < now->server_count; i++) {
+        const struct raft_server *server = &now->servers[i];
+        if (server->role != RAFT_VOTER || !server_is_drained(server)) continue;
+        if (raft_id_equal(&server->id, target))
+            return error_set(&task->error, ERROR_CONFLICT, "%s is drained: undrain it first",
+                             task->id);
+        if (raft_id_none(target)) *target = drains_choose_successor(task->host);
+        if (raft_id_none(target))
+            return error_set(&task->error, ERROR_UNAVAILABLE,
+                             "only a drained voter could take over now");
+    }
+    return ERROR_OK;
+}
+
 static void run_transfer(struct task *task)
 {
     struct host *host = task->host;
@@ -265,7 +347,13 @@ static void run_transfer(struct task *task)
         answer_text(host, task->waiter, "leader", host->identity.id);
         return;
     }
-    enum error_code code = core_transfer(host, raft_id_of(task->id));
+    struct raft_id target;
+    raft_status(host->raft, &host->status);
+    if (choose_target(task, &target) != ERROR_OK) {
+        answer_error(host, task->waiter, task->error.code, task->error.text);
+        return;
+    }
+    enum error_code code = core_transfer(host, target);
     raft_status(host->raft, &host->status);
     enum raft_fitness fitness = peer_status(&host->status, task->id)->fitness;
     if (code == ERROR_OK) {
@@ -282,6 +370,39 @@ static void run_transfer(struct task *task)
         answer_error(host, task->waiter, code,
                      "no voter can take over now, or a transfer is under way");
     }
+}
+
+/* Reports whether the drained members may be stopped. A deposed leader may not know of the newest
+ * drain, so the response has the index of the configuration that it has judged. */
+static void run_drained(struct task *task)
+{
+    struct host *host = task->host;
+    raft_status(host->raft, &host->status);
+    const bool safe = drains_are_safe(host, &task->error);
+    struct mp_map map = scratch_map(host);
+    mp_put_u64(&map, "index", host->status.configuration_index);
+    if (!safe) mp_put_text(&map, "reason", task->error.text);
+    mp_put_boolean(&map, "safe", safe);
+    answer(host, task->waiter, ERROR_OK, buffer_slice(&host->scratch));
+}
+
+static void propose_pause(struct task *task, bool pauses)
+{
+    struct buffer change = {0};
+    struct mp_map map = mp_map_begin(&change);
+    mp_put_u64(&map, "policy_paused", pauses);
+    settings_propose(task->host, task->waiter, buffer_slice(&change));
+    buffer_deinit(&change);
+}
+
+static void run_pause(struct task *task)
+{
+    propose_pause(task, true);
+}
+
+static void run_resume(struct task *task)
+{
+    propose_pause(task, false);
 }
 
 /* Skips an entry that has crashed this leader (entries/skip.c). */
@@ -327,12 +448,18 @@ static const struct {
     {"remove", edit_remove, NULL, NULL, true, "force"},
     {"promote", edit_promote, NULL, NULL, true, "force"},
     {"demote", edit_demote, NULL, NULL, true, "force"},
+    {"unpin", edit_unpin, NULL, NULL, true, ""},
+    {"drain", edit_drain, NULL, NULL, false, "zone"},
+    {"undrain", edit_undrain, NULL, NULL, false, "zone"},
     {"address", edit_address, NULL, NULL, true, "address"},
     {"set", edit_set, NULL, NULL, false, "force, voters"},
     {"labels", edit_labels, NULL, NULL, true, "labels"},
     {"choose", NULL, run_choose, NULL, true, ""},
     {"compare_rows", NULL, run_compare_rows, NULL, false, "cursor, limit, nonce"},
     {"transfer", NULL, run_transfer, NULL, false, ""},
+    {"drained", NULL, run_drained, NULL, false, ""},
+    {"pause", NULL, run_pause, NULL, false, ""},
+    {"resume", NULL, run_resume, NULL, false, ""},
     {"config", NULL, NULL, settings_propose, false, NULL},
     {"revoke", NULL, NULL, revoke_propose, false, NULL},
     {"rewind", NULL, NULL, rewind_propose, false, "forward"},
@@ -394,9 +521,7 @@ static const char *unknown_argument(struct task *task, const char *known)
     return NULL;
 }
 
-/* A change that removes voters must leave a majority that is responding. A silent node may have
- * just started, or this leader may be new, so the request waits an election timeout for responses
- * before it is rejected. */
+/* A change that removes voters must leave a majority that is responding. */
 static enum error_code check_majority(struct task *task)
 {
     const struct host *host = task->host;
@@ -416,9 +541,7 @@ static enum error_code check_majority(struct task *task)
     }
     if (!takes || voters == 0 || heard > voters / 2 || mp_is_true(task->arguments, "force"))
         return ERROR_OK;
-    uint64_t since_us = task->waiter->arrived_us > host->roster->led_us ? task->waiter->arrived_us
-                                                                        : host->roster->led_us;
-    if (host->now_us < since_us + timeouts_us(host, 1)) return ERROR_UNAVAILABLE;
+    if (waits_for_responses(task)) return ERROR_UNAVAILABLE;
     return error_set(&task->error, ERROR_MEMBERSHIP_DENIED,
                      "%zu voter%s would be left, and only %zu of them answer%s: the cluster could "
                      "decide nothing any "
@@ -524,7 +647,9 @@ static void run_edit(struct task *task, enum error_code (*edit)(struct task *tas
     } else if (code == ERROR_UNAVAILABLE && !task->final) {
         suspend(host, task->waiter, retry_at(host));
         task->waiter->message =
-            "the node to add did not respond in time: start it with --join, then try again";
+            edit == edit_add || edit == edit_join
+                ? "the node to add did not respond in time: start it with --join, then try again"
+                : "nothing was changed, because too few members responded in time";
     } else {
         answer_error(host, task->waiter, code, task->error.text);
     }

@@ -86,8 +86,8 @@ static void plan_by_default(struct host *host)
 {
     for (size_t i = 0; i < host->member_count; i++) {
         struct member *member = &host->members[i];
-        member->wanted =
-            member->votes || host->ports.policy == NULL ? WANTED_VOTER : WANTED_LEARNER;
+        const bool promotes = host->ports.policy == NULL && !host->settings.policy_paused;
+        member->wanted = member->votes || promotes ? WANTED_VOTER : WANTED_LEARNER;
         member->reason[0] = 0;
     }
 }

@@ -154,11 +154,6 @@ const char *pin_name(enum pin pin)
     return pin_names[pin];
 }
 
-bool server_is_drained(const struct raft_server *server)
-{
-    return server_label(server, LABEL_DRAINED) != NULL;
-}
-
 static bool policy_is_active(const struct host *host)
 {
     return host->policy->leads && host->ports.policy != NULL;

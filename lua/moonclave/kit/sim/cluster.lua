@@ -843,10 +843,23 @@ end
 
 -- ---- members ----
 
-local ADMIN_ACTIONS = { "demote", "labels", "promote", "remove", "set", "transfer" }
+local ADMIN_ACTIONS = {
+  "demote",
+  "drain",
+  "drained",
+  "labels",
+  "pause",
+  "promote",
+  "remove",
+  "resume",
+  "set",
+  "transfer",
+  "undrain",
+  "unpin",
+}
 
 ---Changes the members as an operator does with POST /v1/admin/ACTION, and waits for the response.
----@param action "demote"|"labels"|"promote"|"remove"|"set"|"transfer"
+---@param action string  one of ADMIN_ACTIONS
 ---@param arguments? table  for example { id = "n2", labels = { zone = "a" } }
 ---@return table? result
 ---@return moonclave.error? err

@@ -9,6 +9,8 @@
  */
 #include "native/sim/extension.h"
 
+#include "host/members/internal.h"
+
 #include "host/snapshot/divergence.h"
 
 #include <inttypes.h>
@@ -91,8 +93,12 @@ static void check_stable(struct sim *sim)
     if (leader && leader->number == sim->extra->stable_leader &&
         leader->term == sim->extra->stable_term)
         return;
-    /* Writes may be slow even in a stable phase, so a leader may transfer leadership. */
-    if (disk_has_stalled(&sim->nodes[sim->extra->stable_leader])) sim->extra->stable_moving = true;
+    /* Writes may be slow even in a stable phase, so a leader may transfer leadership. A drained
+     * leader does so as soon as another voter can lead. */
+    const struct sim_node *stable = &sim->nodes[sim->extra->stable_leader];
+    const struct raft_server *server = configuration_names(&configuration_now(sim)->parsed, stable);
+    if (disk_has_stalled(stable) || (server && server_is_drained(server)))
+        sim->extra->stable_moving = true;
     if (sim->extra->stable_moving) {
         if (!leader || !agreement_stays_leader(leader, sim->phase == PHASE_MAJORITY)) return;
         note_leader(sim, leader);

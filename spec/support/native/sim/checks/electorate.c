@@ -4,7 +4,8 @@
  * The newest committed configuration is in force, and any later entry of its term or a later one
  * may come into force. No other configuration can decide anything any more, because no log without
  * the committed one wins an election. Pending admin requests may change each of these, and a spare
- * that was started becomes a voter once it has caught up. An electorate is a set of voters that may
+ * that was started, or a learner that a request has left without a pin, becomes a voter once it has
+ * caught up. An electorate is a set of voters that may
  * result from all this. Each electorate must keep a majority of nodes that still have their disks.
  * This is checked before a disk is destroyed, before a request is sent, and when the phase begins
  * that heals a majority.
@@ -148,7 +149,6 @@ static struct sim_electorate after(const struct sim_admin_request *admin,
     case ACTION_DEMOTE: electorate.voters &= ~subject; break;
     case ACTION_SET:
         if (admin->set & ~electorate.named) break; /* the host rejects such a change */
-        leave = electorate.voters & ~admin->set;
         electorate.voters = admin->set;
         break;
     default: break;
@@ -157,6 +157,13 @@ static struct sim_electorate after(const struct sim_admin_request *admin,
     electorate.named &= ~leave;
     electorate.dead &= ~leave;
     return electorate;
+}
+
+/* Returns the nodes that the request may leave as learners without a pin. */
+static uint32_t unpinned_by(const struct sim_admin_request *admin)
+{
+    if (admin->action == ACTION_SET) return ~admin->set;
+    return admin->action == ACTION_UNPIN ? 1u << admin->subject : 0;
 }
 
 /* The list grows while it is walked. That ends, because there are only so many sets of seven
@@ -177,6 +184,9 @@ void electorates_draw_up(struct sim *sim, const struct sim_admin_request *next,
         bool may = it == now || (it->index > now->index && it->term >= now->term);
         if (may) add_configuration(sim, &it->parsed, out);
     }
+    uint32_t unpinned = next ? unpinned_by(next) : 0;
+    for (size_t o = 0; o < sim->extra->operators.count; o++)
+        unpinned |= unpinned_by(&sim->extra->operators.requests[o]);
     for (size_t i = 0; i < out->count; i++) {
         for (size_t o = 0; o < sim->extra->operators.count; o++) {
             const struct sim_admin_request *admin = &sim->extra->operators.requests[o];
@@ -185,9 +195,10 @@ void electorates_draw_up(struct sim *sim, const struct sim_admin_request *next,
         if (next) add(out, after(next, out->items[i]));
         for (unsigned n = 0; n < sim->plan.nodes; n++) {
             struct sim_electorate grown = out->items[i];
+            const bool is_unpinned = (unpinned & grown.named) >> n & 1;
             grown.voters |= 1u << n;
             grown.named |= 1u << n;
-            if (sim->nodes[n].extra->spare && !sim->nodes[n].idle) add(out, grown);
+            if (is_unpinned || (sim->nodes[n].extra->spare && !sim->nodes[n].idle)) add(out, grown);
         }
     }
 }

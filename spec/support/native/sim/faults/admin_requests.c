@@ -8,18 +8,17 @@
 #include "base/hash.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
+#include "host/members/internal.h"
 
 #include <inttypes.h>
-#include <string.h>
 
 static const char *const actions[] = {
-    [ACTION_ADD] = "add",       [ACTION_REMOVE] = "remove",     [ACTION_PROMOTE] = "promote",
-    [ACTION_DEMOTE] = "demote", [ACTION_SET] = "set",           [ACTION_TRANSFER] = "transfer",
-    [ACTION_LABELS] = "labels", [ACTION_SNAPSHOT] = "snapshot", [ACTION_CONFIG] = "config",
-    [ACTION_DEPLOY] = "deploy", [ACTION_RESTORE] = "restore",   [ACTION_FINALIZE] = "finalize",
+    [ACTION_ADD] = "add",           [ACTION_REMOVE] = "remove",     [ACTION_PROMOTE] = "promote",
+    [ACTION_DEMOTE] = "demote",     [ACTION_SET] = "set",           [ACTION_TRANSFER] = "transfer",
+    [ACTION_UNPIN] = "unpin",       [ACTION_DRAIN] = "drain",       [ACTION_UNDRAIN] = "undrain",
+    [ACTION_SNAPSHOT] = "snapshot", [ACTION_CONFIG] = "config",     [ACTION_DEPLOY] = "deploy",
+    [ACTION_RESTORE] = "restore",   [ACTION_FINALIZE] = "finalize",
 };
-
-static const char *const racks[] = {"0", "1", "2"};
 
 const char *action_name(enum sim_action action)
 {
@@ -115,10 +114,6 @@ static void write_body(const struct sim *sim, const struct sim_admin_request *ad
     if (expects) mp_put_u64(&map, "expected", admin->expected);
     if (admin->forced) mp_put_boolean(&map, "force", true);
     if (subject) mp_put_text(&map, "id", subject->id.text);
-    if (admin->action == ACTION_LABELS) {
-        struct mp_map labels = mp_put_map(&map, "labels");
-        mp_put_text(&labels, "rack", racks[admin->rack]);
-    }
     if (adds && admin->learner) mp_put_boolean(&map, "learner", true);
     if (!sets) return;
     mp_write_array(mp_put(&map, "voters"), (uint32_t)__builtin_popcount(admin->set));
@@ -195,7 +190,7 @@ static void judge_error(struct sim_node *node, const struct sim_admin_request *a
                                      answers */
         if (node->sim->extra->drawn.policy != SIM_POLICY_NONE) return;
         if (admin->action == ACTION_REMOVE || admin->action == ACTION_DEMOTE ||
-            admin->action == ACTION_SET)
+            admin->action == ACTION_SET || admin->action == ACTION_DRAIN)
             return;
         /* fall through */
     default:
@@ -221,16 +216,7 @@ static void judge_snapshot(struct sim_node *node, const struct reply *reply)
             index, size, node->disk.snapshots.meta.index);
 }
 
-static bool has_label(const struct raft_server *server, const char *name, const char *value)
-{
-    for (size_t i = 0; i < server->label_count; i++) {
-        if (strcmp(server->labels[i].name, name) == 0)
-            return strcmp(server->labels[i].value, value) == 0;
-    }
-    return false;
-}
-
-/* For a learner that is to be promoted, "done" means that it has the label that says so. */
+/* For a learner that is to be promoted, "done" means that it is pinned as a voter. */
 static bool done(const struct sim *sim, const struct sim_admin_request *admin,
                  const struct raft_configuration *configuration)
 {
@@ -240,31 +226,38 @@ static bool done(const struct sim *sim, const struct sim_admin_request *admin,
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         if (raft_configuration_stays_voter(configuration, &sim->nodes[n].id)) voters |= 1u << n;
     }
+    size_t leaving = 0;
+    for (size_t i = 0; i < configuration->server_count; i++)
+        leaving += configuration->servers[i].role == RAFT_LEAVING;
     switch (admin->action) {
     case ACTION_ADD: return server && server->role != RAFT_LEAVING;
     case ACTION_REMOVE: return !server || server->role == RAFT_LEAVING;
-    case ACTION_PROMOTE:
-        return server && (server->role == RAFT_VOTER ||
-                          (server->role == RAFT_LEARNER && server->label_count > 0));
-    case ACTION_DEMOTE: return server && server->role == RAFT_LEARNER;
-    case ACTION_SET: return voters == admin->set;
-    case ACTION_LABELS: return server && has_label(server, "rack", racks[admin->rack]);
+    case ACTION_PROMOTE: return server && server_pin(server) == PIN_VOTER;
+    case ACTION_DEMOTE:
+        return server && server->role == RAFT_LEARNER && server_pin(server) == PIN_LEARNER;
+    case ACTION_SET: return voters == admin->set && leaving == 0;
+    case ACTION_UNPIN: return server && server_pin(server) == PIN_NONE;
+    case ACTION_DRAIN: return server && server_is_drained(server);
+    case ACTION_UNDRAIN: return server && !server_is_drained(server);
     default: return false;
     }
 }
 
-static void judge_transfer(struct sim_node *node, const struct reply *reply)
+static void judge_transfer(struct sim_node *node, const struct sim_admin_request *admin,
+                           const struct reply *reply)
 {
     const struct sim *sim = node->sim;
     struct slice text = {0};
     mp_get_string(reply->body, "leader", &text);
     for (size_t t = 0; t < sim->extra->ledger.leadership_count; t++) {
         uint32_t leader = sim->extra->ledger.leaderships[t].leader;
+        if (admin->subject != SIM_NOBODY && leader != admin->subject) continue;
         if (leader != SIM_NOBODY && slice_equal(text, slice_text(sim->nodes[leader].id.text)))
             return;
     }
     violate(node->sim, node, "admin_reply_true",
-            "leadership is reported to be transferred to a node that never led");
+            "leadership is reported to be transferred to a node that never led, or to another node "
+            "than the named one");
 }
 
 static void judge_change(struct sim_node *node, struct sim_admin_request *admin,
@@ -302,7 +295,7 @@ static void judge(struct sim_node *node, struct sim_admin_request *admin, const 
     else if (admin->action == ACTION_FINALIZE)
         levels_judge(node, reply);
     else if (admin->action == ACTION_TRANSFER)
-        judge_transfer(node, reply);
+        judge_transfer(node, admin, reply);
     else
         judge_change(node, admin, reply);
 }

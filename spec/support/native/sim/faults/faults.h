@@ -156,7 +156,9 @@ enum sim_action {
     ACTION_DEMOTE,
     ACTION_SET,
     ACTION_TRANSFER,
-    ACTION_LABELS,
+    ACTION_UNPIN,
+    ACTION_DRAIN,
+    ACTION_UNDRAIN,
     ACTION_SNAPSHOT,
     ACTION_CONFIG,
     ACTION_DEPLOY,
@@ -171,7 +173,6 @@ struct sim_admin_request {
     enum sim_action action;
     unsigned subject; /* the node that it is about; SIM_NOBODY: none */
     uint32_t set;     /* SET: the voters, as bits */
-    uint32_t rack;    /* LABELS: the value of the label `rack` */
     bool forced, learner, expects;
     bool purges;         /* SNAPSHOT: it asks for a purge, which makes every node take a snapshot */
     raft_index expected; /* with `expects`: the index of the configuration that is to be changed */

@@ -1,7 +1,7 @@
 /*
  * Operators: what people do to a running cluster, drawn like faults. They start spares with --join,
- * remove, demote and promote servers, replace several voters at once, transfer leadership, and set
- * labels. A server that lost its disk joins again as a new one.
+ * remove, demote and promote servers, replace several voters at once, transfer leadership, release
+ * pins, and drain servers. A server that lost its disk joins again as a new one.
  *
  * A request is sent only if a majority of the voters has its disks afterwards, whatever happens to
  * this request and to those before it (checks/electorate.c). Otherwise operators are careless: they
@@ -239,12 +239,12 @@ void strike_transfer(struct sim *sim)
     sim->extra->operators.deafens = deafens;
 }
 
+/* Releases a pin, or begins or ends a drain. */
 void strike_order(struct sim *sim)
 {
     unsigned subject = a_server(sim, false);
-    uint32_t rack = (uint32_t)draw(sim, STREAM_FAULTS, 3);
-    send_if_safe(
-        sim, (struct sim_admin_request){.action = ACTION_LABELS, .subject = subject, .rack = rack});
+    enum sim_action action = ACTION_UNPIN + (unsigned)draw(sim, STREAM_FAULTS, 3);
+    send_if_safe(sim, (struct sim_admin_request){.action = action, .subject = subject});
 }
 
 void strike_snapshot(struct sim *sim)
