@@ -52,6 +52,7 @@ spec:
             # If the first three pods all lose their volumes, these pods keep them from starting a second cluster.
             - --join=moonclave-3.$(DOMAIN):5001,moonclave-4.$(DOMAIN):5001
             - --policy=statefulset
+            # These three settings are the cluster's. After it is founded, change them with `moonclave config set`.
             - --policy-interval-ms=250 # pods that are scaled away give up their votes one by one, within the delay
             - --policy-stable-ms=3s
             - --policy-dead-ms=30s # then a pod that was scaled away is removed

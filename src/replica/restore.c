@@ -23,7 +23,8 @@
  * in the state. All sessions end. Their replies would say nothing about the new state, so a command
  * sent again is rejected (session_expired) instead of being executed twice. The log with its index
  * and chain, the members and the settings that "begin" does not name stay. A cluster without an app
- * takes all settings of the backup. The replicated time becomes the later of both, unless it is
+ * takes all settings of the backup, except that those of the membership policy have their defaults
+ * unless "begin" names them. The replicated time becomes the later of both, unless it is
  * held (clock.c). Fences continue above those of both histories (offsets.h).
  *
  * The cluster keeps its compatibility level, and rejects a backup of a higher one. It also rejects
@@ -146,7 +147,16 @@ static struct settings coming_settings(const struct replica *replica)
     const bool has_app = replica->system.initialised;
     struct settings settings =
         has_app ? replica->settings : replica->staged.intake.restored.settings;
-    if (has_app) settings_change_apply(&replica->staged.change, &settings);
+    const struct settings_change *change = &replica->staged.change;
+    unsigned count;
+    const struct setting_row *rows = settings_rows(&count);
+    if (has_app) settings_change_apply(change, &settings);
+    for (unsigned i = 0; i < count && !has_app; i++) {
+        if (!settings_is_of_policy(&rows[i])) continue;
+        settings_set(&settings, rows[i].name,
+                     change->named[i] ? settings_get(&change->values, &rows[i]) : rows[i].initial,
+                     NULL);
+    }
     settings.level = replica->staged.level;
     return settings;
 }
@@ -267,6 +277,7 @@ static void take_over(struct replica *replica)
     if (!replica->system.initialised) {
         const struct settings settings = coming_settings(replica);
         system_set_level(&replica->system, settings.level, 0);
+        system_set_settings(&replica->system, &settings);
         adopt_settings(replica, &settings);
     } else if (staged->change.count > 0) {
         change_settings(replica, &staged->change);

@@ -224,14 +224,21 @@ bool system_apply_init(struct system *system, const struct machine_entry *entry,
     struct state_table *app = state_make_table(system->tree, root, state_key_text("app"));
     put(system, app, "config", state_string(init->config));
     put_app(system, app, entry, init->bundle);
-    struct state_table *settings = state_make_table(system->tree, root, state_key_text("settings"));
-    unsigned count;
-    const struct setting_row *rows = settings_rows(&count);
-    for (unsigned i = 0; i < count; i++)
-        put_setting(system, settings, &init->settings, &rows[i]);
     state_commit(system->tree);
+    system_set_settings(system, &init->settings);
     system_set_level(system, init->settings.level, 0);
     return true;
+}
+
+void system_set_settings(struct system *system, const struct settings *settings)
+{
+    unsigned count;
+    const struct setting_row *rows = settings_rows(&count);
+    state_begin(system->tree);
+    struct state_table *table = need_table(system, "settings");
+    for (unsigned i = 0; i < count; i++)
+        put_setting(system, table, settings, &rows[i]);
+    state_commit(system->tree);
 }
 
 void system_set_level(struct system *system, uint64_t level, raft_index index)
@@ -339,8 +346,6 @@ void system_replace(struct system *system, struct system *other, const struct ma
 {
     struct state_table *root = state_root(system->tree), *from = state_root(other->tree);
     state_begin(system->tree);
-    if (!system->initialised)
-        put(system, root, "settings", state_of_table(state_copy(find_table(other, "settings"))));
     put(system, root, "app",
         state_of_table(state_copy(state_get_table(from, state_key_text("app")))));
     put(system, state_get_table(root, state_key_text("app")), "index",

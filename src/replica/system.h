@@ -85,6 +85,8 @@ void system_set_version(struct system *system, int64_t version);
 int64_t system_version(const struct system *system);
 /* Puts another bundle in the place of the app's, and forgets the previous one. */
 void system_substitute_app(struct system *system, struct slice bundle);
+/* Stores the first replicated settings of a cluster. */
+void system_set_settings(struct system *system, const struct settings *settings);
 /* Sets level and level_index. */
 void system_set_level(struct system *system, uint64_t level, raft_index index);
 /* Returns the stamps with which the app was loaded, after an INIT. */
@@ -138,9 +140,8 @@ void system_chain(struct system *system, raft_index index, enum error_code code,
  * sessions' bytes (`sessions`), and returns its hash. */
 uint64_t system_seal(struct system *system, uint64_t sessions);
 
-/* Adopts the app, its config and the idempotency keys from a backup, and also the backup's settings
- * if there are none yet. The data that belongs to the log and the cluster is kept
- * (restore.c), and names that either system has revoked stay revoked.
+/* Adopts the app, its config and the idempotency keys from a backup. The data that belongs to the
+ * log and the cluster is kept (restore.c), and names that either system has revoked stay revoked.
  *
  * `other` was filled by system_restored, and keeps whatever is not adopted. `entry` has the stamps
  * of the restore's commit, with the new fence offset. */

@@ -158,6 +158,12 @@ uint32_t settings_level(const struct setting_row *row)
     return level;
 }
 
+bool settings_is_of_policy(const struct setting_row *row)
+{
+    return settings_index(row) >= SETTING_INDEX_policy_interval_ms &&
+           settings_index(row) <= SETTING_INDEX_policy_paused;
+}
+
 uint64_t settings_get(const struct settings *settings, const struct setting_row *row)
 {
     return ((const uint64_t *)settings)[settings_index(row)];

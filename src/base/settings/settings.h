@@ -133,6 +133,9 @@ const struct setting_row *settings_find(const char *name);
 unsigned settings_index(const struct setting_row *row); /* its position in the table, from 0 */
 /* Returns the lowest compatibility level at which a setting may differ from its default. */
 uint32_t settings_level(const struct setting_row *row);
+/* Returns true for the settings of the membership policy. They belong to the members, as pins and
+ * drains do, so a restore does not change them. */
+bool settings_is_of_policy(const struct setting_row *row);
 uint64_t settings_get(const struct settings *settings, const struct setting_row *row);
 /* Sets one value. Returns USAGE if there is no such setting (the message may suggest one), or if
  * the value is out of range. */

@@ -4,6 +4,22 @@
 
 #include "host/sql/sql.h"
 
+/* A restore does not change the policy's settings. A cluster without an app has not stored them
+ * yet, so the entry names those of the leader, as INIT would. */
+static void keep_policy_settings(const struct host *host, struct settings_change *change)
+{
+    unsigned count;
+    const struct setting_row *rows = settings_rows(&count);
+    for (unsigned i = 0; i < count; i++) {
+        if (!settings_is_of_policy(&rows[i])) continue;
+        const uint64_t value = settings_get(&host->settings, &rows[i]);
+        change->count -= change->named[i];
+        change->named[i] = false;
+        if (!host->replica.system.initialised && value != rows[i].initial)
+            settings_change_add(change, rows[i].name, NULL, value, NULL);
+    }
+}
+
 void restore_propose(struct host *host, struct waiter *waiter, struct slice arguments)
 {
     struct restore_payload payload;
@@ -17,6 +33,7 @@ void restore_propose(struct host *host, struct waiter *waiter, struct slice argu
                          "[\"chunk\", id, offset, bytes], [\"commit\", id] or [\"abort\", id]");
     } else if (payload.step == RESTORE_BEGIN) {
         payload.level = host->replica.system.initialised ? 0 : level_initial(host);
+        keep_policy_settings(host, &payload.change);
         /* An entry that nodes cannot apply must not enter the log. */
         code = raft_snapshot_meta_decode(payload.bytes, &meta, &error);
         if (code == ERROR_CORRUPT) error.code = code = ERROR_BAD_REQUEST;

@@ -239,11 +239,12 @@ end
 local function plan_settings(cluster, status, about, from)
   local settings, present =
     { taken = channel.object {}, dropped = channel.object {} }, cluster:rpc "config".settings
-  -- A cluster without an app takes all settings from the backup.
+  -- A cluster without an app takes all settings from the backup. Those of the membership policy
+  -- belong to the members, so they are never restored.
   local has_app = not ((status.app or {}).hash or ""):find "^0*$"
   for _, name in ipairs(printer.sorted_keys(about.settings)) do
     local value, own = about.settings[name], present[name] and present[name].value
-    if own and own ~= value then
+    if own and own ~= value and not name:find "^policy_" then
       local taken = not has_app or from == "backup" and is_taken(name, value, own)
       settings[taken and "taken" or "dropped"][name] = value
       cluster:print(
@@ -464,9 +465,9 @@ return {
 Replaces the data of a running cluster with a backup. The cluster may be new, and may run any app.
 All nodes switch at the same log index to the backup's state, SQL tables, app, app config and
 idempotency keys. A backup of another cluster also restores its settings, but never raises
-state_bytes_max. The cluster keeps its own members and log, and ctx.index and ctx.term continue far
-above the backup's values. All sessions end, so a command that is retried in a session is rejected
-with session_expired rather than applied twice.
+state_bytes_max. The cluster keeps its own members, policy_* settings and log, and ctx.index and
+ctx.term continue far above the backup's values. All sessions end, so a command that is retried in a
+session is rejected with session_expired rather than applied twice.
 
 The command first verifies FILE, shows what will be replaced, and asks for confirmation. The cluster
 keeps working until the switch, and nothing changes if the restore fails before then. As in a

@@ -319,6 +319,18 @@ describe("a backup that is being restored", function()
     end
   end)
 
+  it("never supplies the policy's settings or its pause, also after a restart", function()
+    local theirs = backup(1, { settings = { policy_dead_ms = 55, policy_paused = 1 } })
+    for _, bundle in ipairs { "BUNDLE", "" } do
+      local w <close> = cluster { bundle = bundle, settings = { policy_dead_ms = 77 } }
+      assert.equal("ok", (restore(w, theirs)))
+      backup_of(w)
+      w.n1:restart { settings = { policy_dead_ms = 99 } }
+      w:settle()
+      assert.same({ 77, 0 }, { w.n1.settings.policy_dead_ms, w.n1.settings.policy_paused })
+    end
+  end)
+
   local function rejected(w, what, why)
     local code, body = restore(w, what)
     assert.equal("bad_request", code)

@@ -852,7 +852,7 @@ describe("a change of settings", function()
   it("that needs a restart is rejected as a whole, with the name of the flag", function()
     local w <close> = cluster()
     for name, flag in pairs {
-      policy_stable_ms = "--policy-stable-ms=7",
+      api_workers = "--api-workers=7",
       events_max = "--events-max=16 --experimental",
     } do
       local code, message =
