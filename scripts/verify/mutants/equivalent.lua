@@ -87,7 +87,6 @@ return {
   ["host/host.c update_ready remove: host->stop.stage == STOP_NONE"] = "host_ready asks the same",
   ["host/host.c update_ready remove: able"] = "until it is able, what was noted is "
     .. "noted anew each time",
-  ["host/members/policy.c policy_read_action remove: mp_read_array(reader, &two)"] = "what is no list has no two elements",
   ["host/members/policy_view.c peer_status bound: i < status->peer_count"] = "the slot after the last peer never has the wanted id: "
     .. "all servers but the leader are peers",
   ["host/members/policy_view.c write_server bound: last > match"] = EQUAL,

@@ -1053,9 +1053,13 @@ return {
   {
     "policy_believed",
     "a policy takes votes away until no majority can be reached",
-    "return `taken > (voters - 1) / 2`;",
+    "tolerance_of(after) < 0",
     "!ON && ...",
-    "heard < left / 2 + 1",
+  },
+  {
+    "policy_removes_living",
+    "a policy removes a member that has not been silent for policy_dead_ms",
+    "!policy_dead(host, member)",
     "!ON && ...",
   },
   {

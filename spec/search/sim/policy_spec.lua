@@ -1,5 +1,6 @@
 -- Membership policies in simulated clusters. Whatever a policy asks for, a majority of the voters
--- stays reachable, and all nodes agree in the end.
+-- stays reachable, no live member is removed, and all nodes agree in the end. The spec of the
+-- random policies prints how many steps it has judged.
 local cluster = require "support.cluster"
 local depth = require "support.depth"
 local search = require "search.sim.search"
@@ -25,13 +26,23 @@ describe("a simulated cluster", function()
     assert.are.equal(0, met "failed")
   end)
 
-  it("carries out only the safe actions of a policy that asks for random changes", function()
+  it("takes only safe steps towards random and hostile plans", function()
     local met = sound "random"
-    if not depth.is_deep then return end
-    for _, name in ipairs { "promotions", "losses", "transfers", "rejected", "failed" } do
-      assert.is_true(met(name) > 0, name .. " was never met")
+    local figures = {}
+    for _, name in ipairs {
+      "asked",
+      "failed",
+      "promotions",
+      "demotions",
+      "transfers",
+      "removals",
+    } do
+      if depth.is_deep then assert.is_true(met(name) > 0, name .. " was never met") end
+      figures[#figures + 1] = ("%d %s"):format(met(name), name)
     end
-    assert.is_true(met "rejected" > met "done")
+    if depth.is_deep then
+      print(("\n%d seeds, no unsafe step: %s"):format(SEEDS, table.concat(figures, ", ")))
+    end
   end)
 
   it("calls no policy if the option `policy` is none", function()
@@ -58,7 +69,7 @@ describe("a simulated cluster", function()
     cluster.write_file(folder .. "/fsm.lua", cluster.read_file "spec/search/sim/app/fsm.lua")
     cluster.write_file(
       folder .. "/policy.lua",
-      "return { promote = function(server) return server.zone.name end }"
+      "return { plan = function(view) return view.members[1].zone.name end }"
     )
     local failed
     for seed = 1, 60 do

@@ -204,9 +204,9 @@ static int fail_deploy(lua_State *L)
 
 /* ---- policies ---- */
 
-/* remove_unheard(votes): a leader that has heard from nobody removes a fourth server, because its
- * policy says so. `votes`: that server is a voter, and not a learner. */
-static int remove_unheard(lua_State *L)
+/* remove_learner(heard, alive): the first of three voters removes a fourth server, because its
+ * policy says so. The arguments are those of policy_judge_change. */
+static int remove_learner(lua_State *L)
 {
     struct sim *sim = cluster_new(4);
     struct raft_configuration before, after;
@@ -214,13 +214,13 @@ static int remove_unheard(lua_State *L)
     raft_configuration_init(&after);
     for (unsigned n = 0; n < 4; n++) {
         const struct sim_node *node = &sim->nodes[n];
-        const bool votes = n < 3 || lua_toboolean(L, 1);
         raft_configuration_add(&before, node->id.text, 1, node->address,
-                               votes ? RAFT_VOTER : RAFT_LEARNER, NULL);
+                               n < 3 ? RAFT_VOTER : RAFT_LEARNER, NULL);
         if (n < 3)
             raft_configuration_add(&after, node->id.text, 1, node->address, RAFT_VOTER, NULL);
     }
-    policy_judge_change(&sim->nodes[0], &before, 1u << 0, &after);
+    policy_judge_change(&sim->nodes[0], &before, (uint64_t)lua_tointeger(L, 1),
+                        (uint64_t)lua_tointeger(L, 2), &after);
     raft_configuration_deinit(&before);
     raft_configuration_deinit(&after);
     return push_violation(L, sim);
@@ -237,7 +237,7 @@ int luaopen_native_sim_checks(lua_State *L)
         {"truncate_late", truncate_late},
         {"sessions_left", sessions_left},
         {"fail_deploy", fail_deploy},
-        {"remove_unheard", remove_unheard},
+        {"remove_learner", remove_learner},
         {NULL, NULL},
     };
     luaL_newlib(L, functions);

@@ -38,9 +38,10 @@ describe("the simulator", function()
     assert.equal("reply_sound", checks.fail_deploy("attempt to index a nil value", true))
   end)
 
-  it("lets a policy remove a learner, but no voter, while no majority is heard", function()
-    assert.is_nil(checks.remove_unheard(false))
-    assert.equal("policy_safe", checks.remove_unheard(true))
+  it("lets a policy remove only a dead server, and only while a majority is heard", function()
+    assert.is_nil(checks.remove_learner(0x3, 0x7))
+    assert.equal("policy_safe", checks.remove_learner(0x3, 0xF))
+    assert.equal("policy_safe", checks.remove_learner(0x1, 0x7))
   end)
 
   it("heals all founders if the faults end before the cluster is founded", function()

@@ -16,8 +16,8 @@
     X(snapshot_offers) X(chunks) X(starts_restored) /* from a snapshot of the node's own disk */ \
     /* membership */ \
     X(joins) X(rejoins) X(retirements) X(moves) X(moves_all) /* to other addresses */ \
-    X(policy_asked) X(policy_done) X(policy_rejected) X(policy_failed) X(policy_transfers) \
-    X(policy_promotions) X(policy_losses) /* more and fewer voters */ \
+    X(policy_asked) X(policy_done) X(policy_failed) X(policy_transfers) \
+    X(policy_promotions) X(policy_demotions) X(policy_removals) \
     /* disks */ \
     X(wipes) X(lost_tails) X(rots) X(rots_read) /* noticed by a running node */ \
     X(disks_abandoned) /* nodes that stay down because of damage */ \

@@ -5,6 +5,7 @@
 #include "native/sim/extension.h"
 
 #include "base/msgpack/mp.h"
+#include "host/members/internal.h"
 
 #include <string.h>
 
@@ -66,7 +67,8 @@ bool members_agree(struct sim *sim)
         /* leadership is being transferred */
         if (disk_has_stalled(leader) && !host_ready(node->host))
             return agreement_missing(sim, node, "is not ready");
-        if (server->role == RAFT_LEARNER && server->label_count > 0 && !policy_is_own(sim))
+        if (server->role == RAFT_LEARNER && server_pin(server) != PIN_LEARNER &&
+            !server_is_drained(server) && !policy_is_own(sim))
             return agreement_missing(sim, node, "is not promoted yet");
     }
     return true;

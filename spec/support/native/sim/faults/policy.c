@@ -1,20 +1,22 @@
 /*
  * Membership policies, which a leader's host asks about its servers. A seed has none, the script
- * (the app's policy.lua, or the default one), or "random": a policy that asks for random changes,
- * rejects servers at random, raises errors, and returns nonsense. Answers are late, or never come.
+ * (the app's policy.lua, or the default one), or "random": a policy that returns random and hostile
+ * plans, rejects servers at random, raises errors, and returns nonsense. Answers are late, or never
+ * come.
  *
- * Whatever the policy answers, the host's changes are judged here: one vote at a time, never the
- * leader's vote, only with a majority of voters that is heard, and no change at all if the policy
- * failed. While a healed majority must make progress, policies only admit learners, because clients
- * may be asking those. No disks are lost in runs with policies, since the policy decides which are
- * needed. In the end the default policy and the random one admit and promote every server. An app's
- * own policy may reject servers, and is not asked about members any more, so that membership comes
- * to rest.
+ * Whatever the policy answers, the host's steps are judged here: one vote at a time, never the
+ * leader's vote, only with a majority of voters that is heard before and after, no removal of a
+ * live server, and no step of its own if the policy failed. While a healed majority must make
+ * progress, policies only admit learners, because clients may be asking those. No disks are lost in
+ * runs with policies, since the policy decides which are needed. In the end the default policy and
+ * the random one admit and promote every server. An app's own policy may reject servers, and is not
+ * asked about members any more, so that membership comes to rest.
  */
 #include "native/sim/extension.h"
 
 #include "base/hash.h"
 #include "base/msgpack/mp.h"
+#include "host/members/internal.h"
 #include "script/bundle.h"
 
 #include <inttypes.h>
@@ -29,6 +31,7 @@ struct before {
     raft_index index;
     /* bits by node: the leader itself, and all that answered within an election timeout */
     uint64_t heard;
+    uint64_t alive; /* likewise, within policy_dead_ms */
     struct host_counters counters;
     struct raft_id target;
 };
@@ -83,83 +86,90 @@ void policy_note(void *context, uint64_t request_id, struct slice view)
         blob_new(view.data, view.size);
 }
 
-static void write_action(struct buffer *out, const char *verb, const char *text)
+static void write_ids(const struct sim *sim, uint64_t nodes, struct buffer *out)
 {
-    mp_write_array(out, 2);
-    mp_write_text(out, verb);
-    mp_write_text(out, text);
+    mp_write_array(out, (uint32_t)__builtin_popcountll(nodes));
+    for (unsigned n = 0; n < sim->plan.nodes; n++) {
+        if (nodes >> n & 1) mp_write_text(out, sim->nodes[n].id.text);
+    }
 }
 
-/* Asks for random changes of random servers, some of which do not exist. */
-static bool answer_at_random(struct sim *sim, bool admission, struct buffer *actions,
-                             struct error *problem)
+/* Sets are bits by node. `leader` may be SIM_NOBODY. */
+static void write_plan(const struct sim *sim, uint64_t voters, unsigned leader, uint64_t remove,
+                       struct buffer *out)
 {
-    static const char *const verbs[] = {"promote", "promote", "evict", "demote", "leader"};
+    struct mp_map plan = mp_map_begin(out);
+    if (leader != SIM_NOBODY) mp_put_text(&plan, "leader", sim->nodes[leader].id.text);
+    write_ids(sim, remove, mp_put(&plan, "remove"));
+    write_ids(sim, voters, mp_put(&plan, "voters"));
+}
+
+/* Returns the view's members as bits by node: all, or those for which `flag` is true. */
+static uint64_t members_in(struct sim *sim, struct slice view, const char *flag)
+{
+    struct mp_reader reader;
+    struct slice member;
+    uint64_t nodes = 0;
+    for (uint32_t left = mp_get_array(view, "members", &reader);
+         left > 0 && mp_skip(&reader, &member); left--) {
+        struct raft_id id = {0};
+        mp_get_text(member, "id", id.text, sizeof id.text);
+        if (flag == NULL || mp_is_true(member, flag)) nodes |= 1u << node_find(sim, &id)->number;
+    }
+    return nodes;
+}
+
+/* A random plan has any voters, which may not even be members. A hostile plan gives the votes to
+ * the leader and the members that are not healthy, and removes all others. */
+static void plan_at_random(struct sim *sim, struct slice view, struct buffer *answer)
+{
+    const uint64_t members = members_in(sim, view, NULL), sets = (uint64_t)1 << sim->plan.nodes;
+    uint64_t voters = draw(sim, STREAM_POLICY, sets), remove = members;
+    if (chance(sim, STREAM_POLICY, 300)) {
+        voters = (members & ~members_in(sim, view, "healthy")) | members_in(sim, view, "leader");
+    } else {
+        voters |= draw(sim, STREAM_POLICY, sets);
+        if (chance(sim, STREAM_POLICY, 900)) voters &= members;
+        remove &= draw(sim, STREAM_POLICY, sets);
+    }
+    const unsigned leader = (unsigned)draw(sim, STREAM_POLICY, sim->plan.nodes);
+    write_plan(sim, voters, voters >> leader & 1 ? leader : SIM_NOBODY, remove & ~voters, answer);
+}
+
+static bool answer_at_random(struct sim *sim, struct slice view, bool admission,
+                             struct buffer *answer, struct error *problem)
+{
     static const uint8_t nonsense[] = {0x93, 0x01, 0xc1};
     uint64_t kind = draw(sim, STREAM_POLICY, 10);
-    if (kind == 0) {
+    if (kind == 0)
         error_set(problem, ERROR_SCRIPT, "policy.lua:%" PRIu64 ": a random error",
                   draw(sim, STREAM_POLICY, 100));
-        return false;
-    }
-    if (kind == 1) {
-        buffer_append_slice(actions, slice_of(nonsense, sizeof nonsense));
-        return false;
-    }
-    if (admission) {
-        uint64_t decision = draw(sim, STREAM_POLICY, 5);
-        mp_write_array(actions, 1);
-        write_action(actions, decision == 0 ? "reject" : "admit",
-                     decision <= 1 ? "voter" : "learner");
-        return true;
-    }
-    uint64_t count = draw(sim, STREAM_POLICY, 4);
-    mp_write_array(actions, (uint32_t)count);
-    for (uint64_t i = 0; i < count; i++) {
-        char id[8];
-        snprintf(id, sizeof id, "n%u", 1 + (unsigned)draw(sim, STREAM_POLICY, sim->plan.nodes + 1));
-        write_action(actions, verbs[draw(sim, STREAM_POLICY, sizeof verbs / sizeof *verbs)], id);
-    }
-    return true;
+    else if (kind == 1)
+        buffer_append_slice(answer, slice_of(nonsense, sizeof nonsense));
+    else if (!admission)
+        plan_at_random(sim, view, answer);
+    else if (chance(sim, STREAM_POLICY, 200))
+        mp_write_text(answer, "not today");
+    else
+        mp_write_boolean(answer, true);
+    return kind > 1;
 }
 
-/* In the end every server is admitted and promoted. */
-static void admit_and_promote(struct slice view, bool admission, struct buffer *actions)
-{
-    struct slice server, id;
-    struct buffer list = {0};
-    uint32_t wanted = 0;
-    if (admission) {
-        mp_write_array(actions, 1);
-        write_action(actions, "admit", "learner");
-        return;
-    }
-    struct mp_reader reader;
-    uint32_t count = mp_get_array(view, "members", &reader);
-    for (uint32_t i = 0; i < count && mp_skip(&reader, &server); i++) {
-        if (!mp_is_true(server, "promotable") || !mp_map_get(server, "id", &id)) continue;
-        mp_write_array(&list, 2);
-        mp_write_text(&list, "promote");
-        mp_write_raw(&list, id);
-        wanted++;
-    }
-    mp_write_array(actions, wanted);
-    buffer_append_slice(actions, buffer_slice(&list));
-    buffer_deinit(&list);
-}
-
-/* Writes the policy's actions. Returns false if the policy has failed or returned nonsense. */
-static bool decide(struct sim_node *node, struct slice view, bool admission, struct buffer *actions,
+/* Writes the policy's answer. Returns false if the policy has failed or returned nonsense. */
+static bool decide(struct sim_node *node, struct slice view, bool admission, struct buffer *answer,
                    struct error *problem)
 {
     struct sim *sim = node->sim;
     if (sim->extra->drawn.policy == SIM_POLICY_RANDOM && sim->phase == PHASE_SAFETY)
-        return answer_at_random(sim, admission, actions, problem);
+        return answer_at_random(sim, view, admission, answer, problem);
     if (sim->extra->drawn.policy == SIM_POLICY_RANDOM) {
-        admit_and_promote(view, admission, actions);
+        if (admission)
+            mp_write_boolean(answer, true);
+        else
+            write_plan(sim, members_in(sim, view, NULL), SIM_NOBODY, 0, answer);
         return true;
     }
-    if (sim_policy_decide(sim, node->number, view, actions, NULL, problem) == ERROR_OK) return true;
+    if (sim_policy_decide(sim, node->number, view, answer, NULL, problem) == ERROR_OK) return true;
     violate(sim, node, "policy_runs", "the policy fails: %s", problem->text);
     return false;
 }
@@ -168,6 +178,7 @@ static void capture_before(struct sim_node *node, struct before *before)
 {
     uint64_t now_us = node_clock_us(node),
              election_us = host_settings(node->host)->election_timeout_ms * 1000;
+    const uint64_t dead_us = node->sim->plan.settings.policy_dead_ms * 1000;
     struct raft_status status = node_status(node);
     raft_configuration_copy(&before->configuration, status.configuration);
     before->index = status.configuration_index;
@@ -180,53 +191,70 @@ static void capture_before(struct sim_node *node, struct before *before)
         bool heard =
             peer->contact_us != 0 && !peer->forgot && now_us < peer->contact_us + election_us;
         if (heard) before->heard |= 1u << other->number;
+        /* A server whose disk was replaced is gone, whenever it answered last. */
+        if (peer->contact_us != 0 && now_us < peer->contact_us + dead_us &&
+            configuration_names(status.configuration, other))
+            before->alive |= 1u << other->number;
     }
+    before->alive |= before->heard;
 }
 
-/*
- * One server is changed at a time, and a majority of the resulting voters is heard, unless the
- * change only removes a learner. That changes no vote, so src/host/members/policy.c requires no
- * majority for it. It happens when a leader's process was paused: it has heard nobody since, still
- * considers itself the leader, and gets the policy's answer about a learner that was dead before.
- * The entry is committed by a majority of the same voters, or never.
- *
- * Two servers change only in an exchange: a learner gets the vote of a voter that is not heard,
- * that voter stays as a learner, and a majority of the previous voters is heard too.
- */
+/* Returns the servers of a configuration as bits by node: all, or only those that keep a vote. */
+static uint64_t servers_of(const struct sim *sim, const struct raft_configuration *configuration,
+                           bool only_voters)
+{
+    uint64_t nodes = 0;
+    for (unsigned n = 0; n < sim->plan.nodes; n++) {
+        const struct raft_server *server =
+            raft_configuration_find(configuration, &sim->nodes[n].id);
+        if (server && (!only_voters || server->role == RAFT_VOTER)) nodes |= 1u << n;
+    }
+    return nodes;
+}
+
+static int count_of(uint64_t nodes)
+{
+    return __builtin_popcountll(nodes);
+}
+
+/* A step promotes one server, demotes one, does both, or removes one learner. */
 void policy_judge_change(struct sim_node *node, const struct raft_configuration *before,
-                         uint64_t heard_nodes, const struct raft_configuration *now)
+                         uint64_t heard, uint64_t alive, const struct raft_configuration *now)
 {
     struct sim *sim = node->sim;
-    unsigned voters = 0, heard = 0, voters_before = 0, changed = 0, learners_gone = 0;
-    unsigned heard_before = 0, promoted = 0, silent_demoted = 0;
-    for (unsigned n = 0; n < sim->plan.nodes; n++) {
-        const struct raft_server *was = raft_configuration_find(before, &sim->nodes[n].id);
-        const struct raft_server *is = raft_configuration_find(now, &sim->nodes[n].id);
-        if (was && was->role == RAFT_VOTER) voters_before++;
-        if (is && is->role == RAFT_VOTER) voters++;
-        if (is && is->role == RAFT_VOTER && (heard_nodes >> n & 1)) heard++;
-        if ((was != NULL) != (is != NULL) || (was && is && was->role != is->role)) changed++;
-        if (was && was->role == RAFT_LEARNER && !is) learners_gone++;
-        const bool is_heard = heard_nodes >> n & 1;
-        if (was && was->role == RAFT_VOTER && is_heard) heard_before++;
-        if (!was || !is || was->role == is->role) continue;
-        if (is->role == RAFT_VOTER) promoted++;
-        if (is->role == RAFT_LEARNER && !is_heard) silent_demoted++;
-    }
-    const bool is_exchange =
-        changed == 2 && promoted == 1 && silent_demoted == 1 && heard_before * 2 > voters_before;
-    if (voters > voters_before) COUNT(sim, policy_promotions);
-    if (voters < voters_before) COUNT(sim, policy_losses);
-    if (changed != 1 && !is_exchange)
-        breach(sim, node, "policy_safe", "changes %u servers for one answer of a policy", changed);
-    bool votes_stay = changed == 1 && learners_gone == 1;
-    if (!votes_stay && heard * 2 <= voters)
-        breach(sim, node, "policy_safe", "a policy leaves %u voters, of which only %u are heard",
-               voters, heard);
-    if (voters < voters_before && voters < sim->plan.settings.policy_voters_min)
-        breach(sim, node, "policy_safe", "a policy leaves %u voters", voters);
+    const uint64_t voted = servers_of(sim, before, true), vote = servers_of(sim, now, true);
+    const uint64_t promoted = vote & ~voted, demoted = voted & ~vote;
+    const uint64_t removed = servers_of(sim, before, false) & ~servers_of(sim, now, false);
+    if (promoted) COUNT(sim, policy_promotions);
+    if (demoted) COUNT(sim, policy_demotions);
+    if (removed) COUNT(sim, policy_removals);
+    if (count_of(promoted) > 1 || count_of(demoted) > 1 || count_of(removed) > 1 ||
+        (removed && (promoted || demoted)))
+        breach(sim, node, "policy_safe", "takes several steps for one plan");
+    if (count_of(voted & heard) * 2 <= count_of(voted))
+        breach(sim, node, "policy_safe", "takes a step while only %d of %d voters are heard",
+               count_of(voted & heard), count_of(voted));
+    if (count_of(vote & heard) * 2 <= count_of(vote))
+        breach(sim, node, "policy_safe", "a policy leaves %d voters, of which only %d are heard",
+               count_of(vote), count_of(vote & heard));
+    if (promoted & ~heard) breach(sim, node, "policy_safe", "a policy promotes a silent server");
+    if (removed & alive) breach(sim, node, "policy_safe", "a policy removes a live server");
+    if (demoted && !promoted && (uint64_t)count_of(vote) < sim->plan.settings.policy_voters_min)
+        breach(sim, node, "policy_safe", "a policy leaves %d voters", count_of(vote));
     if (!check_stays_voter(now, node))
         breach(sim, node, "policy_safe", "a policy takes the vote from its leader");
+}
+
+/* Returns true if a pin or a drain still needs a step, which is taken even if the policy fails. */
+static bool has_open_order(const struct raft_configuration *configuration)
+{
+    for (size_t i = 0; i < configuration->server_count; i++) {
+        const struct raft_server *server = &configuration->servers[i];
+        if (server_pin(server) == (server->role == RAFT_VOTER ? PIN_LEARNER : PIN_VOTER) ||
+            server_is_drained(server))
+            return true;
+    }
+    return false;
 }
 
 static void judge(struct sim_node *node, const struct before *before, bool failed)
@@ -237,24 +265,28 @@ static void judge(struct sim_node *node, const struct before *before, bool faile
     struct host_counters now = host_counters(node->host);
     sim->extra->counts.policy_done += now.policy_done - before->counters.policy_done;
     sim->extra->counts.policy_failed += now.policy_failed - before->counters.policy_failed;
+    failed = failed || now.policy_failed != before->counters.policy_failed;
     bool changed = status.configuration_index != before->index;
     bool moves = !raft_id_equal(&status.transfer_target, &before->target) &&
                  !raft_id_none(&status.transfer_target);
-    if (failed && (changed || moves))
+    if (failed && (changed || moves) && !has_open_order(&before->configuration))
         breach(sim, node, "policy_failed", "a policy that failed has changed something");
-    if (moves && !raft_configuration_stays_voter(status.configuration, &status.transfer_target))
-        breach(sim, node, "policy_safe", "transfers leadership to %s, which does not vote",
+    if (moves && (!raft_configuration_stays_voter(status.configuration, &status.transfer_target) ||
+                  !(before->heard >> node_find(sim, &status.transfer_target)->number & 1)))
+        breach(sim, node, "policy_safe",
+               "transfers leadership to %s, which is silent or has no vote",
                status.transfer_target.text);
     if (moves) COUNT(sim, policy_transfers);
     if (changed)
-        policy_judge_change(node, &before->configuration, before->heard, status.configuration);
+        policy_judge_change(node, &before->configuration, before->heard, before->alive,
+                            status.configuration);
 }
 
 void policy_on_decided(struct sim *sim, struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
     struct blob *view = event->data;
-    struct buffer actions = {0};
+    struct buffer answer = {0};
     struct error problem = {.code = ERROR_OK};
     struct before before = {0};
     struct slice server;
@@ -265,16 +297,16 @@ void policy_on_decided(struct sim *sim, struct sim_event *event)
         blob_unref(view);
         return;
     }
-    bool sound = decide(node, slice_of(view->data, view->size), admission, &actions, &problem);
+    bool sound = decide(node, slice_of(view->data, view->size), admission, &answer, &problem);
     trace_event(sim, TRACE_POLICY, node->number, event->number,
-                hash_bytes(actions.data, actions.size));
+                hash_bytes(answer.data, answer.size));
     capture_before(node, &before);
     node_enter(node);
-    host_policy_decided(node->host, event->number, buffer_slice(&actions),
+    host_policy_decided(node->host, event->number, buffer_slice(&answer),
                         problem.code != ERROR_OK ? &problem : NULL);
     judge(node, &before, !sound);
     node_leave(node);
     raft_configuration_deinit(&before.configuration);
-    buffer_deinit(&actions);
+    buffer_deinit(&answer);
     blob_unref(view);
 }
