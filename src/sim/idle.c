@@ -112,8 +112,12 @@ static void shift_policy(struct host *host, uint64_t us)
         if (member->healthy_us != 0) member->healthy_us -= us;
         if (member->silent_us >= timeouts_us(host, 1)) member->silent_us += us;
     }
-    uint64_t *transfer_us = &host->policy->transfer_us;
-    *transfer_us = *transfer_us > us ? *transfer_us - us : 0;
+    struct survey *survey = &host->policy->survey;
+    uint64_t *const deadlines[] = {&host->policy->transfer_us, &survey->steps_until_us,
+                                   &survey->oscillations_until_us};
+    for (size_t i = 0; i < sizeof deadlines / sizeof *deadlines; i++)
+        *deadlines[i] = *deadlines[i] > us ? *deadlines[i] - us : 0;
+    survey->witnessed_us += us;
 }
 
 void sim_skip_idle(struct sim *sim, uint64_t quiet_us, uint64_t max_us)

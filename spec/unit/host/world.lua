@@ -529,16 +529,16 @@ function Node:work(max)
   return done > 0
 end
 
--- Answers the pending views by calling options.policy(view, node, bytes). The policy returns a list
--- of actions, their encoded bytes, nil and an error message, or false to give no answer.
+-- Answers the pending views by calling options.policy(view, node, bytes). The policy returns a plan
+-- or true, an answer's encoded bytes, nil and an error message, or false to give no answer.
 function Node:decide()
   local views = self.views
   self.views = {}
   for _, asked in ipairs(views) do
-    local actions, problem = self.world.options.policy(asked.view, self, asked.bytes)
-    if type(actions) == "table" then actions = base.pack(actions) end
-    if actions or problem then
-      self.host:policy_decided(asked.request_id, actions or "", problem)
+    local answer, problem = self.world.options.policy(asked.view, self, asked.bytes)
+    if type(answer) == "table" or answer == true then answer = base.pack(answer) end
+    if answer or problem then
+      self.host:policy_decided(asked.request_id, answer or "", problem)
     end
   end
   return #views > 0

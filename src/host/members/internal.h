@@ -259,6 +259,7 @@ struct admission {
 struct survey {
     uint64_t next_us;        /* when to send the next survey */
     uint64_t counted_us;     /* the members' silence has been counted up to this time */
+    uint64_t witnessed_us;   /* how much time this leader has counted itself */
     uint64_t fresh_until_us; /* a new leader continues the members' silence until this time */
     /* this node's average of requests, and the counter and the time of its last update */
     uint64_t requests, requests_seen, averaged_us;
@@ -344,8 +345,8 @@ bool label_is_own(const struct raft_label *label);
 bool policy_heard(const struct host *host, const char *id);
 /* Returns true if a node without data has taken the node's place. */
 bool policy_wiped(const struct host *host, const struct member *member);
-/* Returns true if the node has been silent for `ms`, and for at least an election timeout. */
-bool policy_silent_for(const struct host *host, const struct member *member, uint64_t ms);
+/* Returns true if the node has been silent for policy_dead_ms. */
+bool policy_dead(const struct host *host, const struct member *member);
 /* Returns whether the peer is connected, and has answered within an election timeout. */
 bool policy_answers(const struct host *host, const struct raft_peer_status *peer);
 /* Returns the number of voters, and sets *heard to the number of them for which policy_heard is

@@ -324,7 +324,8 @@ static void on_admission(struct host *host, struct admission *one, struct slice 
     struct mp_reader as_boolean = mp_reader_of(answer), as_string = as_boolean;
     struct slice reason;
     bool admits = false;
-    if (problem == NULL && mp_read_boolean(&as_boolean, &admits) && admits) {
+    if (problem == NULL && mp_read_boolean(&as_boolean, &admits) && admits &&
+        mp_at_end(&as_boolean)) {
         one->decision = POLICY_ADMITTED;
     } else if (problem == NULL && mp_read_string(&as_string, &reason)) {
         one->decision = POLICY_REJECTED;

@@ -87,8 +87,9 @@ static void apply_orders(const struct host *host, const struct raft_server *serv
 {
     const enum wanted planned = member->wanted;
     const bool gains_vote = has_vote(planned) && server->role != RAFT_VOTER;
-    const bool is_silent = policy_silent_for(host, member, host->settings.policy_stable_ms) ||
-                           policy_wiped(host, member);
+    const bool is_silent =
+        !policy_heard(host, member->id.text) &&
+        (member->silent_us / 1000 >= host->settings.policy_stable_ms || policy_wiped(host, member));
     if (server_pin(server) == PIN_LEARNER && has_vote(planned)) {
         overrule(member, WANTED_LEARNER, "it is pinned as a learner");
     } else if (server_is_drained(server)) {
@@ -241,12 +242,13 @@ static void report(struct steps *steps, const char *verb, const struct seat *sea
              seat->id.text, role, *reason ? ": " : "", reason);
 }
 
+/* The step is noted first, because the successor accepts a survey only while it follows. */
 static bool transfer_to(struct steps *steps, struct seat *seat)
 {
+    survey_note_step(steps->host, seat->id.text, MOVED_LEADERSHIP);
     if (core_transfer(steps->host, seat->id) != ERROR_OK)
         return OBSTACLE(steps, "the leadership cannot move to %s now", seat->id.text);
     policy_delay_transfers(steps->host);
-    survey_note_step(steps->host, seat->id.text, MOVED_LEADERSHIP);
     report(steps, "leader", seat, " the leader");
     return true;
 }
@@ -403,8 +405,7 @@ static bool remove_member(struct steps *steps, struct seat *seat)
     if (seat->wanted != WANTED_REMOVED || seat->votes) return false;
     const struct host *host = steps->host;
     const struct member *member = member_find(host, seat->id.text);
-    if (!policy_silent_for(host, member, host->settings.policy_dead_ms) &&
-        !policy_wiped(host, member))
+    if (!policy_dead(host, member) && !policy_wiped(host, member))
         return OBSTACLE(steps, "%s cannot be removed until it has been silent for policy_dead_ms",
                         seat->id.text);
     const enum error_code code = admin_edit(steps->host, edit_remove, &seat->id, NULL);

@@ -54,6 +54,7 @@ void survey_count_silence(struct host *host)
             member->silent_us += minimum(passed_us, host->now_us - member->since_us);
     }
     survey->counted_us = host->now_us;
+    survey->witnessed_us += passed_us;
 }
 
 void survey_begin_leading(struct host *host)
@@ -61,6 +62,7 @@ void survey_begin_leading(struct host *host)
     struct survey *survey = &host->policy->survey;
     const bool is_fresh = host->now_us < survey->fresh_until_us;
     survey->counted_us = survey->next_us = host->now_us;
+    survey->witnessed_us = 0;
     for (size_t i = 0; i < host->member_count; i++) {
         struct member *member = &host->members[i];
         member->rtt_us = member->requests = 0;
@@ -122,7 +124,7 @@ void survey_note_circumstances(struct host *host)
 {
     struct survey *survey = &host->policy->survey;
     if (host->now_us >= survey->steps_until_us) forget_steps(host);
-    if (host->now_us < host->roster->led_us + timeouts_us(host, 1)) return;
+    if (survey->witnessed_us < timeouts_us(host, 1)) return;
     const uint64_t circumstances = hash_circumstances(host);
     if (circumstances != survey->circumstances) forget_steps(host);
     survey->circumstances = circumstances;

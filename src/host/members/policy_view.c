@@ -8,6 +8,8 @@
 
 #include <string.h>
 
+#define WITNESS_TIMEOUTS 16 /* see is_silent_for */
+
 static const char *const pin_names[] = {[PIN_VOTER] = "voter", [PIN_LEARNER] = "learner"};
 
 static void write_server(const struct host *host, const struct raft_server *server, bool candidate,
@@ -89,18 +91,25 @@ bool policy_heard(const struct host *host, const char *id)
     return !peer->forgot && peer->contact_us != 0 && host->now_us < peer->contact_us + limit_us;
 }
 
-/* This leader must have waited for an election timeout itself, because a new leader may not have
- * heard from a running server yet. */
-bool policy_silent_for(const struct host *host, const struct member *member, uint64_t ms)
+/* A member may have answered the previous leader after its last survey, and a new leader may not
+ * have heard from a running member yet. So this leader must have seen part of the silence itself.
+ */
+static bool is_silent_for(const struct host *host, const struct member *member, uint64_t us)
 {
-    const uint64_t timeout_us = timeouts_us(host, 1);
-    return member->silent_us / 1000 >= ms && member->silent_us >= timeout_us &&
-           host->now_us >= host->roster->led_us + timeout_us;
+    const uint64_t min_us = timeouts_us(host, 1), max_us = timeouts_us(host, WITNESS_TIMEOUTS);
+    if (us < min_us) us = min_us;
+    return member->silent_us >= us &&
+           host->policy->survey.witnessed_us >= (us < max_us ? us : max_us);
+}
+
+bool policy_dead(const struct host *host, const struct member *member)
+{
+    return is_silent_for(host, member, host->settings.policy_dead_ms * 1000);
 }
 
 bool policy_wiped(const struct host *host, const struct member *member)
 {
-    return member->wiped && policy_silent_for(host, member, 0);
+    return member->wiped && is_silent_for(host, member, 0);
 }
 
 /* After a broken connection the core stays in `probe` until an append arrives again. */

@@ -6,7 +6,9 @@ local support = require "unit.host.policy_support"
 local world = require "unit.host.world"
 
 local elect_at_once, status = support.elect_at_once, support.status
-local EVICT = base.pack { { "evict", "n3" } }
+local keep = support.keep
+-- An answer that counts as a failure of the policy, if it is not ignored.
+local NO_PLAN = base.pack "no plan"
 
 local function cluster(policy, options)
   options = options or {}
@@ -94,9 +96,9 @@ describe("a policy", function()
 
   it("gets no reviews during a leadership transfer", function()
     local reviews = 0
-    local w <close> = cluster(function()
+    local w <close> = cluster(function(view)
       reviews = reviews + 1
-      return {}
+      return keep(view)
     end, { settings = { policy_interval_ms = 100 } })
     w.n2.held = true -- n2 lacks the next entry, so the transfer waits for it.
     w.n1:submit "x"
@@ -124,16 +126,13 @@ describe("a policy", function()
       w.n1:submit "x"
       w.n1:iterate()
       w.n1.host:stop()
-      w.n1.host:policy_decided(request_id, base.pack { { "evict", "n9" } })
-      assert.equal(0, status(w.n1).rejected)
+      w.n1.host:policy_decided(request_id, NO_PLAN)
+      assert.equal(0, status(w.n1).failed)
       w.n1:iterate()
       assert.is_false(status(w.n1).active)
       w:advance(9000)
       assert.equal(0, w.n1.stopped)
-      assert.same(
-        { 1, 0, false },
-        { asked.reviews, status(w.n1).rejected, status(w.n1).active }
-      )
+      assert.same({ 1, 0, false }, { asked.reviews, status(w.n1).failed, status(w.n1).active })
     end
   )
 
@@ -164,23 +163,11 @@ describe("a policy's answer to a review", function()
     local asked, policy = silent()
     local w <close> = cluster(policy)
     local request_id = next_review(w, asked)
-    local answer = base.pack { { "evict", "n9" } }
-    w.n1.host:policy_decided(request_id, answer)
-    assert.equal(1, status(w.n1).rejected)
-    w.n1.host:policy_decided(request_id, answer)
-    w.n1.host:policy_decided(0, answer) -- The id 0 does not match, although no request is pending.
-    assert.equal(1, status(w.n1).rejected)
-  end)
-
-  it("has each of its actions considered once", function()
-    local asked, policy = silent()
-    local w <close> = cluster(policy)
-    w.n1.host:policy_decided(
-      next_review(w, asked),
-      base.pack { { "evict", "n8" }, { "evict", "n9" } }
-    )
-    assert.equal(2, status(w.n1).rejected)
-    assert.equal("evict n9: there is no such node", status(w.n1).rejection)
+    w.n1.host:policy_decided(request_id, NO_PLAN)
+    assert.equal(1, status(w.n1).failed)
+    w.n1.host:policy_decided(request_id, NO_PLAN)
+    w.n1.host:policy_decided(0, NO_PLAN) -- The id 0 does not match, although no request is pending.
+    assert.equal(1, status(w.n1).failed)
   end)
 
   it("is ignored by a deposed leader, even before its next event loop iteration", function()
@@ -192,9 +179,8 @@ describe("a policy's answer to a review", function()
     w.n2:iterate()
     w:deliver_all(function(p) return p.to == "n1" end)
     assert.is_false(w.n1.host:is_leader())
-    w.n1.host:policy_decided(request_id, base.pack { { "evict", "n9" } })
-    w.n1.host:policy_decided(request_id, "no list")
-    assert.same({ 0, 0 }, { status(w.n1).rejected, status(w.n1).failed })
+    w.n1.host:policy_decided(request_id, NO_PLAN)
+    assert.equal(0, status(w.n1).failed)
   end)
 
   it("is ignored if it is from an earlier term of the same leader", function()
@@ -205,24 +191,23 @@ describe("a policy's answer to a review", function()
     w:advance(200)
     w.now = w.now + 1500000
     elect_at_once(w, "n1")
-    w.n1.host:policy_decided(request_id, base.pack { { "evict", "n9" } })
-    assert.equal(0, status(w.n1).rejected)
+    w.n1.host:policy_decided(request_id, NO_PLAN)
+    assert.equal(0, status(w.n1).failed)
     w:settle()
-    w.n1.host:policy_decided(request_id, base.pack { { "evict", "n9" } })
-    assert.equal(0, status(w.n1).rejected)
+    w.n1.host:policy_decided(request_id, NO_PLAN)
+    assert.equal(0, status(w.n1).failed)
   end)
 
   it("is ignored if a membership change or a transfer has begun since the review", function()
     local asked, policy = silent()
     local w <close> = cluster(policy)
-    local nobody = base.pack { { "evict", "n9" } }
     local request_id = next_review(w, asked)
     w.n2.held, w.n3.held = true, true
     add(w, "n4", { timeout_ms = 500 })
     w.n1:admin("labels", { id = "n1", labels = { rack = "3" } })
     w.n1:iterate()
-    w.n1.host:policy_decided(request_id, nobody)
-    assert.equal(0, status(w.n1).rejected)
+    w.n1.host:policy_decided(request_id, NO_PLAN)
+    assert.equal(0, status(w.n1).failed)
     w.n2.held, w.n3.held = false, false
     w:advance(1000)
     request_id = next_review(w, asked)
@@ -231,16 +216,25 @@ describe("a policy's answer to a review", function()
     w:settle()
     w.n1:admin("transfer", { id = "n2" })
     w.n1:iterate()
-    w.n1.host:policy_decided(request_id, nobody)
+    w.n1.host:policy_decided(request_id, NO_PLAN)
     assert.is_true(w.n1.host:is_leader())
-    assert.equal(0, status(w.n1).rejected)
+    assert.equal(0, status(w.n1).failed)
+  end)
+
+  it("is ignored if a membership change has been completed since the review", function()
+    local asked, policy = silent()
+    local w <close> = cluster(policy)
+    local request_id = next_review(w, asked)
+    support.order(w, "labels", { id = "n1", labels = { zone = "a" } })
+    w.n1.host:policy_decided(request_id, NO_PLAN)
+    assert.equal(0, status(w.n1).failed)
   end)
 
   it("is ignored, as is an admission, if the policy also reports an error", function()
-    for _, case in ipairs { { "admit", "voter" }, { "reject", "never" } } do
+    for _, case in ipairs { true, base.pack "never" } do
       local w <close> = cluster(
         function(view)
-          return view.candidate and { case } or { { "evict", "n3" } },
+          return view.candidate and case or { voters = { "n1", "n2" } },
             "policy.lua:9: it broke then"
         end
       )
@@ -256,49 +250,6 @@ describe("a policy's answer to a review", function()
       )
     end
   end)
-
-  for name, bytes in pairs {
-    ["trailing bytes"] = EVICT .. "\xC0",
-    ["a malformed action after a valid one"] = base.pack { { "evict", "n3" }, { 5, "n2" } },
-    ["a string in place of an action"] = base.pack { "evict", "n3" },
-    ["a truncated list"] = EVICT:sub(1, -2),
-    ["more than 1,024 actions"] = base.pack((function()
-      local words = { { "evict", "n3" } }
-      for i = 2, 1025 do
-        words[i] = { "evict", "n3" }
-      end
-      return words
-    end)()),
-  } do
-    it("with " .. name .. " is invalid, and has no effect", function()
-      local asked, policy = silent()
-      local w <close> = cluster(policy)
-      w.n1.host:policy_decided(next_review(w, asked), bytes)
-      w:settle()
-      assert.equal("n1 n2 n3", ids(w.n1))
-      assert.same(
-        { 1, "its answer is not a list of actions" },
-        { status(w.n1).failed, status(w.n1).problem }
-      )
-    end)
-  end
-
-  it("may have 1,024 actions, of which the safe one is carried out", function()
-    local asked, policy = silent()
-    local w <close> = cluster(policy)
-    local words = {}
-    for i = 1, 1023 do
-      words[i] = { "evict", "n9" }
-    end
-    words[1024] = { "evict", "n3" }
-    w.n1.host:policy_decided(next_review(w, asked), base.pack(words))
-    w:settle()
-    assert.equal("n1 n2", ids(w.n1))
-    assert.same(
-      { 0, 1, 1023 },
-      { status(w.n1).failed, status(w.n1).done, status(w.n1).rejected }
-    )
-  end)
 end)
 
 describe("a policy's answer to an admission", function()
@@ -307,11 +258,11 @@ describe("a policy's answer to an admission", function()
     local w <close> = cluster(policy)
     local t = add(w, "n4")
     w:settle()
-    w.n1.host:policy_decided(asked.case + 7, base.pack { { "reject", "another's" } })
+    w.n1.host:policy_decided(asked.case + 7, base.pack "another's")
     w:advance(300)
     assert.is_nil((w.n1:reply_to(t)))
-    w.n1.host:policy_decided(asked.case, base.pack { { "admit", "learner" } })
-    w.n1.host:policy_decided(asked.case, base.pack { { "reject", "on second thoughts" } })
+    w.n1.host:policy_decided(asked.case, base.pack(true))
+    w.n1.host:policy_decided(asked.case, base.pack "on second thoughts")
     assert.equal(1, status(w.n1).done)
     w:advance(300)
     assert.equal("ok", (w.n1:reply_to(t)))
@@ -321,9 +272,9 @@ describe("a policy's answer to an admission", function()
   it("is valid for one request, so the policy is called again for the next", function()
     local cases = 0
     local w <close> = cluster(function(view)
-      if not view.candidate then return {} end
+      if not view.candidate then return keep(view) end
       cases = cases + 1
-      return { { "reject", "no " .. cases } }
+      return base.pack("no " .. cases)
     end)
     for i = 1, 3 do
       local t = add(w, "n4")
@@ -340,7 +291,7 @@ describe("a policy's answer to an admission", function()
     local times = {}
     local w <close> = cluster(function(view, node)
       if view.candidate then times[#times + 1] = node.world.now end
-      return not view.candidate and {}
+      return not view.candidate and keep(view)
     end)
     add(w, "n4", { timeout_ms = 300 })
     w:settle()
@@ -358,7 +309,7 @@ describe("a policy's answer to an admission", function()
     local request_ids = {}
     local w <close> = cluster(function(view, node)
       if view.candidate then request_ids[view.candidate.id] = status(node).asked end
-      return not view.candidate and {}
+      return not view.candidate and keep(view)
     end)
     add(w, "n4", { timeout_ms = 300 })
     w:settle()
@@ -369,41 +320,10 @@ describe("a policy's answer to an admission", function()
     add(w, "n6")
     w:settle()
     for _, request_id in ipairs(late) do
-      w.n1.host:policy_decided(request_id, base.pack { { "admit", "voter" } })
+      w.n1.host:policy_decided(request_id, base.pack(true))
     end
     assert.equal(0, status(w.n1).done)
     w:advance(500)
     assert.equal("n1 n2 n3", ids(w.n1))
-  end)
-
-  -- Asserts that this answer to an admission counts as a failure of the policy, and admits no node.
-  local function lets_nobody_in(words)
-    local w <close> = cluster(function(view) return view.candidate and words or {} end)
-    local t = add(w, "n4")
-    w:advance(500)
-    local code, body = w.n1:reply_to(t)
-    assert.equal("unavailable", code)
-    assert.is_truthy(
-      body.message:find("it is to admit or to reject one server, and does neither", 1, true)
-    )
-    assert.equal("n1 n2 n3", ids(w.n1))
-  end
-
-  it("admits no node if its action is meant for a review", function()
-    for _, verb in ipairs { "promote", "evict", "leader" } do
-      lets_nobody_in { { verb, "voter" } }
-    end
-  end)
-
-  it("admits no node if it is malformed, even if it begins like a valid list", function()
-    for _, bytes in ipairs {
-      base.pack { { "admit", "learner" } } .. "\xC0",
-      base.pack { { "reject", "no" } } .. "\xC0",
-      base.pack { { "reject", 5 } },
-      base.pack { { "admit", "learner", "x" } },
-      base.pack { { "reject" } },
-    } do
-      lets_nobody_in(bytes)
-    end
   end)
 end)
