@@ -16,6 +16,7 @@ local collections = require "moonclave.cli.base.collections"
 local errors = require "moonclave.cli.base.errors"
 local credentials = require "moonclave.cli.client.credentials"
 local fail = require "moonclave.cli.base.errors".fail
+local forecast = require "moonclave.cli.forecast"
 local moonclave = require "moonclave"
 local prompt = require "moonclave.cli.base.prompt"
 local voters = require "moonclave.cli.voters"
@@ -211,6 +212,13 @@ end
 
 -- ---- operations ----
 
+-- Sends an admin action about the members. Returns its response, and lines that say what the
+-- membership policy does because of it. The other operations on members return the same.
+function cluster:order(action, arguments)
+  check_majority(self)
+  return forecast.admin(self, action, arguments)
+end
+
 -- Asks for confirmation of the text that `describe` returns, and returns both of its results.
 -- Raises `conflict` if it returns another text after the user has answered.
 function cluster:confirm_unchanged(describe)
@@ -272,39 +280,46 @@ local function explain_how_to_start(self, server)
   )
 end
 
--- Adds the node { id, address, learner, labels, force }. Returns when it votes, or at once if it
--- is to stay a learner.
+-- Adds the node { id, address, learner, labels, force }. It begins as a learner.
 function cluster:add(server)
   check_majority(self)
   explain_how_to_start(self, server)
-  local result = self:admin("add", server)
-  if not server.learner then wait_for_vote(self, server.id) end
-  return result
+  return self:order("add", server)
 end
 
 function cluster:promote(id, options)
-  local result = self:admin("promote", { id = id, force = options and options.force or false })
+  local result, lines =
+    self:order("promote", { id = id, force = options and options.force or false })
   wait_for_vote(self, id)
-  return result
+  return result, lines
+end
+
+local function voters_min(self)
+  local view = self:ask_leader("policy/view", true).view
+  return view and view.settings.voters_min or 0
 end
 
 function cluster:remove(id, options)
   check_majority(self)
   local function describe() return voters.consequence("removing", id, self:members()) end
-  return self:admin("remove", { id = id, force = confirm_change(self, options, describe) })
+  return self:order("remove", { id = id, force = confirm_change(self, options, describe) })
 end
 
 function cluster:demote(id, options)
   check_majority(self)
-  local function describe() return voters.consequence("demoting", id, self:members()) end
-  return self:admin("demote", { id = id, force = confirm_change(self, options, describe) })
+  local function describe()
+    return voters.consequence("demoting", id, self:members(), voters_min(self))
+  end
+  return self:order("demote", { id = id, force = confirm_change(self, options, describe) })
 end
 
--- Makes exactly these nodes the voters.
+-- Makes exactly these nodes the voters, and the others learners.
 function cluster:set_voters(ids, options)
   check_majority(self)
-  local function describe() return voters.consequence_of_all(ids, self:members()) end
-  return self:admin("set", { voters = ids, force = confirm_change(self, options, describe) })
+  local function describe()
+    return voters.consequence_of_all(ids, self:members(), voters_min(self))
+  end
+  return self:order("set", { voters = ids, force = confirm_change(self, options, describe) })
 end
 
 -- Returns the members that have not applied the entry at `index`, or do not respond. `own` is true
@@ -382,7 +397,7 @@ function cluster:await_applied(index)
   return unconfirmed, statuses
 end
 
-function cluster:transfer(id) return self:admin("transfer", id and { id = id } or nil) end
+function cluster:transfer(id) return self:order("transfer", id and { id = id } or nil) end
 function cluster:snapshot() return self:admin "snapshot" end
 
 return cluster

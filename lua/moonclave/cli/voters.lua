@@ -47,10 +47,16 @@ local function describe_tolerance(voters, members)
   return ("%s, so %s"):format(who, survives(2 * (response - needed) + 1)), false
 end
 
+local function below_minimum(count, voters_min)
+  if count >= (voters_min or 0) then return "" end
+  return ("; that is fewer than policy_voters_min, which is %d"):format(voters_min)
+end
+
 -- Returns a text like "removing n2 leaves 2 voters: the cluster will not survive a failure", and
 -- whether the quorum will be lost. The cluster rejects such a change unless it is forced. `members`
--- is a node's member list. Raises an error if `id` is not in that list.
-function M.consequence(doing, id, members)
+-- is a node's member list. Raises an error if `id` is not in that list. The text warns if fewer
+-- than `voters_min` remain, which is optional.
+function M.consequence(doing, id, members, voters_min)
   local remaining, ids, voters, member = {}, {}, 0, nil
   for i, one in ipairs(members) do
     ids[i] = one.id
@@ -77,12 +83,13 @@ function M.consequence(doing, id, members)
   end
   local leads = member.state == "leader" and "; " .. id .. " leads, and steps down first" or ""
   local text, loses_quorum = describe_tolerance(remaining, members)
+  text = text .. below_minimum(#remaining, voters_min)
   return ("%s %s leaves %s: %s%s"):format(doing, id, plural(voters - 1, "voter"), text, leads),
     loses_quorum
 end
 
 -- Describes a change to exactly these voters. The results are like those of M.consequence.
-function M.consequence_of_all(ids, members)
+function M.consequence_of_all(ids, members, voters_min)
   local by_id, named, voters = {}, {}, {}
   for _, member in ipairs(members) do
     by_id[member.id] = member
@@ -93,6 +100,7 @@ function M.consequence_of_all(ids, members)
     voters[i] = by_id[id] or fail("not_found", "there is no node %s among the members", id)
   end
   local text, loses_quorum = describe_tolerance(voters, members)
+  text = text .. below_minimum(#ids, voters_min)
   return ("only %s will vote, %s: %s"):format(
     table.concat(ids, ", "),
     plural(#ids, "voter"),

@@ -59,6 +59,7 @@ describe("the command line", function()
         remove = "ID",
         promote = "ID",
         demote = "ID",
+        unpin = "ID",
         address = "ID",
       } do
         local text = expect.exit(2, run("member", name))
@@ -327,6 +328,8 @@ describe("a change of voters", function()
     return list
   end
 
+  local UNKNOWN = "the policy's next changes are not known: see `moonclave member list`\n"
+
   -- Runs the program against such a cluster. Returns the exit code, the output, and the request
   -- that it has sent.
   local function change_members(silent, ...)
@@ -335,6 +338,7 @@ describe("a change of voters", function()
       if method == "members" then return members(silent) end
       if method == "health" then return { state = "healthy" } end
       if method == "status" then return { id = "n1", leader = "n1", leader_address = "" } end
+      if method == "policy/view" or method == "app/bundles" then return {} end
       asked = { method, params[1] }
       return { index = 43 }
     end)
@@ -368,13 +372,16 @@ describe("a change of voters", function()
       assert.are.same({
         0,
         "removing n4 leaves 4 voters: n5 does not respond, so the cluster will not survive a "
-          .. "failure\nn4 is removed\n",
+          .. "failure\nn4 is removed\n"
+          .. UNKNOWN,
       }, { code, text })
       assert.are.same({ "admin/remove", { id = "n4", force = false } }, asked)
       code, text = change_members("", "member", "demote", "n4", "--yes")
       assert.are.same({
         0,
-        "demoting n4 leaves 4 voters: the cluster will survive one failure\nn4 is a learner\n",
+        "demoting n4 leaves 4 voters: the cluster will survive one failure\n"
+          .. "n4 is a learner, and is pinned\n"
+          .. UNKNOWN,
       }, { code, text })
     end
   )
@@ -395,7 +402,8 @@ describe("a change of voters", function()
         .. cluster.program
         .. " start --join 127.9.9.9:5001 --id n9 \\\n    --addr 127.0.0.1:1 --data DIR    "
         .. "(an empty folder)\n"
-        .. "n9 is a learner\n",
+        .. "n9 is added\n"
+        .. UNKNOWN,
       "admin/add",
     }, { code, text, asked[1] })
   end)

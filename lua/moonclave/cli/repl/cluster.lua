@@ -5,6 +5,7 @@ local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
 local collections = require "moonclave.cli.base.collections"
 local exec = require "moonclave.cli.exec"
+local drain = require "moonclave.cli.drain"
 local fail = require "moonclave.cli.base.errors".fail
 local help = require "moonclave.cli.repl.help"
 local history = require "moonclave.cli.history"
@@ -230,6 +231,14 @@ function M.install(session, env)
   env.member = setmetatable({}, { __index = session.shell.member })
   env.repair = setmetatable({}, { __index = session.shell.repair })
 
+  -- Prints what the policy does because of a change, and returns the change's response.
+  local function explained(response, lines)
+    for _, line in ipairs(lines) do
+      session:print(line)
+    end
+    return response
+  end
+
   function env.member.add(node)
     if type(node) ~= "table" or type(node.id) ~= "string" or type(node.address) ~= "string" then
       fail(
@@ -237,13 +246,13 @@ function M.install(session, env)
         'member.add takes a table, as in member.add{ id = "n4", address = "127.0.0.1:5004" }'
       )
     end
-    return session:add(node)
+    return explained(session:add(node))
   end
 
   for _, name in ipairs { "remove", "promote", "demote" } do
     env.member[name] = function(id, options)
       check_options("member." .. name, options, {}, 0)
-      return session[name](session, check_id("member." .. name, id))
+      return explained(session[name](session, check_id("member." .. name, id)))
     end
   end
 
@@ -255,12 +264,37 @@ function M.install(session, env)
     for _, id in ipairs(ids) do
       check_id("member.set_voters", id)
     end
-    return session:set_voters(ids)
+    return explained(session:set_voters(ids))
   end
 
   function env.member.transfer(id)
-    return session:transfer(id and check_id("member.transfer", id))
+    return explained(session:transfer(id and check_id("member.transfer", id)))
   end
+
+  function env.member.unpin(id)
+    return explained(session:order("unpin", { id = check_id("member.unpin", id) }))
+  end
+
+  local function drain_target(name, target)
+    if type(target) == "string" then return { id = target } end
+    if type(target) ~= "table" or type(target.zone) ~= "string" or target.id then
+      fail("usage", '%s takes an id, or a zone as in %s{ zone = "b" }', name, name)
+    end
+    return target
+  end
+
+  function env.member.drain(target)
+    local response, text = drain.run(session, drain_target("member.drain", target))
+    session:print(text)
+    return response
+  end
+
+  function env.member.undrain(target)
+    return explained(session:order("undrain", drain_target("member.undrain", target)))
+  end
+
+  function env.member.pause() return session:admin "pause" end
+  function env.member.resume() return explained(session:order "resume") end
 
   function env.repair.choose(id)
     session:confirm(

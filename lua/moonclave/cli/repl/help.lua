@@ -44,7 +44,7 @@ M.functions = {
     'member.add{ id = "n4", address = "127.0.0.1:5004" }',
     "add a node to the cluster",
     "Start the node with --join and an empty data folder. It joins as a learner, and "
-      .. "becomes a voter once it has caught up, unless you give learner = true. A node "
+      .. "the policy decides whether it votes, unless you give learner = true. A node "
       .. "that is started with --join also asks to be added by itself.",
     { 'member.add{ id = "n4", address = "127.0.0.1:5004", learner = true }' },
   },
@@ -57,16 +57,26 @@ M.functions = {
   {
     "member.promote",
     'member.promote "n4"',
-    "make a learner a voter",
+    "make a node a voter, and pin that role",
     "The function returns when the node has caught up and is a voter.",
   },
-  { "member.demote", 'member.demote "n4"', "make a voter a learner, after confirmation" },
+  { "member.demote", 'member.demote "n4"', "pin a node as a learner, after confirmation" },
+  { "member.unpin", 'member.unpin "n4"', "let the policy choose a node's role again" },
+  {
+    "member.drain",
+    'member.drain "n2"',
+    "prepare a node or a zone for being stopped",
+    "The function returns when a majority would remain with all drained nodes stopped.",
+    { 'member.drain "n2"', 'member.drain{ zone = "b" }' },
+  },
+  { "member.undrain", 'member.undrain "n2"', "end the drain of a node or a zone" },
+  { "member.pause", "member.pause()", "stop the policy from changing roles and the leader" },
+  { "member.resume", "member.resume()", "end the pause of the policy" },
   {
     "member.set_voters",
     'member.set_voters{ "n1", "n4", "n5" }',
     "replace the set of voters in one step, after confirmation",
-    "Until the change is committed, the cluster needs a majority of the old voters "
-      .. "and a majority of the new ones.",
+    "The named nodes are pinned as voters, and the others become learners.",
   },
   {
     "member.transfer",

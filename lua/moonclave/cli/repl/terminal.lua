@@ -246,6 +246,7 @@ local function context_of(console)
   local app = session:app()
   local arguments, takes_table = {}, { config = true }
   arguments["member.set_voters"] = {}
+  arguments["member.drain"], arguments["member.undrain"] = { "zone" }, { "zone" }
   arguments["member.add"] = { "id", "address", "learner", "labels" }
   -- The app's names replace those of the REPL, as they do in the environment.
   for _, kind in ipairs { "query", "command" } do

@@ -113,10 +113,11 @@ function cluster.live(query, arguments, options) end
 ---that the operation requires.
 ---
 ---The operations of `cluster.admin` that change the cluster's members take the `id` of a node.
----"add" also takes an `address`, and optionally `learner` and `labels`. "remove", "promote" and
----"demote" need nothing else, while "address" and "labels" take the new value in a
----field of the same name. "set" takes a list of `voters` instead of an id. The operations that add
----or remove nodes or votes also accept `force`.
+---"add" also takes an `address`, and optionally `learner` and `labels`. "remove", "promote",
+---"demote" and "unpin" need nothing else, while "address" and "labels" take the new value in a
+---field of the same name. "set" takes a list of `voters` instead of an id, and "drain" and
+---"undrain" may take a `zone`. "drained", "pause" and "resume" have no arguments. The operations
+---that add or remove nodes or votes also accept `force`.
 ---
 ---In `cluster.admin`, the operation "transfer" hands leadership to another node, which you can
 ---choose with `id`. "snapshot" saves this node's state to disk. "config" changes settings, and

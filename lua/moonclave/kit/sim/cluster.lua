@@ -859,7 +859,7 @@ local ADMIN_ACTIONS = {
 }
 
 ---Changes the members as an operator does with POST /v1/admin/ACTION, and waits for the response.
----@param action string  one of ADMIN_ACTIONS
+---@param action string  such as "promote", "drain" or "transfer"
 ---@param arguments? table  for example { id = "n2", labels = { zone = "a" } }
 ---@return table? result
 ---@return moonclave.error? err

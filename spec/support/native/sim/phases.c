@@ -10,7 +10,6 @@
 #include "native/sim/extension.h"
 
 #include "host/members/internal.h"
-
 #include "host/snapshot/divergence.h"
 
 #include <inttypes.h>

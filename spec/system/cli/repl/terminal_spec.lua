@@ -193,6 +193,7 @@ n4 does not respond yet. Waiting for it; start it with
         "n4", { id = "n4", port = port, http_port = http_port, data = c.folder .. "/n4" }
       c:join("n4", "n1", "n2", "n3")
       shows [[
+n4 is pinned as a learner, and will not vote
 { index = 5 }                                                     -- 1.92 s
 n1 leader t1 #5>]]
       cluster.eventually("n4 has the log", function()

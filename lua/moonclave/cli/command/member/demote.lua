@@ -1,9 +1,12 @@
+local forecast = require "moonclave.cli.forecast"
+
 return {
-  summary = "make a voter a learner",
+  summary = "make a node a learner, and pin that role",
   usage = "ID [--yes] [--force] [flags]",
   help = [[
-Makes a voter a learner, which still receives the log and serves requests, but does not vote. The
-command shows how many failures the cluster could survive afterwards, and asks for confirmation.
+Makes a node a learner, which still receives the log and serves requests, but does not vote. The role
+is pinned until `member unpin`. The command shows how many failures the cluster could survive
+afterwards, and asks for confirmation.
 
   moonclave member demote n4 --yes
 ]],
@@ -15,6 +18,7 @@ command shows how many failures the cluster could survive afterwards, and asks f
     { "force", "even if no majority of responding voters would be left" },
   },
   run = function(options, cluster)
-    return cluster:demote(options[1], options), options[1] .. " is a learner"
+    local id = options[1]
+    return forecast.report(id .. " is a learner, and is pinned", cluster:demote(id, options))
   end,
 }

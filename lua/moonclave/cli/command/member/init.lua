@@ -15,8 +15,13 @@ leader.
     "promote",
     "demote",
     "set-voters",
+    "unpin",
+    "drain",
+    "undrain",
     "transfer",
     "label",
     "address",
+    "pause",
+    "resume",
   },
 }

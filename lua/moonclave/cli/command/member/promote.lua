@@ -1,8 +1,12 @@
+local forecast = require "moonclave.cli.forecast"
+
 return {
-  summary = "make a learner a voter",
+  summary = "make a node a voter, and pin that role",
   usage = "ID [--force] [flags]",
   help = [[
-Makes a learner a voter. The command waits until the node has caught up with the log and can vote.
+Makes a node a voter, and waits until it has caught up with the log and can vote. The role is pinned
+until `member unpin`, so the membership policy takes the vote away only while the node is silent or
+drained. The command says if the policy will change other members instead.
 
   moonclave member promote n4
 ]],
@@ -13,6 +17,7 @@ Makes a learner a voter. The command waits until the node has caught up with the
     { "force", "even if it has not caught up yet" },
   },
   run = function(options, cluster)
-    return cluster:promote(options[1], options), options[1] .. " is a voter"
+    local id = options[1]
+    return forecast.report(id .. " is a voter, and is pinned", cluster:promote(id, options))
   end,
 }

@@ -1,3 +1,5 @@
+local forecast = require "moonclave.cli.forecast"
+
 return {
   summary = "remove a node from the cluster",
   usage = "ID [--yes] [--force] [flags]",
@@ -16,6 +18,6 @@ node stops by itself, and can only come back with --join and an empty data folde
     { "force", "even if no majority of responding voters would be left" },
   },
   run = function(options, cluster)
-    return cluster:remove(options[1], options), options[1] .. " is removed"
+    return forecast.report(options[1] .. " is removed", cluster:remove(options[1], options))
   end,
 }

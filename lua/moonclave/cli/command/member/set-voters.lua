@@ -1,12 +1,16 @@
+local forecast = require "moonclave.cli.forecast"
 local list = require "moonclave.cli.command.member.list"
 
 return {
   summary = "replace several voters in one step",
   usage = "ID ID ... [--yes] [--force] [flags]",
   help = [[
-Makes exactly the named nodes the voters, in one step (joint consensus). Learners among them are
-promoted. Voters that are not named are removed. Asks for confirmation first, and prints the members
-afterwards.
+Makes exactly the named nodes the voters, in one step (joint consensus). They are pinned as voters
+until `member unpin`. The other nodes become learners, and nobody is removed. Asks for confirmation
+first, and prints the members afterwards.
+
+The membership policy may give the other nodes a vote again, and the command says so. To prevent
+that, pin them with `member demote`.
 
   moonclave member set-voters n1 n4 n5
 ]],
@@ -21,7 +25,8 @@ afterwards.
     },
   },
   run = function(options, cluster)
-    cluster:set_voters({ table.unpack(options) }, options)
-    return list.run(options, cluster)
+    local _, lines = cluster:set_voters({ table.unpack(options) }, options)
+    local members, text = list.run(options, cluster)
+    return forecast.report(text, members, lines)
   end,
 }
