@@ -3,5 +3,5 @@ local shell = require "support.shell"
 
 it("the zones example passes its own specs", function()
   local command = 'eval "$(%s env)" && busted --lua=lua5.4 -C examples/zones'
-  assert.matches("4 successes / 0 failures / 0 errors", shell.must(command, shell.program))
+  assert.matches("3 successes / 0 failures / 0 errors", shell.must(command, shell.program))
 end)

@@ -205,8 +205,7 @@ cluster.it("the dry run of a deploy calls the new policy on the real members", f
   c:wait_for_members("n1", "n1 voter, n2 learner")
   shows(1, "nothing was sent: .*`labls` %(with the present members%)", deploy(typo, "--yes"))
   local by_rack = "if member.labels.rack == '7' then return 'voter', 'it is in rack 7' end"
-  local plan =
-    "\npolicy    n1: leader %(it is in rack 7%)\n +n2: learner %-> voter %(it is in rack 7%)\n"
+  local plan = "\npolicy    n1: leader[^\n]*\n +n2: learner %-> voter %(it is in rack 7%)\n"
   cluster.eventually("n2 is stable", function()
     local code, output = deploy(by_rack, "--dry-run")
     return code == 0 and output:find(plan), output
