@@ -57,7 +57,8 @@ function M.view(text, settings)
   return view
 end
 
--- Returns a function that gives a view to this policy.lua in the leader's VM, and returns the answer.
+-- Returns a function that gives a view to this policy.lua in the leader's VM, and returns the
+-- answer.
 function M.policy(source)
   local vm = policyvm.new()
   local files = base.object { ["fsm.lua"] = "", ["policy.lua"] = source }

@@ -8,8 +8,8 @@ local NIGHT = 3 * 3600000
 
 local function new_policy() return views.policy(shell.read "examples/zones/policy.lua") end
 
--- Runs the policy once per second for three voters that are `rtt_ms` apart. `shares(second)` returns
--- the load of each. Returns the changes of leader, as in "60 b1, 200 a1".
+-- Runs the policy once per second for three voters that are `rtt_ms` apart. `shares(second)`
+-- returns the load of each. Returns the changes of leader, as in "60 b1, 200 a1".
 local function moves(seconds, rtt_ms, shares)
   local policies = { a1 = new_policy(), b1 = new_policy(), c1 = new_policy() }
   local leader, changes = "a1", {}

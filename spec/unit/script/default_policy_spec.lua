@@ -1,5 +1,6 @@
 -- The plans of the default and StatefulSet policies for single views. support/policy_views.lua
--- explains the notation. spec/search/sim/default_policy_spec.lua runs the default policy in clusters.
+-- explains the notation. spec/search/sim/default_policy_spec.lua runs the default policy in
+-- clusters.
 local depth = require "support.depth"
 local oracle = require "support.policy_oracle"
 local randoms = require "moonclave.kit.sim.random"
@@ -220,8 +221,8 @@ describe("the default policy", function()
         replicas = true,
         replace_wiped = voters % 2 == 1,
       }
-      local source = 'voters = %s, replace_wiped = %s, leader_zone = "b", replicas = "role=replica", '
-        .. 'tiebreakers = "role=tiebreaker"'
+      local source = 'voters = %s, replace_wiped = %s, leader_zone = "b", '
+        .. 'replicas = "role=replica", tiebreakers = "role=tiebreaker"'
       table.insert(
         policies,
         { default(source:format(options.voters, options.replace_wiped)), options }

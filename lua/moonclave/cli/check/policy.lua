@@ -1,6 +1,6 @@
 -- Calls an app's policy.lua in the VM that runs it on a leader, for `moonclave check` and
--- `moonclave deploy`. In a healthy cluster, only some lines of a policy run. So the policy also gets
--- views in which one member joins, waits for its vote, stops, is drained or dies.
+-- `moonclave deploy`. In a healthy cluster, only some lines of a policy run. So the policy also
+-- gets views in which one member joins, waits for its vote, stops, is drained or dies.
 local channel = require "moonclave.channel"
 local collections = require "moonclave.cli.base.collections"
 local scripts = require "moonclave.scripts"

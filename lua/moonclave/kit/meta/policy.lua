@@ -25,8 +25,8 @@ when a node is removed. Apps without this file use the default policy.
 ---comes first, then an operator's pins and drains, and then the plan.
 ---@class moonclave.policy
 ---@field admit? fun(member: moonclave.policy.member, view: moonclave.policy.view): true?, string?
----  Decides whether a node may join. It returns true, or nil and a reason to send to the node. Every
----  node joins as a learner.
+---  Decides whether a node may join. It returns true, or nil and a reason to send to the node.
+---  Every node joins as a learner.
 ---@field plan? fun(view: moonclave.policy.view): moonclave.policy.plan Returns the membership that
 ---  the cluster should have.
 
@@ -58,18 +58,17 @@ when a node is removed. Apps without this file use the default policy.
 ---  vote of a silent or drained voter. There are fewer voters if that is safer, and more only if
 ---  pins or `policy_voters_min` require it. By default, every stable member votes unless that makes
 ---  the cluster less safe.
----@field leader_zone? string The zone in which the leader should be. One of its members gets a vote,
----  and leads whenever it is stable.
----@field replicas? string A label, such as "role=replica". Members with this label never vote, unless
----  an operator pins them.
+---@field leader_zone? string The zone in which the leader should be. One of its members gets a
+---  vote, and leads whenever it is stable.
+---@field replicas? string A label, such as "role=replica". Members with this label never vote,
+---  unless an operator pins them.
 ---@field tiebreakers? string A label, such as "role=tiebreaker". Members with this label are the
 ---  first to get a vote, but hand the leadership to another voter.
 ---@field replace_wiped? boolean If true, a member that is `wiped` is removed, so that it can join
 ---  again. By default an operator must remove it, except with the StatefulSet policy.
----@field fixed_role? fun(member: moonclave.policy.member, view: moonclave.policy.view): string?, string?
----  Returns "voter" for a member that votes even while it is silent, "learner" for one that must not
----  vote, or nil to let the policy choose. The second result is the reason. Pins and drains take
----  precedence.
+---@field fixed_role? function Gets a member and the view. It returns "voter" if the member should
+---  vote even while it is silent, "learner" if it must not vote, or nil to let the policy choose.
+---  A second result is the reason. Pins and drains take precedence.
 
 ---The information that the functions in `policy.lua` receive about one node, as observed by the
 ---leader.
