@@ -22,51 +22,51 @@ return { membership = { invariants = { spread = function(view)
   return false, "all voters are in zone " .. view.voters[1].zone
 end } }, settings = { duration = 0.1 } }]]
 
-local EVICTS_HEALTHY = [[
-return { evict = function(member, view)
-  return #view.voters > 3 and member.stable_ms > view.settings.dead_ms -- It means silent_ms.
-end }]]
+-- Returns a policy that lets this code change the default policy's `plan`.
+local function changing(code)
+  local source = [[local default = require "moonclave.policy" {}
+    return { plan = function(view) local plan = default.plan(view) %s return plan end }]]
+  return source:format(code)
+end
 
 -- Each row has the mistake, the policy, the violated invariant, and a pattern for the report.
 local MISTAKES = {
   {
-    "evicts a healthy voter",
-    EVICTS_HEALTHY,
-    "policy_keeps_healthy_voters",
-    "evict returns true for n%d, which is a healthy voter",
+    "mistakes milliseconds for seconds",
+    changing [[
+      for _, learner in ipairs(view.learners) do
+        if learner.silent_ms > 600 and learner.silent_ms < 9000 then
+          plan.remove = { learner.id }
+        end
+      end]],
+    "policy_removes_only_dead",
+    "the plan removes n%d, which is not dead: it has been silent for %d+ ms",
   },
   {
     "promotes and demotes in turn",
-    -- The default `demote` takes the vote away again if it unbalances the zones.
-    "return { promote = function(member) return member.healthy end }",
+    changing [[
+      local last = view.members[#view.members]
+      if last.role == "learner" and last.healthy then table.insert(plan.voters, last.id) end]],
     "policy_settles",
-    "asks to join.*makes (n%d) a learner\n[^\n]*makes %1 a voter\n[^\n]*makes %1 a learner",
+    "asks to join.*(n%d) becomes a learner\n[^\n]*%1 becomes a voter\n[^\n]*%1 becomes a learner",
   },
   {
     "puts all voters into one zone",
-    [[
-    local function is_near(member, view)
-      for _, voter in ipairs(view.voters) do
-        if voter.leader then return voter.zone == member.zone end
-      end
-    end
-    return { promote = is_near, demote = function(member, view)
-      for _, voter in ipairs(view.voters) do
-        if not is_near(voter, view) then return voter == member end
-      end
+    [[return require "moonclave.policy" { fixed_role = function(member)
+      if member.zone ~= "a" then return "learner" end
     end }]],
     "policy_invariant spread",
-    "all voters are in zone (%a)\n  members:.*%(zone=%1%): leader",
+    "all voters are in zone a\n  members:.*%(zone=a%): leader",
   },
   {
     "misspells a field",
-    "return { promote = function(server) return server.labls.zone ~= nil end }",
+    "return { admit = function(server) return server.labls.zone ~= nil end }",
     "policy_runs",
     "policy.lua:1: a member has no field `labls`.* events? to 1\n",
   },
   {
     "passes the leadership back and forth",
-    'return { prefer_leader = function(view) return view.leader == "n1" and "n2" or "n1" end }',
+    changing 'plan.leader = view.leader == "n1" and "n2" or "n1"',
     "policy_settles",
     "becomes the leader 5 times.*events=none",
   },
@@ -97,21 +97,13 @@ describe("moonclave sim", function()
   it("tests the policy of the next version, and writes a page of that run #extra", function()
     local old <close> = app_with {}
     local new <close> =
-      app_with { ["policy.lua"] = "return { demote = function() return 1 end }" }
+      app_with { ["policy.lua"] = "return { plan = function() return 1 end }" }
     local page = old.path .. "/run.html"
     local code, report =
       shell.moonclave { "sim", old.path, "--deploy", new.path, "--trace", page }
     assert.equal(1, code, report)
-    assert.matches("demote must return true or false.*the next version is deployed", report)
-    assert.matches("demote must return true or false", shell.read(page))
-  end)
-
-  it("lets a policy evict healthy voters if sim.lua allows it", function()
-    local app <close> = app_with { ["policy.lua"] = EVICTS_HEALTHY }
-    local options = { app = app.path, nodes = 5, replay = "events=none" }
-    assert.is_false(sim.run(options).ok)
-    shell.write(app.path .. "/sim.lua", "return { membership = { evicts_healthy = true } }")
-    assert.is_true(sim.run(options).ok)
+    assert.matches("plan must return a table.*the next version is deployed", report)
+    assert.matches("plan must return a table", shell.read(page))
   end)
 
   it("explains mistakes in the table `membership` of sim.lua", function()
@@ -143,7 +135,6 @@ describe("the simulator finds no mistake in", function()
     local app <close> = app_with {
       ["sim.lua"] = [[
         local invariants = dofile("examples/zones/sim.lua").membership.invariants
-        invariants.leader_is_at_home = nil
         return { membership = { invariants = invariants } }]],
     }
     passes(app.path)
@@ -155,6 +146,9 @@ describe("the simulator finds no mistake in", function()
       local app <close> = app_with {
         ["sim.lua"] = [[
         local function votes(view)
+          for _, pod in ipairs(view.members) do
+            if pod.pin or pod.drained then return true end
+          end
           -- A single pod waits if its vote would enlarge the majority while a voter is down.
           local ready = 0
           for _, pod in ipairs(view.learners) do ready = ready + (pod.healthy and 1 or 0) end

@@ -11,8 +11,8 @@ checks that no acknowledged write is lost, that the nodes agree, that responses 
 and that the cluster recovers once the faults end.
 
 If the app has a policy.lua, each seed also runs that policy while nodes join, die and return. The
-seed fails if the policy raises an error, evicts a healthy voter, never stops changing the members,
-or breaks an invariant of sim.lua. See `moonclave help test-a-policy`.
+seed fails if the policy raises an error, wants to remove a live member, never stops changing the
+members, or breaks an invariant of sim.lua. See `moonclave help test-a-policy`.
 
 APP/sim.lua defines the clients' requests, a model that checks the responses, and invariants of the
 state. `moonclave new` writes an example. Without that file, every command and query is called with

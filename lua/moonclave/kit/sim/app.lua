@@ -57,9 +57,8 @@ local GLOBALS = setmetatable({}, {
 ---@field join? fun(random: moonclave.sim.random): table<string, string> Returns the labels of a new
 ---  node. By default, a new node gets the labels of one of the first nodes.
 ---@field invariants? table<string, fun(view: moonclave.policy.view): boolean, string?> Conditions
----  that the members must satisfy once the policy has had time to act, by name. Each function
+---  that the members must satisfy a minute after an event, and days later, by name. Each function
 ---  returns true, or false and a reason.
----@field evicts_healthy? boolean Set this to true if the policy is meant to evict healthy voters.
 ---@field policy? "default"|"statefulset" The value of the nodes' flag `--policy`.
 ---@field settings? table<string, integer> Values for the policy's settings, such as
 ---  `policy_dead_ms`.
@@ -122,7 +121,6 @@ local MEMBERSHIP = {
   labels = "table",
   join = "function",
   invariants = "table",
-  evicts_healthy = "boolean",
   policy = "string",
   settings = "table",
 }

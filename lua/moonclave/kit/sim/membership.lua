@@ -1,6 +1,7 @@
 -- Tests an app's membership policy in one seed. A cluster of the test kit goes through random
--- events, in which nodes join, die and return. After some events, and at the end, the cluster is
--- left alone for days, so that the policy can reach its goal. Then the app's invariants must hold.
+-- events, in which nodes join, die and return, and an operator pins and drains them. After some
+-- events, and at the end, the cluster is left alone. The app's invariants must hold a minute later,
+-- and again after days, when silent members are dead.
 --
 -- This is a separate run from the one with clients and faults (seed.lua), which lasts only minutes.
 -- A policy cannot see the state machine, so the nodes run an empty one, whose idle time is skipped.
@@ -20,6 +21,7 @@ M.EVENTS = 10 -- in each run; the replay's `events` names those to keep
 
 local DAY_S = 86400
 local START_S = 1700000000
+local MINUTE_S = 60
 local QUIET_S = 600 -- the members have settled if they do not change for this long
 local REPEATS_MAX = 4 -- of one change within a day, without an event in between
 local ZONES = { "a", "b", "c" }
@@ -41,9 +43,11 @@ end
 local function describe_members(view)
   local lines = {}
   for i, member in ipairs(view.members) do
-    lines[i] = ("  %s: %s%s"):format(
+    lines[i] = ("  %s: %s%s%s%s"):format(
       with_labels(member.id, member.labels),
       member.leader and "leader" or member.role,
+      member.pin and ", pinned as a " .. member.pin or "",
+      member.drained and ", drained" or "",
       member.healthy and "" or (", silent for %d s"):format(member.silent_ms // 1000)
     )
   end
@@ -79,27 +83,33 @@ local function by_id(view)
   return members
 end
 
-local function observe(self, view, actions)
+local function observe(self, view, answer)
   local before, members = self.view or view, by_id(view)
   self.view = complete_view(view)
   for _, was in ipairs(before.members) do
     local member = members[was.id]
     if not member then
-      note_change(self, "the policy removes " .. was.id)
+      note_change(self, was.id .. " is removed")
     elseif member.role ~= was.role then
-      note_change(self, ("the policy makes %s a %s"):format(was.id, member.role))
+      note_change(self, ("%s becomes a %s"):format(was.id, member.role))
     end
   end
   if view.leader ~= before.leader then
     note_change(self, view.leader .. " becomes the leader")
   end
-  if self.scenario.evicts_healthy then return end
-  for _, action in ipairs(actions) do
-    local member = action[1] == "evict" and members[action[2]]
-    if member and member.role == "voter" and member.healthy and not member.leaving then
-      local format = "evict returns true for %s, which is a healthy voter. "
-        .. "If that is intended, set membership.evicts_healthy in sim.lua"
-      violate(self, "policy_keeps_healthy_voters", format, member.id)
+  for _, id in ipairs(type(answer) == "table" and answer.remove or {}) do
+    local member = members[id]
+    if not member.wiped and member.silent_ms < view.settings.dead_ms then
+      local format = "the plan removes %s, which is not dead: it has been silent for %d ms, "
+        .. "and policy_dead_ms is %d"
+      violate(
+        self,
+        "policy_removes_only_dead",
+        format,
+        id,
+        member.silent_ms,
+        view.settings.dead_ms
+      )
     end
   end
 end
@@ -255,6 +265,59 @@ local function node_returns(self, random)
   return true
 end
 
+-- Gives an operator's order, which the cluster may reject. `undo` is the action that releases it.
+local function order(self, text, action, arguments, undo)
+  tell(self, "an operator %s", text)
+  local done, err = self.cluster:admin(action, arguments)
+  if not done then tell(self, "the order fails: %s", err.message) end
+  if undo and (done or err.outcome_unknown) then
+    -- A zone's drain is released first, because its members cannot be undrained before.
+    table.insert(
+      self.orders,
+      arguments.zone and 1 or #self.orders + 1,
+      { action = undo, arguments = arguments }
+    )
+  end
+  return true
+end
+
+local function any_member(self, random) return random:choice(names.of(self.cluster:roles())) end
+
+local function operator_pins(self, random)
+  local id, role = any_member(self, random), random:choice { "voter", "learner" }
+  local action = role == "voter" and "promote" or "demote"
+  return order(self, ("pins %s as a %s"):format(id, role), action, { id = id }, "unpin")
+end
+
+local function operator_drains(self, random)
+  local id = any_member(self, random)
+  local zone = random:boolean(0.3) and self.labels[id].zone
+  local arguments = zone and { zone = zone } or { id = id }
+  return order(
+    self,
+    "drains " .. (zone and "zone " .. zone or id),
+    "drain",
+    arguments,
+    "undrain"
+  )
+end
+
+local function operator_releases(self)
+  local given = table.remove(self.orders, 1)
+  if not given then return false end
+  local text = ("%ss %s"):format(
+    given.action,
+    given.arguments.id or "zone " .. given.arguments.zone
+  )
+  return order(self, text, given.action, given.arguments)
+end
+
+local function operator_removes(self, random)
+  local id = choose(random, names.of(self.down))
+  if not (id and self.cluster:roles()[id]) then return false end
+  return order(self, "removes " .. id, "remove", { id = id })
+end
+
 local EVENTS = {
   { weight = 6, happen = new_node_joins },
   { weight = 3, happen = node_dies },
@@ -263,18 +326,15 @@ local EVENTS = {
   { weight = 1, happen = node_is_cut_off },
   { weight = 1, happen = node_loses_data },
   { weight = 5, happen = node_returns },
+  { weight = 2, happen = operator_pins },
+  { weight = 2, happen = operator_drains },
+  { weight = 2, happen = operator_releases },
+  { weight = 1, happen = operator_removes },
 }
 
 -- ---- the course of a run ----
 
--- Waits until silent members count as dead, and one more day for policies that act only at certain
--- hours. Then checks the app's invariants.
-local function rest(self)
-  local settings = self.view.settings
-  wait(self, (settings.dead_ms + settings.stable_ms) / 1000 + DAY_S)
-  while self.cluster:now() < self.changed_at + QUIET_S do
-    wait(self, QUIET_S)
-  end
+local function check_invariants(self)
   local invariants = self.scenario.invariants or {}
   for _, name in ipairs(names.of(invariants)) do
     local is_true, why = invariants[name](self.view)
@@ -284,6 +344,41 @@ local function rest(self)
   end
   self.cluster:run(0) -- raises the violation
 end
+
+-- Waits for a minute, or longer in proportion if policy_stable_ms is above its default, and checks
+-- the app's invariants. The steps are so short that no time is skipped, which could delay the
+-- policy.
+local function check_soon(self)
+  local deadline = self.cluster:now()
+    + math.max(MINUTE_S, 6 * self.view.settings.stable_ms / 1000)
+  wait(self, 2)
+  while self.cluster:now() < deadline do
+    self.cluster:run(math.min(5, deadline - self.cluster:now() + 0.001))
+  end
+  check_invariants(self)
+end
+
+-- Checks the invariants soon, and again when silent members count as dead and one more day has
+-- passed, for policies that act only at certain hours.
+local function rest(self)
+  check_soon(self)
+  local settings = self.view.settings
+  wait(self, (settings.dead_ms + settings.stable_ms) / 1000 + DAY_S)
+  while self.cluster:now() < self.changed_at + QUIET_S do
+    wait(self, QUIET_S)
+  end
+  check_invariants(self)
+end
+
+-- What follows an event.
+local PAUSES = {
+  { weight = 1, pass = rest },
+  { weight = 2, pass = check_soon },
+  {
+    weight = 5,
+    pass = function(self, random) wait(self, random:choice { 2, 5, 15, 3600 }) end,
+  },
+}
 
 -- Returns the app's files with an empty state machine.
 local function policy_only(bundle)
@@ -310,20 +405,22 @@ local function play(self, random, kept, next_bundle)
     local own = randoms.new(random(1 << 52))
     self.changes = {}
     if next_bundle and number == deploy_at then deploy(self, next_bundle) end
+    table.insert(self.happened, number) -- A violation may end the run during the event.
     if kept[number] and own:weighted(EVENTS).happen(self, own) then
-      table.insert(self.happened, number)
-      if own:boolean(0.25) then
-        rest(self)
-      else
-        wait(self, own:choice { 2, 5, 15, 60, 3600 })
-      end
+      own:weighted(PAUSES).pass(self, own)
+    else
+      table.remove(self.happened)
     end
   end
   rest(self)
-  if not next(self.down) then return end
-  while next(self.down) do
+  if not (next(self.down) or self.orders[1]) then return end
+  while next(self.down) or self.orders[1] do
     self.changes = {}
-    bring_back(self, names.of(self.down)[1])
+    if next(self.down) then
+      bring_back(self, names.of(self.down)[1])
+    else
+      operator_releases(self)
+    end
     wait(self, 2)
   end
   rest(self)
@@ -341,7 +438,7 @@ local function start(self, bundle, seed, random, record)
   }
   collections.merge(options.settings, self.scenario.settings)
   self.cluster = clusters.create(fsm.bundle(policy_only(bundle)), #options.labels, options, {
-    view = function(view, actions) observe(self, view, actions) end,
+    view = function(view, answer) observe(self, view, answer) end,
     moment = record and function(...) record:moment(...) end,
   })
   local founders = {}
@@ -383,6 +480,7 @@ function M.run(app, options)
       or default_labels(trim.nodes or scenario.settings.nodes or drawn),
     labels = {}, -- by node
     down = {}, -- the nodes that have died or stopped, and will return
+    orders = {}, -- the actions that will release the operator's pins and drains
     changes = {}, -- for each change since the last event, the times at which it was made
     changed_at = 0,
     story = {},
