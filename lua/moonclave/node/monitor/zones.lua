@@ -57,9 +57,10 @@ local function can_spread(members, is_usable, voters_min)
 end
 
 -- Returns true if a member could vote, and neither an operator nor the policy has ruled that out.
--- Only a leader that has a plan knows that.
+-- Only a leader that has a plan knows that, and a paused policy makes none.
 local function may_vote(status, member)
-  if not member.wanted or member.drained or member.pin == "learner" then return false end
+  if not member.wanted or status.policy.paused then return false end
+  if member.drained or member.pin == "learner" then return false end
   if (member.reason or ""):find(REPLICA) then return false end
   for _, peer in ipairs(status.peers) do
     if peer.id == member.id then return peer.caught_up and status.connected[peer.id] end
