@@ -479,7 +479,7 @@ describe("the dashboard #extra", function()
     end, app)
   end)
 
-  cluster.it("adds, demotes and promotes a node", function()
+  cluster.it("adds, demotes, promotes and unpins a node", function()
     local c <close> = cluster.started { nodes = 1 }
     c.nodes.nobody = { port = cluster.free_port(c.claims) }
     c:join("n2", "nobody") -- so it cannot ask to be added
@@ -504,6 +504,14 @@ describe("the dashboard #extra", function()
       page:choose "Manage n2"
       page:eval(("document.querySelector('[value=%s]').checked = true"):format(step[1]))
       confirm(step[2])
+      page:sees(
+        "#members",
+        ("%s, pinned as a %s an operator has pinned"):format(step[2], step[2])
+      )
     end
+    page:choose "Manage n2"
+    page:eval "document.querySelector('[value=unpin]').checked = true"
+    page:choose "Confirm"
+    page:sees("#members", "n2 %a+ voter 127")
   end)
 end)
