@@ -32,6 +32,8 @@ return {
   finalize_with_silent = { levels = true },
   level_unsupported = { levels = true },
   level_not_restored = { levels = true },
+  policy_believed = { policy = "random" },
+  policy_removes_living = { policy = "random" },
   committed_cut = { copies = true },
   divergence_unseen = { divergence = true },
   divergence_by_one = { divergence = true },

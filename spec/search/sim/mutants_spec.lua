@@ -52,7 +52,6 @@ local LIKELY = {
   old_write_vouches = { rule = 16, harm = 16 },
   own_promise_counted = { rule = 33 },
   page_unverified = { rule = 103, harm = 103 },
-  policy_believed = { rule = 194 },
   pre_vote_restarts = { rule = 5, harm = 5 },
   progress_kept = { rule = 134, harm = 134 },
   rejoined_trusted = { rule = 148 },
@@ -112,6 +111,7 @@ local RULE_ONLY = {
   removed_leads_on = "it counts the others only, and those let it",
   policy_believed = "what nobody can commit is undone by the next leader, "
     .. "or those who were not heard come back",
+  policy_removes_living = "it is a learner, and joins again",
   full_disk_leads = "it can acknowledge nothing of its own",
   deploy_over_restore = "the backup replaces it all the same, whole",
   settings_not_passed_on = "the simulator's own machine has no budget to exceed",

@@ -49,7 +49,7 @@ void policy_draw(struct sim *sim, bool operated)
     if (sim->extra->options.policy != SIM_POLICY_DRAWN && operated)
         sim->extra->drawn.policy = sim->extra->options.policy;
     uint64_t interval_ms = election_ms * DRAW_ONE(sim, STREAM_POLICY, 1, 2, 6) / 2;
-    uint64_t dead = DRAW_ONE(sim, STREAM_POLICY, 3, 10, 40),
+    uint64_t dead = DRAW_ONE(sim, STREAM_POLICY, 1, 3, 20),
              stable = DRAW_ONE(sim, STREAM_POLICY, 0, 2, 6);
     uint64_t min = DRAW_ONE(sim, STREAM_POLICY, 1, 2, 3);
     if (sim->extra->drawn.policy == SIM_POLICY_NONE) return;
@@ -104,36 +104,46 @@ static void write_plan(const struct sim *sim, uint64_t voters, unsigned leader, 
     write_ids(sim, voters, mp_put(&plan, "voters"));
 }
 
-/* Returns the view's members as bits by node: all, or those for which `flag` is true. */
-static uint64_t members_in(struct sim *sim, struct slice view, const char *flag)
+/* Sets of the view's members, as bits by node. */
+struct seen {
+    uint64_t members, voters, healthy, leader;
+};
+
+static struct seen read_view(struct sim *sim, struct slice view)
 {
+    struct seen seen = {0};
     struct mp_reader reader;
-    struct slice member;
-    uint64_t nodes = 0;
+    struct slice member, role = {0};
     for (uint32_t left = mp_get_array(view, "members", &reader);
          left > 0 && mp_skip(&reader, &member); left--) {
         struct raft_id id = {0};
         mp_get_text(member, "id", id.text, sizeof id.text);
-        if (flag == NULL || mp_is_true(member, flag)) nodes |= 1u << node_find(sim, &id)->number;
+        mp_get_string(member, "role", &role);
+        const uint64_t node = 1u << node_find(sim, &id)->number;
+        seen.members |= node;
+        if (slice_is(role, "voter")) seen.voters |= node;
+        if (mp_is_true(member, "healthy")) seen.healthy |= node;
+        if (mp_is_true(member, "leader")) seen.leader |= node;
     }
-    return nodes;
+    return seen;
 }
 
-/* A random plan has any voters, which may not even be members. A hostile plan gives the votes to
- * the leader and the members that are not healthy, and removes all others. */
+/* Every plan wants a random leader, and removes most members to which it gives no vote. */
 static void plan_at_random(struct sim *sim, struct slice view, struct buffer *answer)
 {
-    const uint64_t members = members_in(sim, view, NULL), sets = (uint64_t)1 << sim->plan.nodes;
-    uint64_t voters = draw(sim, STREAM_POLICY, sets), remove = members;
-    if (chance(sim, STREAM_POLICY, 300)) {
-        voters = (members & ~members_in(sim, view, "healthy")) | members_in(sim, view, "leader");
-    } else {
-        voters |= draw(sim, STREAM_POLICY, sets);
-        if (chance(sim, STREAM_POLICY, 900)) voters &= members;
-        remove &= draw(sim, STREAM_POLICY, sets);
-    }
+    const struct seen seen = read_view(sim, view);
+    const uint64_t sets = (uint64_t)1 << sim->plan.nodes, kind = draw(sim, STREAM_POLICY, 10);
+    uint64_t voters = draw(sim, STREAM_POLICY, sets); /* These may not even be members. */
+    if (kind < 3)
+        voters &= seen.members;
+    else if (kind < 5)
+        voters = (seen.members & ~seen.healthy) | seen.leader; /* the worst choice */
+    else if (kind < 9)
+        voters = seen.voters & (seen.healthy | seen.leader); /* which soon needs no other step */
+    uint64_t remove = seen.members & ~voters;
+    if (chance(sim, STREAM_POLICY, 200)) remove &= draw(sim, STREAM_POLICY, sets);
     const unsigned leader = (unsigned)draw(sim, STREAM_POLICY, sim->plan.nodes);
-    write_plan(sim, voters, voters >> leader & 1 ? leader : SIM_NOBODY, remove & ~voters, answer);
+    write_plan(sim, voters, voters >> leader & 1 ? leader : SIM_NOBODY, remove, answer);
 }
 
 static bool answer_at_random(struct sim *sim, struct slice view, bool admission,
@@ -166,7 +176,7 @@ static bool decide(struct sim_node *node, struct slice view, bool admission, str
         if (admission)
             mp_write_boolean(answer, true);
         else
-            write_plan(sim, members_in(sim, view, NULL), SIM_NOBODY, 0, answer);
+            write_plan(sim, read_view(sim, view).members, SIM_NOBODY, 0, answer);
         return true;
     }
     if (sim_policy_decide(sim, node->number, view, answer, NULL, problem) == ERROR_OK) return true;
