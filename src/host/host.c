@@ -433,7 +433,9 @@ void host_peer_arriving(struct host *host, const struct identity *from)
 void host_submit(struct host *host, uint64_t request_id, const struct request *request)
 {
     if (!enter(host)) return;
-    host->counters.client_requests += request->kind != REQUEST_ADMIN;
+    /* A request with a fence comes from a task, which runs wherever the leader is. */
+    host->counters.client_requests +=
+        request->kind != REQUEST_ADMIN && request->kind != REQUEST_SESSION && request->term == 0;
     submit_admit(host, request_id, request, NULL);
     leave(host);
 }

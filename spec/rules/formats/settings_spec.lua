@@ -71,6 +71,11 @@ describe("the replicated settings", function()
           { "idempotency_max_ms", 86400000 },
           { "idempotency_bytes_max", 167772160 },
           { "state_bytes_max", 0 },
+          { "policy_interval_ms", 1000 },
+          { "policy_stable_ms", 10000 },
+          { "policy_dead_ms", 86400000 },
+          { "policy_voters_min", 3 },
+          { "policy_paused", 0 },
         },
         found,
         "Add a new replicated setting at the end. Changing a default would change existing "

@@ -7,8 +7,8 @@
  * in memory, and are dropped when they are old. A new leader then counts from zero, which can only
  * delay a demotion or a removal.
  *
- * A survey is {"survey": the leader's clock, "members": {id: {moved, silent_us}}, ...}, and a reply
- * is {"surveyed": that clock, "requests": n}.
+ * A survey is {"survey": leader's clock, "members": {id: {incarnation, moved, silent_us}}, ...},
+ * and a reply is {"surveyed": that clock, "requests": n}.
  */
 #include "host/members/internal.h"
 

@@ -91,9 +91,8 @@ bool policy_heard(const struct host *host, const char *id)
     return !peer->forgot && peer->contact_us != 0 && host->now_us < peer->contact_us + limit_us;
 }
 
-/* A member may have answered the previous leader after its last survey, and a new leader may not
- * have heard from a running member yet. So this leader must have seen part of the silence itself.
- */
+/* A member may have answered the previous leader after its last survey, and may not have answered
+ * a new leader yet. So this leader must have seen a part of the silence itself. */
 static bool is_silent_for(const struct host *host, const struct member *member, uint64_t us)
 {
     const uint64_t min_us = timeouts_us(host, 1), max_us = timeouts_us(host, WITNESS_TIMEOUTS);

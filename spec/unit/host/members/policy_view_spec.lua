@@ -278,24 +278,28 @@ describe("a member's load", function()
     return percents
   end
 
-  it("is its share of the commands and queries, wherever they are carried out", function()
-    local w <close>, says = cluster()
-    for _ = 1, 40 do
-      w.n2:submit "x"
-      for _ = 1, 4 do
-        w.n3:query("x", { consistency = "stale" })
+  it(
+    "is its share of the clients' commands and queries, wherever they are carried out",
+    function()
+      local w <close>, says = cluster()
+      for _ = 1, 40 do
+        w.n2:submit "x"
+        for _ = 1, 4 do
+          w.n3:query("x", { consistency = "stale" })
+        end
+        w.n1:admin("labels", { id = "n1", labels = { rack = "1" } })
+        w.n1:submit("of a task", { term = w.n1.term })
+        w:advance(250)
       end
-      w.n1:admin("labels", { id = "n1", labels = { rack = "1" } })
-      w:advance(250)
+      assert.same({ 0, 20, 80 }, loads(says.view))
+      support.order(w, "transfer", { id = "n2" })
+      w:advance(300)
+      assert.same({ "n2", { 0, 20, 80 } }, { says.view.leader, loads(says.view) })
+      w:isolate "n3"
+      w:advance(1500)
+      assert.same({ 0, 100, 0 }, loads(says.view))
     end
-    assert.same({ 0, 20, 80 }, loads(says.view))
-    support.order(w, "transfer", { id = "n2" })
-    w:advance(300)
-    assert.same({ "n2", { 0, 20, 80 } }, { says.view.leader, loads(says.view) })
-    w:isolate "n3"
-    w:advance(1500)
-    assert.same({ 0, 100, 0 }, loads(says.view))
-  end)
+  )
 
   it("is 0 again once the cluster has been idle for a while", function()
     local w <close>, says = cluster { settings = { policy_interval_ms = 1000 } }
@@ -364,13 +368,22 @@ describe("a member's silence", function()
 
   it("does not include time in which the whole cluster was suspended", function()
     local w <close>, says = with_silent_n5()
+    w.n5:crash()
     w:pass(3600000)
     w:advance(5000)
     assert_silence(w, says, 0, 16000)
   end)
 
+  it("does not include time in which the only voter was suspended", function()
+    local w <close>, says = cluster { nodes = 1 }
+    join(w, "n2"):crash()
+    w:pass(3600000)
+    assert.is_true(next_view(w, says).members[2].silent_ms < 2000)
+  end)
+
   it("is counted from zero by a leader whose last survey is old", function()
     local w <close>, says = with_silent_n5()
+    w.n5:crash()
     for _, id in ipairs { "n1", "n2", "n3" } do
       w:isolate(id)
     end
