@@ -152,7 +152,6 @@ struct raft_id drains_choose_successor(const struct host *host);
 /* ---- leaving.c ---- */
 void leaving_begin(struct host *host, uint64_t delay_ms);
 void leaving_poll(struct host *host);
-bool member_is_leaving(const struct host *host, const struct member *member);
 
 /* ---- loss.c ---- */
 void loss_warn_dropped(struct host *host, const struct raft_durable *durable);
@@ -294,8 +293,6 @@ uint64_t policy_wakes_us(const struct host *host);
  * MEMBERSHIP_DENIED means that the policy rejects the node. */
 enum error_code policy_admit(struct host *host, const struct raft_server *server, bool *failed,
                              struct error *error);
-/* Returns a hash of the node's id, incarnation, address and labels. */
-uint64_t policy_hash_server(const struct raft_server *server);
 
 /* ---- policy_steps.c ---- */
 /* Applies the pins and drains to the members' `wanted`, and takes one step towards the result.
@@ -352,6 +349,10 @@ bool policy_answers(const struct host *host, const struct raft_peer_status *peer
 /* Returns the number of voters, and sets *heard to the number of them for which policy_heard is
  * true. */
 size_t policy_voters(const struct host *host, size_t *heard);
+/* Returns true if the node has announced a stop (leaving.c). */
+bool member_is_leaving(const struct host *host, const struct member *member);
+/* Returns a hash of the node's id, incarnation, address and labels. */
+uint64_t policy_hash_server(const struct raft_server *server);
 /* Returns the status of that peer, which is all zero if the node is not a peer. */
 const struct raft_peer_status *peer_status(const struct raft_status *status, const char *id);
 

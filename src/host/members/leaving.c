@@ -17,12 +17,6 @@
 /* election timeouts without a leader until the majority counts as lost */
 #define LEADERLESS_TIMEOUTS 20
 
-bool member_is_leaving(const struct host *host, const struct member *member)
-{
-    return is_self(host, member->id.text) ? host_leaving(host)
-                                          : host->now_us < member->leaving_until_us;
-}
-
 /* ---- on the leader ---- */
 
 static bool keeps_up(const struct host *host, const struct member *member)

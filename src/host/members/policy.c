@@ -164,21 +164,6 @@ uint64_t policy_wakes_us(const struct host *host)
 
 /* ---- a server that asks to join ---- */
 
-uint64_t policy_hash_server(const struct raft_server *server)
-{
-    char address[ADDRESS_MAX + 1] = "";
-    raft_server_address(server, "node", address);
-    uint64_t hash =
-        hash_pair(hash_bytes(server->id.text, strlen(server->id.text)), server->incarnation);
-    hash = hash_pair(hash, hash_bytes(address, strlen(address)));
-    for (size_t i = 0; i < server->label_count; i++) {
-        hash = hash_pair(hash, hash_bytes(server->labels[i].name, strlen(server->labels[i].name)));
-        hash =
-            hash_pair(hash, hash_bytes(server->labels[i].value, strlen(server->labels[i].value)));
-    }
-    return hash;
-}
-
 /* Returns the server's admission, and asks the policy if there is none yet. Returns null if it
  * cannot ask now. */
 static struct admission *admission_of(struct host *host, const struct raft_server *server)

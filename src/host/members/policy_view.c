@@ -1,9 +1,11 @@
 /*
  * The view for the membership policy: the cluster as its leader sees it, as one canonical map.
- * lua/moonclave/kit/meta/policy.lua explains its keys to authors of policies.
+ * lua/moonclave/kit/meta/policy.lua explains its keys to authors of policies. The questions about a
+ * member from which the view is made also serve the other files of this folder.
  */
 #include "host/members/internal.h"
 
+#include "base/hash.h"
 #include "host/entries/entries.h"
 
 #include <string.h>
@@ -119,6 +121,12 @@ bool policy_answers(const struct host *host, const struct raft_peer_status *peer
            host->ports.now_us(host->ports.context) < peer->contact_us + limit_us;
 }
 
+bool member_is_leaving(const struct host *host, const struct member *member)
+{
+    return is_self(host, member->id.text) ? host->roster->leaving.next_us != 0
+                                          : host->now_us < member->leaving_until_us;
+}
+
 const struct raft_peer_status *peer_status(const struct raft_status *status, const char *id)
 {
     static const struct raft_peer_status nobody;
@@ -140,6 +148,21 @@ void policy_write_labels(const struct raft_server *server, struct buffer *out)
 bool label_is_own(const struct raft_label *label)
 {
     return strncmp(label->name, HOST_OWN_LABELS, strlen(HOST_OWN_LABELS)) == 0;
+}
+
+uint64_t policy_hash_server(const struct raft_server *server)
+{
+    char address[ADDRESS_MAX + 1] = "";
+    raft_server_address(server, "node", address);
+    uint64_t hash =
+        hash_pair(hash_bytes(server->id.text, strlen(server->id.text)), server->incarnation);
+    hash = hash_pair(hash, hash_bytes(address, strlen(address)));
+    for (size_t i = 0; i < server->label_count; i++) {
+        hash = hash_pair(hash, hash_bytes(server->labels[i].name, strlen(server->labels[i].name)));
+        hash =
+            hash_pair(hash, hash_bytes(server->labels[i].value, strlen(server->labels[i].value)));
+    }
+    return hash;
 }
 
 const char *server_label(const struct raft_server *server, const char *name)
