@@ -708,6 +708,26 @@ describe("disks of different speeds", function()
       assert.equal(row[4], w.n3.leader, i)
     end
   end)
+
+  it("keep a voter from being chosen as the leader for a while after a slow write", function()
+    for ms, leader in pairs { [249] = "n2", [250] = "n1" } do
+      local w <close> = cluster()
+      local function transfer()
+        w.n1:admin "transfer"
+        w:advance(500)
+        return w.n3.leader
+      end
+      admin(w, "drain", { id = "n3" })
+      w.n1:submit "x"
+      timed_write(w, { 1, ms, 1 })
+      w:advance(5000)
+      assert.equal(leader, transfer())
+      if leader == "n1" then
+        w:advance(16000)
+        assert.equal("n2", transfer())
+      end
+    end
+  end)
 end)
 
 describe("a follower's readiness", function()

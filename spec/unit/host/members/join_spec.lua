@@ -84,7 +84,7 @@ describe("a node started with --join", function()
     assert.are.equal(w.n1.disk.cluster, w.n4.disk.cluster)
     assert.are.equal("n1 voter, n2 voter, n3 voter, n4 voter", roles(w.n1))
     assert.are.equal("n1 voter, n2 voter, n3 voter, n4 voter", roles(w.n4))
-    assert.are.equal(1, w.n1:logged "n4 has caught up")
+    assert.are.equal(1, w.n1:logged "makes n4 a voter")
     assert.are.equal(
       "done 1 x",
       w.n4.machine.commands[1] and ("done 1 " .. w.n4.machine.commands[1].body)

@@ -8,6 +8,7 @@ local world = require "unit.host.world"
 local newcomer, done = members.newcomer, members.done
 local cluster = world.cluster
 local CONFIGURATION = 1 -- an entry type
+local PIN = "moonclave.pin"
 
 local function admin(w, action, arguments) return done(w, w.n1, w.n1:admin(action, arguments)) end
 
@@ -91,13 +92,13 @@ describe("a server that is added", function()
     learner(w, "n5", { labels = { zone = "voter", ["a.name"] = "x" } })
     w:advance(5000)
     assert.equal("learner", role(w.n1, "n5"))
-    assert.same({ zone = "voter", ["a.name"] = "x" }, labels(w.n1, "n5"))
+    assert.same({ zone = "voter", ["a.name"] = "x", [PIN] = "learner" }, labels(w.n1, "n5"))
     local code, answer = admin(w, "add", {
       id = "n6",
       address = address "n6",
       incarnation = 6,
       learner = true,
-      labels = { ["moonclave.wants"] = "voter" },
+      labels = { [PIN] = "voter" },
     })
     assert.equal("bad_request", code)
     assert.matches("moonclave%.", answer.message)
@@ -109,7 +110,7 @@ describe("a server that is added", function()
     w:advance(2000)
     assert.equal("voter", role(w.n1, "n5"))
     assert.same({ a = "1", zone = "x" }, labels(w.n1, "n5"))
-    assert.equal(1, w.n1:logged "n5 has caught up")
+    assert.equal(1, w.n1:logged "makes n5 a voter")
   end)
 
   it("is rejected unless its label names and values are strings under 128 bytes", function()
@@ -145,10 +146,7 @@ describe("a server that is added", function()
     assert.matches("a label has a name", answer.message)
     assert.is_nil(role(w.n1, "n5"))
     assert.equal("ok", (add { [long] = long, empty = "" }))
-    assert.same(
-      { [long] = long, empty = "", ["moonclave.wants"] = "voter" },
-      labels(w.n1, "n5")
-    )
+    assert.same({ [long] = long, empty = "" }, labels(w.n1, "n5"))
   end)
 
   it("is rejected with a conflict if it is already a member", function()
@@ -200,7 +198,7 @@ describe("a learner", function()
     assert.equal("voter", role(w.n1, "n5"))
     assert.equal(answer.index, w.n1.host:status().configuration_index)
     assert.equal(before, configuration(w.n1).previous)
-    assert.equal(0, w.n1:logged "has caught up")
+    assert.equal(0, w.n1:logged "makes n5 a voter")
   end)
 
   it("that is unreachable is promoted once it is back and has caught up", function()
@@ -217,24 +215,21 @@ describe("a learner", function()
     w:heal "n5"
     w:advance(3000)
     assert.equal("voter", role(w.n1, "n5"))
-    assert.same({}, labels(w.n1, "n5"))
-    assert.equal(1, w.n1:logged "n5 has caught up")
+    assert.same({ [PIN] = "voter" }, labels(w.n1, "n5"))
+    assert.equal(1, w.n1:logged "makes n5 a voter")
   end)
 
-  it(
-    "that is unreachable is promoted by `force`, which clears its pending promotion",
-    function()
-      local w <close> = cluster()
-      learner(w, "n5")
-      w:isolate "n5"
-      w:advance(2000)
-      assert.equal("ok", (admin(w, "promote", { id = "n5", force = false })))
-      assert.equal("learner", role(w.n1, "n5"))
-      assert.equal("ok", (admin(w, "promote", { id = "n5", force = true })))
-      assert.equal("voter", role(w.n1, "n5"))
-      assert.same({}, labels(w.n1, "n5"))
-    end
-  )
+  it("that is unreachable is promoted at once by `force`", function()
+    local w <close> = cluster()
+    learner(w, "n5")
+    w:isolate "n5"
+    w:advance(2000)
+    assert.equal("ok", (admin(w, "promote", { id = "n5", force = false })))
+    assert.equal("learner", role(w.n1, "n5"))
+    assert.equal("ok", (admin(w, "promote", { id = "n5", force = true })))
+    assert.equal("voter", role(w.n1, "n5"))
+    assert.same({ [PIN] = "voter" }, labels(w.n1, "n5"))
+  end)
 
   it("with a pending promotion stays a learner if it is demoted", function()
     local w <close> = cluster()
@@ -242,12 +237,12 @@ describe("a learner", function()
     w:isolate "n5"
     w:advance(2000)
     assert.equal("ok", (admin(w, "promote", { id = "n5" })))
-    assert.same({ ["moonclave.wants"] = "voter" }, labels(w.n1, "n5"))
+    assert.same({ [PIN] = "voter" }, labels(w.n1, "n5"))
     assert.equal("ok", (admin(w, "demote", { id = "n5" })))
     w:heal "n5"
     w:advance(3000)
     assert.equal("learner", role(w.n1, "n5"))
-    assert.same({}, labels(w.n1, "n5"))
+    assert.same({ [PIN] = "learner" }, labels(w.n1, "n5"))
   end)
 
   it("must exist to be promoted or demoted", function()
@@ -260,44 +255,15 @@ describe("a learner", function()
   end)
 
   it(
-    "that has already become a voter is unchanged by a promotion, even if unreachable",
+    "that has already become a voter is only pinned by a promotion, even if unreachable",
     function()
       local w <close> = cluster()
       w:isolate "n3"
       w:advance(2000)
-      local before = w.n1.host:status().configuration_index
-      local code, answer = admin(w, "promote", { id = "n3" })
-      assert.same({ "ok", before }, { code, answer.index })
-      assert.equal(before, w.n1.host:status().configuration_index)
-      assert.same({}, labels(w.n1, "n3"))
+      assert.equal("ok", (admin(w, "promote", { id = "n3" })))
+      assert.same({ "voter", { [PIN] = "voter" } }, { role(w.n1, "n3"), labels(w.n1, "n3") })
     end
   )
-
-  it("stays a learner if its pending role is one that only a newer program knows", function()
-    local w = world.new { nodes = 2 }
-    local made = { previous = 0, outgoing = {}, servers = {} }
-    for i, node in ipairs(w.nodes) do
-      made.servers[i] = {
-        id = node.id,
-        incarnation = node.disk.incarnation,
-        role = i == 1 and 0 or 1,
-        labels = i == 2 and { { "moonclave.wants", "later" } } or {},
-        addresses = { { kind = "node", host = "127.0.0.1", port = 5000 + i } },
-      }
-    end
-    local bytes = formats.configuration_encode(made)
-    for _, node in ipairs(w.nodes) do
-      node.disk.configuration, node.disk.cluster = bytes, base.hash(bytes)
-    end
-    w:bootstrap()
-    w:elect "n1"
-    w:advance(5000)
-    assert.equal("learner", role(w.n1, "n2"))
-    assert.same({ ["moonclave.wants"] = "later" }, labels(w.n1, "n2"))
-    assert.equal("ok", (admin(w, "promote", { id = "n2" })))
-    assert.equal("voter", role(w.n1, "n2"))
-    w:__close()
-  end)
 
   it("with a pending promotion becomes a voter as soon as it has caught up", function()
     local w <close> = world.cluster()
@@ -341,12 +307,12 @@ describe("the promotion of a learner that has caught up", function()
     end)
     w:advance(500)
     assert.is_nil(w.n1:reply_to(t))
-    assert.equal(0, w.n1:logged "n5 has caught up")
+    assert.equal(0, w.n1:logged "makes n5 a voter")
     w.n2.held, w.n3.held = false, false
     w:advance(1000)
     assert.equal("ok", (w.n1:reply_to(t)))
     assert.equal("voter", role(w.n1, "n5"))
-    assert.equal(1, w.n1:logged "n5 has caught up")
+    assert.equal(1, w.n1:logged "makes n5 a voter")
   end)
 
   it("waits while leadership is transferred", function()
@@ -359,24 +325,25 @@ describe("the promotion of a learner that has caught up", function()
     end)
     w:advance(700)
     assert.is_nil(w.n1:reply_to(t))
-    assert.equal(0, w.n1:logged "n5 has caught up")
+    assert.equal(0, w.n1:logged "makes n5 a voter")
     w:advance(2000)
     assert.equal("unavailable", (w.n1:reply_to(t)))
     assert.equal("voter", role(w.n1, "n5"))
-    assert.equal(1, w.n1:logged "n5 has caught up")
+    assert.equal(1, w.n1:logged "makes n5 a voter")
   end)
 
   it("is not carried out by a stopping leader", function()
     local w <close> = cluster()
     caught_up_while(w, function()
-      assert.equal("ok", (admin(w, "set", { voters = { "n1" } })))
+      assert.equal("ok", (admin(w, "remove", { id = "n2" })))
+      assert.equal("ok", (admin(w, "remove", { id = "n3" })))
       w:advance(2000)
       w.n1:submit("waits", { timeout_ms = 60000 })
       w.n1.held = true
       w.n1.host:stop()
     end)
     w:advance(2000)
-    assert.equal(0, w.n1:logged "n5 has caught up")
+    assert.equal(0, w.n1:logged "makes n5 a voter")
     assert.equal("learner", role(w.n1, "n5"))
   end)
 end)
@@ -405,20 +372,6 @@ describe("setting the voters", function()
       assert.matches("joins as a learner first", answer.message)
     end
     assert.equal("voter", role(w.n1, "n3"))
-  end)
-
-  it("keeps the other learners, and removes the other voters", function()
-    local w <close> = cluster()
-    learner(w, "n5")
-    learner(w, "n6")
-    assert.equal("ok", (admin(w, "set", { voters = { "n1", "n2", "n6" } })))
-    w:advance(1000)
-    assert.same(
-      { "voter", "voter", "learner", "voter" },
-      { role(w.n1, "n1"), role(w.n1, "n2"), role(w.n1, "n5"), role(w.n1, "n6") }
-    )
-    assert.is_nil(role(w.n1, "n3"))
-    assert.equal(1, w.n3.stopped)
   end)
 
   it("requires that the new voters have caught up, unless it is forced", function()
