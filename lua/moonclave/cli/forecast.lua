@@ -143,7 +143,7 @@ local function effect_of(members, action, arguments, response)
   return roles, leader
 end
 
----Sends an admin action. Returns its response, and lines that say what the policy does because of it.
+---Sends an admin action. Returns its response, and lines that say what the policy then does.
 function M.admin(cluster, action, arguments)
   local before, forecast = cluster:members(), M.new(cluster)
   local response = cluster:admin(action, arguments)

@@ -22,7 +22,6 @@ local ELECTED = "a leader's term and leader change only after it has stepped dow
 
 return {
   -- ---- host ----
-  ["host/members/admin.c admin_promote remove: host->roster->learner_count == 0"] = SPEED,
   ["host/core/core.c address_valid remove: raft_address_split(address, name, &port)"] = "where there is no address no port is read",
   ["host/snapshot/compare_states.c has_tallied_hash remove: member != NULL"] = "every server of the configuration is a member",
   ["host/snapshot/compare_states.c has_answered remove: member != NULL"] = "every server of the configuration is a member",
@@ -162,8 +161,7 @@ return {
   ["host/effects.c on_role remove: !was_leader"] = ELECTED,
   ["host/requests/reads.c leave_unreachable remove: !round->answered"] = "an unanswered round has index 0",
   ["host/requests/submit.c route bound: full_until_us(host) < waiter->wake_us"] = EQUAL,
-  ["host/members/admin.c take_labels remove: mp_read(&reader, &item)"] = WHOLE,
-  ["host/members/admin.c add_server remove: wants != NULL"] = "null removes a label, and a new server has none",
+  ["host/members/labels.c labels_apply remove: mp_read(&reader, &item)"] = WHOLE,
   ["host/members/admin.c unknown_argument remove: count > 0"] = WHOLE,
   ["host/members/admin.c unknown_argument bound: count > 0"] = WHOLE,
   ["host/members/admin.c unknown_argument remove: mp_skip(&reader, &value)"] = WHOLE,

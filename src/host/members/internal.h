@@ -129,7 +129,14 @@ enum error_code labels_apply(struct raft_configuration *wanted, const char *id, 
                              struct error *error);
 void labels_poll(struct host *host);
 
-/* ---- drains.c ---- */
+/* ---- orders.c ---- */
+#define LABEL_PIN HOST_OWN_LABELS "pin" /* its value is a pin_name */
+enum pin { PIN_NONE, PIN_VOTER, PIN_LEARNER };
+
+/* Returns the value of a label, or null. */
+const char *server_label(const struct raft_server *server, const char *name);
+enum pin server_pin(const struct raft_server *server);
+const char *pin_name(enum pin pin); /* "voter", "learner", or null for PIN_NONE */
 bool server_is_drained(const struct raft_server *server); /* by itself, or with its zone */
 /* These two begin or end a drain. They return NOT_FOUND for an unknown member or zone, and CONFLICT
  * if a member cannot be undrained because its zone is drained. */
@@ -137,9 +144,14 @@ enum error_code drain_member(struct raft_configuration *wanted, const char *id, 
                              struct error *error);
 enum error_code drain_zone(struct raft_configuration *wanted, const char *zone, bool drains,
                            struct error *error);
-/* The following functions run on the leader, and require a fresh host->status. */
-/* Gives a new server the marks of the drained zones. */
-void drains_inherit(const struct host *host, struct raft_configuration *wanted, const char *id);
+/* Gives a new server the marks of the drained zones, which `from` has like every member. */
+void drains_inherit(struct raft_configuration *wanted, const char *id,
+                    const struct raft_server *from);
+
+/* ---- leaving.c ---- */
+void leaving_begin(struct host *host, uint64_t delay_ms);
+void leaving_poll(struct host *host);
+/* The following three run on the leader, and require a fresh host->status. */
 /* Returns MEMBERSHIP_DENIED if no majority would remain without the drained and leaving members of
  * `wanted`, even if spares took their votes. */
 enum error_code drains_check_possible(const struct host *host,
@@ -148,10 +160,6 @@ enum error_code drains_check_possible(const struct host *host,
 bool drains_are_safe(const struct host *host, struct error *why_not);
 /* Returns the most up-to-date voter that can lead and is not drained, or an empty id. */
 struct raft_id drains_choose_successor(const struct host *host);
-
-/* ---- leaving.c ---- */
-void leaving_begin(struct host *host, uint64_t delay_ms);
-void leaving_poll(struct host *host);
 
 /* ---- loss.c ---- */
 void loss_warn_dropped(struct host *host, const struct raft_durable *durable);
@@ -316,16 +324,6 @@ void survey_note_step(struct host *host, const char *id, enum moved what);
 uint64_t survey_oscillations(const struct host *host);
 
 /* ---- policy_view.c ---- */
-/* An operator's orders are reserved labels. The value of LABEL_PIN is a pin_name, and drains.c
- * describes LABEL_DRAINED. */
-#define LABEL_PIN     HOST_OWN_LABELS "pin"
-#define LABEL_DRAINED HOST_OWN_LABELS "drained"
-enum pin { PIN_NONE, PIN_VOTER, PIN_LEARNER };
-
-enum pin server_pin(const struct raft_server *server);
-const char *pin_name(enum pin pin); /* "voter", "learner", or null for PIN_NONE */
-/* Returns the value of a label, or null. */
-const char *server_label(const struct raft_server *server, const char *name);
 /* Returns "leader", "voter", "learner" or "removed", and sets *reason. Either is null if this node
  * knows none. */
 const char *policy_wanted(const struct host *host, const char *id, const char **reason);

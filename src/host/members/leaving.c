@@ -8,6 +8,8 @@
  * the highest id stops first. A node that is allowed to stop announces that until it has stopped,
  * because it still responds for a while. A node that has no majority to protect stops without
  * asking.
+ *
+ * A drained member (orders.c) may be stopped at any time, so a drain is judged here too.
  */
 #include "host/members/internal.h"
 
@@ -40,6 +42,77 @@ static bool can_spare(struct host *host, const struct member *leaving)
         left += member->votes && !goes && keeps_up(host, member);
     }
     return !leaving->votes || left > voters / 2;
+}
+
+/* ---- on the leader, with the drained members ---- */
+
+/* Returns true if the member responds, and is neither drained nor leaving. */
+static bool remains(const struct host *host, const struct raft_server *server)
+{
+    const char *id = server->id.text;
+    return !server_is_drained(server) && !member_is_leaving(host, member_find(host, id)) &&
+           (is_self(host, id) || policy_answers(host, peer_status(&host->status, id)));
+}
+
+enum error_code drains_check_possible(const struct host *host,
+                                      const struct raft_configuration *wanted, struct error *error)
+{
+    size_t voters = 0, remaining = 0, spares = 0;
+    for (size_t i = 0; i < wanted->server_count; i++) {
+        const struct raft_server *server = &wanted->servers[i];
+        const bool votes = server->role == RAFT_VOTER;
+        voters += votes;
+        remaining += votes && remains(host, server);
+        spares += !votes && server_pin(server) != PIN_LEARNER && remains(host, server);
+    }
+    const bool is_paused = host->settings.policy_paused && spares > 0;
+    if (remaining + (is_paused ? 0 : spares) > voters / 2) return ERROR_OK;
+    return error_set(error, ERROR_MEMBERSHIP_DENIED,
+                     "nothing was changed: only %zu of %zu voters would remain without the members "
+                     "that are drained, leaving or down, and %s",
+                     remaining, voters,
+                     is_paused ? "no spare can take a vote while the policy is paused"
+                               : "too few spares can take their votes. Add a node, start those "
+                                 "that are down, or undrain another member");
+}
+
+bool drains_are_safe(const struct host *host, struct error *why_not)
+{
+    const struct raft_configuration *now = host->status.configuration;
+    const struct raft_id own = raft_id_of(host->identity.id);
+    size_t voters = 0, remaining = 0;
+    for (size_t i = 0; i < now->server_count; i++) {
+        const struct raft_server *server = &now->servers[i];
+        if (server->role != RAFT_VOTER) continue;
+        voters++;
+        remaining += remains(host, server) && keeps_up(host, member_find(host, server->id.text));
+    }
+    if (host->status.configuration_pending)
+        error_set(why_not, ERROR_UNAVAILABLE, "a change of membership is not committed yet");
+    else if (server_is_drained(raft_configuration_find(now, &own)))
+        error_set(why_not, ERROR_UNAVAILABLE, "%s is drained, and still leads", own.text);
+    else if (remaining <= voters / 2)
+        error_set(why_not, ERROR_UNAVAILABLE,
+                  "only %zu of %zu voters would remain without the members that are drained, "
+                  "leaving, down or behind",
+                  remaining, voters);
+    else
+        return true;
+    return false;
+}
+
+struct raft_id drains_choose_successor(const struct host *host)
+{
+    const struct raft_configuration *now = host->status.configuration;
+    const struct raft_peer_status *best = NULL;
+    for (size_t i = 0; i < now->server_count; i++) {
+        const struct raft_server *server = &now->servers[i];
+        const struct raft_peer_status *peer = peer_status(&host->status, server->id.text);
+        if (server->role == RAFT_VOTER && peer->eligible && remains(host, server) &&
+            (best == NULL || peer->match > best->match))
+            best = peer;
+    }
+    return best != NULL ? best->id : raft_id_of("");
 }
 
 /* ---- notes ---- */

@@ -12,8 +12,6 @@
 
 #define WITNESS_TIMEOUTS 16 /* see is_silent_for */
 
-static const char *const pin_names[] = {[PIN_VOTER] = "voter", [PIN_LEARNER] = "learner"};
-
 static void write_server(const struct host *host, const struct raft_server *server, bool candidate,
                          struct buffer *out)
 {
@@ -35,7 +33,7 @@ static void write_server(const struct host *host, const struct raft_server *serv
     mp_put_boolean(&map, "leader", own);
     if (!candidate && member_is_leaving(host, member)) mp_put_boolean(&map, "leaving", true);
     mp_write_float(mp_put(&map, "load"), candidate ? 0 : survey_load(host, member));
-    if (server_pin(server) != PIN_NONE) mp_put_text(&map, "pin", pin_names[server_pin(server)]);
+    if (server_pin(server) != PIN_NONE) mp_put_text(&map, "pin", pin_name(server_pin(server)));
     mp_put_text(&map, "role", server->role == RAFT_VOTER ? "voter" : "learner");
     if (!candidate && (own || member->rtt_us != 0))
         mp_put_u64(&map, "rtt_ms", (member->rtt_us + 500) / 1000);
@@ -163,26 +161,6 @@ uint64_t policy_hash_server(const struct raft_server *server)
             hash_pair(hash, hash_bytes(server->labels[i].value, strlen(server->labels[i].value)));
     }
     return hash;
-}
-
-const char *server_label(const struct raft_server *server, const char *name)
-{
-    for (size_t i = 0; i < server->label_count; i++) {
-        if (strcmp(server->labels[i].name, name) == 0) return server->labels[i].value;
-    }
-    return NULL;
-}
-
-enum pin server_pin(const struct raft_server *server)
-{
-    const char *value = server_label(server, LABEL_PIN);
-    if (value == NULL) return PIN_NONE;
-    return strcmp(value, pin_names[PIN_VOTER]) == 0 ? PIN_VOTER : PIN_LEARNER;
-}
-
-const char *pin_name(enum pin pin)
-{
-    return pin_names[pin];
 }
 
 static bool policy_is_active(const struct host *host)

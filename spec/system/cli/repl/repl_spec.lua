@@ -855,7 +855,7 @@ error "not reached"
       end
       local code, problem = member("label", "n9", "zone=a")
       assert.is_true(code ~= 0 and problem:find "n9" ~= nil, problem)
-      code, problem = member("label", "n1", "moonclave.wants=voter")
+      code, problem = member("label", "n1", "moonclave.pin=voter")
       assert.is_true(code ~= 0 and problem:find "reserved for the program" ~= nil, problem)
     end)
 

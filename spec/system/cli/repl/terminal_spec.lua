@@ -200,14 +200,22 @@ n1 leader t1 #5>]]
         local answer = c:http("n1", "GET", "/v1/members")
         return answer and answer.body:find '"id":"n4"[^}]*"lag":0,', answer and answer.body
       end)
+      local function await_reason(reason)
+        cluster.eventually("the policy has seen the pin", function()
+          local answer = c:http("n1", "GET", "/v1/members")
+          return answer and answer.body:find(reason, 1, true), answer and answer.body
+        end)
+      end
+      await_reason "pinned it as a learner"
       screen:type "members()\n"
       shows [[
 n1 leader t1 #5> members()
-id  address          role     state     match  lag  contact
-n1  127.0.0.1:25001  voter    leader        5    0        -
-n2  127.0.0.1:25002  voter    follower      5    0    86 ms
-n3  127.0.0.1:25003  voter    follower      5    0    84 ms
-n4  127.0.0.1:25004  learner  follower      5    0    40 ms
+id  address          role     state     match  lag  contact  pin
+n1  127.0.0.1:25001  voter    leader        5    0        -  -
+n2  127.0.0.1:25002  voter    follower      5    0    86 ms  -
+n3  127.0.0.1:25003  voter    follower      5    0    84 ms  -
+n4  127.0.0.1:25004  learner  follower      5    0    40 ms  learner
+n4: an operator has pinned it as a learner
 -- 5.4 ms
 n1 leader t1 #5>]]
       screen:type 'member.promote "n4"\n' -- which waits until it has caught up
@@ -215,14 +223,16 @@ n1 leader t1 #5>]]
 n1 leader t1 #5> member.promote "n4"
 { index = 6 }                                                     -- 23.5 ms
 n1 leader t1 #7>]]
+      await_reason "pinned it as a voter"
       screen:type "members()\n"
       shows [[
 n1 leader t1 #7> members()
-id  address          role   state     match  lag  contact
-n1  127.0.0.1:25001  voter  leader        7    0        -
-n2  127.0.0.1:25002  voter  follower      7    0    12 ms
-n3  127.0.0.1:25003  voter  follower      7    0    12 ms
-n4  127.0.0.1:25004  voter  follower      7    0    12 ms
+id  address          role   state     match  lag  contact  pin
+n1  127.0.0.1:25001  voter  leader        7    0        -  -
+n2  127.0.0.1:25002  voter  follower      7    0    12 ms  -
+n3  127.0.0.1:25003  voter  follower      7    0    12 ms  -
+n4  127.0.0.1:25004  voter  follower      7    0    12 ms  voter
+n4: an operator has pinned it as a voter
 -- 5.4 ms
 n1 leader t1 #7>]]
 

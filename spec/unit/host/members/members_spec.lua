@@ -19,7 +19,6 @@ local function server(node, role, more)
     id = node.id,
     incarnation = node.disk.incarnation,
     role = role,
-    priority = 0,
     labels = {},
     addresses = {
       { kind = "node", host = "127.0.0.1", port = 5000 + tonumber(node.id:match "%d+") },
