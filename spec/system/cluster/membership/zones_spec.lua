@@ -95,7 +95,7 @@ local function assert_no_zone_decides(c, name)
 end
 
 -- Runs `body` while clients write to random nodes and check their voters, and then reads every
--- acknowledged write. `body` gets a function that waits until further writes have been acknowledged.
+-- acknowledged write. `body` gets a function that waits for further acknowledged writes.
 local function under_load(c, body)
   local acknowledged = {}
   local function write(client, going)
@@ -247,7 +247,8 @@ describe("moonclave health", function()
     local c <close> = started(
       "abcd",
       [[return { plan = function(view)
-        return { voters = { "n1", "n2", "n3", #view.voters == 3 and view.members[4] and "n4" or nil } }
+        local fourth = #view.voters == 3 and view.members[4] and "n4" or nil
+        return { voters = { "n1", "n2", "n3", fourth } }
       end }]]
     )
     await_health(c, 0, HEALTHY)
