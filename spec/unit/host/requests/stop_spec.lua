@@ -17,7 +17,7 @@ local function with_a_learner(settings)
       id = node.id,
       incarnation = node.disk.incarnation,
       role = i - 1,
-      labels = {},
+      labels = i == 2 and { { "moonclave.pin", "learner" } } or {},
       addresses = { { kind = "node", host = "127.0.0.1", port = 5000 + i } },
     }
   end
