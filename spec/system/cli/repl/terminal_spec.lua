@@ -235,6 +235,11 @@ n4  127.0.0.1:25004  voter  follower      7    0    12 ms  voter
 n4: an operator has pinned it as a voter
 -- 5.4 ms
 n1 leader t1 #7>]]
+      screen:type 'member.unpin "n4"\n'
+      shows [[
+n1 leader t1 #7> member.unpin "n4"
+{ index = 8 }                                                     -- 23.5 ms
+n1 leader t1 #8>]]
 
       -- The new server becomes the leader, and dies while a line is typed. The line stays, and its
       -- prompt changes.

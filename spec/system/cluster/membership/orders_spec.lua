@@ -81,6 +81,7 @@ describe("`member transfer`", function()
       local c <close> = started 'return require "moonclave.policy" { leader_zone = "a" }'
       must(c, "label", "n1", "zone=a")
       must(c, "transfer", "n1")
+      says(must(c, "transfer", "n3"), "n3 leads\nthe policy then makes n1 the leader")
       assert.equal("the policy is paused\n", must(c, "pause"))
       says(must(c, "transfer", "n2"), "n2 leads\nthe policy is paused")
       says(
