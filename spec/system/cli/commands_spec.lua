@@ -566,6 +566,15 @@ n3, n4: a spare]],
     )
   end)
 
+  it("gives `top` a line with a member's zone, pin and reason, if it has them", function()
+    local line = require("moonclave.cli.shell.view").member_line
+    local member = { address = "a:1", role = "voter", wanted = "voter" }
+    assert.are.equal("a:1", line(member))
+    member.zone, member.labels = "eu", { zone = "eu" }
+    member.pin, member.reason = "voter", "it is near"
+    assert.are.equal("a:1   zone: eu   pin: voter   it is near", line(member))
+  end)
+
   cluster.it("shows the commit latency that the leader measures", function()
     local latency = { count = 9, p50_us = 1234, p99_us = 45678 }
     local leader <close> = fake_node(function(method)
