@@ -550,6 +550,8 @@ node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
       { zone = "b", labels = { zone = "b" }, wanted = "learner", drained = true },
       { role = "learner", wanted = "learner", reason = "a spare" },
       { role = "learner", wanted = "learner", reason = "a spare" },
+      { role = "learner", wanted = "replica" },
+      { wanted = "replica" },
     }
     for i, member in ipairs(list) do
       member.id, member.role = "n" .. i, member.role or "voter"
@@ -561,6 +563,8 @@ n1        -  voter    leader      -    -        -  a     voter  -        -
 n2        -  voter    -           -    -        -  b     -      yes      learner
 n3        -  learner  -           -    -        -  -     -      -        -
 n4        -  learner  -           -    -        -  -     -      -        -
+n5        -  learner  -           -    -        -  -     -      -        -
+n6        -  voter    -           -    -        -  -     -      -        replica
 n3, n4: a spare]],
       require("moonclave.cli.shell.view").members(list)
     )

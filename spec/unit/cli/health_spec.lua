@@ -209,7 +209,7 @@ describe("the health rules", function()
       for _, change in ipairs {
         function(status) status.configuration[4].drained = true end,
         function(status) status.configuration[4].pin = "learner" end,
-        function(status) status.configuration[4].reason = "it is a replica, which never votes" end,
+        function(status) status.configuration[4].wanted = "replica" end,
         function(status) status.configuration[4].wanted = nil end,
         function(status) status.policy.paused = true end,
         function(status) status.peers[3].caught_up = false end,

@@ -125,6 +125,13 @@ describe("the default policy with options", function()
     { "does not remove a wiped member that is drained", "1* 2 3 4?wd", "1 2 3" },
   })
 
+  it("lists labelled members and fixed learners as replicas, but not spares", function()
+    local plan = default [[voters = 3, replicas = "role=replica",
+      fixed_role = function(member) return member.zone == "d" and "learner" or nil end]]
+    local view = views.view "a1* a2? a3?r b1 b2?L c1:rV c2?r! d1?"
+    assert.same({ "a3", "d1" }, plan(view).replicas)
+  end)
+
   it("gives the reason for each member that is not an ordinary voter", function()
     local view = views.view "a1* a2? a3?~ a4?r b1:V b2?L b3?d c1- c2?! c3?-"
     assert.same({

@@ -336,13 +336,14 @@ describe("a policy", function()
 
   for plan, text in pairs {
     ["nil"] = "plan must return a table with `voters`; it returned nil",
-    ["{ '01' }"] = "a plan has no `1`: it has voters, leader, remove and reasons",
+    ["{ '01' }"] = "a plan has no `1`: it has voters, leader, remove, replicas and reasons",
     ["{}"] = "the plan's `voters` must be a list of ids; it is nil",
     ["{ voters = {} }"] = "the plan's `voters` is empty",
     ["{ voters = { ['01'] = true } }"] = "the plan's `voters` must be a list of ids, not a map",
     ["{ voters = view.voters }"] = "the plan's `voters` must name members by their ids; it has a table",
     ["{ voters = { '09' } }"] = 'the plan\'s `voters` names "09", which is not a member',
     ["{ voters = { '01' }, remove = { '01' } }"] = "the plan's `remove` names 01, which is in `voters` already",
+    ["{ voters = { '01' }, replicas = { '01' } }"] = "the plan's `replicas` names 01, which is in `voters` already",
     ["{ voters = { '01' }, leader = '02' }"] = "the plan's `leader` is 02, which is not one of its `voters`",
     ["{ voters = { '01' }, reasons = 'x' }"] = 'the plan\'s `reasons` must map ids to texts; it is "x"',
     ["{ voters = { '01' }, reasons = { ['01'] = 5 } }"] = "the plan's reason for 01 must be a string; it is a number",

@@ -46,7 +46,14 @@ struct apply_report {
 };
 
 /* What the policy's plan, with the pins and drains applied, wants a member to be. */
-enum wanted { WANTED_UNKNOWN, WANTED_LEADER, WANTED_VOTER, WANTED_LEARNER, WANTED_REMOVED };
+enum wanted {
+    WANTED_UNKNOWN,
+    WANTED_LEADER,
+    WANTED_VOTER,
+    WANTED_LEARNER,
+    WANTED_REPLICA, /* a learner that the plan deliberately keeps from voting */
+    WANTED_REMOVED
+};
 #define REASON_MAX 200
 
 /* A node of the effective configuration, this node included. */

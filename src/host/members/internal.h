@@ -324,8 +324,8 @@ void survey_note_step(struct host *host, const char *id, enum moved what);
 uint64_t survey_oscillations(const struct host *host);
 
 /* ---- policy_view.c ---- */
-/* Returns "leader", "voter", "learner" or "removed", and sets *reason. Either is null if this node
- * knows none. */
+/* Returns "leader", "voter", "learner", "replica" or "removed", and sets *reason. Either is null if
+ * this node knows none. */
 const char *policy_wanted(const struct host *host, const char *id, const char **reason);
 /* Writes the view of all nodes in host->status, and of `candidate`, which asks to join and may be
  * null. */

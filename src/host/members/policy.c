@@ -1,9 +1,9 @@
 /*
  * The membership policy is a script outside the host. A leader shows it a view of the cluster every
  * policy_interval_ms, and it answers with a plan: {voters: [id], leader: id, remove: [id],
- * reasons: {id: text}}, of which only the voters are required. policy_steps.c takes one safe step
- * towards each plan. The leader also asks about each server that wants to join, and the answer is
- * true, or the reason for a rejection as a string.
+ * replicas: [id], reasons: {id: text}}, of which only the voters are required. policy_steps.c takes
+ * one safe step towards each plan. The leader also asks about each server that wants to join, and
+ * the answer is true, or the reason for a rejection as a string.
  *
  * The answer is not trusted. If the policy fails or its plan is malformed, and while the policy is
  * paused, the plan is to keep everything as it is. Only pins and drains then cause steps.
@@ -277,6 +277,8 @@ static const char *read_plan(struct host *host, struct slice plan)
         return "the plan's `voters` must list one or more members, each once";
     if (mp_map_get(plan, "remove", &value) && !read_list(host, value, WANTED_REMOVED))
         return "the plan's `remove` must list members that are not among its voters, each once";
+    if (mp_map_get(plan, "replicas", &value) && !read_list(host, value, WANTED_REPLICA))
+        return "the plan's `replicas` must list members that are in no other list, each once";
     if (mp_map_get(plan, "leader", &value)) {
         struct mp_reader reader = mp_reader_of(value);
         if (!read_wanted(host, &reader, WANTED_VOTER, WANTED_LEADER))

@@ -421,7 +421,7 @@ static bool remove_member(struct steps *steps, struct seat *seat)
 
 static bool is_as_wanted(const struct seat *seat)
 {
-    const enum wanted wanted = seat->wanted;
+    const enum wanted wanted = seat->wanted == WANTED_REPLICA ? WANTED_LEARNER : seat->wanted;
     return wanted == (seat->leads ? WANTED_LEADER : seat->votes ? WANTED_VOTER : WANTED_LEARNER);
 }
 

@@ -173,6 +173,7 @@ const char *policy_wanted(const struct host *host, const char *id, const char **
     static const char *const names[] = {[WANTED_LEADER] = "leader",
                                         [WANTED_VOTER] = "voter",
                                         [WANTED_LEARNER] = "learner",
+                                        [WANTED_REPLICA] = "replica",
                                         [WANTED_REMOVED] = "removed"};
     const struct member *member = member_find(host, id);
     const bool is_known =

@@ -87,7 +87,8 @@ function showHealth(best, local, detailed) {
 function row(member, health, self) {
   const { id, heard } = member, good = health.servers.find(server => server.id === id)?.good;
   const labels = Object.entries(member.labels ?? {}).map(pair => " " + pair.join("="));
-  const isSettled = !member.wanted || member.wanted === member.role || member.wanted === member.state;
+  const wanted = member.wanted === "replica" ? "learner" : member.wanted;
+  const isSettled = !wanted || wanted === member.role || wanted === member.state;
   const orders = [member.pin && `pinned as a ${member.pin}`, member.drained && "drained",
     !isSettled && `wanted: ${member.wanted}`].filter(Boolean);
   return h("tr", {},

@@ -25,7 +25,8 @@ local function member_row(member)
   row.labels = labels_of(member)
   row.contact = member.contact_ms and ("%d ms"):format(member.contact_ms)
   row.drained = member.drained and "yes" or nil
-  if member.wanted == member.role or member.wanted == member.state then row.wanted = nil end
+  local wanted = member.wanted == "replica" and "learner" or member.wanted
+  if wanted == member.role or wanted == member.state then row.wanted = nil end
   if member.heard == false and (member.contact_ms or math.huge) >= SILENT_MS then
     row.state = "silent"
   end

@@ -38,6 +38,9 @@ when a node is removed. Apps without this file use the default policy.
 ---@field remove? string[] The ids of the members to remove. The leader removes only a member that
 ---  has been silent for `policy_dead_ms` or is `wiped`, and never a drained one. A removed node can
 ---  rejoin only with an empty data folder.
+---@field replicas? string[] The ids of the learners that are deliberately kept from voting, so that
+---  `moonclave health` does not expect them to vote. They must not be in `voters` or `remove`. An
+---  operator can still pin one as a voter.
 ---@field reasons? table<string, string> Why each member should have its role, by id. Operators see
 ---  these texts in the list of members.
 
@@ -68,7 +71,8 @@ when a node is removed. Apps without this file use the default policy.
 ---  again. By default an operator must remove it, except with the StatefulSet policy.
 ---@field fixed_role? function Gets a member and the view. It returns "voter" if the member should
 ---  vote even while it is silent, "learner" if it must not vote, or nil to let the policy choose.
----  A second result is the reason. Pins and drains take precedence.
+---  A second result is the reason. The plan lists such a learner in its `replicas`. Pins and drains
+---  take precedence.
 
 ---The information that the functions in `policy.lua` receive about one node, as observed by the
 ---leader.

@@ -2,9 +2,6 @@
 -- health report, and a member without a `zone` is taken to fail alone.
 local M = {}
 
--- A plan declares a member to be a replica with a reason that begins like this.
-local REPLICA = "^it is a replica"
-
 local function any() return true end
 
 -- Returns how many members pass `test` in each zone, and how many pass it altogether.
@@ -61,7 +58,7 @@ end
 local function may_vote(status, member)
   if not member.wanted or status.policy.paused then return false end
   if member.drained or member.pin == "learner" then return false end
-  if (member.reason or ""):find(REPLICA) then return false end
+  if member.wanted == "replica" then return false end
   for _, peer in ipairs(status.peers) do
     if peer.id == member.id then return peer.caught_up and status.connected[peer.id] end
   end

@@ -89,7 +89,6 @@ local function fixed_role(member, view, options)
     local responds = member.healthy or member.role == "voter" and not is_silent(member, view)
     if responds then return "voter", "an operator has pinned it as a voter" end
   elseif has_label(member, options.replicas) then
-    -- The health report recognises a replica by this reason (monitor/zones.lua).
     return "learner", "it is a replica, which never votes"
   end
   if not options.fixed_role or member.drained then return nil end
@@ -322,7 +321,7 @@ end
 -- ---- the policy ----
 
 local function make_plan(view, options)
-  local plan = { voters = {}, remove = {}, reasons = {} }
+  local plan = { voters = {}, remove = {}, replicas = {}, reasons = {} }
   local voters, voter_count = choose_voters(view, options)
   for _, member in ipairs(view.members) do
     local role, reason = fixed_role(member, view, options)
@@ -336,6 +335,8 @@ local function make_plan(view, options)
       reason = "it has been silent for policy_dead_ms"
     elseif not role then
       reason = why_learner(member, view, options, voter_count)
+    elseif role == "learner" and member.pin ~= "learner" then
+      table.insert(plan.replicas, member.id)
     end
     plan.reasons[member.id] = reason
   end

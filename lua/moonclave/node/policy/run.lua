@@ -8,7 +8,8 @@ rawset, _G = nil, _ENV
 local error, ipairs, pairs, tostring, type = error, ipairs, pairs, tostring, type
 local FUNCTIONS = { admit = true, plan = true }
 local NAMES = "admit and plan"
-local FIELDS = { voters = true, leader = true, remove = true, reasons = true } -- of a plan
+local PLAN_FIELDS =
+  { voters = true, leader = true, remove = true, replicas = true, reasons = true }
 local policy -- the app's functions, and the default's for those that it does not define
 
 local function fail(format, ...) error(format:format(...), 0) end
@@ -141,16 +142,17 @@ local function plan(view)
     misuse("plan", "plan must return a table with `voters`; it returned %s", show(given))
   end
   for name in pairs(given) do
-    if not FIELDS[name] then
+    if not PLAN_FIELDS[name] then
       misuse(
         "plan",
-        "a plan has no `%s`: it has voters, leader, remove and reasons",
+        "a plan has no `%s`: it has voters, leader, remove, replicas and reasons",
         tostring(name)
       )
     end
   end
   local voters = copy_ids(given.voters, "voters", is_member, listed_in)
   local remove = copy_ids(given.remove or {}, "remove", is_member, listed_in)
+  local replicas = copy_ids(given.replicas or {}, "replicas", is_member, listed_in)
   local leader = given.leader or nil
   if #voters == 0 then fail_in("plan", "the plan's `voters` is empty") end
   if leader then check_id(leader, "leader", is_member) end
@@ -161,6 +163,7 @@ local function plan(view)
     voters = voters,
     leader = leader,
     remove = remove[1] and remove,
+    replicas = replicas[1] and replicas,
     reasons = copy_reasons(given.reasons or {}, is_member),
   }
 end

@@ -178,6 +178,8 @@ describe("a policy that", function()
   local VOTERS = "the plan's `voters` must list one or more members, each once"
   local REMOVE =
     "the plan's `remove` must list members that are not among its voters, each once"
+  local REPLICAS =
+    "the plan's `replicas` must list members that are in no other list, each once"
   local LEADER = "the plan's `leader` must be one of its voters"
   local REASONS = "the plan's `reasons` must map ids of members to texts"
   local TWO, PLAN = { "n1", "n2" }, "its answer is not a plan"
@@ -197,6 +199,7 @@ describe("a policy that", function()
     { "names a voter twice", { voters = { "n1", "n1" } }, VOTERS },
     { "removes one of its voters", { voters = TWO, remove = { "n2" } }, REMOVE },
     { "removes an unknown node", { voters = TWO, remove = { "n9" } }, REMOVE },
+    { "calls one of its voters a replica", { voters = TWO, replicas = { "n2" } }, REPLICAS },
     { "wants a leader without a vote", { voters = TWO, leader = "n3" }, LEADER },
     { "gives a number as a reason", { voters = TWO, reasons = { n3 = 5 } }, REASONS },
     { "gives a reason for an unknown node", { voters = TWO, reasons = { n9 = "x" } }, REASONS },

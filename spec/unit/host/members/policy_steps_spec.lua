@@ -299,6 +299,17 @@ describe("a pin", function()
     assert.same({ "leader", 0 }, { row_of(w.n1, 1).wanted, status(w.n1).stuck_ms })
   end)
 
+  it("gives a vote to a replica, which is otherwise a learner", function()
+    local w <close>, says = cluster(3, 1)
+    local wanted = plan "123"
+    wanted.replicas = { "n4" }
+    assert.equal("1*23", follow(w, says, wanted))
+    assert.same({ "replica", "" }, { row_of(w.n1, 4).wanted, status(w.n1).stuck_reason })
+    order(w, "promote", { id = "n4" })
+    assert.equal("1*234", follow(w, says, wanted))
+    assert.equal("voter", row_of(w.n1, 4).wanted)
+  end)
+
   it("lets a voter yield after policy_stable_ms of silence, until it returns", function()
     local w <close>, says = cluster(3, 1)
     order(w, "promote", { id = "n3" })
