@@ -113,9 +113,12 @@ function M.judge(view, ids, options)
   local zones = zones_of(facts)
   local voters, names = subset(facts, function(_, id) return chosen[id] end)
   local fault, to_beat = objection(voters, facts, view, options), score(voters, zones)
+  -- The host takes no vote away below voters_min, not even from a member that must not vote.
+  local reachable = math.min(view.settings.voters_min, count(facts, having "votes"))
   for bits = 1, (1 << #facts) - 1 do
     local set, others = subset(facts, function(i) return bits >> (i - 1) & 1 == 1 end)
-    local is_rival = 2 * count(set, having "failed") < #set
+    local is_rival = #set >= reachable
+      and 2 * count(set, having "failed") < #set
       and (fault or score(set, zones) > to_beat)
     if is_rival and not objection(set, facts, view, options) then
       return false,

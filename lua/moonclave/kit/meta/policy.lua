@@ -64,7 +64,8 @@ when a node is removed. Apps without this file use the default policy.
 ---@field leader_zone? string The zone in which the leader should be. One of its members gets a
 ---  vote, and leads whenever it is stable.
 ---@field replicas? string A label, such as "role=replica". Members with this label never vote,
----  unless an operator pins them.
+---  unless an operator pins them. One that has a vote already keeps it for as long as
+---  `policy_voters_min` requires that.
 ---@field tiebreakers? string A label, such as "role=tiebreaker". Members with this label are the
 ---  first to get a vote, but hand the leadership to another voter.
 ---@field replace_wiped? boolean If true, a member that is `wiped` is removed, so that it can join
