@@ -273,6 +273,7 @@ struct survey {
     uint64_t circumstances;  /* a hash; the members' `moved` is cleared when it changes */
     uint64_t steps_until_us; /* `moved` is also cleared at this time */
     uint64_t oscillations, oscillations_until_us;
+    raft_index oscillations_app; /* the index of the app whose policy has oscillated */
 };
 
 struct policy {

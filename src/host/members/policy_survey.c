@@ -130,9 +130,11 @@ void survey_note_circumstances(struct host *host)
     survey->circumstances = circumstances;
 }
 
+/* A policy is not blamed for the oscillations of an earlier app's policy. */
 uint64_t survey_oscillations(const struct host *host)
 {
     const struct survey *survey = &host->policy->survey;
+    if (survey->oscillations_app != host->replica.system.app_index) return 0;
     return host->now_us < survey->oscillations_until_us ? survey->oscillations : 0;
 }
 
@@ -146,6 +148,7 @@ void survey_note_step(struct host *host, const char *id, enum moved what)
     struct member *member = member_find(host, id);
     if (member->moved & what) {
         survey->oscillations = survey_oscillations(host) + 1;
+        survey->oscillations_app = host->replica.system.app_index;
         survey->oscillations_until_us = host->now_us + RECENT_US;
     }
     member_find(host, what == MOVED_LEADERSHIP ? host->identity.id : id)->moved |= what;
@@ -170,6 +173,7 @@ static void send_surveys(struct host *host)
         mp_put_u64(&row, "silent_us", member->silent_us);
     }
     mp_put_u64(&note, "oscillations", survey->oscillations);
+    mp_put_u64(&note, "oscillations_app", survey->oscillations_app);
     mp_put_u64(&note, "oscillations_us", remaining_us(host, survey->oscillations_until_us));
     mp_put_u64(&note, "steps_us", remaining_us(host, survey->steps_until_us));
     mp_put_u64(&note, "survey", host->now_us);
@@ -204,6 +208,7 @@ static void take_survey(struct host *host, struct slice note)
     }
     survey->circumstances = note_number(note, "circumstances");
     survey->oscillations = note_number(note, "oscillations");
+    survey->oscillations_app = note_number(note, "oscillations_app");
     survey->oscillations_until_us = host->now_us + note_number(note, "oscillations_us");
     survey->steps_until_us = host->now_us + note_number(note, "steps_us");
     survey->fresh_until_us = host->now_us + timeouts_us(host, FRESH_TIMEOUTS);

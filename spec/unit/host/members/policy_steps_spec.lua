@@ -370,6 +370,15 @@ describe("oscillations", function()
     assert.equal(0, status(w.n1).oscillations)
   end)
 
+  it("are forgotten when another app is deployed", function()
+    local w <close>, says = cluster(3, 1)
+    follow(w, says, toggle)
+    follow(w, says, support.keep)
+    assert.is_true(status(w.n1).oscillations > 2)
+    order(w, "deploy", { bundle = "ANOTHER" })
+    assert.equal(0, status(w.n1).oscillations)
+  end)
+
   it("count a fight over the leadership, which moves once per 16 election timeouts", function()
     local w <close>, says = cluster(3, 0, { policy_interval_ms = 500 })
     local function next_one(view) return plan("123", tostring(view.leader:sub(2) % 3 + 1 | 0)) end
