@@ -164,6 +164,7 @@ describe("settings", function()
         query_memory_max = true,
         value_bytes_max = true,
         session_timeout_ms = true,
+        policy_dead_ms = true,
       }
       for _, row in ipairs(rows) do
         for _, value in ipairs { row.min, row.max } do
@@ -380,6 +381,11 @@ describe("settings", function()
       { session_timeout_ms = 4999 },
       "session_timeout_ms is 4999: it must be at least 5000",
       { session_timeout_ms = 5000 },
+    },
+    {
+      { policy_dead_ms = 3600 },
+      "policy_dead_ms is 3600: it must be at least 10000",
+      { policy_dead_ms = 10000 },
     },
   }
   for _, row in ipairs(unsafe) do

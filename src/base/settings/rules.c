@@ -41,6 +41,9 @@ static const struct rule {
     {"query_memory_max", "value_bytes_max", 1, 0, "to hold one value of value_bytes_max"},
     {"session_timeout_ms", "request_timeout_ms", 1, 0,
      "(request_timeout_ms), or a session may expire while a request waits in it"},
+    {"policy_dead_ms", "policy_stable_ms", 1, 0,
+     "(policy_stable_ms), or a short outage removes a member for good. A number without a unit "
+     "is in milliseconds: for an hour, write 1h"},
 };
 #define RULES (sizeof rules / sizeof *rules)
 
