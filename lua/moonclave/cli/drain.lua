@@ -25,11 +25,11 @@ local function check_policy_follows(forecast, target)
   if not forecast:update(suppose) or forecast.idle then return end
   local kept, spares, voters, remaining = {}, {}, 0, 0
   for _, member in ipairs(forecast.members) do
-    local stays = not (member.drained or member.leaving)
+    local stays = member.healthy and not (member.drained or member.leaving)
     if member.wanted == "voter" then
       voters, remaining = voters + 1, remaining + (stays and 1 or 0)
       if member.drained then kept[#kept + 1] = member end
-    elseif stays and member.healthy and not member.pin then
+    elseif stays and not member.pin then
       spares[#spares + 1] = member
     end
   end

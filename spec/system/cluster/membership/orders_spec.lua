@@ -156,6 +156,20 @@ describe("`member drain`", function()
     assert.same({ n2 = true }, marks(c, "drained"))
   end)
 
+  cluster.it("does not count a voter that is down among those that remain", function()
+    local c <close> =
+      started('return { plan = function() return { voters = { "n1", "n2", "n3" } } end }', true)
+    must(c, "transfer", "n1")
+    c:kill "n3"
+    cluster.eventually(
+      "n3 is silent",
+      function() return (marks(c, "contact_ms").n3 or 0) >= 3000 end
+    )
+    local text = expect.exit(1, run(c, "drain", "n2", "--timeout=5"))
+    says(text, "nothing was changed: only 1 of 3 voters would remain")
+    assert.same({}, marks(c, "drained"))
+  end)
+
   cluster.it("says in which state it leaves the member after a timeout", function()
     local c <close> = started(THREE_VOTERS)
     expect.exit(
