@@ -589,7 +589,9 @@ static enum error_code step_configure(struct host *host, struct raft_configure *
     struct raft_event event = {.type = RAFT_EVENT_CONFIGURE};
     change->time_ms = clock_ms(host);
     event.configure = change;
-    return host_step(host, &event);
+    const enum error_code code = host_step(host, &event);
+    if (code == ERROR_OK) host->policy->is_plan_old = true;
+    return code;
 }
 
 static void configure(struct task *task, raft_index expected)

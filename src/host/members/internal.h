@@ -283,6 +283,7 @@ struct policy {
     uint64_t last_request_id;
     uint64_t request_id, asked_us; /* the pending request about all nodes; 0: none */
     raft_index asked_index;        /* of the configuration in that request's view */
+    bool is_plan_old;              /* something other than a step has changed the configuration */
     struct admission admissions[ADMISSIONS_MAX];
     uint64_t logged[POLICY_LOGGED]; /* hashes of the last log messages, which are not repeated */
     size_t logged_at;

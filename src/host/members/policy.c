@@ -96,6 +96,7 @@ static void step(struct host *host)
 {
     struct policy *policy = host->policy;
     policy_step(host, &policy->obstacle);
+    policy->is_plan_old = false;
     if (policy->obstacle.code == ERROR_OK)
         policy->stuck_us = 0;
     else if (policy->stuck_us == 0)

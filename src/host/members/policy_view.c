@@ -176,8 +176,8 @@ const char *policy_wanted(const struct host *host, const char *id, const char **
                                         [WANTED_REPLICA] = "replica",
                                         [WANTED_REMOVED] = "removed"};
     const struct member *member = member_find(host, id);
-    const bool is_known =
-        policy_is_active(host) && member != NULL && member->wanted != WANTED_UNKNOWN;
+    const bool is_known = policy_is_active(host) && !host->policy->is_plan_old && member != NULL &&
+                          member->wanted != WANTED_UNKNOWN;
     *reason = is_known && member->reason[0] != 0 ? member->reason : NULL;
     return is_known ? names[member->wanted] : NULL;
 }

@@ -156,6 +156,16 @@ describe("a plan", function()
     assert.same({ 0, "" }, { status(w.n1).stuck_ms, status(w.n1).stuck_reason })
   end)
 
+  it("is not shown between an operator's change and the next plan", function()
+    local w <close>, says = cluster(3, 1)
+    follow(w, says, { voters = ids "123", reasons = { n4 = "it is a spare" } })
+    says.plan = false
+    order(w, "promote", { id = "n4" })
+    assert.same({}, { row_of(w.n1, 4).wanted, row_of(w.n1, 4).reason })
+    follow(w, says, plan "1234", 5000)
+    assert.equal("voter", row_of(w.n1, 4).wanted)
+  end)
+
   it("is shown by the leader with each member's zone, wanted role and reason", function()
     local w <close>, says = cluster(3, 1, { policy_voters_min = 3 }, "ab")
     local wanted = plan("12", "2", "4")
