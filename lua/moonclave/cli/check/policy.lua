@@ -94,6 +94,18 @@ function M.find_mistake(bundle)
   end
 end
 
+-- Returns why the leader would not take a member's vote or remove it, as far as that does not depend
+-- on the order of the steps (src/host/members/policy_steps.c).
+local function find_obstacle(member, is_removed, plan, settings)
+  if is_removed and member.drained then return "a drained member is not removed" end
+  if is_removed and not member.wiped and member.silent_ms < settings.dead_ms then
+    return "it is not removed until it has been silent for policy_dead_ms"
+  end
+  if member.role == "voter" and #plan.voters < settings.voters_min then
+    return ("the leader keeps %d voters (policy_voters_min)"):format(settings.voters_min)
+  end
+end
+
 -- Returns a row for each member, with its present role and the one that the plan gives it.
 local function rows_of(plan, view)
   local voters, removed = collections.set(plan.voters), collections.set(plan.remove or {})
@@ -107,6 +119,8 @@ local function rows_of(plan, view)
         or voters[id] and (id == leader and "leader" or "voter")
         or "learner",
       reason = (plan.reasons or {})[id],
+      obstacle = not voters[id] and find_obstacle(member, removed[id], plan, view.settings)
+        or nil,
       pin = member.pin,
       drained = member.drained or nil,
     }

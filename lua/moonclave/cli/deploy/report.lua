@@ -417,6 +417,7 @@ local function add_policy(lines, policy)
       order and ", " .. order or "",
       row.reason and (" (%s)"):format(row.reason) or ""
     )
+    if row.obstacle then add(lines, "            ! %s", row.obstacle) end
   end
 end
 

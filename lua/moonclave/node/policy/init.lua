@@ -318,6 +318,20 @@ local function why_learner(member, view, options, voter_count)
   return "it is a spare, because the cluster is safer without its vote"
 end
 
+-- Returns a warning about the first option that matches no member, because it may be misspelt.
+local function find_unmatched(view, options)
+  for _, name in ipairs { "leader_zone", "replicas", "tiebreakers" } do
+    local value, matches = options[name], false
+    local label = value and name == "leader_zone" and "zone=" .. value or value
+    for _, member in ipairs(view.members) do
+      matches = matches or has_label(member, label)
+    end
+    if value and not matches then
+      return ('warning: no member matches %s = "%s"'):format(name, value)
+    end
+  end
+end
+
 -- ---- the policy ----
 
 local function make_plan(view, options)
@@ -344,6 +358,8 @@ local function make_plan(view, options)
   if leader then
     plan.leader, plan.reasons[leader.id] = leader.id, reason
   end
+  local warning, own = find_unmatched(view, options), plan.reasons[view.leader]
+  if warning then plan.reasons[view.leader] = own and own .. "; " .. warning or warning end
   return plan
 end
 

@@ -224,6 +224,26 @@ cluster.it("the dry run of a deploy calls the new policy on the real members", f
   shows(1, "nothing was sent: .*if n2 is about to stop", deploy(worse, "--yes"))
 end)
 
+cluster.it("the dry run of a deploy marks forbidden steps and unmatched options", function()
+  local c <close> = cluster.started { flags = FLAGS }
+  local function preview(source)
+    local new <close> = app(source)
+    local arguments = { "deploy", new.path, "--addr", c:address "n1", "--dry-run" }
+    local code, output = cluster.execute(cluster.program, arguments)
+    assert.equal(0, code, output)
+    return output
+  end
+  local text =
+    preview 'return { plan = function() return { voters = { "n1" }, remove = { "n2" } } end }'
+  assert.matches("n2: %a+ %-> removed\n +! it is not removed until it has been silent", text)
+  assert.matches("n3: %a+ %-> learner\n +! the leader keeps 3 voters", text)
+  for _, option in ipairs { 'leader_zone = "A"', 'replicas = "a=b"', 'tiebreakers = "a=b"' } do
+    text = preview(('return require "moonclave.policy" { %s }'):format(option))
+    assert.matches("leader (warning: no member matches " .. option, text, 1, true)
+    assert.not_matches("\n +! ", text)
+  end
+end)
+
 describe("moonclave start", function()
   cluster.it(
     "rejects an app with an invalid policy.lua, and names the file and line",
