@@ -277,6 +277,8 @@ static enum error_code edit_set(struct task *task)
         if (server == NULL)
             return error_set(&task->error, ERROR_NOT_FOUND,
                              "there is no node %s: it joins as a learner first", text);
+        if (server_pin(server) == PIN_VOTER)
+            return error_set(&task->error, ERROR_BAD_REQUEST, "`voters` names %s twice", text);
         if (pin_as_voter(task, server) != ERROR_OK) return task->error.code;
     }
     for (size_t i = 0; i < task->wanted->server_count; i++) {
@@ -389,6 +391,12 @@ static void run_drained(struct task *task)
 
 static void propose_pause(struct task *task, bool pauses)
 {
+    if (task->id[0] != 0) {
+        answer_error(task->host, task->waiter, ERROR_BAD_REQUEST,
+                     "a pause applies to the whole cluster, so it takes no `id`: to fix the role "
+                     "of one member, use `promote` or `demote`");
+        return;
+    }
     struct buffer change = {0};
     struct mp_map map = mp_map_begin(&change);
     mp_put_u64(&map, "policy_paused", pauses);
