@@ -47,6 +47,23 @@ local function describe_tolerance(voters, members)
   return ("%s, so %s"):format(who, survives(2 * (response - needed) + 1)), false
 end
 
+-- Warns of a zone with several of these voters, without which the others have no majority. It says
+-- nothing if no member is outside that zone.
+local function zone_warning(voters, members)
+  local counts, zone = {}, nil
+  for _, voter in ipairs(voters) do
+    if voter.zone then
+      local count = (counts[voter.zone] or 0) + 1
+      counts[voter.zone] = count
+      if count > 1 and 2 * count >= #voters then zone = voter.zone end
+    end
+  end
+  for _, member in ipairs(zone and members or {}) do
+    if member.zone ~= zone then return ("; losing zone %s would stop it"):format(zone) end
+  end
+  return ""
+end
+
 local function below_minimum(count, voters_min)
   if count >= (voters_min or 0) then return "" end
   return ("; that is fewer than policy_voters_min, which is %d"):format(voters_min)
@@ -83,7 +100,7 @@ function M.consequence(doing, id, members, voters_min)
   end
   local leads = member.state == "leader" and "; " .. id .. " leads, and steps down first" or ""
   local text, loses_quorum = describe_tolerance(remaining, members)
-  text = text .. below_minimum(#remaining, voters_min)
+  text = text .. zone_warning(remaining, members) .. below_minimum(#remaining, voters_min)
   return ("%s %s leaves %s: %s%s"):format(doing, id, plural(voters - 1, "voter"), text, leads),
     loses_quorum
 end
@@ -100,7 +117,7 @@ function M.consequence_of_all(ids, members, voters_min)
     voters[i] = by_id[id] or fail("not_found", "there is no node %s among the members", id)
   end
   local text, loses_quorum = describe_tolerance(voters, members)
-  text = text .. below_minimum(#ids, voters_min)
+  text = text .. zone_warning(voters, members) .. below_minimum(#ids, voters_min)
   return ("only %s will vote, %s: %s"):format(
     table.concat(ids, ", "),
     plural(#ids, "voter"),

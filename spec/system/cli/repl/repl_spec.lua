@@ -365,6 +365,17 @@ describe("the warning before a change of voters", function()
     )
   end
 
+  it("warns of a zone that the new voters cannot lose", function()
+    local list = members({ "n1", "n2", "n3", "n4" }, true)
+    for i, zone in ipairs { "a", "a", "b", "c" } do
+      list[i].zone = zone
+    end
+    local warning = "survive one failure; losing zone a would stop it$"
+    assert.matches(warning, (voters.consequence_of_all({ "n1", "n2", "n3" }, list)))
+    assert.matches(warning, (voters.consequence("demoting", "n4", list)))
+    assert.not_matches("zone", (voters.consequence_of_all({ "n1", "n3", "n4" }, list)))
+  end)
+
   it("calls nobody silent based on a follower's list, and names an unknown server", function()
     assert.equal(
       "removing n2 leaves 2 voters: the cluster will not survive a failure",
