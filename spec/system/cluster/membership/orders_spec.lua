@@ -83,6 +83,7 @@ describe("`member transfer`", function()
       must(c, "transfer", "n1")
       says(must(c, "transfer", "n3"), "n3 leads\nthe policy then makes n1 the leader")
       assert.equal("the policy is paused\n", must(c, "pause"))
+      says(must(c, "list"), "\nthe membership policy is paused")
       says(must(c, "transfer", "n2"), "n2 leads\nthe policy is paused")
       says(
         must(c, "resume"),

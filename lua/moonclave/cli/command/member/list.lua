@@ -14,13 +14,17 @@ leader last heard from it. These columns appear only if a member has a value for
   wanted   The role that the member should get, if it has another one now.
   labels   The member's other labels.
 
-The membership policy's reasons for the roles follow below the table.
+The membership policy's reasons for the roles follow below the table, and so does a pause.
 
   moonclave member list
 ]],
   connects = true,
   run = function(_, cluster)
     local members = cluster:members()
-    return members, view.members(members)
+    local text = view.members(members)
+    if cluster:ask_leader("status", true).policy.paused then
+      text = ("%s\nthe membership policy is paused (`%s member resume`)"):format(text, arg[0])
+    end
+    return members, text
   end,
 }

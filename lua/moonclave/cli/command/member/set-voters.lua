@@ -1,5 +1,5 @@
 local forecast = require "moonclave.cli.forecast"
-local list = require "moonclave.cli.command.member.list"
+local view = require "moonclave.cli.shell.view"
 
 return {
   summary = "replace several voters in one step",
@@ -26,7 +26,7 @@ that, pin them with `member demote`.
   },
   run = function(options, cluster)
     local _, lines = cluster:set_voters({ table.unpack(options) }, options)
-    local members, text = list.run(options, cluster)
-    return forecast.report(text, members, lines)
+    local members = cluster:members()
+    return forecast.report(view.members(members), members, lines)
   end,
 }
