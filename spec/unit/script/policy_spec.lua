@@ -192,7 +192,8 @@ describe("checking policy.lua", function()
     {
       "an unknown function",
       "local p = {}\n\nfunction p.promote() return true end\nreturn p",
-      "policy.lua:3: a policy has no `promote`: it has admit and plan. See `moonclave help old-releases`",
+      "policy.lua:3: a policy has no `promote`: it has admit and plan. "
+        .. "See `moonclave help old-releases`",
     },
     {
       "an unknown field",
