@@ -1,8 +1,8 @@
 -- Judges a set of voters by trying all other sets. It states what the default membership policy
 -- promises, and shares no code with it.
 --
--- Silent and drained voters count as failed. A set with a working majority is better than another
--- if, in this order:
+-- Silent and drained voters count as failed, and a voter that stays unhealthy counts as silent. A
+-- set with a working majority is better than another if, in this order:
 --
 -- 1. no zone has a majority of its votes, in a cluster that spans three zones;
 -- 2. it survives the loss of any one zone;
@@ -21,7 +21,8 @@ end
 local function facts_of(view, options)
   local facts = {}
   for i, member in ipairs(view.members) do
-    local silent = not member.healthy and member.silent_ms >= view.settings.stable_ms
+    local failed_ms = math.max(member.silent_ms, member.unhealthy_ms)
+    local silent = not member.healthy and failed_ms >= view.settings.stable_ms
     local replica = options.replicas
       and member.labels.role == "replica"
       and member.pin ~= "voter"

@@ -17,10 +17,11 @@ local function member_of(id, marks)
     address = "127.0.0.1:5001",
     role = has "?" and "learner" or "voter",
     leader = has "*",
-    healthy = not silent_ms,
+    healthy = not (silent_ms or has "f"),
     fitness = has "u" and "halted" or "fit",
-    stable_ms = (silent_ms or has "~") and 0 or 1000000,
+    stable_ms = (silent_ms or has "~" or has "f") and 0 or 1000000,
     silent_ms = silent_ms or 0,
+    unhealthy_ms = has "f" and SETTINGS.stable_ms or 0,
     lag = 0,
     load = 0,
     leaving = has ">",
@@ -38,7 +39,7 @@ end
 -- member's zone. The marks, which may follow a colon, are:
 --
 --   *  leader       ?  learner        ~  not yet stable   -  silent      !  dead
---   >  leaving      w  wiped          d  drained          u  unfit
+--   >  leaving      w  wiped          d  drained          u  unfit       f  unhealthy for long
 --   V  pinned voter L  pinned learner r  role=replica     t  role=tiebreaker
 function M.view(text, settings)
   local view =

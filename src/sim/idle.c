@@ -103,14 +103,15 @@ static void shift_host(struct host *host, uint64_t ms)
     }
 }
 
-/* Each member stays healthy or silent for `us`. The time since which it is healthy may wrap around,
- * which keeps the duration right. */
+/* Each member stays healthy, unhealthy or silent for `us`. The time since which it is healthy may
+ * wrap around, which keeps the duration right. */
 static void shift_policy(struct host *host, uint64_t us)
 {
     for (size_t i = 0; i < host->member_count; i++) {
         struct member *member = &host->members[i];
         if (member->healthy_us != 0) member->healthy_us -= us;
         if (member->silent_us >= timeouts_us(host, 1)) member->silent_us += us;
+        if (member->unhealthy_us >= timeouts_us(host, 1)) member->unhealthy_us += us;
     }
     struct survey *survey = &host->policy->survey;
     uint64_t *const deadlines[] = {&host->policy->transfer_us, &survey->steps_until_us,

@@ -23,8 +23,9 @@ Forecast.__index = Forecast
 local function settle(view)
   local voters, healthy = 0, 0
   for _, member in ipairs(view.members) do
-    if member.healthy or member.silent_ms < RESPONDS_MS then
-      member.healthy, member.silent_ms = true, 0
+    local has_failed = member.unhealthy_ms >= math.max(view.settings.stable_ms, RESPONDS_MS)
+    if member.healthy or member.silent_ms < RESPONDS_MS and not has_failed then
+      member.healthy, member.silent_ms, member.unhealthy_ms = true, 0, 0
       member.stable_ms = math.max(member.stable_ms, view.settings.stable_ms)
     end
     if member.role == "voter" then

@@ -96,7 +96,9 @@ describe("an oracle that tries all sets of voters", function()
       local default = require "moonclave.policy" {}
       return { plan = function(view)
         for _, voter in ipairs(view.voters) do
-          if voter.silent_ms < view.settings.dead_ms then voter.silent_ms = 0 end
+          if voter.silent_ms < view.settings.dead_ms then
+            voter.silent_ms, voter.unhealthy_ms = 0, 0
+          end
         end
         return default.plan(view)
       end }]]

@@ -190,3 +190,72 @@ describe("a preferred leader", function()
     assert.equal(term + 1, cluster:status("n2").term)
   end)
 end)
+
+local ZONES = { { zone = "a" }, { zone = "b" }, { zone = "c" } }
+local LED_FROM_A = 'return require "moonclave.policy" { voters = 3, leader_zone = "a" }'
+
+describe("a voter that responds but is unhealthy", function()
+  local function with_spare()
+    local cluster = cluster_with(LED_FROM_A, { labels = ZONES })
+    assert(cluster:join("n4", { zone = "c" }))
+    cluster:run(40)
+    return cluster
+  end
+
+  -- Sends a command every second, and returns the voters and the configuration's index.
+  local function work(cluster, seconds)
+    for _ = 1, seconds do
+      cluster:start_command("ping", {})
+      cluster:run(1)
+    end
+    local roles, status = cluster:roles(), cluster:status(cluster:leader())
+    return roles.n3 .. " " .. roles.n4, assert(status.configuration_index)
+  end
+
+  for _, fault in ipairs { "disk_full", "disk_stall" } do
+    it("gives its vote to a spare after policy_stable_ms of " .. fault, function()
+      local cluster <close> = with_spare()
+      cluster[fault](cluster, "n3", 6)
+      assert.equal("voter learner", (work(cluster, 20)))
+      cluster[fault](cluster, "n3", HOUR)
+      assert.equal("learner voter", (work(cluster, 20)))
+      cluster:crash "n2"
+      assert.is_true(cluster:command("ping", {}))
+    end)
+  end
+
+  it("gives its vote to a spare if it stays behind", function()
+    local cluster <close> = with_spare()
+    cluster:disk_latency("n3", 3)
+    assert.equal("learner voter", (work(cluster, 30)))
+  end)
+
+  it("yields despite its pin, and regains the vote when it has recovered", function()
+    local cluster <close> = with_spare()
+    assert(cluster:admin("promote", { id = "n3" }))
+    cluster:disk_full("n3", 40)
+    assert.equal("learner voter", (work(cluster, 20)))
+    assert.equal("voter learner", (work(cluster, 40)))
+  end)
+
+  it("does not count towards the majority that a drain must leave", function()
+    local cluster <close> = cluster_with(LED_FROM_A, { labels = ZONES })
+    cluster:run(40)
+    cluster:disk_full("n3", HOUR)
+    assert(cluster:command("ping", {}))
+    cluster:run(20)
+    local _, problem = cluster:admin("drain", { id = "n2" })
+    assert.matches("only 1 of 3 voters would remain", problem and problem.message or "")
+  end)
+
+  it("keeps its vote if most disks are full", function()
+    for first = 1, 2 do
+      local cluster <close> = with_spare()
+      local _, index = work(cluster, 1)
+      for number = first, first == 1 and 4 or 3 do
+        cluster:disk_full("n" .. number, 30 + number)
+      end
+      assert.same({ "voter learner", index }, { work(cluster, 60) })
+    end
+  end)
+end)

@@ -29,6 +29,7 @@ local function server(id, role, more)
     drained = false,
     load = 0,
     silent_ms = 0,
+    unhealthy_ms = 0,
     stable_ms = 1000000,
   }, more)
   s.labels = base.object(s.labels)

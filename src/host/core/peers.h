@@ -93,10 +93,11 @@ struct member {
     char reason[REASON_MAX + 1]; /* the plan's reason for `wanted`; "": none */
 
     /* members/policy_survey.c keeps these. */
-    uint64_t silent_us; /* for how long it has not answered this leader and the ones before */
-    uint64_t rtt_us;    /* the smoothed round trip from this leader; 0: not known */
-    uint64_t requests;  /* its average of clients' requests */
-    unsigned moved;     /* enum moved: what recent steps of the policy have changed */
+    uint64_t silent_us;    /* for how long it has not answered this leader and the ones before */
+    uint64_t unhealthy_us; /* for how long it has not been healthy, counted in the same way */
+    uint64_t rtt_us;       /* the smoothed round trip from this leader; 0: not known */
+    uint64_t requests;     /* its average of clients' requests */
+    unsigned moved;        /* enum moved: what recent steps of the policy have changed */
 
     /* members/loss.c takes these from its last hello. */
     raft_index committed; /* its commit index; 0: not known */

@@ -317,7 +317,7 @@ enum moved { MOVED_ROLE = 1, MOVED_LEADERSHIP = 2 };
 void survey_begin_leading(struct host *host);
 void survey_poll(struct host *host);
 /* These three require a fresh host->status. */
-void survey_count_silence(struct host *host);
+void survey_count_failures(struct host *host);
 void survey_note_circumstances(struct host *host);
 /* Returns the member's share of the clients' recent requests, from 0 to 1. */
 double survey_load(const struct host *host, const struct member *member);
@@ -346,9 +346,15 @@ bool policy_wiped(const struct host *host, const struct member *member);
 bool policy_dead(const struct host *host, const struct member *member);
 /* Returns whether the peer is connected, and has answered within an election timeout. */
 bool policy_answers(const struct host *host, const struct raft_peer_status *peer);
-/* Returns the number of voters, and sets *heard to the number of them for which policy_heard is
- * true. */
-size_t policy_voters(const struct host *host, size_t *heard);
+/* Returns true if the node is this leader, or responds and stores new entries in time. */
+bool policy_keeps_up(const struct host *host, const char *id);
+/* Returns the view's `healthy`. A problem that this leader shares makes no member unhealthy. */
+bool policy_is_healthy(const struct host *host, const char *id);
+/* Returns true if the node has been unhealthy for policy_stable_ms. */
+bool policy_stays_unhealthy(const struct host *host, const struct member *member);
+/* Returns the number of voters, and sets *passed to the number of them that pass the test. */
+size_t policy_voters(const struct host *host, bool (*test)(const struct host *, const char *id),
+                     size_t *passed);
 /* Returns true if the node has announced a stop (leaving.c). */
 bool member_is_leaving(const struct host *host, const struct member *member);
 /* Returns a hash of the node's id, incarnation, address and labels. */

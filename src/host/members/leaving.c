@@ -46,11 +46,13 @@ static bool can_spare(struct host *host, const struct member *leaving)
 
 /* ---- on the leader, with the drained members ---- */
 
-/* Returns true if the member responds, and is neither drained nor leaving. */
+/* Returns true if the member responds, and is not drained, leaving or lastingly unhealthy. */
 static bool remains(const struct host *host, const struct raft_server *server)
 {
     const char *id = server->id.text;
-    return !server_is_drained(server) && !member_is_leaving(host, member_find(host, id)) &&
+    const struct member *member = member_find(host, id);
+    return !server_is_drained(server) && !member_is_leaving(host, member) &&
+           !policy_stays_unhealthy(host, member) &&
            (is_self(host, id) || policy_answers(host, peer_status(&host->status, id)));
 }
 
@@ -69,7 +71,7 @@ enum error_code drains_check_possible(const struct host *host,
     if (remaining + (is_paused ? 0 : spares) > voters / 2) return ERROR_OK;
     return error_set(error, ERROR_MEMBERSHIP_DENIED,
                      "nothing was changed: only %zu of %zu voters would remain without the members "
-                     "that are drained, leaving or down, and %s",
+                     "that are drained, leaving, unhealthy or down, and %s",
                      remaining, voters,
                      is_paused ? "no spare can take a vote while the policy is paused"
                                : "too few spares can take their votes. Add a node, start those "

@@ -451,7 +451,7 @@ static void check_silence(struct host *host)
     if (!host_is_leader(host) || host->now_us < host->roster->silence_check_us) return;
     host->roster->silence_check_us = host->now_us + timeouts_us(host, 1) / 4;
     raft_status(host->raft, &host->status);
-    survey_count_silence(host);
+    survey_count_failures(host);
     for (size_t i = 0; i < host->status.peer_count; i++) {
         const struct raft_peer_status *peer = &host->status.peers[i];
         struct member *member = member_find(host, peer->id.text);

@@ -41,14 +41,10 @@ static void begin_leading(struct host *host)
 /* Updates what the view and the steps know about the members. Requires a fresh host->status. */
 static void observe(struct host *host)
 {
-    survey_count_silence(host);
+    survey_count_failures(host);
     for (size_t i = 0; i < host->member_count; i++) {
         struct member *member = &host->members[i];
-        const struct raft_peer_status *peer = peer_status(&host->status, member->id.text);
-        bool own = is_self(host, member->id.text);
-        bool is_broken = peer->fitness >= RAFT_UNFIT_HALTED && peer->fitness > host->fitness;
-        bool well = own || (policy_heard(host, member->id.text) && peer->caught_up && !is_broken);
-        if (!well)
+        if (!policy_is_healthy(host, member->id.text))
             member->healthy_us = 0;
         else if (member->healthy_us == 0)
             member->healthy_us = host->now_us;

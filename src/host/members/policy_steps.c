@@ -11,8 +11,9 @@
  * 3. Move the leadership to the wanted leader, or off a leader that is to lose its vote.
  * 4. Remove a learner that is dead, or whose place an empty node has taken.
  *
- * A majority of the voters must respond before and after every step. If the membership is not the
- * wanted one and no step is possible, the plan is *stuck*, and the first obstacle is reported.
+ * A majority of the voters must respond and keep up before and after every step. If the membership
+ * is not the wanted one and no step is possible, the plan is *stuck*, and the first obstacle is
+ * reported.
  */
 #include "host/members/internal.h"
 
@@ -35,7 +36,7 @@ struct seat {
     char reason[REASON_MAX + 1];
     uint64_t healthy_us;
     bool leads, votes, should_vote, is_drained;
-    bool is_heard, is_caught_up, is_eligible, is_leaving;
+    bool is_heard, keeps_up, is_eligible, is_leaving;
     bool stops; /* it is leaving, and has been allowed to stop */
 };
 
@@ -56,7 +57,7 @@ struct change {
 /* A set of voters, in figures. */
 struct tally {
     size_t voters;
-    size_t staying; /* the voters that respond, and have not been allowed to stop */
+    size_t staying; /* the voters that keep up, and have not been allowed to stop */
     size_t zones;
     size_t crowd; /* the voters of the zone that has most */
     const char *crowded_zone;
@@ -97,7 +98,8 @@ static void apply_orders(const struct host *host, const struct raft_server *serv
             overrule(member, WANTED_LEARNER, "it is drained");
         else if (planned == WANTED_LEADER)
             overrule(member, WANTED_VOTER, "it is drained");
-    } else if (server_pin(server) == PIN_VOTER && !has_vote(planned) && !is_silent) {
+    } else if (server_pin(server) == PIN_VOTER && !has_vote(planned) && !is_silent &&
+               !policy_stays_unhealthy(host, member)) {
         overrule(member, WANTED_VOTER, "it is pinned as a voter");
     }
 }
@@ -116,7 +118,7 @@ static struct seat seat_of(const struct host *host, const struct raft_server *se
                         .should_vote = has_vote(member->wanted),
                         .is_drained = server_is_drained(server),
                         .is_heard = policy_heard(host, server->id.text),
-                        .is_caught_up = peer->caught_up,
+                        .keeps_up = policy_keeps_up(host, server->id.text),
                         .is_eligible = peer->eligible,
                         .is_leaving = member_is_leaving(host, member)};
     seat.stops = seat.is_leaving && (seat.leads ? host_may_stop(host) : member->spared);
@@ -166,7 +168,7 @@ static struct tally tally_after(const struct steps *steps, const struct change *
         for (size_t j = 0; j <= i; j++)
             in_zone += votes_after(&steps->seats[j], change) && share_zone(&steps->seats[j], seat);
         tally.voters++;
-        tally.staying += seat->is_heard && !seat->stops;
+        tally.staying += seat->keeps_up && !seat->stops;
         tally.zones += in_zone == 1;
         if (in_zone <= tally.crowd) continue;
         tally.crowd = in_zone;
@@ -291,7 +293,7 @@ static bool may_gain_vote(struct steps *steps, const struct seat *seat)
     if (seat->votes || !seat->should_vote) return false;
     if (!seat->is_heard)
         return OBSTACLE(steps, "%s cannot vote: it does not respond", seat->id.text);
-    if (!seat->is_caught_up)
+    if (!seat->keeps_up)
         return OBSTACLE(steps, "%s cannot vote: it has not caught up", seat->id.text);
     if (seat->is_leaving)
         return OBSTACLE(steps, "%s cannot vote: it is about to stop", seat->id.text);
@@ -335,8 +337,8 @@ static bool is_safe(struct steps *steps, const struct change *change, const stru
     const char *verb = change->in != NULL ? "vote" : "lose its vote";
     if (!keeps_enough_voters(steps, change, now, wanted)) return false;
     if (tolerance_of(after) < 0)
-        return OBSTACLE(steps, "%s cannot %s: only %zu of %zu voters would respond", id, verb,
-                        after->staying, after->voters);
+        return OBSTACLE(steps, "%s cannot %s: only %zu of %zu voters would respond and keep up", id,
+                        verb, after->staying, after->voters);
     if (one_zone_decides(after) && !one_zone_decides(now) && !one_zone_decides(wanted) &&
         wanted->zones >= 3 && after->crowded_zone != NULL)
         return OBSTACLE(steps, "%s cannot %s yet: zone %s would have a majority", id, verb,
@@ -427,12 +429,12 @@ static bool is_as_wanted(const struct seat *seat)
 
 static bool take_step(struct steps *steps)
 {
-    size_t differing = 0, heard, voters = policy_voters(steps->host, &heard);
+    size_t differing = 0, working, voters = policy_voters(steps->host, policy_keeps_up, &working);
     for (size_t i = 0; i < steps->count; i++)
         differing += !is_as_wanted(&steps->seats[i]);
     if (differing == 0) return false;
-    if (heard <= voters / 2)
-        return OBSTACLE(steps, "only %zu of %zu voters respond", heard, voters);
+    if (working <= voters / 2)
+        return OBSTACLE(steps, "only %zu of %zu voters respond and keep up", working, voters);
     if (leave_drained_leader(steps) || change_voters(steps) || move_leadership(steps)) return true;
     for (size_t i = 0; i < steps->count; i++) {
         if (remove_member(steps, &steps->seats[i])) return true;

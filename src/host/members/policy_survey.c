@@ -3,12 +3,12 @@
  * to every member, as a note. The reply gives the member's round-trip time and its recent requests.
  *
  * The survey also carries the leader's own observations, so that the next leader continues them:
- * how long each member has been silent, and what the policy has changed lately. They are kept only
- * in memory, and are dropped when they are old. A new leader then counts from zero, which can only
- * delay a demotion or a removal.
+ * how long each member has been silent or unhealthy, and what the policy has changed lately. They
+ * are kept only in memory, and are dropped when they are old. A new leader then counts from zero,
+ * which can only delay a demotion or a removal.
  *
- * A survey is {"survey": leader's clock, "members": {id: {incarnation, moved, silent_us}}, ...},
- * and a reply is {"surveyed": that clock, "requests": n}.
+ * A survey is {"survey": leader's clock, "members": {id: {incarnation, moved, silent_us, ...}},
+ * ...}, and a reply is {"surveyed": that clock, "requests": n}.
  */
 #include "host/members/internal.h"
 
@@ -33,14 +33,16 @@ static uint64_t remaining_us(const struct host *host, uint64_t until_us)
     return until_us > host->now_us ? until_us - host->now_us : 0;
 }
 
-/* ---- silence ---- */
+/* ---- silent and unhealthy members ---- */
 
 /* Time counts only while a majority responds and this process runs. Otherwise the silence is the
- * observer's own. */
-void survey_count_silence(struct host *host)
+ * observer's own. Likewise, a member's bad health counts only while a majority keeps up, so that a
+ * problem of the whole cluster moves no votes. */
+void survey_count_failures(struct host *host)
 {
     struct survey *survey = &host->policy->survey;
-    size_t heard, voters = policy_voters(host, &heard);
+    size_t heard, working, voters = policy_voters(host, policy_heard, &heard);
+    policy_voters(host, policy_keeps_up, &working);
     const uint64_t passed_us =
         heard > voters / 2 ? minimum(host->now_us - survey->counted_us, timeouts_us(host, 1)) : 0;
     for (size_t i = 0; i < host->member_count; i++) {
@@ -52,6 +54,10 @@ void survey_count_silence(struct host *host)
             member->silent_us = minimum(passed_us, host->now_us - contact_us);
         else
             member->silent_us += minimum(passed_us, host->now_us - member->since_us);
+        if (policy_is_healthy(host, member->id.text))
+            member->unhealthy_us = 0;
+        else if (working > voters / 2)
+            member->unhealthy_us += minimum(passed_us, host->now_us - member->since_us);
     }
     survey->counted_us = host->now_us;
     survey->witnessed_us += passed_us;
@@ -66,7 +72,7 @@ void survey_begin_leading(struct host *host)
     for (size_t i = 0; i < host->member_count; i++) {
         struct member *member = &host->members[i];
         member->rtt_us = member->requests = 0;
-        if (!is_fresh) member->silent_us = 0;
+        if (!is_fresh) member->silent_us = member->unhealthy_us = 0;
     }
 }
 
@@ -166,11 +172,14 @@ static void send_surveys(struct host *host)
     struct mp_map members = mp_put_map(&note, "members");
     for (size_t i = 0; i < host->member_count; i++) {
         const struct member *member = &host->members[i];
-        if (member->moved == 0 && member->silent_us < timeouts_us(host, 1)) continue;
+        if (member->moved == 0 && member->silent_us < timeouts_us(host, 1) &&
+            member->unhealthy_us < timeouts_us(host, 1))
+            continue;
         struct mp_map row = mp_put_map(&members, member->id.text);
         mp_put_u64(&row, "incarnation", member->incarnation);
         mp_put_u64(&row, "moved", member->moved);
         mp_put_u64(&row, "silent_us", member->silent_us);
+        mp_put_u64(&row, "unhealthy_us", member->unhealthy_us);
     }
     mp_put_u64(&note, "oscillations", survey->oscillations);
     mp_put_u64(&note, "oscillations_app", survey->oscillations_app);
@@ -205,6 +214,7 @@ static void take_survey(struct host *host, struct slice note)
                                note_number(row, "incarnation") == member->incarnation;
         member->moved = is_listed ? (unsigned)note_number(row, "moved") : 0;
         member->silent_us = is_listed ? note_number(row, "silent_us") : 0;
+        member->unhealthy_us = is_listed ? note_number(row, "unhealthy_us") : 0;
     }
     survey->circumstances = note_number(note, "circumstances");
     survey->oscillations = note_number(note, "oscillations");

@@ -39,6 +39,7 @@ static void write_server(const struct host *host, const struct raft_server *serv
         mp_put_u64(&map, "rtt_ms", (member->rtt_us + 500) / 1000);
     mp_put_u64(&map, "silent_ms", candidate ? 0 : member->silent_us / 1000);
     mp_put_u64(&map, "stable_ms", healthy_us != 0 ? (host->now_us - healthy_us) / 1000 : 0);
+    mp_put_u64(&map, "unhealthy_ms", candidate ? 0 : member->unhealthy_us / 1000);
     if (!candidate && policy_wiped(host, member)) mp_put_boolean(&map, "wiped", true);
 }
 
@@ -50,16 +51,17 @@ static void write_settings(const struct settings *settings, struct buffer *out)
     mp_put_u64(&map, "voters_min", settings->policy_voters_min);
 }
 
-size_t policy_voters(const struct host *host, size_t *heard)
+size_t policy_voters(const struct host *host, bool (*test)(const struct host *, const char *id),
+                     size_t *passed)
 {
     const struct raft_configuration *now = host->status.configuration;
     size_t voters = 0;
-    *heard = 0;
+    *passed = 0;
     for (size_t i = 0; i < now->server_count; i++) {
         const struct raft_server *server = &now->servers[i];
         if (server->role != RAFT_VOTER) continue;
         voters++;
-        *heard += policy_heard(host, server->id.text);
+        *passed += test(host, server->id.text);
     }
     return voters;
 }
@@ -69,7 +71,7 @@ void policy_write_view(const struct host *host, const struct raft_server *candid
                        struct buffer *out)
 {
     const struct raft_configuration *now = host->status.configuration;
-    size_t heard, voters = policy_voters(host, &heard);
+    size_t heard, voters = policy_voters(host, policy_heard, &heard);
     struct mp_map map = mp_map_begin(out);
     if (candidate != NULL) write_server(host, candidate, true, mp_put(&map, "candidate"));
     mp_put_text(&map, "leader", host->identity.id);
@@ -89,6 +91,26 @@ bool policy_heard(const struct host *host, const char *id)
     const struct raft_peer_status *peer = peer_status(&host->status, id);
     uint64_t limit_us = timeouts_us(host, 1);
     return !peer->forgot && peer->contact_us != 0 && host->now_us < peer->contact_us + limit_us;
+}
+
+bool policy_keeps_up(const struct host *host, const char *id)
+{
+    const struct raft_peer_status *peer = peer_status(&host->status, id);
+    return is_self(host, id) ||
+           (policy_heard(host, id) && peer->caught_up && peer->fitness != RAFT_UNFIT_DISK_FULL);
+}
+
+bool policy_is_healthy(const struct host *host, const char *id)
+{
+    const struct raft_peer_status *peer = peer_status(&host->status, id);
+    const bool is_broken = peer->fitness >= RAFT_UNFIT_HALTED && peer->fitness > host->fitness;
+    return is_self(host, id) || (policy_heard(host, id) && peer->caught_up && !is_broken);
+}
+
+bool policy_stays_unhealthy(const struct host *host, const struct member *member)
+{
+    return member->unhealthy_us != 0 &&
+           member->unhealthy_us / 1000 >= host->settings.policy_stable_ms;
 }
 
 /* A member may have answered the previous leader after its last survey, and may not have answered

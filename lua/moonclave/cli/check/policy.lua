@@ -28,8 +28,10 @@ end
 -- Returns the views to try, each with the words that describe it. The first is the given view.
 local function situations(view)
   local new = { role = "learner", healthy = false, stable_ms = 0, silent_ms = 0, load = 0 }
+  new.unhealthy_ms = 0
   local ready = with(new, { healthy = true, stable_ms = view.settings.stable_ms })
   local dead = { healthy = false, stable_ms = 0, silent_ms = view.settings.dead_ms }
+  dead.unhealthy_ms = dead.silent_ms
   local list = { { view = view, when = "with the present members" } }
   for at, member in ipairs(view.members) do
     local function add(what, changed)
@@ -63,6 +65,7 @@ local function made_up_view()
       healthy = true,
       stable_ms = 60000,
       silent_ms = 0,
+      unhealthy_ms = 0,
       lag = 0,
       fitness = "fit",
       drained = false,

@@ -52,8 +52,9 @@ when a node is removed. Apps without this file use the default policy.
 ---
 ---The default policy chooses the voters by their zones first. If the members span three zones, no
 ---zone should have a majority, and the cluster should survive the loss of any zone. Then it prefers
----the voters that survive the most failures, counting silent and drained voters as failed. It keeps
----the present voters unless others are better. A member without a zone counts as a zone of its own.
+---the voters that survive the most failures, counting silent, lastingly unhealthy and drained
+---voters as failed. It keeps the present voters unless others are better. A member without a zone
+---counts as a zone of its own.
 ---If no member has a zone, a silent voter keeps its vote until another member takes it, or until
 ---it is dead.
 ---@class moonclave.policy.options
@@ -91,6 +92,8 @@ when a node is removed. Apps without this file use the default policy.
 ---  continuously healthy, or 0 if it is unhealthy.
 ---@field silent_ms integer The number of milliseconds since the node last responded. The count
 ---  continues when the leader changes.
+---@field unhealthy_ms integer The number of milliseconds for which the node has been continuously
+---  unhealthy, even if it responds. Time counts only while a majority of the voters keeps up.
 ---@field lag integer The number of log entries by which the node is behind the leader.
 ---@field pin? "voter"|"learner" The role that an operator has pinned, if any.
 ---@field drained boolean True if an operator has drained the node or its zone.
@@ -123,7 +126,7 @@ when a node is removed. Apps without this file use the default policy.
 ---`policy.lua` can also use them.
 ---@class moonclave.policy.settings
 ---@field stable_ms integer How long a learner must be healthy before it is promoted, and how
----  long a voter must be silent before it counts as failed (`policy_stable_ms`).
+---  long a voter must be silent or unhealthy before it counts as failed (`policy_stable_ms`).
 ---@field dead_ms integer How long a node must be silent before it is considered dead
 ---  (`policy_dead_ms`).
 ---@field voters_min integer The minimum number of voters (`policy_voters_min`). The leader takes

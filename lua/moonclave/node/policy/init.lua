@@ -60,6 +60,12 @@ local function is_silent(member, view)
   return not member.healthy and member.silent_ms >= limit_ms
 end
 
+-- A member that responds is of no use either if it stores no entries, as with a full disk.
+local function is_out(member, view)
+  return is_silent(member, view)
+    or not member.healthy and member.unhealthy_ms >= view.settings.stable_ms
+end
+
 local function is_dead(member, view)
   return not member.healthy and member.silent_ms >= view.settings.dead_ms
 end
@@ -73,6 +79,7 @@ local function failure_of(member, view)
   return member.drained and "drained"
     or is_dead(member, view) and "dead"
     or is_silent(member, view) and "silent"
+    or is_out(member, view) and "unhealthy"
 end
 
 local function is_replaced(member, options)
@@ -86,7 +93,7 @@ local function fixed_role(member, view, options)
   end
   if member.pin == "learner" then return "learner", "an operator has pinned it as a learner" end
   if member.pin == "voter" and not member.drained then
-    local responds = member.healthy or member.role == "voter" and not is_silent(member, view)
+    local responds = member.healthy or member.role == "voter" and not is_out(member, view)
     if responds then return "voter", "an operator has pinned it as a voter" end
   elseif has_label(member, options.replicas) then
     return "learner", "it is a replica, which never votes"
@@ -111,7 +118,7 @@ local FIXED, TIEBREAKER, HOME, LEADER, VOTER, SHAKY, SPARE, SILENT, RETIRING =
 local function place_of(member, view, options)
   local failure = failure_of(member, view)
   if member.role == "learner" and (failure or not is_stable(member, view)) then return nil end
-  if failure then return failure == "silent" and SILENT or RETIRING end
+  if failure then return (failure == "drained" or failure == "dead") and RETIRING or SILENT end
   return has_label(member, options.tiebreakers) and TIEBREAKER
     or member.role == "learner" and SPARE
     or member.leader and LEADER
@@ -132,7 +139,7 @@ local function find_candidates(view, options)
         zone = member.zone or member, -- A member without a zone fails alone.
         fixed = place == FIXED,
         works = not failure_of(member, view),
-        responds = not is_silent(member, view),
+        responds = not is_out(member, view),
         retires = place == RETIRING,
         votes = member.role == "voter",
       }

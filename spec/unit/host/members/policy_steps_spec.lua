@@ -106,6 +106,15 @@ describe("a plan", function()
     assert.equal("n4 cannot vote: it has not caught up", status(w.n1).stuck_reason)
   end)
 
+  it("takes no vote that is needed because another voter does not keep up", function()
+    local w <close>, says = cluster(3, 0)
+    w.n3.held = true
+    w.n1:submit "x"
+    w:advance(1500)
+    assert.equal("1*23", follow(w, says, plan "13"))
+    assert.matches("only 1 of 2 voters would respond and keep up", status(w.n1).stuck_reason)
+  end)
+
   it("gives neither a vote nor the leadership to a member that is about to stop", function()
     local w <close>, says = cluster(3, 1)
     w:advance(16000)
@@ -128,7 +137,7 @@ describe("a plan", function()
     local w <close>, says = cluster(5, 0)
     silence(w, "45")
     assert.equal("1*2345", follow(w, says, plan "1245"))
-    local reason = "n3 cannot lose its vote: only 2 of 4 voters would respond"
+    local reason = "n3 cannot lose its vote: only 2 of 4 voters would respond and keep up"
     assert.equal(reason, status(w.n1).stuck_reason)
   end)
 
@@ -140,7 +149,7 @@ describe("a plan", function()
       next_view(w, says)
       w:pass(3000)
       w.n1.host:policy_decided(status(w.n1).asked, base.pack(wanted))
-      assert.equal("only 1 of 3 voters respond", status(w.n1).stuck_reason)
+      assert.equal("only 1 of 3 voters respond and keep up", status(w.n1).stuck_reason)
       assert.equal("n1 voter, n2 voter, n3 voter, n4 learner", roles(w.n1))
     end
   end)

@@ -33,6 +33,7 @@ describe("a policy's view", function()
       role = "voter",
       leader = false,
       healthy = true,
+      unhealthy_ms = 0,
       fitness = "fit",
       labels = {},
       lag = 0,
