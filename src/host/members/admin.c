@@ -530,7 +530,14 @@ static const char *unknown_argument(struct task *task, const char *known)
     return NULL;
 }
 
-/* A change that removes voters must leave a majority that is responding. */
+/* A drain that is unsafe already prevents no change, so that a failed voter can be removed. */
+static enum error_code check_drains(struct task *task)
+{
+    const enum error_code code = drains_check_kept(task->host, task->wanted, &task->error);
+    return code == ERROR_UNAVAILABLE && !waits_for_responses(task) ? ERROR_OK : code;
+}
+
+/* A change that removes voters must leave a majority that is responding, and not drained. */
 static enum error_code check_majority(struct task *task)
 {
     const struct host *host = task->host;
@@ -548,8 +555,8 @@ static enum error_code check_majority(struct task *task)
         voters++;
         heard += is_self(host, id) || policy_answers(host, peer_status(&host->status, id));
     }
-    if (!takes || voters == 0 || heard > voters / 2 || mp_is_true(task->arguments, "force"))
-        return ERROR_OK;
+    if (!takes || voters == 0 || mp_is_true(task->arguments, "force")) return ERROR_OK;
+    if (heard > voters / 2) return check_drains(task);
     if (waits_for_responses(task)) return ERROR_UNAVAILABLE;
     return error_set(&task->error, ERROR_MEMBERSHIP_DENIED,
                      "%zu voter%s would be left, and only %zu of them answer%s: the cluster could "

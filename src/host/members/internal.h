@@ -151,11 +151,15 @@ void drains_inherit(struct raft_configuration *wanted, const char *id,
 /* ---- leaving.c ---- */
 void leaving_begin(struct host *host, uint64_t delay_ms);
 void leaving_poll(struct host *host);
-/* The following three run on the leader, and require a fresh host->status. */
+/* The following four run on the leader, and require a fresh host->status. */
 /* Returns MEMBERSHIP_DENIED if no majority would remain without the drained and leaving members of
  * `wanted`, even if spares took their votes. */
 enum error_code drains_check_possible(const struct host *host,
                                       const struct raft_configuration *wanted, struct error *error);
+/* Returns MEMBERSHIP_DENIED if a majority would need a drained voter in `wanted`, and UNAVAILABLE
+ * if it needs one already. Spares do not count, because that voter may be stopped at once. */
+enum error_code drains_check_kept(const struct host *host, const struct raft_configuration *wanted,
+                                  struct error *error);
 /* Returns true if all drained and leaving members may be stopped now. */
 bool drains_are_safe(const struct host *host, struct error *why_not);
 /* Returns the most up-to-date voter that can lead and is not drained, or an empty id. */

@@ -78,6 +78,36 @@ enum error_code drains_check_possible(const struct host *host,
                                  "that are down, or undrain another member");
 }
 
+/* Returns true if the voters that remain are a majority. */
+static bool majority_remains(const struct host *host,
+                             const struct raft_configuration *configuration)
+{
+    size_t voters = 0, remaining = 0;
+    for (size_t i = 0; i < configuration->server_count; i++) {
+        const struct raft_server *server = &configuration->servers[i];
+        voters += server->role == RAFT_VOTER;
+        remaining += server->role == RAFT_VOTER && remains(host, server);
+    }
+    return remaining > voters / 2;
+}
+
+enum error_code drains_check_kept(const struct host *host, const struct raft_configuration *wanted,
+                                  struct error *error)
+{
+    for (size_t i = 0; i < wanted->server_count; i++) {
+        const struct raft_server *server = &wanted->servers[i];
+        if (server->role != RAFT_VOTER || !server_is_drained(server)) continue;
+        if (majority_remains(host, wanted)) break;
+        if (!majority_remains(host, host->status.configuration)) return ERROR_UNAVAILABLE;
+        return error_set(
+            error, ERROR_MEMBERSHIP_DENIED,
+            "nothing was changed: %s is drained and may be stopped, but the cluster "
+            "would then have no majority. Undrain it, add a voter first, or use `force`",
+            server->id.text);
+    }
+    return ERROR_OK;
+}
+
 bool drains_are_safe(const struct host *host, struct error *why_not)
 {
     const struct raft_configuration *now = host->status.configuration;

@@ -143,6 +143,28 @@ describe("a drain", function()
     end
   end)
 
+  it("keeps other voters from being removed or demoted without force", function()
+    for action, arguments in pairs {
+      remove = { id = "n2" },
+      demote = { id = "n2" },
+      set = { voters = { "n1", "n3" } },
+    } do
+      local w <close> = world.cluster()
+      must(w, "drain", { id = "n3" })
+      rejected(w, "membership_denied", "n3 is drained and may be stopped", action, arguments)
+      arguments.force = true
+      must(w, action, arguments)
+    end
+  end)
+
+  it("does not prevent the removal of a voter that is down", function()
+    local w <close> = world.cluster()
+    must(w, "drain", { id = "n3" })
+    crash(w, "n2")
+    w:advance(1500)
+    must(w, "remove", { id = "n2" })
+  end)
+
   it("succeeds for only one of two voters that are asked for at once", function()
     local w <close> = world.cluster()
     local first, second = w.n2:admin("drain", { id = "n2" }), w.n3:admin("drain", { id = "n3" })

@@ -21,7 +21,7 @@ that, pin them with `member demote`.
     { "yes", "do not ask for confirmation; --json needs it" },
     {
       "force",
-      "even if a learner has not caught up, or no majority of responding voters would be left",
+      "even if a learner has not caught up, or no responding, undrained majority would be left",
     },
   },
   run = function(options, cluster)
