@@ -212,6 +212,7 @@ struct raft {
     struct raft_id id;
     uint64_t incarnation; /* 0: unknown, and not checked */
     struct raft_settings settings;
+    bool (*is_last_choice)(const struct raft_server *server); /* from the START event */
     struct random random;
     bool started;
     uint64_t now_us;

@@ -108,6 +108,7 @@ static enum error_code on_start(struct raft *raft, const struct raft_event *even
     if (code) return code;
     raft->started = raft->early.just_started = true;
     raft->incarnation = event->start.incarnation;
+    raft->is_last_choice = event->start.is_last_choice;
     random_init(&raft->random, event->start.seed);
     raft->hard_state = durable->hard_state;
     raft->gate.durable =

@@ -159,6 +159,9 @@ struct raft_event {
             /* This server's incarnation. A configuration that lists its id with another incarnation
              * refers to an earlier server. 0 disables the check. */
             uint64_t incarnation;
+            /* Returns true for a server that should take over only if no other is as fit. It may
+             * look only at its argument. May be null. */
+            bool (*is_last_choice)(const struct raft_server *server);
         } start;
         const struct raft_message *message; /* RECEIVE; message->to is this server */
         /* PROPOSE: the caller sets type, flags, time_ms, seed, session, sequence and payload; the

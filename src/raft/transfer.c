@@ -75,10 +75,16 @@ static bool is_among(const struct raft *raft, const struct raft_peer *peer,
     return true;
 }
 
+static bool is_last_choice(const struct raft *raft, const struct raft_peer *peer)
+{
+    const struct raft_server *server = raft_configuration_find(raft_effective(raft), &peer->id);
+    return raft->is_last_choice && raft->is_last_choice(server);
+}
+
 /* Returns true if `a` is a better target than `b`. Servers that have ignored an offer come last,
  * the most recent at the very end. Before them come servers that could not serve. The others are
  * ordered by whether they have caught up (otherwise the transfer would take too long), then by
- * fitness, then by the length of their logs. */
+ * fitness, then by the owner's preference, then by the length of their logs. */
 static bool is_better_target(const struct raft *raft, const struct raft_peer *a,
                              const struct raft_peer *b)
 {
@@ -89,6 +95,7 @@ static bool is_better_target(const struct raft *raft, const struct raft_peer *a,
     bool keeps_up = raft_caught_up(raft, a);
     if (keeps_up != raft_caught_up(raft, b)) return keeps_up;
     if (of_a != of_b) return of_a < of_b;
+    if (is_last_choice(raft, a) != is_last_choice(raft, b)) return is_last_choice(raft, b);
     return a->match > b->match;
 }
 

@@ -259,3 +259,21 @@ describe("a voter that responds but is unhealthy", function()
     end
   end)
 end)
+
+describe("a leader that stops or becomes unfit", function()
+  it("hands over to a voter that is not drained", function()
+    for _, fault in ipairs { "stop", "disk_full" } do
+      for drained, other in pairs { n2 = "n3", n3 = "n2" } do
+        local cluster <close> = cluster_with(LED_FROM_A, { labels = ZONES })
+        cluster:run(40)
+        assert(cluster:admin("drain", { id = drained }))
+        cluster:run(3)
+        local term = cluster:status("n1").term
+        cluster[fault](cluster, "n1", fault == "disk_full" and HOUR or nil)
+        cluster:start_command("ping", {})
+        cluster:run(5)
+        assert.same({ other, term + 1 }, { cluster:leader(), cluster:status(other).term })
+      end
+    end
+  end)
+end)

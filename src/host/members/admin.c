@@ -322,8 +322,8 @@ void admin_follow_transfer(struct host *host, struct waiter *waiter)
     }
 }
 
-/* Sets the target of a transfer. The core knows nothing of drains, so it may choose the target only
- * if no voter is drained. */
+/* Sets the target of a transfer. The core takes a drained voter as its last choice, so it may
+ * choose the target only if no voter is drained. */
 static enum error_code choose_target(struct task *task, struct raft_id *target)
 {
     const struct raft_configuration *now = task->host->status.configuration;

@@ -200,6 +200,7 @@ void core_start(struct host *host, const struct raft_durable *durable)
     event.start.durable = durable;
     event.start.seed = random_next(&host->random);
     event.start.incarnation = host->identity.incarnation;
+    event.start.is_last_choice = server_is_drained;
     members_remember(host, durable);
     entries_start(host, durable);
     if (durable->snapshot.index > 0) restore_begin(host, &durable->snapshot);
