@@ -99,6 +99,13 @@ describe("a health report", function()
     assert.equal("replace_node", judge(report("vvv", NO_LEADER), wiped).remedy)
   end)
 
+  it("has no remedy for a healthy cluster with a drain or a pause", function()
+    for _, code in ipairs { "drained", "paused" } do
+      local note = { code = code, id = "", text = "", note = true }
+      assert.equal("", judge(report "vvv", note).remedy)
+    end
+  end)
+
   it("gives the remedy of the app's problem despite too few voters #extra", function()
     for _, voters in ipairs { "v", "vv" } do
       local judged = judge(report(voters), NOTE, STUCK)

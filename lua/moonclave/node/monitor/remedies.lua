@@ -58,6 +58,9 @@ M.LIST = {
   },
 }
 
+-- These notes only recall an operator's own order, so they give a report no remedy.
+local ORDERS = { drained = true, paused = true }
+
 local by_name, by_code, by_module_code = {}, {}, {}
 for _, remedy in ipairs(M.LIST) do
   by_name[remedy.name] = remedy
@@ -99,7 +102,7 @@ function M.assign(report, reason)
   elseif report.state == "degraded" and (not reason or reason.note) then
     report.remedy = "add_capacity"
   else
-    report.remedy = reason and reason.remedy or ""
+    report.remedy = reason and not ORDERS[reason.code] and reason.remedy or ""
   end
 end
 
