@@ -253,7 +253,8 @@ return {
 
   -- ---- the condition of this node ----
   { "wiped", "node", "disables", function(s)
-    return s.wiped and "has lost its data: remove it and let it join again"
+    return s.wiped and "has lost its data: remove it and let it join again. "
+      .. "If the policy should do that, the node must not be drained"
   end },
   { "disk_full", "node", "disables", function(s)
     return s.disk_full and "has a full disk: free some space, and it resumes by itself"
