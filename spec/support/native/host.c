@@ -614,7 +614,7 @@ static int submit(lua_State *L)
     return finish(world, 0);
 }
 
-/* host:policy_decided(request_id, actions[, problem]): bytes, and a text where the policy has
+/* host:policy_decided(request_id, answer[, problem]): bytes, and a text where the policy has
  * failed */
 static int policy_decided(lua_State *L)
 {
@@ -622,8 +622,8 @@ static int policy_decided(lua_State *L)
     struct error problem;
     bool failed = !lua_isnoneornil(L, 4);
     if (failed) error_set(&problem, ERROR_SCRIPT, "%s", luaL_checkstring(L, 4));
-    struct slice actions = check_slice(L, 3);
-    host_policy_decided(world->host, (uint64_t)luaL_checkinteger(L, 2), actions,
+    struct slice answer = check_slice(L, 3);
+    host_policy_decided(world->host, (uint64_t)luaL_checkinteger(L, 2), answer,
                         failed ? &problem : NULL);
     return finish(world, 0);
 }

@@ -3,7 +3,7 @@
  *
  *   new([log]) -> vm; log(text) gets what the policy logs
  *   vm:load(bundle) -> true; or nil, code, text
- *   vm:decide(view) -> actions, both as bytes; or nil, code, text
+ *   vm:decide(view) -> answer, both as bytes; or nil, code, text
  *   check(bundle) -> true; or nil, code, text
  */
 #include "bindings/common/fields.h"
@@ -70,11 +70,11 @@ static int load(lua_State *L)
 static int decide(lua_State *L)
 {
     struct policy *policy = check_policy(L);
-    struct buffer actions = {0};
+    struct buffer answer = {0};
     struct error error;
-    if (policy_vm_decide(policy->vm, check_slice(L, 2), &actions, &error))
+    if (policy_vm_decide(policy->vm, check_slice(L, 2), &answer, &error))
         return push_failure(L, &error);
-    return push_buffer(L, &actions);
+    return push_buffer(L, &answer);
 }
 
 static int check(lua_State *L)
