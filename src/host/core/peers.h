@@ -95,6 +95,7 @@ struct member {
     /* members/policy_survey.c keeps these. */
     uint64_t silent_us;    /* for how long it has not answered this leader and the ones before */
     uint64_t unhealthy_us; /* for how long it has not been healthy, counted in the same way */
+    uint64_t stable_us;    /* for how long it had been healthy at the last review */
     uint64_t rtt_us;       /* the smoothed round trip from this leader; 0: not known */
     uint64_t requests;     /* its average of clients' requests */
     unsigned moved;        /* enum moved: what recent steps of the policy have changed */

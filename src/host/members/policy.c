@@ -23,7 +23,6 @@
 
 /* ---- asking about all servers ---- */
 
-/* A new leader does not know how long servers have been healthy, so it starts counting. */
 static void begin_leading(struct host *host)
 {
     struct policy *policy = host->policy;
@@ -38,17 +37,26 @@ static void begin_leading(struct host *host)
     }
 }
 
+/* A new leader continues the healthy time of the last survey, if the member answers it within an
+ * election timeout. A leader passes on none for itself, because its failure is the usual reason for
+ * an election. */
+static void observe_health(struct host *host, struct member *member)
+{
+    if (policy_is_healthy(host, member->id.text)) {
+        if (member->healthy_us == 0) member->healthy_us = host->now_us - member->stable_us;
+        member->stable_us = is_self(host, member->id.text) ? 0 : host->now_us - member->healthy_us;
+    } else if (member->healthy_us != 0 ||
+               host->policy->survey.witnessed_us >= timeouts_us(host, 1)) {
+        member->healthy_us = member->stable_us = 0;
+    }
+}
+
 /* Updates what the view and the steps know about the members. Requires a fresh host->status. */
 static void observe(struct host *host)
 {
     survey_count_failures(host);
-    for (size_t i = 0; i < host->member_count; i++) {
-        struct member *member = &host->members[i];
-        if (!policy_is_healthy(host, member->id.text))
-            member->healthy_us = 0;
-        else if (member->healthy_us == 0)
-            member->healthy_us = host->now_us;
-    }
+    for (size_t i = 0; i < host->member_count; i++)
+        observe_health(host, &host->members[i]);
     survey_note_circumstances(host);
 }
 

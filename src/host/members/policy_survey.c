@@ -3,9 +3,9 @@
  * to every member, as a note. The reply gives the member's round-trip time and its recent requests.
  *
  * The survey also carries the leader's own observations, so that the next leader continues them:
- * how long each member has been silent or unhealthy, and what the policy has changed lately. They
- * are kept only in memory, and are dropped when they are old. A new leader then counts from zero,
- * which can only delay a demotion or a removal.
+ * how long each member has been healthy, unhealthy or silent, and what the policy has changed
+ * lately. They are kept only in memory, and are dropped when they are old. A new leader then counts
+ * from zero, which can only delay a step.
  *
  * A survey is {"survey": leader's clock, "members": {id: {incarnation, moved, silent_us, ...}},
  * ...}, and a reply is {"surveyed": that clock, "requests": n}.
@@ -72,7 +72,7 @@ void survey_begin_leading(struct host *host)
     for (size_t i = 0; i < host->member_count; i++) {
         struct member *member = &host->members[i];
         member->rtt_us = member->requests = 0;
-        if (!is_fresh) member->silent_us = member->unhealthy_us = 0;
+        if (!is_fresh) member->silent_us = member->unhealthy_us = member->stable_us = 0;
     }
 }
 
@@ -172,13 +172,11 @@ static void send_surveys(struct host *host)
     struct mp_map members = mp_put_map(&note, "members");
     for (size_t i = 0; i < host->member_count; i++) {
         const struct member *member = &host->members[i];
-        if (member->moved == 0 && member->silent_us < timeouts_us(host, 1) &&
-            member->unhealthy_us < timeouts_us(host, 1))
-            continue;
         struct mp_map row = mp_put_map(&members, member->id.text);
         mp_put_u64(&row, "incarnation", member->incarnation);
         mp_put_u64(&row, "moved", member->moved);
         mp_put_u64(&row, "silent_us", member->silent_us);
+        mp_put_u64(&row, "stable_us", member->stable_us);
         mp_put_u64(&row, "unhealthy_us", member->unhealthy_us);
     }
     mp_put_u64(&note, "oscillations", survey->oscillations);
@@ -214,6 +212,7 @@ static void take_survey(struct host *host, struct slice note)
                                note_number(row, "incarnation") == member->incarnation;
         member->moved = is_listed ? (unsigned)note_number(row, "moved") : 0;
         member->silent_us = is_listed ? note_number(row, "silent_us") : 0;
+        member->stable_us = is_listed ? note_number(row, "stable_us") : 0;
         member->unhealthy_us = is_listed ? note_number(row, "unhealthy_us") : 0;
     }
     survey->circumstances = note_number(note, "circumstances");

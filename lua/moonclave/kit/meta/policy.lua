@@ -89,8 +89,9 @@ when a node is removed. Apps without this file use the default policy.
 ---@field fitness string "fit", or the reason why the node is
 ---  [not fit to lead](operating.md#which-node-leads), such as "halted". The leader does not
 ---  hand over to a node that is less fit than itself.
----@field stable_ms integer The number of milliseconds for which this leader has seen the node
----  continuously healthy, or 0 if it is unhealthy.
+---@field stable_ms integer The number of milliseconds for which the node has been continuously
+---  healthy, or 0 if it is unhealthy. The count continues when the leader changes, except for the
+---  former leader.
 ---@field silent_ms integer The number of milliseconds since the node last responded. The count
 ---  continues when the leader changes.
 ---@field unhealthy_ms integer The number of milliseconds for which the node has been continuously

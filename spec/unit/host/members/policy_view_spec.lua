@@ -170,20 +170,30 @@ describe("a policy's view", function()
     assert.equal(1, next_view(w, says).tolerance) -- It still counts as responsive.
   end)
 
-  it("counts stable time from the current term, not from an earlier leadership", function()
+  it("continues the stable time under a new leader, except for the former leader", function()
     local w <close>, says = cluster()
     w:advance(5000)
-    assert.is_true(next_view(w, says).members[2].stable_ms > 4000)
-    w:elect "n2"
-    w:advance(2000)
-    w:elect "n1"
-    w:advance(1000)
-    local view = next_view(w, says)
-    assert.equal("n1", view.leader)
-    for _, server in ipairs(view.members) do
-      assert.is_true(server.healthy)
-      assert.is_true(server.stable_ms < 1500, server.stable_ms)
+    for _, step in ipairs { { "n2", 1, 5000 }, { "n1", 2, 7000 } } do
+      w:elect(step[1])
+      w:advance(1000)
+      local view = next_view(w, says)
+      assert.equal(step[1], view.leader)
+      assert.is_true(view.members[step[2]].stable_ms < 1500)
+      assert.is_true(view.members[3].stable_ms > step[3] - 1000, view.members[3].stable_ms)
+      w:advance(2000)
     end
+  end)
+
+  it("does not continue the stable time of a member that fails during an election", function()
+    local w <close>, says = cluster()
+    w:advance(5000)
+    w:isolate "n3"
+    support.order(w, "transfer", { id = "n2" })
+    w:advance(1500)
+    w:heal "n3"
+    w:advance(1000)
+    local member = next_view(w, says).members[3]
+    assert.is_true(member.healthy and member.stable_ms < 1500, member.stable_ms)
   end)
 
   it(
