@@ -85,6 +85,7 @@ struct member {
     uint64_t reading_copy, reading_round;
     bool silent;         /* its silence was reported */
     bool wiped;          /* a node without data, at its address, asks to join under its id */
+    bool labels_wait;    /* it was logged that its labels wait for the end of a drain */
     uint64_t healthy_us; /* when it became healthy, for the policy; 0: it is not healthy */
     struct clock_reading clock;
     struct apply_report applying;

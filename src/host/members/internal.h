@@ -124,7 +124,7 @@ void addresses_poll(struct host *host);
 /* ---- labels.c ---- */
 #define LABEL_MAX 127 /* the bytes of a name or a value */
 /* Sets the server's labels from a msgpack map, in which nil removes a label. Returns BAD_REQUEST
- * for a malformed or reserved label. `error` may be null. */
+ * for a malformed or reserved label, and CONFLICT as drains_check_zone does. */
 enum error_code labels_apply(struct raft_configuration *wanted, const char *id, struct slice map,
                              struct error *error);
 void labels_poll(struct host *host);
@@ -144,6 +144,9 @@ enum error_code drain_member(struct raft_configuration *wanted, const char *id, 
                              struct error *error);
 enum error_code drain_zone(struct raft_configuration *wanted, const char *zone, bool drains,
                            struct error *error);
+/* Returns CONFLICT if the server would leave or enter a drained zone. `zone` may be null. */
+enum error_code drains_check_zone(const struct raft_server *server, const char *zone,
+                                  struct error *error);
 /* Gives a new server the marks of the drained zones, which `from` has like every member. */
 void drains_inherit(struct raft_configuration *wanted, const char *id,
                     const struct raft_server *from);

@@ -3,6 +3,8 @@
  * along. A founder or a restarted node sends them to the leader in the note {"labels": map}, every
  * heartbeat, until the leader answers {"labelled": map} because they are committed. That happens
  * once for each process, so a later `member label` lasts until the node restarts.
+ *
+ * A member cannot leave or enter a drained zone, so such labels wait until the drain has ended.
  */
 #include "host/members/internal.h"
 
@@ -11,6 +13,8 @@
 enum error_code labels_apply(struct raft_configuration *wanted, const char *id, struct slice map,
                              struct error *error)
 {
+    const struct raft_id named = raft_id_of(id);
+    const struct raft_server *server = raft_configuration_find(wanted, &named);
     uint32_t count = 0;
     struct mp_reader reader = mp_reader_of(map);
     bool valid = mp_read_map(&reader, &count);
@@ -27,8 +31,11 @@ enum error_code labels_apply(struct raft_configuration *wanted, const char *id, 
             return error_set(error, ERROR_BAD_REQUEST,
                              "labels that begin with " HOST_OWN_LABELS
                              " are reserved for the program");
-        const enum error_code code = raft_configuration_set_label(
-            wanted, id, name, item.type == MP_NIL ? NULL : value, error);
+        const char *text = item.type == MP_NIL ? NULL : value;
+        enum error_code code = ERROR_OK;
+        if (server != NULL && strcmp(name, "zone") == 0)
+            code = drains_check_zone(server, text, error);
+        if (code == ERROR_OK) code = raft_configuration_set_label(wanted, id, name, text, error);
         if (code != ERROR_OK) return code;
     }
     if (valid) return ERROR_OK;
@@ -43,7 +50,15 @@ static bool commit_labels(struct host *host, const char *id, struct slice map)
         return false;
     struct raft_configuration wanted = {0};
     raft_configuration_copy(&wanted, host->status.configuration);
-    const bool valid = labels_apply(&wanted, id, map, NULL) == ERROR_OK;
+    struct error error;
+    const enum error_code code = labels_apply(&wanted, id, map, &error);
+    struct member *member = member_find(host, id);
+    if (member != NULL) {
+        if (code == ERROR_CONFLICT && !member->labels_wait)
+            host_log(host, LOG_LEVEL_WARN, "the labels from --label wait: %s", error.text);
+        member->labels_wait = code == ERROR_CONFLICT;
+    }
+    const bool valid = code == ERROR_OK;
     const bool same = valid && raft_configuration_same(&wanted, host->status.configuration);
     if (valid && !same) admin_propose(host, &wanted);
     raft_configuration_deinit(&wanted);

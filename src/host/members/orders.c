@@ -49,15 +49,16 @@ static struct label_name label_of_zone(const char *zone)
     return name;
 }
 
-static bool zone_is_drained(const struct raft_server *server)
+/* Any member can be asked about any zone. `zone` may be null. */
+static bool zone_is_drained(const struct raft_server *server, const char *zone)
 {
-    const char *zone = server_label(server, "zone");
     return zone != NULL && server_label(server, label_of_zone(zone).text) != NULL;
 }
 
 bool server_is_drained(const struct raft_server *server)
 {
-    return server_label(server, LABEL_DRAINED) != NULL || zone_is_drained(server);
+    return server_label(server, LABEL_DRAINED) != NULL ||
+           zone_is_drained(server, server_label(server, "zone"));
 }
 
 enum error_code drain_member(struct raft_configuration *wanted, const char *id, bool drains,
@@ -66,9 +67,10 @@ enum error_code drain_member(struct raft_configuration *wanted, const char *id, 
     const struct raft_id named = raft_id_of(id);
     const struct raft_server *server = raft_configuration_find(wanted, &named);
     if (server == NULL) return error_set(error, ERROR_NOT_FOUND, "there is no node %s", id);
-    if (!drains && zone_is_drained(server))
+    const char *zone = server_label(server, "zone");
+    if (!drains && zone_is_drained(server, zone))
         return error_set(error, ERROR_CONFLICT, "the whole zone %s is drained: undrain the zone",
-                         server_label(server, "zone"));
+                         zone);
     return raft_configuration_set_label(wanted, id, LABEL_DRAINED, drains ? "true" : NULL, error);
 }
 
@@ -86,6 +88,18 @@ enum error_code drain_zone(struct raft_configuration *wanted, const char *zone, 
                                      NULL);
     }
     return is_known ? ERROR_OK : error_set(error, ERROR_NOT_FOUND, "no member is in zone %s", zone);
+}
+
+enum error_code drains_check_zone(const struct raft_server *server, const char *zone,
+                                  struct error *error)
+{
+    const char *own = server_label(server, "zone");
+    if (own != NULL && zone != NULL && strcmp(own, zone) == 0) return ERROR_OK;
+    const char *drained = zone_is_drained(server, own) ? own : zone;
+    if (!zone_is_drained(server, drained)) return ERROR_OK;
+    return error_set(error, ERROR_CONFLICT,
+                     "%s cannot change its zone while zone %s is drained: undrain it first",
+                     server->id.text, drained);
 }
 
 void drains_inherit(struct raft_configuration *wanted, const char *id,

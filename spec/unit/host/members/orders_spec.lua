@@ -201,6 +201,33 @@ describe("a drain", function()
     assert.same({}, marks(w, "drained"))
   end)
 
+  it("of a zone keeps members from being labelled into or out of it", function()
+    local w <close> = world.cluster()
+    label(w, { "a", "b", "c" })
+    must(w, "drain", { zone = "c" })
+    for id, zone in pairs { n2 = "c", n3 = "d" } do
+      local arguments = { id = id, labels = { zone = zone } }
+      rejected(w, "conflict", "zone c is drained: undrain it first", "labels", arguments)
+    end
+    must(w, "labels", { id = "n3", labels = { zone = "c", rack = "7" } })
+    must(w, "labels", { id = "n2", labels = { zone = "d" } })
+  end)
+
+  it("of a zone delays the new zone of a restarted member until it ends", function()
+    local w <close> = world.cluster()
+    label(w, { "a", "b", "c" })
+    must(w, "drain", { zone = "c" })
+    w.n3:crash()
+    w.n3:start { labels = base.pack { zone = "d" } }
+    w:connect_all()
+    w:advance(3000)
+    assert.same({ "c", { n3 = true } }, { marks(w, "zone").n3, marks(w, "drained") })
+    assert.equal(1, w.n1:logged "n3 cannot change its zone")
+    must(w, "undrain", { zone = "c" })
+    w:advance(1000)
+    assert.equal("d", marks(w, "zone").n3)
+  end)
+
   it("of a member outlasts the drain of its zone", function()
     local w <close> = world.cluster { nodes = 5 }
     label(w, { "a", "b", "b" })
