@@ -136,7 +136,7 @@ describe("the default policy with options", function()
   it("gives the reason for each member that is not an ordinary voter", function()
     local view = views.view "a1* a2? a3?~ a4?r b1:V b2?L b3?d c1- c2?! c3?-"
     assert.same({
-      a2 = "it is a spare, because 3 voters are enough",
+      a2 = "it is a spare, because zone a would have a majority with its vote",
       a3 = "it has not yet been healthy for policy_stable_ms",
       a4 = "it is a replica, which never votes",
       b1 = "an operator has pinned it as a voter",
@@ -146,6 +146,12 @@ describe("the default policy with options", function()
       c2 = "it has been silent for policy_dead_ms",
       c3 = "it is silent",
     }, default 'voters = 3, replicas = "role=replica"'(view).reasons)
+  end)
+
+  it("says whether a spare is not needed, or cannot take a drained voter's vote", function()
+    local function reason(members) return default "voters = 3"(views.view(members)).reasons.a2 end
+    assert.matches("3 voters are enough", reason "a1* a2? b1 c1")
+    assert.matches("zone a would have a majority", reason "a1* a2? b1:d c1:d")
   end)
 
   it("rejects unknown and invalid options when it loads", function()

@@ -312,12 +312,29 @@ local function why_voter(member, view, options)
   end
 end
 
-local function why_learner(member, view, options, voter_count)
+-- Returns true if a voter has failed, and its vote would give the spare's zone a majority.
+local function would_crowd_zone(spare, view, voters, voter_count)
+  local in_zone, is_needed = 1, false
+  for _, member in ipairs(view.members) do
+    if voters[member.id] then
+      in_zone = in_zone + point(member.zone == spare.zone)
+      is_needed = is_needed or failure_of(member, view)
+    end
+  end
+  return spare.zone and is_needed and in_zone > voter_count // 2 and count_zones(view) >= 3
+end
+
+local function why_learner(member, view, options, voters, voter_count)
   local failure = failure_of(member, view)
   if failure then return "it is " .. failure end
   if member.leaving then return "it is about to stop" end
   if member.role == "learner" and not is_stable(member, view) then
     return "it has not yet been healthy for policy_stable_ms"
+  end
+  if would_crowd_zone(member, view, voters, voter_count) then
+    return ("it is a spare, because zone %s would have a majority with its vote"):format(
+      member.zone
+    )
   end
   if options.voters and voter_count >= options.voters then
     return ("it is a spare, because %d voters are enough"):format(voter_count)
@@ -355,7 +372,7 @@ local function make_plan(view, options)
       table.insert(plan.remove, member.id)
       reason = "it has been silent for policy_dead_ms"
     elseif not role then
-      reason = why_learner(member, view, options, voter_count)
+      reason = why_learner(member, view, options, voters, voter_count)
     elseif role == "learner" and member.pin ~= "learner" then
       table.insert(plan.replicas, member.id)
     end
