@@ -65,7 +65,8 @@ enum error_code drains_check_possible(const struct host *host,
         const bool votes = server->role == RAFT_VOTER;
         voters += votes;
         remaining += votes && remains(host, server);
-        spares += !votes && server_pin(server) != PIN_LEARNER && remains(host, server);
+        spares += !votes && server_pin(server) != PIN_LEARNER && remains(host, server) &&
+                  member_find(host, server->id.text)->wanted != WANTED_REPLICA;
     }
     const bool is_paused = host->settings.policy_paused && spares > 0;
     if (remaining + (is_paused ? 0 : spares) > voters / 2) return ERROR_OK;
