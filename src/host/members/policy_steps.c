@@ -244,13 +244,20 @@ static void report(struct steps *steps, const char *verb, const struct seat *sea
              seat->id.text, role, *reason ? ": " : "", reason);
 }
 
-/* The step is noted first, because the successor accepts a survey only while it follows. */
+/* The step is noted first, because the successor accepts a survey only while it follows. If the
+ * core rejects the transfer, the note is undone, and the next survey corrects the followers. */
 static bool transfer_to(struct steps *steps, struct seat *seat)
 {
-    survey_note_step(steps->host, seat->id.text, MOVED_LEADERSHIP);
-    if (core_transfer(steps->host, seat->id) != ERROR_OK)
+    struct host *host = steps->host;
+    const struct survey survey = host->policy->survey;
+    const unsigned moved = member_find(host, host->identity.id)->moved;
+    survey_note_step(host, seat->id.text, MOVED_LEADERSHIP);
+    if (core_transfer(host, seat->id) != ERROR_OK) {
+        host->policy->survey = survey;
+        member_find(host, host->identity.id)->moved = moved;
         return OBSTACLE(steps, "the leadership cannot move to %s now", seat->id.text);
-    policy_delay_transfers(steps->host);
+    }
+    policy_delay_transfers(host);
     report(steps, "leader", seat, " the leader");
     return true;
 }
