@@ -298,6 +298,7 @@ struct policy {
     struct error done;     /* the last step that was taken */
     uint64_t stuck_us;     /* since when no step towards the plan has been possible; 0: not stuck */
     struct error obstacle; /* why not */
+    uint64_t pending_us;   /* since when every review has found an uncommitted change; 0: none */
     struct survey survey;
 };
 

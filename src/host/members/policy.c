@@ -28,7 +28,7 @@ static void begin_leading(struct host *host)
     struct policy *policy = host->policy;
     policy->leads = true;
     policy->review_us = host->now_us + host->settings.policy_interval_ms * 1000;
-    policy->request_id = policy->stuck_us = 0;
+    policy->request_id = policy->stuck_us = policy->pending_us = 0;
     policy_delay_transfers(host);
     memset(policy->admissions, 0, sizeof policy->admissions);
     for (size_t i = 0; i < host->member_count; i++) {
@@ -96,11 +96,9 @@ static void plan_by_default(struct host *host)
     }
 }
 
-static void step(struct host *host)
+static void note_obstacle(struct host *host)
 {
     struct policy *policy = host->policy;
-    policy_step(host, &policy->obstacle);
-    policy->is_plan_old = false;
     if (policy->obstacle.code == ERROR_OK)
         policy->stuck_us = 0;
     else if (policy->stuck_us == 0)
@@ -110,11 +108,34 @@ static void step(struct host *host)
                  policy->obstacle.text);
 }
 
+static void step(struct host *host)
+{
+    policy_step(host, &host->policy->obstacle);
+    host->policy->is_plan_old = false;
+    note_obstacle(host);
+}
+
+/* No step is possible until the last change is committed. An election timeout of that is normal. */
+static void watch_pending_change(struct host *host)
+{
+    struct policy *policy = host->policy;
+    if (!host->status.configuration_pending) {
+        policy->pending_us = 0;
+    } else if (policy->pending_us == 0) {
+        policy->pending_us = host->now_us;
+    } else if (host->now_us >= policy->pending_us + timeouts_us(host, 1)) {
+        error_set(&policy->obstacle, ERROR_UNAVAILABLE,
+                  "a change of membership is not committed yet");
+        note_obstacle(host);
+    }
+}
+
 static void review(struct host *host)
 {
     struct policy *policy = host->policy;
     const bool free = admin_may_edit(host);
     observe(host);
+    watch_pending_change(host);
     if (host->settings.policy_paused) {
         policy->request_id = 0;
         policy->problem.code = ERROR_OK;

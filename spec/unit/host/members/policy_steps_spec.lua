@@ -154,6 +154,17 @@ describe("a plan", function()
     end
   end)
 
+  it("is stuck while its last step stays uncommitted", function()
+    local w <close>, says = cluster(5, 0)
+    w.n4.held, w.n5.held, w.n3.held = true, true, true
+    follow(w, says, plan "1345", 5000)
+    assert.equal("a change of membership is not committed yet", status(w.n1).stuck_reason)
+    assert.is_true(status(w.n1).stuck_ms > 3000)
+    w.n4.held, w.n5.held, w.n3.held = false, false, false
+    w:advance(1000)
+    assert.same({ 0, "" }, { status(w.n1).stuck_ms, status(w.n1).stuck_reason })
+  end)
+
   it("that is stuck says for how long and why, and is logged once", function()
     local w <close>, says = cluster(4, 0, { policy_voters_min = 3 })
     assert.equal("1*234 1*24", follow(w, says, plan "12", 40000))
