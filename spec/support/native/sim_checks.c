@@ -204,7 +204,7 @@ static int fail_deploy(lua_State *L)
 
 /* ---- policies ---- */
 
-/* remove_learner(heard, alive): the first of three voters removes a fourth server, because its
+/* remove_learner(working, alive): the first of three voters removes a fourth server, because its
  * policy says so. The arguments are those of policy_judge_change. */
 static int remove_learner(lua_State *L)
 {

@@ -60,11 +60,11 @@ void long_calls_wait(void *context); /* host_ports.background_wait */
 
 void policy_draw(struct sim *sim, bool operated);
 void policy_on_decided(struct sim *sim, struct sim_event *event);
-/* Checks a change of membership that a leader has made for its policy. `heard` has a bit for the
- * leader, and for each node that has answered it within an election timeout. `alive` has those that
- * have answered within policy_dead_ms. */
+/* Checks a change of membership that a leader has made for its policy. `working` has a bit for the
+ * leader, and for each node that keeps up and has answered it within an election timeout. `alive`
+ * has those that have answered within policy_dead_ms. */
 void policy_judge_change(struct sim_node *node, const struct raft_configuration *before,
-                         uint64_t heard, uint64_t alive, const struct raft_configuration *now);
+                         uint64_t working, uint64_t alive, const struct raft_configuration *now);
 /* Is the app's own policy at work? It may reject servers. */
 bool policy_is_own(const struct sim *sim);
 /* the port; it answers later */

@@ -5,7 +5,7 @@
  * come.
  *
  * Whatever the policy answers, the host's steps are judged here: one vote at a time, never the
- * leader's vote, only with a majority of voters that is heard before and after, no removal of a
+ * leader's vote, only with a majority of voters that keeps up before and after, no removal of a
  * live server, and no step of its own if the policy failed. While a healed majority must make
  * progress, policies only admit learners, because clients may be asking those. No disks are lost in
  * runs with policies, since the policy decides which are needed. In the end the default policy and
@@ -31,7 +31,8 @@ struct before {
     raft_index index;
     /* bits by node: the leader itself, and all that answered within an election timeout */
     uint64_t heard;
-    uint64_t alive; /* likewise, within policy_dead_ms */
+    uint64_t alive;   /* likewise, within policy_dead_ms */
+    uint64_t working; /* those of `heard` that keep up */
     struct host_counters counters;
     struct raft_id target;
 };
@@ -194,13 +195,14 @@ static void capture_before(struct sim_node *node, struct before *before)
     before->index = status.configuration_index;
     before->target = status.transfer_target;
     before->counters = host_counters(node->host);
-    before->heard = 1u << node->number;
+    before->heard = before->working = 1u << node->number;
     for (size_t i = 0; i < status.peer_count; i++) {
         const struct raft_peer_status *peer = &status.peers[i];
         const struct sim_node *other = node_find(node->sim, &peer->id);
         bool heard =
             peer->contact_us != 0 && !peer->forgot && now_us < peer->contact_us + election_us;
         if (heard) before->heard |= 1u << other->number;
+        if (heard && peer->caught_up) before->working |= 1u << other->number;
         /* A server whose disk was replaced is gone, whenever it answered last. */
         if (peer->contact_us != 0 && now_us < peer->contact_us + dead_us &&
             configuration_names(status.configuration, other))
@@ -229,7 +231,7 @@ static int count_of(uint64_t nodes)
 
 /* A step promotes one server, demotes one, does both, or removes one learner. */
 void policy_judge_change(struct sim_node *node, const struct raft_configuration *before,
-                         uint64_t heard, uint64_t alive, const struct raft_configuration *now)
+                         uint64_t working, uint64_t alive, const struct raft_configuration *now)
 {
     struct sim *sim = node->sim;
     const uint64_t voted = servers_of(sim, before, true), vote = servers_of(sim, now, true);
@@ -241,13 +243,14 @@ void policy_judge_change(struct sim_node *node, const struct raft_configuration 
     if (count_of(promoted) > 1 || count_of(demoted) > 1 || count_of(removed) > 1 ||
         (removed && (promoted || demoted)))
         breach(sim, node, "policy_safe", "takes several steps for one plan");
-    if (count_of(voted & heard) * 2 <= count_of(voted))
-        breach(sim, node, "policy_safe", "takes a step while only %d of %d voters are heard",
-               count_of(voted & heard), count_of(voted));
-    if (count_of(vote & heard) * 2 <= count_of(vote))
-        breach(sim, node, "policy_safe", "a policy leaves %d voters, of which only %d are heard",
-               count_of(vote), count_of(vote & heard));
-    if (promoted & ~heard) breach(sim, node, "policy_safe", "a policy promotes a silent server");
+    if (count_of(voted & working) * 2 <= count_of(voted))
+        breach(sim, node, "policy_safe", "takes a step while only %d of %d voters keep up",
+               count_of(voted & working), count_of(voted));
+    if (count_of(vote & working) * 2 <= count_of(vote))
+        breach(sim, node, "policy_safe", "a policy leaves %d voters, of which only %d keep up",
+               count_of(vote), count_of(vote & working));
+    if (promoted & ~working)
+        breach(sim, node, "policy_safe", "a policy promotes a server that does not keep up");
     if (removed & alive) breach(sim, node, "policy_safe", "a policy removes a live server");
     if (demoted && !promoted && (uint64_t)count_of(vote) < sim->plan.settings.policy_voters_min)
         breach(sim, node, "policy_safe", "a policy leaves %d voters", count_of(vote));
@@ -288,7 +291,7 @@ static void judge(struct sim_node *node, const struct before *before, bool faile
                status.transfer_target.text);
     if (moves) COUNT(sim, policy_transfers);
     if (changed)
-        policy_judge_change(node, &before->configuration, before->heard, before->alive,
+        policy_judge_change(node, &before->configuration, before->working, before->alive,
                             status.configuration);
 }
 
