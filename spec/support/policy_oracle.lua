@@ -36,6 +36,7 @@ local function facts_of(view, options)
       zone = member.labels.zone and "zone " .. member.labels.zone or member.id,
       labelled = member.labels.zone ~= nil,
       votes = votes and not (replaced and not member.drained),
+      is_voter = votes,
       silent = silent,
       failed = silent or member.drained,
       required = required,
@@ -78,6 +79,13 @@ local function objection(set, facts, view, options)
     return "they are too few"
   end
   if 2 * count(set, having "silent") >= #set then return "no majority of them responds" end
+  local failed_now = count(facts, function(fact) return fact.is_voter and fact.failed end)
+  if
+    2 * failed_now < count(facts, having "is_voter")
+    and 2 * count(set, having "failed") >= #set
+  then
+    return "their majority needs a drained member, and the present one does not"
+  end
 end
 
 local function score(set, zones)

@@ -95,6 +95,7 @@ describe(
       { "moves a drained voter's vote, despite its pin", "1* 2 3:dV 4?", "1 2 4" },
       { "moves only the leadership off one of three nodes", "1*d 2 3", "1 2 3, leader 2" },
       { "gives no zone a majority for a drain", "a1* a2? b1 c1:d", "a1 b1 c1" },
+      { "keeps a majority of undrained voters", "a1* a2 a3 b1:d c1:d", "a1 a2 a3" },
       { "does not remove a drained member that is dead", "1* 2 3 4?!d", "1 2 3" },
     })
   end

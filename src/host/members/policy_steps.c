@@ -57,7 +57,8 @@ struct change {
 /* A set of voters, in figures. */
 struct tally {
     size_t voters;
-    size_t staying; /* the voters that keep up, and have not been allowed to stop */
+    size_t staying;   /* the voters that keep up, and have not been allowed to stop */
+    size_t undrained; /* those of them that are not drained */
     size_t zones;
     size_t crowd; /* the voters of the zone that has most */
     const char *crowded_zone;
@@ -169,6 +170,7 @@ static struct tally tally_after(const struct steps *steps, const struct change *
             in_zone += votes_after(&steps->seats[j], change) && share_zone(&steps->seats[j], seat);
         tally.voters++;
         tally.staying += seat->keeps_up && !seat->stops;
+        tally.undrained += seat->keeps_up && !seat->stops && !seat->is_drained;
         tally.zones += in_zone == 1;
         if (in_zone <= tally.crowd) continue;
         tally.crowd = in_zone;
@@ -346,6 +348,9 @@ static bool is_safe(struct steps *steps, const struct change *change, const stru
     if (tolerance_of(after) < 0)
         return OBSTACLE(steps, "%s cannot %s: only %zu of %zu voters would respond and keep up", id,
                         verb, after->staying, after->voters);
+    if (now->undrained > now->voters / 2 && after->undrained <= after->voters / 2)
+        return OBSTACLE(steps, "%s cannot %s: the majority would depend on a drained member", id,
+                        verb);
     if (one_zone_decides(after) && !one_zone_decides(now) && !one_zone_decides(wanted) &&
         wanted->zones >= 3 && after->crowded_zone != NULL)
         return OBSTACLE(steps, "%s cannot %s yet: zone %s would have a majority", id, verb,

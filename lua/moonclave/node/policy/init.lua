@@ -178,7 +178,7 @@ end
 local function point(condition) return condition and 1 or 0 end
 
 -- Returns the qualities of a set of voters, the most important first. Higher numbers are better.
-local function rank(set, view, spans_three_zones)
+local function rank(set, view, spans_three_zones, majority_works)
   local quorum, in_zone, working_in_zone = #set // 2 + 1, {}, {}
   local working, responding, retiring, kept, largest, largest_working = 0, 0, 0, 0, 0, 0
   for _, voter in ipairs(set) do
@@ -196,6 +196,8 @@ local function rank(set, view, spans_three_zones)
   end
   return {
     point(responding >= quorum),
+    -- Drained members may be stopped at any time, so the majority must not come to depend on them.
+    point(majority_works and working >= quorum),
     -- If one zone had a majority, writes could commit there alone, and be lost with that zone.
     point(spans_three_zones and largest < quorum),
     point(working - largest_working >= quorum), -- The cluster survives the loss of any zone.
@@ -243,15 +245,24 @@ local function size_range(candidates, view, options, has_zones)
   return math.min(least, most), most
 end
 
+local function has_working_majority(view)
+  local working = 0
+  for _, voter in ipairs(view.voters) do
+    working = working + point(not failure_of(voter, view))
+  end
+  return working > #view.voters // 2
+end
+
 -- Returns the best set of voters. A zone with at most (size - 1) // 2 voters can be lost, and one
 -- with at most size // 2 has no majority, so no other limits need to be tried.
 local function choose_voters(view, options)
   local candidates = find_candidates(view, options)
   local zones, has_zones = count_zones(view)
   local least, most = size_range(candidates, view, options, has_zones)
+  local majority_works = has_working_majority(view)
   local best, best_rank = {}, nil
   local function try(set)
-    local its_rank = set and rank(set, view, zones >= 3)
+    local its_rank = set and rank(set, view, zones >= 3, majority_works)
     if its_rank and (not best_rank or is_better(its_rank, best_rank)) then
       best, best_rank = set, its_rank
     end

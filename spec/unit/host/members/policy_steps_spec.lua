@@ -382,6 +382,16 @@ describe("a drained member", function()
     order(w, "drain", { id = "n2" })
   end)
 
+  it("can still be stopped after a plan that would make the majority depend on it", function()
+    local w <close>, says = cluster(5, 0)
+    order(w, "drain", { id = "n4" })
+    order(w, "drain", { id = "n5" })
+    assert.equal("1*2345", follow(w, says, plan "145"))
+    local reason = "n2 cannot lose its vote: the majority would depend on a drained member"
+    assert.equal(reason, status(w.n1).stuck_reason)
+    assert.equal("1*2345 1*235 1*25", follow(w, says, plan "125"))
+  end)
+
   it("loses a pinned vote to the plan", function()
     local w <close>, says = cluster(3, 1)
     order(w, "promote", { id = "n3" })
