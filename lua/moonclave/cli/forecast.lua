@@ -9,6 +9,7 @@ local M = {}
 
 -- A member that is silent for less than this may be new, or may not have met a new leader yet.
 local RESPONDS_MS = 2000
+local POLL_S, ELECTION_POLLS = 0.2, 15
 local CHANGES = {
   voter = "makes %s a voter",
   learner = "makes %s a learner",
@@ -148,10 +149,16 @@ end
 function M.admin(cluster, action, arguments)
   local before, forecast = cluster:members(), M.new(cluster)
   local response = cluster:admin(action, arguments)
-  if not forecast:update() then
+  local roles, leader = effect_of(before, action, arguments or {}, response)
+  local is_known = forecast:update()
+  for _ = 1, leader and 0 or ELECTION_POLLS do -- The action has deposed the leader.
+    if is_known then break end
+    cluster.sleep(POLL_S)
+    is_known = forecast:update()
+  end
+  if not is_known then
     return response, { "the policy's next changes are not known: see `moonclave member list`" }
   end
-  local roles, leader = effect_of(before, action, arguments or {}, response)
   local lines = {}
   for _, member in ipairs(forecast.members) do
     if action == "add" and member.id == arguments.id then

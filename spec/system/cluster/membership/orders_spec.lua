@@ -62,6 +62,7 @@ describe("a pin", function()
     "is set by set-voters, which removes nobody and says what the policy will undo",
     function()
       local c <close> = started()
+      must(c, "transfer", "n3") -- The command must wait for the next leader.
       local text = must(c, "set-voters", "n1", "n2", "--yes")
       says(text, "fewer than policy_voters_min, which is 3")
       says(text, "the policy then makes n3 a voter")
