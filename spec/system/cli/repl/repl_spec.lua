@@ -789,8 +789,16 @@ error "not reached"
       local code, _, complaint = run { address, "-e", 'member.demote "n3"' }
       assert.equal(1, code)
       assert.is_truthy(complaint:find("add -y to confirm", 1, true), complaint)
-      code, _, complaint =
-        run { address, "-y", "-e", 'member.demote "n3"', "-e", 'member.promote "n3"' }
+      code, _, complaint = run {
+        address,
+        "-y",
+        "-e",
+        'member.demote "n3"',
+        "-e",
+        'member.promote "n3"',
+        "-e",
+        'member.unpin "n3"',
+      }
       assert.equal("", complaint)
       assert.equal(0, code)
     end)

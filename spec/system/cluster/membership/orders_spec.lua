@@ -39,6 +39,10 @@ local function started(policy, has_spare)
   if not has_spare then return c end
   c:join("n4", "n1")
   c:wait_for_members("n1", "n1 voter, n2 voter, n3 voter, n4 learner")
+  cluster.eventually("n4 is ready to vote", function()
+    local reason = marks(c, "reason").n4
+    return not (reason or ""):find "not yet been healthy" and marks(c, "wanted").n4, reason
+  end)
   return c
 end
 
