@@ -188,11 +188,12 @@ describe("a cluster with timers", function()
 
   -- Sets timers that are all due 10 ms before a lease ends, and waits until the first has run.
   local function begin_burst(count)
+    local before = c:state(c:leader()).rung
     c:command("lease", { ms = 1000, expires = true })
     c:command("set", { how = "at", ms = c:query("state").ends - 10, count = count })
     repeat
       c:run(0.001)
-    until c:state(c:leader()).rung > 0
+    until c:state(c:leader()).rung > before
   end
   local function await_timers()
     for _ = 1, 600 do
@@ -291,19 +292,22 @@ describe("a cluster with timers", function()
   end)
 
   it("keeps the budget of timers in a snapshot that is taken during a burst", function()
-    begin_burst(20000)
-    local leader = c:leader()
-    local follower = leader == "n1" and "n2" or "n1"
-    for i = 1, 100 do -- The entry after the snapshot is most likely one of these commands.
-      c:start_command("look", nil, { client = i })
-      c:run(0.0005)
-      if i == 50 then assert(c:snapshot(follower)) end
+    -- A refill as the next entry would hide a forgotten budget, so there are several snapshots.
+    for round = 1, 4 do
+      begin_burst(20000)
+      local follower = c:leader() == "n1" and "n2" or "n1"
+      for i = 1, 100 do
+        c:start_command("look", nil, { client = i })
+        c:run(0.0005)
+        if i == 10 * round + 20 then assert(c:snapshot(follower)) end
+      end
+      assert.is_true(c:state(follower).rung < 20000 * round)
+      c:crash(follower)
+      c:restart(follower)
+      await_timers()
+      local state = c:state(follower)
+      assert.same({ 20000 * round, c:query "state" }, { state.rung, state })
     end
-    assert.is_true(c:state(follower).rung < 20000)
-    c:crash(follower)
-    c:restart(follower)
-    await_timers()
-    assert.same({ 20000, c:query "state" }, { c:state(follower).rung, c:state(follower) })
   end)
 
   it(
