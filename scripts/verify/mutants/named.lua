@@ -1053,8 +1053,8 @@ return {
   {
     "policy_believed",
     "a policy takes votes away until no majority can be reached",
-    "tolerance_of(after) < 0",
-    "!ON && ...",
+    "if (!keeps_enough_voters(steps, change, now, wanted)) return false;",
+    "... if (ON) return true;",
   },
   {
     "policy_removes_living",
