@@ -2,6 +2,7 @@
 -- the terminal are simulated.
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
+local forecast = require "moonclave.cli.forecast"
 local moonclave = require "moonclave"
 local sessions = require "moonclave.cli.repl.session"
 local terminal = require "moonclave.cli.shell.terminal"
@@ -28,6 +29,8 @@ describe("a user who answers after 63 seconds #extra", function()
     now, stubs = 1000, assert:snapshot()
     stub(channel, "clock", function() return now end)
     stub(moonclave, "connect", function() return client end)
+    -- The forecast would wait for a leader, by a clock that stands still here.
+    stub(forecast, "admin", function(cluster, ...) return cluster:admin(...), {} end)
     stub(tty, "isatty", true)
     stub(tty, "discard_input")
     stub(tty, "stdin", function() return { read = answer } end)
