@@ -52,6 +52,7 @@ local LIKELY = {
   old_write_vouches = { rule = 16, harm = 16 },
   own_promise_counted = { rule = 33 },
   page_unverified = { rule = 103, harm = 103 },
+  policy_believed = { rule = 8 },
   pre_vote_restarts = { rule = 5, harm = 5 },
   progress_kept = { rule = 134, harm = 134 },
   rejoined_trusted = { rule = 148 },
