@@ -157,7 +157,7 @@ $(BUILD)/spec/moonclave/simcore.so: $(BUILD)/bindings/simcore.o $(SIM_OBJ) $(ARC
 
 # The test kit has the Lua library inside, as the program has. The Lua states of an app do not see the search path of the
 # program that runs a spec, and the launcher of a rock sets that path only for itself.
-$(BUILD)/lua/moonclave/fsm.so $(BUILD)/lua/moonclave/simcore.so $(BUILD)/spec/moonclave/simcore.so: $(BUILD)/embedded.o
+$(BUILD)/lua/moonclave/fsmcore.so $(BUILD)/lua/moonclave/simcore.so $(BUILD)/spec/moonclave/simcore.so: $(BUILD)/embedded.o
 
 # The test kit runs the server of a node (src/bindings/sim/front.c). The module `scripts` looks up its routes.
 $(BUILD)/lua/moonclave/simcore.so $(BUILD)/spec/moonclave/simcore.so $(BUILD)/lua/moonclave/scripts.so: \
@@ -250,7 +250,7 @@ fuzz:
 
 # Random scripts on two releases of Lua (scripts/verify/lua-diff/README.md).
 PROGRAMS ?= 1000000
-compare-lua: $(BUILD)/lua/moonclave/fsm.so $(BUILD)/spec/native/machine.so
+compare-lua: $(BUILD)/lua/moonclave/fsmcore.so $(BUILD)/spec/native/machine.so
 	BUILD=$(BUILD) ./scripts/verify/lua-diff/run sandbox $(PROGRAMS)
 
 # Simulated clusters for a given time: make seeds MINUTES=60

@@ -1,3 +1,3 @@
 -- Makes this module of fsm.lua and api.lua (meta/pure.lua) available to specs, sim.lua, the REPL
 -- and other programs.
-return require "moonclave.fsm".pure["moonclave.json"]
+return require "moonclave.fsmcore".pure["moonclave.json"]

@@ -16,7 +16,7 @@
 -- If luassert is already loaded, as in a spec, requiring this module registers assert.linearizable.
 -- Elsewhere call sim.busted().
 local core = require "moonclave.simcore"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local names = require "moonclave.cli.base.names"
 
 -- The files of some modules, such as moonclave.timezones, are not where Lua's own searchers look.

@@ -1,7 +1,7 @@
 -- A deployed app has its own copy of the shipped modules (lua/moonclave/modules), and later
 -- programs must still run that copy. These lists pin the names that the copies take from the
 -- program. A name stays here even when the current modules no longer use it.
-local bundles = require "moonclave.fsm"
+local bundles = require "moonclave.fsmcore"
 local fsm = require "support.fsm"
 local shell = require "support.shell"
 

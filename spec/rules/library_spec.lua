@@ -1,6 +1,6 @@
 -- Checks the layout that lua/moonclave/README.md describes, and that the guide and the examples
 -- teach only the public names of src/script/names.c.
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local shell = require "support.shell"
 
 local PUBLIC = fsm.public_names()
@@ -33,10 +33,10 @@ describe("the guide, the examples and the template", function()
     "are searched for every way to write a require",
     function()
       assert.same(
-        { "moonclave.runner", "moonclave.queue.api", "moonclave_client.json", "moonclave.fsm" },
+        { "moonclave.runner", "moonclave.queue.api", "moonclave_client.json", "moonclave.fsmcore" },
         private_requires [=[
         require "moonclave.queue"  require "moonclave.runner"  require('moonclave.queue.api')
-        pcall(require, "moonclave_client.json")  require [[moonclave.fsm]] ]=]
+        pcall(require, "moonclave_client.json")  require [[moonclave.fsmcore]] ]=]
       )
     end
   )

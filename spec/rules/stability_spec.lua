@@ -1,6 +1,6 @@
 -- The lists in the guide's page on stability equal the program's own tables, so that nothing
 -- becomes stable, or stops being stable, without a change to that page.
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local program = require "moonclave.program"
 local shell = require "support.shell"
 

@@ -18,7 +18,7 @@
 --   Add this to `FILE`, before its last line:
 local cluster = require "support.cluster"
 local commands = require "moonclave.cli.command"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local moonclave = require "moonclave"
 local shell = require "support.shell"
 

@@ -2,7 +2,7 @@
 -- its state machine and its clients are then those of spec/support/native/sim.
 local collections = require "moonclave.cli.base.collections"
 local core = require "moonclave.simcore"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local sim = require "moonclave.sim"
 local pages = require "moonclave.kit.sim.page"
 local records = require "moonclave.kit.sim.record"

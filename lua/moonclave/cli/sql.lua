@@ -4,7 +4,7 @@ local contents_of = require "moonclave.sandbox.indexes".contents_of
 local describe_search = require "moonclave.sandbox.indexes".describe_search
 local errors = require "moonclave.cli.base.errors"
 local null = require "moonclave.channel".null
-local object = require "moonclave.fsm".object
+local object = require "moonclave.fsmcore".object
 local plural = require "moonclave.cli.base.format".plural
 local printer = require "moonclave.cli.printer"
 

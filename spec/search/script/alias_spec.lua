@@ -1,6 +1,6 @@
 -- Within a command, tables of the state behave as tables do in Lua.
 local depth = require "support.depth"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local support = require "support.fsm"
 local value, failure = support.value, support.failure
 

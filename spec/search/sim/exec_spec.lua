@@ -1,7 +1,7 @@
 -- One-off transactions among other commands, under all faults. The simulator compares the states,
 -- rows and replies of the nodes. The model adds up the requests that must have taken effect.
 local depth = require "support.depth"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local seeds = require "moonclave.kit.sim.seed"
 local sim = require "moonclave.sim"
 

@@ -8,7 +8,7 @@
 --
 -- A seed has about 200 writes. MOONCLAVE_DEPTH=10 plays 50 seeds.
 local depth = require "support.depth"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local merged = require "support.merged"
 local model = require "search.sim.boards.model"
 local names = require "moonclave.cli.base.names"

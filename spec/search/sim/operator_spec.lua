@@ -6,7 +6,7 @@
 --
 --   MOONCLAVE_DEPTH=125 busted --lua=lua5.4 spec/search/sim/operator_spec.lua
 local depth = require "support.depth"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local models = require "search.sim.operator.model"
 local null = require "moonclave.simcore".null
 local pack = require "moonclave.channel".pack

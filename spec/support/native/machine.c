@@ -1,5 +1,5 @@
 /*
- * native.machine: moonclave.fsm and what only specs ask of a state machine. Its objects get more
+ * native.machine: moonclave.fsmcore and what only specs ask of a state machine. Its objects get more
  * methods.
  */
 #include "bindings/common/machine.h"
@@ -299,7 +299,7 @@ int luaopen_native_machine(lua_State *L)
     };
     static const luaL_Reg functions[] = {{"check", check}, {"body", body_of}, {NULL, NULL}};
     lua_getglobal(L, "require");
-    lua_pushliteral(L, "moonclave.fsm");
+    lua_pushliteral(L, "moonclave.fsmcore");
     lua_call(L, 1, 1);
     luaL_getmetatable(L, MACHINE);
     luaL_setfuncs(L, methods, 0);

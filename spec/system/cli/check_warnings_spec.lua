@@ -1,5 +1,5 @@
 -- The findings of `moonclave check` about shared tables, and about lengths of tables with holes.
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local json = require "moonclave.json"
 local shell = require "support.shell"
 

@@ -113,7 +113,7 @@ describe("moonclave deploy", function()
   end)
 
   it("shows a change of tzdata, and warns if this machine's is older", function()
-    local fsm, report = require "moonclave.fsm", require "moonclave.cli.deploy.report"
+    local fsm, report = require "moonclave.fsmcore", require "moonclave.cli.deploy.report"
     local tzdata = require "support.tzdata"
     local function bundle_with(release)
       local zones <close> = require "support.shell".folder()
@@ -158,7 +158,7 @@ describe("moonclave deploy", function()
   end)
 
   it("shows a table whose JSON type changes, and warns of lost expiries", function()
-    local fsm, report = require "moonclave.fsm", require "moonclave.cli.deploy.report"
+    local fsm, report = require "moonclave.fsmcore", require "moonclave.cli.deploy.report"
     local function machine(body)
       local made = require("support.fsm").machine(
         ("return { commands = { run = function(state) %s end } }"):format(body)
@@ -531,7 +531,7 @@ fsm.commands.later = %s]]
   end)
 
   it("is rejected if somebody else has deployed since the dry run", function()
-    local bundle = require "moonclave.fsm".bundle(app(7))
+    local bundle = require "moonclave.fsmcore".bundle(app(7))
     local before = hash()
     local client = require "moonclave".connect { addresses = { address } }
     local result, err =

@@ -357,7 +357,7 @@ describe("moonclave dev", function()
   it("shows the app's own line for an error deep in a library", function()
     local show, output = require "moonclave.cli.dev.show".new "shop", nil
     function show.say(_, _, text) output = text end
-    local bundle = require("moonclave.fsm").bundle {
+    local bundle = require("moonclave.fsmcore").bundle {
       ["fsm.lua"] = "inner()\nouter()",
       ["lua_modules/lib.lua"] = "a()\nb()\nc()\nd()",
     }

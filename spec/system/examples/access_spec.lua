@@ -1,6 +1,6 @@
 -- People copy the examples and the template of `moonclave new`, so these must open no more than
 -- they need. The chat has its own spec.
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local json = require "moonclave.json"
 local shell = require "support.shell"
 

@@ -15,7 +15,7 @@ int luaL_loadbufferx(void *L, const char *chunk, size_t size, const char *name, 
 
 -- A command that loads the app ten times, and prints the outcomes.
 local LOADS = [[
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 return { run = function()
   for _ = 1, 10 do print(fsm.new { command_steps_max = 100000 }:load(fsm.bundle "app.lua")) end
 end }]]

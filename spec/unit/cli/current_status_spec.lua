@@ -1,7 +1,7 @@
 -- The commands that decide by the cluster's level or app must not use those of a node that lags.
 local channel = require "moonclave.channel"
 local clusters = require "moonclave.cli.cluster"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 
 local BUNDLE = fsm.bundle { ["fsm.lua"] = "return { commands = {} }" }
 local HASH = ("%016x"):format(select(2, fsm.files(BUNDLE)))

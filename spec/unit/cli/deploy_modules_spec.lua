@@ -1,6 +1,6 @@
 -- What `moonclave deploy` says when its shipped modules differ from those that the cluster runs.
 local channel = require "moonclave.channel"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local objections = require "moonclave.cli.deploy.objections"
 local report = require "moonclave.cli.deploy.report"
 

@@ -1,5 +1,5 @@
 -- The advice of `moonclave check` for SELECTs. Each case also follows its advice.
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local selects = require "moonclave.cli.check.selects"
 
 local APP = [[return { commands = {}, sql = { queries = { q = %q }, tables = { t = {

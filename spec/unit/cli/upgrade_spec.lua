@@ -3,7 +3,7 @@
 local channel = require "moonclave.channel"
 local check = require "moonclave.cli.upgrade.check"
 local check_app = require "moonclave.cli.upgrade.app"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local missing = require "moonclave.cli.upgrade.missing"
 
 local ROCKS = "lua_modules/share/lua/5.4/"

@@ -1,6 +1,6 @@
 -- The smallest example: one file, and no api.lua. Nodes serve it through the generated routes. This
 -- spec tests only its state machine.
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 
 describe("the counter example", function()
   it("is a single file of under 20 lines", function()

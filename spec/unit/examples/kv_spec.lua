@@ -253,7 +253,7 @@ describe("the kv example", function()
   it(
     "can be upgraded to the second version in its README, which migrates every item",
     function()
-      local fsm = require "moonclave.fsm"
+      local fsm = require "moonclave.fsmcore"
       local block = shell.read "examples/kv/README.md":match "```lua\n(local fsm = .-)```"
       local first, rest = block:match "^([^\n]*)\n%-%- %.%.%.\n(.*)$"
       local source, changed =

@@ -1,6 +1,6 @@
 -- The example of a membership policy, in the VM in which a leader runs it. The last spec covers the
 -- example's few commands.
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local shell = require "support.shell"
 local views = require "support.policy_views"
 

@@ -1,6 +1,6 @@
 -- range, count, at, rank, key and unkey. spec/unit/state has positions in large tables, after
 -- rollbacks and restores.
-local ranges = require("moonclave.fsm").ranges
+local ranges = require("moonclave.fsmcore").ranges
 local support = require "support.fsm"
 local value, failure = support.value, support.failure
 local key, unkey, random = ranges.key, ranges.unkey, math.random

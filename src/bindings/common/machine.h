@@ -11,7 +11,7 @@
 #include "script/fsm/fsm.h"
 #include "script/values.h"
 
-#define MACHINE "moonclave.fsm.machine"
+#define MACHINE "moonclave.fsmcore.machine"
 
 struct machine_object {
     struct fsm *fsm;

@@ -2,7 +2,7 @@
 -- runs. The replicated time does not go back, so everything that has become due since the backup
 -- happens at once. Work that was open in the backup is done again.
 local access = require "moonclave.cli.check.access"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local iso8601 = require "moonclave.cli.base.iso8601"
 local modules = require "moonclave.cli.stored.modules"
 local offline = require "moonclave.cli.archive.offline"

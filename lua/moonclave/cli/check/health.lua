@@ -10,7 +10,7 @@ local M = {}
 ---An invalid result is always a mistake. An error is only a note if the state `is_made_up`, that
 ---is, built by commands with guessed arguments. A later mistake replaces such a note.
 ---@param failures table<string, { text: string, note: boolean }>  by module; "" is the app itself
----@param machine userdata  from moonclave.fsm
+---@param machine userdata  from moonclave.fsmcore
 ---@param time_ms integer  the value of ctx.time
 ---@param is_made_up boolean
 function M.run(failures, machine, time_ms, is_made_up)

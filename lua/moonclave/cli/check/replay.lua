@@ -2,7 +2,7 @@
 -- second also answers queries, and the third is restored from its snapshot every few entries. All
 -- three must give the same replies and the same state, or the nodes of a cluster would differ too.
 local callers = require "moonclave.kit.sim.callers"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local lookups = require "moonclave.cli.rows.lookups"
 local randoms = require "moonclave.kit.sim.random"
 local tallies = require "moonclave.kit.sim.tally"

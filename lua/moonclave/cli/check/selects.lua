@@ -84,7 +84,7 @@ end
 ---Returns a finding for each query that is not valid, and a note for each that scans a whole table,
 ---lacks the index on `_index`, passes a parameter to FTS5 as it is, reads the clock, or combines
 ---`SELECT *` with UNION ALL.
----@param machine table  one of moonclave.fsm that has loaded the app
+---@param machine table  one of moonclave.fsmcore that has loaded the app
 ---@param files table<string, string>
 ---@return { file: string, line: integer, rule: string, text: string, note?: true }[]
 function M.check(machine, files)

@@ -2,7 +2,7 @@
 -- instead, because `require` can compute a name.
 local bytes = require "moonclave.cli.base.format".bytes
 local config = require "moonclave.cli.shell.config"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local names = require "moonclave.cli.base.names"
 local program = require "moonclave.program"
 

@@ -3,7 +3,7 @@
 local access = require "moonclave.worker.access"
 local channel = require "moonclave.channel"
 local collections = require "moonclave.cli.base.collections"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local names = require "moonclave.cli.base.names"
 local scripts = require "moonclave.scripts"
 local rules = require "moonclave.cli.check.rules"

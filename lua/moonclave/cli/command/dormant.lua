@@ -1,7 +1,7 @@
 local deploy = require "moonclave.cli.command.deploy"
 local dormant = require "moonclave.cli.deploy.dormant"
 local flags = require "moonclave.cli.shell.flags"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 
 return {
   summary = "list or drop the data that a deploy has set aside",

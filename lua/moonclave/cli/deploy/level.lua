@@ -2,7 +2,7 @@
 -- an older release cannot tell that from a mistake in the app.
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cli.base.errors".fail
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 
 local M = {}
 

@@ -1,6 +1,6 @@
 -- The findings that stop a deploy unless it has --force. report.lua describes `found`.
 local channel = require "moonclave.channel"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local modules = require "moonclave.cli.deploy.modules"
 local plural = require "moonclave.cli.base.format".plural
 local trials = require "moonclave.cli.deploy.trial"

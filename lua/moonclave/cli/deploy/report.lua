@@ -11,7 +11,7 @@ local differences = require "moonclave.cli.differences"
 local dormant = require "moonclave.cli.deploy.dormant"
 local files = require "moonclave.cli.deploy.files"
 local format = require "moonclave.cli.base.format"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local modules = require "moonclave.cli.deploy.modules"
 local printer = require "moonclave.cli.printer"
 

@@ -1,7 +1,7 @@
 -- Finds out how a new version affects the open workflows: those that do not fit it, and those that
 -- wait for an action that its api.lua no longer has. The latter is only a warning, because the
 -- action may have moved to a worker outside the cluster.
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local modules = require "moonclave.cli.stored.modules"
 local sorted_keys = require "moonclave.cli.printer".sorted_keys
 local source = require "moonclave.cli.check.source"

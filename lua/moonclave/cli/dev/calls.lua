@@ -1,6 +1,6 @@
 -- Finds example calls that an app accepts. Arguments are made from the app's declarations, and each
 -- call is tried on a state machine in this process, so the cluster's state does not change.
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local object = require "moonclave".object
 
 local CALLS_MAX = { command = 1, query = 2 }

@@ -2,7 +2,7 @@
 local channel = require "moonclave.channel"
 local credentials = require "moonclave.cli.client.credentials"
 local find_calls = require "moonclave.cli.dev.calls"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local moonclave = require "moonclave"
 local printer = require "moonclave.cli.printer"
 local sleep = require "moonclave.cli.cluster".sleep

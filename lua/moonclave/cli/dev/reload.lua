@@ -4,7 +4,7 @@
 -- machines need no special handling. A child process deploys and checks, because api.lua and
 -- sim.lua may hang or crash while they load.
 local channel = require "moonclave.channel"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local process = require "moonclave.process"
 
 local reload = {}

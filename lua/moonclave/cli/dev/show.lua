@@ -1,6 +1,6 @@
 -- What `moonclave dev` prints: errors with their source lines, and the app's part of the nodes'
 -- logs.
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local tty = require "moonclave.tty"
 local warnings = require "moonclave.cli.check.warnings"
 

@@ -1,6 +1,6 @@
 -- Prepares a cluster on this machine, for `moonclave dev`: the app, ports, a folder, the nodes'
 -- command lines.
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local program = require "moonclave.program"
 local relay = require "moonclave.cli.nodes.relay"
 local sockets = require "moonclave.sockets"

@@ -8,7 +8,7 @@
 local channel = require "moonclave.channel"
 local core = require "moonclave.simcore"
 local fail = require "moonclave.cli.base.errors".fail
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local replayers = require "moonclave.cli.rows.replayer"
 local tty = require "moonclave.tty"
 local process = require "moonclave.process"

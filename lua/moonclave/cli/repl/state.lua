@@ -8,7 +8,7 @@ local core = require "moonclave.simcore"
 local fail = require "moonclave.cli.base.errors".fail
 local plural = require "moonclave.cli.base.format".plural
 local printer = require "moonclave.cli.printer"
-local ranges = require("moonclave.fsm").ranges
+local ranges = require("moonclave.fsmcore").ranges
 
 local M = {}
 

@@ -1,7 +1,7 @@
 -- Lists what clients can call in an app, with the declared arguments and results.
 local channel = require "moonclave.channel"
 local errors = require "moonclave.cli.base.errors"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local names = require "moonclave.cli.base.names"
 local rocks = require "moonclave.cli.base.rocks"
 local source = require "moonclave.cli.check.source"

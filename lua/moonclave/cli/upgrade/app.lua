@@ -2,7 +2,7 @@
 -- finalize` would set.
 local add = require "moonclave.cli.upgrade.report".add
 local channel = require "moonclave.channel"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local missing = require "moonclave.cli.upgrade.missing"
 local selects = require "moonclave.cli.check.selects"
 local source = require "moonclave.cli.check.source"

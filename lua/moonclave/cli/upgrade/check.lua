@@ -4,7 +4,7 @@ local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local check_app = require "moonclave.cli.upgrade.app"
 local fail = require "moonclave.cli.base.errors".fail
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local replay = require "moonclave.cli.upgrade.replay"
 
 local LIBRARIES = {

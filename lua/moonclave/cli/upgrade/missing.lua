@@ -5,7 +5,7 @@
 -- `require("moonclave.json").encode`. Locals that hold a name are followed. The shipped modules
 -- need every name that they mention. The app's own files may test for a name, so only their calls
 -- count. Rocks often have code for other versions of Lua, so only their calls of Moonclave count.
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local reader = require "moonclave.cli.check.reader"
 local sorted_keys = require "moonclave.cli.printer".sorted_keys
 local source = require "moonclave.cli.check.source"

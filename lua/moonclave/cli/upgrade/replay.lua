@@ -4,7 +4,7 @@
 local add = require "moonclave.cli.upgrade.report".add
 local backups = require "moonclave.cli.backups"
 local folders = require "moonclave.folders"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local history = require "moonclave.cli.history"
 local replayers = require "moonclave.cli.rows.replayer"
 

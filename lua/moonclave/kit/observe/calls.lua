@@ -1,5 +1,5 @@
 -- Follows the calls of state machines, and keeps the stack of their Lua functions.
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local sources = require "moonclave.kit.observe.sources"
 
 local M = {}

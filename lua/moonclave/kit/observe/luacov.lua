@@ -1,7 +1,7 @@
 -- Tells luacov which lines of an app run in the test kit. luacov's own hook does not see them,
 -- because fsm.lua, api.lua and policy.lua run in other Lua states (src/script/lines.h).
 local core = require "moonclave.simcore"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 
 local M = {}
 

@@ -4,7 +4,7 @@
 -- as the text of a `load`, has no lines. A function has `file`, `defined` (its first line; 0: the
 -- main chunk), `name` and `place`.
 local collections = require "moonclave.cli.base.collections"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 
 local M = {}
 

@@ -6,7 +6,7 @@
 -- all libraries, and `require` finds files in its folder, and the rocks in lua_modules.
 local collections = require "moonclave.cli.base.collections"
 local fields = require "moonclave.kit.sim.fields"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local model_checker = require "moonclave.kit.linearizable.model"
 local modules = require "moonclave.kit.sim.modules"
 local names = require "moonclave.cli.base.names"

@@ -9,7 +9,7 @@
 local clusters = require "moonclave.kit.sim.cluster"
 local collections = require "moonclave.cli.base.collections"
 local complete_view = require "moonclave.node.policy.view"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local names = require "moonclave.cli.base.names"
 local policies = require "moonclave.kit.sim.policy"
 local randoms = require "moonclave.kit.sim.random"

@@ -4,7 +4,7 @@
 -- `cluster:run` skips idle time, in which members stay healthy or silent. This file keeps the skips
 -- short enough that the policy runs in between.
 local core = require "moonclave.simcore"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local names = require "moonclave.cli.base.names"
 
 local M = {}

@@ -1,7 +1,7 @@
 -- The members load a new api.lua before it replaces the running app.
 local base64 = require "moonclave.base64"
 local cluster = require "support.cluster"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local uv = require "luv"
 
 local REJECTED = "the app is rejected, nothing has changed: "

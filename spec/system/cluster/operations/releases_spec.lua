@@ -102,7 +102,7 @@ describe("the data that a release of this tree would keep", function()
   it("uses every shipped module", function()
     local app = shell.read "spec/support/kept/scenario/app/fsm.lua"
     for name in shell.must("ls lua/moonclave/modules"):gmatch "([%w_]+)[^\n]*" do
-      if require("moonclave.fsm").public_names()["moonclave." .. name] then
+      if require("moonclave.fsmcore").public_names()["moonclave." .. name] then
         assert(app:find('"moonclave.' .. name .. '"', 1, true), "add to the scenario: " .. name)
       end
     end

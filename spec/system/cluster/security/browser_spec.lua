@@ -3,7 +3,7 @@
 -- does send them.
 local chromium = require "support.browser"
 local cluster = require "support.cluster"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local shell = require "support.shell"
 local uv = require "luv"
 

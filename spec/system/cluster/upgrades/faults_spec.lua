@@ -54,7 +54,7 @@ end
 -- The failure must match `pattern`, so that it is known to come from the patch.
 local function it_fails_the_test_suite(pattern)
   it("fails the test suite", function()
-    tree:make "build/lua/moonclave/fsm.so build/spec/native/machine.so"
+    tree:make "build/lua/moonclave/fsmcore.so build/spec/native/machine.so"
     local text = expect.exit(1, tree:busted "spec/rules/behaviour --filter=matches")
     assert.matches(pattern, text)
   end)

@@ -1,6 +1,6 @@
 -- Declaring named indexes, references and searched columns, and what the tools say about them.
 local channel = require "moonclave.channel"
-local fsm = require "moonclave.fsm"
+local fsm = require "moonclave.fsmcore"
 local repl_sql = require "moonclave.cli.repl.sql"
 local schema = require "moonclave.sandbox.schema"
 local space = require "moonclave.cli.deploy.space"

@@ -313,7 +313,7 @@ describe("the JSON type of a table", function()
   end)
 
   it("is the type that the client has sent", function()
-    local object = require("moonclave.fsm").object
+    local object = require("moonclave.fsmcore").object
     local _, _, machine =
       support.run("state.t = command", { arguments = { {}, object {}, object { 1 } } })
     assert.equal("\x81\xa1t\x93\x90\x80\x81\1\1", machine:encode())
@@ -590,7 +590,7 @@ describe("the function copy", function()
 end)
 
 describe("null", function()
-  local null = require("moonclave.fsm").null
+  local null = require("moonclave.fsmcore").null
 
   it("is preserved in arguments, in the state and in results", function()
     local _, reply, machine = support.run(

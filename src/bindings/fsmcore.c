@@ -1,5 +1,5 @@
 /*
- * moonclave.fsm: state machines and bundles, for `moonclave check`, `sim` and specs. What a state
+ * moonclave.fsmcore: state machines and bundles, for `moonclave check`, `sim` and specs. What a state
  * machine logs is kept until `logged` is called. `ranges` has the functions of script/ranges.h, for
  * plain tables, and `pure` the modules of script/pure.h. `observe`, `inside` and `lines` are
  * described in lua/moonclave/kit/observe/README.md, `library_*` in script/library.h, and
@@ -492,7 +492,7 @@ static int machine_gc(lua_State *L)
 
 static struct buffer *scratch_of(lua_State *L)
 {
-    lua_getfield(L, LUA_REGISTRYINDEX, "moonclave.fsm.scratch");
+    lua_getfield(L, LUA_REGISTRYINDEX, "moonclave.fsmcore.scratch");
     struct buffer *scratch = lua_touserdata(L, -1);
     lua_pop(L, 1);
     return scratch;
@@ -504,7 +504,7 @@ static int free_buffer(lua_State *L)
     return 0;
 }
 
-int luaopen_moonclave_fsm(lua_State *L)
+int luaopen_moonclave_fsmcore(lua_State *L)
 {
     static const luaL_Reg methods[] = {
         {"load", machine_load},
@@ -556,9 +556,9 @@ int luaopen_moonclave_fsm(lua_State *L)
                                          {"public_names", names_public},
                                          {NULL, NULL}};
     define_type(L, MACHINE, methods);
-    define_type(L, "moonclave.fsm.buffer", (const luaL_Reg[]){{"__gc", free_buffer}, {NULL, NULL}});
-    new_object(L, "moonclave.fsm.buffer", sizeof(struct buffer), 0);
-    lua_setfield(L, LUA_REGISTRYINDEX, "moonclave.fsm.scratch");
+    define_type(L, "moonclave.fsmcore.buffer", (const luaL_Reg[]){{"__gc", free_buffer}, {NULL, NULL}});
+    new_object(L, "moonclave.fsmcore.buffer", sizeof(struct buffer), 0);
+    lua_setfield(L, LUA_REGISTRYINDEX, "moonclave.fsmcore.scratch");
     luaL_newlib(L, functions);
     static const struct pure_host host = {.scratch = scratch_of, .encode = value_encode};
     lua_newtable(L);
