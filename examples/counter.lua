@@ -1,5 +1,5 @@
 -- Named counters: a whole fault-tolerant service.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 
 function fsm.init() return { counters = {} } end
 

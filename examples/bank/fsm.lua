@@ -1,6 +1,6 @@
 -- Accounts and transfers, in whole cents. A command is atomic: if it is rejected halfway, nothing
 -- has changed.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 
 local TOTAL_MAX = 1 << 53 -- JSON clients read integers up to here exactly
 

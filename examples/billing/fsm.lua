@@ -1,6 +1,6 @@
 -- Usage-based billing. The tenants are in the state. Their events, monthly totals and invoices grow
 -- for ever, so they are in SQL tables.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows")
 local timezones = require "moonclave.timezones"
 

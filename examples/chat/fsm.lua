@@ -1,5 +1,5 @@
 -- A chat with private rooms. Only a room's members can read it, write to it, and invite others.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local ROOMS_MAX, MEMBERS_MAX, ATTEMPTS_MAX = 50, 50, 10 -- for each person, room and minute
 local INVITED_MAX = 200 -- the people whom one person may invite in a week
 local ONLINE_MS, WEEK_MS, YEAR_MS = 90 * 1000, 7 * 86400 * 1000, 365 * 86400 * 1000

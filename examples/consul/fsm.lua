@@ -1,6 +1,6 @@
 -- The keys and sessions of Consul. Clients reach them through the routes in api.lua.
 -- The texts of the errors are Consul's, because its clients look for them.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local limits = require "limits"
 
 local TOMBSTONES_MAX = 1000

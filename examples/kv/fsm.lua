@@ -1,6 +1,6 @@
 -- A key-value store: the replicated state machine. Every node runs these functions with the same
 -- log, and so has the same state.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 
 local KEY_BYTES_MAX = 4096
 local PAGE_BYTES = 4 * 1024 * 1024 -- a list ends after this many bytes, whatever its limit

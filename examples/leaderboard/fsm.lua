@@ -1,6 +1,6 @@
 -- A leaderboard. `order` is an index of `scores`: its keys sort by score, highest first, and then
 -- by name.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 
 function fsm.init() return { scores = {}, order = {} } end
 

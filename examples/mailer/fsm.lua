@@ -1,6 +1,6 @@
 -- An outbox for mail, made of three modules: senders have a quota, workers take jobs, and a report
 -- goes out each day.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 
 local quota =
   fsm.use("quota", require "moonclave.limiter", { limit = 3, window_ms = 60000, refund = true })

@@ -1,6 +1,6 @@
 -- An order holds stock, is charged outside, waits for approval if it is large, and is sold; or all
 -- of that is undone.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows")
 
 local TEXT, COUNT =

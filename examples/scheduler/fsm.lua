@@ -1,6 +1,6 @@
 -- Calls webhooks by cron lines. Each schedule runs the command `notify`, which pushes a job. The
 -- queue runs the action `deliver` of api.lua for that job, and retries it if it fails.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 
 local DEAD_LETTERS_MAX = 100
 

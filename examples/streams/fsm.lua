@@ -1,6 +1,6 @@
 -- Append-only streams of bytes. Clients reach them through the routes in api.lua.
 -- Each append is one SQL row. A fork reads the bytes before its `base` from its parent's rows.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 
 local PAGE_BYTES, PAGE_APPENDS = 256 * 1024, 1000 -- A read ends when it reaches either.
 local FORK_DEPTH_MAX = 100

@@ -1,5 +1,5 @@
 -- A warehouse. All data is in SQL tables, whose indexes and references keep the rules.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows", { selects = { "packing_list" } })
 
 local SKU = { type = "string", references = "products" }

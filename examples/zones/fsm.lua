@@ -1,6 +1,6 @@
 -- A minimal state machine, since this example is about policy.lua: settings, each with the index at
 -- which it was set.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 
 function fsm.init() return { settings = {} } end
 

@@ -37,7 +37,7 @@ local SHAPES =
     { "a list of pairs of small integers", "t[i] = { 1, 2 }" },
   }
 local APP = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 function fsm.init() return { t = {} } end
 function fsm.commands.fill(state, command)
   local t = state.t

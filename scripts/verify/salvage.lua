@@ -13,7 +13,7 @@ local ROUNDS = assert(math.tointeger(tonumber(arg[1] or 200)), "ROUNDS must be a
 local SEED = assert(math.tointeger(tonumber(arg[2] or os.time())), "SEED must be an integer")
 local SECTOR_BYTES = 512
 local APP = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local columns = { owner = "string", n = "integer", data = "bytes", share = "number", %s = "integer?" }
 fsm.sql = { tables = {
   items = { columns = columns, key = { "owner", "n" }, indexes = { { "share" } } },

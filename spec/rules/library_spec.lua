@@ -33,7 +33,12 @@ describe("the guide, the examples and the template", function()
     "are searched for every way to write a require",
     function()
       assert.same(
-        { "moonclave.runner", "moonclave.queue.api", "moonclave_client.json", "moonclave.fsmcore" },
+        {
+          "moonclave.runner",
+          "moonclave.queue.api",
+          "moonclave_client.json",
+          "moonclave.fsmcore",
+        },
         private_requires [=[
         require "moonclave.queue"  require "moonclave.runner"  require('moonclave.queue.api')
         pcall(require, "moonclave_client.json")  require [[moonclave.fsmcore]] ]=]

@@ -1,7 +1,7 @@
 -- The fsm.lua of an app whose workflows wait, branch and get suspended, for the specs of the
 -- dashboard and the REPL.
 return [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows")
 function flows.define.trip(flow, trip)
   flow:all { function() return flow:call("hotel", trip) end,

@@ -5,7 +5,7 @@ local sim = require "moonclave.sim"
 local M = {}
 
 local function write(folder, source, api)
-  local head = 'local fsm = require "moonclave.app" { version = 1 }; '
+  local head = 'local fsm = require "moonclave.fsm" { version = 1 }; '
   shell.write(folder.path .. "/fsm.lua", head .. source .. "\nreturn fsm")
   if api then shell.write(folder.path .. "/api.lua", api) end
   return folder.path

@@ -7,7 +7,7 @@ local M = {}
 M.__index = M
 
 -- The spec's own source begins in line 1. The command `note` appends its text to the query `notes`.
-local SOURCE = 'local fsm = require "moonclave.app" { version = 1 }; '
+local SOURCE = 'local fsm = require "moonclave.fsm" { version = 1 }; '
   .. [[
 local flows = fsm.use("flows", require "moonclave.workflows", %s); %s
 function fsm.init() return { notes = moonclave.array {} } end

@@ -1,9 +1,10 @@
 /*
- * moonclave.fsmcore: state machines and bundles, for `moonclave check`, `sim` and specs. What a state
- * machine logs is kept until `logged` is called. `ranges` has the functions of script/ranges.h, for
- * plain tables, and `pure` the modules of script/pure.h. `observe`, `inside` and `lines` are
- * described in lua/moonclave/kit/observe/README.md, `library_*` in script/library.h, and
- * `public_names` in script/names.h. `LUA` and `SQLITE` are the releases of those libraries.
+ * moonclave.fsmcore: state machines and bundles, for `moonclave check`, `sim` and specs. What a
+ * state machine logs is kept until `logged` is called. `ranges` has the functions of
+ * script/ranges.h, for plain tables, and `pure` the modules of script/pure.h. `observe`, `inside`
+ * and `lines` are described in lua/moonclave/kit/observe/README.md, `library_*` in
+ * script/library.h, and `public_names` in script/names.h. `LUA` and `SQLITE` are the releases of
+ * those libraries.
  */
 #include "bindings/common/lookups.h"
 #include "bindings/common/machine.h"
@@ -556,7 +557,8 @@ int luaopen_moonclave_fsmcore(lua_State *L)
                                          {"public_names", names_public},
                                          {NULL, NULL}};
     define_type(L, MACHINE, methods);
-    define_type(L, "moonclave.fsmcore.buffer", (const luaL_Reg[]){{"__gc", free_buffer}, {NULL, NULL}});
+    define_type(L, "moonclave.fsmcore.buffer",
+                (const luaL_Reg[]){{"__gc", free_buffer}, {NULL, NULL}});
     new_object(L, "moonclave.fsmcore.buffer", sizeof(struct buffer), 0);
     lua_setfield(L, LUA_REGISTRYINDEX, "moonclave.fsmcore.scratch");
     luaL_newlib(L, functions);

@@ -16,7 +16,7 @@ static const struct name {
     const char *stem;
 } names[] = {
     /* For fsm.lua. */
-    {"moonclave.app", STABLE, DEPLOYED, "moonclave/modules/app"},
+    {"moonclave.fsm", STABLE, DEPLOYED, "moonclave/modules/fsm"},
     {"moonclave.leases", STABLE, DEPLOYED, "moonclave/modules/leases"},
     {"moonclave.limiter", STABLE, DEPLOYED, "moonclave/modules/limiter"},
     {"moonclave.locks", STABLE, DEPLOYED, "moonclave/modules/locks"},

@@ -3,7 +3,7 @@
 --
 -- When you change the structure of the state, increase `version` and define fsm.migrate.
 -- When you change fsm.arguments, run `moonclave types . --language lua` to tell your editor.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 
 local NAME = { type = "string", required = true, min = 1, max = 200 }
 local COUNT = { type = "integer", required = true, min = 1, max = 1000000 }

@@ -350,7 +350,7 @@ local function check_total(what, total, max)
   reject("too_many_changes", text, what, total, max)
 end
 
--- Returns a text that changes if a module loses its table or its version (../modules/app.lua).
+-- Returns a text that changes if a module loses its table or its version (../modules/fsm.lua).
 local function outline_of_modules()
   local parts = {}
   for name, version in pairs(type(state._modules) == "table" and state._modules or {}) do

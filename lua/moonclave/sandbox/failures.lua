@@ -5,7 +5,7 @@
 -- A *kind* of work is "timer:" and the name of a command, "fill:" and TABLE.COLUMN, or the name of
 -- a module. A unique index or a reference that existing rows break is the kind "index:TABLE.INDEX"
 -- or "reference:TABLE.COLUMN". `modules` has the `failures` of each module by name, with the
--- module's `ctx` (../modules/app.lua). `builds` is from fsm_write_builds (src/script/fsm/fsm.h).
+-- module's `ctx` (../modules/fsm.lua). `builds` is from fsm_write_builds (src/script/fsm/fsm.h).
 -- luacheck: read globals count moonclave range
 local name, arguments, state, ctx, timers, share_of, modules, fills, builds = ...
 

@@ -61,7 +61,7 @@ local function part_of(api, module)
   return part
 end
 
--- `modules` is a list of { name, version, options, api } from modules/app.lua. Returns the set of
+-- `modules` is a list of { name, version, options, api } from modules/fsm.lua. Returns the set of
 -- the fields of api.lua that the modules read, and the name of the module for each added route.
 return function(api, modules)
   local read, owners = {}, {}

@@ -1,7 +1,7 @@
 -- The app of support/datasets.lua, which deploys it with and without the rules.
 local RULES = false
 
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 
 local users = {
   columns = {

@@ -1,5 +1,5 @@
 -- The app of support/followers.lua: a page of 20 cards, as a SELECT and as a Lua query.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 
 fsm.sql = {
   tables = {

@@ -9,7 +9,7 @@ local systems = require "scripts.bench.support.systems"
 local BOARDS = 8000
 
 local APP = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local sql = "SELECT id, revision FROM cards WHERE board = :board ORDER BY id"
 local cards = {
   columns = { id = "integer", board = "integer", revision = "integer" },

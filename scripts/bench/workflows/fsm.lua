@@ -1,5 +1,5 @@
 -- The workflows of the section `restate`. Each of three steps adds one to a number.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows")
 
 function fsm.init() return { steps = 0 } end

@@ -10,7 +10,7 @@ local uv = require "luv"
 local M = {}
 
 local FSM = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 fsm.use("locks", require "moonclave.locks")
 %s
 return fsm
@@ -69,7 +69,7 @@ end
 
 -- Runs a case for arg[1] seconds. Raises an error if the other token noticed it. `case` has:
 --
---   fsm      Lua source that adds to the variable `fsm`, which is a moonclave.app
+--   fsm      Lua source that adds to the variable `fsm`, which is a moonclave.fsm
 --   api      the source of api.lua, if the app has one
 --   flags    and `wrap`, as for cluster.new
 --   prepare  function(c): runs before the time starts, if given

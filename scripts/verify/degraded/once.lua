@@ -7,7 +7,7 @@ local shim = require "support.shim"
 local EACH = 5 -- workflows, and also jobs
 
 local FSM = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows")
 fsm.use("jobs", require "moonclave.queue", { action = "charge", attempts = 1 })
 function flows.define.order(flow, order)

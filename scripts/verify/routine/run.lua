@@ -11,7 +11,7 @@ local FOREVER = 4102444800
 local AUDIT_LINES_MAX = 10 -- of ad hoc SELECTs, in all logs together
 
 local FSM = [[
-local fsm = require "moonclave.app" { version = %d }
+local fsm = require "moonclave.fsm" { version = %d }
 fsm.sql = { tables = { entries = { columns = { n = "integer", text = "string" }, key = { "n" } } } }
 fsm.arguments = { add = { rows = { type = "integer", required = true } } }
 function fsm.init() return { count = 0 } end

@@ -170,7 +170,7 @@ describe("a full disk that stops only the SQL tables", function()
     shell.write(
       folder.path .. "/fsm.lua",
       [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 fsm.sql = { tables = { t = { columns = { id = "integer", text = "string" }, key = { "id" } } } }
 function fsm.commands.put(_, _, ctx)
   ctx.sql.put("t", { id = ctx.index, text = ("x"):rep(200000) })
@@ -198,7 +198,7 @@ describe("a lock whose timer is late", function()
     shell.write(
       folder.path .. "/fsm.lua",
       [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local locks = fsm.use("locks", require "moonclave.locks")
 function fsm.commands.nothing() end
 function fsm.commands.crowd(_, _, ctx)

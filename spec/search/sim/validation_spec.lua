@@ -8,7 +8,7 @@ local random = math.random
 
 -- The names are keywords of SQL. The rows of `init` make the table large, and have only NULLs.
 local APP = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local t = { key = { "group", "id" }, columns = { group = "string", id = "integer",
   s = "string?", b = "bytes?", n = "number?", on = "boolean?", to = "string?" } }
 fsm.sql = { tables = { order = t, from = { key = { "to" }, columns = { to = "string" } } } }

@@ -3,7 +3,7 @@ local depth = require "support.depth"
 local sim = require "moonclave.sim"
 
 local APP = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local function cards(condition)
   return "SELECT * FROM cards WHERE " .. condition .. " ORDER BY lane, id"
 end
@@ -265,7 +265,7 @@ describe("a live SELECT that compares a column with a parameter", function()
 
   it("follows cascades and renames, as does a Lua query on an index", function()
     local SOURCE = [[
-      local fsm = require "moonclave.app" { version = 1 }
+      local fsm = require "moonclave.fsm" { version = 1 }
       fsm.sql = { queries = {}, tables = {
         lanes = { columns = { id = "integer" }, key = { "id" } },
         cards = { key = { "id" }, indexes = { by_board = { "COLUMN" } }, columns = {
@@ -338,7 +338,7 @@ describe("a live SELECT that compares a column with a parameter", function()
     local c <close> = start(
       { nodes = 1, seed = 1 },
       [[
-      local fsm = require "moonclave.app" { version = 1 }
+      local fsm = require "moonclave.fsm" { version = 1 }
       fsm.use("m", { version = 1, sql = {
         tables = { t = { columns = { id = "string" }, key = { "id" } } },
         queries = { q = "SELECT id FROM {t} WHERE id = :id" } } })

@@ -58,7 +58,7 @@ describe("the text of a Lua error", function()
     shell.write(
       folder.path .. "/fsm.lua",
       [[
-      local fsm = require "moonclave.app" { version = 1 }
+      local fsm = require "moonclave.fsm" { version = 1 }
       local flows = fsm.use("flows", require "moonclave.workflows")
       function flows.define.bug() error "private" end
       function flows.define.once(flow) return assert(flow:call("pay", {}, { attempts = 1 })) end
@@ -105,7 +105,7 @@ describe("a workflow's step", function()
     shell.write(
       folder.path .. "/fsm.lua",
       [[
-      local fsm = require "moonclave.app" { version = 1 }
+      local fsm = require "moonclave.fsm" { version = 1 }
       local flows = fsm.use("flows", require "moonclave.workflows")
       local function who(_, _, ctx) return ctx.caller.role .. (ctx.user and ctx.user.id or "") end
       fsm.commands.who, fsm.queries.asks = who, who

@@ -1,6 +1,6 @@
 -- An app in which each kind of background work fails until a deploy corrects it. Each piece of work
 -- counts its effect in state.done.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 
 local IS_CORRECTED = false
 

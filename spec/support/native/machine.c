@@ -1,6 +1,6 @@
 /*
- * native.machine: moonclave.fsmcore and what only specs ask of a state machine. Its objects get more
- * methods.
+ * native.machine: moonclave.fsmcore and what only specs ask of a state machine. Its objects get
+ * more methods.
  */
 #include "bindings/common/machine.h"
 

@@ -10,7 +10,7 @@ local NAMES =
 
 -- Each name is a command with a pending timer, a key of the state, an SQL table and its column.
 local FSM = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 fsm.sql = { tables = {} }
 for name in (%q):gmatch "%%S+" do
   fsm.sql.tables[name] = { key = { name }, columns = { [name] = "integer" } }

@@ -721,7 +721,7 @@ return fsm]],
   describe("runs the health functions, and", function()
     local function with_health(body)
       local source = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 function fsm.init() return { n = 0 } end
 function fsm.commands.add(state) state.n = state.n + 1 end
 function fsm.health(state) %s end

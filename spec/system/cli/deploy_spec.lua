@@ -348,7 +348,7 @@ describe("moonclave deploy", function()
         {
           app(
             2,
-            "require 'moonclave.app'(fsm).on_deploy = function() error { code = 'not today' } end"
+            "require 'moonclave.fsm'(fsm).on_deploy = function() error { code = 'not today' } end"
           ),
           "not today",
         },
@@ -370,7 +370,7 @@ describe("moonclave deploy", function()
         if row[3] then assert.is_truthy(complaint:find(row[3], 1, true), complaint) end
         -- such a traceback would name no line
         assert.is_nil(complaint:find("^%[C%]: in %?"), complaint)
-        assert.not_matches("moonclave/app.lua", complaint, 1, true)
+        assert.not_matches("moonclave/fsm.lua", complaint, 1, true)
         local printed = expect.exit(1, deploy(row[1], "--dry-run", "--json"))
         assert.matches('"deployed":false', printed, 1, true)
       end

@@ -284,7 +284,7 @@ describe("moonclave dev", function()
           author.save(
             "fsm.lua",
             ([[
-          local fsm = require "moonclave.app" { version = 1 }
+          local fsm = require "moonclave.fsm" { version = 1 }
           function fsm.commands.bump(state)
             state.n = (state.n or 0) + 1
             print("bump", state.n)

@@ -5,7 +5,7 @@ local SERVER = "build/luals/bin/lua-language-server"
 
 -- Each line with a comment has the mistake that the comment names.
 local MISTAKES = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local json = require "moonclave.json"
 local timezones = require "moonclave.timezones"
 local flows = fsm.use("flows", require "moonclave.workflows")

@@ -5,7 +5,7 @@ local json = require "moonclave.json"
 local shell = require "support.shell"
 
 local FSM = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows",
   { selects = { "count" }, actions = { ["select:count"] = { attempts = 1 } } })
 local ids = { key = { "id" }, columns = { id = "integer" } }

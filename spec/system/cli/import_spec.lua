@@ -6,7 +6,7 @@ local json = require "moonclave.json"
 local shell = require "support.shell"
 
 local APP = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows")
 fsm.use("jobs", require "moonclave.queue")
 fsm.use("cron", require "moonclave.scheduler", { commands = { "add" } })

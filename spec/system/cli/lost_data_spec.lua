@@ -11,7 +11,7 @@ local shell = require "support.shell"
 -- The first version keeps everything for a millisecond, and the second for a day.
 local SHOP = [[
 local VERSION, KEEP_MS = %d, %d
-local fsm = require "moonclave.app" { version = VERSION }
+local fsm = require "moonclave.fsm" { version = VERSION }
 local flows = fsm.use("flows", require "moonclave.workflows")
 local jobs = fsm.use("jobs", require "moonclave.queue")
 local cron = fsm.use("cron", require "moonclave.scheduler", { commands = { "report" } })

@@ -5,7 +5,7 @@ local shell = require "support.shell"
 
 local FILES = {
   ["fsm.lua"] = [[
-local fsm = require "moonclave.app" {}
+local fsm = require "moonclave.fsm" {}
 fsm.use("bowling", { init = function() return { lanes = {}, runs = {}, calls = { 1 } } end })
 return fsm]],
   ["api.lua"] = 'return (require "background")',

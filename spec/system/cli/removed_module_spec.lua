@@ -4,7 +4,7 @@ local cluster = require "support.cluster"
 local shell = require "support.shell"
 
 local APP = [[
-local fsm = require "moonclave.app" { version = %d }
+local fsm = require "moonclave.fsm" { version = %d }
 fsm.sql = { tables = { notes = { columns = { id = "integer" }, key = { "id" } } } }
 function fsm.commands.note(_, _, ctx) ctx.sql.put("notes", { id = 1 }) end
 %s

@@ -4,7 +4,7 @@ local moonclave = require "moonclave"
 local shell = require "support.shell"
 
 local APP = [[
-local fsm = require "moonclave.app" { version = 2 }
+local fsm = require "moonclave.fsm" { version = 2 }
 local flows = fsm.use("flows", require "moonclave.workflows")
 fsm.use("own", { version = 1 })
 -- The tools take this module for a shipped one.

@@ -6,7 +6,7 @@ local pack = require "moonclave.channel".pack
 local shell = require "support.shell"
 
 local APP = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local columns = { id = "integer" }
 fsm.sql = { tables = { items = { key = { "id" }, columns = columns } } }
 %s

@@ -3,7 +3,7 @@ local cluster = require "support.cluster"
 local shell = require "support.shell"
 
 local FIRST = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local items = { key = { "id" }, columns = { id = "integer", name = "string?" } }
 fsm.sql = { tables = { items = items }, queries = { all = "SELECT * FROM items" } }
 function fsm.commands.put(_, row, ctx) ctx.sql.put("items", row) end

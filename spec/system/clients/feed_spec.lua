@@ -5,7 +5,7 @@ local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
 local APP = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 %s
 fsm.sql = { tables = { order = { columns = { from = "string" }, key = { "from" }, keep_ms = 60000 } } }
 function fsm.commands.add(_, names, ctx)

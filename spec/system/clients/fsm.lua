@@ -1,5 +1,5 @@
 -- The app of the conformance suite. Each client uses its own names in it.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local ONE = { concurrency = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows", {
   actions = { javascript = ONE, python = ONE, lua = ONE },

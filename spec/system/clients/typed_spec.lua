@@ -7,7 +7,7 @@ local sim = require "moonclave.sim"
 -- An app with a feed, and with names that are not identifiers or differ only in punctuation.
 local ODD = {
   ["fsm.lua"] = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 fsm.sql = { tables = { news = { columns = { n = "integer" }, key = { "n" } } } }
 fsm.feed("2news", { table = "news", where = "n >= :least" })
 for _, name in ipairs { "free", "a.b", "a_b" } do fsm.commands[name] = function() end end

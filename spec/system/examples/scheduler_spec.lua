@@ -87,7 +87,7 @@ describe("the scheduler", function()
   local function app(options)
     return {
       ["fsm.lua"] = ([[
-      local fsm = require "moonclave.app" {}
+      local fsm = require "moonclave.fsm" {}
       fsm.use("s", require "moonclave.scheduler", %s)
       function fsm.commands.work(state, how)
         state.runs = (state.runs or 0) + 1
@@ -147,7 +147,7 @@ describe("the scheduler", function()
     "rejects a deploy that breaks the arguments of a schedule, or removes its workflow",
     function()
       local APP = [[
-local fsm = require "moonclave.app" { arguments = { work = { n = "%s" } } }
+local fsm = require "moonclave.fsm" { arguments = { work = { n = "%s" } } }
 fsm.use("flows", require "moonclave.workflows").define.%s = function() end
 fsm.use("s", require "moonclave.scheduler", { commands = { "work", "flows.start" } })
 function fsm.commands.work() end

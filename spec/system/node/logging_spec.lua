@@ -5,7 +5,7 @@ local secret = require "moonclave.secret"
 local uv = require "luv"
 
 local FSM = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 fsm.sql = {
   tables = { notes = { columns = { id = "string" }, key = { "id" } } },
   queries = {

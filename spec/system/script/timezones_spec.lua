@@ -256,7 +256,7 @@ end)
 
 describe("the health problem `tzdata`", function()
   local APP = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local timezones = require "moonclave.timezones"
 fsm.use("cron", require "moonclave.scheduler", { commands = { "tick" }, timezones = timezones })
 function fsm.commands.tick() return timezones.offset("Test/Link", 0), timezones.offset("Test/Past", 0) end

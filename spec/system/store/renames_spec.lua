@@ -148,7 +148,7 @@ describe("renamed_from", function()
     assert.equal("contacts", indexed_after(app(2, CONTACTS)))
     assert.is_not_string(indexed_after(app(2, plain)))
     assert.equal("contacts", indexed_after(app(2, declared)))
-    local source = [[local fsm = require "moonclave.app" { version = 2 }
+    local source = [[local fsm = require "moonclave.fsm" { version = 2 }
       local shared = { columns = { n = "integer" }, key = { "n" }, indexes = {} }
       fsm.sql = { tables = { followed = shared, other = shared } }
       fsm.feed("first", { table = "followed" })
@@ -156,7 +156,7 @@ describe("renamed_from", function()
       return fsm]]
     local library = assert(package.searchpath("moonclave.modules.app", package.path))
     local files =
-      { ["fsm.lua"] = source, ["moonclave/app.lua"] = shell.must("cat '%s'", library) }
+      { ["fsm.lua"] = source, ["moonclave/fsm.lua"] = shell.must("cat '%s'", library) }
     assert.equal("contacts,followed", indexed_after(fsm.bundle(files))) -- One is dormant.
   end)
 
@@ -239,7 +239,7 @@ describe("renamed_from", function()
   end)
 
   it("is not needed for on_deploy to read a table that has lost a column", function()
-    local source = ([[local fsm = require "moonclave.app" { version = 2 }
+    local source = ([[local fsm = require "moonclave.fsm" { version = 2 }
       fsm.sql = { tables = { %s } }
       function fsm.migrate(state) return state end
       function fsm.on_deploy(state, ctx) state.id = ctx.sql.get("people", { id = 1 }).id end
@@ -265,7 +265,7 @@ end)
 describe("renamed_from in the test kit", function()
   local function with_module(tables, name)
     local source = [[
-      local fsm = require "moonclave.app" { version = 1 }
+      local fsm = require "moonclave.fsm" { version = 1 }
       local function put(_, row, ctx) ctx.sql.put("NAME", row) return true end
       fsm.use("book", { sql = { tables = { TABLES } }, commands = { put = put } })
       fsm.feed("feed", { table = "book_NAME" })

@@ -156,7 +156,7 @@ describe("the status of the SQL tables", function()
     cluster.write_file(
       c.app,
       [[
-      local fsm = require "moonclave.app" { version = 1 }
+      local fsm = require "moonclave.fsm" { version = 1 }
       fsm.sql = { tables = { t = { columns = { n = "integer", text = "string" }, key = { "n" } } } }
       function fsm.commands.put(_, row, ctx)
         ctx.sql.put("t", { n = row.n, text = ("x"):rep(500000) })

@@ -188,7 +188,7 @@ describe("the planner's statistics", function()
     cluster.write_file(
       folder .. "/fsm.lua",
       [[
-      local fsm = require "moonclave.app" { version = 1 }
+      local fsm = require "moonclave.fsm" { version = 1 }
       local function numbers() return { columns = { n = "integer" }, key = { "n" } } end
       fsm.sql = { tables = { x = numbers(), y = numbers() } }
       function fsm.commands.fill(_, counts, ctx)

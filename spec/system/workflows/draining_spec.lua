@@ -7,7 +7,7 @@ local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
 local FSM = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows")
 function flows.define.main(flow, action) return flow:call(action, nil, { attempts = 1 }) end
 function fsm.commands.open(state) state.is_open = true return true end

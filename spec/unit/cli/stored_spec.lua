@@ -99,7 +99,7 @@ describe("a shipped module #extra", function()
   it("is recognised under any name", function()
     for _, kind in ipairs { "leases", "limiter", "locks", "queue", "scheduler", "workflows" } do
       local machine = support.machine(([[
-        local fsm = require "moonclave.app" { commands = { run = function() end } }
+        local fsm = require "moonclave.fsm" { commands = { run = function() end } }
         fsm.use("own", {})
         fsm.use("shipped", require "moonclave.%s", { %s })
         return fsm]]):format(kind, kind == "scheduler" and 'commands = { "run" }' or ""))

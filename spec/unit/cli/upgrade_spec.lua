@@ -119,7 +119,7 @@ describe("the check of the deployed app", function()
   it("reports a module whose version this program's workers do not support", function()
     local files = fsm.files(fsm.bundle {
       ["fsm.lua"] = [[
-      local app = require "moonclave.app" { version = 1 }
+      local app = require "moonclave.fsm" { version = 1 }
       app.use("jobs", require "moonclave.queue", { action = "work" })
       return app]],
     })

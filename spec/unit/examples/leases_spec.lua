@@ -26,7 +26,7 @@ local ON_END = 'on_end = "lost"'
 local ANN, BOB = { role = "write", name = "ann" }, { role = "write", name = "bob" }
 
 local function source(options)
-  return 'local fsm = require "moonclave.app" { version = 1 }\n'
+  return 'local fsm = require "moonclave.fsm" { version = 1 }\n'
     .. APP:format(options)
     .. "return fsm"
 end

@@ -159,7 +159,7 @@ end)
 
 describe("the functions of the queue and the other modules", function()
   local SOURCE = [[
-    local fsm = require "moonclave.app" { version = %d }
+    local fsm = require "moonclave.fsm" { version = %d }
     local jobs = fsm.use("jobs", require "moonclave.queue", { attempts = 1 })
     local locks = fsm.use("locks", require "moonclave.locks")
     local quota = fsm.use("quota", require "moonclave.limiter", { limit = 9 })

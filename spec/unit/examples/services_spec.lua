@@ -298,7 +298,7 @@ describe("the failures of jobs and schedules", function()
     shell.write(
       folder.path .. "/fsm.lua",
       [[
-      local fsm = require "moonclave.app" { version = 1 }
+      local fsm = require "moonclave.fsm" { version = 1 }
       fsm.use("jobs", require "moonclave.queue", { action = "work", attempts = 1 })
       fsm.use("cron", require "moonclave.scheduler", { commands = { "bug" } })
       function fsm.commands.bug() error "private" end
@@ -324,7 +324,7 @@ end)
 
 describe("the rate limiter", function()
   local FSM = [[
-    local fsm = require "moonclave.app" { version = 1 }
+    local fsm = require "moonclave.fsm" { version = 1 }
     local tries = fsm.use("tries", require "moonclave.limiter", { limit = 3, window_ms = 60000 })
     fsm.sql = { tables = { rows = { columns = { id = "integer" }, key = { "id" } } } }
     function fsm.commands.guess(state, a, ctx)

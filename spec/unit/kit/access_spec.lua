@@ -148,7 +148,7 @@ describe("the command that a module's on_end names", function()
       } do
         local folder <close> = shell.folder()
         shell.write_files(folder.path, {
-          ["fsm.lua"] = ([[local fsm = require "moonclave.app" { version = 1 }
+          ["fsm.lua"] = ([[local fsm = require "moonclave.fsm" { version = 1 }
             fsm.use("m", require "moonclave.%s", { on_end = "ended" })
             function fsm.commands.ended() end
             return fsm]]):format(module),

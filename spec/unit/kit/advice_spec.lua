@@ -5,7 +5,7 @@ local support = require "support.fsm"
 local FIXED = "os.clock is not available in a state machine"
 local ADVISED = FIXED .. ": use ctx.time"
 local FSM = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local function fail() return os.clock() end
 local function catch() return select(2, pcall(fail)) end
 fsm.commands.fail, fsm.commands.catch, fsm.queries.ask = fail, catch, fail

@@ -3,7 +3,7 @@ local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
 local HEAD = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 function fsm.commands.set(state, values, ctx)
   for name, value in pairs(values) do state[name] = value end
   state.set_ms = ctx.time

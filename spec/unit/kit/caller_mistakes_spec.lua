@@ -3,7 +3,7 @@ local json = require "moonclave.json"
 local sim = require "moonclave.sim"
 
 local FSM = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local posts = { key = { "title" }, columns = { title = "string", score = "number?" } }
 fsm.sql = { tables = { posts = posts }, queries = {
   like = "SELECT title FROM posts WHERE title LIKE '%' || :title || '%'",
@@ -157,7 +157,7 @@ describe("a SELECT that fails while it runs", function()
   lazy_setup(function()
     local path = os.tmpname()
     local file = assert(io.open(path, "w")):write [[
-      local fsm = require "moonclave.app" { version = 1 }
+      local fsm = require "moonclave.fsm" { version = 1 }
       local columns = { id = "string", body = "string" }
       local docs = { key = { "id" }, columns = columns, search = { "body" } }
       fsm.sql = { tables = { docs = docs }, queries = {} }

@@ -3,7 +3,7 @@ local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
 local APP = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local t = { key = { "id" }, columns = { id = "integer", old = "integer?" } }
 fsm.sql = { tables = { t = t, parents = { key = { "id" }, columns = { id = "integer" } } } }
 local jobs = fsm.use("jobs", require "moonclave.queue", { action = "copy" })

@@ -6,7 +6,7 @@ local shell = require "support.shell"
 local function app(more)
   return {
     ["fsm.lua"] = [[
-      local fsm = require "moonclave.app" { version = 1 }
+      local fsm = require "moonclave.fsm" { version = 1 }
       local items = { key = { "id" }, columns = { id = "integer", name = "string?" } }
       local tags = { key = { "id" }, columns = { id = "integer" } }
       fsm.sql = {

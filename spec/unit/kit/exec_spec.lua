@@ -6,7 +6,7 @@ local sim = require "moonclave.sim"
 local support = require "support.fsm"
 
 local APP = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 APP = fsm
 fsm.use("jobs", require "moonclave.queue")
 fsm.sql = { tables = {

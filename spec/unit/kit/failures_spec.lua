@@ -4,7 +4,7 @@ local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
 local APP = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 fsm.use("cron", require "moonclave.scheduler", { commands = { "work", "flows.start" } })
 local flows = fsm.use("flows", require "moonclave.workflows")
 fsm.use("leases", require "moonclave.leases", { on_end = "work" })

@@ -3,7 +3,7 @@ local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
 local SOURCE = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local t = { key = { "id" }, columns = { id = "integer", v = "integer" } }
 fsm.sql = { tables = { t = t }, queries = {
   wrong = "SELECT count(*) AS n FROM t WHERE id <= 4000 AND _index != (SELECT min(_index) FROM t)",

@@ -3,7 +3,7 @@ local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
 local SOURCE = [[
-local fsm = require "moonclave.app" { version = %d }
+local fsm = require "moonclave.fsm" { version = %d }
 local t = { key = { "id" }, columns = { id = "integer", v = "integer", p = "integer?" } }
 fsm.sql = { tables = { t = t, parents = { key = { "id" }, columns = { id = "integer" } } } }
 local function run(state, a, ctx) return load("local sql, state = ... " .. a.code)(ctx.sql, state) end

@@ -4,7 +4,7 @@ local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
 local APP = [[
-local fsm = require "moonclave.app" { version = %d }
+local fsm = require "moonclave.fsm" { version = %d }
 local TABLE = { columns = { n = "integer" }, key = { "n" } }
 local SQL = "SELECT max(n) AS n FROM cards WHERE n >= :min"
 fsm.sql = { tables = { cards = TABLE, grants = TABLE }, queries = { top = SQL } }

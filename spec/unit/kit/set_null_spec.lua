@@ -5,7 +5,7 @@ local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
 local SOURCE = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local function refers(name, on_delete)
   return { type = "integer?", references = name, on_delete = on_delete }
 end

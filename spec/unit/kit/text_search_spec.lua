@@ -4,7 +4,7 @@ local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
 local APP = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local t = { columns = { box = "string", n = "integer", title = "string?", body = "string?" },
   key = { "box", "n" }, search = { "title", "body" } }
 fsm.sql = { tables = { t = t }, queries = {} }

@@ -25,7 +25,7 @@ describe("the groups of recent errors", function()
 
   it("have the app's innermost line, or the caller that the message blames", function()
     local node, frames =
-      new_node(), "rocks/moonclave/app.lua:9: in f\nlib.lua:2: in g\nfsm.lua:3: in h"
+      new_node(), "rocks/moonclave/fsm.lua:9: in f\nlib.lua:2: in g\nfsm.lua:3: in h"
     note(node, "put", 2, frames, "other.lua:1: wrong")
     note(node, "put", 1, frames, "fsm.lua:3: wrong")
     local groups = node.part().errors

@@ -13,7 +13,7 @@ describe("a deploy with open workflows", function()
 
   it("warns if api.lua drops an action that has open calls", function()
     local machine = require "support.fsm".machine [[
-local fsm = require "moonclave.app" {}
+local fsm = require "moonclave.fsm" {}
 fsm.use("flows", require "moonclave.workflows").define.main = function(flow) flow:call "ship" end
 return fsm]]
     machine:apply({ index = 2 }, "flows.start", { id = "w", name = "main" })

@@ -4,7 +4,7 @@ local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
 local FSM = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local t = { key = { "id" }, columns = { id = "integer", v = "integer" }, indexes = %s }
 fsm.sql = { tables = { t = t } }
 fsm.use("jobs", require "moonclave.queue", { action = "send", attempts = 1 })

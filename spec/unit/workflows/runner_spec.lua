@@ -4,7 +4,7 @@ local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
 local FSM = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows", {
   actions = { single = { concurrency = 1 } },
 })

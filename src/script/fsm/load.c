@@ -155,7 +155,7 @@ static bool select_reset_libraries(lua_State *L, int checked)
     return count > 0;
 }
 
-/* Pushes a new table, and returns its index. If lua/moonclave/modules/app.lua has built the app,
+/* Pushes a new table, and returns its index. If lua/moonclave/modules/fsm.lua has built the app,
  * the table has init(config, ctx, state), and APP_ON_DEPLOY is set. If the app has modules, they
  * are added to it, and the table also has their description `modules`, the list `health`, the
  * function that each wrapper calls, `failures`, migrate(state, from), and `rollback`: the app's
@@ -241,7 +241,7 @@ static int load_app(lua_State *L)
     if (!app_has(fsm, APP_ON_DEPLOY) && lua_getfield(L, checked, "on_deploy") != LUA_TNIL)
         return luaL_error(
             L,
-            "fsm.lua: `on_deploy` needs this beginning: local fsm = require \"moonclave.app\" {}");
+            "fsm.lua: `on_deploy` needs this beginning: local fsm = require \"moonclave.fsm\" {}");
     const int top = lua_gettop(L);
     take_expected_errors(L, checked);
     const bool has_reset_libraries = select_reset_libraries(L, checked);
@@ -279,7 +279,7 @@ static int load_app(lua_State *L)
 static const char *load_hint(const char *message)
 {
     return strstr(message, "attempt to call a nil value (field 'use')")
-               ? ". For fsm.use, begin with: local fsm = require \"moonclave.app\" { version = 1 }"
+               ? ". For fsm.use, begin with: local fsm = require \"moonclave.fsm\" { version = 1 }"
                : "";
 }
 

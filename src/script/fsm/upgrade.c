@@ -14,7 +14,7 @@
  *                         rejected
  *
  * The data therefore always has the version of the code that runs, and a migration runs again only
- * after it has been undone. lua/moonclave/modules/app.lua applies the same rule to each module.
+ * after it has been undone. lua/moonclave/modules/fsm.lua applies the same rule to each module.
  *
  * The last step checks that the new app accepts the call of every timer that is still pending. It
  * runs at the deploy's own index, so it also sees the timers that were set after a dry run. It is
@@ -224,7 +224,7 @@ static enum error_code roll_back(struct fsm *fsm, const struct fsm *next, struct
 }
 
 /* Under a plain app the timers of modules would fail and be lost, while their data stays and looks
- * valid to a later version that uses them again. lua/moonclave/modules/app.lua lists the modules in
+ * valid to a later version that uses them again. lua/moonclave/modules/fsm.lua lists the modules in
  * state._modules. */
 static enum error_code reject_left_modules(const struct state *state, struct error *error)
 {
@@ -232,7 +232,7 @@ static enum error_code reject_left_modules(const struct state *state, struct err
         state_get_table(state_root(state), state_key_text("_modules"));
     if (!modules || state_count(modules) == 0) return ERROR_OK;
     return error_set(error, ERROR_SCRIPT,
-                     "the app no longer uses moonclave.app, but the data of its modules is still "
+                     "the app no longer uses moonclave.fsm, but the data of its modules is still "
                      "there: use them "
                      "again, or change the app's version, and delete state._modules and that data "
                      "in its migrate or rollback");

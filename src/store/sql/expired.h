@@ -1,7 +1,7 @@
 /*
  * Lets a feed notice that keep_ms has deleted rows after its cursor. For each SQL table, the table
  * `_expired` has the position of the last row that has expired. It changes in the transaction that
- * deletes the rows, and the feed's SELECT (lua/moonclave/modules/app.lua) reads it together with
+ * deletes the rows, and the feed's SELECT (lua/moonclave/modules/fsm.lua) reads it together with
  * them. Rows that the app has replaced or deleted do not count.
  *
  * That SELECT also compares the cursor's epoch with the cluster's, in order to notice a restore.

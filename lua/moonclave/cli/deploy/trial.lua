@@ -238,8 +238,8 @@ local function run(reader, about, bundle, log, options, cache)
     math.floor((channel.clock() - began - cache.seconds) * 1e6) / 1000, lines_of(new:logged())
   check_outcome(code)
   if code ~= "ok" then
-    -- A traceback helps only if it has a line of the app, and moonclave.app only calls the app.
-    local frames = (new:traceback() or ""):gsub("\n[^\n]*/moonclave/app%.lua:[^\n]*", "")
+    -- A traceback helps only if it has a line of the app, and moonclave.fsm only calls the app.
+    local frames = (new:traceback() or ""):gsub("\n[^\n]*/moonclave/fsm%.lua:[^\n]*", "")
     trial.rejected, trial.traceback =
       text, failures.positions(frames, true) and lines_of(frames) or nil
     return trial

@@ -48,7 +48,7 @@ end
 -- line of the app's own code is always included, however many lines of libraries precede it.
 function show:problem(label, text, bundle, traceback)
   local files, seen = bundle and fsm.files(bundle) or {}, {}
-  files["lua_modules/share/lua/5.4/moonclave/app.lua"] = nil -- It only calls the app's functions.
+  files["lua_modules/share/lua/5.4/moonclave/fsm.lua"] = nil -- It only calls the app's functions.
   local lines = {
     (text:gsub(
       POSITION .. ": ",

@@ -33,7 +33,7 @@ local COMMAND_BYTES = 50 -- the overhead of a command, in addition to the writes
 local TABLES_SHOWN, KEYS_SHOWN = 10, 3
 local LOOKUP_VALUES = 400 -- one SELECT looks up about this many values of primary keys
 local FENCE_MARGIN = 1 << 32 -- as in src/replica/offsets.c
-local MODULES = "_modules" -- lua/moonclave/modules/app.lua lists the app's modules in this table
+local MODULES = "_modules" -- lua/moonclave/modules/fsm.lua lists the app's modules in this table
 
 local M = { TABLES_SHOWN = TABLES_SHOWN }
 M.__index = M

@@ -1,4 +1,4 @@
--- Recognises an app's modules by their declarations (lua/moonclave/modules/app.lua).
+-- Recognises an app's modules by their declarations (lua/moonclave/modules/fsm.lua).
 local M = {}
 
 local WORKLOADS = "moonclave.kit.workloads."

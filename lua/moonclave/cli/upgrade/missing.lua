@@ -76,7 +76,7 @@ local function is_defined(name, defined)
     and (defined[name] or is_defined(name:match "^(.*)%.", defined))
 end
 
--- `framework` is moonclave.app if the app uses it, which adds fields to the ctx of a module.
+-- `framework` is moonclave.fsm if the app uses it, which adds fields to the ctx of a module.
 local function is_needed(name, node, file, framework)
   if (file.comments[node.line] or ""):find "check: ignore" then return false end
   if file.is_rock then return node.is_called and name:find "moonclave" end
@@ -106,7 +106,7 @@ function M.uses(bundled)
     for _, node in ipairs(parsed[path].nodes) do
       local name = name_of(node, files)
       local is_new = name and not seen[name] and not is_defined(name, defined)
-      if is_new and is_needed(name, node, parsed[path], parsed["moonclave/app.lua"]) then
+      if is_new and is_needed(name, node, parsed[path], parsed["moonclave/fsm.lua"]) then
         uses[#uses + 1], seen[name] = { name = name, file = path, line = node.line }, true
       end
     end

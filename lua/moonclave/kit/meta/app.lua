@@ -1,14 +1,14 @@
----@meta moonclave.app
+---@meta moonclave.fsm
 -- luacheck: ignore 212 241
 --[[
 ## Modules, in fsm.lua
 
-Every app begins with `local fsm = require "moonclave.app" { version = 1 }`. The resulting table has
+Every app begins with `local fsm = require "moonclave.fsm" { version = 1 }`. The resulting table has
 empty `commands`, `queries` and `arguments` tables for you to fill. It also has the following
 functions, which add [modules](modules.md) and call one command from another.
 ]]
 
----@class moonclave.app: moonclave.fsm
+---@class moonclave.fsm: moonclave.state_machine
 local fsm = {}
 
 ---Adds a [module](modules.md) to the app. Call it at the top level of `fsm.lua`. The module keeps
@@ -82,7 +82,7 @@ function fsm.has(name) end
 ---@return string? why The reason why the call is invalid.
 function fsm.check(name, arguments) end
 
----@type fun(fields: moonclave.fsm): moonclave.app
+---@type fun(fields: moonclave.state_machine): moonclave.fsm
 local new = function(fields) end
 
 return new

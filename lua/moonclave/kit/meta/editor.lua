@@ -2,7 +2,7 @@
 -- These types let an editor infer the parameters of an app's functions. The reference omits them.
 -- `moonclave types` extends them with the app's own names.
 
----@class moonclave.app
+---@class moonclave.fsm
 ---@field commands moonclave.commands
 ---@field queries moonclave.queries
 ---@field arguments table<string, table<string, moonclave.type|moonclave.argument>>

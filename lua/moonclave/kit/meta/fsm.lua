@@ -26,7 +26,7 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---client receives this table with all of its fields, and an optional `status` between 400 and 599
 ---sets the HTTP status. Any other Lua error reaches the client as `command_failed`. In both cases,
 ---the command's changes are rolled back. See [Errors](apps.md#errors).
----@class moonclave.fsm
+---@class moonclave.state_machine
 ---@field version? integer The version of the structure of the app's data. Increase it when a deploy
 ---  has to [migrate the state](deploys.md#versions-and-migrations). The default is 0.
 ---@field migrate? fun(state: table, from_version: integer, ctx: moonclave.context): table Converts

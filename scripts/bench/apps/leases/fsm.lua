@@ -1,5 +1,5 @@
 -- The app of the section `renewals` of peers.lua.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 
 fsm.use("leases", require "moonclave.leases")
 

@@ -1,6 +1,6 @@
 -- pgbench's tables and its TPC-B-like transaction, as an app. An id is the key of its row. The app
 -- also has the insert and the loops of peers.lua.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 
 local ACCOUNTS, TELLERS = 100000, 10 -- of each branch
 local FILLER = (" "):rep(84) -- pgbench fills this column only in the accounts

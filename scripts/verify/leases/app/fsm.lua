@@ -1,5 +1,5 @@
 -- Leases, and a list of those that have ended.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 
 fsm.use("leases", require "moonclave.leases", { on_end = "note_end" })
 

@@ -1,5 +1,5 @@
 -- Leases, locks and jobs, beside an expensive command that anybody may call.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 
 fsm.use("leases", require "moonclave.leases", { on_end = "note_end" })
 fsm.use("locks", require "moonclave.locks")

@@ -1,6 +1,6 @@
 -- A healthy workflow makes two calls that have one attempt each, so it fails if anything uses up an
 -- attempt. A bad workflow makes one call that never succeeds, and is retried for ever.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows")
 
 function fsm.init() return {} end

@@ -2,7 +2,7 @@
 -- A deploy changes VARIANT, and with it the query `changing` and the schema.
 local VARIANT = 1
 
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 
 local function cards(condition)
   return "SELECT stamp AS v FROM cards WHERE " .. condition .. " ORDER BY v"

@@ -3,7 +3,7 @@
 --
 -- The state has a journal of all deploys, writes and runs of background work. So the model learns
 -- their order, and the outcomes that no client has heard of.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local version = require "version"
 
 local mistake = version.mistake

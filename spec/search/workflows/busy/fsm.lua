@@ -1,5 +1,5 @@
 -- An app for the simulator that does nothing but outside work. One action has a concurrency limit.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local flows = fsm.use(
   "flows",
   require "moonclave.workflows",

@@ -1,6 +1,6 @@
 -- A workflow that follows the plan in its input. `taken` counts, for each workflow, the steps that
 -- it and its children have executed and not compensated.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows", {
   actions = {
     work = { concurrency = 2, retry_ms = 10 },

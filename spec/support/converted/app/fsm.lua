@@ -1,6 +1,6 @@
 -- The app in the kept backup of release 0.6.0, converted to the present interfaces. It uses rows,
 -- timers and every shipped module. All background work reports its end to `finish`.
-local fsm = require "moonclave.app" { version = 2 }
+local fsm = require "moonclave.fsm" { version = 2 }
 local base64 = require "moonclave.base64"
 local json = require "moonclave.json"
 local next_number = require "counter"

@@ -1,7 +1,7 @@
 -- The app of the upgrade specs. It must also run on the previous release.
 local json = require "moonclave.json"
 
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows")
 
 fsm.sql = {

@@ -5,7 +5,7 @@ local screens = require "support.screen"
 local shell = require "support.shell"
 
 local FSM = [[
-local fsm = require "moonclave.app" {}
+local fsm = require "moonclave.fsm" {}
 fsm.sql = { tables = {
   plans = { key = { "name" }, columns = { name = "string", monthly = "boolean" } },
   invoices = {

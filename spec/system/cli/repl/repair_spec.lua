@@ -6,7 +6,7 @@ local screens = require "support.screen"
 local shell = require "support.shell"
 
 local APP = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local columns = { id = "integer", ref = "string", cents = "integer?" }
 fsm.sql = { tables = { orders = { key = { "id" }, columns = columns, indexes = %s } } }
 function fsm.commands.fill(_, _, ctx)

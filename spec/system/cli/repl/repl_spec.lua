@@ -474,7 +474,7 @@ describe("moonclave repl", function()
       cluster.write_file(
         app .. "/fsm.lua",
         ([[
-        local fsm = require "moonclave.app" { version = 1 }
+        local fsm = require "moonclave.fsm" { version = 1 }
         fsm.use("events", require "moonclave.queue")
         for name in (%q):gmatch "%%l+" do
           fsm.commands[name] = function(_, arguments) return name .. arguments.id end

@@ -4,7 +4,7 @@ local json = require "dkjson"
 local shell = require "support.shell"
 
 local FSM = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 function fsm.init() return {} end
 function fsm.commands.broken(state) return state.no.field end
 function fsm.queries.wrong(state) return state.no.field end

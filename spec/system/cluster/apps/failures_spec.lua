@@ -103,7 +103,7 @@ describe("background work that fails", function()
   cluster.it("asks before a retry restarts a schedule's workflow #extra", function()
     local folder <close> = shell.folder()
     local app = [[
-      local fsm = require "moonclave.app" { version = 1 }
+      local fsm = require "moonclave.fsm" { version = 1 }
       local flows = fsm.use("flows", require "moonclave.workflows")
       fsm.use("cron", require "moonclave.scheduler", { commands = { "flows.start" } })
       function flows.define.bill() error { code = "declined" } end
@@ -131,7 +131,7 @@ describe("background work that fails", function()
     shell.write(
       folder.path .. "/fsm.lua",
       [[
-      local fsm = require "moonclave.app" { version = 1 }
+      local fsm = require "moonclave.fsm" { version = 1 }
       fsm.use("slow", {
         init = function() return { a = 1, b = 2, c = 3, d = 4, e = 5 } end,
         failures = {

@@ -4,7 +4,7 @@ local expect = require "support.expect"
 local pages = require "support.pages"
 
 local APP = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local columns = { id = "integer", text = "string" }
 fsm.sql = { tables = { t = { key = { "id" }, columns = columns, keep_ms = 86400000 } } }
 function fsm.commands.add(_, _, ctx)

@@ -3,7 +3,7 @@ local cluster = require "support.cluster"
 local expect = require "support.expect"
 
 local APP = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local t = { key = { "id" }, columns = { id = "integer", v = "integer" }, indexes = %s }
 fsm.sql = { tables = { t = t } }
 function fsm.commands.fill(_, _, ctx)

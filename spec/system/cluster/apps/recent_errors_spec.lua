@@ -4,7 +4,7 @@ local json = require "moonclave.json"
 local shell = require "support.shell"
 
 local FSM = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 function fsm.commands.pay(state) return state.missing.field end
 function fsm.queries.total() error "no total" end
 function fsm.commands.reject() error { code = "sold_out" } end

@@ -121,7 +121,7 @@ describe("the trial of an app on the members", function()
     cluster.write_file(
       path .. "/fsm.lua",
       [[
-      local fsm = require "moonclave.app" { version = 1 }
+      local fsm = require "moonclave.fsm" { version = 1 }
       local module = require "moonclave.workflows" "flows"
       module.version = 99
       fsm.use("flows", module)

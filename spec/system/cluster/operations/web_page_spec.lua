@@ -347,7 +347,7 @@ describe("the dashboard #extra", function()
 
   cluster.it("opens on the app's own functions, and lists the results of workflows", function()
     local app = [[
-      local fsm = require "moonclave.app" { version = 1 }
+      local fsm = require "moonclave.fsm" { version = 1 }
       local flows = fsm.use("flows", require "moonclave.workflows")
       fsm.use("locks", require "moonclave.locks")
       function flows.define.pay(_, amount) return amount and { paid = amount } or error { code = "declined" } end
@@ -433,7 +433,7 @@ describe("the dashboard #extra", function()
 
   cluster.it("asks before a retry restarts a schedule's workflow", function()
     local app = [[
-      local fsm = require "moonclave.app" { version = 1 }
+      local fsm = require "moonclave.fsm" { version = 1 }
       local flows = fsm.use("flows", require "moonclave.workflows")
       fsm.use("cron", require "moonclave.scheduler", { commands = { "flows.start" } })
       function flows.define.bill() error { code = "declined" } end

@@ -32,7 +32,7 @@ FILES["rules.lua"] = [[
 return { "public", "user", "none", "write", "operate", "admin", "internal",
   "named", "prefixed", "others" }]]
 FILES["fsm.lua"] = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 fsm.sql = { tables = { t = { columns = { k = "string" }, key = { "k" } } }, queries = {} }
 local function run() return "ran" end
 local function module()

@@ -5,7 +5,7 @@ local shim = require "support.shim"
 local streams = require "support.streams"
 
 local APP = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local function check(state) return state.n > 0 and not state.closed end
 local function long_check(state) for _ = 1, 3e6 do end return check(state) end
 local function row_check(state, _, ctx) return ctx.sql.get("t", { n = 1 }) and check(state) end

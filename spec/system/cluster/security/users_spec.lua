@@ -649,7 +649,7 @@ describe("the users of a module", function()
     cluster.write_file(
       folder .. "/fsm.lua",
       [[
-      local fsm = require "moonclave.app" { version = 1 }
+      local fsm = require "moonclave.fsm" { version = 1 }
       fsm.use("notes", {
         commands = { add = function(_, _, ctx) ctx.sql.put("rows", { owner = ctx.user.id }) end },
         queries = { me = function(_, _, ctx) return ctx.user.id end },

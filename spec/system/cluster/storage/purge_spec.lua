@@ -5,7 +5,7 @@ local expect = require "support.expect"
 local uv = require "luv"
 
 local FSM = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows")
 fsm.sql = { tables = { notes = {
   columns = { name = "string", tag = "string", text = "string" },

@@ -187,7 +187,7 @@ end)
 
 describe("the leases of locks and jobs", function()
   local LEASES = [[
-    local fsm = require "moonclave.app" { version = 1 }
+    local fsm = require "moonclave.fsm" { version = 1 }
     fsm.use("locks", require "moonclave.locks")
     fsm.use("jobs", require "moonclave.queue")
     return fsm]]

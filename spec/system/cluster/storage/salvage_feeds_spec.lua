@@ -5,7 +5,7 @@ local pages = require "support.pages"
 local shell = require "support.shell"
 
 local APP = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local function rows(keep_ms)
   return { columns = { n = "integer" }, key = { "n" }, keep_ms = keep_ms }
 end

@@ -7,7 +7,7 @@ local shell = require "support.shell"
 local shim = require "support.shim"
 
 local APP = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 fsm.sql = { tables = { notes = {
   columns = { id = "string", text = "string" }, key = { "id" },
   search = { "text", ignore_accents = true },

@@ -169,7 +169,7 @@ end)
 -- This app must run on release 0.6.0, so it never changes.
 local PAYMENTS_OF_0_6 = {
   ["fsm.lua"] = [[
-local fsm = require "moonclave.app" { version = 3 }
+local fsm = require "moonclave.fsm" { version = 3 }
 function fsm.init() return { paid = 0 } end
 function fsm.commands.pay(state, args)
   state.paid = state.paid + args.amount

@@ -97,7 +97,7 @@ describe("after finalize #extra", function()
     assert.matches(", 0 with differences", expect.exit(0, replay "/any"))
     shell.write_files(apps.path, { ["old/fsm.lua"] = APP:format "assert(not is_next)" })
     assert.matches("the next app does not load at level", expect.exit(1, replay "/old"))
-    local module = 'local app = require "moonclave.app" { version = 1 }\n'
+    local module = 'local app = require "moonclave.fsm" { version = 1 }\n'
       .. 'app.use("m", { version = 1, level = %d }) return app'
     shell.write_files(apps.path, { ["module/fsm.lua"] = module:format(LEVEL + 1) })
     assert.matches("which the cluster did not run at index", expect.exit(1, replay "/module"))

@@ -1,5 +1,5 @@
 -- Waits in every way that an app can, and records when each wait has ended.
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows")
 local jobs = fsm.use("jobs", require "moonclave.queue", { action = "report" })
 local scheduler = fsm.use("scheduler", require "moonclave.scheduler", { commands = { "note" } })

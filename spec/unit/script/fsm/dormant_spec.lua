@@ -2,7 +2,7 @@
 local fsm = require "native.machine"
 
 local APP = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 local function new_table() return { key = { "id" }, columns = { id = "integer" } } end
 local function refers(parent, action)
   return { type = "integer?", references = parent, on_delete = action }

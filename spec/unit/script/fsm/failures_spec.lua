@@ -2,7 +2,7 @@
 local fsm = require "native.machine"
 
 local APP = [[
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 fsm.use("own", {
   init = function() return { failed = {} } end,
   commands = { add = function(state, items) state.failed = items end },

@@ -6,7 +6,7 @@ local pack = require "moonclave.channel".pack
 
 local APP = [[
 local t = { key = { "id" }, columns = { id = "integer", euros = "integer?", memo = "string?" } }
-local fsm = require "moonclave.app" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 1 }
 fsm.sql = { tables = { t = t } }
 local function run(_, code, ctx) return load("local sql = ... " .. code)(ctx.sql) end
 fsm.commands.run = run

@@ -149,7 +149,7 @@ describe("the declaration of a table", function()
   it("in a module is rejected below the level that the module needs", function()
     local edit = ([[
       local module = { version = 1, level = %d, sql = app.sql }
-      app = require "moonclave.app" { version = 1 }
+      app = require "moonclave.fsm" { version = 1 }
       app.use("one", module)]]):format(channel.level_max + 1)
     assert.matches("one needs level %d+, .*`moonclave upgrade finalize`", declare(edit))
     assert.is_table(declare(edit, channel.level_max + 1))
@@ -158,7 +158,7 @@ describe("the declaration of a table", function()
   it("in a module refers to the tables of each use of that module", function()
     local tables = declare(REFERS .. [[
       local module = { version = 1, sql = app.sql }
-      app = require "moonclave.app" { version = 1 }
+      app = require "moonclave.fsm" { version = 1 }
       app.use("one", module)
       app.use("two", module)]])
     assert.is_table(tables)
@@ -168,7 +168,7 @@ describe("the declaration of a table", function()
 
   it("keeps its named indexes when it gets a feed", function()
     local tables = declare(UNIQUE .. [[
-      app = require "moonclave.app" { version = 1 }
+      app = require "moonclave.fsm" { version = 1 }
       app.sql = { tables = tables }
       app.feed("news", { table = "t" })]])
     assert.is_table(tables)

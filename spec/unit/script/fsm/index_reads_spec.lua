@@ -3,7 +3,7 @@
 local fsm = require "native.machine"
 
 local APP = [[
-local fsm = require "moonclave.app" {}
+local fsm = require "moonclave.fsm" {}
 fsm.sql = { tables = { t = {
   key = { "id" },
   columns = { id = "integer", name = "string?", board = "integer?",

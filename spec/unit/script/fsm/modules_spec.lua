@@ -25,7 +25,7 @@ local function app(uses, tally)
   return fsm.bundle {
     ["tally.lua"] = TALLY .. (tally or "") .. "\nreturn M",
     ["fsm.lua"] = [[
-    local fsm, tally, a = require "moonclave.app" { version = 1 }, require "tally"
+    local fsm, tally, a = require "moonclave.fsm" { version = 1 }, require "tally"
     ]]
       .. uses
       .. [[
@@ -205,7 +205,7 @@ describe("a module", function()
 
   for uses, expected in pairs {
     ["fsm = {} " .. A] = "fsm.lua:2: attempt to call .* begin with: "
-      .. 'local fsm = require "moonclave.app"',
+      .. 'local fsm = require "moonclave.fsm"',
     [A .. A] = "fsm.lua:2: fsm.use: the name a is in use",
     ['fsm.use("A.b", tally)'] = "a name has lower%-case letters",
     ['fsm.use("a", "tally")'] = "a module is a table",
@@ -299,9 +299,9 @@ describe("a deploy of an app with modules", function()
         return code == "ok" or text
       end
       local machine = new(NO_TABLES .. A)
-      assert.matches("no longer uses moonclave.app", to_plain(machine, "version = 1"))
+      assert.matches("no longer uses moonclave.fsm", to_plain(machine, "version = 1"))
       assert.matches(
-        "no longer uses moonclave.app",
+        "no longer uses moonclave.fsm",
         to_plain(machine, "version = 2, migrate = copy")
       )
       assert.equal(1, reply(machine, "a.add"))
@@ -344,7 +344,7 @@ describe("a deploy of an app with modules", function()
     assert.equal(2, machine:state().a.sum)
     assert.error_matches(
       function() support.machine "return { commands = {}, on_deploy = log }" end,
-      "moonclave.app"
+      "moonclave.fsm"
     )
   end)
 end)

@@ -5,7 +5,7 @@ local fsm = require "native.machine"
 local problems = require "support.problems"
 
 local SOURCE = [[
-local fsm = require "moonclave.app" { version = %d }
+local fsm = require "moonclave.fsm" { version = %d }
 fsm.sql = { tables = { t = { key = { "owner", "n" }, columns = {
   owner = "string", n = "integer", value = "integer", memo = "string?", %s } } } }
 local function run(state, code, ctx)

@@ -392,7 +392,7 @@ describe("a rollback to an app that cannot do a module's work", function()
   local now
 
   local function app(cron_options, lease_options, more)
-    local text = [[local fsm = require "moonclave.app" { version = 1 }
+    local text = [[local fsm = require "moonclave.fsm" { version = 1 }
       fsm.use("cron", require "moonclave.scheduler", { %s })
       fsm.use("leases", require "moonclave.leases", { %s })
       function fsm.commands.work(state) state.runs = (state.runs or 0) + 1 end

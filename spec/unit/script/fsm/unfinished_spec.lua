@@ -53,7 +53,7 @@ describe("an import that has locked tables", function()
   before_each(function() begin(app(2)) end)
 
   it("is named by the code of a workflow's step that waits for it", function()
-    local source = APP:format(2):gsub("local fsm =", "%0 require 'moonclave.app'"):gsub(
+    local source = APP:format(2):gsub("local fsm =", "%0 require 'moonclave.fsm'"):gsub(
       "return fsm$",
       [[local flows = fsm.use("flows", require "moonclave.workflows")
       function flows.define.read(flow) flow:command("run", "sql.get('orders', { id = 1 })") end %0]]

@@ -1,6 +1,6 @@
 /*
  * Calls within a call: savepoints, a stop that no pcall catches, and the functions from which
- * lua/moonclave/modules/app.lua builds fsm.use. Each protected call here has the arguments and the
+ * lua/moonclave/modules/fsm.lua builds fsm.use. Each protected call here has the arguments and the
  * results of xpcall.
  */
 #include "script/fsm/calls/calls.h"
@@ -184,7 +184,7 @@ const luaL_Reg fsm_control_functions[] = {
     {"stoppable", stoppable},     {"stop", stop},           {"pure", pure},
     {"on_rollback", on_rollback}, {"refusable", refusable}, {NULL, NULL}};
 
-/* ---- for lua/moonclave/modules/app.lua ---- */
+/* ---- for lua/moonclave/modules/fsm.lua ---- */
 
 int fsm_call_read_only(lua_State *L)
 {

@@ -39,7 +39,7 @@ enum app_value {
     /* A list of names, each followed by its health function. The first name is "", for the app
      * itself, whose function may be nil. The others are the names of modules. */
     APP_HEALTH,
-    APP_ON_DEPLOY, /* only if moonclave.app has built the app */
+    APP_ON_DEPLOY, /* only if moonclave.fsm has built the app */
     APP_FAILURES,  /* the modules' `failures` by name */
     APP_FILLS,     /* the columns' functions by "TABLE.COLUMN" */
     APP_VALUE_COUNT

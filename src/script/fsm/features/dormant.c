@@ -12,7 +12,7 @@
  *   downtime   name -> the time for which a module has been dormant, which its ctx.downtime adds
  *
  * A dormant module is outside the app's state, so even an app that replaces its whole state, or
- * that was deployed with an older moonclave.app, cannot delete it.
+ * that was deployed with an older moonclave.fsm, cannot delete it.
  */
 #include "script/fsm/features/dormant.h"
 
@@ -25,7 +25,7 @@
 #include "script/fsm/sql/rows.h"
 #include "script/values.h"
 
-#define MODULE_VERSIONS "_modules" /* the key of the state that modules/app.lua keeps */
+#define MODULE_VERSIONS "_modules" /* the key of the state that modules/fsm.lua keeps */
 
 /* ---- the map in the system root ---- */
 

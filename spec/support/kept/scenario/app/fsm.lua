@@ -1,6 +1,6 @@
 -- An app that uses rows, timers and every shipped module. All background work
 -- reports its end to the command `finish`.
-local fsm = require "moonclave.app" { version = 2 }
+local fsm = require "moonclave.fsm" { version = 2 }
 local base64 = require "moonclave.base64"
 local json = require "moonclave.json"
 local next_number = require "counter"

@@ -1,4 +1,4 @@
--- The beginning of every app: `local fsm = require "moonclave.app" { version = 1 }`. This file runs
+-- The beginning of every app: `local fsm = require "moonclave.fsm" { version = 1 }`. This file runs
 -- in the state machine, and is deployed with the app. When fsm.lua has returned, the host calls
 -- __assemble (src/script/fsm/load.c), which adds the commands, queries and tables of the app's
 -- modules (guide/reference/modules.md) to its own. If the app has no modules, the host calls its
@@ -680,7 +680,7 @@ end
 
 return function(app)
   if type(app) ~= "table" then
-    error('write: local fsm = require "moonclave.app" { version = 1 }', 2)
+    error('write: local fsm = require "moonclave.fsm" { version = 1 }', 2)
   end
   -- `mounts` is a list, and also has each mount under its name.
   local mounts, host = {}, { checks = {} }
