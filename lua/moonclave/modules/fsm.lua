@@ -587,6 +587,32 @@ local function expectation_of(app)
   return function(err) return codes[err.code] == true end
 end
 
+-- ---- fsm.sql ----
+
+-- Returns true if `sql` declares nothing. Mistakes in it are left to sandbox/schema.lua.
+local function is_empty_sql(sql)
+  if type(sql) ~= "table" then return false end
+  for field, entries in pairs(sql) do
+    if field ~= "tables" and field ~= "queries" then return false end
+    if type(entries) ~= "table" or next(entries) ~= nil then return false end
+  end
+  return true
+end
+
+-- Raises an error at the assignment if replacing fsm.sql would lose a table or a query.
+local function check_replacement(old, new)
+  if type(old) ~= "table" or type(new) ~= "table" then return end
+  for _, field in ipairs { "tables", "queries" } do
+    for name in pairs(type(old[field]) == "table" and old[field] or {}) do
+      if type(new[field]) ~= "table" or new[field][name] == nil then
+        local message = "this assignment to fsm.sql would discard fsm.sql.%s.%s: "
+          .. "add each entry by itself, as in fsm.sql.%s.NAME = ..."
+        error(message:format(field, name, field), 3)
+      end
+    end
+  end
+end
+
 -- ---- fsm.feed ----
 
 local FEED_OPTIONS =
@@ -722,7 +748,19 @@ return function(app)
     feeds[name] = options
   end
 
-  local function assemble(assembly, ctx, prepare, read_only, level, module_context)
+  -- fsm.sql stays outside the app's table while fsm.lua loads, so that each assignment is seen.
+  local inherited = { use = use, feed = feed, sql = app.sql or { tables = {}, queries = {} } }
+  local metatable = { __index = setmetatable(inherited, { __index = calls }) }
+  app.sql = nil
+  function metatable.__newindex(_, field, value)
+    if field == "sql" then check_replacement(inherited.sql, value) end
+    rawset(field == "sql" and inherited or app, field, value)
+  end
+
+  function metatable.__assemble(assembly, ctx, prepare, read_only, level, module_context)
+    metatable.__newindex = nil
+    if not is_empty_sql(inherited.sql) then app.sql = inherited.sql end
+    inherited.sql = nil
     local is_expected = expectation_of(app)
     for _, mount in ipairs(mounts) do
       check_level(mount, level)
@@ -752,8 +790,5 @@ return function(app)
     function assembly.migrate(state, from) return start(app, mounts, state, from, ctx) end
   end
 
-  return setmetatable(app, {
-    __index = setmetatable({ use = use, feed = feed }, { __index = calls }),
-    __assemble = assemble,
-  })
+  return setmetatable(app, metatable)
 end

@@ -75,6 +75,8 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 
 ---The value of `fsm.sql`, which declares the app's [SQL tables](sql.md). The tables are stored on
 ---disk. Commands access their rows through `ctx.sql`, and SELECT statements can search them.
+---`fsm.sql` starts as `{ tables = {}, queries = {} }`. Assigning it as a whole is an error if that
+---would discard a table or a query.
 ---@class moonclave.sql
 ---@field tables table<string, moonclave.sql_table> The table declarations, by name. Names must be
 ---  in lowercase.

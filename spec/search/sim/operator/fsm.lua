@@ -72,7 +72,6 @@ local function declare(own)
   if version.reuses and version.parts then declared.renamed_from = nil end
   local frees_name = version.reuses and has.note and (has.size or version.forgets)
   if frees_name then declared.columns.note_2.renamed_from = nil end
-  fsm.sql = fsm.sql or { tables = {}, queries = {} }
   fsm.sql.tables[table_name(own)] = declared
 end
 

@@ -348,3 +348,36 @@ describe("a deploy of an app with modules", function()
     )
   end)
 end)
+
+describe("fsm.sql of moonclave.fsm", function()
+  local T = '{ key = { "n" }, columns = { n = "integer" } } '
+
+  it("takes tables and queries without a line that creates it", function()
+    local sql =
+      new("fsm.sql.tables.t = " .. T .. 'fsm.sql.queries.all = "SELECT n FROM t"'):sql()
+    assert.same({ "n" }, sql.tables.t.key)
+    assert.same({ all = "SELECT n FROM t" }, sql.queries)
+  end)
+
+  it("gives an app without tables no schema", function()
+    local machine = new ""
+    assert.is_nil(machine:sql())
+    assert.same({ {}, "" }, { machine:changes(1) })
+  end)
+
+  it("can be assigned whole, unless that discards an entry", function()
+    local whole = "fsm.sql = { tables = { u = " .. T .. "} } "
+    assert.is_table(new(whole):sql().tables.u)
+    for earlier, entry in pairs {
+      ["fsm.sql.tables.t = " .. T] = "tables.t",
+      ["fsm.sql = { tables = { t = " .. T .. "} } "] = "tables.t",
+      ['fsm.sql.queries.one = "SELECT 1" '] = "queries.one",
+    } do
+      local _, message = fsm.new():load(app(earlier .. whole), {}, { index = 1, time = 0 })
+      assert.matches(
+        "fsm.lua:2: this assignment to fsm.sql would discard fsm.sql." .. entry,
+        message
+      )
+    end
+  end)
+end)
