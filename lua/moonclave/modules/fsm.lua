@@ -45,8 +45,8 @@ local function rejection_of(err)
   return err
 end
 
--- Calls a function of the app. If it passes on the rejection of a nested call, as nil and a table,
--- that rejection is raised.
+-- Calls a function of the app. If it returns nil and an error table, as a parser does, that error is
+-- raised.
 local function run(name, body, ...)
   local result, err = body(...)
   if result or err == nil then return result end
@@ -67,13 +67,24 @@ local function caught(err)
   return failure_of(tostring(message), debug.traceback(nil, 2))
 end
 
-local function raise_failure(result, err, has_failed)
-  if has_failed then error(err.message, 0) end
-  if err then return nil, err end
-  return result
+local function names_unknown(fields)
+  for _, field in ipairs(fields or {}) do
+    if field.rule == "unknown" then return true end
+  end
+  return false
 end
 
--- Returns command, try, query, has and check. `host` is filled when the app is assembled.
+-- Takes the results of `attempt` in a tail call, so level 2 is the code that has made the call. If
+-- that was a tail call too, only a line of this file is left, which would not help.
+local function result_or_raise(result, err, has_failed, is_misnamed)
+  if not err then return result end
+  if has_failed then error(err.message, 0) end
+  if not is_misnamed then error(err) end
+  error(err.message, debug.getinfo(2).short_src:find "moonclave/fsm%.lua$" and 0 or 2)
+end
+
+-- Returns command, query, has and check, and separately the function `attempt` of a module's ctx.
+-- `host` is filled when the app is assembled.
 local function calls_of(host)
   -- Returns why the state machine cannot run the query `name` if it is a SELECT, and otherwise nil.
   local function select_objection(name)
@@ -81,6 +92,8 @@ local function calls_of(host)
       and ("the query `%s` is a SELECT, which fsm.lua cannot run: "):format(name)
         .. "use flow:select in a workflow, or cluster.query in an action or a route"
   end
+  -- Returns the result; or nil, the error, whether the function has failed, and whether the caller
+  -- has used a name that does not exist.
   local function attempt(kind, name, arguments, surplus)
     if surplus ~= nil then
       fail("too many arguments for the %s `%s`: put them into one table", kind, name)
@@ -93,18 +106,17 @@ local function calls_of(host)
     end
     local body = host.bodies[kind][name]
     if not body then
-      return nil,
-        {
-          code = "no_such_command",
-          message = select_objection(name)
-            or ("the app has no %s '%s'"):format(kind, tostring(name)),
-        }
+      local message = select_objection(name)
+        or ("the app has no %s '%s'"):format(kind, tostring(name))
+      return nil, { code = "no_such_command", message = message }, false, true
     end
-    local state, checked = host.prepare(kind == "query", name, arguments)
-    if not state then return nil, { code = "bad_request", message = checked } end
+    local state, checked, fields = host.prepare(kind == "query", name, arguments)
+    if not state then
+      local err = { code = "bad_request", message = checked, fields = fields }
+      return nil, err, false, names_unknown(fields)
+    end
     local protect = kind == "query" and host.read_only or moonclave.savepoint
     local fine, result = protect(run, caught, name, body, state, checked, host.ctx)
-    if fine and result == nil and kind == "command" then return null end
     if fine then return result end
     -- The error handler itself has raised an error.
     if type(result) ~= "table" then result = { failure = result } end
@@ -121,18 +133,22 @@ local function calls_of(host)
       or ("the %s `%s` has rejected with `%s`"):format(kind, name, result.code)
     return nil, result
   end
-  local function hide_failure(name, ...)
-    local _, err, has_failed = ...
+  -- The shipped modules record whatever goes wrong in background work, including bugs. Returns the
+  -- result; or nil, the error, and true if the function has failed.
+  local function attempt_work(kind, name, arguments)
+    local result, err, has_failed = attempt(kind, name, arguments)
     if has_failed and failures.are_hidden(host.ctx) then
-      log(("the command %s failed in fsm.try: %s"):format(name, err.message))
+      log(("the %s %s failed: %s"):format(kind, name, err.message))
       err.message, err.traceback = failures.HIDDEN, nil
     end
-    return ...
+    return result, err, has_failed
   end
-  return {
-    command = function(...) return raise_failure(attempt("command", ...)) end,
-    query = function(...) return raise_failure(attempt("query", ...)) end,
-    try = function(name, ...) return hide_failure(name, attempt("command", name, ...)) end,
+  local calls = {
+    command = function(...) return result_or_raise(attempt("command", ...)) end,
+    query = function(...) return result_or_raise(attempt("query", ...)) end,
+    try = function()
+      error("`try` is now moonclave.try: write ok, result = moonclave.try(f, ...)", 2)
+    end,
     has = function(name)
       if host.selects[name] and not host.bodies.command[name] then
         return nil, select_objection(name)
@@ -143,15 +159,16 @@ local function calls_of(host)
     end,
     check = function(name, arguments)
       if not host.bodies.command[name] then
-        return nil, ("the app has no command '%s'"):format(name)
+        error { code = "no_such_command", message = ("the app has no command '%s'"):format(name) }
       end
-      local state, checked = host.prepare(false, name, arguments)
-      if not state then return nil, checked end
+      local state, checked, fields = host.prepare(false, name, arguments)
+      if not state then error { code = "bad_request", message = checked, fields = fields } end
       local objection = host.checks[name] and host.checks[name](checked)
-      if objection then return nil, objection end
+      if objection then error { code = "bad_request", message = objection } end
       return true
     end,
   }
+  return calls, attempt_work
 end
 
 -- Takes the results of a pcall, in a tail call. Raises its error at the line of the module that has
@@ -710,7 +727,7 @@ return function(app)
   end
   -- `mounts` is a list, and also has each mount under its name.
   local mounts, host = {}, { checks = {} }
-  local calls = calls_of(host)
+  local calls, attempt = calls_of(host)
   app.commands, app.queries, app.arguments =
     app.commands or {}, app.queries or {}, app.arguments or {}
 
@@ -766,7 +783,7 @@ return function(app)
       check_level(mount, level)
       -- The ctx.downtime of a module includes the time for which it was dormant.
       mount.ctx = context_of(mount, calls, module_context(mount.name))
-      mount.ctx.is_expected = is_expected
+      mount.ctx.is_expected, mount.ctx._attempt = is_expected, attempt
       add_module(app, mount, assembly)
       for own, check in pairs(mount.module.checks or {}) do
         host.checks[mount.name .. "." .. own] = check

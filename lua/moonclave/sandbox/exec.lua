@@ -68,17 +68,20 @@ end
 -- An error may refer to values of the state, which are about to be rolled back.
 local function detach(err) return type(err) == "table" and copy(err) or err end
 
--- A rejection is raised, so that a repair cannot overlook it and continue.
+-- As in fsm.lua, a rejection is raised, and an unknown name is a bug that moonclave.try passes on.
 local function call(kind, name, arguments)
   if kind == "query" and host.is_select(name) then
     local text = "the query `%s` is a SELECT, which a transaction cannot run: "
       .. "read the rows with ctx.sql.get or ctx.sql.range"
-    reject("no_such_command", text, name)
+    error(text:format(name), 2)
   end
   local body = host.find(kind == "query", name)
-  if not body then reject("no_such_command", "the app has no %s '%s' in Lua", kind, name) end
-  local root, checked = host.prepare(kind == "query", name, arguments)
-  if not root then reject("bad_request", "%s", checked) end
+  if not body then error(("the app has no %s '%s' in Lua"):format(kind, name), 2) end
+  local root, checked, fields = host.prepare(kind == "query", name, arguments)
+  for _, field in ipairs(fields or {}) do
+    if field.rule == "unknown" then error(checked, 2) end
+  end
+  if not root then error { code = "bad_request", message = checked, fields = fields } end
   local protect = kind == "query" and host.read_only or moonclave.savepoint
   local is_done, result = protect(result_of, detach, body, root, checked, ctx)
   if not is_done then error(result, 0) end

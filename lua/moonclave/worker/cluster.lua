@@ -1,5 +1,5 @@
--- Makes moonclave.cluster from the functions of src/script/api/cluster.c.
--- lua/moonclave/kit/meta/cluster.lua documents it.
+-- Makes moonclave.cluster and moonclave.try from the functions of src/script/api/cluster.c.
+-- lua/moonclave/kit/meta/cluster.lua documents the module.
 local native, error_type = ...
 local registry = debug.getregistry()
 
@@ -25,17 +25,16 @@ local function is_refusal(err)
 end
 
 -- Sends a request of an action, and repeats it while it is temporarily rejected, because another
--- attempt would also repeat the action's earlier effects. The rejection is returned after the
--- request's own timeout_ms, and raised at the action's deadline.
+-- attempt would also repeat the action's earlier effects. The rejection is raised after the
+-- request's own timeout_ms, or at the action's deadline.
 registry["moonclave.action_request"] = function(send, deadline_ms, name, arguments, options)
   local own_ms = native.now_ms() + (options and options.timeout_ms or math.huge)
   local last_ms, pause_ms = math.min(own_ms, deadline_ms - LAST_TRY_MS), PAUSE_MS
   while true do
-    local result, err = send(name, arguments, options)
-    if not err then return result end
-    local now_ms = native.now_ms()
-    if not is_refusal(err) or now_ms >= own_ms then return nil, err end
-    if now_ms >= last_ms then error(err) end
+    local is_done, result = pcall(send, name, arguments, options)
+    if is_done then return result end
+    local err, now_ms = result, native.now_ms()
+    if type(err) ~= "table" or not is_refusal(err) or now_ms >= last_ms then error(err, 0) end
     if pause_ms == PAUSE_MS then
       native.log(
         "warn",
@@ -46,6 +45,35 @@ registry["moonclave.action_request"] = function(send, deadline_ms, name, argumen
     native.sleep(math.min(wanted_ms, last_ms - now_ms))
     pause_ms = math.min(2 * pause_ms, PAUSE_MS_MAX)
   end
+end
+
+-- These reach the worker as rejections, but are not the app's answer.
+local NOT_READY = { importing = true, index_not_ready = true }
+
+-- Returns true for a rejection by the app or a module, and for a wrong value.
+local function is_rejection(err)
+  if type(err) ~= "table" then return false end
+  local metatable = debug.getmetatable(err)
+  if metatable == REJECTION then return not (NOT_READY[err.code] and err.status == 503) end
+  if not (metatable and metatable.is_built_in) then
+    return type(rawget(err, "code")) == "string" or type(rawget(err, "status")) == "number"
+  end
+  for _, field in ipairs(err.fields or {}) do
+    if field.rule == "unknown" then return false end
+  end
+  return err.code == "bad_request" or err.code == "unauthorized"
+end
+
+local function results_of_try(is_done, ...)
+  if is_done or is_rejection((...)) then return is_done, ... end
+  error((...), 0)
+end
+
+local function try(f, ...)
+  if type(f) ~= "function" and type(f) ~= "table" then -- A table may have __call.
+    error("moonclave.try takes a function, and then its arguments", 2)
+  end
+  return results_of_try(pcall(f, ...))
 end
 
 local cluster = {
@@ -79,4 +107,4 @@ library "moonclave/worker/live.lua"(
 )
 registry["moonclave.stream"] = library "moonclave/worker/stream.lua"(native, live_queries)
 
-return cluster
+return cluster, try

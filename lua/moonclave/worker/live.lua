@@ -7,8 +7,8 @@ local TIMEOUTS = { timeout_ms = true, total_timeout_ms = true, leader_timeout_ms
 local OPTIONS =
   "timeout_ms, total_timeout_ms, leader_timeout_ms, consistency, interruptible and immediate"
 
-local function typed(err)
-  return setmetatable(err, err.code == "command_failed" and ERROR or REJECTION)
+local function raise(err)
+  error(setmetatable(err, err.code == "command_failed" and ERROR or REJECTION))
 end
 
 local function check_options(options)
@@ -48,7 +48,8 @@ function cluster.live(name, arguments, options)
     if tag and deadline_ms then wait_ms = math.min(wait_ms, deadline_ms - native.now_ms()) end
     if wait_ms <= 0 then return INTERRUPTED end
     if tag then native.set_operation("", true) end -- Waiting for a change is not latency.
-    local answer, err = native.poll(
+    local is_answered, answer = pcall(
+      native.poll,
       name,
       arguments,
       reading,
@@ -58,10 +59,12 @@ function cluster.live(name, arguments, options)
       interruptible,
       is_timed
     )
-    if interruptible and err and err.code == "shutting_down" then return INTERRUPTED end
-    return answer, err
+    if is_answered then return answer end
+    if type(answer) ~= "table" then error(answer, 3) end
+    if interruptible and answer.code == "shutting_down" then return INTERRUPTED end
+    return nil, answer
   end
-  local results = iterator(ask, null, typed, timeout, leader_timeout)
+  local results = iterator(ask, null, raise, timeout, leader_timeout)
   local needs_loop = is_timed or leader_timeout ~= nil or options.consistency == "stale"
   live_queries[results] = { name = name, arguments = arguments, needs_loop = needs_loop }
   return results

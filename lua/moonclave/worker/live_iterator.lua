@@ -3,8 +3,8 @@ local WAIT_S = 5 -- the length of one long poll; a silent node is noticed after 
 local ATTEMPTS = 3 -- the loop fails after this many polls in a row without a response
 
 -- `poll(tag, seconds)` sends one request, and returns its response, or nil and an error. `typed`
--- converts a rejection by the query to an error object. The loop ends after `timeout` seconds
--- without a new result, or never if `timeout` is nil. It also ends if a response has `interrupted`.
+-- converts a rejection by the query to an error object, or raises it. The loop ends after `timeout`
+-- seconds without a new result, if that is set, and when a response has `interrupted`.
 -- If the polls have a `leader_timeout` in seconds, they wait no longer, and are not repeated.
 return function(poll, null, typed, timeout, leader_timeout)
   local wait, attempts = WAIT_S, ATTEMPTS

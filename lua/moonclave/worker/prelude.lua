@@ -42,7 +42,8 @@ local function concatenate(left, right) return tostring(left) .. tostring(right)
 
 -- Completes the metatable of a kind of error, so that tostring and `..` format its errors.
 local function error_type(metatable)
-  metatable.__tostring, metatable.__concat = error_text, concatenate
+  metatable.__tostring, metatable.__concat, metatable.is_built_in =
+    error_text, concatenate, true
   return metatable
 end
 
@@ -114,7 +115,8 @@ end
 
 registry["moonclave.report_error"] = native.report_error
 registry["moonclave.log"] = native.log -- takes the level first, unlike the global `log`
-loaded["moonclave.cluster"] = library "moonclave/worker/cluster.lua"(native, error_type)
+loaded["moonclave.cluster"], moonclave.try =
+  library "moonclave/worker/cluster.lua"(native, error_type)
 loaded["moonclave.http"] =
   library "moonclave/worker/http.lua"(native.fetch, native.json, error_type, native.trace)
 loaded["moonclave.worker.attempts"], registry["moonclave.receive"] =

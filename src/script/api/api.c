@@ -88,7 +88,6 @@ bool exchange_can_wait(lua_State *L)
 uint64_t exchange_wait(struct api *api)
 {
     api->running->request_id = ++api->waits << SLOT_BITS | api->running->slot;
-    api->running->awaits_command = false;
     return api->running->request_id;
 }
 
@@ -187,7 +186,7 @@ static struct exchange *add_formatter(const struct exchange *failed,
 }
 
 /* Answers a handler that has raised an error. A rejection, which is error{ code = ..., status =
- * ..., message = ... } or comes from assert(cluster.query ...), is sent to the client. After any
+ * ..., message = ... } or comes from a call such as cluster.query, is sent to the client. After any
  * other error the client learns only that the handler failed, because file names and code belong in
  * the log. */
 static void fail(struct api *api, struct exchange *exchange, bool interrupted)
@@ -431,16 +430,43 @@ bool api_authenticate(struct api *api, uint64_t id, const struct http_request *r
     return true;
 }
 
-/* A misspelt name would otherwise look like any 404. The response keeps that status, because a
- * handler may pass on a name that its client has chosen. */
-static void report_missing_call(const struct exchange *exchange, const struct reply *reply)
+/* Returns true if a reply rejects the name of an argument. */
+static bool has_unknown_argument(const struct reply *reply)
 {
-    lua_State *L = exchange->vm->L;
+    struct mp_reader fields;
+    struct slice field, rule;
+    if (reply->code != ERROR_BAD_REQUEST) return false;
+    for (uint32_t left = mp_get_array(reply->body, "fields", &fields); left > 0; left--) {
+        if (mp_skip(&fields, &field) && mp_get_string(field, "rule", &rule) &&
+            slice_is(rule, "unknown"))
+            return true;
+    }
+    return false;
+}
+
+/* Pushes the values with which a reply resumes an exchange, and returns their number.
+ *
+ * A misspelt name would look like any 404 or 400, so it is reported as an error of the app. The
+ * response keeps that status if the handler may have passed on a name that its client has chosen,
+ * because a 500 would let any client degrade the cluster's health. */
+static int push_reply(const struct exchange *exchange, const struct reply *reply)
+{
+    lua_State *L = exchange->vm->L, *thread = exchange->thread.L;
+    const bool is_unknown = has_unknown_argument(reply);
     struct slice message;
-    if (!mp_get_string(reply->body, "message", &message)) return;
-    luaL_traceback(L, exchange->thread.L, value_push_text(L, message), 0);
+    if ((!is_unknown && reply->code != ERROR_NO_SUCH_COMMAND) || !api_is_request(exchange->id) ||
+        exchange->route == exchange->vm->authenticate.list ||
+        !mp_get_string(reply->body, "message", &message))
+        return cluster_push_reply(thread, reply);
+    if (is_unknown && exchange->is_input_declared) {
+        lua_pushnil(thread);
+        value_push_text(thread, message);
+        return 2;
+    }
+    luaL_traceback(L, thread, value_push_text(L, message), 0);
     api_report_error(L, exchange->route->pattern, exchange->log_id, value_text(L, -1));
     lua_pop(L, 2);
+    return cluster_push_reply(thread, reply);
 }
 
 void api_reply(struct api *api, uint64_t request_id, const struct reply *reply)
@@ -452,10 +478,7 @@ void api_reply(struct api *api, uint64_t request_id, const struct reply *reply)
     struct exchange *exchange = api->slots[slot];
     exchange->request_id = 0;
     retries_reply(&exchange->retries, reply);
-    if (reply->code == ERROR_NO_SUCH_COMMAND && api_is_request(exchange->id) &&
-        exchange->route != exchange->vm->authenticate.list)
-        report_missing_call(exchange, reply);
-    run(api, exchange, cluster_push_reply(exchange->thread.L, reply, exchange->awaits_command));
+    run(api, exchange, push_reply(exchange, reply));
 }
 
 /* Searches all slots, since few exchanges are cancelled. */

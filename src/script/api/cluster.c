@@ -1,7 +1,7 @@
 /*
  * moonclave.cluster: the cluster for api.lua. command and query pass a request to the host and
- * yield; the reply resumes them (cluster_push_reply). Misuse raises an error. Failures at run time
- * return nil and an error value: a table with code and message. lua/moonclave/kit/meta/cluster.lua
+ * yield; the reply resumes them (cluster_push_reply). Misuse raises a string. Failures at run time
+ * raise an error value: a table with code and message. lua/moonclave/kit/meta/cluster.lua
  * documents every function for scripts.
  */
 #include "script/api/internal.h"
@@ -120,8 +120,17 @@ bool api_is_command(const struct request *request)
     return request->kind == REQUEST_COMMAND || request->kind == REQUEST_KEYED;
 }
 
-/* Passes the request to the host and yields. The values of the reply become the results of the
- * function. */
+/* Continues a call with the values above the index `top`: a result, or nil and an error. A string
+ * reports a bug of the calling code, and gets its position. */
+static int result_or_raise(lua_State *L, int status, lua_KContext top)
+{
+    (void)status;
+    if (lua_gettop(L) == top + 1) return 1;
+    if (lua_type(L, -1) == LUA_TSTRING) return luaL_error(L, "%s", lua_tostring(L, -1));
+    return lua_error(L);
+}
+
+/* Passes the request to the host and yields. The function then returns the result, or raises. */
 static int submit(lua_State *L, struct request *request, const char *name)
 {
     struct api *api = vm_of(L)->api;
@@ -130,9 +139,8 @@ static int submit(lua_State *L, struct request *request, const char *name)
     if (request->term == 0 && !reads) request->term = api->running->term;
     retries_await(&api->running->retries, request);
     const uint64_t request_id = exchange_wait(api);
-    api->running->awaits_command = api_is_command(request);
     api->ports.submit(api->ports.context, request_id, request);
-    return vm_wait(L);
+    return vm_wait_then(L, result_or_raise, lua_gettop(L));
 }
 
 /* Writes [name, arguments], from the stack indexes 1 and 2, to the scratch buffer, and returns
@@ -193,9 +201,16 @@ static int begin_action(lua_State *L)
     return 0;
 }
 
+/* mark_input_declared(): the running handler's client has sent only what its route declares. */
+static int mark_input_declared(lua_State *L)
+{
+    vm_of(L)->api->running->is_input_declared = true;
+    return 0;
+}
+
 /* command(name, arguments [, {timeout_ms=, key=, term=}]), query(name, arguments [,
- * {consistency=, timeout_ms=}]) and admin(action, arguments [, {timeout_ms=}]) -> result; or nil,
- * err. The upvalues are the verb, and true if the request must be sent only once. */
+ * {consistency=, timeout_ms=}]) and admin(action, arguments [, {timeout_ms=}]) -> result.
+ * The upvalues are the verb, and true if the request must be sent only once. */
 static int call_cluster(lua_State *L)
 {
     const struct verb *verb = lua_touserdata(L, lua_upvalueindex(1));
@@ -204,9 +219,9 @@ static int call_cluster(lua_State *L)
     lua_settop(L, 3);
     check_waiting(L, verb->name);
     if (!lua_isnil(L, 3)) check_names(L, verb);
-    if (!read_options(L, &request)) return 2;
+    if (!read_options(L, &request)) return lua_error(L);
     request.body = buffer_slice(write_call(L, verb->name, request.kind != REQUEST_ADMIN));
-    if (request.kind == REQUEST_COMMAND && !read_idempotency(L, &request)) return 2;
+    if (request.kind == REQUEST_COMMAND && !read_idempotency(L, &request)) return lua_error(L);
     const bool is_sent_once = verb->kind == REQUEST_ADMIN || lua_toboolean(L, lua_upvalueindex(2));
     if (vm_of(L)->api->running->deadline_ms != 0 && !is_sent_once) return call_from_action(L);
     return submit(L, &request, verb->name);
@@ -214,17 +229,11 @@ static int call_cluster(lua_State *L)
 
 /* ---- replies and errors ---- */
 
-int cluster_push_reply(lua_State *L, const struct reply *reply, bool is_command)
+int cluster_push_reply(lua_State *L, const struct reply *reply)
 {
     int top = lua_gettop(L);
     struct mp_reader reader = mp_reader_of(reply->body);
-    if (reply->code == ERROR_OK && value_push_data(L, &reader)) {
-        if (is_command && lua_isnil(L, -1)) {
-            lua_pop(L, 1);
-            value_push_null(L);
-        }
-        return 1;
-    }
+    if (reply->code == ERROR_OK && value_push_data(L, &reader)) return 1;
     enum error_code code = reply->code ? reply->code : ERROR_INTERNAL;
     lua_pushnil(L);
     if (reply->code && value_push(L, &reader) && lua_istable(L, -1)) {
@@ -363,7 +372,7 @@ static int write_log(lua_State *L)
 /* ---- what cluster.live needs of the host (lua/moonclave/worker/live.lua) ---- */
 
 /* poll(name, arguments, {consistency=, timeout_ms=}, tag, wait_ms, immediate, interruptible) -> the
- * host's reply; or nil, err */
+ * host's reply */
 static int poll_live(lua_State *L)
 {
     struct buffer *body = write_call(L, "live", true);
@@ -372,7 +381,7 @@ static int poll_live(lua_State *L)
         .kind = REQUEST_LIVE, .body = buffer_slice(body), .provenance.owner = OWNER_APP};
     request.immediate = lua_toboolean(L, 6);
     request.interruptible = lua_toboolean(L, 7);
-    if (!read_options(L, &request)) return 2;
+    if (!read_options(L, &request)) return lua_error(L);
     return submit(L, &request, "live");
 }
 
@@ -400,6 +409,7 @@ void cluster_add_functions(lua_State *L)
 {
     static const luaL_Reg functions[] = {
         {"begin_action", begin_action},
+        {"mark_input_declared", mark_input_declared},
         {"http_status", http_status},
         {"report_error", api_report_caught},
         {"log", write_log},

@@ -124,7 +124,7 @@ struct exchange {
     struct blob *user;        /* from which caller.user borrows; null: none */
     bool is_head;             /* the request's method is HEAD */
     bool may_format;          /* It handles a route, and its response has not begun. */
-    bool awaits_command;      /* The next reply is that of a command. */
+    bool is_input_declared;   /* No name in its calls can have come from the client. */
     bool relayed;             /* The node answers the client, so the exchange sends no response. */
     bool awaits_callback;     /* The handler has yielded, and a callback of luv resumes it. */
     uint64_t term;            /* For a task, the fence of its commands. 0 for a handler. */
@@ -196,6 +196,8 @@ void vm_give_thread(struct vm *vm, struct thread thread);
 /* Closes a thread that has failed or was cancelled. */
 void vm_close_thread(struct vm *vm, struct thread thread, bool interrupted);
 int vm_wait(lua_State *L); /* Yields to the host, through the script's own coroutines. */
+/* Like vm_wait, but continues in `resume`, as lua_yieldk does. */
+int vm_wait_then(lua_State *L, lua_KFunction resume, lua_KContext context);
 bool vm_is_wait(lua_State *L, int index); /* Returns true for the value that vm_wait yields. */
 /* Takes the error from the top of `from` and pushes it on the VM's stack as text. */
 const char *vm_error_text(struct vm *vm, lua_State *from);
@@ -277,9 +279,8 @@ void response_read(lua_State *L, const struct buffer *body,
 /* ---- cluster.c ---- */
 /* Adds the functions that worker/cluster.lua needs to the table on top. */
 void cluster_add_functions(lua_State *L);
-/* Pushes the results of command or query for this reply. Returns how many. A command without a
- * result gives null, so that `assert` fails only for an error. */
-int cluster_push_reply(lua_State *L, const struct reply *reply, bool is_command);
+/* Pushes the result of a reply, or nil and its error. Returns the number of values. */
+int cluster_push_reply(lua_State *L, const struct reply *reply);
 /* Pushes nil and one of the cluster's errors, and returns 2. A null message stands for the code's
  * help text. */
 int cluster_push_failure(lua_State *L, enum error_code code, const char *message);

@@ -87,8 +87,9 @@ static int handled(lua_State *L, int status, lua_KContext context)
                           "200 to 599, not %s",
                           lua_istable(L, 1) ? "a table" : luaL_tolstring(L, 1, NULL));
     }
-    /* A failed call in `return 200, cluster.query(...)` puts its error where the headers belong. */
-    if (lua_isnil(L, 2) && value_is_rejection(L, 3)) return lua_error(L);
+    /* `return 200, request:json()` and `return 200, moonclave.try(...)` put an error where the
+     * headers belong. */
+    if (!lua_toboolean(L, 2) && value_is_rejection(L, 3)) return lua_error(L);
     buffer_clear(scratch);
     if (!lua_isnil(L, 2) && lua_type(L, 2) != LUA_TSTRING) value_encode(L, 2, scratch);
     flatten_headers(L);

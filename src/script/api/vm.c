@@ -145,8 +145,13 @@ bool vm_is_wait(lua_State *L, int index)
 
 int vm_wait(lua_State *L)
 {
+    return vm_wait_then(L, NULL, 0);
+}
+
+int vm_wait_then(lua_State *L, lua_KFunction resume, lua_KContext context)
+{
     lua_pushlightuserdata(L, (void *)(uintptr_t)&wait_value);
-    return lua_yield(L, 1);
+    return lua_yieldk(L, 1, context, resume);
 }
 
 /* ---- errors as text ---- */

@@ -22,7 +22,7 @@ local CATCHERS = { failure_of = "message", note_bug = "not pass.bug and message"
 
 local function is_engine(frame)
   local name = frame.fn.file.path:match "^lua_modules/.*/moonclave/([%w_]+)"
-  return name == "app" or name == "failures" or name == "runner" or name == "workflows"
+  return name == "fsm" or name == "failures" or name == "runner" or name == "workflows"
 end
 
 local function say(format, ...) io.stdout:write(format:format(...), "\n") end

@@ -59,7 +59,7 @@ function M.run(state, id, ctx)
     state.failing[id] = "this version of the app lacks the option `on_end`"
     return
   end
-  local _, err = ctx.try(ctx.options.on_end, arguments_of(id, ended))
+  local _, err = ctx._attempt("command", ctx.options.on_end, arguments_of(id, ended))
   if not state.ended[id] then return end -- The command has dismissed its own lease.
   if err then timers.wait_if_refused(err) end
   if not err or ctx.is_expected(err) then return forget(state, id, ctx) end

@@ -11,8 +11,8 @@ function M.is_pending(ctx, timer)
   return not moonclave.savepoint(function() assert(not ctx.cancel(timer)) end, tostring)
 end
 
----Takes the error of ctx.try in a timer's command. If it only rejects the work temporarily, this
----raises it, so that the timer waits.
+---Takes the error of ctx._attempt in a timer's command. If it only rejects the work temporarily,
+---this raises it, so that the timer waits.
 function M.wait_if_refused(err)
   if values.is_refusal(err) then error(err) end
 end

@@ -65,7 +65,8 @@ local function objection_to(name, schedule, ctx)
     if objection then return objection end
     arguments = workflows.arguments_of(name, schedule, ctx.time)
   end
-  return select(2, ctx.check(schedule.command, arguments))
+  local is_accepted, err = moonclave.try(ctx.check, schedule.command, arguments)
+  return not is_accepted and err.message or nil
 end
 
 -- Returns why the app cannot use this time zone, or nil.
@@ -273,7 +274,7 @@ function commands.run(state, command, ctx)
   if unfit_reason(state, command.name) then
     err = { message = unfit_reason(state, command.name) }
   elseif not workflows.module_of(task.command, ctx) then
-    _, err = ctx.try(task.command, task.arguments)
+    _, err = ctx._attempt("command", task.command, task.arguments)
   elseif command.task then
     _, err = workflows.retry(command.name, task, ctx)
   else

@@ -41,10 +41,18 @@ function M.arguments_of(name, schedule, due_ms)
   return arguments
 end
 
+-- Returns true and the outcome, which is nil while the workflow is open. Returns false if the
+-- workflow is no longer kept, or if a deploy has removed its module.
+local function find_outcome(workflow, ctx)
+  local query = workflow.module .. ".result"
+  if not ctx.has(query) then return false end
+  return moonclave.try(ctx.query, query, { id = workflow.id })
+end
+
 local function is_open(workflow, ctx)
   if not workflow then return false end
-  local outcome, err = ctx.query(workflow.module .. ".result", { id = workflow.id })
-  return not outcome and not err
+  local is_found, outcome = find_outcome(workflow, ctx)
+  return is_found and not outcome
 end
 
 local function pause_for(workflow, ctx, max_ms)
@@ -63,11 +71,11 @@ end
 ---has failed. While it is open, this sets a timer for the next check.
 function M.check(run, ctx)
   local workflow = run.workflow
-  if not ctx.has(workflow.module .. ".result") then return nil end -- A deploy has removed it.
-  local outcome, err = ctx.query(workflow.module .. ".result", { id = workflow.id })
-  if not outcome and not err then
+  local is_found, outcome = find_outcome(workflow, ctx)
+  if not is_found then return nil end
+  if not outcome then
     ctx.after(pause_for(workflow, ctx, CHECK_PAUSE_MAX_MS), "check", run)
-  elseif outcome and outcome.status == "failed" and not ctx.is_expected(outcome.error) then
+  elseif outcome.status == "failed" and not ctx.is_expected(outcome.error) then
     return ("the workflow %s has failed: %s"):format(workflow.id, outcome.error.code)
   end
 end
@@ -79,26 +87,31 @@ local function follow(name, schedule, id, ctx)
   return workflow
 end
 
----Starts the workflow of a run, and the timer that checks it. Returns what ctx.try returns.
+---Starts the workflow of a run, and the timer that checks it. Returns a result, or nil and an
+---error.
 function M.start(name, schedule, ctx)
   local arguments, last = M.arguments_of(name, schedule, ctx.due), schedule.workflow
   if schedule.overlap == "replace" and is_open(last, ctx) then
-    local _, err = ctx.try(last.module .. ".cancel", { id = last.id })
+    local _, err = ctx._attempt("command", last.module .. ".cancel", { id = last.id })
     if err then return nil, err end
   end
-  local result, err = ctx.try(schedule.command, arguments)
+  local result, err = ctx._attempt("command", schedule.command, arguments)
   if not err then schedule.workflow = follow(name, schedule, arguments.id, ctx) end
   return result, err
 end
 
 ---Repeats a run that has failed: starts its workflow, or begins it again if it still exists. The
----rule `overlap` does not apply. Returns what ctx.try returns.
+---rule `overlap` does not apply. Returns the same values as M.start.
 function M.retry(name, schedule, ctx)
   local arguments = M.arguments_of(name, schedule, ctx.due)
-  local result, err = ctx.try(schedule.command, arguments)
+  local result, err = ctx._attempt("command", schedule.command, arguments)
   if err and err.code == "already_started" then
     if err.workflow.status == "done" then return true end
-    result, err = ctx.try(M.module_of(schedule.command, ctx) .. ".retry", { id = arguments.id })
+    result, err = ctx._attempt(
+      "command",
+      M.module_of(schedule.command, ctx) .. ".retry",
+      { id = arguments.id }
+    )
   end
   if not err then follow(name, schedule, arguments.id, ctx) end
   return result, err

@@ -135,10 +135,15 @@ function M.objection_to(world, step)
     return message:format(step.place, history.title(step), step.compensation)
   end
   if not M.is_open(step) then return nil end
-  local accepted, why = world.ctx.check(step.name, values.decode(step.input))
+  local accepted, err = moonclave.try(world.ctx.check, step.name, values.decode(step.input))
   if accepted then return nil end
   local advice = arguments_advice(step)
-  return ("step %s, %s, would fail: %s%s"):format(step.place, history.title(step), why, advice)
+  return ("step %s, %s, would fail: %s%s"):format(
+    step.place,
+    history.title(step),
+    err.message,
+    advice
+  )
 end
 
 ---Returns the first result of M.objection_to for `steps`, or nil.
@@ -170,7 +175,7 @@ function M.run(world, run, step)
   local err = values.decode(step.error)
   if M.is_unserved(world.state, step) then follow_deploy(world, run, step) end
   if not step.done and not step.options then
-    err = select(2, refusals.call(world.ctx.try, step.name, values.decode(step.input)))
+    err = select(2, refusals.call(world.ctx, "command", step.name, values.decode(step.input)))
     if err and values.is_refusal(err) then return refusals.note(world, step, err) end
     step.done = true
   elseif not step.done and not step.calling then

@@ -58,10 +58,10 @@ local function results_of(returned, ...)
   return nil, { code = code, message = message, status = 503 }, false, true
 end
 
----Calls ctx.try or ctx.query, and returns its results. If the code needs an index that is not
----ready or a locked table, returns nil, that rejection, false and true.
-function M.call(call, name, arguments)
-  return results_of(moonclave.refusable(call, pass_on, name, arguments))
+---Returns the results of ctx._attempt for a command or query. If the code needs an index that is
+---not ready or a locked table, returns nil, that rejection, false and true.
+function M.call(ctx, kind, name, arguments)
+  return results_of(moonclave.refusable(ctx._attempt, pass_on, kind, name, arguments))
 end
 
 ---Notes that a step has met the temporary rejection `err`, and that the workflow must try again.

@@ -380,7 +380,7 @@ local function perform(pass, step, action, ...)
   end
 end
 
-local function app_step(flow, kind, action, name, arguments, given, surplus)
+local function app_step(flow, kind, name, arguments, given, surplus)
   local pass, step, is_new = step_with_options(flow, kind, name, arguments, given, surplus)
   if is_new then
     local found, objection = pass.world.ctx.has(name)
@@ -392,15 +392,15 @@ local function app_step(flow, kind, action, name, arguments, given, surplus)
     end
     local may_wait = pass.branch ~= "" and not pass.draining
     if may_wait and refusals.hold(pass.world, step) then postpone(pass) end
-    perform(pass, step, refusals.call, pass.world.ctx[action], name, arguments)
+    perform(pass, step, refusals.call, pass.world.ctx, kind, name, arguments)
     if step.compensation then compensations.settle(pass.run, pass.steps, step, step) end
   end
   return outcome(pass, step)
 end
 
-function Flow:command(...) return app_step(self, "command", "try", ...) end
+function Flow:command(...) return app_step(self, "command", ...) end
 
-function Flow:query(...) return app_step(self, "query", "query", ...) end
+function Flow:query(...) return app_step(self, "query", ...) end
 
 function Flow:now(surplus)
   local pass, step, is_new = next_step(self, "now", nil, nil, surplus)

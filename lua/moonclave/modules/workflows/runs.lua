@@ -406,7 +406,7 @@ local function finish(world, run, steps, status)
   -- The origin of a child contains its parent's round, so it is never used again.
   if not run.parent then rounds.remember(state, run, world.options.remembered_max) end
   if not hook then return run end
-  local _, err = refusals.call(ctx.try, hook, M.show(run, steps))
+  local _, err = refusals.call(ctx, "command", hook, M.show(run, steps))
   if not err then return run end
   if values.is_refusal(err) then
     refusals.note(world, { kind = "command", name = hook, place = "on_end" }, err)

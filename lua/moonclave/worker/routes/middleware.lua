@@ -49,8 +49,8 @@ end
 
 -- Copies the headers, because a handler may return the same table to every client.
 local function with_own_headers(status, body, headers, ...)
-  -- A failed call in `return 200, cluster.query(...)` puts its error where the headers belong.
-  if body == nil and is_rejection(headers) then error(headers) end
+  -- `return 200, request:json()` may put an error where the headers belong.
+  if not body and is_rejection(headers) then error(headers) end
   if headers ~= nil and type(headers) ~= "table" then
     error("a handler's headers must be a table, not a " .. type(headers), 0)
   end

@@ -13,12 +13,13 @@ return function(actions, selects, query)
   end
   for _, name in ipairs(selects or {}) do
     all["select:" .. name] = function(arguments, call)
-      local rows, err = query(name, arguments, { timeout_ms = call.timeout_ms })
-      local is_of_check = (getmetatable(err) or {}).__name == "moonclave.rejection"
-      if err and FINAL[err.code] and not is_of_check then
-        err = { code = err.code, message = err.message, select = name }
+      local is_done, result = pcall(query, name, arguments, { timeout_ms = call.timeout_ms })
+      if is_done then return result end
+      local is_of_check = (getmetatable(result) or {}).__name == "moonclave.rejection"
+      if FINAL[result.code] and not is_of_check then
+        error { code = result.code, message = result.message, select = name }
       end
-      return rows, err
+      error(result, 0)
     end
   end
   return all

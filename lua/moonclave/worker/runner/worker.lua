@@ -234,9 +234,10 @@ function Worker:send(reports, take, careful)
     command.reserve, self.has_news = M.held_max // 2, false
   end
   local sent_ms = attempts.now_ms()
-  local reply, err = cluster.command(self.name .. ".work", command)
-  if take == 0 or not reply or reply.more then self.has_news = true end
-  if not reply then return err end
+  local is_done, reply = pcall(cluster.command, self.name .. ".work", command)
+  if not is_done and type(reply) ~= "table" then error(reply, 0) end
+  if take == 0 or not is_done or reply.more then self.has_news = true end
+  if not is_done then return reply end
   self:receive(reply, reports, sent_ms)
 end
 
@@ -386,9 +387,17 @@ function M.task(name, actions)
     local _ <close> = setmetatable({}, { __close = function() worker.is_leading = false end })
     worker.is_leading = true
     attempts.hold(is_busy)
-    for ticket in
-      cluster.live(name .. ".ready", { actions = worker.names }, { immediate = true })
-    do
+    local next_ticket = cluster.live(
+      name .. ".ready",
+      { actions = worker.names },
+      { immediate = true }
+    )
+    while true do
+      -- The query is rejected during an import, and has a new result afterwards.
+      local is_answered, ticket = pcall(next_ticket)
+      if not is_answered and (getmetatable(ticket) or {}).__name ~= "moonclave.rejection" then
+        error(ticket, 0)
+      end
       if ticket then worker:notify() end
     end
   end

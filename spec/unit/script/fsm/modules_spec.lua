@@ -56,14 +56,67 @@ local function deploy(machine, uses, tally)
 end
 
 it("fsm.query explains that it cannot run a SELECT", function()
-  local err = reply(new(A), "run", "return select(2, fsm.query 'a.all')")
+  local err = reply(new(A), "run", "fsm.query 'a.all'")
   assert.matches("`a.all` is a SELECT.*cluster.query", err.message)
 end)
 
-it("a nested command without a result returns null, and such a query nil", function()
-  local machine = new "function fsm.commands.c() end function fsm.queries.q() end"
-  local code = "return fsm.command 'c' == null and fsm.try 'c' == null and fsm.query 'q' == nil"
-  assert.is_true(reply(machine, "run", code))
+describe("a nested call", function()
+  local machine
+  local function run(code) return reply(machine, "run", code) end
+  before_each(
+    function()
+      machine = new(A .. [[
+      function fsm.commands.echo(_, args) return args[1] end
+      function fsm.queries.echoed(_, args) return args[1] end]])
+    end
+  )
+
+  it("returns exactly its result, which may be nil or false", function()
+    for _, call in ipairs { "fsm.command('echo', ", "fsm.query('echoed', " } do
+      assert.same(
+        { 1, "nil" },
+        run(("local r = table.pack(%s{})) return { r.n, type(r[1]) }"):format(call))
+      )
+      assert.is_false(run("return " .. call .. "{ false })"))
+    end
+  end)
+
+  it("rejects the whole command if nobody looks at its result", function()
+    assert.equal("nothing", run "a.add() a.add { n = 0 } return true".code)
+    assert.equal("bad_request", run "a.add() a.add { n = 'x' } return true".code)
+    assert.equal("bad_request", run "a.add() fsm.check('a.add', { n = 'x' }) return true".code)
+    assert.equal("no_such_command", run "a.add() fsm.check 'a.ad' return true".code)
+    assert.equal(0, machine:state().a.sum)
+  end)
+
+  it("is rolled back alone if pcall or moonclave.try catches its rejection", function()
+    for sum, catch in ipairs { "pcall", "moonclave.try" } do
+      local code = "local a1, r = %s(a.add) local a2, err = %s(a.add, { n = -1 }) "
+        .. "return { a1, r, a2, err.code, a.sum() }"
+      assert.same({ true, sum, false, "negative", sum }, run(code:format(catch, catch)))
+    end
+    assert.equal("bad_request", run "return { moonclave.try(a.add, { n = 'x' }) }"[2].code)
+    assert.same(
+      { false, { code = "kept" } },
+      run "state.err = { code = 'kept' } return { moonclave.try(error, state.err) }"
+    )
+  end)
+
+  for code, expected in pairs {
+    ["a.add { n = 13 }"] = "^tally.lua:11: attempt to index",
+    ["a.add { m = 1 }"] = "^%[string .*:1: a.add has no argument 'm'",
+    ["fsm.command 'a.sum'"] = "^%[string .*:1: the app has no command 'a.sum'",
+    ["error { message = 'no code' }"] = "^no code",
+    ["fsm.try 'a.add'"] = "is now moonclave.try",
+    ["moonclave.try(a.add())"] = "takes a function",
+    ["while true do end"] = "steps",
+  } do
+    it("has a bug that moonclave.try does not catch: " .. code, function()
+      local err = run("moonclave.try(function() " .. code .. " end) return true")
+      assert.equal("command_failed", err.code)
+      assert.matches(expected, err.message)
+    end)
+  end
 end)
 
 describe("an app without modules", function()
@@ -166,22 +219,18 @@ describe("a module", function()
     assert.same({ 1, 3, 3 }, run "return { a.add(), fsm.command('a.add', { n = 2 }), a.sum() }")
     assert.same(
       { { code = "nothing", message = "nothing" }, 3 },
-      run "return { select(2, a.add { n = 0 }), a.sum() }"
+      run "return { select(2, pcall(a.add, { n = 0 })), a.sum() }"
     )
     assert.same(
       { "negative", 2, 3 },
-      run "local _, err = a.add { n = -1 } return { err.code, err.sum, a.sum() }"
+      run "local _, err = pcall(a.add, { n = -1 }) return { err.code, err.sum, a.sum() }"
     )
     assert.matches(
       "a.add: the argument 'n' must be an integer",
       run "return a.add { n = 'x' }".message
     )
-    assert.equal("no_such_command", run "return fsm.command 'a.sum'".code)
     assert.matches("a query cannot change the state", run "a.writes()".message)
     assert.matches("^tally.lua:11: attempt to index", run "a.add(); a.add { n = 13 }".message)
-    local failed = run "return { select(2, fsm.try('a.add', { n = 13 })) }"
-    assert.same({ "command_failed", true }, { failed[1].code, failed[2] })
-    assert.matches("^tally.lua:11\n", failed[1].traceback)
     assert.same({ { sum = 3 }, 2 }, { machine:state().a, #machine:changes(2) })
   end)
 

@@ -185,7 +185,7 @@ static int run_named(lua_State *L)
     app_push(L, APP_CONTEXT);
     lua_call(L, 3, 2);
     if (!lua_toboolean(L, -2) && !lua_isnil(L, -1)) {
-        /* `return queue.push {...}` passes on the rejection of a nested call as nil and a table. */
+        /* A command may pass on the results of a parser, which are nil and an error table. */
         const int err = lua_gettop(L);
         if (lua_isnil(L, err - 1) && encode_rejection(L, err, call)) return 0;
         return luaL_error(L, "%s returned %s and a %s, which is not a rejection",

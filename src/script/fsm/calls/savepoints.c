@@ -1,7 +1,7 @@
 /*
  * Calls within a call: savepoints, a stop that no pcall catches, and the functions from which
  * lua/moonclave/modules/fsm.lua builds fsm.use. Each protected call here has the arguments and the
- * results of xpcall.
+ * results of xpcall, except that moonclave.try has those of pcall.
  */
 #include "script/fsm/calls/calls.h"
 
@@ -9,6 +9,7 @@
 #include "script/fsm/core/transaction.h"
 #include "script/fsm/handles/expiry.h"
 #include "script/fsm/handles/handles.h"
+#include "script/values.h"
 
 #define SAVEPOINT_STEPS 20
 #define ROLLBACK_HOOKS  "moonclave.on_rollback" /* the registry's list of these functions */
@@ -140,6 +141,34 @@ static int as_app(lua_State *L)
     return 0;
 }
 
+/* ---- catching rejections ---- */
+
+/* The message handler of moonclave.try. A bug is raised again after the stack has been unwound, so
+ * a debugger must see it now. */
+static int inspect_error(lua_State *L)
+{
+    const struct budget *budget = budget_of(L);
+    if (budget->stop != BUDGET_RUNS || budget->stopping) return 1;
+    fsm_make_plain(L, 1);
+    if (budget->until_tick > 0 && !value_is_rejection(L, 1)) fsm_observe_error(fsm_of(L));
+    return 1;
+}
+
+static int try_call(lua_State *L)
+{
+    if (!lua_isfunction(L, 1) && !lua_istable(L, 1)) /* A table may have __call. */
+        return luaL_error(L, "moonclave.try takes a function, and then its arguments");
+    lua_pushcfunction(L, inspect_error);
+    lua_insert(L, 1);
+    const int status = lua_pcall(L, lua_gettop(L) - 2, LUA_MULTRET, 1);
+    budget_rethrow(L, status);
+    if (status != LUA_OK && !value_is_rejection(L, -1)) return lua_error(L);
+    luaL_checkstack(L, 1, NULL);
+    lua_pushboolean(L, status == LUA_OK);
+    lua_replace(L, 1);
+    return lua_gettop(L);
+}
+
 /* ---- stopping ---- */
 
 /* A __close may call this while an outer call is stopping. */
@@ -179,10 +208,16 @@ static int pure(lua_State *L)
     return 1;
 }
 
-const luaL_Reg fsm_control_functions[] = {
-    {"savepoint", savepoint},     {"limited", limited},     {"as_app", as_app},
-    {"stoppable", stoppable},     {"stop", stop},           {"pure", pure},
-    {"on_rollback", on_rollback}, {"refusable", refusable}, {NULL, NULL}};
+const luaL_Reg fsm_control_functions[] = {{"savepoint", savepoint},
+                                          {"limited", limited},
+                                          {"as_app", as_app},
+                                          {"stoppable", stoppable},
+                                          {"stop", stop},
+                                          {"pure", pure},
+                                          {"on_rollback", on_rollback},
+                                          {"refusable", refusable},
+                                          {"try", try_call},
+                                          {NULL, NULL}};
 
 /* ---- for lua/moonclave/modules/fsm.lua ---- */
 

@@ -46,7 +46,7 @@ local function command(runner, checks, arguments)
   if not operation.result or now_ms - request.sent_ms > runner.prompt_ms then
     runner.disconnected_ms = now_ms
   end
-  if not operation.result then return nil, operation.error or { code = "timeout" } end
+  if not operation.result then error(operation.error or { code = "timeout" }) end
   checks:received(runner, arguments, operation.result)
   return copy_of(operation.result)
 end
@@ -58,7 +58,7 @@ local function query(runner, name, arguments)
     local operation = ask(runner, runner.queues.ready, arguments or {}, name).operation or {}
     if operation.result then return copy_of(operation.result) end
     local err = operation.error
-    if err and not refusals[err.code] then return nil, copy_of(err) end
+    if err and not refusals[err.code] then error(copy_of(err)) end
   end
 end
 
