@@ -274,3 +274,12 @@ function moonclave.object(table) end
 ---@param table? T The table to mark. The default is a new, empty table.
 ---@return T table The marked table.
 function moonclave.array(table) end
+
+---Calls a function as `pcall` does, but catches only [rejections](routes.md#errors-in-handlers),
+---after which the rejected command has changed nothing. Bugs and errors of the cluster, such as
+---`timeout`, are raised again.
+---@param f function The function to call, such as `cluster.command`.
+---@param ... any The arguments to pass to `f`.
+---@return boolean ok True if `f` returned, and false if it raised a rejection.
+---@return any ... The results of `f`, or the rejection.
+function moonclave.try(f, ...) end

@@ -20,7 +20,7 @@ local fsm = {}
 ---  `require "moonclave.queue"`.
 ---@param options? table The options to pass to the module.
 ---@return table calls A table with the module's exports, and a function for each of its commands
----  and queries. These functions return the same results as `fsm.command`.
+---  and queries. These functions return and raise like `fsm.command`.
 ---@overload fun(name: string, module: moonclave.workflows, options?: moonclave.workflows.options): moonclave.calls
 ---@overload fun(name: string, module: moonclave.leases, options?: moonclave.leases.options): moonclave.calls
 function fsm.use(name, module, options) end
@@ -36,35 +36,21 @@ function fsm.use(name, module, options) end
 function fsm.feed(name, options) end
 
 ---Runs a command of the app or a module within the current transaction. If that command rejects the
----call, only its own changes are rolled back, and the rejection is returned. Any other error is
----raised in the caller.
+---call, its changes are rolled back, and the rejection is raised. Catch it with `moonclave.try` to
+---continue. A wrong argument value is a rejection with the code `bad_request`, but an unknown name
+---of a command or an argument is a bug in the caller.
 ---@param name string The full name of the command, such as "tickets.push".
 ---@param arguments? any The command's arguments, which are copied and validated like those of a
 ---  client.
----@return any result The command's result, `null` if it has none, or nil if it was rejected.
----@return table? err The rejection, if any. Its `code` is the command's own, `bad_request` or
----  `no_such_command`.
+---@return any result The command's result, which may be nil.
 function fsm.command(name, arguments) end
 
----Runs a command as `fsm.command` does, but also catches unexpected Lua errors. Such an error is
----returned with the code `command_failed` and a `traceback` that has one "FILE:LINE" per line. To
----hide such details from signed-in users and anonymous clients, their requests get a generic
----message and no traceback, and the real message is logged.
----@param name string The full name of the command, such as "tickets.push".
----@param arguments? any The command's arguments, which are copied and validated like those of a
----  client.
----@return any result The command's result, `null` if it has none, or nil after an error.
----@return table? err The rejection or failure, if any.
----@return true? has_failed True if the command raised an error other than a rejection.
-function fsm.try(name, arguments) end
-
 ---Runs a query of the app or a module from within a command or another query. It cannot run queries
----that are SQL SELECT statements.
+---that are SQL SELECT statements. It raises errors as `fsm.command` does.
 ---@param name string The full name of the query, such as "tickets.counts".
 ---@param arguments? any The query's arguments, which are copied and validated like those of a
 ---  client.
----@return any result The query's result, or nil if it was rejected.
----@return table? err The rejection, if any.
+---@return any result The query's result, which may be nil.
 function fsm.query(name, arguments) end
 
 ---Checks whether a name can be called with `fsm.command` or `fsm.query`.
@@ -76,10 +62,10 @@ function fsm.has(name) end
 
 ---Checks that a command exists and accepts the given arguments, without running it. Use it in
 ---`on_deploy` to verify that calls which you have stored for later still work with the new version.
+---If the call is invalid, it raises a rejection with the code `no_such_command` or `bad_request`.
 ---@param name string The full name of the command.
 ---@param arguments? any The arguments to validate.
----@return true? accepted True if the call is valid, and nil otherwise.
----@return string? why The reason why the call is invalid.
+---@return true accepted Always true.
 function fsm.check(name, arguments) end
 
 ---@type fun(fields: moonclave.state_machine): moonclave.fsm

@@ -3,14 +3,14 @@
 --[[
 ## The cluster, from api.lua
 
-The module `moonclave.cluster` sends commands and queries from the code in `api.lua`. When one of
-its functions fails, it returns nil and an [error](#moonclaveerror). Functions that wait for the
-cluster cannot be called while `api.lua` is loading.
+The module `moonclave.cluster` sends commands and queries from the code in `api.lua`. Its functions
+return their result, or raise an [error](#moonclaveerror). Catch a rejection with `moonclave.try`.
+Functions that wait for the cluster cannot be called while `api.lua` is loading.
 
     local cluster = require "moonclave.cluster"
 ]]
 
----An error that a function in `api.lua` returns. Test its `code` in programs, and use
+---An error that a function in `api.lua` raises or returns. Test its `code` in programs, and use
 ---`tostring(err)` for messages. If the app has rejected a request, the error has the code and
 ---fields that the app chose.
 ---@class moonclave.error
@@ -47,8 +47,7 @@ local cluster = {}
 ---@param command string The name of the command.
 ---@param arguments? any The command's arguments, as plain data. The default is an empty table.
 ---@param options? moonclave.command_options The timeout, idempotency key and fencing term.
----@return any result The command's result, `null` if it has none, or nil after an error.
----@return moonclave.error? err The command's rejection, or an error from the cluster.
+---@return any result The command's result, which may be nil.
 function cluster.command(command, arguments, options) end
 
 ---Runs a query of the state machine, and waits for its result.
@@ -56,8 +55,7 @@ function cluster.command(command, arguments, options) end
 ---@param query string The name of the query.
 ---@param arguments? any The query's arguments, as plain data. The default is an empty table.
 ---@param options? moonclave.query_options The consistency and timeout of the query.
----@return any result The value that the query returned. It can be nil even if there is no error.
----@return moonclave.error? err The query's rejection, or an error from the cluster.
+---@return any result The value that the query returned, which may be nil.
 function cluster.query(query, arguments, options) end
 
 ---Runs a SELECT statement on the app's [SQL tables](sql.md), and waits for the rows. To prevent SQL
@@ -67,9 +65,8 @@ function cluster.query(query, arguments, options) end
 ---@param arguments? table The values of the statement's parameters: a table by name for `:name`, or
 ---  a list for `?`.
 ---@param options? moonclave.query_options The consistency and timeout of the query.
----@return table<string, any>[]? rows The list of rows, each a table by column name. Columns that
+---@return table<string, any>[] rows The list of rows, each a table by column name. Columns that
 ---  are NULL are omitted.
----@return moonclave.error? err The error, if the statement could not be run.
 function cluster.sql(statement, arguments, options) end
 
 ---The options of `cluster.live`.
@@ -93,7 +90,7 @@ function cluster.sql(statement, arguments, options) end
 ---[stream the results](routes.md#streaming-responses) to its client.
 ---
 ---A nil would end a `for` loop, so the iterator of `cluster.live` returns `null` if the query's
----result is nil, and `null, err` if the query rejects the request. It raises all other errors. If
+---result is nil, and raises an error if the query rejects the request or fails. If
 ---the cluster is unavailable, it keeps trying for three times `request_timeout_ms` before it raises
 ---`unavailable`, unless you set `leader_timeout_ms`.
 ---
@@ -105,7 +102,7 @@ function cluster.sql(statement, arguments, options) end
 ---@param query string The name of the query.
 ---@param arguments? any The query's arguments, as plain data.
 ---@param options? moonclave.live_options When the loop ends, and how soon the query runs again.
----@return fun(): any, moonclave.error? iterator An iterator over the query's results.
+---@return fun(): any iterator An iterator over the query's results.
 function cluster.live(query, arguments, options) end
 
 ---Performs an administrative operation on the cluster, and waits until it is complete. Only an HTTP
@@ -131,7 +128,6 @@ function cluster.live(query, arguments, options) end
 ---@return any result A table with the log `index` of a change to the members or the cluster's
 ---  settings, the new `leader` after a transfer, the `index` and `size` of a snapshot, or the `id`
 ---  of the node whose own settings changed.
----@return moonclave.error? err The error, if the operation was rejected or timed out.
 function cluster.admin(action, arguments, options) end
 
 ---Returns the HTTP status that corresponds to an error. For an app's rejection, this is the error's

@@ -330,6 +330,15 @@ function moonclave.object(table) end
 ---@return T table The marked table.
 function moonclave.array(table) end
 
+---Calls a function as `pcall` does, but catches only [rejections](modules.md#catching-a-rejection).
+---Bugs are raised again. A rejected command is rolled back, but other changes that `f` has made are
+---kept.
+---@param f function The function to call, such as `tickets.push` or `fsm.command`.
+---@param ... any The arguments to pass to `f`.
+---@return boolean ok True if `f` returned, and false if it raised a rejection.
+---@return any ... The results of `f`, or the rejection.
+function moonclave.try(f, ...) end
+
 ---Calls a function as `xpcall` does, and rolls back its changes if it raises an error. The rollback
 ---covers the state, expiry times, timers and SQL rows, but not Lua variables.
 ---Restoring a value counts towards the command's instruction limit as much as writing it. Such a
