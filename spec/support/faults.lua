@@ -33,7 +33,7 @@ return { commands = { add = add }, queries = { get = function(state, query) retu
 local API = [[
 local cluster, routes, kept = require "moonclave.cluster", {}, {}
 local api = { routes = routes }
-routes["POST /add/:key"] = function(request) return 200, assert(cluster.command("add", request.params)) end
+routes["POST /add/:key"] = function(request) return 200, cluster.command("add", request.params) end
 ]]
 
 -- Writes the app. `more` is code for its api.lua.

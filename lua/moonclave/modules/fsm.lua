@@ -3,6 +3,7 @@
 -- __assemble (src/script/fsm/load.c), which adds the commands, queries and tables of the app's
 -- modules (guide/reference/modules.md) to its own. If the app has no modules, the host calls its
 -- migrate and rollback functions directly, and the state has only the app's own keys.
+-- luacheck: read globals debug.getinfo
 local failures = require "moonclave.failures"
 
 local VERSIONS = "_modules" -- the key of the state under which each module's version is kept

@@ -53,7 +53,7 @@ describe("an app with workflows and users", function()
 end)
 
 describe("the text of a Lua error", function()
-  it("reaches operators, but not users, through workflows and fsm.try", function()
+  it("reaches operators, but not users, through workflows", function()
     local folder <close> = shell.folder()
     shell.write(
       folder.path .. "/fsm.lua",
@@ -66,8 +66,6 @@ describe("the text of a Lua error", function()
         flow:call("pay", { code = "private", status = 503 }, { attempts = 1 })
       end
       function flows.define.often(flow) return flow:call("pay", {}) end
-      function fsm.commands.bug() error "private" end
-      function fsm.commands.try() return { select(2, fsm.try "bug") } end
       return fsm]]
     )
     shell.write(
@@ -88,7 +86,6 @@ describe("the text of a Lua error", function()
       local hidden = text { user = { id = "ann" } }
       assert.is_nil(hidden:find "private" or hidden:find "traceback", hidden)
     end
-    check(c.command, "try", {})
     check(c.command, "flows.start", { id = "bug", name = "bug" })
     check(c.command, "flows.signal", { id = "bug", name = "go" })
     check(c.query, "flows.result", { id = "down" })
@@ -116,7 +113,7 @@ describe("a workflow's step", function()
       end
       function flows.define.spin() while true do end end
       function fsm.commands.start(_, a, ctx)
-        assert(flows.start(a))
+        flows.start(a)
         return who(nil, nil, ctx)
       end
       return fsm]]

@@ -14,8 +14,8 @@ local outbox = fsm.use("outbox", {
   init = function() return { undelivered = {} } end,
   commands = {
     send = function(state, letter, ctx)
-      local _, err = ctx.try("work", letter)
-      state.undelivered[letter.name] = err and err.message
+      local is_done, err = pcall(ctx.command, "work", letter)
+      state.undelivered[letter.name] = not is_done and tostring(err) or nil
     end,
   },
   failures = {
@@ -42,15 +42,13 @@ function flows.define.order(flow) flow:command("work", { name = "workflow" }) en
 -- The schedule is due in one second, and then once a year.
 function fsm.commands.begin(_, _, ctx)
   ctx.after(1, "work", { name = "timer" })
-  assert(jobs.push { body = { name = "job" } })
-  assert(flows.start { id = "order-1", name = "order" })
-  assert(leases.grant { ttl_ms = 1 })
-  assert(outbox.send { name = "letter" })
+  jobs.push { body = { name = "job" } }
+  flows.start { id = "order-1", name = "order" }
+  leases.grant { ttl_ms = 1 }
+  outbox.send { name = "letter" }
   local soon = os.date("!*t", ctx.time // 1000 + 1)
   local line = ("%d %d %d %d %d *"):format(soon.sec, soon.min, soon.hour, soon.day, soon.month)
-  assert(
-    cron.set { name = "report", cron = line, command = "work", arguments = { name = "schedule" } }
-  )
+  cron.set { name = "report", cron = line, command = "work", arguments = { name = "schedule" } }
   return true
 end
 

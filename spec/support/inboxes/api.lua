@@ -39,8 +39,8 @@ local SPECIAL = {
   by_url = function(request) return { id = request.query.as } end,
   by_header = function(request) return { id = request.headers["x-name"] } end,
   session = function()
-    local id, err = cluster.query("session", { token = "session" })
-    return id and { id = id }, err
+    local id = cluster.query("session", { token = "session" })
+    return id and { id = id }
   end,
 }
 
@@ -60,14 +60,14 @@ api.routes["GET /who"] = function(request)
     {
       request.user or "nobody",
       request.caller.role,
-      assert(cluster.query "me"),
-      (assert(cluster.command "caller")),
+      cluster.query "me",
+      (cluster.command "caller"),
     }
 end
 api.routes["POST /say"] = function(request) return 200, cluster.command("say", request:json()) end
-api.routes["POST /visit"] = function() return 200, (assert(cluster.command "visit")) end
+api.routes["POST /visit"] = function() return 200, (cluster.command "visit") end
 api.routes["POST /sweep"] = function() return 200, cluster.command "sweep" end
-api.routes["POST /snapshot"] = function() return 200, assert(cluster.admin "snapshot") end
+api.routes["POST /snapshot"] = function() return 200, cluster.admin "snapshot" end
 api.routes["GET /live/:name"] = function(request)
   return 200, cluster.live(request.params.name, request.query)
 end

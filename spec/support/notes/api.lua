@@ -9,16 +9,14 @@ end
 
 api.routes["GET /count"] = function(request)
   return 200,
-    assert(
-      cluster.sql(
-        "SELECT count(*) AS count, :user AS user FROM notes WHERE owner = :owner",
-        { owner = request.query.owner }
-      )
+    cluster.sql(
+      "SELECT count(*) AS count, :user AS user FROM notes WHERE owner = :owner",
+      { owner = request.query.owner }
     )
 end
 
 api.routes["GET /query/:name"] = function(request)
-  return 200, assert(cluster.query(request.params.name, request.query, { timeout_ms = 600000 }))
+  return 200, cluster.query(request.params.name, request.query, { timeout_ms = 600000 })
 end
 api.routes["GET /live/:name"] = function(request)
   return 200, cluster.live(request.params.name, request.query)

@@ -238,8 +238,7 @@ describe("moonclave config", function()
       local api = { routes = {} }
       api.routes["PUT /window/:n"] = function(request)
         local change = { experimental = true, session_window = tonumber(request.params.n) }
-        local told, err = cluster.admin("config", change)
-        if not told then return cluster.http_status(err), { error = err } end
+        local told = cluster.admin("config", change)
         return 200, { index = told.index, value = cluster.config().settings.session_window.value }
       end
       return api]]

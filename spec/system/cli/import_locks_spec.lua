@@ -24,8 +24,8 @@ return fsm]]
 local API = [[
 local cluster = require "moonclave.cluster"
 return { routes = {
-  ["GET /query"] = function() return 200, assert(cluster.query "count") end,
-  ["GET /sql"] = function() return 200, assert(cluster.sql "SELECT * FROM bans") end,
+  ["GET /query"] = function() return 200, cluster.query "count" end,
+  ["GET /sql"] = function() return 200, cluster.sql "SELECT * FROM bans" end,
 } }]]
 
 -- A script for the REPL, which sends one command of an import and prints its reply's index.

@@ -15,7 +15,7 @@ fsm.sql.tables.stars = { key = { "id" }, columns = { id = "integer" } }
 local cron = fsm.use("cron", require "moonclave.scheduler", { commands = { "star" } })
 function fsm.commands.star(_, _, ctx) ctx.sql.put("stars", { id = 1 }) end
 function fsm.on_deploy(_, ctx)
-  assert(cron.set { name = "a", cron = "@yearly", command = "star" })
+  cron.set { name = "a", cron = "@yearly", command = "star" }
   ctx.at(1 << 50, "star")
 end
 ]]

@@ -23,14 +23,14 @@ routes["POST /boards/:number"] = {
   result = NOTE,
   handler = function(request)
     request.data.board = request.params.number
-    return 201, assert(cluster.command("add", request.data))
+    return 201, cluster.command("add", request.data)
   end,
 }
 routes["GET /boards/:id"] = {
   query = { at = { type = "list", items = "integer", required = true } },
   result = { type = "list", items = { type = "table", fields = NOTE } },
   handler = function(request)
-    local notes, found = assert(cluster.query "list"), {}
+    local notes, found = cluster.query "list", {}
     for i, position in ipairs(request.query.at) do found[i] = notes[position] end
     return 200, found
   end,

@@ -55,7 +55,7 @@ end
 api.routes["POST /call/:name/:code"] = {
   access = "user",
   handler = function(request)
-    return 200, assert(cluster.command(request.params.name, assert(request:json())))
+    return 200, cluster.command(request.params.name, assert(request:json()))
   end,
 }
 api.routes["POST /bug/:code"] = { access = "user", handler = function(r) return r.body + 1 end }

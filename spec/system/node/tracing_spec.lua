@@ -16,7 +16,7 @@ local routes, released = {}, false
 routes["GET /id"] = function(request) return 200, request.id, { date = "its own" } end
 routes["GET /own"] = function() return 200, "", { ["X-Request-ID"] = "its own" } end
 routes["GET /broken"] = function() error "a bug" end
-routes["GET /command"] = function() return 200, assert(cluster.command("broken", {})) end
+routes["GET /command"] = function() return 200, cluster.command("broken", {}) end
 routes["GET /context"] = function(request)
   return 200, ("%s %s"):format(request.headers.traceparent, request.headers.tracestate)
 end
@@ -26,7 +26,7 @@ routes["GET /call/:port"] = function(request)
 end
 routes["POST /notes/:count"] = function(request)
   for i = 1, tonumber(request.params.count) do
-    assert(cluster.command("note", { text = request.body .. i }))
+    cluster.command("note", { text = request.body .. i })
     while request.query.pause and not released do
       print "paused"
       sleep(50)

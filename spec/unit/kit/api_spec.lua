@@ -20,9 +20,9 @@ local cluster, http = require "moonclave.cluster", require "moonclave.http"
 local routes, events = {}, {}
 routes["POST /add/:by"] = function(r) return 200, cluster.command("add", { by = r.params.by }) end
 routes["POST /twice"] = function()
-  assert(cluster.command("add", { by = 1 }))
+  cluster.command("add", { by = 1 })
   sleep(1000)
-  return 201, { total = assert(cluster.command("add", { by = 10 })) }, { ["set-cookie"] = { "a=1; Path=/", "b=2" } }
+  return 201, { total = cluster.command("add", { by = 10 }) }, { ["set-cookie"] = { "a=1; Path=/", "b=2" } }
 end
 routes["PUT /echo/*rest"] = function(r)
   return 200, { rest = r.params.rest, query = r.query, body = r:json(), x = r.headers.x, address = r.address }
@@ -57,7 +57,7 @@ return { tasks = {
   tick = function(task)
     while true do
       sleep(600 * 1000)
-      assert(cluster.command("tick", cluster.status().id))
+      cluster.command("tick", cluster.status().id)
     end
   end,
   bad = function() error "oops" end,
@@ -109,7 +109,7 @@ describe("api.lua in the test kit", function()
           count = count + 1
           if count < tonumber(request.query.results) then
             sleep(1000)
-            assert(cluster.command("add", { by = 1 }))
+            cluster.command("add", { by = 1 })
           end
         end
         return 200, count
@@ -156,7 +156,7 @@ describe("api.lua in the test kit", function()
         authenticate = function(r) return r.headers["x-token"] and { id = "ann" } end,
         access = { ["POST /who"] = "public" },
         routes = { ["POST /who"] = function(r)
-          assert(cluster.command("add", { by = math.random(1 << 30) }))
+          cluster.command("add", { by = math.random(1 << 30) })
           return 200, r.caller.name, { ["cache-control"] = r.query.cache }
         end } }]]
     local c <close> = start(api, { secret = true })

@@ -11,7 +11,7 @@ function fsm.commands.run(_, code, ctx) load("local sql, ctx = ... " .. code)(ct
 %s
 return fsm]]
 local API = [[local cluster = require "moonclave.cluster"
-return { actions = { copy = function(input) return assert(cluster.command("copy", input)) end } }]]
+return { actions = { copy = function(input) return cluster.command("copy", input) end } }]]
 local WITHOUT_OLD = " t.columns.old = nil "
 
 local c

@@ -131,12 +131,12 @@ describe("a new index or reference", function()
       local leases = fsm.use("leases", require "moonclave.leases", { on_end = "find" })
       function fsm.commands.begin(state, _, ctx)
         state.found = {}
-        assert(flows.start { id = "step", name = "step" })
-        assert(flows.start { id = "undo", name = "undo" })
-        assert(jobs.push { body = { name = "job" } })
-        assert(leases.grant { ttl_ms = 5000 })
-        assert(cron.set { name = "s", cron = os.date("!%M * * * *", ctx.time // 1000 + 60),
-          command = "find", arguments = { name = "schedule" } })
+        flows.start { id = "step", name = "step" }
+        flows.start { id = "undo", name = "undo" }
+        jobs.push { body = { name = "job" } }
+        leases.grant { ttl_ms = 5000 }
+        cron.set { name = "s", cron = os.date("!%M * * * *", ctx.time // 1000 + 60),
+          command = "find", arguments = { name = "schedule" } }
         ctx.every(100000, "find", { name = "every" })
       end]]
     start(1100, modules, 1, API)

@@ -16,8 +16,8 @@ route("limited", function() return 200 end, { body_bytes = 1, rate_per_node = 0.
 route("raises", function(request) error(request:json()) end)
 route("fetches", function() assert(require("moonclave.http").request { url = "http://db" }) end)
 route("returns", function() return 409, { error = { code = "mine" } } end)
-route("command", function() return 200, assert(cluster.command "crash") end)
-route("large", function() return 200, assert(cluster.command("crash", ("x"):rep(9e6))) end)
+route("command", function() return 200, cluster.command "crash" end)
+route("large", function() return 200, cluster.command("crash", ("x"):rep(9e6)) end)
 route("stream", function() return 200, function() error { code = "late" } end end)
 api.routes["POST /closed"] = function() return 200, "a secret" end
 api.routes["POST /typed"] = { access = "public", body = { n = "integer" }, handler = print }

@@ -98,7 +98,7 @@ describe("the check of a SELECT", function()
       folder.path .. "/api.lua",
       [[local cluster = require "moonclave.cluster"
       return { routes = { ["GET /top"] = function()
-      return 200, { select(2, cluster.query "top").code } end } }]]
+      return 200, { select(2, moonclave.try(cluster.query, "top")).code } end } }]]
     )
     local c <close> = sim.cluster { app = app(folder, "guard(is_member)") }
     assert.equal(403, c:request({ path = "/v1/query/top" }).status)

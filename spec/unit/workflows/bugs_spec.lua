@@ -20,7 +20,7 @@ function fsm.commands.work(_, args, ctx)
   ctx.sql.put("a", { id = 1, v = 1 })
   ctx.sql.put("b", { id = 1, a = 1 })
   if args.sql then return ctx.sql[args.sql](args.table, args.row) end
-  if args.nested then return fsm.try(args.nested, {}) end
+  if args.nested then return fsm.command(args.nested, {}) end
   error(args.raises)
 end
 local function follow(flow, plan)
@@ -47,7 +47,7 @@ return { actions = { act = function(input, call)
   print("key=" .. call.key)
   sleep(input.ms or 0)
   if FIXED or input.works then return true end
-  if input.name then return assert(cluster.command(input.name, input.input)) end
+  if input.name then return cluster.command(input.name, input.input) end
   if input.raises then error(input.raises) end
   return input.unstorable and print or input.missing.field
 end } }]]

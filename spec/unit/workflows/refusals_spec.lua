@@ -70,8 +70,9 @@ return { actions = { send = function(input)
   print("attempt of " .. input.id)
   if input.raises then error(input.raises) end
   local send = coroutine.wrap(input.query and cluster.query or cluster.command)
-  local _, err = send(input.query or input.command, input, input.options)
-  if not input.ignores then return nil, err end
+  local catch = input.catches == "all" and pcall or input.catches and moonclave.try
+  catch = catch or function(f, ...) f(...) end
+  catch(send, input.query or input.command, input, input.options)
 end } }]]
 
 local c
@@ -141,10 +142,10 @@ describe("an action whose request is temporarily rejected", function()
     assert.same({ "done", "failed" }, { get("call").status, get("undo").status })
   end)
 
-  it("fails at its timeout, even if it ignores the results of its requests", function()
+  it("fails at its timeout, even if it catches the rejections of its requests", function()
     run(
       "jobs.push",
-      { body = { id = "a", command = "find", ignores = true }, timeout_ms = 9000 }
+      { body = { id = "a", command = "find", catches = "rejections" }, timeout_ms = 9000 }
     )
     c:run(8)
     assert.equal(0, c:query("jobs.counts").dead)
@@ -154,7 +155,8 @@ describe("an action whose request is temporarily rejected", function()
   end)
 
   it("receives the rejection after the request's own timeout_ms", function()
-    local body = { id = "a", command = "find", ignores = true, options = { timeout_ms = 2000 } }
+    local body =
+      { id = "a", command = "find", catches = "all", options = { timeout_ms = 2000 } }
     run("jobs.push", { body = body })
     c:run(3)
     assert.equal(1, c:query("jobs.counts").done)

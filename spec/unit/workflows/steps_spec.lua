@@ -325,7 +325,9 @@ describe("a workflow's signals", function()
         for _ = 1, 150 do flow:wait "ended" end
       end
       function flows.define.child() end
-      function fsm.commands.report(_, run) flows.signal { id = "w", name = "ended" } end]],
+      function fsm.commands.report(_, run)
+        if run.id ~= "w" then flows.signal { id = "w", name = "ended" } end
+      end]],
         '{ on_end = "report" }'
       )
       app:start "w"

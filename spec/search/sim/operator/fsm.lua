@@ -184,13 +184,13 @@ function starts.scheduler(op)
   local schedule =
     { cron = "* * * * * *", command = "ring", arguments = op, missed = op.missed }
   schedule.name = tostring(op.number)
-  return assert(module.set(schedule))
+  return module.set(schedule)
 end
 
 function starts.queue(op) assert(module.push { body = op, delay_ms = op.delay_ms }) end
 
 function starts.workflows(op)
-  assert(module.start { id = tostring(op.number), name = "order", input = op })
+  module.start { id = tostring(op.number), name = "order", input = op }
 end
 
 if module and version.work == "workflows" then
@@ -207,15 +207,15 @@ end
 
 -- Acts as an external worker for all ready jobs. After a "bug", it lets the lease expire.
 local function run_jobs(state, ctx)
-  local job = assert(module.take { lease_ms = 200 })
-  if job == null then return end
+  local job = module.take { lease_ms = 200 }
+  if not job then return end
   local problem = version.raises and job.body.error or nil
   record(state, { work = job.body.number, error = problem }, ctx.index)
   if not problem or problem == "busy" then
-    assert(module[problem and "fail" or "ack"] { id = job.id, token = job.token })
+    module[problem and "fail" or "ack"] { id = job.id, token = job.token }
   elseif problem ~= "bug" then
     local answer = { key = tostring(job.id), token = job.token, error = ERRORS[problem] }
-    assert(module.work { answers = { answer }, take = 0 })
+    module.work { answers = { answer }, take = 0 }
   end
   return run_jobs(state, ctx)
 end

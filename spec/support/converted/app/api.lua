@@ -4,6 +4,6 @@ function api.authenticate() end
 
 function api.actions.double(number) return 2 * number end
 
-function api.actions.mail(body) assert(require("moonclave.cluster").command("finish", body)) end
+function api.actions.mail(body) require("moonclave.cluster").command("finish", body) end
 
 return api

@@ -31,7 +31,7 @@ function fsm.commands.widen(_, args, ctx)
   ctx.sql.update("codes", { id = 1 }, { upper = "Own" })
   ctx.sql.insert("labels", { name = "Kept" })
   ctx.sql.insert("labels", { name = "Deleted with its code", code = args.codes })
-  assert(spare.push { body = "Job" })
+  spare.push { body = "Job" }
   if args.wakes then ctx.after(DAY_MS, "wake") end
 end
 

@@ -30,8 +30,8 @@ routes["GET /*rest"] = function(request) return 200, "all: " .. request.params.r
 routes["GET /who"] = function(request) return 200, request.address end
 routes["GET /page"] = function() return 200, "<!doctype html><p>hello" end
 routes["GET /split"] = function() return 200, "", { ["x-a"] = "1\r\nx-b: 2" } end
-routes["GET /range"] = function(request) return 200, assert(cluster.query("range", request.query)) end
-routes["POST /buy"] = function() return 200, assert(cluster.command("buy", { raise = true })) end
+routes["GET /range"] = function(request) return 200, cluster.query("range", request.query) end
+routes["POST /buy"] = function() return 200, cluster.command("buy", { raise = true }) end
 return { routes = routes }
 ]]
 

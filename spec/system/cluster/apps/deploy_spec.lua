@@ -20,9 +20,7 @@ return fsm
 local cluster = require "moonclave.cluster"
 local api = { routes = {} }
 api.routes["POST /add/:key"] = function(request)
-  local result, err = cluster.command("add", { key = request.params.key })
-  if err then return cluster.http_status(err), { error = err } end
-  return 200, result
+  return 200, cluster.command("add", { key = request.params.key })
 end
 api.routes["GET /old"] = function() return 200, "old" end
 return api
@@ -352,12 +350,7 @@ return fsm]]):format(number),
 local cluster = require "moonclave.cluster"
 local api = { routes = {} }
 api.routes["POST /many"] = function(request)
-  local last
-  for _ = 1, 400 do
-    local result, err = cluster.command("bump", {})
-    if err then return cluster.http_status(err), { error = err } end
-    last = result
-  end
+  for _ = 1, 400 do cluster.command "bump" end
   return 200, "begun in %d"
 end
 return api]]):format(number),

@@ -9,7 +9,7 @@ return { commands = { touch = function() end }, queries = { get = function() ret
 local API = [[
 local cluster = require "moonclave.cluster"
 return { routes = { ["GET /poll/:name"] = function(request)
-  if request.query.writes then assert(cluster.command "touch") end
+  if request.query.writes then cluster.command "touch" end
   local last
   for result in cluster.live("get", {}, { interruptible = true }) do
     last = result

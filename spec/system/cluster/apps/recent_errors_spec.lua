@@ -19,12 +19,12 @@ local cluster, api = require "moonclave.cluster", { routes = {}, tasks = {} }
 api.routes["POST /echo/:id"] = function(request) error(request.body, 0) end
 function api.tasks.sync() error "no sync" end
 function api.authenticate() error "no user" end
-api.routes["POST /caught"] = function() cluster.command "pay" return 200, "fine" end
+api.routes["POST /caught"] = function() pcall(cluster.command, "pay") return 200, "fine" end
 api.routes["GET /reject"] = function() error { code = "sold_out" } end
 api.routes["POST /fail"] = function() error "broken" end
 api.routes["GET /tail"] = function() return 200, "", "no headers" end
 api.routes["GET /table"] = function() error { message = "no stock" } end
-api.routes["POST /typo"] = function() return 200, assert(cluster.command "pya") end
+api.routes["POST /typo"] = function() return 200, cluster.command "pya" end
 return api]]
 
 local CATCH_ALL = [[

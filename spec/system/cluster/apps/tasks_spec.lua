@@ -73,7 +73,7 @@ describe("a task", function()
           rounds = 0
           sleep(1)
         until rounds > 5
-        assert(cluster.command("note", { text = "x" }))
+        cluster.command("note", { text = "x" })
         is_spinning = false
         print "<<answered>>"
       end
@@ -92,13 +92,13 @@ describe("a task", function()
         local _ <close> = closing(function() print "<<cancelled>>" end)
         repeat sleep(10) until take "chosen"
         first = task
-        assert(cluster.command("note", { text = "early" }))
+        cluster.command("note", { text = "early" })
         print "<<blocks>>"
         block_until "go" -- so it does not hear that it is cancelled
         cluster.command("note", { text = "late" })
       end
       api.routes["POST /late"] = function()
-        return 200, { assert(cluster.command("note", { text = "late" }, { term = first.term })) }
+        return 200, { cluster.command("note", { text = "late" }, { term = first.term }) }
       end
       api.routes["POST /own"] = function() return 200, cluster.command("note", { text = "handler" }) end
     ]]
@@ -216,7 +216,7 @@ describe("a task", function()
       [[function api.tasks.work(task)
       for notes in cluster.live "notes" do
         if #notes == 5 then return print("<<" .. cluster.query "notes" .. ">>") end
-        assert(cluster.command("note", { text = "x" }))
+        cluster.command("note", { text = "x" })
       end
     end]]
     )

@@ -200,19 +200,10 @@ describe("an Idempotency-Key", function()
       folder .. "/api.lua",
       [[
       local cluster = require "moonclave.cluster"
-      local function told(...)
-        local result, err = ...
-        if err then return cluster.http_status(err), { error = err } end
-        return 200, result
-      end
       return { routes = {
         ["POST /both"] = function()
-          local a, err = cluster.command("add", { name = "a" })
-          if not a then return told(nil, err) end
-          local b
-          b, err = cluster.command("add", { name = "b" })
-          if not b then return told(nil, err) end
-          return 200, { a, b }
+          local a = cluster.command("add", { name = "a" })
+          return 200, { a, cluster.command("add", { name = "b" }) }
         end,
       } }
     ]]

@@ -40,7 +40,7 @@ return {
 local API_THAT_HOLDS = [[
 local cluster = require "moonclave.cluster"
 return { routes = { ["POST /hold"] = function()
-  local before = assert(cluster.command "hold")
+  local before = cluster.command "hold"
   while cluster.query "writes" == before do sleep(20) end
   return 200, "released"
 end } }

@@ -16,13 +16,13 @@ local api = { routes = {}, access = { add = "user", ["POST /*"] = "public" } }
 function api.authenticate(request) return request.headers.authorization and { id = "ann" } end
 api.routes["POST /forward"] = function(request) return 200, cluster.command("add", request:json()) end
 api.routes["POST /command"] = function(request)
-  return 200, assert(cluster.command("add", request:json()))
+  return 200, cluster.command("add", assert(request:json()))
 end
 api.routes["POST /both"] = function(request)
   if not request.headers["x-skip"] then
-    assert(select(2, cluster.command("add", { name = 1 })).code == "bad_request")
+    assert(select(2, moonclave.try(cluster.command, "add", { name = 1 })).code == "bad_request")
   end
-  return 200, assert(cluster.command("add", {}))
+  return 200, cluster.command("add", {})
 end
 return api]]
 

@@ -27,8 +27,8 @@ local api = { routes = { ["POST /orders"] = function() return 201 end } }
 api.routes["GET /node"] = function() return 200, cluster.status().id end
 local function held(request)
   local id, node = request.params.id, cluster.status().id
-  local count = assert(cluster.command("add", { id = id, node = node }))
-  if count == 1 and assert(cluster.query("node", { id = id })) == node then sleep(3600 * 1000) end
+  local count = cluster.command("add", { id = id, node = node })
+  if count == 1 and cluster.query("node", { id = id }) == node then sleep(3600 * 1000) end
   return 200, { count }
 end
 api.routes["PUT /held/:id"], api.routes["POST /held/:id"] = held, held

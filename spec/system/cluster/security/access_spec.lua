@@ -29,11 +29,11 @@ return {
   routes = {
     ["GET /who"] = function(request) return 200, request.caller end,
     ["POST /order/:action"] = function(request)
-      return 200, assert(cluster.admin(request.params.action))
+      return 200, cluster.admin(request.params.action)
     end,
     ["POST /fail/forward"] = function() return 200, cluster.command "fail" end,
-    ["POST /fail/raise"] = function() return 200, assert(cluster.command "fail") end,
-    ["POST /fail/return"] = function() return 502, select(2, cluster.command "fail") end,
+    ["POST /fail/raise"] = function() error(select(2, pcall(cluster.command, "fail"))) end,
+    ["POST /fail/return"] = function() return 502, select(2, pcall(cluster.command, "fail")) end,
     ["GET /next"] = function()
       log "a handler waits"
       for item in cluster.live "get" do

@@ -82,12 +82,12 @@ for _, route in ipairs { "POST /search", "GET /below/public/staff/a", "GET /belo
   api.routes[route] = run
 end
 api.access.who, api.access.me = "public", "public"
-api.routes["PUT /who"] = function() return 200, { assert(require("moonclave.cluster").command "who") } end
+api.routes["PUT /who"] = function() return 200, { require("moonclave.cluster").command "who" } end
 api.routes["PUT /exec"] = function()
   return 200, { pcall(require("moonclave.cluster").command, "$exec", { code = "state.runs = -1" }) }
 end
 api.routes["PUT /snapshot"] = function()
-  return 200, { select(2, require("moonclave.cluster").admin "snapshot") }
+  return 200, { select(2, pcall(require("moonclave.cluster").admin, "snapshot")) }
 end
 api.routes["GET /healthz"] = function() return 200, "the app's" end
 return api]]

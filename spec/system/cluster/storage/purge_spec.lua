@@ -18,13 +18,13 @@ function fsm.commands.store(state, a, ctx)
   state.people[a.key] = a.value
   ctx.sql.put("notes", { name = a.row, tag = a.tag, text = a.large:rep(2000) })
   state.timer = ctx.after(86400000, "ignore", a.timer)
-  assert(flows.start { id = a.workflow, name = "signup", input = a.input })
+  flows.start { id = a.workflow, name = "signup", input = a.input }
 end
 function fsm.commands.forget(state, a, ctx)
   state.people[a.key] = nil
   ctx.sql.delete("notes", { name = a.row })
   ctx.cancel(state.timer)
-  assert(flows.delete { id = a.workflow })
+  flows.delete { id = a.workflow }
 end
 function fsm.commands.keep(state, a, ctx)
   state.people.other = a.text

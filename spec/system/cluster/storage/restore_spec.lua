@@ -25,7 +25,7 @@ return fsm
 local API = [[
 local cluster = require "moonclave.cluster"
 return { tasks = { work = function(task)
-  assert(cluster.command("task", { term = task.term }))
+  cluster.command("task", { term = task.term })
 end } }
 ]]
 

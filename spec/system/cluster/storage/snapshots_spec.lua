@@ -290,9 +290,7 @@ describe("snapshots of real nodes", function()
       [[
       local cluster = require "moonclave.cluster"
       return { routes = { ["POST /keep"] = function()
-        local taken, err = cluster.admin "snapshot"
-        if err then return cluster.http_status(err), { error = err } end
-        return 200, taken
+        return 200, cluster.admin "snapshot"
       end } }
     ]]
     )

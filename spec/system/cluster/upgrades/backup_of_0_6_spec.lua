@@ -182,8 +182,8 @@ return fsm
 local cluster = require "moonclave.cluster"
 local api = { routes = {} }
 api.routes["POST /pay"] = function(request)
-  assert(cluster.command("pay", { amount = 1 }))
-  return 200, { paid = assert(cluster.command("pay", request:json())) }
+  cluster.command("pay", { amount = 1 })
+  return 200, { paid = cluster.command("pay", request:json()) }
 end
 return api
 ]],

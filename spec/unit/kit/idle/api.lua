@@ -6,7 +6,7 @@ local signing = { secret = ("s"):rep(32), lifetime_s = 86400 }
 local api = { actions = {}, tasks = {}, routes = {}, authenticate = jwt.verifier(signing) }
 api.access = { ["GET /time"] = "user" }
 
-local function note(what) assert(cluster.command("note", { what = what })) end
+local function note(what) cluster.command("note", { what = what }) end
 
 function api.actions.report(input) note(input.what) end
 

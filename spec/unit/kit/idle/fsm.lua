@@ -24,14 +24,14 @@ function fsm.commands.begin(state, _, ctx)
   ctx.after(3 * DAY_MS, "note", { what = "timer" })
   state.offer = true
   expire(state, "offer", ctx.time + 5 * DAY_MS)
-  assert(flows.start { id = "ann", name = "trial" })
-  assert(jobs.push { body = { what = "job" }, delay_ms = 7 * DAY_MS })
-  assert(scheduler.set {
+  flows.start { id = "ann", name = "trial" }
+  jobs.push { body = { what = "job" }, delay_ms = 7 * DAY_MS }
+  scheduler.set {
     name = "daily",
     cron = "0 6 * * *",
     command = "note",
     arguments = { what = "schedule" },
-  })
+  }
   return ctx.time
 end
 

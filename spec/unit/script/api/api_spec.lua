@@ -241,9 +241,9 @@ describe("cluster.command and cluster.query", function()
     )
   end)
 
-  it("return null for a command without a result, which passes assert", function()
+  it("return nil for a command without a result", function()
     local node = handling [[
-      return 200, { assert(cluster.command "a") == null, cluster.query "b" == nil }]]
+      return 200, { cluster.command "a" == nil, cluster.query "b" == nil }]]
     local exchange = node:request("POST /x")
     node:reply(nil)
     node:reply(nil)
@@ -259,10 +259,10 @@ describe("cluster.command and cluster.query", function()
     assert.same({ 1, true }, node.answers[exchange].value)
   end)
 
-  it("return nil and an error value if the request fails", function()
+  it("raise an error value if the request fails", function()
     local node = handling [[
-      local result, err = cluster.command("put")
-      return cluster.http_status(err), { none = result == nil, err = err, text = "" .. err }]]
+      local ok, err = pcall(cluster.command, "put")
+      return cluster.http_status(err), { none = not ok, err = err, text = "" .. err }]]
     local function failed(code, body)
       local exchange = node:request("POST /x")
       node:reply(body, code)
@@ -299,9 +299,30 @@ describe("cluster.command and cluster.query", function()
     assert.equal("overloaded", failed("overloaded", "not a table").value.err.code)
   end)
 
-  it("return bad_request for an unknown consistency, and raise for other misuse", function()
+  it("raise the errors of the cluster through moonclave.try, with their status", function()
+    local node = handling 'moonclave.try(cluster.command, "pay") return 204'
+    for code, status in pairs {
+      timeout = 504,
+      unavailable = 503,
+      overloaded = 429,
+      idempotency_conflict = 409,
+    } do
+      local exchange = node:request "POST /x"
+      node:reply({ code = code, message = "m" }, code)
+      assert.same(
+        { status, code },
+        { node.answers[exchange].status, node.answers[exchange].value.error.code }
+      )
+      -- The app may use the same code for its own rejection.
+      exchange = node:request "POST /x"
+      node:reply({ code = code, message = "m" }, "rejected")
+      assert.equal(204, node.answers[exchange].status)
+    end
+  end)
+
+  it("raise bad_request for an unknown consistency, and a bug for other misuse", function()
     local node = handling [[
-      local result, err = cluster.query("get", nil, { consistency = request.query.consistency })
+      local _, err = moonclave.try(cluster.query, "get", nil, { consistency = request.query.consistency })
       return cluster.http_status(err), { err }]]
     local answer = node:answer("POST /x?consistency=wild")
     assert.same({ 400, "bad_request" }, { answer.status, answer.value[1].code })
@@ -403,8 +424,7 @@ end)
 describe("a handler that asserts its command", function()
   it("responds to an error with that error's HTTP status", function()
     local node, err =
-      handling 'return 200, assert(cluster.command "put")',
-      { code = "timeout", message = "late" }
+      handling 'return 200, cluster.command "put"', { code = "timeout", message = "late" }
     for code, status in pairs { timeout = 504, rejected = 409 } do
       local exchange = node:request "POST /x"
       node:reply(err, code)
@@ -414,7 +434,7 @@ describe("a handler that asserts its command", function()
       )
     end
     local answer =
-      handling 'return 200, assert(cluster.command("put", nil, { key = "" }))':answer "POST /x"
+      handling 'return 200, cluster.command("put", nil, { key = "" })':answer "POST /x"
     assert.same({ 400, "bad_request" }, { answer.status, answer.value.error.code })
   end)
 end)
@@ -482,8 +502,8 @@ describe("a handler", function()
       assert.same({}, node.lines)
     end
     for _, body in ipairs {
-      'return 200, assert(cluster.command "buy")',
-      'return 200, cluster.command "buy"',
+      'cluster.command "buy" return 204',
+      'return 200, moonclave.try(cluster.command, "buy")',
     } do
       local node = handling(body)
       local exchange = node:request "POST /x"

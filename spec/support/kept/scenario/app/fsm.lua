@@ -213,22 +213,20 @@ function commands.put_code(_, row, ctx) ctx.sql.put("codes", row) end
 
 function commands.delete_code(_, row_key, ctx) ctx.sql.delete("codes", row_key) end
 
-function commands.renew(_, args)
-  return assert(leases.renew { ids = { leases.get(args).lease } })
-end
+function commands.renew(_, args) return leases.renew { ids = { leases.get(args).lease } } end
 
 -- Acts as an outside worker: takes a new job, and reports on it with the command `args.report`.
 function commands.work(_, args)
-  assert(jobs.push { body = "Job", attempts = args.attempts })
-  local job = assert(jobs.take { lease_ms = DAY_MS })
-  return assert(jobs[args.report] { id = job.id, token = job.token })
+  jobs.push { body = "Job", attempts = args.attempts }
+  local job = jobs.take { lease_ms = DAY_MS }
+  return jobs[args.report] { id = job.id, token = job.token }
 end
 
 -- Acts as an outside worker for the action `manual`.
 function commands.answer(_, answer)
-  local call = assert(flows.work { actions = { "manual" }, take = 1 }).calls[1]
+  local call = flows.work { actions = { "manual" }, take = 1 }.calls[1]
   answer.key, answer.token = call.key, call.token
-  return assert(flows.work { answers = { answer } })
+  return flows.work { answers = { answer } }
 end
 
 function commands.revoke(_, args) return leases.revoke { id = leases.get(args).lease } end
