@@ -308,16 +308,10 @@ static int machine_state(lua_State *L)
     return push_data(L, check_slice(L, -1));
 }
 
-/* machine:names(): { commands, queries } */
+/* machine:names(): { commands, queries, modules, declare } */
 static int machine_names(lua_State *L)
 {
     return push_data(L, fsm_names(check_machine(L, 1)->fsm));
-}
-
-/* machine:types(): the app's declarations of arguments */
-static int machine_types(lua_State *L)
-{
-    return push_data(L, fsm_types(check_machine(L, 1)->fsm));
 }
 
 /* machine:version(): the app's version, or 0 */
@@ -515,7 +509,6 @@ int luaopen_moonclave_fsmcore(lua_State *L)
         {"encode", machine_encode},
         {"state", machine_state},
         {"names", machine_names},
-        {"types", machine_types},
         {"sql", machine_sql},
         {"version", machine_version},
         {"changes", machine_changes},

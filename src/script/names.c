@@ -28,6 +28,7 @@ static const struct name {
     {"moonclave.json", STABLE, PROGRAM, NULL},
     {"moonclave.sha256", STABLE, PROGRAM, NULL},
     {"moonclave.timezones", STABLE, DEPLOYED, "moonclave/modules/timezones"},
+    {"moonclave.types", STABLE, DEPLOYED, "moonclave/modules/types"},
     /* For api.lua. lua/moonclave/worker/prelude.lua provides them. */
     {"moonclave.cluster", STABLE, PROGRAM, NULL},
     {"moonclave.crypto", STABLE, PROGRAM, NULL},

@@ -1,9 +1,10 @@
 /*
  * URLs and forms contain only text, so text in the form of the declared number or boolean is
- * converted. Null means missing, except for the type "any", or if a rule says otherwise.
+ * converted. Null means missing, except for the type "any", and in a patch.
  *
- * Of several mistakes in a table, every node reports the same: a wrong value before an unknown
- * name, and that before a missing one; of each kind, the first by name.
+ * Tables are walked in the order of their names, so that every node reports the same mistakes and
+ * charges the same steps. The message describes one mistake: a wrong value before an unknown name,
+ * and that before a missing one.
  */
 #include "script/type_rules.h"
 
@@ -16,7 +17,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define TEXT_SHOWN 40 /* An error shows this many bytes of a wrong value. */
+#define TEXT_SHOWN   40  /* An error shows this many bytes of a wrong value. */
+#define NAME_SHOWN   100 /* A path shows this many bytes of a name. */
+#define MISTAKES_MAX 20
+#define SORT_STEPS   4 /* for each name of a table that is sorted */
 
 /* ---- types: each conversion pushes what the value on top stands for, or returns false. `text` is
  * that value if it is a string, and empty otherwise. ---- */
@@ -61,20 +65,27 @@ static bool to_list(lua_State *L, struct slice text)
     return left == 0;
 }
 
+/* Text is what a column of the type "string" can store. */
+static bool is_text(struct slice text)
+{
+    return utf8_valid(text) && (text.size == 0 || !memchr(text.data, 0, text.size));
+}
+
 static const struct declared_type {
     const char *name;
     int accepted; /* the Lua type whose values need no conversion */
     bool (*convert)(lua_State *L, struct slice text);
 } types[] = {
-    {"any", LUA_TNONE, NULL},
-    {"list", LUA_TNONE, to_list},
-    {"boolean", LUA_TBOOLEAN, to_boolean},
-    {"integer", LUA_TNONE, to_integer},
-    {"number", LUA_TNUMBER, to_number},
-    {"string", LUA_TSTRING, NULL},
-    {"table", LUA_TTABLE, NULL},
+    [TYPE_ANY] = {"any", LUA_TNONE, NULL},
+    [TYPE_BOOLEAN] = {"boolean", LUA_TBOOLEAN, to_boolean},
+    [TYPE_BYTES] = {"bytes", LUA_TSTRING, NULL},
+    [TYPE_INTEGER] = {"integer", LUA_TNONE, to_integer},
+    [TYPE_LIST] = {"list", LUA_TNONE, to_list},
+    [TYPE_MAP] = {"map", LUA_TTABLE, NULL},
+    [TYPE_NUMBER] = {"number", LUA_TNUMBER, to_number},
+    [TYPE_RECORD] = {"record", LUA_TTABLE, NULL},
+    [TYPE_STRING] = {"string", LUA_TSTRING, NULL},
 };
-static const struct declared_type *const any = &types[0], *const list = &types[1];
 
 /* The location of a value within a call's arguments. The outermost place is the command or
  * query. */
@@ -84,16 +95,27 @@ struct place {
     lua_Integer position; /* the index in a list; 0: the value has a name */
 };
 
-/* ---- errors: each function pushes its text and returns it ---- */
+/* The message describes the first mistake of the highest rank. */
+enum rank { RANK_NONE, RANK_MISSING, RANK_UNKNOWN, RANK_WRONG };
+
+/* One check of a value. */
+struct walk {
+    lua_State *L;
+    int fields, message; /* stack indexes, whose values are nil until there is a mistake */
+    int count;           /* of the mistakes in `fields` */
+    enum rank rank;      /* of the message */
+};
+
+/* ---- texts: each function pushes its text and returns it ---- */
 
 static const char *push_path(lua_State *L, const struct place *place)
 {
+    if (!place->outer) return lua_pushliteral(L, "");
     if (place->position > 0)
         return lua_pushfstring(L, "%s[%I]", push_path(L, place->outer), place->position);
-    const char *name = value_push_text(L, place->name);
-    return place->outer && place->outer->outer
-               ? lua_pushfstring(L, "%s.%s", push_path(L, place->outer), name)
-               : name;
+    const char *name = value_push_text(L, utf8_for_message(place->name, NAME_SHOWN));
+    return lua_pushfstring(L, "%s%s%s", push_path(L, place->outer), place->outer->outer ? "." : "",
+                           name);
 }
 
 static const char *push_function(lua_State *L, const struct place *place)
@@ -111,52 +133,123 @@ static const char *push_shown(lua_State *L)
     if (lua_type(L, -1) == LUA_TNUMBER) return "infinite or NaN";
     if (lua_type(L, -1) != LUA_TSTRING) return lua_pushfstring(L, "a %s", luaL_typename(L, -1));
     struct slice text = value_text(L, -1), shown = {text.data, utf8_prefix_size(text, TEXT_SHOWN)};
-    if (!utf8_valid(text)) return "these bytes";
+    if (!utf8_valid(text)) return "bytes that are not UTF-8";
+    if (!is_text(text)) return "text with a zero byte";
     return lua_pushfstring(L, "the text \"%s\"%s", value_push_text(L, shown),
                            shown.size < text.size ? "..." : "");
 }
 
-/* Returns the message for a value that breaks a rule. `shown` describes the value, or is null if
- * the value is missing. */
-static const char *explain(lua_State *L, const struct type_rule *rule, const struct place *place,
-                           const char *shown)
-{
-    luaL_checkstack(L, 100, NULL); /* Building the path needs stack slots. */
-    const char *function = push_function(L, place), *path = push_path(L, place),
-               *text = value_push_text(L, rule->text);
-    if (!shown)
-        return lua_pushfstring(L, "%s: the argument '%s' is missing: give %s", function, path,
-                               text);
-    return lua_pushfstring(L, "%s: the argument '%s' must be %s, not %s", function, path, text,
-                           shown);
-}
+/* ---- mistakes: the `report` functions leave the stack as they find it, apart from `shown` ---- */
 
-/* Returns the message for a key of the table on top that the rule does not allow. The choice of
- * that key must not depend on the order of the walk, which differs between nodes. */
-static const char *explain_unknown(lua_State *L, const struct type_rule *rule,
-                                   const struct place *place)
+/* Orders paths bytewise, except that [2] comes before [10]. */
+static bool is_before(const char *a, const char *b)
 {
-    struct place unknown = {.outer = place};
-    for (lua_pushnil(L); lua_next(L, -2); lua_pop(L, 1)) {
-        const bool named = lua_type(L, -2) == LUA_TSTRING;
-        const struct slice name = named ? value_text(L, -2) : slice_text("without a name");
-        uint64_t i = 0;
-        while (i < rule->count && !(named && slice_equal(rule->inner[i].name, name)))
-            i++;
-        if (i == rule->count && (!unknown.name.data || slice_compare(name, unknown.name) < 0))
-            unknown.name = name;
+    for (; *a != 0 && *a == *b; a++, b++) {
+        if (*a != '[') continue;
+        const size_t digits_a = strspn(a + 1, "0123456789"), digits_b = strspn(b + 1, "0123456789");
+        if (digits_a != digits_b) return digits_a < digits_b;
     }
-    luaL_checkstack(L, 200, NULL); /* Building two paths needs stack slots. */
-    const char *function = push_function(L, place), *path = push_path(L, &unknown);
-    const char *owner = place->outer ? push_path(L, place) : "it";
-    return lua_pushfstring(L, "%s has no argument '%s': %s takes %s", function, path, owner,
-                           value_push_text(L, rule->takes));
+    return (unsigned char)*a < (unsigned char)*b;
 }
 
-/* ---- checks: each takes the value on top, and leaves it there in its declared form; or returns
- * what is wrong ---- */
+static bool is_full(const struct walk *walk)
+{
+    return walk->count == MISTAKES_MAX;
+}
 
-static const char *check(lua_State *L, const struct type_rule *rule, const struct place *place);
+/* Inserts { path, rule } into the sorted list of mistakes, and pushes it. */
+static void push_mistake(struct walk *walk, const struct place *place, const char *broken)
+{
+    lua_State *L = walk->L;
+    luaL_checkstack(L, 200, NULL); /* This is also enough for the paths in a message. */
+    if (walk->count == 0) {
+        lua_newtable(L);
+        lua_replace(L, walk->fields);
+    }
+    lua_createtable(L, 0, 4);
+    const int mistake = lua_gettop(L);
+    lua_pushstring(L, broken);
+    lua_setfield(L, mistake, "rule");
+    const char *path = push_path(L, place);
+    lua_setfield(L, mistake, "path");
+    int at = ++walk->count;
+    for (; at > 1; at--) {
+        lua_rawgeti(L, walk->fields, at - 1);
+        lua_getfield(L, -1, "path");
+        if (!is_before(path, lua_tostring(L, -1))) break;
+        lua_pop(L, 1);
+        lua_rawseti(L, walk->fields, at);
+    }
+    lua_settop(L, mistake);
+    lua_pushvalue(L, mistake);
+    lua_rawseti(L, walk->fields, at);
+}
+
+/* Pops a message, and keeps it unless the present one has at least this rank. */
+static void keep_message(struct walk *walk, enum rank rank)
+{
+    if (rank > walk->rank) lua_copy(walk->L, -1, walk->message);
+    if (rank > walk->rank) walk->rank = rank;
+    lua_pop(walk->L, 1);
+}
+
+/* `shown` describes the wrong value. */
+static void explain(struct walk *walk, const struct type_rule *rule, const struct place *place,
+                    const char *shown)
+{
+    lua_State *L = walk->L;
+    const char *function = push_function(L, place), *path = push_path(L, place);
+    if (place->outer)
+        lua_pushfstring(L, "%s: the argument '%s' must be %s, not %s", function, path,
+                        value_push_text(L, rule->text), shown);
+    else
+        lua_pushfstring(L, "%s takes named arguments, in a table, not %s", function, shown);
+    keep_message(walk, RANK_WRONG);
+}
+
+/* Reports that the value on top breaks a rule. A null `shown` lets the value describe itself. */
+static void report_wrong(struct walk *walk, const struct type_rule *rule, const struct place *place,
+                         const char *broken, const char *shown)
+{
+    const int top = lua_gettop(walk->L);
+    if (is_full(walk)) return;
+    push_mistake(walk, place, broken);
+    lua_settop(walk->L, top);
+    explain(walk, rule, place, shown ? shown : push_shown(walk->L));
+    lua_settop(walk->L, top);
+}
+
+static void report_missing(struct walk *walk, const struct type_rule *rule,
+                           const struct place *place)
+{
+    lua_State *L = walk->L;
+    const int top = lua_gettop(L);
+    push_mistake(walk, place, "required");
+    const char *function = push_function(L, place), *path = push_path(L, place);
+    lua_pushfstring(L, "%s: the argument '%s' is missing: give %s", function, path,
+                    value_push_text(L, rule->text));
+    keep_message(walk, RANK_MISSING);
+    lua_settop(L, top);
+}
+
+/* `rule` is that of the record around `place`. */
+static void report_unknown(struct walk *walk, const struct type_rule *rule,
+                           const struct place *place)
+{
+    lua_State *L = walk->L;
+    const int top = lua_gettop(L);
+    push_mistake(walk, place, "unknown");
+    const char *function = push_function(L, place), *path = push_path(L, place);
+    const char *owner = place->outer->outer ? push_path(L, place->outer) : "it";
+    lua_pushfstring(L, "%s has no argument '%s': %s takes %s", function, path, owner,
+                    value_push_text(L, rule->takes));
+    keep_message(walk, RANK_UNKNOWN);
+    lua_settop(L, top);
+}
+
+/* ---- checks: each takes the value on top, and leaves it there in its declared form ---- */
+
+static void check(struct walk *walk, const struct type_rule *rule, const struct place *place);
 
 static void push_default(lua_State *L, const struct type_rule *rule)
 {
@@ -165,88 +258,170 @@ static void push_default(lua_State *L, const struct type_rule *rule)
     value_push_data(L, &reader);
 }
 
-static const char *check_fields(lua_State *L, const struct type_rule *rule,
-                                const struct place *place)
+static int compare_names(const void *a, const void *b)
+{
+    return slice_compare(*(const struct slice *)a, *(const struct slice *)b);
+}
+
+/* Pushes and returns the `count` keys of the table on top, sorted and borrowed from that table.
+ * Returns null, and pushes nothing, if a key is not a string. */
+static const struct slice *push_names(lua_State *L, const struct type_rule *rule, size_t count)
 {
     const int table = lua_gettop(L);
-    const struct type_rule *missing = NULL, *first = rule->inner;
-    lua_Integer unknown = value_count_keys(L, table);
-    if (rule->is_sandboxed) budget_charge(L, (uint64_t)unknown + rule->count);
-    for (const struct type_rule *field = first; field < first + rule->count;
-         field++, lua_settop(L, table)) {
+    struct slice *names = lua_newuserdatauv(L, count * sizeof *names, 0);
+    size_t found = 0, bytes = 0;
+    for (lua_pushnil(L); lua_next(L, table); lua_pop(L, 1)) {
+        if (lua_type(L, -2) != LUA_TSTRING) continue;
+        names[found] = value_text(L, -2);
+        bytes += names[found++].size;
+    }
+    if (rule->is_sandboxed) budget_charge(L, count * SORT_STEPS);
+    if (rule->is_sandboxed) budget_charge_bytes(L, bytes * SORT_STEPS);
+    qsort(names, found, sizeof *names, compare_names);
+    if (found == count) return names;
+    lua_pop(L, 1);
+    return NULL;
+}
+
+/* Reports or removes the keys of a record that are not among its fields. */
+static void check_unknown(struct walk *walk, const struct type_rule *rule,
+                          const struct place *place)
+{
+    lua_State *L = walk->L;
+    const int table = lua_gettop(L);
+    const size_t count = (size_t)value_count_keys(L, table);
+    const struct slice *names = push_names(L, rule, count);
+    if (!names) report_wrong(walk, rule, place, "type", "a table with numbers as keys");
+    const struct type_rule *field = rule->inner, *end = field + rule->count;
+    for (size_t i = 0; names && i < count && !is_full(walk); i++) {
+        while (field < end && slice_compare(field->name, names[i]) < 0)
+            field++;
+        if (field < end && slice_equal(field->name, names[i])) continue;
+        if (rule->ignores_unknown) {
+            value_push_text(L, names[i]);
+            lua_pushnil(L);
+            lua_rawset(L, table);
+        } else {
+            report_unknown(walk, rule, &(struct place){place, names[i], 0});
+        }
+    }
+    lua_settop(L, table);
+}
+
+/* Replaces the value on top, which is nil or null, by the value that the field gets. */
+static void check_absent(struct walk *walk, const struct type_rule *record,
+                         const struct type_rule *field, const struct place *place)
+{
+    lua_State *L = walk->L;
+    if (record->is_patch) {
+        if (!lua_isnil(L, -1) && !field->is_optional)
+            report_wrong(walk, field, place, "type", NULL);
+        return;
+    }
+    lua_pop(L, 1);
+    if (field->initial.size > 0) {
+        push_default(L, field);
+        check(walk, field, place); /* Its own fields may have defaults. */
+        return;
+    }
+    lua_pushnil(L);
+    if (!field->is_optional) report_missing(walk, field, place);
+}
+
+static void check_fields(struct walk *walk, const struct type_rule *rule, const struct place *place,
+                         lua_Integer keys)
+{
+    lua_State *L = walk->L;
+    const int table = lua_gettop(L);
+    lua_Integer unknown = keys, kept = 0;
+    if (rule->is_sandboxed) budget_charge(L, (uint64_t)keys + rule->count);
+    for (const struct type_rule *field = rule->inner;
+         field < rule->inner + rule->count && !is_full(walk); field++, lua_settop(L, table)) {
+        const struct place inner = {place, field->name, 0};
         value_push_text(L, field->name);
         lua_pushvalue(L, -1);
         const int given = lua_rawget(L, table);
         unknown -= given != LUA_TNIL;
-        if (field->keeps_null && value_is_null(L, -1)) continue;
-        if (field->rejects_null && value_is_null(L, -1))
-            return explain(L, field, &(struct place){place, field->name, 0}, push_shown(L));
-        if (given == LUA_TNIL || (field->type != any && value_is_null(L, -1))) {
-            lua_pop(L, 1);
-            if (field->required && !missing) missing = field;
-            /* Without the tag, an empty table would be a list. */
-            if (field->initial.size > 0) value_set_tag(L, table, VALUE_OBJECT);
-            if (field->initial.size > 0)
-                push_default(L, field);
-            else
-                lua_pushnil(L);
-        }
-        const char *wrong =
-            lua_isnil(L, -1) ? NULL : check(L, field, &(struct place){place, field->name, 0});
-        if (wrong) return wrong;
-        if (given != field->type->accepted && (given != LUA_TNIL || !lua_isnil(L, -1))) {
+        if (given == LUA_TNIL || (given == LUA_TLIGHTUSERDATA && field->kind != TYPE_ANY))
+            check_absent(walk, rule, field, &inner);
+        else
+            check(walk, field, &inner);
+        const bool is_kept = given == types[field->kind].accepted;
+        kept += is_kept;
+        if (!is_kept && (given != LUA_TNIL || !lua_isnil(L, -1))) {
             if (rule->is_sandboxed) order_will_assign(L, table);
             lua_rawset(L, table);
         }
     }
-    if (unknown > 0) return explain_unknown(L, rule, place);
-    return missing ? explain(L, missing, &(struct place){place, missing->name, 0}, NULL) : NULL;
+    if (unknown > 0 && !is_full(walk)) check_unknown(walk, rule, place);
+    /* Without the tag, an empty table would be a list. */
+    if (kept > 0 || (keys > 0 && value_count_keys(L, table) > 0)) return;
+    value_set_tag(L, table, VALUE_OBJECT);
 }
 
-static const char *check_items(lua_State *L, const struct type_rule *rule,
-                               const struct place *place)
+static void check_entries(struct walk *walk, const struct type_rule *rule,
+                          const struct place *place, lua_Integer count)
 {
-    const lua_Integer count = (lua_Integer)lua_rawlen(L, -1);
-    if (rule->is_sandboxed) budget_charge(L, (uint64_t)count);
-    for (lua_Integer i = 1; i <= count; i++) {
-        lua_rawgeti(L, -1, i);
-        const char *wrong = check(L, rule->inner, &(struct place){.outer = place, .position = i});
-        if (wrong) return wrong;
-        lua_rawseti(L, -2, i);
+    lua_State *L = walk->L;
+    const int table = lua_gettop(L);
+    const struct slice *names = push_names(L, rule, (size_t)count);
+    if (!names) report_wrong(walk, rule, place, "type", "a table with numbers as keys");
+    for (lua_Integer i = 0; names && i < count && !is_full(walk); i++) {
+        if (!is_text(names[i])) {
+            report_wrong(walk, rule, place, "type", "a table with a key that is not text");
+            break;
+        }
+        value_push_text(L, names[i]);
+        lua_pushvalue(L, -1);
+        lua_rawget(L, table);
+        check(walk, rule->inner, &(struct place){place, names[i], 0});
+        lua_rawset(L, table);
     }
-    return NULL;
+    lua_settop(L, table);
+    if (count == 0) value_set_tag(L, table, VALUE_OBJECT);
 }
 
-/* Counts the characters of the string on top, or its bytes if it is not UTF-8; or the items of a
- * list. */
-static lua_Integer length_of(lua_State *L, const struct type_rule *rule)
+static void check_items(struct walk *walk, const struct type_rule *rule, const struct place *place,
+                        lua_Integer count)
 {
-    if (lua_istable(L, -1)) return (lua_Integer)lua_rawlen(L, -1);
-    const struct slice text = value_text(L, -1);
-    size_t length = text.size;
-    if (rule->is_sandboxed) budget_charge_bytes(L, text.size);
-    for (size_t i = utf8_valid(text) ? 0 : text.size; i < text.size; i++)
-        length -= (text.data[i] & 0xc0) == 0x80;
-    return (lua_Integer)length;
+    if (rule->is_sandboxed) budget_charge(walk->L, (uint64_t)count);
+    for (lua_Integer i = 1; i <= count && !is_full(walk); i++) {
+        lua_rawgeti(walk->L, -1, i);
+        check(walk, rule->inner, &(struct place){.outer = place, .position = i});
+        lua_rawseti(walk->L, -2, i);
+    }
 }
 
-/* Lua compares integers with floats exactly. */
-static const char *check_range(lua_State *L, const struct type_rule *rule,
-                               const struct place *place)
+static lua_Integer count_characters(struct slice text)
 {
+    size_t count = text.size;
+    for (size_t i = 0; i < text.size; i++)
+        count -= (text.data[i] & 0xc0) == 0x80;
+    return (lua_Integer)count;
+}
+
+/* `size` is the number of characters, bytes or items, or negative for a number, which is compared
+ * itself. Lua compares integers with floats exactly. */
+static void check_range(struct walk *walk, const struct type_rule *rule, const struct place *place,
+                        lua_Integer size)
+{
+    lua_State *L = walk->L;
     const int value = lua_gettop(L), measure = value + 1;
-    const bool has_length = lua_type(L, value) != LUA_TNUMBER;
-    if (has_length)
-        lua_pushinteger(L, length_of(L, rule));
+    if (size >= 0)
+        lua_pushinteger(L, size);
     else
         lua_pushvalue(L, value);
-    bool fits = !value_push_bytes(L, rule->min) || lua_compare(L, -1, measure, LUA_OPLE);
-    fits = fits && (!value_push_bytes(L, rule->max) || lua_compare(L, measure, -1, LUA_OPLE));
-    lua_settop(L, fits ? value : measure);
-    if (fits) return NULL;
-    return explain(L, rule, place,
-                   has_length ? lua_pushfstring(L, "one of %I", lua_tointeger(L, -1))
-                              : push_shown(L));
+    const bool is_below = value_push_bytes(L, rule->min) && lua_compare(L, measure, -1, LUA_OPLT);
+    if (is_below || (value_push_bytes(L, rule->max) && lua_compare(L, -1, measure, LUA_OPLT))) {
+        push_mistake(walk, place, is_below ? "min" : "max");
+        lua_pushvalue(L, -2);
+        lua_setfield(L, -2, "limit");
+        lua_pushvalue(L, measure);
+        if (size >= 0) lua_setfield(L, -2, "size");
+        explain(walk, rule, place,
+                size >= 0 ? lua_pushfstring(L, "one of %I", size) : push_shown(L));
+    }
+    lua_settop(L, value);
 }
 
 static bool is_choice(lua_State *L, const struct type_rule *rule)
@@ -261,28 +436,74 @@ static bool is_choice(lua_State *L, const struct type_rule *rule)
     return false;
 }
 
-static const char *check(lua_State *L, const struct type_rule *rule, const struct place *place)
+/* Lua code sends an empty table as a list. So only a route, which gets JSON, rejects that list. */
+static bool is_list(lua_State *L, const struct type_rule *rule)
 {
-    const struct declared_type *type = rule->type;
+    const bool has_first = lua_rawgeti(L, -1, 1) != LUA_TNIL;
+    lua_pop(L, 1);
+    return has_first || (!rule->is_sandboxed && value_tag_of(L, -1) == VALUE_ARRAY);
+}
+
+/* Converts the value on top, or reports it and returns false if it does not have the type. */
+static bool check_type(struct walk *walk, const struct type_rule *rule, const struct place *place)
+{
+    lua_State *L = walk->L;
+    const struct declared_type *type = &types[rule->kind];
     const int given = lua_type(L, -1);
-    if (type != any && given != type->accepted) {
-        if (!type->convert ||
-            !type->convert(L, given == LUA_TSTRING ? value_text(L, -1) : slice_text("")))
-            return explain(L, rule, place, push_shown(L));
-        lua_replace(L, -2);
+    bool fits = given == type->accepted;
+    if (!fits && type->convert) {
+        const struct slice text = given == LUA_TSTRING ? value_text(L, -1) : slice_text("");
+        if (rule->is_sandboxed) budget_charge_bytes(L, text.size);
+        fits = type->convert(L, text);
+        if (fits) lua_replace(L, -2);
     }
-    if ((type->accepted == LUA_TNUMBER && !isfinite(lua_tonumber(L, -1))) ||
-        (rule->one_of.size > 0 && !is_choice(L, rule)))
-        return explain(L, rule, place, push_shown(L));
-    const char *wrong = rule->min.size + rule->max.size > 0 ? check_range(L, rule, place) : NULL;
-    if (wrong || (type != list && rule->takes.size == 0)) return wrong;
+    if (fits && rule->kind == TYPE_STRING) {
+        if (rule->is_sandboxed) budget_charge_bytes(L, lua_rawlen(L, -1));
+        fits = is_text(value_text(L, -1));
+    }
+    if (fits && rule->kind == TYPE_NUMBER) fits = isfinite(lua_tonumber(L, -1));
+    const bool is_wrong_table = fits && type->accepted == LUA_TTABLE && is_list(L, rule);
+    if (fits && !is_wrong_table) return true;
+    report_wrong(walk, rule, place, "type", is_wrong_table ? "a list" : NULL);
+    return false;
+}
+
+static void check(struct walk *walk, const struct type_rule *rule, const struct place *place)
+{
+    lua_State *L = walk->L;
+    if (rule->kind == TYPE_ANY || !check_type(walk, rule, place)) return;
+    if (rule->one_of.size > 0 && !is_choice(L, rule))
+        report_wrong(walk, rule, place, "one_of", NULL);
+    const bool has_range = rule->min.size + rule->max.size > 0;
+    lua_Integer size = -1;
+    if (rule->kind == TYPE_RECORD || rule->kind == TYPE_MAP)
+        size = value_count_keys(L, lua_gettop(L));
+    else if (rule->kind == TYPE_LIST || (has_range && rule->kind == TYPE_BYTES))
+        size = (lua_Integer)lua_rawlen(L, -1);
+    else if (has_range && rule->kind == TYPE_STRING)
+        size = count_characters(value_text(L, -1));
+    if (has_range) check_range(walk, rule, place, size);
+    if (rule->kind != TYPE_RECORD && rule->kind != TYPE_MAP && rule->kind != TYPE_LIST) return;
     luaL_checkstack(L, LUA_MINSTACK, NULL);
-    return (type == list ? check_items : check_fields)(L, rule, place);
+    if (rule->kind == TYPE_RECORD) check_fields(walk, rule, place, size);
+    if (rule->kind == TYPE_MAP) check_entries(walk, rule, place, size);
+    if (rule->kind == TYPE_LIST) check_items(walk, rule, place, size);
+}
+
+static const char *check_top(lua_State *L, const struct type_rule *rule, const struct place *place)
+{
+    const int value = lua_gettop(L);
+    struct walk walk = {L, .fields = value + 1, .message = value + 2};
+    lua_settop(L, walk.message);
+    lua_pushvalue(L, value);
+    check(&walk, rule, place);
+    lua_settop(L, walk.count > 0 ? walk.message : value);
+    return walk.count > 0 ? lua_tostring(L, -1) : NULL;
 }
 
 const char *type_rule_check(lua_State *L, const struct type_rule *rule, struct slice name)
 {
-    return check_fields(L, rule, &(struct place){.name = name});
+    return check_top(L, rule, &(struct place){.name = name});
 }
 
 const char *type_rule_check_default(lua_State *L, const struct type_rule *rule)
@@ -290,7 +511,7 @@ const char *type_rule_check_default(lua_State *L, const struct type_rule *rule)
     if (rule->initial.size == 0) return NULL;
     const struct place outer = {.name = rule->place};
     push_default(L, rule);
-    const char *wrong = check(L, rule, &(struct place){&outer, slice_text("default"), 0});
+    const char *wrong = check_top(L, rule, &(struct place){&outer, slice_text("default"), 0});
     if (!wrong) lua_pop(L, 1);
     return wrong;
 }
@@ -300,11 +521,10 @@ const char *type_rule_check_default(lua_State *L, const struct type_rule *rule)
 static void read_rule(struct type_rule *rule, const struct type_rule *rules, struct slice row)
 {
     uint64_t first = 0;
-    rule->type = types;
     struct slice type;
     (void)mp_get_string(row, "type", &type);
-    while (!slice_is(type, rule->type->name))
-        rule->type++;
+    while (!slice_is(type, types[rule->kind].name))
+        rule->kind++;
     (void)mp_get_string(row, "name", &rule->name);
     (void)mp_get_string(row, "place", &rule->place);
     (void)mp_get_string(row, "text", &rule->text);
@@ -316,9 +536,10 @@ static void read_rule(struct type_rule *rule, const struct type_rule *rules, str
     (void)mp_get_u64(row, "first", &first);
     (void)mp_get_u64(row, "count", &rule->count);
     rule->inner = rules + first;
-    rule->required = mp_is_true(row, "required");
-    rule->keeps_null = mp_is_true(row, "keeps_null");
-    rule->rejects_null = mp_is_true(row, "rejects_null");
+    rule->is_optional = mp_is_true(row, "optional");
+    rule->is_patch = mp_is_true(row, "patch");
+    rule->is_result = mp_is_true(row, "is_result");
+    rule->ignores_unknown = mp_is_true(row, "ignores_unknown");
 }
 
 void type_rules_read(struct type_rule *rules, uint32_t count, struct mp_reader rows)

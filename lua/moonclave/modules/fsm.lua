@@ -15,6 +15,7 @@ local FIELDS = {
   callbacks = "table",
   checks = "table",
   commands = "table",
+  declare = "table",
   exports = "table",
   failures = "table",
   health = "function",
@@ -93,6 +94,11 @@ local function calls_of(host)
       and ("the query `%s` is a SELECT, which fsm.lua cannot run: "):format(name)
         .. "use flow:select in a workflow, or cluster.query in an action or a route"
   end
+  -- These work like `run`, for a function that declares its result.
+  local checking = {
+    command = function(name, ...) return host.check_result(false, name, (run(name, ...))) end,
+    query = function(name, ...) return host.check_result(true, name, (run(name, ...))) end,
+  }
   -- Returns the result; or nil, the error, whether the function has failed, and whether the caller
   -- has used a name that does not exist.
   local function attempt(kind, name, arguments, surplus)
@@ -117,7 +123,9 @@ local function calls_of(host)
       return nil, err, false, names_unknown(fields)
     end
     local protect = kind == "query" and host.read_only or moonclave.savepoint
-    local fine, result = protect(run, caught, name, body, state, checked, host.ctx)
+    local entry = host.declare[name]
+    local call = entry and entry.result and checking[kind] or run
+    local fine, result = protect(call, caught, name, body, state, checked, host.ctx)
     if fine then return result end
     -- The error handler itself has raised an error.
     if type(result) ~= "table" then result = { failure = result } end
@@ -378,6 +386,15 @@ local function check_options(name, known, options)
   end
 end
 
+-- Returns the restrictions that a module declares, by the names of its commands and queries.
+local function access_of(module)
+  local access = copy(module.access or {})
+  for own, entry in pairs(module.declare or {}) do
+    access[own] = entry.access
+  end
+  return access
+end
+
 local function check_module(name, module)
   for field, value in pairs(module) do
     local kind = math.type(value) or type(value)
@@ -422,7 +439,12 @@ local function check_module(name, module)
       fail("the module %s: `sql` has no option `%s`: it has tables and queries", name, field)
     end
   end
-  for own, rule in pairs(module.access or {}) do
+  for own, entry in pairs(module.declare or {}) do
+    if type(own) ~= "string" or type(entry) ~= "table" then
+      fail("the module %s: `declare` must hold tables by name and nothing else", name)
+    end
+  end
+  for own, rule in pairs(access_of(module)) do
     local selects = (module.sql or {}).queries or {}
     if not ((module.commands or {})[own] or (module.queries or {})[own] or selects[own]) then
       fail("the module %s: `access` names `%s`, which is not its command or query", name, own)
@@ -518,6 +540,11 @@ local function add_module(app, mount, wrapped)
   for own, declared in pairs(module.arguments or {}) do
     claim(app, "arguments", name .. "." .. own, declared)
   end
+  for own, entry in pairs(module.declare or {}) do
+    local types = copy(entry)
+    types.access = nil -- A module's access only restricts, so it is a part of `describe`.
+    app.declare[name .. "." .. own] = types
+  end
   if module.sql then add_sql(app, mount) end
 end
 
@@ -575,7 +602,7 @@ local function describe(mounts)
     about.list[i] = {
       name = mount.name,
       version = module.version or 0,
-      access = module.access,
+      access = access_of(module),
       callbacks = module.callbacks,
       api = module.api,
       sim = module.sim,
@@ -649,6 +676,8 @@ local FEED_ARGUMENTS = {
   limit = { type = "integer", default = 500, min = 1, max = 500 },
 }
 
+local FEED_ROW = { _epoch = "integer", _index = "integer", _number = "integer" }
+
 local function check_feed(name, feed)
   if type(name) ~= "string" or type(feed) ~= "table" or not feed.table then
     error('write: fsm.feed("NAME", { table = "TABLE" })', 3)
@@ -676,7 +705,32 @@ local function with_feed_index(declared)
   return indexed
 end
 
--- Adds the SELECT and the index of a feed to the app, and its cursor to the app's own arguments.
+-- Returns a record of a feed with the fields of its cursor. Other types are returned unchanged.
+local function with_cursor(name, record, cursor)
+  if type(record) ~= "table" then return record end
+  local fields = copy(cursor)
+  for field, declared in pairs(record.type == "record" and record.fields or record) do
+    if cursor == FEED_ARGUMENTS and cursor[field] then
+      fail("the feed %s needs the argument `%s` for its cursor: rename yours", name, field)
+    end
+    fields[field] = declared
+  end
+  return { type = "record", fields = fields }
+end
+
+-- Returns the declaration of a feed with the cursor in its arguments and in its rows.
+local function feed_declaration(name, declared)
+  if type(declared) ~= "table" then return declared end
+  local entry, result = copy(declared), declared.result
+  entry.arguments = with_cursor(name, declared.arguments or {}, FEED_ARGUMENTS)
+  if type(result) == "table" and result.type == "list" then
+    entry.result = copy(result)
+    entry.result.items = with_cursor(name, result.items, FEED_ROW)
+  end
+  return entry
+end
+
+-- Adds the SELECT and the index of a feed to the app, and its cursor to its declaration.
 local function add_feed(app, name, feed)
   local declared = app.sql and app.sql.tables and app.sql.tables[feed.table]
   if not declared then fail("the feed %s: fsm.sql has no table %s", name, feed.table) end
@@ -691,7 +745,9 @@ local function add_feed(app, name, feed)
     end
     arguments[argument] = form
   end
-  app.arguments[name], app.sql.queries = arguments, app.sql.queries or {}
+  if app.arguments[name] then app.arguments[name] = arguments end
+  app.declare[name] = feed_declaration(name, app.declare[name] or {})
+  app.sql.queries = app.sql.queries or {}
   if app.sql.queries[name] then fail("%s is both a feed and a SELECT: rename one", name) end
   local sql = FEED_SELECT:format(
     feed.columns ~= "*" and feed.columns or table.concat(columns, ", "),
@@ -700,6 +756,32 @@ local function add_feed(app, name, feed)
     feed.table
   )
   app.sql.queries[name] = feed.check and { sql = sql, check = feed.check } or sql
+end
+
+-- ---- fsm.declare ----
+
+local function check_declare(old, new)
+  if type(new) ~= "table" then error("fsm.declare must be a table", 3) end
+  for name, entry in pairs(old) do
+    if new[name] ~= entry then
+      local message = "this assignment would discard fsm.declare.%s: move it above the other "
+        .. "declarations, or write fsm.declare.NAME = { ... } for each name"
+      error(message:format(name), 3)
+    end
+  end
+end
+
+local function check_own_declarations(declare, mounts)
+  for name in pairs(declare) do
+    local prefix = type(name) == "string" and name:match "^([^.]+)%."
+    if prefix and mounts[prefix] then
+      fail(
+        "fsm.lua: `declare` has `%s`, which belongs to a module: only the module declares its "
+          .. "types, and api.access sets its access",
+        name
+      )
+    end
+  end
 end
 
 -- ---- fsm.use ----
@@ -766,19 +848,31 @@ return function(app)
     feeds[name] = options
   end
 
-  -- fsm.sql stays outside the app's table while fsm.lua loads, so that each assignment is seen.
+  -- fsm.sql and fsm.declare stay outside the app's table while fsm.lua loads, so that each
+  -- assignment is seen.
   local inherited = { use = use, feed = feed, sql = app.sql or { tables = {}, queries = {} } }
   local metatable = { __index = setmetatable(inherited, { __index = calls }) }
-  app.sql = nil
+  check_declare({}, app.declare or {})
+  inherited.declare, app.declare, app.sql = app.declare or {}, nil, nil
   function metatable.__newindex(_, field, value)
     if field == "sql" then check_replacement(inherited.sql, value) end
-    rawset(field == "sql" and inherited or app, field, value)
+    if field == "declare" then check_declare(inherited.declare, value) end
+    rawset((field == "sql" or field == "declare") and inherited or app, field, value)
   end
 
-  function metatable.__assemble(assembly, ctx, prepare, read_only, level, module_context)
+  function metatable.__assemble(
+    assembly,
+    ctx,
+    prepare,
+    read_only,
+    level,
+    module_context,
+    check_result
+  )
     metatable.__newindex = nil
     if not is_empty_sql(inherited.sql) then app.sql = inherited.sql end
-    inherited.sql = nil
+    app.declare, inherited.declare, inherited.sql = inherited.declare, nil, nil
+    check_own_declarations(app.declare, mounts)
     local is_expected = expectation_of(app)
     for _, mount in ipairs(mounts) do
       check_level(mount, level)
@@ -794,6 +888,7 @@ return function(app)
       add_feed(app, name, options)
     end
     host.ctx, host.prepare, host.read_only = ctx, prepare, read_only
+    host.declare, host.check_result = app.declare, check_result
     host.bodies = { command = app.commands, query = app.queries or {} }
     host.selects = type(app.sql) == "table" and app.sql.queries or {}
     function assembly.on_deploy(state) return finish(app, mounts, state, ctx) end

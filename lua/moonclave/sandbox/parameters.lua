@@ -106,24 +106,25 @@ local function check(place, statement, tables, declared)
         )
       end
     elseif declared and not declared[name] then
-      fail(place, ": :%s is not among the query's arguments: declare it in fsm.arguments", name)
+      fail(place, ": :%s is not among the query's arguments: declare it in fsm.declare", name)
     elseif not declared and doubtful:sub(at, at) == "P" then
       fail(
         place,
         ": :%s needs a type, because a URL has only text, which SQLite may not convert "
           .. "here: declare the "
-          .. "query's arguments in fsm.arguments",
+          .. "query's arguments in fsm.declare",
         name
       )
     end
   end
 end
 
--- `app` is { sql = the result of schema.declare, types = `types` of arguments.lua }. Raises an
+-- `app` is { sql = the result of schema.declare, declare = `declare` of signatures.lua }. Raises an
 -- error that names the place of a mistake.
 return function(app)
   for _, name in ipairs(names_of(app.sql.queries)) do
-    check("sql.queries." .. name, app.sql.queries[name], app.sql.tables, app.types[name])
+    local arguments = (app.declare[name] or {}).arguments
+    check("sql.queries." .. name, app.sql.queries[name], app.sql.tables, arguments)
   end
   return true
 end

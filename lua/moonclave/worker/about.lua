@@ -119,13 +119,13 @@ end
 
 -- Returns the help for all commands and queries. The help for a SELECT is its statement.
 --   names  { commands = { NAME ... }, queries = { NAME ... } }
---   types  the argument types that the app declares, by NAME
+--   declare  the result of fsm_declarations
 --   sql    the result of fsm_sql, or nil
 --   api    the report of worker/load.lua. Names that it closes to all clients are omitted. If it is
 --          nil although the app has an API, the result has `roles_unknown`.
 --   version  the version of the app
 --   watches  the result of node/dependencies.lua, or nil
-return function(names, types, sql, api, version, watches)
+return function(names, declare, sql, api, version, watches)
   if sql then sql.dependencies = next(watches or {}) and watches end
   local rules = api and api.rules or {}
   local result = {
@@ -133,7 +133,7 @@ return function(names, types, sql, api, version, watches)
     access = { commands = object(), queries = object(), routes = object() },
     arguments = object(),
     token_header = api and api.token_header,
-    types = types,
+    declare = declare,
     sql = sql,
     version = version,
   }
@@ -147,7 +147,7 @@ return function(names, types, sql, api, version, watches)
     for _, name in ipairs(names[list]) do
       local rule = (rules[list] or {})[name] or kind == "command" and "write" or "read"
       if rule == "internal" then
-        types[name] = nil
+        declare[name] = nil
       else
         open[#open + 1], result.access[list][name] = name, rule
       end
@@ -158,7 +158,8 @@ return function(names, types, sql, api, version, watches)
         ok, comment, fields = true, sql.queries[name], parameters_of(sql.queries[name])
       end
       about[name] = ok and comment or ""
-      arguments[name] = types[name] and names_of(types[name]) or ok and fields or {}
+      local declared = (declare[name] or {}).arguments
+      arguments[name] = declared and names_of(declared) or ok and fields or {}
     end
     result[list], result.about[kind], result.arguments[kind] = open, about, arguments
   end

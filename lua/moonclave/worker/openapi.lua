@@ -26,16 +26,12 @@ local ANY_CONTENT = { ["*/*"] = { schema = ANY } }
 local SCHEMAS = {
   any = ANY,
   string = STRING,
+  bytes = STRING,
+  map = { type = "object" },
   boolean = { type = "boolean" },
   number = { type = "number" },
   integer = { type = "integer", format = "int64" },
   list = { type = "array" },
-  table = {
-    oneOf = {
-      { type = "object", additionalProperties = true },
-      { type = "array", items = ANY },
-    },
-  },
 }
 local ROWS = { type = "array", items = { type = "object", additionalProperties = true } }
 local BOUNDS = { string = { "minLength", "maxLength" }, list = { "minItems", "maxItems" } }
@@ -51,7 +47,7 @@ local function or_null(schema)
   return schema
 end
 
--- Returns the schema for a declaration in its long form (sandbox/arguments.lua).
+-- Returns the schema for a declaration in its normal form (sandbox/types.lua).
 local function schema_of(declared)
   local schema, bounds = object(), BOUNDS[declared.type] or { "minimum", "maximum" }
   if declared.fields then
@@ -59,7 +55,9 @@ local function schema_of(declared)
     schema.type, schema.properties, schema.additionalProperties = "object", object(), false
     for name, field in pairs(declared.fields) do
       schema.properties[name] = schema_of(field)
-      if field.required then required[#required + 1] = name end
+      if not (declared.patch or field.optional or field.default ~= nil) then
+        required[#required + 1] = name
+      end
     end
     table.sort(required)
     schema.required = required[1] and required
@@ -69,23 +67,24 @@ local function schema_of(declared)
     end
   end
   schema[bounds[1]], schema[bounds[2]] = declared.min, declared.max
-  schema.enum, schema.items = declared.one_of, declared.items and schema_of(declared.items)
+  schema.enum, schema.items =
+    declared.one_of, declared.type == "list" and schema_of(declared.items) or nil
   schema.default = declared.default
   -- An empty Lua table would be encoded as a list.
   if declared.fields and declared.default then object(declared.default) end
-  return declared.nullable and or_null(schema) or schema
+  return declared.optional and or_null(schema) or schema
 end
 
 -- Returns the schema for an entry of api.results, or a part of one. A value that is not required
 -- may be null, and a table may have more fields than it declares.
 local function result_schema(declared, is_item)
   local schema = schema_of(declared)
-  if declared.items then schema.items = result_schema(declared.items, true) end
+  if declared.type == "list" then schema.items = result_schema(declared.items, true) end
   if declared.fields then schema.additionalProperties = nil end
   for name, field in pairs(declared.fields or {}) do
     schema.properties[name] = result_schema(field)
   end
-  return (is_item or declared.required) and schema or or_null(schema)
+  return (is_item or not declared.optional) and schema or or_null(schema)
 end
 
 local function parameter(location, name, description, schema)
@@ -174,7 +173,7 @@ end
 
 -- Queries are described with POST, too: JSON keeps the types of arguments, and a URL does not.
 local function add_call(kind, tag, name, parameters)
-  local declared, properties = app.types[name], object()
+  local declared, properties = (app.declare[name] or {}).arguments, object()
   for _, field in ipairs(app.arguments[kind][name]) do
     properties[field] = ANY
   end
@@ -212,13 +211,16 @@ end
 local function route_parameters(pattern, template, types, query)
   local parameters, next_name = {}, pattern:gmatch "/[:*]([%w_]+)"
   for name in template:gmatch "{(.-)}" do
-    local schema = types.params and schema_of(types.params[next_name()])
+    local schema = types.params and schema_of(types.params.fields[next_name()])
     table.insert(parameters, parameter("path", name, nil, schema))
   end
-  for _, name in ipairs(types.query and names_of(types.query) or query) do
-    local declared = types.query and types.query[name] or STRING
+  for _, name in ipairs(types.query and names_of(types.query.fields) or query) do
+    local declared = types.query and types.query.fields[name] or STRING
     table.insert(parameters, parameter("query", name, nil, schema_of(declared)))
-    parameters[#parameters].required = declared.required
+    parameters[#parameters].required = types.query
+        and not declared.optional
+        and declared.default == nil
+      or nil
   end
   return parameters
 end
@@ -259,7 +261,7 @@ local function add_route(pattern, comment, query, request)
   local parameters = route_parameters(pattern, path, types, query)
   if not reads then parameters[#parameters + 1] = key_parameter(keyed[pattern]) end
   operation.parameters = parameters
-  operation.requestBody = types.body and json_body(schema_of { fields = types.body })
+  operation.requestBody = types.body and json_body(schema_of(types.body))
   if types.body or not METHODS[method] then return end
   operation.requestBody = { content = json(ANY) }
   for _, field in ipairs(request) do

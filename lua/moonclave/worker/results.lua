@@ -15,7 +15,11 @@ end
 -- Returns the declarations in their long form, by name, or raises an error that says where a
 -- mistake is. `names` has the app's commands and queries, or is nil if they are not known.
 return function(declared, names)
-  local results = types.read_results("api.results", declared)
+  local results = {}
+  for name, old in pairs(declared) do
+    local translated = require "moonclave.sandbox.old_types".translate(old)
+    results[name] = types.read("api.results." .. name, translated)
+  end
   for name in pairs(results) do
     if names and not contains(names.commands, name) and not contains(names.queries, name) then
       fail(" names `%s`, but the app has no such command or query: correct or remove it", name)

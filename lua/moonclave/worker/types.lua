@@ -1,52 +1,43 @@
--- Reads the types that api.lua declares for results and routes. They have the form of
--- fsm.arguments. `library(file)` returns a file of this library as a function.
-local library = ...
+-- Reads the types that api.lua declares for routes, and makes functions that check values.
+local native = ...
 
 local M = {}
 
-local TABLE_DEPTH_MAX = 64 -- more than any valid declaration has
+-- The language is loaded only for an app that needs it.
+local function language() return require "moonclave.sandbox.types" end
 
-local convert -- sandbox/arguments.lua, once an app needs it
+---Returns the normal form of a type (sandbox/types.lua). Raises an error that names a mistake.
+---@param place string where the type is, such as 'api.routes["GET /a"].result'
+function M.read(place, declared) return language().read("api.lua: " .. place, declared) end
 
-local function fail(place, text) error("api.lua: " .. place .. text, 0) end
-
--- arguments.lua changes the tables that it is given, and declarations often share tables.
-local function copy(place, value, depth)
-  if type(value) ~= "table" then return value end
-  if depth > TABLE_DEPTH_MAX then
-    fail(place, ' is nested too deeply, or contains itself: declare the inner part as "any"')
-  end
-  local result = {}
-  for key, item in pairs(value) do
-    result[key] = copy(place, item, depth + 1)
-  end
-  local tag = debug.getmetatable(value) -- A default may be an empty moonclave.object.
-  return setmetatable(result, tag and { __jsontype = tag.__jsontype })
+---Works like M.read, where only a record can stand.
+function M.read_record(place, declared)
+  return language().read_record("api.lua: " .. place, declared)
 end
 
----Returns a table of names and types in its long form, and the list of its rules, as
----sandbox/arguments.lua describes them. Raises an error that says where a mistake is.
----@param place string where the table is, such as "api.results"
-function M.read(place, fields)
-  convert = convert or library "moonclave/sandbox/arguments.lua"(function() return {} end)
-  -- The fields are read as if they were the arguments of a command named "it".
-  local ok, read = pcall(convert, { it = copy(place, fields, 1) })
-  if not ok then fail(place, (read:gsub("^fsm%.lua: arguments%.it", ""))) end
-  for _, rule in ipairs(read.rules) do
-    rule.place = "api.lua: " .. place .. rule.place:gsub("^arguments%.it", "")
-  end
-  return read.types.it, read.rules
-end
-
----Works like M.read, for results, which have no defaults.
-function M.read_results(place, fields)
-  local types, rules = M.read(place, fields)
+local function checkers(place, form, ignores_unknown)
+  local rules = language().rules { { place = "api.lua: " .. place, form = form } }
   for _, rule in ipairs(rules) do
-    if rule.default ~= nil then
-      error(rule.place .. ": a result has no default: remove it", 0)
-    end
+    rule.ignores_unknown = ignores_unknown
   end
-  return types, rules
+  return native.checker(native.pack { rules = rules })
+end
+
+---Returns `check(label, table)` for the normal form of a record. That function converts the table
+---in place, and adds defaults. It returns nothing, or a message that begins with `label` and the
+---list `fields` for the error. With `ignores_unknown`, it removes unknown names at any depth.
+---Raises an error if a default does not have its type.
+function M.checker(place, form, ignores_unknown) return (checkers(place, form, ignores_unknown)) end
+
+---Returns `shape(value)` for the normal form of a result. That function returns a copy with only
+---the declared fields, or nil and a message if the value does not have the declared shape.
+function M.result_checker(place, form)
+  local _, shape = checkers(place, form)
+  return function(value)
+    local is_plain, packed = pcall(native.pack, value)
+    if not is_plain then return nil, packed end
+    return shape(packed)
+  end
 end
 
 return M

@@ -245,8 +245,8 @@ extern const luaL_Reg tasks_functions[];
 extern const luaL_Reg crypto_functions[];
 
 /* ---- types.c ---- */
-/* checker(the msgpack of { rules = ... }) -> a function that applies the first rule. Raises if a
- * default breaks its own rule. */
+/* checker(the msgpack of { rules = ... }) -> two functions that apply the first rule, to a request
+ * and to a result. Raises if a default breaks its own rule. */
 int types_checker(lua_State *L);
 
 /* ---- request.c ---- */

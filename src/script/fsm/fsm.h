@@ -69,12 +69,12 @@ void fsm_end_thread(void); /* A thread that has run calls of a machine calls thi
  * before an app is loaded. */
 bool fsm_has_command(const struct fsm *fsm, struct slice name);
 bool fsm_has_query(const struct fsm *fsm, struct slice name);
-/* Returns the sorted names as one msgpack map {"commands": [...], "queries": [...]}, borrowed until
- * the next call. */
+/* Returns the sorted names as one msgpack map {"commands": [...], "queries": [...], "modules"?,
+ * "declare"?: as fsm_declarations}, borrowed until the next call. */
 struct slice fsm_names(const struct fsm *fsm);
-/* Returns the declared arguments as {NAME: {ARGUMENT: {"type": ...}}}. A command that is not listed
- * accepts any arguments. */
-struct slice fsm_types(const struct fsm *fsm);
+/* Returns fsm.declare as {NAME: {"access"?, "arguments"?: {FIELD: type}, "result"?: type}}, with
+ * the types in the normal form of lua/moonclave/sandbox/types.lua. */
+struct slice fsm_declarations(const struct fsm *fsm);
 /* Returns fsm.sql as {"queries": {NAME: its SELECT}, "tables": the schema of rows/schema.h}, or
  * nothing if the app has none. If any SELECTs have a check, "checked" lists their names. */
 struct slice fsm_sql(const struct fsm *fsm);
@@ -85,10 +85,10 @@ void fsm_each_stats(const struct fsm *fsm, stats_visit *visit, void *context);
 
 /* Appends the names, the types, and what the source in `bundle` says about them, as {"about":
  * {"command": {NAME: its comment}, "query": ...}, "arguments": {"command": {NAME: [the fields it
- * reads]}, "query": ...}, "commands": [...], "queries": [...], "sql"?: as fsm_sql, "types": as
- * fsm_types, "modules"?: {NAME: its version}, "version": as fsm_version, "workflows"?: {"modules":
- * [NAME], "lines": {"FILE:LINE": text}}}. Leaves out the names that are internal by `api`, which is
- * from outline_report. Runs no code of the app. */
+ * reads]}, "query": ...}, "commands": [...], "queries": [...], "sql"?: as fsm_sql, "declare": as
+ * fsm_declarations, "modules"?: {NAME: its version}, "version": as fsm_version, "workflows"?:
+ * {"modules": [NAME], "lines": {"FILE:LINE": text}}}. Leaves out the names that are internal by
+ * `api`, which is from outline_report. Runs no code of the app. */
 void fsm_about(struct fsm *fsm, struct slice bundle, struct slice api, struct buffer *out);
 
 /* Returns the state, which is valid until the next call of the machine: a snapshot or an upgrade

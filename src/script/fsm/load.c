@@ -34,6 +34,7 @@ static const struct field {
 } fields[] = {
     {"arguments", LUA_TTABLE, NULL},
     {"commands", LUA_TTABLE, "a table of functions"},
+    {"declare", LUA_TTABLE, NULL},
     {"expected_errors", LUA_TTABLE, "a list of codes"},
     {"health", LUA_TFUNCTION, "a function"},
     {"init", LUA_TFUNCTION, "a function"},
@@ -171,7 +172,8 @@ static int assemble(lua_State *L, int app)
     lua_pushcfunction(L, fsm_call_read_only);
     lua_pushinteger(L, (lua_Integer)fsm_of(L)->settings.level);
     lua_pushcfunction(L, fsm_module_context);
-    lua_call(L, 6, 0);
+    lua_pushcfunction(L, fsm_check_result);
+    lua_call(L, 7, 0);
     lua_getfield(L, assembly, "on_deploy");
     app_keep(L, APP_ON_DEPLOY);
     return assembly;
@@ -253,9 +255,10 @@ static int load_app(lua_State *L)
     take_functions(L, checked, APP_QUERIES, "queries", &map);
     if (lua_getfield(L, assembly, "modules") != LUA_TNIL)
         fsm_encode_plain(L, lua_gettop(L), mp_put(&map, "modules"));
+    fsm_take_declarations(L, checked, &map);
     app_list_functions(L, APP_COMMANDS, "commands", &app->commands);
     app_list_functions(L, APP_QUERIES, "queries", &app->queries);
-    fsm_take_arguments(L, checked);
+    fsm_assign_rules(L);
     fsm_mark_checks(L);
     fsm_check_parameters(L);
     fsm_find_watches(fsm);

@@ -240,7 +240,7 @@ static enum error_code reject_left_modules(const struct state *state, struct err
 
 static bool accepts_same_calls(const struct fsm *a, const struct fsm *b)
 {
-    return slice_equal(fsm_names(a), fsm_names(b)) && slice_equal(fsm_types(a), fsm_types(b));
+    return slice_equal(fsm_names(a), fsm_names(b));
 }
 
 /* Lists the timers that the running app cannot run either. They must not hold up a correction. */

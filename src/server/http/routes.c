@@ -112,12 +112,13 @@ static enum error_code check_wait(const struct fsm *fsm, struct slice arguments,
     if (!mp_map_get(arguments, "wait", &value) || !call_name(body, &name) ||
         !fsm_has_query(fsm, name) || !slice_to_text(name, text, sizeof text))
         return ERROR_OK;
-    if (mp_map_get(fsm_types(fsm), text, &declared) && mp_map_get(declared, "wait", &value))
+    if (mp_map_get(fsm_declarations(fsm), text, &declared) &&
+        mp_map_get(declared, "arguments", &declared) && mp_map_get(declared, "wait", &value))
         return ERROR_OK;
     return error_set(
         error, ERROR_BAD_REQUEST,
         "wait is a time with a unit, as in 500ms, 30s or 5m, and is not used "
-        "with live. If the query has an argument named wait, declare it in fsm.arguments");
+        "with live. If the query has an argument named wait, declare it in fsm.declare");
 }
 
 /* Rejects a command without a key or a session if api.require_key covers it. worker/load.lua does

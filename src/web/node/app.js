@@ -58,7 +58,7 @@ function fail(error) {
 }
 
 // The input has no `name`: an argument's name would hide the form's property of that name.
-function field(name, { type, text, required, one_of, default: initial } = {}) {
+function field(name, { type, text, one_of, default: initial } = {}, required = false) {
   const choices = type === "boolean" ? [true, false] : one_of;
   const shown = initial === undefined ? "" : typeof initial === "string" ? initial : JSON.stringify(initial);
   const input = choices
@@ -66,9 +66,9 @@ function field(name, { type, text, required, one_of, default: initial } = {}) {
       choices.map(choice => h("option", { value: String(choice) }, String(choice))))
     : h("input", { placeholder: shown, autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
   const hint = [!type || type === "any" ? "JSON or text" : choices ? type : text.replace(/^an? /, ""),
-    (type === "table" || type === "list") && "as JSON", required && "required"].filter(Boolean).join(", ");
+    ["record", "map", "list"].includes(type) && "as JSON", required && "required"].filter(Boolean).join(", ");
   function read() {
-    try { return type === "string" ? input.value : parse(input.value) } catch { return input.value }
+    try { return type === "string" || type === "bytes" ? input.value : parse(input.value) } catch { return input.value }
   }
   return { name, input, read, label: h("label", {}, h("span", {}, name, " ", h("small", {}, hint)), input) };
 }
@@ -86,8 +86,11 @@ function form(app, kind, name, signal) {
   const rejection = lacks(rule === "user" && kind === "command" ? "write" : rule?.role ?? rule);
   const user = field("Call as user", { type: "string", text: "id, or a JSON object with an id" });
   const offersUser = (rule === "user" || rule === "public") && !lacks("admin");
-  const types = new Map(Object.hasOwn(app.types, name) ? Object.entries(app.types[name]) : []);
-  const fields = app.arguments[kind][name].map(argument => field(argument, types.get(argument)));
+  const declared = Object.hasOwn(app.declare, name) ? app.declare[name] : {};
+  const types = new Map(Object.entries(declared.arguments ?? {}));
+  const isRequired = type => !!type && !declared.patch && !type.optional && type.default === undefined;
+  const fields = app.arguments[kind][name].map(argument =>
+    field(argument, types.get(argument), isRequired(types.get(argument))));
   const raw = h("textarea", { rows: 3, "aria-label": "Arguments as JSON" }, "{}"), curl = h("pre.soft");
   const run = h("button.primary", { disabled: !!rejection }, "Run"), watch = h("button", {}, "Watch");
   let stream;

@@ -114,14 +114,15 @@ function M.change_lines(label, changes, rules)
 end
 
 ---Returns a warning for each command that accepts any arguments from clients without a token.
----`types` are the declared arguments, from machine:types().
-function M.undeclared(rules, types)
+---`declare` is that of machine:names(), and may be nil.
+function M.undeclared(rules, declare)
   local text = "%s may call `%s` with any arguments, and they are written to the log: "
-    .. "declare them in fsm.arguments, as {} if there are none"
+    .. "declare them in fsm.declare, as arguments = {} if there are none"
   local warnings = {}
   for _, name in ipairs(names.of(rules.commands)) do
     local rule = rules.commands[name]
-    if not needs_token(rule) and not types[name] then
+    local entry = declare and declare[name]
+    if not needs_token(rule) and not (entry and entry.arguments) then
       table.insert(warnings, text:format(rule == "user" and "every user" or "anybody", name))
     end
   end

@@ -79,7 +79,7 @@ local function check_loading(bundle, config, files, findings, unhealthy)
   )
   local mistake = files["policy.lua"] and policy.find_mistake(bundle)
   if mistake then findings[#findings + 1] = finding_of("policy.lua", "raises", mistake) end
-  for _, warning in ipairs(rules and access.undeclared(rules, machine:types()) or {}) do
+  for _, warning in ipairs(rules and access.undeclared(rules, machine:names().declare) or {}) do
     findings[#findings + 1] =
       { file = "fsm.lua", line = 0, rule = "undeclared", note = true, text = warning }
   end
@@ -117,7 +117,7 @@ local function untested(list)
   note.file, note.line = "fsm.lua", 0
   note.text = (
     "%d commands and queries never succeeded with made-up arguments, so they were not tested: "
-    .. "%s. For example, %s: %s. Declare their arguments in fsm.arguments, or write real ones in "
+    .. "%s. For example, %s: %s. Declare their arguments in fsm.declare, or write real ones in "
     .. "a sim.lua"
   ):format(#list, table.concat(called, ", "), example.what:match " (.*)", example.text)
   return note
@@ -130,7 +130,8 @@ local function check_done(app, rules, tally, findings)
   local excused = {}
   for _, one in ipairs(tallies.never_done(tally)) do
     if not forbidden(one.text, findings) then
-      local is_declared = app.names.types[one.what:match " (.*)"] ~= nil
+      local entry = (app.names.declare or {})[one.what:match " (.*)"]
+      local is_declared = entry and entry.arguments
       if app.scenario_path then
         findings[#findings + 1] = never_done(one, "")
       elseif one.raised and is_declared and not is_internal(rules, one.what) then

@@ -87,7 +87,7 @@ function M.check(found, cluster, config, machine, list)
   found.report.access = rules
   found.report.opens = access.opened(running, rules)
   found.report.closes = access.closed(running, rules)
-  collections.append(found.report.warnings, access.undeclared(rules, machine:types()))
+  collections.append(found.report.warnings, access.undeclared(rules, machine:names().declare))
 end
 
 return M

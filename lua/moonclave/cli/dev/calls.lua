@@ -2,6 +2,7 @@
 -- call is tried on a state machine in this process, so the cluster's state does not change.
 local fsm = require "moonclave.fsmcore"
 local object = require "moonclave".object
+local types = require "moonclave.sandbox.types"
 
 local CALLS_MAX = { command = 1, query = 2 }
 local WORD, LENGTH_MAX = "example", 64
@@ -10,22 +11,22 @@ local function within(declared, preferred)
   return math.min(math.max(preferred, declared.min or preferred), declared.max or math.huge)
 end
 
--- Returns a value of a declared type. A table has only its required fields.
+-- Returns a value of a declared type. A record has only its required fields.
 local function value_of(declared)
   local kind = declared.type
   if declared.one_of then return declared.one_of[1] end
   if kind == "boolean" then return true end
   if kind == "integer" or kind == "number" then return within(declared, 1) end
-  if kind == "list" then
-    local list = {}
+  if kind == "list" or kind == "map" then
+    local items = kind == "map" and object {} or {}
     for i = 1, math.min(within(declared, 1), LENGTH_MAX) do
-      list[i] = value_of(declared.items or {})
+      items[kind == "map" and WORD .. i or i] = value_of(declared.items)
     end
-    return list
-  elseif kind == "table" then
+    return items
+  elseif kind == "record" then
     local fields = object {}
-    for name, field in pairs(declared.fields or {}) do
-      if field.required then fields[name] = value_of(field) end
+    for name, field in pairs(declared.fields) do
+      if types.is_required(declared, field) then fields[name] = value_of(field) end
     end
     return fields
   end
@@ -34,7 +35,8 @@ end
 
 -- Returns the arguments to try in turn. Undeclared arguments may be strings, numbers or optional.
 local function candidates(app, kind, name)
-  if app.types[name] then return { value_of { type = "table", fields = app.types[name] } } end
+  local record = types.arguments_of(app.declare[name])
+  if record then return { value_of(record) } end
   local strings, numbers = object {}, object {}
   for _, field in ipairs(app.arguments[kind][name]) do
     strings[field], numbers[field] = WORD, 1
@@ -52,7 +54,7 @@ local function works(machine, app, call)
   local statement = app.sql and app.sql.queries[call.name]
   if not statement then return machine:query(call.name, call.arguments) == "ok" end
   return not statement:find ":user%f[^%w_]"
-    and (app.types[call.name] or not next(call.arguments))
+    and (types.arguments_of(app.declare[call.name]) or not next(call.arguments))
 end
 
 local function add_calls(calls, machine, app, kind, of_modules)

@@ -3,6 +3,7 @@
 local collections = require "moonclave.cli.base.collections"
 local format = require "moonclave.cli.base.format"
 local printer = require "moonclave.cli.printer"
+local types = require "moonclave.sandbox.types"
 
 local M = {}
 
@@ -513,7 +514,12 @@ function M.fields(app, kind, name)
   return app.arguments and app.arguments[kind] and app.arguments[kind][name] or {}
 end
 
--- Returns how to call the app's command or query `name`, with the types that fsm.arguments
+-- Returns the declared arguments of a command or query, as a record that may have no fields.
+function M.record(app, name)
+  return types.arguments_of(app and app.declare and app.declare[name]) or { fields = {} }
+end
+
+-- Returns how to call the app's command or query `name`, with the types that fsm.declare
 -- declares, and its kind: "command" or "query". Returns nil if the app has neither. If there is
 -- only one field, `value` is shown as its value.
 function M.call(app, name, value)
@@ -522,9 +528,9 @@ function M.call(app, name, value)
       if one == name then
         local fields = M.fields(app, kind, name)
         if #fields == 0 then return name .. "{}", kind end
-        local types, parts = app.types and app.types[name] or {}, {}
+        local declared, parts = M.record(app, name).fields, {}
         for i, field in ipairs(fields) do
-          local kind_of_field = types[field] and types[field].type or "..."
+          local kind_of_field = declared[field] and declared[field].type or "..."
           parts[i] = ("%s = %s"):format(field, #fields == 1 and value or kind_of_field)
         end
         return ("%s{ %s }"):format(name, table.concat(parts, ", ")), kind
@@ -534,17 +540,18 @@ function M.call(app, name, value)
 end
 
 -- Adds a line for each declared argument, and for the fields and items within it.
-local function add_declared(lines, prefix, fields)
+local function add_declared(lines, prefix, record)
+  local fields = record.fields or {}
   for _, name in ipairs(printer.sorted_keys(fields)) do
     local field, path = fields[name], prefix .. name
     local default = field.default ~= nil and "; default " .. printer.line(field.default) or ""
     lines[#lines + 1] = ("  %s: %s%s"):format(
       path,
       field.text,
-      field.required and "; required" or default
+      name ~= "[]" and types.is_required(record, field) and "; required" or default
     )
-    add_declared(lines, path .. ".", field.fields or {})
-    add_declared(lines, path, { ["[]"] = field.items })
+    add_declared(lines, path .. ".", field)
+    add_declared(lines, path, { fields = { ["[]"] = field.items } })
   end
 end
 
@@ -554,7 +561,7 @@ local function app_topic(app, name)
   local lines = { ("%s    a %s of the app"):format(call, kind) }
   local about = app.about and app.about[kind] and app.about[kind][name]
   if about and about ~= "" then lines[#lines + 1] = about end
-  add_declared(lines, "", app.types and app.types[name] or {})
+  add_declared(lines, "", M.record(app, name))
   return table.concat(lines, "\n")
 end
 

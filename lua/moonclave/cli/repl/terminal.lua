@@ -265,7 +265,7 @@ local function context_of(console)
     topics = function() return help.topics(app) end,
     keys_of = function(path, prefix) return state.names_at(session, path, prefix) end,
     values_of = function(name, argument, prefix)
-      local declared = app and app.types and app.types[name] and app.types[name][argument]
+      local declared = help.record(app, name).fields[argument]
       if declared and declared.type == "string" and declared.one_of then
         return declared.one_of
       end

@@ -5,44 +5,53 @@ local fsm = require "moonclave.fsmcore"
 local names = require "moonclave.cli.base.names"
 local rocks = require "moonclave.cli.base.rocks"
 local source = require "moonclave.cli.check.source"
+local types = require "moonclave.sandbox.types"
 
 local M = {}
 
-local ANY = { type = "any" }
+local ANY = { type = "any", optional = true }
 -- fsm.feed adds these arguments to its SELECT, and the client libraries supply them.
 local CURSOR = { epoch = true, index = true, number = true, checked = true, limit = true }
 
 local function fail(message) errors.fail("script", "%s", message) end
 
--- Declares all arguments as one table, which a caller may omit unless a field is required.
-local function arguments_of(fields)
-  if not fields then return ANY end
-  local declared = { type = "table", fields = fields }
-  for _, field in pairs(fields) do
-    declared.required = declared.required or field.required
+-- Returns a record of arguments, which is optional unless one of its fields is required.
+local function arguments_of(record)
+  if not record then return ANY end
+  local declared =
+    { type = "record", fields = record.fields, patch = record.patch, optional = true }
+  for _, field in pairs(record.fields) do
+    if types.is_required(record, field) then declared.optional = nil end
   end
   return declared
 end
 
+-- Returns the fields of a record, except those that the set `hidden` names.
+local function without(record, hidden)
+  if not record.fields then return record end
+  local fields = {}
+  for name, field in pairs(record.fields) do
+    if not hidden[name] then fields[name] = field end
+  end
+  return { type = "record", fields = fields }
+end
+
 -- Returns the feed that a SELECT serves, or nil if it takes no cursor.
 local function feed_of(query)
-  local fields, own = query.args.fields or {}, {}
   for name in pairs(CURSOR) do
-    if not fields[name] then return nil end
+    if not (query.args.fields or {})[name] then return nil end
   end
-  for name, field in pairs(fields) do
-    if not CURSOR[name] then own[name] = field end
-  end
-  return { name = query.name, args = arguments_of(own), row = query.result.items or ANY }
+  local args = arguments_of(without(query.args, CURSOR))
+  return { name = query.name, args = args, row = query.result.items or ANY }
 end
 
 -- Returns a list of { name, params, query, body, result }, with the parts that each route declares.
-local function routes_of(types, rules)
+local function routes_of(declared, rules)
   local routes = {}
-  for _, pattern in ipairs(names.of(types)) do
+  for _, pattern in ipairs(names.of(declared)) do
     local route = { name = pattern }
-    for part, declared in pairs(types[pattern]) do
-      route[part] = part == "result" and declared or arguments_of(declared)
+    for part, form in pairs(declared[pattern]) do
+      route[part] = form
     end
     if rules[pattern] ~= "internal" then table.insert(routes, route) end
   end
@@ -62,7 +71,7 @@ end
 
 ---Loads the app at `path`, and returns { commands, queries, feeds }. Each is a list of
 ---{ name, args, result }, sorted by name; a feed has `row` instead of `result`. The declarations
----are in their long form (sandbox/arguments.lua), and have the type "any" if the app has none.
+---are in their normal form (sandbox/types.lua), and have the type "any" if the app has none.
 ---The result also has `routes`, as routes_of returns them.
 ---`config` is for api.start, and may be nil. Raises { code, message } if the app does not load.
 function M.of(path, config)
@@ -76,13 +85,14 @@ function M.of(path, config)
     {},
     reject
   )
-  local types, selects = machine:types(), (machine:sql() or {}).queries or {}
+  local declare, selects = machine:names().declare or {}, (machine:sql() or {}).queries or {}
   local results, routes = api.results or {}, routes_of(api.route_types or {}, rules.routes)
   local calls = { commands = {}, queries = {}, feeds = {}, routes = routes }
   for _, kind in ipairs { "commands", "queries" } do
     for _, name in ipairs(names.of(rules[kind])) do
       if rules[kind][name] ~= "internal" then
-        local args, result = arguments_of(types[name]), results[name] or ANY
+        local args = arguments_of(types.arguments_of(declare[name]))
+        local result = (declare[name] or {}).result or results[name] or ANY
         table.insert(calls[kind], { name = name, args = args, result = result })
       end
     end

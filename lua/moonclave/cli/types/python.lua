@@ -1,6 +1,7 @@
 -- Writes an app's types as a module for Python 3.9 and later.
 local json = require "moonclave.json"
 local names = require "moonclave.cli.base.names"
+local types = require "moonclave.sandbox.types"
 
 local M = {}
 
@@ -35,9 +36,10 @@ local SENT = {
   boolean = "bool",
   integer = "int",
   number = "float",
-  string = "t.Union[str, bytes]",
+  string = "str",
+  bytes = "t.Union[str, bytes]",
   list = "t.Sequence[%s]",
-  table = "t.Union[t.Mapping[str, object], list[t.Any]]",
+  map = "t.Mapping[str, %s]",
 }
 local RECEIVED = {
   any = "object",
@@ -46,10 +48,11 @@ local RECEIVED = {
   number = "float",
   string = "str",
   list = "list[%s]",
-  table = "t.Union[dict[str, object], list[object]]",
+  bytes = "t.Union[str, bytes]",
+  map = "dict[str, %s]",
 }
--- A route gets plain JSON, without the client library, and accepts None only where it is declared.
-local REQUESTED = setmetatable({}, { __index = RECEIVED })
+-- A route gets plain JSON, without the client library.
+local REQUESTED = setmetatable({ bytes = "str" }, { __index = RECEIVED })
 
 -- The methods of src/clients/python/moonclave/_client.py that take the name of a call.
 local METHODS = {
@@ -100,12 +103,13 @@ end
 
 local type_of
 
--- Adds the class for a table's fields to `module`, and returns its name.
-local function add_class(module, words, fields, types)
+-- Adds the class for a record to `module`, and returns its name.
+local function add_class(module, words, record, texts)
+  local is_there = texts == RECEIVED and types.is_present or types.is_required
   local name, required, optional = class_name(module.taken, words), {}, {}
-  for _, key in ipairs(names.of(fields)) do
-    local text = type_of(module, words .. " " .. key, fields[key], types)
-    local lines = fields[key].required and required or optional
+  for _, key in ipairs(names.of(record.fields)) do
+    local text = type_of(module, words .. " " .. key, record.fields[key], texts)
+    local lines = is_there(record, record.fields[key]) and required or optional
     table.insert(lines, ("    %s: %s,\n"):format(json.encode(key), text))
   end
   local classes = module.classes
@@ -122,20 +126,19 @@ local function add_class(module, words, fields, types)
   return name
 end
 
--- `types` is SENT, RECEIVED or REQUESTED. The item of a list is never None.
-function type_of(module, words, declared, types, is_item)
-  local text = types[declared.type]
+-- `texts` is SENT, RECEIVED or REQUESTED.
+function type_of(module, words, declared, texts)
+  local text = texts[declared.type]
   if declared.one_of then
     text = "t.Literal" .. json.encode { table.unpack(declared.one_of) }
   elseif declared.items then
-    text = text:format(type_of(module, words .. " item", declared.items, types, true))
+    text = text:format(type_of(module, words .. " item", declared.items, texts))
   elseif declared.fields then
-    text = add_class(module, words, declared.fields, types)
+    text = add_class(module, words, declared, texts)
   end
-  if declared.nullable then return ("t.Optional[%s]"):format(text) end
-  if types == REQUESTED then return text end
-  if is_item or declared.required or declared.type == "any" then return text end
-  return ("t.Optional[%s]"):format(text)
+  local may_be_none = texts == RECEIVED and declared.optional and declared.default == nil
+    or texts ~= RECEIVED and types.accepts_null(declared)
+  return may_be_none and declared.type ~= "any" and ("t.Optional[%s]"):format(text) or text
 end
 
 local function signature_of(module, call)
@@ -144,9 +147,9 @@ local function signature_of(module, call)
     parameters = ("name: t.Literal[%s], args: %s%s"):format(
       json.encode(call.name),
       type_of(module, words, call.args, SENT),
-      call.args.required and "" or " = ..."
+      call.args.optional and " = ..." or ""
     ),
-    result = call.row and type_of(module, call.name .. " row", call.row, RECEIVED, true)
+    result = call.row and type_of(module, call.name .. " row", call.row, RECEIVED)
       or type_of(module, call.name .. " result", call.result, RECEIVED),
   }
 end

@@ -2,6 +2,7 @@
 -- a node's /v1/client.js.
 local json = require "moonclave.json"
 local names = require "moonclave.cli.base.names"
+local types = require "moonclave.sandbox.types"
 
 local M = {}
 
@@ -11,9 +12,10 @@ local SENT = {
   boolean = "boolean",
   integer = "number | bigint",
   number = "number",
-  string = "string | Uint8Array",
+  string = "string",
+  bytes = "string | Uint8Array",
   list = "ReadonlyArray<%s>",
-  table = "object",
+  map = "Readonly<Record<string, %s>>",
 }
 local RECEIVED = {
   any = "unknown",
@@ -21,11 +23,12 @@ local RECEIVED = {
   integer = "number",
   number = "number",
   string = "string",
+  bytes = "string | Uint8Array",
   list = "Array<%s>",
-  table = "Record<string, unknown> | unknown[]",
+  map = "Record<string, %s>",
 }
--- A route gets plain JSON, without the client library, and accepts null only where it is declared.
-local REQUESTED = setmetatable({ list = SENT.list }, { __index = RECEIVED })
+-- A route gets plain JSON, without the client library.
+local REQUESTED = setmetatable({ list = SENT.list, bytes = "string" }, { __index = RECEIVED })
 
 local function literal(value)
   local is_big = math.type(value) and (value >= 1 << 53 or value <= -(1 << 53))
@@ -42,26 +45,27 @@ local function block(lines)
   return "{\n  " .. table.concat(lines, "\n"):gsub("\n", "\n  ") .. "\n}"
 end
 
--- `types` is SENT, RECEIVED or REQUESTED. The item of a list is never null.
-local function type_of(declared, types, is_item)
-  local text, parts = types[declared.type], {}
+-- `texts` is SENT, RECEIVED or REQUESTED.
+local function type_of(declared, texts)
+  local text, parts = texts[declared.type], {}
   if declared.one_of then
     for i, choice in ipairs(declared.one_of) do
       parts[i] = literal(choice)
     end
     text = table.concat(parts, " | ")
   elseif declared.items then
-    text = text:format(type_of(declared.items, types, true))
+    text = text:format(type_of(declared.items, texts))
   elseif declared.fields then
+    local is_there = texts == RECEIVED and types.is_present or types.is_required
     for i, name in ipairs(names.of(declared.fields)) do
       local field = declared.fields[name]
-      parts[i] = property(name, field.required, type_of(field, types))
+      parts[i] = property(name, is_there(declared, field), type_of(field, texts))
     end
     text = parts[1] and block(parts) or "Record<string, never>" -- {} would allow any field.
   end
-  if declared.nullable then return text .. " | null" end
-  if types == REQUESTED then return text end
-  return (is_item or declared.required or declared.type == "any") and text or text .. " | null"
+  local may_be_null = texts == RECEIVED and declared.optional and declared.default == nil
+    or texts ~= RECEIVED and types.accepts_null(declared)
+  return may_be_null and declared.type ~= "any" and text .. " | null" or text
 end
 
 local function routes_of(routes)
@@ -69,8 +73,8 @@ local function routes_of(routes)
   for i, route in ipairs(routes) do
     local parts = {}
     for _, part in ipairs { "params", "query", "body", "result" } do
-      local types = part == "result" and RECEIVED or REQUESTED
-      parts[#parts + 1] = route[part] and property(part, true, type_of(route[part], types))
+      local texts = part == "result" and RECEIVED or REQUESTED
+      parts[#parts + 1] = route[part] and property(part, true, type_of(route[part], texts))
     end
     lines[i] = property(route.name, true, block(parts))
   end
@@ -83,8 +87,8 @@ function M.source(calls)
   for _, kind in ipairs { "commands", "queries", "feeds" } do
     local lines = {}
     for i, call in ipairs(calls[kind]) do
-      local args = property("args", call.args.required, type_of(call.args, SENT))
-      local result = call.row and property("row", true, type_of(call.row, RECEIVED, true))
+      local args = property("args", not call.args.optional, type_of(call.args, SENT))
+      local result = call.row and property("row", true, type_of(call.row, RECEIVED))
         or property("result", true, type_of(call.result, RECEIVED))
       lines[i] = property(call.name, true, block { args, result })
     end

@@ -158,9 +158,7 @@ local function served_by(bundle, config)
   local machine = fsm.new()
   local code, why = machine:load(bundle, config or fsm.object {}, { index = 1, term = 1 })
   if code ~= "ok" then return nil, why .. M.config_advice(bundle, config) end
-  local served = machine:names()
-  served.types = machine:types()
-  return served
+  return machine:names()
 end
 
 ---Loads an app from a folder or file. Returns nil and an error message if the app is invalid.
@@ -342,7 +340,7 @@ local function list_of(self, scenario, guesses)
       local draw = (scenario[key] or {})[name]
       if not draw and guesses and guesses(name) then
         guessed = guessed or fields.of(fsm.files(self.bundle))
-        draw = fields.generator(guessed[key][name], self.names.types[name])
+        draw = fields.generator(guessed[key][name], (self.names.declare or {})[name])
       end
       local weight = (scenario.weights or {})[name] or 1
       if draw and weight > 0 then

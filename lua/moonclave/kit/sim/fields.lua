@@ -2,6 +2,7 @@
 -- found by searching its source for `PARAMETER.NAME`. Wrong guesses are harmless, because the app
 -- rejects them.
 local names = require "moonclave.cli.base.names"
+local types = require "moonclave.sandbox.types"
 
 local M = {}
 
@@ -153,7 +154,7 @@ end
 
 local OF_TYPE = { any = value, boolean = function(random) return random:boolean() end }
 
--- Generates a value that satisfies a declaration in its long form (sandbox/arguments.lua).
+-- Generates a value that satisfies a declaration in its normal form (sandbox/types.lua).
 local function of_declared(random, declared)
   if declared.one_of then return declared.one_of[random(#declared.one_of)] end
   return OF_TYPE[declared.type](random, declared)
@@ -169,8 +170,14 @@ end
 function OF_TYPE.string(random, declared)
   local text = random(3) == 1 and random:string() or random:key()
   local length, min = utf8.len(text) or #text, declared.min or 0
-  if length >= min and length <= (declared.max or length) then return text end
-  return random:key():sub(-1):rep(length < min and min or declared.max)
+  local is_text = utf8.len(text) and not text:find "\0"
+  if is_text and length >= min and length <= (declared.max or length) then return text end
+  return random:key():sub(-1):rep(math.max(min, math.min(length, declared.max or length)))
+end
+
+function OF_TYPE.bytes(random, declared)
+  local text, min = random(3) == 1 and random:string() or random:key(), declared.min or 0
+  return (text .. ("x"):rep(min - #text)):sub(1, declared.max)
 end
 
 function OF_TYPE.list(random, declared)
@@ -183,26 +190,37 @@ function OF_TYPE.list(random, declared)
   return items
 end
 
-function OF_TYPE.table(random, declared)
-  if not declared.fields then return { random:key(), random(0, 10) } end
+function OF_TYPE.map(random, declared)
+  local entries = {}
+  for i, item in ipairs(OF_TYPE.list(random, declared)) do
+    entries["key" .. i] = item
+  end
+  return entries
+end
+
+function OF_TYPE.record(random, declared)
   local fields = {}
   for _, name in ipairs(names.of(declared.fields)) do
     local field = declared.fields[name]
-    if field.required or field.type == "any" or random(20) > 1 then
-      fields[name] = of_declared(random, field)
+    local is_required = types.is_required(declared, field)
+    if is_required or field.type == "any" or random(declared.patch and 2 or 20) > 1 then
+      repeat
+        fields[name] = of_declared(random, field)
+      until fields[name] ~= nil or not is_required
     end
   end
   return fields
 end
 
----Returns a function that generates arguments: of the `types` that the app declares in
----fsm.arguments, or else with the given `fields`.
+---Returns a function that generates arguments: those of an `entry` of the app's `declare`, or else
+---the given `fields`.
 ---@param fields? string[]
----@param types? table<string, table>
+---@param entry? table
 ---@return fun(random: moonclave.sim.random): table
-function M.generator(fields, types)
+function M.generator(fields, entry)
+  local record = types.arguments_of(entry)
   return function(random)
-    if types then return OF_TYPE.table(random, { fields = types }) end
+    if record then return OF_TYPE.record(random, record) end
     local arguments = {}
     for _, name in ipairs(fields or {}) do
       arguments[name] = value(random)

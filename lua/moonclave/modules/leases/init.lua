@@ -18,23 +18,28 @@ local queries = {}
 local NAME_BYTES_MAX, LEASE_BYTES_MAX, PAGE_BYTES_MAX = 256, 64 << 10, 512 << 10
 local RENEWALS_MAX = 1000 -- The clients know this limit.
 
-local ID, NAME = { type = "integer", required = true }, { type = "string", required = true }
-local ARGUMENTS = {
-  grant = { ttl_ms = leasing.TTL_MS, values = "table" },
-  renew = { id = "integer", ids = { type = "list", max = RENEWALS_MAX } },
-  release = { id = ID },
-  revoke = { id = ID },
-  dismiss = { id = ID },
-  put = { lease = ID, name = NAME, value = { type = "any", required = true } },
-  delete = { name = NAME, lease = "integer" },
-  get = { name = NAME },
+local BY_ID = { id = "integer" }
+local DECLARE = {
+  grant = { arguments = { ttl_ms = leasing.TTL_MS, values = "map?" } },
+  renew = { arguments = { id = "integer?", ids = { type = "list?", max = RENEWALS_MAX } } },
+  release = { arguments = BY_ID },
+  revoke = { access = "operate", arguments = BY_ID },
+  dismiss = { access = "operate", arguments = BY_ID },
+  put = { arguments = { lease = "integer", name = "string", value = "any" } },
+  delete = { arguments = { name = "string", lease = "integer?" } },
+  get = { arguments = { name = "string" } },
   list = {
-    prefix = "string",
-    after = "string",
-    limit = { type = "integer", default = 1000, min = 1, max = 10000 },
+    arguments = {
+      prefix = "string?",
+      after = "string?",
+      limit = { type = "integer", default = 1000, min = 1, max = 10000 },
+    },
   },
-  lease = { id = ID },
-  check = { id = ID },
+  lease = { arguments = BY_ID },
+  check = { arguments = BY_ID },
+  end_lease = { access = "internal" },
+  run_on_end = { access = "internal" },
+  retry_on_end = { access = "internal" },
 }
 
 local function init() return { leases = {}, values = {}, usage = {}, ended = {}, failing = {} } end
@@ -284,16 +289,9 @@ return function(name, options)
     on_deploy = ended.on_deploy,
     commands = commands,
     queries = queries,
-    arguments = ARGUMENTS,
+    declare = DECLARE,
     options = { "on_end", "may_put", "caller_leases_max", "caller_bytes_max" },
     callbacks = { options.on_end },
     sim = "moonclave.kit.workloads.leases",
-    access = {
-      revoke = "operate",
-      dismiss = "operate",
-      end_lease = "internal",
-      run_on_end = "internal",
-      retry_on_end = "internal",
-    },
   }
 end

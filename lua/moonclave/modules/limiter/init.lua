@@ -2,7 +2,7 @@
 -- these are given as options of the module, they apply to all names. Otherwise each call gives
 -- them.
 local DAY_MS = 24 * 60 * 60 * 1000
-local NAME = { type = "string", required = true, max = 256 }
+local NAME = { type = "bytes", max = 256 } -- It may be the result of key().
 
 local commands, queries = {}, {}
 
@@ -44,7 +44,7 @@ end
 return function(name, options)
   local take = {
     name = NAME,
-    limit = { type = "integer", required = true, min = 1 },
+    limit = { type = "integer", min = 1 },
     window_ms = { type = "integer", default = 60000, min = 1, max = DAY_MS },
   }
   for _, option in ipairs { "limit", "window_ms" } do
@@ -63,7 +63,7 @@ return function(name, options)
     commands = commands,
     queries = queries,
     options = { "limit", "window_ms", "refund" },
-    arguments = { take = take, used = { name = NAME } },
+    declare = { take = { arguments = take }, used = { arguments = { name = NAME } } },
     sim = "moonclave.kit.workloads.limiter",
   }
 end

@@ -10,17 +10,22 @@ local M = {
   sim = "moonclave.kit.workloads.locks",
 }
 
-M.access = { end_lease = "internal", revoke = "operate" }
-
 function M.init() return { leases = {} } end
 
-local NAME = { type = "string", required = true }
-M.arguments = {
-  acquire = { name = NAME, owner = NAME, ttl_ms = leasing.TTL_MS, token = "integer" },
-  release = { name = NAME, owner = NAME },
-  revoke = { name = NAME },
-  holder = { name = NAME },
-  check = { name = NAME, token = { type = "integer", required = true } },
+M.declare = {
+  acquire = {
+    arguments = {
+      name = "string",
+      owner = "string",
+      ttl_ms = leasing.TTL_MS,
+      token = "integer?",
+    },
+  },
+  release = { arguments = { name = "string", owner = "string" } },
+  revoke = { access = "operate", arguments = { name = "string" } },
+  holder = { arguments = { name = "string" } },
+  check = { arguments = { name = "string", token = "integer" } },
+  end_lease = { access = "internal" },
 }
 
 -- Returns the lease of a lock, or nil if the lock is free.

@@ -19,31 +19,40 @@ local YEAR_MS = 365 * 24 * 60 * 60 * 1000
 
 local function init() return calls.init { dead = {}, pushed = 0, done = 0 } end
 
-local function integer(min, max) return { type = "integer", min = min, max = max } end
-local NUMBER = { type = "integer", required = true }
+local function optional(min, max) return { type = "integer?", min = min, max = max } end
+local ATTEMPT = { arguments = { id = "integer", token = "integer" } }
 
-local ARGUMENTS = {
+local DECLARE = {
   push = {
-    body = "any",
-    delay_ms = integer(0, YEAR_MS),
-    attempts = integer(1),
-    retry_ms = integer(0, YEAR_MS),
-    timeout_ms = integer(1, YEAR_MS),
-    group = { type = "string", max = 255 },
+    arguments = {
+      body = "any?",
+      delay_ms = optional(0, YEAR_MS),
+      attempts = optional(1),
+      retry_ms = optional(0, YEAR_MS),
+      timeout_ms = optional(1, YEAR_MS),
+      group = { type = "string?", max = 255 },
+    },
   },
-  take = { lease_ms = integer(1, YEAR_MS) },
-  renew = { id = NUMBER, token = NUMBER },
-  release = { id = NUMBER, token = NUMBER },
-  ack = { id = NUMBER, token = NUMBER },
+  take = { arguments = { lease_ms = optional(1, YEAR_MS) } },
+  renew = ATTEMPT,
+  release = ATTEMPT,
+  ack = ATTEMPT,
   fail = {
-    id = NUMBER,
-    token = NUMBER,
-    failure = { type = "string", default = "failed" },
-    retry_after_ms = "integer",
+    arguments = {
+      id = "integer",
+      token = "integer",
+      failure = { type = "bytes", default = "failed" },
+      retry_after_ms = "integer?",
+    },
   },
-  retry = { id = NUMBER },
-  delete = { id = NUMBER },
-  dead = { after = "integer", limit = { type = "integer", default = 50, min = 1, max = 500 } },
+  retry = { arguments = { id = "integer" } },
+  delete = { arguments = { id = "integer" } },
+  dead = {
+    arguments = {
+      after = "integer?",
+      limit = { type = "integer", default = 50, min = 1, max = 500 },
+    },
+  },
 }
 
 local function reject(code, message) error { code = code, message = message } end
@@ -127,18 +136,18 @@ return function(name, given)
     version = 1,
     init = init,
     health = health,
-    arguments = copy(ARGUMENTS),
+    declare = copy(DECLARE),
     commands = {},
     queries = {},
     api = limits.action and "moonclave.queue.api",
-    access = { work = limits.action and "internal" },
     sim = "moonclave.kit.workloads.queue",
   }
   runner.mount(M, worker_world, on_end)
   -- A worker that asked for any other action would wait for ever.
-  M.arguments.work = copy(M.arguments.work)
-  M.arguments.work.actions.items = { type = "string", one_of = { ACTION } }
-  M.arguments.ready = { actions = M.arguments.work.actions }
+  local work = copy(M.declare.work.arguments)
+  work.actions.items = { type = "string", one_of = { ACTION } }
+  M.declare.work = { access = limits.action and "internal", arguments = work }
+  M.declare.ready = { arguments = { actions = work.actions } }
 
   function M.on_deploy(state, ctx) calls.apply_limits(world(state, ctx)) end
 

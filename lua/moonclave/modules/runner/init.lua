@@ -8,33 +8,31 @@ local M = {}
 ---little, and must still fit when outcomes no longer do.
 M.EXCESS_PERCENT = { outcomes = 20, renewals = 100 }
 
+-- A failure may quote any bytes, and must not get a whole batch of answers rejected.
 local ANSWER = {
-  type = "table",
-  fields = {
-    key = { type = "string", required = true, min = 1, max = 255 },
-    token = { type = "integer", required = true, min = 1 },
-    result = "any",
-    error = "table",
-    failure = "string",
-    retry_after_ms = "integer",
-    final = "boolean",
-    refused = "boolean",
-    bug = "boolean",
-    renew = "boolean",
-    waiting_for = { type = "string", one_of = { "process", "space" } },
-    release = "boolean",
-  },
+  key = { type = "string", min = 1, max = 255 },
+  token = { type = "integer", min = 1 },
+  result = "any?",
+  error = "map?",
+  failure = "bytes?",
+  retry_after_ms = "integer?",
+  final = "boolean?",
+  refused = "boolean?",
+  bug = "boolean?",
+  renew = "boolean?",
+  waiting_for = { type = "string?", one_of = { "process", "space" } },
+  release = "boolean?",
 }
-local ACTIONS = { type = "list", items = "string", max = 1000 }
+local ACTIONS = { type = "list?", items = "string", max = 1000 }
 local WORK = {
-  answers = { type = "list", items = ANSWER, max = 1000 },
+  answers = { type = "list?", items = ANSWER, max = 1000 },
   actions = ACTIONS,
   take = { type = "integer", default = 1, min = 0, max = 1000 },
-  capacity = "table",
-  reserve = { type = "integer", min = 0 },
-  lease_ms = { type = "integer", min = 1, max = 1 << 48 },
-  supervised = "boolean",
-  careful = "boolean",
+  capacity = "map?",
+  reserve = { type = "integer?", min = 0 },
+  lease_ms = { type = "integer?", min = 1, max = 1 << 48 },
+  supervised = "boolean?",
+  careful = "boolean?",
 }
 
 -- A module without `access` cannot close its timers' commands to clients, so each checks that its
@@ -70,9 +68,9 @@ local function add_timers(module, world_of, on_end)
   -- For workers: returns false until a call can be taken. With `actions`, only their calls count.
   function module.queries.ready(state, query) return calls.ready(state, query.actions) end
 
-  module.arguments.ready = { actions = ACTIONS }
+  module.declare.ready = { arguments = { actions = ACTIONS } }
   for _, name in ipairs { "end_lease", "end_pause", "end_period" } do
-    module.access[name] = "internal"
+    module.declare[name] = { access = "internal" }
   end
 end
 
@@ -82,7 +80,7 @@ end
 ---leave the app's code to other transactions.
 function M.mount(module, world_of, on_end)
   add_timers(module, world_of, on_end)
-  module.arguments.work = WORK
+  module.declare.work = { arguments = WORK }
 
   -- For workers: accepts `answers`, and then takes up to `take` calls of `actions`.
   function module.commands.work(state, command, ctx)

@@ -31,21 +31,31 @@ local function init()
   return { schedules = {}, failing = {}, waiting = {}, failed_runs = {}, zones = {} }
 end
 
-local TEXT = { type = "string", required = true }
-local ARGUMENTS = {
+local BY_NAME = { arguments = { name = "string" } }
+local DECLARE = {
   set = {
-    name = TEXT,
-    cron = TEXT,
-    timezone = "string",
-    command = TEXT,
-    arguments = "any",
-    missed = { type = "string", one_of = { "latest", "all", "skip" } },
-    overlap = { type = "string", one_of = { "wait", "allow", "replace" } },
+    arguments = {
+      name = "string",
+      cron = "string",
+      timezone = "string?",
+      command = "string",
+      arguments = "any?",
+      missed = { type = "string?", one_of = { "latest", "all", "skip" } },
+      overlap = { type = "string?", one_of = { "wait", "allow", "replace" } },
+    },
   },
-  delete = { name = TEXT },
-  dismiss = { name = TEXT },
-  get = { name = TEXT },
-  list = { after = "string", limit = { type = "integer", default = 50, min = 1, max = 500 } },
+  delete = BY_NAME,
+  dismiss = BY_NAME,
+  get = BY_NAME,
+  list = {
+    arguments = {
+      after = "string?",
+      limit = { type = "integer", default = 50, min = 1, max = 500 },
+    },
+  },
+  check = { access = "internal" },
+  run = { access = "internal" },
+  wake = { access = "internal" },
 }
 
 local function reject(message) error { code = "bad_request", message = message } end
@@ -418,9 +428,8 @@ return function(name, options)
     on_deploy = on_deploy,
     commands = commands,
     queries = queries,
-    arguments = ARGUMENTS,
+    declare = DECLARE,
     options = { "commands", "timezones" },
     sim = "moonclave.kit.workloads.scheduler",
-    access = { check = "internal", run = "internal", wake = "internal" },
   }
 end

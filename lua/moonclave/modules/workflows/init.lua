@@ -12,35 +12,40 @@ local runs = require "moonclave.workflows.runs"
 local supervisor = require "moonclave.workflows.supervisor"
 local values = require "moonclave.runner.values"
 
-local NAME = { type = "string", required = true, min = 1, max = 255 }
-local AGE = { type = "integer", min = 0 }
+local NAME = { type = "string", min = 1, max = 255 }
+local AGE = { type = "integer?", min = 0 }
+local BY_ID = { arguments = { id = NAME } }
 
-local ARGUMENTS = {
-  start = { id = NAME, name = NAME, input = "any" },
-  signal = { id = NAME, name = NAME, value = "any" },
-  cancel = { id = NAME, force = "boolean" },
+local DECLARE = {
+  start = { arguments = { id = NAME, name = NAME, input = "any?" } },
+  signal = { arguments = { id = NAME, name = NAME, value = "any?" } },
+  cancel = { arguments = { id = NAME, force = "boolean?" } },
   retry = {
-    id = "string",
-    name = "string",
-    skip = "boolean",
-    accept = { type = "list", items = "string", max = 100 },
+    arguments = {
+      id = "string?",
+      name = "string?",
+      skip = "boolean?",
+      accept = { type = "list?", items = "string", max = 100 },
+    },
   },
-  delete = { id = NAME },
-  get = { id = NAME },
-  result = { id = NAME },
+  delete = BY_ID,
+  get = BY_ID,
+  result = BY_ID,
   list = {
-    status = { type = "string", one_of = runs.STATUSES },
-    name = "string",
-    failing = "boolean",
-    min_age_ms = AGE,
-    max_age_ms = AGE,
-    order = { type = "string", one_of = { "oldest", "newest" } },
-    parent = "string",
-    prefix = "string",
-    after = "string",
-    limit = { type = "integer", default = 50, min = 1, max = 500 },
+    arguments = {
+      status = { type = "string?", one_of = runs.STATUSES },
+      name = "string?",
+      failing = "boolean?",
+      min_age_ms = AGE,
+      max_age_ms = AGE,
+      order = { type = "string?", one_of = { "oldest", "newest" } },
+      parent = "string?",
+      prefix = "string?",
+      after = "string?",
+      limit = { type = "integer", default = 50, min = 1, max = 500 },
+    },
   },
-  counts = {},
+  counts = { arguments = {} },
 }
 
 local function init()
@@ -84,10 +89,9 @@ return function(name, given)
     version = 1,
     init = init,
     health = health,
-    arguments = copy(ARGUMENTS),
+    declare = copy(DECLARE),
     commands = {},
     queries = {},
-    access = {},
     callbacks = { checked.on_end },
     exports = { define = define, versions = versions },
     api = "moonclave.workflows.api",
@@ -104,7 +108,7 @@ return function(name, given)
       module.commands[own] = function(state, command, ctx)
         return body(world(state, ctx), command)
       end
-      module.access[own] = "internal"
+      module.declare[own] = { access = "internal" }
     end
   end
   module.failures = { items = kept.items }

@@ -5,12 +5,14 @@ local forms = require "moonclave.worker.forms"
 local types = require "moonclave.worker.types"
 
 local null, object = native.null, native.object
-local NESTED = { list = true, table = true }
+local NESTED = { list = true, map = true, record = true }
 local WARNING = "the request succeeded, but its result does not have the declared type"
 
 local function fail(place, format, ...) error(("api.lua: %s" .. format):format(place, ...), 0) end
 
-local function reject(message) error { code = "bad_request", message = message } end
+local function reject(message, fields)
+  error { code = "bad_request", message = message, fields = fields }
+end
 
 local function is_read(pattern) return pattern:find "^GET " or pattern:find "^HEAD " end
 
@@ -73,7 +75,7 @@ local function check_params(place, fields, pattern)
         name
       )
     end
-    field.required = true
+    field.optional = nil
   end
 end
 
@@ -109,72 +111,16 @@ local function all_params(pattern, params)
   return all
 end
 
--- Returns the path of a declared string within a checked value that is not UTF-8, or nil. In JSON,
--- such a string becomes {"$bytes": ...}, which would break the other clients that read it later.
-local function find_bytes(value, declared)
-  if declared.type == "string" then
-    return value ~= null and not utf8.len(value) and "" or nil
-  end
-  if value == null or not (declared.fields or declared.items) then return nil end
-  for key, item in pairs(value) do
-    local path = find_bytes(item, declared.items or declared.fields[key])
-    if path then return (declared.items and "[%d]%s" or ".%s%s"):format(key, path) end
-  end
-end
-
-local function checking_part(handler, part, fields, rules)
-  -- A client that sends null may want to clear a field, so null must not pass for a missing value.
-  for _, rule in ipairs(rules) do
-    if rule.nullable and part.name ~= "body" then
-      error(rule.place .. ": a URL cannot contain null: remove `nullable`", 0)
-    end
-    rule.keeps_null = rule.nullable or rule.type == "any" and not rule.required
-    rule.rejects_null = not rule.keeps_null
-  end
-  local check = native.checker(native.pack { rules = rules })
+local function checking_part(handler, part, record, place)
+  local check = types.checker(place, record)
   return function(request)
-    local values = part.read(request, fields)
-    local wrong = check(part.label, values)
-    if wrong then reject(wrong) end
-    local path = find_bytes(values, { fields = fields })
-    if path then
-      reject(("%s: the argument '%s' must be valid UTF-8"):format(part.label, path:sub(2)))
-    end
+    local wrong, fields = check(part.label, part.read(request, record.fields))
+    if wrong then reject(wrong, fields) end
     return handler(request)
   end
 end
 
 -- ---- results ----
-
-local function is_list(value)
-  local count = 0
-  for _ in pairs(value) do
-    count = count + 1
-    if value[count] == nil then return false end
-  end
-  return true
-end
-
--- Returns a copy of the declared parts of a value. A table in the wrong place could hold anything,
--- so it becomes null, and `found.wrong` says why.
-local function declared_part(name, value, declared, found)
-  if type(value) ~= "table" or declared.type == "any" then return value end
-  if declared.type == "table" and not declared.fields then return value end
-  local copy = {}
-  if declared.fields and value[1] == nil then
-    for key, field in pairs(declared.fields) do
-      copy[key] = declared_part(key, value[key], field, found)
-    end
-    return object(copy)
-  elseif declared.items and is_list(value) then
-    for i, item in ipairs(value) do
-      copy[i] = declared_part(name, item, declared.items, found)
-    end
-    return copy
-  end
-  found.wrong = ("the response: '%s' has a table or a list that is not declared"):format(name)
-  return null
-end
 
 -- Returns true if a handler has returned a success with a body. In `return 200, cluster.query()`, a
 -- failed call puts its error in the place of the headers.
@@ -193,56 +139,38 @@ local function with_warning(headers)
   return all
 end
 
-local function checking_result(handler, pattern, declared, rules)
-  for _, rule in ipairs(rules) do
-    rule.keeps_null = rule.nullable or not rule.required
-    rule.rejects_null = not rule.keeps_null
-  end
-  local check = native.checker(native.pack { rules = rules })
+local function checking_result(handler, pattern, declared, place)
+  local shape = types.result_checker(place, declared)
   local function respond(status, body, headers, ...)
     if not has_result(status, body, headers) then return status, body, headers, ... end
-    local found = {}
-    body = declared_part("result", body, declared, found)
-    local wrong = found.wrong or check("the response", { result = body })
-    if not wrong then return status, body, headers, ... end
+    local copy, wrong = shape(body)
+    if not wrong then return status, copy, headers, ... end
+    wrong = "the response does not have the declared type: " .. wrong
     if is_read(pattern) then error(wrong, 0) end
     -- The handler's commands have been applied. After an error, the client would repeat them.
     native.report_error(debug.traceback(wrong))
     native.log("error", ("%s succeeded with a wrong result: %s"):format(pattern, wrong))
-    return status, type(body) == "table" and body or null, with_warning(headers), ...
+    return status, null, with_warning(headers), ...
   end
   return function(request) return respond(handler(request)) end
 end
 
--- Returns the long form and the rules of a result, which is a table of fields, or has a `type`.
-local function read_result(place, result)
-  if type(result) == "table" and type(result.type) ~= "string" then
-    result = { type = "table", fields = result }
-  end
-  local fields, rules = types.read_results(place, { result = result })
-  if not NESTED[fields.result.type] or result.required == false or result.nullable then
-    fail(place, '.result is always a table or a list, as in { id = "integer" }')
-  end
-  fields.result.required, rules[2].required = true, true
-  return fields.result, rules
-end
-
--- Returns the route's handler within its checks, and the long forms of its declarations, as
+-- Returns the route's handler within its checks, and the normal forms of its declarations, as
 -- { params, query, body, result }. For a route that declares none, returns only its own handler.
 -- Raises an error that says where a declaration has a mistake.
 return function(pattern, route)
   local handler, place, declared = route.handler, ('api.routes["%s"]'):format(pattern), {}
   if route.result ~= nil then
-    local result, rules = read_result(place, route.result)
-    handler, declared.result = checking_result(handler, pattern, result, rules), result
+    declared.result = types.read(place .. ".result", route.result)
+    handler = checking_result(handler, pattern, declared.result, place .. ".result")
   end
   for _, part in ipairs(PARTS) do
     local given, at = route[part.name], place .. "." .. part.name
     if given ~= nil then
-      local fields, rules =
-        types.read(at, part.name == "params" and all_params(pattern, given) or given)
-      part.check(at, fields, pattern)
-      handler, declared[part.name] = checking_part(handler, part, fields, rules), fields
+      local record =
+        types.read_record(at, part.name == "params" and all_params(pattern, given) or given)
+      part.check(at, record.fields, pattern)
+      handler, declared[part.name] = checking_part(handler, part, record, at), record
     end
   end
   return handler, next(declared) and declared

@@ -1,12 +1,11 @@
 /*
- * The arguments that an app declares for its commands and queries:
+ * The arguments and results that an app declares for its commands and queries:
  *
- *   fsm.arguments = { range = { owner = "string", limit = { type = "integer", default = 10, min = 1
- *   } } }
+ *   fsm.declare.get = { arguments = { key = "string" }, result = "bytes?" }
  *
- * lua/moonclave/sandbox/arguments.lua checks the declarations and makes rules of them. This file
- * applies the rules to each call, whatever interface it comes from. Commands without a
- * declaration take anything.
+ * lua/moonclave/sandbox/signatures.lua checks the declarations and makes rules of them. This file
+ * applies the rules to each call, whatever interface it comes from. Commands without declared
+ * arguments take anything.
  */
 #include "script/fsm/calls/calls.h"
 
@@ -33,14 +32,43 @@ bool fsm_push_arguments(lua_State *L, struct slice bytes, bool keep_nulls)
 const char *fsm_push_declared_arguments(lua_State *L, const struct fsm_function *function,
                                         struct slice bytes)
 {
-    if (!fsm_push_arguments(L, bytes, function->rule != NULL))
-        return "the arguments are malformed or nested too deep, or a key is not a string or an "
-               "integer";
-    if (!function->rule) return NULL;
-    if (lua_istable(L, -1)) return type_rule_check(L, function->rule, function->name);
-    const char *type = luaL_typename(L, -1);
-    return lua_pushfstring(L, "%s takes named arguments, in a table, not a %s",
-                           value_push_text(L, function->name), type);
+    if (fsm_push_arguments(L, bytes, function->rule != NULL))
+        return function->rule ? type_rule_check(L, function->rule, function->name) : NULL;
+    lua_pushnil(L);
+    return lua_pushliteral(L, "the arguments are malformed or nested too deep, or a key is not a "
+                              "string or an integer");
+}
+
+void fsm_encode_result(lua_State *L, const struct fsm_function *function, int at,
+                       struct buffer *out)
+{
+    struct fsm *fsm = fsm_of(L);
+    buffer_clear(&fsm->scratch);
+    fsm_encode_plain(L, at, &fsm->scratch);
+    struct buffer unused = {0};
+    struct type_shaping shaping = {.out = out ? out : &unused};
+    const size_t before = shaping.out->size;
+    shaping.bytes_max = before + fsm->budget.block_max;
+    const bool fits = type_rule_shape(function->result, buffer_slice(&fsm->scratch), &shaping);
+    const size_t written = shaping.out->size - before;
+    buffer_deinit(&unused);
+    budget_charge(L, shaping.visited);
+    budget_charge_bytes(L, written);
+    if (fits) return;
+    lua_pushfstring(L, "the result of %s does not have the declared type: %s",
+                    value_push_text(L, function->name), shaping.error.text);
+    lua_error(L);
+}
+
+int fsm_check_result(lua_State *L)
+{
+    const struct fsm_app *app = fsm_of(L)->app;
+    const struct fsm_function *function =
+        fsm_find(lua_toboolean(L, 1) ? &app->queries : &app->commands, sandbox_check_text(L, 2));
+    lua_settop(L, 3);
+    if (function && function->result) fsm_encode_result(L, function, 3, NULL);
+    lua_settop(L, 3);
+    return 1;
 }
 
 /* ---- while the app loads ---- */
@@ -51,8 +79,7 @@ static void reject_reserved(lua_State *L, const struct type_rule *rule)
     for (uint64_t i = 0; i < rule->count; i++) {
         const struct type_rule *argument = &rule->inner[i];
         if (slice_is_listed(argument->name, "consistency, timeout"))
-            luaL_error(L,
-                       "fsm.lua: %s: this name is reserved in the URL of a query: choose another",
+            luaL_error(L, "%s: this name is reserved in the URL of a query: choose another",
                        value_push_text(L, argument->place));
     }
 }
@@ -62,36 +89,60 @@ static void assign_rule(lua_State *L, const struct type_rule *rule)
 {
     struct fsm_function *command = fsm_find(&fsm_of(L)->app->commands, rule->name);
     struct fsm_function *query = fsm_find(&fsm_of(L)->app->queries, rule->name);
-    if (command) command->rule = rule;
-    if (query) {
-        query->rule = rule;
-        reject_reserved(L, rule);
-    }
-    if (command || query) return;
-    luaL_error(L, "fsm.lua: %s: there is no command and no query of that name",
-               value_push_text(L, rule->place));
+    if (command) *(rule->is_result ? &command->result : &command->rule) = rule;
+    if (query) *(rule->is_result ? &query->result : &query->rule) = rule;
+    if (query && !rule->is_result) reject_reserved(L, rule);
 }
 
-void fsm_take_arguments(lua_State *L, int module)
+/* Columns are a valid record, although their options may be functions. */
+static bool encode_as_null(lua_State *L, int index, struct buffer *out, int depth)
 {
-    struct fsm *fsm = fsm_of(L);
-    if (lua_getfield(L, module, "arguments") == LUA_TNIL) return;
-    buffer_clear(&fsm->app->types);
-    fsm_encode_plain(L, lua_gettop(L), &fsm->app->types);
-    struct mp_reader rows;
-    struct slice row;
-    if (!fsm_convert("moonclave/sandbox/arguments.lua", NULL, &fsm->app->types, &row))
-        luaL_error(L, "%s", value_push_text(L, row));
-    const uint32_t count = mp_get_array(buffer_slice(&fsm->app->types), "rules", &rows);
+    (void)depth;
+    if (lua_isfunction(L, index)) mp_write_nil(out);
+    return lua_isfunction(L, index);
+}
+
+void fsm_take_declarations(lua_State *L, int module, struct mp_map *names)
+{
+    struct buffer *types = &fsm_of(L)->app->types;
+    struct slice value;
+    const int top = lua_gettop(L);
+    const struct value_rules rules = {.foreign = encode_as_null,
+                                      .bytes_max = fsm_of(L)->budget.block_max};
+    buffer_clear(types);
+    struct mp_map map = mp_map_begin(types);
+    if (lua_getfield(L, module, "arguments") != LUA_TNIL)
+        value_encode_with(L, lua_gettop(L), mp_put(&map, "arguments"), &rules);
+    if (lua_getfield(L, module, "declare") != LUA_TNIL)
+        value_encode_with(L, lua_gettop(L), mp_put(&map, "declare"), &rules);
+    lua_settop(L, top);
+    budget_charge_bytes(L, types->size);
+    if (map.count > 0 && !fsm_convert("moonclave/sandbox/signatures.lua", NULL, types, &value))
+        luaL_error(L, "%s", value_push_text(L, value));
+    if (mp_map_get(buffer_slice(types), "declare", &value))
+        mp_write_raw(mp_put(names, "declare"), value);
+}
+
+void fsm_assign_rules(lua_State *L)
+{
+    struct fsm_app *app = fsm_of(L)->app;
+    struct slice name;
+    struct mp_reader rows = mp_get_pairs(buffer_slice(&app->types), "declare");
+    while (mp_read_string(&rows, &name) && mp_skip(&rows, NULL)) {
+        if (!fsm_find(&app->commands, name) && !fsm_find(&app->queries, name))
+            luaL_error(L, "fsm.lua: declare.%s: there is no command and no query of that name",
+                       value_push_text(L, name));
+    }
+    uint64_t roots = 0;
+    (void)mp_get_u64(buffer_slice(&app->types), "roots", &roots);
+    const uint32_t count = mp_get_array(buffer_slice(&app->types), "rules", &rows);
     const struct type_rule blank = {.is_sandboxed = true};
     for (uint32_t i = 0; i < count; i++)
-        buffer_append(&fsm->app->arguments, &blank, sizeof blank);
-    struct type_rule *rules = (void *)fsm->app->arguments.data;
+        buffer_append(&app->rules, &blank, sizeof blank);
+    struct type_rule *rules = (void *)app->rules.data;
     type_rules_read(rules, count, rows);
     for (uint32_t i = 0; i < count; i++) {
-        const struct type_rule *rule = &rules[i];
-        if (rule < rules->inner) assign_rule(L, rule);
-        const char *wrong = type_rule_check_default(L, rule);
-        if (wrong) luaL_error(L, "fsm.lua: %s", wrong);
+        if (i < roots) assign_rule(L, &rules[i]);
+        if (type_rule_check_default(L, &rules[i])) lua_error(L);
     }
 }

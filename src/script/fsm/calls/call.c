@@ -133,6 +133,18 @@ static int reject(struct fsm_call *call, enum error_code code, const char *messa
     return 0;
 }
 
+/* Ends a call whose arguments fsm_push_declared_arguments has just rejected. */
+static int reject_arguments(lua_State *L, struct fsm_call *call)
+{
+    const int message = lua_gettop(L), fields = message - 1;
+    call->code = ERROR_BAD_REQUEST;
+    struct mp_map map = mp_map_begin(call->reply);
+    mp_put_text(&map, "code", error_name(ERROR_BAD_REQUEST));
+    if (!lua_isnil(L, fields)) value_encode(L, fields, mp_put(&map, "fields"));
+    mp_write_string(mp_put(&map, "message"), value_text(L, message));
+    return 0;
+}
+
 /* Raises unless the value at `at`, which a check has returned, is true. Then replaces it by the
  * arguments for the SELECT. */
 static void end_check(lua_State *L, int at, const struct fsm_call *call)
@@ -180,8 +192,7 @@ static int run_named(lua_State *L)
     lua_rawgeti(L, LUA_REGISTRYINDEX, function->reference);
     fsm_push_state(L);
     fsm_charge_unpacked(L, call->arguments);
-    const char *objection = fsm_push_declared_arguments(L, function, call->arguments);
-    if (objection) return reject(call, ERROR_BAD_REQUEST, objection);
+    if (fsm_push_declared_arguments(L, function, call->arguments)) return reject_arguments(L, call);
     app_push(L, APP_CONTEXT);
     lua_call(L, 3, 2);
     if (!lua_toboolean(L, -2) && !lua_isnil(L, -1)) {
@@ -194,7 +205,10 @@ static int run_named(lua_State *L)
     }
     if (function->is_check) end_check(L, lua_gettop(L) - 1, call);
     fsm_resolve_links(L);
-    fsm_encode_plain(L, lua_gettop(L) - 1, call->reply);
+    if (function->result && !function->is_select)
+        fsm_encode_result(L, function, lua_gettop(L) - 1, call->reply);
+    else
+        fsm_encode_plain(L, lua_gettop(L) - 1, call->reply);
     return 0;
 }
 
@@ -212,7 +226,7 @@ int fsm_check_arguments(lua_State *L)
 {
     struct fsm_call *call = lua_touserdata(L, 1);
     const char *objection = fsm_push_declared_arguments(L, call->function, call->arguments);
-    return objection ? reject(call, ERROR_BAD_REQUEST, objection) : 0;
+    return objection ? reject_arguments(L, call) : 0;
 }
 
 /* ---- commands and queries ---- */

@@ -25,15 +25,24 @@ int fsm_check_arguments(lua_State *L);
 struct random *fsm_generator(lua_State *L);
 
 /* ---- arguments.c ---- */
-/* Validates and stores module.arguments. Raises an error if it is invalid. */
-void fsm_take_arguments(lua_State *L, int module);
+/* Validates and stores module.declare, and adds it to the map of fsm_names. fsm_assign_rules then
+ * gives the listed commands and queries their rules. Both raise an error for a mistake. */
+void fsm_take_declarations(lua_State *L, int module, struct mp_map *names);
+void fsm_assign_rules(lua_State *L);
 /* Pushes one msgpack value as arguments. Empty bytes and nil become an empty table. Returns false
  * if the bytes are not exactly one value, or if Lua cannot represent it. */
 bool fsm_push_arguments(lua_State *L, struct slice bytes, bool keep_nulls);
-/* Pushes the arguments of a command or query, converted as its declaration requires. Returns null,
- * or a message that says what is wrong with them. */
+/* Pushes the arguments of a command or query, converted as its declaration requires. Returns null
+ * if they are valid. Otherwise pushes the error's `fields` or nil, and a message, and returns it.
+ */
 const char *fsm_push_declared_arguments(lua_State *L, const struct fsm_function *function,
                                         struct slice bytes);
+/* Appends the declared part of the value at `at`, for a function that declares its result. Raises
+ * if the value has another shape. `out` may be null, but not fsm->scratch. */
+void fsm_encode_result(lua_State *L, const struct fsm_function *function, int at,
+                       struct buffer *out);
+/* For nested calls: (is_query, name, result) -> the whole result. Raises as that function does. */
+int fsm_check_result(lua_State *L);
 
 /* ---- mistakes.c ---- */
 /* If the call's arguments have caused the error on top of the Lua stack, appends a rejection to its
@@ -48,7 +57,7 @@ extern const luaL_Reg fsm_control_functions[];
 /* Works like xpcall, but the function can only do what a query can. */
 int fsm_call_read_only(lua_State *L);
 /* (is_query, name, arguments) -> the state, and the arguments as if a client had sent them; or nil,
- * and what is wrong with them */
+ * what is wrong with them, and the error's `fields` */
 int fsm_prepare_call(lua_State *L);
 
 /* ---- observer.c: a call is being observed while budget.until_tick is not 0 ---- */

@@ -245,6 +245,7 @@ int fsm_prepare_call(lua_State *L)
     const char *objection = fsm_push_declared_arguments(L, function, buffer_slice(&fsm->scratch));
     if (!objection) return 2;
     lua_pushnil(L);
-    lua_pushfstring(L, "%s", objection);
-    return 2;
+    lua_pushvalue(L, -2);
+    lua_pushvalue(L, -4);
+    return 3;
 }

@@ -24,7 +24,7 @@ struct fsm_app *app_new(void)
 void app_free(struct fsm_app *app)
 {
     buffer_deinit(&app->names);
-    buffer_deinit(&app->arguments);
+    buffer_deinit(&app->rules);
     buffer_deinit(&app->types);
     buffer_deinit(&app->sql);
     buffer_deinit(&app->tables);
@@ -69,10 +69,10 @@ bool fsm_has_query(const struct fsm *fsm, struct slice name)
     return fsm_find(&fsm->app->queries, name) != NULL;
 }
 
-struct slice fsm_types(const struct fsm *fsm)
+struct slice fsm_declarations(const struct fsm *fsm)
 {
-    struct slice types;
-    return mp_map_get(buffer_slice(&fsm->app->types), "types", &types) ? types : slice_text("\x80");
+    struct slice entries;
+    return mp_map_get(fsm_names(fsm), "declare", &entries) ? entries : slice_text("\x80");
 }
 
 int64_t fsm_version(const struct fsm *fsm)

@@ -9,8 +9,9 @@ struct fsm_function {
     struct slice name; /* borrowed from fsm->app->names; must be the first field, for fsm_find */
     int reference;     /* in the registry */
     bool is_check;     /* it is the check of a SELECT */
-    /* the rule for its arguments, within fsm->app->arguments; null: none are declared */
-    const struct type_rule *rule;
+    bool is_select;    /* it is a SELECT, whose function returns the arguments for the statement */
+    /* the rules for its arguments and its result, within fsm->app->rules; null: not declared */
+    const struct type_rule *rule, *result;
     struct slice watch; /* select_query.watch, within fsm->app->watches */
     struct stats stats;
     /* The temporary rejections of timers that ran this command, with the id and the replicated time
@@ -51,8 +52,8 @@ struct fsm_app {
     struct fsm_functions commands, queries;
     int references[APP_VALUE_COUNT]; /* in the registry; 0: none */
     struct buffer names;             /* The result of fsm_names. */
-    struct buffer arguments;         /* The rules for all declared arguments (calls/arguments.c). */
-    struct buffer types;    /* The result of lua/moonclave/sandbox/arguments.lua, or empty. */
+    struct buffer rules;             /* The rules for all declared types (calls/arguments.c). */
+    struct buffer types;    /* The result of lua/moonclave/sandbox/signatures.lua, or empty. */
     struct buffer sql;      /* The result of fsm_sql. */
     struct buffer tables;   /* The SQL tables, from rows_parse_schema. */
     bool has_stored_schema; /* Those two have the stored schema, which is not the declared one. */

@@ -84,8 +84,8 @@ void fsm_about(struct fsm *fsm, struct slice bundle, struct slice api, struct bu
     value_push_bytes(reader, files);
     lua_call(reader, 3, 1);
     value_push_bytes(reader, fsm_names(fsm));
-    struct mp_reader types = mp_reader_of(fsm_types(fsm));
-    value_push_data(reader, &types);
+    struct mp_reader declare = mp_reader_of(fsm_declarations(fsm));
+    value_push_data(reader, &declare);
     value_push_bytes(reader, fsm_sql(fsm));
     value_push_bytes(reader, api);
     lua_pushinteger(reader, fsm->app->version);

@@ -89,13 +89,14 @@ void fsm_mark_checks(lua_State *L)
         struct fsm_function *query = fsm_find(&fsm_of(L)->app->queries, name);
         assert(query != NULL); /* fsm_add_selects has added it. */
         lua_rawgeti(L, LUA_REGISTRYINDEX, query->reference);
+        query->is_select = true;
         query->is_check = lua_tocfunction(L, -1) != return_arguments;
         lua_pop(L, 1);
         /* Without types, Lua and SQLite could disagree about whether 1 and "1" are equal. */
         if (query->is_check && !query->rule)
             luaL_error(L,
                        "fsm.lua: sql.queries.%s has a check, so declare its arguments in "
-                       "fsm.arguments, as {} if it has none",
+                       "fsm.declare, as arguments = {} if it has none",
                        value_push_text(L, name));
     }
 }
@@ -108,7 +109,7 @@ void fsm_check_parameters(lua_State *L)
     if (fsm_sql(fsm).size == 0) return;
     struct mp_map map = mp_map_begin(&app);
     mp_write_raw(mp_put(&map, "sql"), fsm_sql(fsm));
-    mp_write_raw(mp_put(&map, "types"), fsm_types(fsm));
+    mp_write_raw(mp_put(&map, "declare"), fsm_declarations(fsm));
     struct error error = {0};
     if (!fsm_convert("moonclave/sandbox/parameters.lua", NULL, &app, &why))
         error_set(&error, ERROR_SCRIPT, "%.*s", SLICE_PRINTF(why));

@@ -1,0 +1,297 @@
+-- Interprets the language of types (guide/reference/apps.md), for arguments, results, routes and
+-- columns. It runs on every node while an app loads, so nothing here may depend on the order of a
+-- table. All other code reads the normal form of a type, which is a table with these fields:
+--   type      any, boolean, bytes, integer, list, map, number, record or string
+--   optional  true if the name had a `?`, and otherwise nil
+--   default   the value of a field that is omitted or null, or nil
+--   min, max  the bounds of a number, or of the characters, bytes, items or entries; or nil
+--   one_of    the list of the valid strings or integers, or nil
+--   items     of a list or a map: the normal form of its items
+--   fields    of a record: the normal forms of its fields, by name
+--   patch     true for a record whose fields may all be omitted, and whose optional fields may be
+--             null. Those fields have no defaults.
+--   text      a description of the valid values, such as "a string of 1 to 64 characters"
+local declaration = require "moonclave.sandbox.declaration"
+
+local names_of, is_list = declaration.names_of, declaration.is_list
+
+local M = {}
+
+-- A record takes two levels in the normal form, and a whole value has at most 24.
+local DEPTH_MAX = 8
+local OBJECT = { __jsontype = "object" }
+
+-- For each type: its description in messages, the unit of `min` and `max`, and the options that it
+-- has in addition to `type` and `default`.
+local TYPES = {
+  any = { text = "any value" },
+  boolean = { text = "true or false", is_scalar = true },
+  bytes = { text = "a string", unit = "byte", is_scalar = true, "min", "max" },
+  integer = { text = "an integer", is_scalar = true, "min", "max", "one_of" },
+  list = { text = "a list", unit = "item", "min", "max", "items" },
+  map = { text = "a map", unit = "item", "min", "max", "items" },
+  number = { text = "a number", is_scalar = true, "min", "max" },
+  record = { text = "a record", "fields", "patch" },
+  string = { text = "a string", unit = "character", is_scalar = true, "min", "max", "one_of" },
+}
+
+-- Only schema.lua reads these options. They are ignored here, so that columns are a valid record.
+local COLUMN_OPTIONS = {
+  computed = true,
+  fill = true,
+  fill_from = true,
+  on_delete = true,
+  references = true,
+  renamed_from = true,
+}
+
+local FORMER_OPTIONS = {
+  required = 'a value is required unless its type ends in ?, as in "string?"',
+  nullable = "write a ? after the type, and use types.patch to tell null from an omitted field",
+}
+
+local function fail(place, format, ...) error(place .. format:format(...), 0) end
+
+local function join(words, last)
+  if #words < 2 then return words[1] end
+  return ("%s %s %s"):format(table.concat(words, ", ", 1, #words - 1), last, words[#words])
+end
+
+local function check_depth(place, depth)
+  if depth <= DEPTH_MAX then return end
+  fail(place, ' is nested deeper than %d levels: declare the inner part as "any"', DEPTH_MAX)
+end
+
+-- ---- the options of a type ----
+
+local function check_names(place, kind, names)
+  local options, known = { "type", "default", table.unpack(TYPES[kind]) }, {}
+  for _, option in ipairs(options) do
+    known[option] = true
+  end
+  for _, name in ipairs(names) do
+    if FORMER_OPTIONS[name] then
+      fail(place, ": remove `%s`: %s", name, FORMER_OPTIONS[name])
+    elseif not known[name] and not (COLUMN_OPTIONS[name] and TYPES[kind].is_scalar) then
+      fail(
+        place,
+        ": the type %s has no option `%s`: it has %s. If this is a record with a field named "
+          .. 'type, write type = { type = "%s" }',
+        kind,
+        name,
+        join(options, "and"),
+        kind
+      )
+    end
+  end
+end
+
+local function check_bounds(place, form)
+  local unit = TYPES[form.type].unit
+  for _, name in ipairs { "min", "max" } do
+    local bound = form[name] or form[name] == nil and 0
+    if form.type == "number" then
+      if not math.type(bound) or bound - bound ~= 0 then
+        fail(place, ".%s must be a finite number", name)
+      end
+    elseif math.type(bound) ~= "integer" or unit and bound < 0 then
+      fail(place, ".%s must be an integer%s", name, unit and " from 0" or "")
+    end
+  end
+  if form.min and form.max and form.min > form.max then fail(place, ": min is above max") end
+end
+
+local function choices_of(place, form, given)
+  local choices = is_list(given) and table.move(given, 1, #given, 1, {}) or {}
+  for i = 1, math.max(#choices, 1) do
+    if (math.type(choices[i]) or type(choices[i])) ~= form.type then
+      fail(place, ".one_of must be a list of one or more %ss", form.type)
+    end
+  end
+  if form.min or form.max then fail(place, ": give one_of, or min and max, not both") end
+  return choices
+end
+
+-- Returns a copy of a default, in which the type decides whether an empty table is an object.
+-- src/script/type_rules.c checks that the default has that type.
+local function default_of(place, value, form, depth)
+  if type(value) == "userdata" or type(value) == "function" then
+    fail(place, ".default must be plain data without null")
+  end
+  if type(value) ~= "table" then return value end
+  check_depth(place, depth)
+  local copy, tag = {}, getmetatable(value)
+  for key, item in pairs(value) do
+    local inner = form.items or form.fields and form.fields[key] or {}
+    copy[key] = default_of(place, item, inner, depth + 1)
+  end
+  local is_object = form.fields or form.type == "map"
+  if not is_object and form.type ~= "list" then
+    is_object = type(tag) == "table" and tag.__jsontype == "object"
+  end
+  return setmetatable(copy, is_object and copy[1] == nil and OBJECT or nil)
+end
+
+local function text_of(form)
+  local min, max, kind = form.min, form.max, TYPES[form.type]
+  if form.one_of then
+    local shown = {}
+    for i, choice in ipairs(form.one_of) do
+      shown[i] = kind.unit and '"' .. choice .. '"' or tostring(choice)
+    end
+    return join(shown, "or")
+  end
+  if not min and not max then return kind.text end
+  local range = not max and "of at least " .. min
+    or not min and "of at most " .. max
+    or min == max and "of exactly " .. min
+    or ("%s %s to %s"):format(kind.unit and "of" or "from", min, max)
+  local unit = kind.unit and " " .. kind.unit .. ((max or min) == 1 and "" or "s") or ""
+  return ("%s %s%s"):format(kind.text, range, unit)
+end
+
+-- ---- the normal form ----
+
+local normal
+
+local function fields_of(place, declared, is_patch, depth)
+  local fields = setmetatable({}, OBJECT)
+  local names = names_of(declared)
+    or fail(place, " must be a table of names and types. For a list, write types.list(TYPE)")
+  for _, name in ipairs(names) do
+    fields[name] = normal(place .. "." .. name, declared[name], depth + 1)
+    if is_patch then fields[name].default = nil end
+  end
+  return fields
+end
+
+local function items_of(place, declared, depth)
+  local items = normal(place, declared == nil and "any" or declared, depth + 1)
+  if items.optional or items.default ~= nil then
+    fail(place, ": an item cannot be missing, so its type has no ? and no default")
+  end
+  return items
+end
+
+local function record_of(place, fields, depth)
+  return { type = "record", fields = fields_of(place, fields, false, depth), text = "a record" }
+end
+
+local function fail_unknown(place, kind)
+  if kind == "table" then
+    fail(place, ': there is no type "table": write its fields, types.map(TYPE) or "any"')
+  end
+  fail(
+    place,
+    ': a type is "%s", with ? if it is optional; or a table of fields; or has options, as in '
+      .. '{ type = "integer", min = 1 }',
+    table.concat(names_of(TYPES), '", "'):gsub("(.*),", "%1 or")
+  )
+end
+
+function normal(place, declared, depth)
+  check_depth(place, depth)
+  if type(declared) ~= "table" then
+    declared = { type = type(declared) == "string" and declared or "" }
+  elseif type(declared.type) ~= "string" then
+    return record_of(place, declared, depth)
+  end
+  local kind, mark = declared.type:match "^(%l*)(%??)$"
+  local names = TYPES[kind] and names_of(declared) or fail_unknown(place, kind)
+  check_names(place, kind, names)
+  local form =
+    { type = kind, optional = mark == "?" or nil, min = declared.min, max = declared.max }
+  check_bounds(place, form)
+  if declared.one_of ~= nil then form.one_of = choices_of(place, form, declared.one_of) end
+  if kind == "list" or kind == "map" then
+    form.items = items_of(place .. ".items", declared.items, depth)
+  elseif kind == "record" then
+    if declared.patch ~= nil and type(declared.patch) ~= "boolean" then
+      fail(place, ".patch must be true or false")
+    end
+    form.patch = declared.patch or nil
+    form.fields = fields_of(place .. ".fields", declared.fields, form.patch, depth)
+  end
+  form.default = default_of(place, declared.default, form, depth)
+  form.text = text_of(form)
+  return form
+end
+
+---Returns the normal form of a type, and leaves `declared` unchanged. Raises an error that begins
+---with `place`, such as "fsm.lua: declare.get.result".
+function M.read(place, declared) return normal(place, declared, 0) end
+
+---Works like M.read where only a record can stand, such as a command's arguments. There, a field
+---named `type` needs no long form.
+function M.read_record(place, declared)
+  local kind = type(declared) == "table" and declared.type
+  local is_collection = type(kind) == "string" and (kind:find "^list" or kind:find "^map")
+  if kind == "record" then
+    if declared.default ~= nil then fail(place, " has no default: give its fields defaults") end
+    return normal(place, declared, 0)
+  elseif type(declared) ~= "table" or kind == "record?" or is_collection then
+    fail(place, ' must be a record without ?, as in { id = "integer", tags = "list?" }')
+  end
+  return record_of(place, declared, 0)
+end
+
+-- ---- for the readers of the normal form ----
+
+---Returns true if a caller must give `field`, which is one of the fields of `record`.
+function M.is_required(record, field)
+  return not (record.patch or field.optional or field.default ~= nil)
+end
+
+---Returns true if `field` is always there after a check, in arguments or in a result.
+function M.is_present(record, field)
+  return field.default ~= nil or not (record.patch or field.optional)
+end
+
+---Returns true if a caller may give null for a field.
+function M.accepts_null(field)
+  return field.optional == true or field.type == "any" or field.default ~= nil
+end
+
+---Returns true for the types that a column can have.
+function M.is_scalar(form) return TYPES[form.type].is_scalar == true end
+
+---Returns the normal form of the arguments in an entry of an app's `declare` (signatures.lua), as a
+---record. Returns nil if the entry is nil or declares no arguments.
+function M.arguments_of(entry)
+  local fields = entry and entry.arguments
+  return fields and { type = "record", fields = fields, patch = entry.patch, text = "a record" }
+end
+
+---Returns the rules for src/script/type_rules.c as a flat list, which begins with a rule for each
+---of the `roots`. A root is { form, place, name }, and its other fields are copied to its rule. The
+---rules for the fields of a record, or for the items of a list or a map, are the `count` rules
+---after the index `first`. `takes` names those fields.
+function M.rules(roots)
+  local rules, forms = {}, {}
+  local function add(form, rule)
+    for option, value in pairs(form) do
+      rule[option] = value
+    end
+    rule.form, rule.items, rule.fields = nil, nil, nil
+    rules[#rules + 1], forms[#rules + 1] = rule, form
+  end
+  for _, root in ipairs(roots) do
+    add(root.form, root)
+  end
+  for i, rule in ipairs(rules) do
+    local form = forms[i]
+    rule.first = #rules
+    if form.items then add(form.items, { place = rule.place .. ".items" }) end
+    if form.fields then
+      local names = names_of(form.fields)
+      for _, name in ipairs(names) do
+        add(form.fields[name], { name = name, place = rule.place .. "." .. name })
+      end
+      rule.takes = join(names, "and") or "nothing"
+    end
+    rule.count = #rules - rule.first
+  end
+  return rules
+end
+
+return M
