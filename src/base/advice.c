@@ -117,6 +117,11 @@ static const struct row {
     {"", "a query has no rollback", ": use a command"},
     {"", "a query cannot call ctx.new_id", ": use a command"},
     {"", "a query cannot set or cancel a timer", ": use a command"},
+    {"", "this time is before ",
+     ": for a duration, write ctx.time + ms. Multiply a time in seconds, such as a result of "
+     "os.time, by 1000"},
+    {"", "this one is longer than 40 years",
+     ": leave out ctx.time, or pass a time since 1970 to ctx.at"},
     {"", ", which is not a rejection",
      ": to reject, write error { code = \"...\", message = \"...\" }"},
     /* The declarations of tables. */

@@ -756,6 +756,12 @@ describe("a workflow is suspended, and its wake-up is rolled back,", function()
       "to reject, write error {",
     },
     { "by a wrong time", 'flow:sleep "1s"', "flow:sleep takes a number of milliseconds" },
+    { "by a time in place of a duration", "flow:sleep(1800000000000)", "subtract flow:now" },
+    {
+      "by a time as a timeout",
+      'flow:call("a", 1, { timeout_ms = 1800000000000 })',
+      "at most 40 years",
+    },
     { "by a missing colon", 'flow.call "x"', "write flow:call(...), with a colon" },
   } do
     it(row[1], function()

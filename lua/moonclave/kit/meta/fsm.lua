@@ -182,7 +182,8 @@ local ctx = {}
 ---Sets a [timer](timers.md#timers) that runs a command once at the given time. Under load, the
 ---timer can run late. If the command fails or is rejected, the timer is kept as a failure.
 ---Timers can be set in commands, `init` and `migrate`.
----@param time integer The time at which to run the command, in milliseconds since 1970.
+---@param time integer The time at which to run the command, in milliseconds since 1970. A time
+---  before 1973 is an error, because it is probably a duration or in seconds.
 ---@param command string The name of the command to run.
 ---@param argument? any The arguments for the command. The timer stores a copy.
 ---@return integer id The id of the timer, for use with `ctx.cancel`.
@@ -190,7 +191,7 @@ function ctx.at(time, command, argument) end
 
 ---Sets a [timer](timers.md#timers) that runs a command once after a delay. This is equivalent to
 ---`ctx.at(ctx.time + ms, command, argument)`.
----@param ms integer The delay in milliseconds.
+---@param ms integer The delay in milliseconds, which is at most 40 years.
 ---@param command string The name of the command to run.
 ---@param argument? any The arguments for the command. The timer stores a copy.
 ---@return integer id The id of the timer, for use with `ctx.cancel`.
@@ -477,7 +478,8 @@ function unkey(text) end
 ---@param table table The table of the state that contains the key.
 ---@param key string|integer The key that should expire.
 ---@param time integer|nil The expiry time in milliseconds since 1970, such as `ctx.time + 2000`, or
----  nil to clear the expiry.
+---  nil to clear the expiry. A time before 1973 is an error, because it is probably a duration or
+---  in seconds.
 ---@return boolean exists False if the table does not have the key.
 function expire(table, key, time) end
 

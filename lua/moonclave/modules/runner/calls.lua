@@ -142,7 +142,7 @@ end
 local function lease(world, call_key, call, lease_ms)
   local ctx = world.ctx
   call.leased, call.granted_ms, call.term = true, lease_ms, ctx.term
-  call.downtime, call.timer = ctx.downtime, ctx.after(lease_ms, "end_lease", call_key)
+  call.downtime, call.timer = ctx.downtime, ctx.at(ctx.time + lease_ms, "end_lease", call_key)
 end
 
 -- Notes what the attempt of a leased call waits for, or with nil, that it does not wait.
@@ -437,7 +437,8 @@ end
 local function pause(world, call_key, call, pause_ms, retry_after_ms)
   pause_ms = math.max(pause_ms, math.min(retry_after_ms or 0, RETRY_AFTER_MS_MAX))
   if pause_ms == 0 then return enqueue(world, call_key, call) end
-  call.timer = world.ctx.after(pause_ms + math.random(0, pause_ms // 4), "end_pause", call_key)
+  local due = world.ctx.time + pause_ms + math.random(0, pause_ms // 4)
+  call.timer = world.ctx.at(due, "end_pause", call_key)
 end
 
 ---Returns the pause in milliseconds after work was temporarily rejected this many times in a row.

@@ -1,32 +1,44 @@
 -- The options of actions and of single calls, which have the same names in all modules.
 local M = {}
 
+-- A longer duration is probably a time. ctx.after has the same limit.
+M.DURATION_MS_MAX = 40 * 365 * 86400000
+
 local function is_count(value)
   return math.type(value) == "integer" and value >= 1 and value < 1 << 48
 end
 
 -- The kinds of options. Each has a test, and a description for error messages.
 M.COUNT = { is_count, "an integer from 1" }
+M.DURATION = {
+  function(value) return is_count(value) and value <= M.DURATION_MS_MAX end,
+  "an integer from 1, and a duration of at most 40 years instead of a time since 1970",
+}
 M.TEXT = {
   function(value) return type(value) == "string" and #value <= 255 end,
   "a string of at most 255 bytes",
 }
 M.TABLE = { function(value) return type(value) == "table" end, "a table" }
 
-local COUNT = M.COUNT
+local COUNT, DURATION = M.COUNT, M.DURATION
 local ACTION = {
   attempts = COUNT,
   concurrency = COUNT,
-  lease_ms = COUNT,
-  per_ms = COUNT,
+  lease_ms = DURATION,
+  per_ms = DURATION,
   rate = COUNT,
-  retry_ms = COUNT,
-  timeout_ms = COUNT,
+  retry_ms = DURATION,
+  timeout_ms = DURATION,
 }
 
 -- The kinds of the options of a single call.
-M.CALL =
-  { attempts = COUNT, group = M.TEXT, lease_ms = COUNT, retry_ms = COUNT, timeout_ms = COUNT }
+M.CALL = {
+  attempts = COUNT,
+  group = M.TEXT,
+  lease_ms = DURATION,
+  retry_ms = DURATION,
+  timeout_ms = DURATION,
+}
 
 local NO_LIMIT = math.maxinteger
 local DEFAULTS = {

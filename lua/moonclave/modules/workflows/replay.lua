@@ -14,6 +14,7 @@ local failures = require "moonclave.failures"
 local history = require "moonclave.workflows.history"
 local options = require "moonclave.workflows.options"
 local refusals = require "moonclave.workflows.refusals"
+local runner_options = require "moonclave.runner.options"
 local values = require "moonclave.runner.values"
 
 local M = {}
@@ -39,7 +40,7 @@ local SIGNATURES = {
 local NO_OPTIONS = {}
 local SHARED_VARIABLE = ". Branches must not share a variable, such as a counter: to work through "
   .. "a list with limited concurrency, use flow:map"
-local MS_MAX = 1 << 48
+local DURATION_MS_MAX = runner_options.DURATION_MS_MAX
 
 -- ---- stopping ----
 
@@ -462,8 +463,14 @@ function Flow:select(name, arguments, surplus)
 end
 
 local function set_timer(pass, step, ms)
-  if type(ms) ~= "number" or ms ~= ms or ms >= MS_MAX then
-    bug(pass, "flow:%s takes a number of milliseconds below 2^48", step.kind)
+  if type(ms) ~= "number" or ms ~= ms then
+    bug(pass, "flow:%s takes a number of milliseconds", step.kind)
+  elseif ms > DURATION_MS_MAX then
+    bug(
+      pass,
+      "flow:%s takes a duration of at most 40 years: to wait until a time, subtract flow:now()",
+      step.kind
+    )
   end
   local ctx = pass.world.ctx
   step.due = ctx.time + math.ceil(math.max(ms, 0))

@@ -529,3 +529,30 @@ describe("a timer that has failed", function()
     assert.same({}, items())
   end)
 end)
+
+describe("an implausible time", function()
+  local NOW = 1800000000000
+  before_each(function() machine = new() end)
+
+  for code, cure in pairs {
+    ["state.t.k = 1 expire(state.t, 'k', 60000)"] = "expire takes .*write ctx.time %+ ms",
+    ["ctx.at(os.time { year = 2091, month = 1, day = 1 }, 'note', 'x')"] = "ctx.at .*by 1000",
+    ["ctx.after(ctx.time + 5000, 'note', 'x')"] = "ctx.after takes a duration.*to ctx.at",
+    ["ctx.every(ctx.time, 'note', 'x')"] = "ctx.every takes a duration.*leave out ctx.time",
+  } do
+    it("is an error in " .. code, function()
+      assert.error_matches(function() run(code, NOW) end, cure)
+    end)
+  end
+
+  it("does not include the recent past, or a distant date", function()
+    run("ctx.at(ctx.time - 1000, 'note', 'late') ctx.at(ctx.time * 2, 'note', 'far')", NOW)
+    assert.equal(1, #notes(NOW + 1))
+  end)
+
+  it("is allowed in a timer that was set while the clock was in 1970", function()
+    run [[ctx.after(1, "run", "ctx.at(ctx.due + 1, 'note', 'next')")]]
+    notes(NOW)
+    assert.matches("^next 1002 ", notes(NOW + 1)[1])
+  end)
+end)

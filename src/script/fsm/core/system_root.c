@@ -99,10 +99,40 @@ uint64_t system_root_replicated_ms(const struct fsm *fsm, uint64_t stored_ms)
     return stored_ms > shift_ms ? stored_ms - shift_ms : 0;
 }
 
-uint64_t fsm_check_ms(lua_State *L, int at)
+/* ---- the times that scripts give ---- */
+
+/* Every usual duration, and every time in seconds, is a time before 1973. */
+#define YEAR_1973_MS    UINT64_C(94694400000)
+#define DURATION_MS_MAX (UINT64_C(40) * 365 * 86400000)
+
+static uint64_t check_ms(lua_State *L, int at)
 {
     luaL_argexpected(L, lua_type(L, at) == LUA_TNUMBER, at, "milliseconds");
     double ms = ceil(lua_tonumber(L, at));
     luaL_argcheck(L, ms <= (double)TIME_MAX, at, "milliseconds below 2^53 expected");
     return ms > 0 ? (uint64_t)ms : 0;
+}
+
+/* A clock can itself be in 1970, and a timer that was set then computes from its ctx.due. An import
+ * deletes keys with the time 0. */
+static bool expects_early_times(const struct fsm *fsm)
+{
+    return fsm->entry.time_ms < YEAR_1973_MS || fsm->purpose == FSM_IMPORT ||
+           (fsm->timer && fsm->timer->due_ms < YEAR_1973_MS);
+}
+
+uint64_t fsm_check_time_ms(lua_State *L, int at, const char *name)
+{
+    const uint64_t time_ms = check_ms(L, at);
+    if (time_ms < YEAR_1973_MS && !expects_early_times(fsm_of(L)))
+        luaL_error(L, "%s takes milliseconds since 1970, and this time is before 1973", name);
+    return time_ms;
+}
+
+uint64_t fsm_check_duration_ms(lua_State *L, int at, const char *name)
+{
+    const uint64_t duration_ms = check_ms(L, at);
+    if (duration_ms > DURATION_MS_MAX && fsm_of(L)->entry.time_ms >= YEAR_1973_MS)
+        luaL_error(L, "%s takes a duration, and this one is longer than 40 years", name);
+    return duration_ms;
 }

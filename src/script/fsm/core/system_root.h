@@ -33,7 +33,9 @@ void system_root_trim(struct fsm *fsm);
 /* These two convert between the replicated time and the times in the system root. */
 uint64_t system_root_stored_ms(const struct fsm *fsm, uint64_t time_ms);
 uint64_t system_root_replicated_ms(const struct fsm *fsm, uint64_t stored_ms);
-/* Returns an argument in ms, rounded up and at least 0. */
-uint64_t fsm_check_ms(lua_State *L, int at);
+/* These two return an argument in ms, rounded up and at least 0. They raise an error that names the
+ * function `name` if the argument appears to be of the other kind, or a time in seconds. */
+uint64_t fsm_check_time_ms(lua_State *L, int at, const char *name);
+uint64_t fsm_check_duration_ms(lua_State *L, int at, const char *name);
 
 #endif

@@ -154,17 +154,17 @@ static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
 
 int timers_at(lua_State *L)
 {
-    return set_timer(L, fsm_check_ms(L, 1), 0);
+    return set_timer(L, fsm_check_time_ms(L, 1, "ctx.at"), 0);
 }
 
 int timers_after(lua_State *L)
 {
-    return set_timer(L, fsm_of(L)->entry.time_ms + fsm_check_ms(L, 1), 0);
+    return set_timer(L, fsm_of(L)->entry.time_ms + fsm_check_duration_ms(L, 1, "ctx.after"), 0);
 }
 
 int timers_every(lua_State *L)
 {
-    uint64_t period_ms = fsm_check_ms(L, 1);
+    uint64_t period_ms = fsm_check_duration_ms(L, 1, "ctx.every");
     luaL_argcheck(L, period_ms > 0, 1, "a period is at least 1 ms");
     return set_timer(L, fsm_of(L)->entry.time_ms + period_ms, period_ms);
 }

@@ -318,7 +318,7 @@ int fsm_expire(lua_State *L)
     if (fsm->obeys_locks) locks_check_whole(L, table, &key);
     luaL_argexpected(L, !lua_isnone(L, 3), 3, "a time in milliseconds since 1970, or nil,");
     struct state_value time =
-        lua_isnil(L, 3) ? state_nil() : state_integer((int64_t)fsm_check_ms(L, 3));
+        lua_isnil(L, 3) ? state_nil() : state_integer((int64_t)fsm_check_time_ms(L, 3, "expire"));
     bool there = state_get(table, key).type != STATE_NIL;
     uint64_t before = state_written(fsm->state);
     if (there && time.type != STATE_NIL && (uint64_t)time.integer <= fsm->entry.time_ms) {
