@@ -398,6 +398,18 @@ describe("a deploy of an app with modules", function()
   end)
 end)
 
+describe("a timer of a module", function()
+  it(
+    "has its arguments checked when it is set",
+    function()
+      assert.matches(
+        "tally.lua:%d+: the command 'a.add' would reject this timer",
+        reply(new(A), "a.later", "many").message
+      )
+    end
+  )
+end)
+
 describe("fsm.sql of moonclave.fsm", function()
   local T = '{ key = { "n" }, columns = { n = "integer" } } '
 

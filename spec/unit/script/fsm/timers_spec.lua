@@ -351,8 +351,8 @@ describe("a deploy with pending timers", function()
 
   it("is not held up by an invalid timer if it changes no name and no declaration", function()
     local DECLARED = "fsm.arguments = { note = { n = 'integer' } } "
-    machine = new(nil, DECLARED)
     run "ctx.after(1, 'note', { m = 1 })"
+    assert.is_true(deploy(DECLARED, true))
     assert.is_true(deploy(DECLARED .. "function fsm.commands.note() end"))
   end)
 
@@ -554,5 +554,33 @@ describe("an implausible time", function()
     run [[ctx.after(1, "run", "ctx.at(ctx.due + 1, 'note', 'next')")]]
     notes(NOW)
     assert.matches("^next 1002 ", notes(NOW + 1)[1])
+  end)
+end)
+
+describe("the arguments of a timer", function()
+  local REMIND = [[function fsm.commands.remind(state, args) state.user = args.user end
+    fsm.declare = { remind = { arguments = { user = "string" } } } ]]
+  local MISSPELLED = 'ctx.after(1000, "remind", { usr = "ann" })'
+  local REJECTED = "the command 'remind' would reject this timer: .*usr"
+
+  it("are checked when a command sets it", function()
+    machine = new(nil, REMIND)
+    assert.error_matches(function() run(MISSPELLED) end, REJECTED)
+    run 'ctx.after(1000, "remind", { user = "ann" })'
+    assert.equal("ann", run("return state.user", 2000))
+  end)
+
+  it("are checked in init and migrate against the version that is being deployed", function()
+    local init = "function fsm.init(_, ctx) %s return {} end"
+    local _, message = fsm.new():load(bundle(REMIND .. init:format(MISSPELLED)), {}, INIT)
+    assert.matches(REJECTED, message)
+    local migrate = REMIND .. "fsm.version = 2 function fsm.migrate(s, _, ctx) %s return s end"
+    machine = new()
+    assert.matches(
+      REJECTED,
+      (select(2, machine:upgrade(bundle(migrate:format(MISSPELLED)), INIT)))
+    )
+    local correct = migrate:format((MISSPELLED:gsub("usr", "user")))
+    assert.equal("ok", (machine:upgrade(bundle(correct), INIT)))
   end)
 end)

@@ -122,6 +122,33 @@ static struct fsm *check_changing(lua_State *L)
     return fsm_of(L);
 }
 
+/* Returns why the app would reject the call of a stored timer, or null. */
+static const char *push_objection(lua_State *L, struct slice timer)
+{
+    struct fsm_call call = {0};
+    fsm_read_body(slice_from(timer, TIMER_HEAD), &call);
+    const struct fsm_function *command = fsm_find(&fsm_of(L)->app->commands, call.name);
+    budget_charge(L, FSM_ITEM_STEPS);
+    if (!command)
+        return lua_pushfstring(L, "the app has no command '%s'", value_push_text(L, call.name));
+    return command->rule ? fsm_push_declared_arguments(L, command, call.arguments) : NULL;
+}
+
+/* Raises an error if the command would reject the arguments of the timer in fsm->scratch, which may
+ * be due long after this call. Returns a copy of that timer, which the stack keeps. */
+static struct slice check_arguments(lua_State *L)
+{
+    const struct fsm *fsm = fsm_of(L);
+    value_push_text(L, buffer_slice(&fsm->scratch));
+    const struct slice timer = value_text(L, -1);
+    fsm_charge_unpacked(L, slice_from(timer, TIMER_HEAD));
+    const char *objection = push_objection(L, timer);
+    if (objection)
+        luaL_error(L, "the command '%s' would reject this timer: %s", lua_tostring(L, 2),
+                   objection);
+    return timer;
+}
+
 /* The command's name is at 2, and its argument at 3. A timer that is set by a timer waits for a
  * later millisecond, so that every entry comes to an end. */
 static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
@@ -132,7 +159,8 @@ static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
     luaL_argexpected(L, lua_type(L, 2) == LUA_TSTRING, 2, "the name of a command");
     luaL_argcheck(L, lua_gettop(L) <= 3, 4, "a command has one argument: use a table");
     lua_settop(L, 3);
-    if (!fsm_has_command(fsm, value_text(L, 2)))
+    const struct fsm_function *command = fsm_find(&fsm->app->commands, value_text(L, 2));
+    if (!command)
         return luaL_error(L, "the app has no command '%s' for this timer", lua_tostring(L, 2));
     put_big_endian(head, system_root_stored_ms(fsm, due_ms));
     put_big_endian(head + 8, period_ms);
@@ -141,12 +169,15 @@ static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
     mp_write_array(timer, 2);
     mp_write_string(timer, value_text(L, 2));
     fsm_encode_charged(L, 3, timer);
+    /* A rollback function sets timers for the older app, and timers_check_pending checks those. */
+    const bool is_checked = command->rule && !(fsm_is_deploying(fsm) && fsm->entry.is_rollback);
+    const struct slice bytes = is_checked ? check_arguments(L) : buffer_slice(timer);
 
     uint64_t before = state_written(fsm->state),
              earliest_ms = fsm->entry.time_ms + (fsm->timer != NULL);
     int64_t id = take_id(fsm);
     if (due_ms < earliest_ms) due_ms = earliest_ms;
-    store(fsm, (uint64_t)id, system_root_stored_ms(fsm, due_ms), state_string(buffer_slice(timer)));
+    store(fsm, (uint64_t)id, system_root_stored_ms(fsm, due_ms), state_string(bytes));
     fsm_charge_written(L, before);
     lua_pushinteger(L, id);
     return 1;
@@ -179,18 +210,6 @@ int timers_cancel(lua_State *L)
 }
 
 /* ---- for deploys ---- */
-
-/* Returns why the app would reject the call of a stored timer, or null. */
-static const char *push_objection(lua_State *L, struct slice timer)
-{
-    struct fsm_call call = {0};
-    fsm_read_body(slice_from(timer, TIMER_HEAD), &call);
-    const struct fsm_function *command = fsm_find(&fsm_of(L)->app->commands, call.name);
-    budget_charge(L, FSM_ITEM_STEPS);
-    if (!command)
-        return lua_pushfstring(L, "the app has no command '%s'", value_push_text(L, call.name));
-    return command->rule ? fsm_push_declared_arguments(L, command, call.arguments) : NULL;
-}
 
 /* Its slices are borrowed from the state. */
 struct pending {
