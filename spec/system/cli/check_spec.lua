@@ -53,6 +53,26 @@ describe("moonclave check", function()
     assert.matches("^app/fsm.lua:1: module 'other' was not loaded.*%[not there%]$", lines[1])
   end)
 
+  it("finds an update that clears an expiry, unless the function takes care of it", function()
+    local ADD, EXPIRE = "t[k] = (t[k] or 0) + 1 ", "expire(state.items, k, ctx.time + 9) "
+    for body, is_found in pairs {
+      [ADD .. "if t[k] == 1 then " .. EXPIRE .. "end"] = true,
+      ["if t[k] then t[k] = t[k] + 1 else t[k] = 1 " .. EXPIRE .. "end"] = true,
+      [EXPIRE .. "local n = t[k] state.items[k] = 1 + n"] = true,
+      [ADD] = false,
+      ["if k then " .. ADD .. "end " .. EXPIRE] = false,
+      ["local old = expires(t, k) " .. ADD .. "if old then expire(t, k, old) end"] = false,
+      [EXPIRE .. "t[k].n = t[k].n + 1 state.list[k] = state.list[k] + 1"] = false,
+    } do
+      local _, _, text = check { ["fsm.lua"] = machine("local t, k = state.items, 1 " .. body) }
+      assert.equal(
+        is_found,
+        text:find "fsm.lua:1: this assignment clears the expiry" ~= nil,
+        body
+      )
+    end
+  end)
+
   it("finds an invalid result of policy.lua", function()
     local policy = "return { plan = function() return 1 end }"
     local lines = expect.exit(1, check { ["fsm.lua"] = machine "", ["policy.lua"] = policy })

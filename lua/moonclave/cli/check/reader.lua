@@ -506,4 +506,7 @@ end
 ---Returns the function that is being read now, while the listener is called.
 function M.scope(listener) return listener.reader.scope end
 
+---Returns the block that is being read now, as { outer, scope }, while the listener is called.
+function M.block(listener) return listener.reader.block end
+
 return M
