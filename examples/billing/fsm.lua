@@ -130,9 +130,9 @@ end
 function fsm.commands.erase(state, key, ctx)
   local workflow = plan_of(state, key.tenant).workflow
   state.tenants[key.tenant] = nil
-  ctx.sql.delete("events", key, { id = "all" })
-  ctx.sql.delete("usage", key, { month = "all" })
-  ctx.sql.delete("invoices", key, { month = "all" })
+  ctx.sql.delete("events", key, "all")
+  ctx.sql.delete("usage", key, "all")
+  ctx.sql.delete("invoices", key, "all")
   flows.cancel { id = workflow, force = true } -- An operator may have ended it already.
   ctx.after(0, "delete_workflow", { id = workflow })
 end

@@ -68,7 +68,7 @@ end
 local function remove_member(state, room, name, ctx)
   state.people[name].rooms[room.id], room.members[name] = nil, nil
   if count(room.members) > 0 then return end
-  ctx.sql.delete("messages", { room = room.id }, { number = "all" })
+  ctx.sql.delete("messages", { room = room.id }, "all")
   state.rooms[room.id] = nil
 end
 

@@ -70,8 +70,8 @@ function fsm.commands.delete(state, args, ctx)
   if stream.timer then ctx.cancel(stream.timer) end
   stream.deleted = true
   while stream and stream.deleted and stream.forks == 0 do
-    ctx.sql.delete("appends", { stream = stream.id }, { start = "all" })
-    ctx.sql.delete("producers", { stream = stream.id }, { id = "all" })
+    ctx.sql.delete("appends", { stream = stream.id }, "all")
+    ctx.sql.delete("producers", { stream = stream.id }, "all")
     local parent = stream.parent
     state.streams[path] = nil
     path, stream = parent, parent and state.streams[parent]

@@ -32,7 +32,7 @@ function fsm.commands.change(state, a, ctx)
   for _ = 1, a.count do
     local owner, n = "é" .. random(30), random(200) - 100 << random(3) * 25
     if random(200) == 0 then
-      ctx.sql.delete("items", { owner = owner }, { n = { from = n, to = math.huge } })
+      ctx.sql.delete("items", { owner = owner }, { from = n, to = math.huge })
     else
       local data = string.char(random(256), 0):rep(random(40) == 0 and random(5000) or random(40))
       ctx.sql.put("items", { owner = owner, n = n, data = data, share = random(99) / 4, %s = n })

@@ -148,7 +148,12 @@ static const struct row {
     {"", "has no row with this key", ": add it with ctx.sql.insert"},
     {"", "an update cannot change the key", ": delete the row, and put another"},
     {"ctx.sql.range: the option", "` is not valid",
-     ": the options are from, to, after, limit (an integer from 0) and reverse (a boolean)"},
+     ": the options are from, to, column, after, limit (an integer from 0) and reverse (a "
+     "boolean)"},
+    {"ctx.sql.delete: the option", "` is not valid",
+     ": a range is \"all\" or { from = ..., to = ... }, as for ctx.sql.range"},
+    {"", "ctx.sql.delete needs both `from` and `to`",
+     ": an open end is -math.huge or math.huge, and \"all\" is the whole range"},
     {"", "rows are found by their key", ": leave out the other columns"},
     {"", "rows are found by the columns of the index", ": leave out the other columns"},
     {" needs a value for the column '", "'",
@@ -158,14 +163,15 @@ static const struct row {
     {"", " can have several rows with null", ": use ctx.sql.range"},
     {"", " has no column after the prefix", ": add one to the index, or pass a row as `after`"},
     {"", "a whole key is one row", ": use ctx.sql.get, or delete it without a range"},
-    {"", " is missing from the prefix",
-     ": to read the whole table, pass \"all\" instead of the key"},
+    {"", " is missing from the prefix", ": for the whole table, pass \"all\" instead of the key"},
     {"", " is missing, and other columns are given",
      ": ctx.sql finds rows only by their key or its first columns, so read a named index "
      "instead, as in ctx.sql.range(\"TABLE.INDEX\", ...), or use a SELECT"},
     {"", " is missing from the key",
-     ": give the whole key, or its first columns and a range of the next"},
-    {"", "or a range under its name", ": \"all\", or both `from` and `to`"},
+     ": give the whole key, or its first columns and a range: \"all\", or { from = ..., to = ... "
+     "}"},
+    {"", "or its name in the option `column`",
+     ", as in { column = \"NAME\", from = -math.huge, to = math.huge }"},
     {"this deploy renames", " before migrate runs", ": use the new name"},
     {"this deploy makes", " dormant before migrate runs",
      ". To rename it, declare the new one with renamed_from. To read it in migrate, keep it in "

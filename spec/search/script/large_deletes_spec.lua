@@ -45,7 +45,7 @@ local function draw_row(b)
 end
 
 local function deletion(from, to)
-  return { kind = "delete", table = "u", key = {}, range = { b = { from = from, to = to } } }
+  return { kind = "delete", table = "u", key = "all", range = { from = from, to = to } }
 end
 
 -- The deletes of a savepoint are undone, also while an outer range is being read.

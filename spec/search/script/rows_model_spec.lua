@@ -359,7 +359,7 @@ return fsm]]
   end)
 
   it("stays small for each row that is appended after a range delete", function()
-    local code = [[sql.delete("t", {}, { id = { from = 1, to = 600 } })
+    local code = [[sql.delete("t", "all", { from = 1, to = 600 })
     for id = 1, 100 do
       local last = sql.range("t.open", { queue = 0 }, { reverse = true })()
       assert((last and last.place or 0) == id - 1)
@@ -369,7 +369,7 @@ return fsm]]
   end)
 
   it("does not include the file's index after its whole table was deleted", function()
-    local code = 'sql.delete("t", {}, { id = "all" }) add(sql, 1, 0, 700) take(sql, 1, 0)'
+    local code = 'sql.delete("t", "all") add(sql, 1, 0, 700) take(sql, 1, 0)'
     assert.equal(0, count_lookups(QUEUE, code))
   end)
 

@@ -24,7 +24,7 @@ return fsm]]
 -- The code deletes rows that it has not read, so only the report has to read them.
 local CODE = [[
 command.add { n = cursor.n }
-ctx.sql.delete("sums", {}, { id = { from = math.random(9), to = 10 } })
+ctx.sql.delete("sums", "all", { from = math.random(9), to = 10 })
 state.recent[3].n = state.n
 table.insert(state.recent, 1, table.remove(state.recent))
 ctx.after(20, "add", { n = 0 })

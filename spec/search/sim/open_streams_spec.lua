@@ -169,10 +169,10 @@ local function random_call(run)
     { weight = 4, call = { "update", "cards", key, { board = random(VALUES) } } },
     { weight = 2, call = { "update", "cards", key, { owner = card.owner or "bob" } } },
     { weight = 2, call = { "delete", "cards", key } },
-    { weight = 1, call = { "delete", "cards", { lane = key.lane }, { id = range } } },
-    { weight = 1, call = { "delete", "cards", {}, { lane = range } } },
+    { weight = 1, call = { "delete", "cards", { lane = key.lane }, range } },
+    { weight = 1, call = { "delete", "cards", "all", range } },
     { weight = 1, call = { "delete", parents, { id = card.id } } },
-    { weight = 1, call = { "delete", parents, {}, { id = range } } },
+    { weight = 1, call = { "delete", parents, "all", range } },
     { weight = 1, call = { "fail" } },
   }.call
 end
@@ -300,7 +300,7 @@ local function import(run)
   local id =
     send { { fence = 0, since = c:status(c:leader()).applied_index }, { unfinished = record } }
   if replaces then
-    send { { table = "cards", range = { lane = "all" } } }
+    send { { table = "cards", range = "all" } }
     state = merged(state, { cards = {} })
   end
   for _ = 1, #state.lanes do

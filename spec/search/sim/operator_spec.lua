@@ -47,7 +47,7 @@ local function writes_of(op, has)
       op.row[column] = nil
     end
   end
-  if op.replaces then table.insert(writes, { table = has.name, range = { id = "all" } }) end
+  if op.replaces then table.insert(writes, { table = has.name, range = "all" }) end
   table.insert(writes, { table = has.name, row = row })
   return pack(writes)
 end

@@ -80,9 +80,9 @@ local function random_change()
   if math.random(2) == 1 then return { "put", "cards", row } end
   return any {
     { "delete", "cards", { lane = lane, id = id } },
-    { "delete", "cards", { lane = lane }, { id = { from = id, to = id + 1 } } },
-    { "delete", "cards", { lane = lane }, { id = { from = -math.huge, to = id } } },
-    { "delete", "cards", {}, { lane = { from = lane, to = math.huge } } },
+    { "delete", "cards", { lane = lane }, { from = id, to = id + 1 } },
+    { "delete", "cards", { lane = lane }, { from = -math.huge, to = id } },
+    { "delete", "cards", "all", { from = lane, to = math.huge } },
     { "put", "stars", { id = id } },
     { "delete", "stars", { id = id } },
   }
@@ -185,7 +185,7 @@ describe("a live SELECT that compares a column with a parameter", function()
     assert.equal(2, runs_after(put(1, 2)))
     assert.equal(1, runs_after { "delete", "cards", { lane = 1, id = 1 } })
     assert.equal(1, runs_after(put(1, 3)))
-    assert.equal(1, runs_after { "delete", "cards", {}, { lane = "all" } })
+    assert.equal(1, runs_after { "delete", "cards", "all" })
   end)
 
   it("does not run for any of thousands of other values #extra", function()
@@ -330,7 +330,7 @@ describe("a live SELECT that compares a column with a parameter", function()
     write(c, put(1, 1))
     local check = follow(c, "board", 1)
     check()
-    write(c, { "delete", "cards", {}, { lane = "all" } })
+    write(c, { "delete", "cards", "all" })
     check()
   end)
 

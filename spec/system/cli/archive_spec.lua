@@ -21,7 +21,7 @@ function fsm.commands.wipe(state, _, ctx)
   local count = state.count
   for n = 1, count do state[n] = nil end
   state.count = nil
-  --ctx.sql.delete("items", {}, { n = "all" })
+  --ctx.sql.delete("items", "all")
   return { count = count, index = ctx.index, time = ctx.time }
 end
 function fsm.commands.add_tomorrow(_, _, ctx) ctx.after(86400000, "add") end

@@ -90,7 +90,7 @@ describe("moonclave exec", function()
 
   cluster.it("changes nothing if more rows match than in the preview", function()
     start(1)
-    shell.write(path "wipe.lua", 'ctx.sql.delete("orders", {}, { id = "all" })')
+    shell.write(path "wipe.lua", 'ctx.sql.delete("orders", "all")')
     local screen <close> = screens.open(
       { cluster.program, "exec", path "wipe.lua", address() },
       { columns = 250 }

@@ -46,7 +46,7 @@ end
 function fsm.commands.remind(_, _, ctx) ctx.after(86400000, "add") end
 function fsm.commands.clear(state, _, ctx)
   state.items = {}
-  ctx.sql.delete("t", {}, { id = "all" })
+  ctx.sql.delete("t", "all")
 end
 return fsm]]
 

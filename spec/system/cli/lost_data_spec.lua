@@ -367,8 +367,8 @@ describe("an import into a cluster with newer data", function()
       function()
         run [[
         for key in pairs(state) do state[key] = nil end
-        ctx.sql.delete("events", {}, { n = "all" })
-        ctx.sql.delete("names", {}, { name = "all" })
+        ctx.sql.delete("events", "all")
+        ctx.sql.delete("names", "all")
         state.count, state.items = 1, { a = 1 }
         ctx.sql.put("events", { n = 1, kind = "", text = "old" })]]
       end
@@ -406,7 +406,7 @@ describe("an import into a cluster with newer data", function()
 
   cluster.it("needs a mode for each kind of newer data", function()
     must("export", path "lines")
-    run 'ctx.sql.delete("events", {}, { n = { from = 0, to = math.huge } }) state.later = 1'
+    run 'ctx.sql.delete("events", "all", { from = 0, to = math.huge }) state.later = 1'
     assert_has(expect.exit(1, import()), "deletes: state.later")
     local timer = run 'state.later = nil return ctx.after(86400000, "run", { code = "" })'
     assert_has(expect.exit(1, import()), "1 pending timer")
@@ -456,7 +456,7 @@ describe("an import into a cluster with newer data", function()
       state.items[7], state.items[501], state.items[1200] = nil, nil, nil
       expire(state.items, "kept", nil)
       expire(state.items, 8, nil)
-      ctx.sql.delete("events", {}, { n = { from = 200, to = 700 } })]]
+      ctx.sql.delete("events", "all", { from = 200, to = 700 })]]
     local text = expect.exit(0, import "--mode=missing")
     assert_has(text, "adds: 4 keys to state.items (7, 501, 1200, ...)")
     assert_has(text, "adds: 501 rows to the SQL table events")

@@ -26,7 +26,7 @@ local function each(state, ctx, name, after, limit)
   return ctx.sql.range(name, "all", { after = after, limit = limit })
 end
 local function put(state, ctx, name, row) ctx.sql.put(name, row) end
-local function clear(state, ctx, name) ctx.sql.delete(name, {}, { id = "all" }) end
+local function clear(state, ctx, name) ctx.sql.delete(name, "all") end
 ]]
 
 local APP = [[
@@ -186,7 +186,7 @@ describe("the dry run of a deploy", function()
   cluster.it("lists every table whose rows change, and every objection", function()
     local node <close> = start "rows"
     local migrate = UP
-      .. [[ctx.sql.delete("u", {}, { id = { from = 1, to = 2 } })
+      .. [[ctx.sql.delete("u", "all", { from = 1, to = 2 })
       for id = 2, 4 do ctx.sql.put("u", { id = id, price = 5, tax = 1 }) end]]
     local text = node.deploy(0, node.app(2, migrate))
     has(

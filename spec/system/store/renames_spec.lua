@@ -110,7 +110,7 @@ describe("renamed_from", function()
       ),
       function()
         run 'for id = 2, 4 do sql.put("people", { id = id, phone = "p" .. id }) end'
-        run 'sql.delete("people", {}, { id = { from = 3, to = 4 } })'
+        run 'sql.delete("people", "all", { from = 3, to = 4 })'
         for _, version in ipairs { 2, 1, 2 } do
           assert(deploy(app(version, version == 1 and PEOPLE or CONTACTS)))
           if writes then node:write(node.applied) end

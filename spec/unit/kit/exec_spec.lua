@@ -74,7 +74,7 @@ describe("a one-off transaction", function()
   it("counts the rows of a range and of a cascade, each once", function()
     local report = preview [[ctx.sql.put("orders", { id = 40, ref = "gone" })
       ctx.sql.put("orders", { id = 12, ref = "twice" })
-      ctx.sql.delete("orders", {}, { id = { from = 11, to = 99 } })]]
+      ctx.sql.delete("orders", "all", { from = 11, to = 99 })]]
     assert.same(
       { 40, 20, 20 },
       { report.total_rows, report.rows.orders.removed, report.rows.lines.removed }
@@ -149,8 +149,7 @@ describe("a one-off transaction", function()
   it("is rejected if it would change more rows or keys than allowed", function()
     local before = c:query "all"
     for _, limits in ipairs { { max_rows = 59 }, { max_keys = 1 } } do
-      local _, err =
-        c:exec("state.list = nil ctx.sql.delete('orders', {}, { id = 'all' })", limits)
+      local _, err = c:exec("state.list = nil ctx.sql.delete('orders', 'all')", limits)
       assert.equal("too_many_changes", err.code)
     end
     assert.same(before, c:query "all")

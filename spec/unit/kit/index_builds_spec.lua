@@ -337,7 +337,7 @@ describe("a new index or reference", function()
       for i = 1, 1200 do sql.put('t', { id = i, v = i, p = i % 4 }) end]]
     c:run(1)
     local left = run [[sql.update('t', { id = 1 }, { p = 0 })
-      sql.delete('parents', {}, { id = { from = 1, to = 2 } })
+      sql.delete('parents', 'all', { from = 1, to = 2 })
       local counts = { 0, 0, 0, 0 }
       for row in sql.range('t', 'all') do counts[row.p + 1] = counts[row.p + 1] + 1 end
       return counts]]
@@ -351,7 +351,7 @@ describe("a new index or reference", function()
       run "for i = 1, 3 do sql.update('t', { id = i }, { p = i }) end"
       deploy(REFERS .. ("t.columns.p.on_delete = %q"):format(on_delete))
       c:settle()
-      run "sql.delete('parents', { id = 1 }) pcall(sql.delete, 'parents', {}, { id = 'all' })"
+      run "sql.delete('parents', { id = 1 }) pcall(sql.delete, 'parents', 'all')"
       local list = [[local ids = {}
         for row in sql.range('t', {}, { to = 3 }) do ids[#ids + 1] = row.id end
         return table.concat(ids, ' ')]]

@@ -68,9 +68,9 @@ describe("deleting the parent of rows with set_null", function()
 
   it("works for a range and for the whole table, and brings back no deleted row", function()
     start()
-    run "sql.delete('users', {}, { id = { from = 1, to = 2 } })"
+    run "sql.delete('users', 'all', { from = 1, to = 2 })"
     assert.same({ "3", "- - 3" }, { values("users", "id"), values("keys", "issuer") })
-    run "sql.delete('users', {}, { id = 'all' })"
+    run "sql.delete('users', 'all')"
     assert.same({ "", "- - -" }, { values("users", "id"), values("keys", "issuer") })
   end)
 

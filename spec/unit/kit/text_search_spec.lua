@@ -11,7 +11,7 @@ fsm.sql = { tables = { t = t }, queries = {} }
 function fsm.commands.put(_, rows, ctx)
   for _, row in ipairs(rows) do
     row.box = row.box or "a"
-    local range = t.key[2] and { n = "all" }
+    local range = t.key[2] and "all"
     if row.delete then ctx.sql.delete("t", row.delete, range) else ctx.sql.put("t", row) end
   end
 end

@@ -43,7 +43,7 @@ describe("moonclave.rows", function()
     local changes = changes_of [[
       sql.put("t", { owner = "a", n = 1, paid = false })
       sql.delete("t", { owner = "a", n = 1 })
-      sql.delete("t", { owner = "b" }, { n = { from = 3, to = math.huge } })]]
+      sql.delete("t", { owner = "b" }, { from = 3, to = math.huge })]]
     local expected = {
       { change = "put", table = "t", row = { owner = "a", n = 1, paid = false } },
       { change = "delete", table = "t", key = { owner = "a", n = 1 } },

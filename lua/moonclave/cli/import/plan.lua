@@ -263,8 +263,7 @@ local function check_rows(self)
 end
 
 local function empty_sql_table(self, name)
-  local range = { [self.sql_tables[name].key[1]] = "all" }
-  write(self, self.number, channel.pack { range = range, table = name }, 1)
+  write(self, self.number, channel.pack { range = "all", table = name }, 1)
   self.rules:add(self.number, name)
 end
 

@@ -245,6 +245,8 @@ function ctx.sql.update(table, key, values) end
 ---@class moonclave.sql_range
 ---@field from? string|number|boolean The inclusive lower bound for the key column after the prefix.
 ---@field to? string|number|boolean The inclusive upper bound for the key column after the prefix.
+---@field column? string The name of the key column after the prefix. It is an error if the prefix
+---  ends elsewhere, for example because one of its values is nil.
 ---@field after? table|string|number|boolean Where to continue when paginating: the last
 ---  row of the previous page, or that row's key. You can also pass a value of the first key column
 ---  after the prefix, to continue after all rows with that value.
@@ -257,7 +259,7 @@ function ctx.sql.update(table, key, values) end
 ---  of a named index as the key. Rows with equal values are then in the order of the primary key.
 ---@param prefix table<string, any>|"all" Values for the leading columns of the key, with `null` for
 ---  NULL, or "all" for all rows.
----@param options? moonclave.sql_range The bounds, limit and direction of the iteration.
+---@param options? moonclave.sql_range|"all" The bounds, limit and direction of the iteration.
 ---@return fun(): table<string, any>? iterator An iterator that returns one row at a time.
 function ctx.sql.range(table, prefix, options) end
 
@@ -281,11 +283,12 @@ function ctx.sql.put(table, row) end
 ---is missing. If other rows refer to a deleted row, the delete cascades to them, sets their column
 ---to NULL, or is rejected with the code `has_children`, as that column declares.
 ---@param table string The name of a table in `fsm.sql.tables`.
----@param key table<string, string|integer> A value for each column of the primary key, or only for
----  its leading columns if you pass `range`.
----@param range? table<string, "all"|{ from: string|number, to: string|number }> The next key column
----  and the values to delete, as in `{ n = "all" }` or `{ n = { from = 1, to = 9 } }`. Both bounds
----  are inclusive. Use `-math.huge` or `math.huge` for an open end.
+---@param key table<string, string|integer>|"all" A value for each column of the primary key, or a
+---  prefix as for `ctx.sql.range`: values for its leading columns, or "all" for all rows.
+---@param range? "all"|{ from: string|number, to: string|number, column?: string } The inclusive
+---  bounds for the key column after the prefix. Use `-math.huge` or `math.huge` for an open end.
+---  `column` names that column, and is required if the key has further columns after it, unless
+---  the prefix is "all".
 function ctx.sql.delete(table, key, range) end
 
 ---Generates a [unique id](apps.md#unique-ids) for a record, a row or a job. Each id is higher than

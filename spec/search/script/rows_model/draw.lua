@@ -224,7 +224,12 @@ local function draw_deletion(declared)
       from = sometimes(8, -math.huge) or key_value(column),
       to = sometimes(8, math.huge) or key_value(column),
     }
-  return { kind = "delete", key = draw_key(declared, count), range = { [column] = range } }
+  if count > 0 and count + 1 < #declared.key then
+    if range == "all" then range = { from = -math.huge, to = math.huge } end
+    range.column = column
+  end
+  local prefix = draw_key(declared, count)
+  return { kind = "delete", key = count == 0 and "all" or prefix, range = range }
 end
 
 local function draw_operation(schema, name, depth)

@@ -178,8 +178,10 @@ return function(count)
     end
   end
 
-  function sql.delete(name, key, ranges)
-    local _, range = next(ranges or {})
+  function sql.delete(name, key, range)
+    if key == "all" then
+      key, range = {}, range or "all"
+    end
     local selects = selector(model.schema[name].key, key, range ~= "all" and range or {})
     local length = #undo
     remove_all(tables[name], selects, range and "range_deleted" or "deleted")

@@ -22,11 +22,7 @@ function fsm.commands.append(state, command, ctx)
     { key = command.key, count = count, text = ("%80d"):format(command.value) }
   )
   if count % 4 == 0 then
-    ctx.sql.delete(
-      "appended",
-      { key = command.key },
-      { count = { from = -math.huge, to = count - 4 } }
-    )
+    ctx.sql.delete("appended", { key = command.key }, { from = -math.huge, to = count - 4 })
   end
   return { count = count, index = ctx.index }
 end

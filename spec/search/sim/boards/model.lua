@@ -12,7 +12,7 @@ local function filter(rows, keeps)
   return kept
 end
 
--- `key` and `range` are as for ctx.sql.delete, but may name any column.
+-- `key` has values, and `range` has the bounds of ctx.sql.delete, both by the names of any columns.
 local function matches(row, key, range)
   for column, value in pairs(key) do
     if row[column] ~= value then return false end
@@ -52,6 +52,10 @@ function WRITES.update(state, name, key, values)
 end
 
 function WRITES.delete(state, name, key, range)
+  if key == "all" then
+    key, range = {}, range or "all"
+  end
+  range = range and { [name == "cards" and not key.lane and "lane" or "id"] = range }
   state[name] = filter(state[name], function(row) return not matches(row, key, range) end)
   state.cards = filter(
     state.cards,

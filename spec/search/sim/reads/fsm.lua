@@ -46,7 +46,7 @@ function fsm.commands.add(state, key, ctx)
 end
 
 function fsm.commands.erase(state, a, ctx)
-  ctx.sql.delete("counters", { owner = a.owner }, { id = { from = a.id, to = a.id + 2 } })
+  ctx.sql.delete("counters", { owner = a.owner }, { from = a.id, to = a.id + 2 })
   for id = a.id, a.id + 2 do
     state.owners[a.owner][id] = nil
   end

@@ -39,7 +39,7 @@ function fsm.commands.close(state, a, ctx)
   ctx.sql.delete(
     "entries",
     { account = a.account },
-    { n = { from = a.from or -math.huge, to = a.back and state.count - a.back or math.huge } }
+    { from = a.from or -math.huge, to = a.back and state.count - a.back or math.huge }
   )
 end
 

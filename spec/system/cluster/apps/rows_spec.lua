@@ -86,7 +86,7 @@ describe("rows in SQL tables", function()
     local _ <close> = folder
     cluster.run(function() c:close() end)
   end)
-  before_each(function() run 'delete("items", {}, { owner = "all" })' end)
+  before_each(function() run 'delete("items", "all")' end)
 
   it("are exported by key, or in the order of the writes if that has an index", function()
     local function assert_order(first, step)
@@ -109,7 +109,7 @@ describe("rows in SQL tables", function()
     assert.equal(ODD_LINES, export())
     local file = folder.path .. "/lines"
     assert.matches(", 3 rows, ", must(moonclave("export", file)))
-    run 'delete("items", {}, { owner = "all" })'
+    run 'delete("items", "all")'
     assert.equal("", export "--table=items")
     must(moonclave("import", file, "--yes", "--table=items"))
     assert.equal(ODD_LINES, export "--table=items")
@@ -154,9 +154,9 @@ describe("rows in SQL tables", function()
       'for owner in ("a ab b c"):gmatch "%S+" do for n = 1, 4 do put("items", '
         .. "{ owner = owner, order = n }) end end"
     )
-    run [[delete("items", { owner = "a" }, { order = "all" }) delete("items", { owner = "ab", order = 2 })
-      delete("items", { owner = "b" }, { order = { from = 2, to = 3 } })
-      delete("items", { owner = "c" }, { order = { from = -math.huge, to = 3 } })]]
+    run [[delete("items", { owner = "a" }, "all") delete("items", { owner = "ab", order = 2 })
+      delete("items", { owner = "b" }, { from = 2, to = 3 })
+      delete("items", { owner = "c" }, { from = -math.huge, to = 3 })]]
     assert.equal("ab1 ab3 ab4 b1 b4 c4", keys())
   end)
 
@@ -165,7 +165,7 @@ describe("rows in SQL tables", function()
     function()
       run(
         'put("items", { owner = "r", order = 1, seen = false }) delete("items", '
-          .. '{ owner = "s" }, { order = { from = -math.huge, to = 5 } })'
+          .. '{ owner = "s" }, { from = -math.huge, to = 5 })'
       )
       local lines = '    sql: put items { order = 1, owner = "r", seen = false }\n'
         .. '    sql: delete items { owner = "s" } { to = 5 }\n'

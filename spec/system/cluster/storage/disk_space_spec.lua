@@ -435,7 +435,7 @@ describe("a cluster on small disks", function()
         ctx.sql.put("t", { n = state.n, text = ("x"):rep(200000) })
         return state.n
       end
-      function fsm.commands.clear(state, _, ctx) state.n = 0 ctx.sql.delete("t", {}, { n = "all" }) end
+      function fsm.commands.clear(state, _, ctx) state.n = 0 ctx.sql.delete("t", "all") end
       return fsm]]
       )
       local c <close> = on_disks({ 150 }, app)
@@ -527,14 +527,14 @@ describe("a cluster on small disks", function()
         t = { columns = { part = "integer", n = "integer", text = "string" }, key = { "part", "n" } } } }
       local function put(ctx, part, n) ctx.sql.put("t", { part = part, n = n, text = ("x"):rep(900) }) end
       function fsm.commands.add(_, _, ctx) for n = 1, 900 do put(ctx, math.min(n % 3, 1), ctx.index * 900 + n) end end
-      function fsm.commands.clear(_, part, ctx) ctx.sql.delete("t", { part = part }, { n = "all" }) end
+      function fsm.commands.clear(_, part, ctx) ctx.sql.delete("t", { part = part }, "all") end
       function fsm.commands.scatter(_, _, ctx)
         for n = 6, ctx.index * 900, 6 do ctx.sql.put("t", { part = 1, n = n, text = "" }) end
         return ctx.index * 150
       end
       function fsm.commands.renew(_, part, ctx)
         put(ctx, part, -1)
-        ctx.sql.delete("t", { part = part }, { n = "all" })
+        ctx.sql.delete("t", { part = part }, "all")
         put(ctx, part, -2)
       end
       return fsm]]
@@ -612,7 +612,7 @@ describe("a cluster on small disks", function()
       function fsm.commands.add(_, n, ctx)
         for _, name in ipairs { "a", "b" } do ctx.sql.put(name, { n = n, text = ("x"):rep(400000) }) end
       end
-      function fsm.commands.clear(_, _, ctx) ctx.sql.delete("a", {}, { n = "all" }) end
+      function fsm.commands.clear(_, _, ctx) ctx.sql.delete("a", "all") end
       return fsm]]
       cluster.write_file(app .. "/fsm.lua", source:format(false))
       local c <close> = on_disks({ 200 }, app)

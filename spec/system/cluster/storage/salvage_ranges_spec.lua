@@ -28,7 +28,7 @@ function fsm.commands.fill(_, _, ctx)
   end
 end
 function fsm.commands.remove(_, _, ctx)
-  for _, name in ipairs(NAMES) do ctx.sql.delete(name, {}, { n = { from = 2500, to = 2500 } }) end
+  for _, name in ipairs(NAMES) do ctx.sql.delete(name, "all", { from = 2500, to = 2500 }) end
 end
 function fsm.commands.read(_, _, ctx)
   assert(not ctx.sql.get("single", { n = 2500 }))

@@ -80,7 +80,7 @@ describe("a new rule on a large table", function()
 
   it("lets neither commands nor imports make orphans while its index is built", function()
     deploy(REFERS)
-    local empty = { table = "parents", range = { id = "all" } }
+    local empty = { table = "parents", range = "all" }
     assert.equal("missing_parent", run("sql.put('t', { id = 0, p = 2 })").code)
     assert.equal("missing_parent", import { table = "t", row = { id = 0, p = 2 } })
     assert.equal("index_not_ready", run(DELETE).code)
@@ -96,7 +96,7 @@ describe("a new rule on a large table", function()
     run "for id = 2, 4 do sql.put('t', { id = id, p = -(id // 2) }) end"
     deploy(REFERS)
     build_until("t(p)", "failed")
-    local empty = { table = "parents", range = { id = "all" } }
+    local empty = { table = "parents", range = "all" }
     local function parent(id) return { table = "parents", row = { id = id } } end
     assert.equal("has_children", import(empty, parent(2)))
     local orphan = { table = "t", row = { id = 5, p = -1 } }
@@ -129,7 +129,7 @@ describe("a new rule on a large table", function()
       build_until("t.by_v", stage)
       assert.equal("duplicate", import { table = "t", row = { id = 0, v = 1 } })
     end
-    assert.equal("ok", import { table = "t", range = { id = "all" } })
+    assert.equal("ok", import { table = "t", range = "all" })
     build_until("t.by_v", "ready")
   end)
 

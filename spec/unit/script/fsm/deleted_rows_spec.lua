@@ -26,7 +26,7 @@ function fsm.commands.run(_, code, ctx)
     for row in ctx.sql.range(name, "all", options) do list[#list + 1] = row.id end
     return table.concat(list, " ")
   end
-  local function delete(from, to) ctx.sql.delete("t", {}, { id = { from = from, to = to } }) end
+  local function delete(from, to) ctx.sql.delete("t", "all", { from = from, to = to }) end
   return assert(load("local sql, ids, delete = ... " .. code))(ctx.sql, ids, delete)
 end
 fsm.queries.run = fsm.commands.run

@@ -181,7 +181,7 @@ describe("a dormant reference", function()
       .. [[cards.columns.kind = { type = "integer", default = 0 }
       cards.indexes = { spare = { "kind", unique = true, where = { user = null } } }]]
     roll_back(unique)
-    run 'sql.delete("users", {}, { id = "all" })'
+    run 'sql.delete("users", "all")'
     deploy(unique)
     assert.equal("failed", machine:builds()["cards.spare"].stage)
   end)

@@ -146,7 +146,7 @@ describe("ctx.sql", function()
     ["update('t', KEY, { n = 2 })"] = "an update cannot change the key",
     ["update('t', KEY, { memo = 'x', other = 1 })"] = "t has no column 'other'",
     ["update('t', KEY, { memo = 'x', value = null })"] = "t.value must be an integer",
-    ["range('t', {})"] = 't.owner is missing from the prefix: to read the whole table, pass "all"',
+    ["range('t', {})"] = 't.owner is missing from the prefix: for the whole table, pass "all"',
     ["range('t', { n = 1 })"] = "t.owner is missing",
     ["range('t', KEY)"] = "a whole key is one row: use ctx.sql.get",
     ["range('t', A, { limit = -1 })"] = "the option `limit` is not valid",
@@ -236,7 +236,7 @@ describe("ctx.sql", function()
       end)
 
       it("skips a deleted range, but finds a row that was put there later", function()
-        run "sql.delete('m_t', {}, { n = 'all' }) sql.put('m_t', { n = 250 })"
+        run "sql.delete('m_t', 'all') sql.put('m_t', { n = 250 })"
         assert.equal(250, run(with_first "return first()"))
         assert.is_true(loaded <= 16, loaded)
       end)

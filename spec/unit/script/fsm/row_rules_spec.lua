@@ -83,7 +83,7 @@ describe("the rules of SQL tables", function()
   it("allow NULLs, a row's own value, and a value that has become free", function()
     run "put('users', { id = 3 }) put('users', { id = 1, mail = 'ä' })"
     run "sql.update('users', { id = 1 }, { mail = 'b' }) put('users', { id = 2, mail = 'ä' })"
-    run "sql.delete('users', {}, { id = 'all' }) put('users', { id = 4, mail = 'b' })"
+    run "sql.delete('users', 'all') put('users', { id = 4, mail = 'b' })"
   end)
 
   it("check a row when it enters a partial index", function()
@@ -130,7 +130,7 @@ describe("the rules of SQL tables", function()
       column = "user",
       message = "a row of tags would refer to a deleted row of users in its column user",
     }, rejected "sql.delete('users', { id = 1 })")
-    run "put('tags', { node = 2, tag = 'a' }) sql.delete('users', {}, { id = 'all' })"
+    run "put('tags', { node = 2, tag = 'a' }) sql.delete('users', 'all')"
     assert.same({ 0, 1, 1 }, { count "users", count "nodes", count "tags" })
   end)
 
@@ -268,7 +268,7 @@ describe("the rules of SQL tables", function()
 
   it("let an import write a cycle, but neither leave an orphan nor cascade", function()
     local first = { table = "nodes", row = { id = 1, up = 2, user = 1 } }
-    local empty = { table = "users", range = { id = "all" } }
+    local empty = { table = "users", range = "all" }
     assert.equal("missing_parent", outcome("rejected", import { first }).code)
     outcome("ok", import { first, { table = "nodes", row = { id = 2, up = 1 } } })
     assert.equal("has_children", outcome("rejected", import { empty }).code)
@@ -280,7 +280,7 @@ describe("the rules of SQL tables", function()
     local change = "fsm.sql.tables.nodes.columns.user.on_delete = 'set_null'"
     assert.equal("ok", machine:upgrade(app(change), entry()))
     run "put('nodes', { id = 1, user = 1 })"
-    local empty = { table = "users", range = { id = "all" } }
+    local empty = { table = "users", range = "all" }
     assert.equal("has_children", outcome("rejected", import { empty }).code)
     outcome(
       "ok",
@@ -316,8 +316,8 @@ describe("references under pcall", function()
     while find_orphan(nodes, "up") do
       nodes[find_orphan(nodes, "up")] = nil
     end
-    local range = kind == 2 and { id = { from = id, to = to } } or nil
-    return { "delete", "nodes", range and {} or { id = id }, range }, "has_children"
+    local range = kind == 2 and { from = id, to = to } or nil
+    return { "delete", "nodes", range and "all" or { id = id }, range }, "has_children"
   end
 
   it("give the same rows and rejections as a model", function()

@@ -308,9 +308,10 @@ end)
 describe("ctx.sql.delete", function()
   for arguments, change in pairs {
     ["{ account = 'a', n = 1.0 }"] = { DELETE, "entries", null, null, "a", 1 },
-    ["{ account = 'a' }, { n = 'all' }"] = { DELETE, "entries", null, null, "a" },
-    ["{ account = 'a' }, { n = { from = 2, to = 9 } }"] = { DELETE, "entries", 2, 9, "a" },
-    ["{}, { account = { from = -math.huge, to = 'm' } }"] = { DELETE, "entries", null, "m" },
+    ["{ account = 'a' }, 'all'"] = { DELETE, "entries", null, null, "a" },
+    ["{ account = 'a' }, { from = 2, to = 9 }"] = { DELETE, "entries", 2, 9, "a" },
+    ["'all', { from = -math.huge, to = 'm' }"] = { DELETE, "entries", null, "m" },
+    ["'all'"] = { DELETE, "entries", null, null },
   } do
     it(
       "accepts " .. arguments,
@@ -321,21 +322,21 @@ describe("ctx.sql.delete", function()
   for arguments, message in pairs {
     ["{ account = 'a' }"] = "entries.n is missing from the key: give the whole key, "
       .. "or its first columns and a range",
-    ["{}, {}"] = "entries.account needs a value",
-    ["{ account = nil }, { n = 'all' }"] = "entries.account needs a value",
-    ["{ account = 'a' }, { n = nil }"] = "entries.n needs a value",
-    ["{ account = 'a' }, { n = {} }"] = "both `from` and `to`",
-    ["{ account = 'a' }, { n = { from = 1, to = nil } }"] = "both `from` and `to`",
-    ["{ account = 'a' }, { n = { from = nil, to = 1 } }"] = "both `from` and `to`",
-    ["{ account = 'a' }, { n = { from = math.huge, to = 1 } }"] = "must be an integer",
+    ["{}, {}"] = 'entries.account is missing from the prefix: for the whole table, pass "all"',
+    ["{ account = nil }, 'all'"] = "entries.account is missing from the prefix",
+    ["{ account = 'a' }, { n = 'all' }"] = 'the option `n` is not valid: a range is "all" or',
+    ["{ account = 'a' }, {}"] = "both `from` and `to`",
+    ["{ account = 'a' }, { from = 1, to = nil }"] = "both `from` and `to`",
+    ["{ account = 'a' }, { from = nil, to = 1 }"] = "both `from` and `to`",
+    ["{ account = 'a' }, { from = math.huge, to = 1 }"] = "must be an integer",
     ["{ n = 1 }, { to = 'z' }"] = "entries.account is missing",
     ["{ account = 'a', memo = 'x' }, {}"] = "entries.n is missing, and other columns are given: "
       .. "ctx.sql finds rows only by",
     ["{ account = 'a', n = 1, memo = 'x' }"] = "rows are found by their key",
     ["{ account = 'a', n = 1 }, {}"] = "a whole key is one row",
     ["{ account = 'a', n = { to = 5 } }"] = "entries.n must be an integer, but it is a table",
-    ["{ account = 'a' }, { n = { from = 1, to = 'x' } }"] = "an integer, but it is a string",
-    ["{ account = 'a' }, { limit = 1 }"] = "a range under its name",
+    ["{ account = 'a' }, { from = 1, to = 'x' }"] = "an integer, but it is a string",
+    ["{ account = 'a' }, { limit = 1 }"] = "the option `limit` is not valid",
   } do
     it("rejects " .. arguments, function()
       local changes, _, reply =
@@ -345,6 +346,32 @@ describe("ctx.sql.delete", function()
       assert.matches(message, failure.message, 1, true)
     end)
   end
+
+  it("needs the range's column if a longer prefix could have lost a value", function()
+    local machine = new [[t = { key = { "a", "b", "c" },
+      columns = { a = "integer", b = "integer", c = "integer" } }]]
+    local function failure(code) return select(3, run(machine, code)).message end
+    assert.matches(
+      "t.b needs a value in the prefix",
+      failure "delete('t', { a = 1, b = nil }, 'all')"
+    )
+    for _, call in ipairs { "delete", "ctx.sql.range" } do
+      assert.matches(
+        "the column after this prefix is 'b'",
+        failure(call .. "('t', { a = 1, b = nil }, { column = 'c', from = 2, to = 3 })")
+      )
+    end
+    local range = "('t', { a = 1 }, { column = 'b', from = 2, to = 3 })"
+    assert.same(
+      { { DELETE, "t", 2, 3, 1 } },
+      (
+        run(
+          machine,
+          "ctx.sql.range" .. range .. " ctx.sql.range('t', 'all', 'all') delete" .. range
+        )
+      )
+    )
+  end)
 end)
 
 describe("keep_ms", function()

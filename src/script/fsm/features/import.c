@@ -83,7 +83,10 @@ static void import_rows(lua_State *L, const struct slice *write)
     bool deletes = write[RANGE].size > 0;
     lua_pushcfunction(L, deletes ? rows_delete : write[ABSENT].size ? rows_add : rows_put);
     push_field(L, write[TABLE]);
-    push_field(L, write[ROW]);
+    if (deletes)
+        lua_pushliteral(L, "all");
+    else
+        push_field(L, write[ROW]);
     if (deletes) push_field(L, write[RANGE]);
     lua_call(L, deletes ? 3 : 2, 0);
 }

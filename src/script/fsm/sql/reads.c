@@ -270,6 +270,15 @@ static uint32_t indexed_count(const struct iterator *scan)
     return scan->index ? scan->index->column_count : 0;
 }
 
+/* Returns the name of the column at this position in the order of a scan. */
+static struct slice column_name(const struct iterator *scan, uint32_t position)
+{
+    const uint32_t indexed = indexed_count(scan);
+    const uint32_t column =
+        position < indexed ? scan->index->columns[position] : scan->table->key[position - indexed];
+    return scan->table->columns[column].name;
+}
+
 /* Checks the value for this position in the order of a scan, and appends it to a bound. */
 static void append_to_bound(lua_State *L, struct buffer *bound, const struct iterator *scan,
                             uint32_t position, struct mp_item value)
@@ -579,6 +588,8 @@ static struct slice read_options(lua_State *L, struct mp_reader *reader, struct 
             continue;
         if (slice_is(name, "from") || slice_is(name, "to"))
             append_option(L, slice_is(name, "from") ? &sql->low : &sql->high, scan, count, value);
+        else if (slice_is(name, "column"))
+            rows_check_range_column(L, column_name(scan, count), value);
         else if (slice_is(name, "after"))
             after = bytes;
         else if (slice_is(name, "limit") && value.type == MP_INTEGER && value.integer >= 0)
@@ -597,12 +608,11 @@ static int range(lua_State *L)
     struct sql_buffers *sql = fsm_of(L)->sql;
     struct mp_reader reader;
     struct mp_item values[ROWS_COLUMNS_MAX];
-    const bool is_all = lua_type(L, 2) == LUA_TSTRING && slice_is(value_text(L, 2), "all");
+    const bool is_all = rows_take_all(L, 2);
     lua_settop(L, 3);
     luaL_argexpected(L, !lua_isnil(L, 2), 2, "the first columns of a key, or \"all\"");
     lua_newtable(L);
-    if (is_all) lua_copy(L, -1, 2);
-    if (lua_isnil(L, 3)) lua_copy(L, -1, 3);
+    if (lua_isnil(L, 3) || rows_take_all(L, 3)) lua_copy(L, -1, 3);
     const struct iterator order = begin_read(L, 2, &reader);
     const struct sql_table *table = order.table;
     if (order.index) rows_require_index(L, table, order.index, false);

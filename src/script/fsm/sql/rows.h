@@ -94,6 +94,10 @@ const bool *rows_find_set_columns(lua_State *L, const struct sql_table *table,
  * only the first ones. No other column may have a value. */
 uint32_t rows_check_key(lua_State *L, const struct sql_table *table, const struct mp_item *values,
                         bool has_range);
+/* If the argument is "all", replaces it by an empty table and returns true. */
+bool rows_take_all(lua_State *L, int at);
+/* Raises an error unless the option `column` of a range names the column after its prefix. */
+void rows_check_range_column(lua_State *L, struct slice column, struct mp_item named);
 /* Appends the value as its column stores it. If it does not fit the column, first truncates `out`
  * to `start`, because a script may catch the error. */
 void rows_write_value(lua_State *L, struct buffer *out, size_t start,

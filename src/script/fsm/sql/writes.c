@@ -189,33 +189,47 @@ int rows_add(lua_State *L)
     return write_row(L, ROWS_ADD);
 }
 
-/* Reads one end of a range. The infinity `open` means no limit, and becomes nil. */
-static bool read_bound(struct mp_reader *reader, const char *name, double open,
-                       struct mp_item *bound)
-{
-    struct slice key;
-    if (!mp_read_string(reader, &key) || !slice_is(key, name) || !mp_read(reader, bound) ||
-        bound->type == MP_NIL)
-        return false;
-    if (bound->type == MP_FLOAT && bound->number == open) bound->type = MP_NIL;
-    return true;
-}
-
-/* Reads the argument 3, which is { column = "all" } or { column = { from =, to = } }. A value that
- * is nil by mistake must not delete more rows than intended. So both ends are required, and the
- * range names its column, which reveals a missing column of the key. */
+/* Reads the options of a delete, whose range is one of `column`. An infinity at the open end
+ * becomes nil. A value that is nil by mistake must not delete more rows than intended, so both ends
+ * are required. Returns true if the options name the column. */
 static bool read_range(lua_State *L, struct mp_reader *reader, struct slice column,
                        struct mp_item bounds[2])
 {
-    struct slice name;
-    struct mp_item range;
-    if (rows_open_fields(L, reader) != 1 || !mp_read_string(reader, &name) ||
-        !slice_equal(name, column) || !mp_read(reader, &range))
-        return false;
-    if (range.type == MP_STRING) return slice_is(range.string, "all");
-    return range.type == MP_MAP && range.count == 2 &&
-           read_bound(reader, "from", -HUGE_VAL, &bounds[0]) &&
-           read_bound(reader, "to", HUGE_VAL, &bounds[1]);
+    bool is_named = false;
+    unsigned ends = 0;
+    for (uint32_t left = rows_open_fields(L, reader); left > 0; left--) {
+        struct mp_item value;
+        struct slice bytes, name = rows_read_field(L, reader, &value, &bytes);
+        const bool is_to = slice_is(name, "to");
+        if (slice_is(name, "column")) {
+            rows_check_range_column(L, column, value);
+            is_named = true;
+        } else if (is_to || slice_is(name, "from")) {
+            ends += value.type != MP_NIL;
+            if (value.type != MP_FLOAT || value.number != (is_to ? HUGE_VAL : -HUGE_VAL))
+                bounds[is_to] = value;
+        } else {
+            luaL_error(L, "ctx.sql.delete: the option `%s` is not valid",
+                       value_push_text(L, utf8_for_message(name, ROWS_NAME_MAX)));
+        }
+    }
+    if (ends < 2) luaL_error(L, "ctx.sql.delete needs both `from` and `to`");
+    return is_named;
+}
+
+void rows_check_range_column(lua_State *L, struct slice column, struct mp_item named)
+{
+    if (named.type == MP_STRING && slice_equal(named.string, column)) return;
+    luaL_error(L, "%s: the column after this prefix is '%s', but the option `column` names another",
+               lua_tostring(L, 1), value_push_text(L, column));
+}
+
+bool rows_take_all(lua_State *L, int at)
+{
+    if (lua_type(L, at) != LUA_TSTRING || !slice_is(value_text(L, at), "all")) return false;
+    lua_newtable(L);
+    lua_replace(L, at);
+    return true;
 }
 
 uint32_t rows_check_key(lua_State *L, const struct sql_table *table, const struct mp_item *values,
@@ -243,15 +257,21 @@ uint32_t rows_check_key(lua_State *L, const struct sql_table *table, const struc
 int rows_delete(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
-    const bool has_range = !lua_isnoneornil(L, 3);
+    const bool is_all = rows_take_all(L, 2), has_range = is_all || !lua_isnoneornil(L, 3);
+    const bool has_bounds = !lua_isnoneornil(L, 3) && !rows_take_all(L, 3);
     struct mp_item values[ROWS_COLUMNS_MAX], bounds[2] = {{.type = MP_NIL}, {.type = MP_NIL}};
     struct mp_reader reader;
-    const struct sql_table *table = rows_begin_call(L, true, 1 + has_range, &reader);
+    const struct sql_table *table = rows_begin_call(L, true, 1 + has_bounds, &reader);
     rows_read_columns(L, table, &reader, values, false);
     uint32_t count = rows_check_key(L, table, values, has_range);
     const struct sql_column *next = &table->columns[table->key[has_range ? count : 0]];
-    if (has_range && !read_range(L, &reader, next->name, bounds))
-        luaL_error(L, "%s.%s needs a value in the key, or a range under its name",
+    if (has_range && count == 0 && !is_all)
+        luaL_error(L, "%s.%s is missing from the prefix", lua_tostring(L, 1),
+                   value_push_text(L, next->name));
+    const bool is_named = has_bounds && read_range(L, &reader, next->name, bounds);
+    /* A longer prefix, whose last value is nil by mistake, would look the same. */
+    if (has_range && !is_all && !is_named && count + 1 < table->key_count)
+        luaL_error(L, "%s.%s needs a value in the prefix, or its name in the option `column`",
                    lua_tostring(L, 1), value_push_text(L, next->name));
 
     struct buffer *out = rows_begin_change(fsm, fsm->entry.index);
