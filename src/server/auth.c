@@ -343,6 +343,46 @@ struct web_page auth_page(const struct server *server, const struct http_request
     return page;
 }
 
+/* Returns true if a page may send this content type without a preflight. */
+static bool is_form_type(struct slice type)
+{
+    static const char *const types[] = {"application/x-www-form-urlencoded", "multipart/form-data",
+                                        "text/plain"};
+    for (size_t i = 0; i < sizeof types / sizeof *types; i++) {
+        const size_t size = strlen(types[i]);
+        if (type.size >= size && slice_is_word(slice_of(type.data, size), types[i])) return true;
+    }
+    return type.size == 0;
+}
+
+/* Returns true if no browser sends this POST to another origin without a preflight. A browser adds
+ * an Authorization of its own only for schemes such as Basic. */
+static bool needs_preflight(const struct server *server, const struct http_request *http)
+{
+    const char *token_header = outline_token_header(server->app.outline);
+    for (const struct http_header *at = http->headers; at < http->headers + http->header_count;
+         at++) {
+        struct slice value = at->value;
+        if (slice_is(at->name, "content-type") && !is_form_type(value)) return true;
+        if (slice_is(at->name, "authorization") &&
+            slice_is_word(slice_split(&value, ' '), "bearer"))
+            return true;
+        if (slice_is_listed(at->name, "idempotency-key, moonclave-session")) return true;
+        if (token_header != NULL && slice_is_word(at->name, token_header)) return true;
+    }
+    return false;
+}
+
+/* Returns true if api.cors names the origin, as opposed to allowing it with "*". */
+static bool is_named_origin(const struct server *server, struct slice origin)
+{
+    struct slice origins;
+    char text[256];
+    return slice_to_text(origin, text, sizeof text) &&
+           mp_map_get(outline_cors(server->app.outline), "origins", &origins) &&
+           mp_is_true(origins, text);
+}
+
 /* Rejects a request of another site's page if it has a cookie, or if the node has no secret. In an
  * app with users it also rejects a POST, which needs no preflight: a form could sign the user in as
  * somebody else. */
@@ -376,6 +416,13 @@ static enum error_code check_page(const struct server *server, struct principal 
             error, ERROR_FORBIDDEN,
             "cross-site request rejected, because it has a cookie: to allow that site, list it in "
             "api.cors with credentials = true. " PASS_HOST);
+    /* "*" allows no credentials, so a browser ignores Set-Cookie after a preflight. */
+    if (page.by_app && is_form && !is_named_origin(server, origin) &&
+        !needs_preflight(server, http))
+        return error_set(
+            error, ERROR_FORBIDDEN,
+            "cross-site form rejected, because it could sign a visitor in: send Content-Type: "
+            "application/json, or list that site in api.cors by name instead of \"*\"");
     if (page.by_app) return ERROR_OK;
     return error_set(
         error, ERROR_FORBIDDEN,

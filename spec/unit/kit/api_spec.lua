@@ -189,6 +189,29 @@ describe("api.lua in the test kit", function()
     assert.matches("x%-token", preflight.headers["access-control-allow-headers"])
   end)
 
+  it('rejects the form of a site that only the origin "*" allows', function()
+    local api = [[
+      return { cors = { origins = { "*", "https://own.example" } }, authenticate = function() end,
+        routes = { ["POST /login"] = { access = "public", handler = function() return 204 end } } }]]
+    local c <close> = start(api, { secret = true })
+    local function status(headers)
+      headers.origin = headers.origin or "https://other.example"
+      return c:request({ method = "POST", path = "/login", headers = headers }).status
+    end
+    for _, type in ipairs {
+      "application/x-www-form-urlencoded",
+      "multipart/form-data; boundary=B",
+      "TEXT/plain",
+    } do
+      assert.equal(403, status { ["content-type"] = type })
+      assert.equal(204, status { ["content-type"] = type, origin = "https://own.example" })
+    end
+    assert.equal(403, status {})
+    assert.equal(403, status { authorization = "Basic YTpi" })
+    assert.equal(204, status { authorization = "Bearer a" })
+    assert.equal(204, status { ["content-type"] = "application/json" })
+  end)
+
   it("serves users and other origins on a route that replaces a built-in path", function()
     local api = [[
       return { cors = { origins = { "*" } }, access = { ["GET /v1/members"] = "user" },
