@@ -126,6 +126,7 @@ struct outline {
     bool hears_events, authenticates, is_public;
     char token_header[TOKEN_HEADER_BYTES_MAX + 1]; /* empty: none */
     struct slice errors; /* within `access`: the report of worker/routes/errors.lua */
+    struct slice cors;   /* within `access`: the report of worker/cors.lua */
     struct routes routes;
     struct outline_route *served; /* one for each route */
     struct outline_route authenticator;
@@ -220,6 +221,7 @@ static void read_rules(struct outline *outline, struct slice report)
     outline->authenticates = mp_is_true(report, "authenticates");
     outline->authenticator.pattern = "api.authenticate";
     (void)mp_map_get(report, "errors", &outline->errors);
+    (void)mp_map_get(report, "cors", &outline->cors);
     outline->is_public = mp_is_true(report, "public");
     if (mp_get_string(report, "token_header", &name))
         (void)slice_to_text(name, outline->token_header, sizeof outline->token_header);
@@ -358,8 +360,7 @@ struct slice outline_error(const struct outline *outline, int status)
 
 struct slice outline_cors(const struct outline *outline)
 {
-    struct slice cors;
-    return mp_map_get(outline_report(outline), "cors", &cors) ? cors : (struct slice){0};
+    return outline != NULL ? outline->cors : (struct slice){0};
 }
 
 struct slice outline_report(const struct outline *outline)

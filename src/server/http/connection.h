@@ -205,6 +205,8 @@ const char *stamp_headers(const struct web_connection *connection);
 /* Sets connection->cors for the response to this request, which is null if its head is not known.
  */
 void cors_prepare(struct web_connection *connection, const struct http_request *http);
+/* Returns true if the request names an origin whose pages may read the response. */
+bool cors_allows(const struct web_connection *connection, const struct http_request *http);
 bool cors_is_preflight(const struct http_request *http);
 
 /* ---- static.c ---- */

@@ -20,15 +20,24 @@ void cors_prepare(struct web_connection *connection, const struct http_request *
     struct slice names = slice_text("retry-after, x-request-id");
     memory_free(connection->cors);
     connection->cors = NULL;
-    if (!page.by_node && !page.by_app) return;
-    add_header(&lines, "access-control-allow-origin", page.origin);
+    if (server->options.origin_count == 0 && outline_cors(server->app.outline).size == 0) return;
+    /* Otherwise a cache could give a response without these headers to an allowed page. */
     add_header(&lines, "vary", slice_text("origin"));
-    if (page.with_cookies)
-        add_header(&lines, "access-control-allow-credentials", slice_text("true"));
-    (void)mp_get_string(outline_cors(server->app.outline), "expose", &names);
-    add_header(&lines, "access-control-expose-headers", names);
+    if (page.by_node || page.by_app) {
+        add_header(&lines, "access-control-allow-origin", page.origin);
+        if (page.with_cookies)
+            add_header(&lines, "access-control-allow-credentials", slice_text("true"));
+        (void)mp_get_string(outline_cors(server->app.outline), "expose", &names);
+        add_header(&lines, "access-control-expose-headers", names);
+    }
     buffer_append_byte(&lines, 0);
     connection->cors = (char *)lines.data;
+}
+
+bool cors_allows(const struct web_connection *connection, const struct http_request *http)
+{
+    const struct web_page page = auth_page(connection->base.server, http);
+    return page.by_node || page.by_app;
 }
 
 bool cors_is_preflight(const struct http_request *http)

@@ -505,7 +505,7 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
         server->api.serve(server->api.context, connection, &http, 0, false);
         return;
     }
-    if (connection->cors != NULL && cors_is_preflight(&http) &&
+    if (cors_is_preflight(&http) && cors_allows(connection, &http) &&
         rule_of_route(served).role != ROLE_ANYBODY) {
         answer_preflight(connection);
         return;

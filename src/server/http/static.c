@@ -279,8 +279,9 @@ static bool send_file(struct web_connection *connection, const char *folder, str
 
 /* The page of any site may import the client, because it is the same in every copy of the
  * program. */
-static bool send_client(struct web_connection *connection, struct slice path)
+static bool send_client(struct web_connection *connection, const struct http_request *http)
 {
+    const struct slice path = http->path;
     bool is_module = slice_is(path, "/v1/client.js");
     if (!is_module && !slice_is(path, "/v1/client.d.ts")) return false;
     const struct http_header headers[] = {
@@ -293,7 +294,7 @@ static bool send_client(struct web_connection *connection, struct slice path)
     library_read(is_module ? "src/clients/javascript/client.js"
                            : "src/clients/javascript/client.d.ts",
                  &text);
-    size_t count = connection->cors == NULL ? 3 : 2; /* browsers reject two origins */
+    size_t count = cors_allows(connection, http) ? 2 : 3; /* browsers reject two origins */
     web_send(connection, &(struct http_response){200, headers, count, HTTP_BODY_BYTES,
                                                  buffer_slice(&text), NULL, HTTP_CACHE_ANY});
     buffer_deinit(&text);
@@ -306,7 +307,7 @@ bool static_serve(struct web_connection *connection, const struct http_request *
     const struct site *site = connection->base.principal.is_public ? NULL : site_of(http->path);
     bool path_known;
     if (!slice_is_listed(http->method, "GET, HEAD")) return false;
-    if (send_client(connection, http->path)) return true;
+    if (send_client(connection, http)) return true;
     if ((site == NULL || site->literals == 0) && serve_public(connection, http)) return true;
     if (site == NULL) return false;
     if (site->literals == 0 && (!app->loaded || app->load_due || app->api_loading)) return false;

@@ -220,6 +220,20 @@ describe("a web app", function()
     )
   end)
 
+  on_both(
+    "sends Vary: Origin also without an origin, and to one that is not allowed",
+    function(c)
+      for _, line in ipairs { "GET /cookies", "GET /app.js" } do
+        for _, sent in ipairs { {}, { origin = EVIL } } do
+          local headers = ask(c, line, sent).headers
+          assert.equal("origin", headers.vary)
+          assert.is_nil(headers["access-control-allow-origin"])
+        end
+      end
+      assert.equal("*", ask(c, "GET /v1/client.js").headers["access-control-allow-origin"])
+    end
+  )
+
   on_both("answers preflight requests according to api.cors", function(c)
     local function preflight(path, origin)
       return ask(
