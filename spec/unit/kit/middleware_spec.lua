@@ -112,8 +112,8 @@ describe("route middleware", function()
     "sees the route, and a path that escapes do not disguise",
     function()
       assert.same(
-        { "GET /a@b/*rest", "/a@b/x%2F/y%2541" },
-        get("/%61%40b/%78%2F/%79%2541"):json()
+        { "GET /a@b/*rest", "/a@b/x//y%2541/@%C3%A9" },
+        get("/%61%40b/%78%2F/%79%2541%2f%40%c3%a9"):json()
       )
     end
   )

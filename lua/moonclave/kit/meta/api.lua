@@ -155,7 +155,7 @@ the node. The functions [`key`](#key) and [`unkey`](#unkey) are the same as in `
 ---  request.
 ---@field path string The path exactly as the client sent it, without percent-decoding.
 ---  In an app with `route_middleware`, it is normalised: literal segments are spelled as in the
----  route, and escaped letters, digits and `-._~` are decoded.
+---  route, and parameters keep only the escapes that a path needs. In `*rest`, `%2F` becomes `/`.
 ---@field route? string The route's name, such as "GET /items/:id", in an app with
 ---  `route_middleware`.
 ---@field params table<string, any> The values of the route's `:name` and `*name` parameters.

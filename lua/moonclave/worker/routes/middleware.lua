@@ -79,16 +79,22 @@ local function next_of(inner, pattern)
   end
 end
 
-local function unreserved(hex) return string.char(tonumber(hex, 16)):match "[%w._~-]" end
+-- The characters that a path cannot contain without an escape (RFC 3986, section 3.3).
+local NEEDS_ESCAPE = "[^%w._~!$&'()*+,;=:@/-]"
 
--- The router decodes escapes, so "/%61dmin" must not get past middleware that looks for "/admin".
+local function escape(character) return ("%%%02X"):format(character:byte()) end
+local function unescape(hex) return string.char(tonumber(hex, 16)) end
+
+-- Returns one spelling for all paths that give the handler the same parameters. The router decodes
+-- escapes, so "/%61dmin" and "/admin%2Fa" must not get past middleware that looks for "/admin/".
 local function normalized(path, pattern)
   local next_segment = pattern:gmatch "/[^/]*"
   return (
-    path:gsub("/[^/]*", function(sent)
-      local declared = next_segment()
-      if declared and not declared:find "^/[:*]" then return declared end
-      return (sent:gsub("%%(%x%x)", unreserved))
+    path:gsub("/([^/]*)", function(sent)
+      local declared = next_segment() or "/*"
+      if not declared:find "^/[:*]" then return declared end
+      local text = sent:gsub("%%(%x%x)", unescape):gsub(NEEDS_ESCAPE, escape)
+      return "/" .. (declared:find "^/:" and text:gsub("/", escape) or text)
     end)
   )
 end
@@ -116,7 +122,7 @@ function M.wrap(list, pattern, handler)
   end
   return function(request)
     request.route = pattern
-    if request.path:find "%%" then request.path = normalized(request.path, pattern) end
+    if request.path:find(NEEDS_ESCAPE) then request.path = normalized(request.path, pattern) end
     return handler(request)
   end
 end
