@@ -21,6 +21,10 @@ api.routes["GET /raw"] = function(request)
   return tonumber(query.status or 206), body, { ["x-own"] = query.header or { "a", "b" } }
 end
 
+api.routes["GET /download"] =
+  { limits = { stream_ms = 3600000 }, handler = api.routes["GET /raw"] }
+api.routes["GET /brief"] = { limits = { stream_ms = 100 }, handler = api.routes["GET /raw"] }
+
 api.routes["GET /events"] = function(request)
   local function produce(send)
     send "one"

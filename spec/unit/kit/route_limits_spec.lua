@@ -84,6 +84,7 @@ describe("the limits of a route", function()
       ["false"] = "`limits` is a table",
       ["{ rate = 1 }"] = "there is no limit `rate`",
       ["{ rate_per_node = 0 }"] = "rate_per_node is from",
+      ["{ stream_ms = 0 }"] = "stream_ms is an integer from",
       ["{ body_bytes = 1.5 }"] = "body_bytes is an integer",
     } do
       assert.error_matches(function() start(limits) end, message)

@@ -183,6 +183,7 @@ struct outline_route {
     /* The route's limits (worker/routes/limits.lua). The interval is the inverse of its rate. */
     uint64_t body_bytes_max; /* UINT64_MAX: not declared */
     uint64_t interval_us;    /* 0: not declared */
+    uint64_t stream_ms;      /* 0: not declared */
     struct stats stats;      /* of the requests that have no operation */
     struct outline_operation *operations;
     size_t operation_count, operation_capacity;

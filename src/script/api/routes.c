@@ -200,6 +200,7 @@ static void read_limits(struct outline_route *route, const char *pattern, struct
     if (!mp_map_get(report, "limits", &limits) || !mp_map_get(limits, pattern, &limits)) return;
     (void)mp_get_u64(limits, "body_bytes", &route->body_bytes_max);
     (void)mp_get_u64(limits, "interval_us", &route->interval_us);
+    (void)mp_get_u64(limits, "stream_ms", &route->stream_ms);
 }
 
 static void read_operations(struct outline_route *route, const char *pattern, struct slice report)

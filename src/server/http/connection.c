@@ -75,7 +75,7 @@ static bool is_overdue(const struct web_connection *connection, uint64_t now_ms)
 }
 
 /* api.authenticate and handlers decide only once about a stream. So the stream ends after a deploy,
- * and one without a token also after user_stream_ms. */
+ * and one without a token also after user_stream_ms. A route's own limit applies to everybody. */
 static bool must_ask_again(const struct web_connection *connection)
 {
     const struct server *server = connection->base.server;
@@ -83,8 +83,9 @@ static bool must_ask_again(const struct web_connection *connection)
     bool is_stream = connection->endless || connection->streaming != STREAMING_NONE;
     if (!is_stream || (!is_limited && connection->stats == NULL)) return false;
     if (connection->stats_outline != server->app.outlines) return true;
-    return is_limited &&
-           net_now_us() - connection->began_us > server->settings->user_stream_ms * 1000;
+    uint64_t limit_ms = connection->stats != NULL ? connection->stats_route->stream_ms : 0;
+    if (limit_ms == 0 && is_limited) limit_ms = server->settings->user_stream_ms;
+    return limit_ms != 0 && net_now_us() - connection->began_us > limit_ms * 1000;
 }
 
 static void sweep(uv_timer_t *timer)

@@ -85,8 +85,9 @@ the node. The functions [`key`](#key) and [`unkey`](#unkey) are the same as in `
 ---@field handler moonclave.handler
 ---@field access? string|{ callers: string[] } Who may call the route. This is the same as an entry
 ---  for the route in `api.access`.
----@field limits? { body_bytes?: integer, rate_per_node?: number } The maximum size of a body, and
----  each caller's [requests per second](security.md#limits-of-a-route-or-a-user) on each node.
+---@field limits? { body_bytes?: integer, rate_per_node?: number, stream_ms?: integer } The
+---  [limits](security.md#limits-of-a-route-or-a-user) on the size of a body, on each caller's
+---  requests per second on each node, and on the duration of a streamed response.
 ---@field operations? string[] Up to 256 names for `request:set_operation`.
 ---@field params? table The [types](routes.md#declared-routes) of the parameters in the path.
 ---@field query? table The names and types of the parameters in the query string.

@@ -1,5 +1,7 @@
--- Checks the `limits` of routes, which the node enforces (src/server/http/body.c and rate.c).
+-- Checks the `limits` of routes, which the node enforces (src/server/http/body.c, rate.c and
+-- connection.c).
 local BODY_BYTES_MAX, RATE_MIN, RATE_MAX = 1 << 30, 0.001, 1000000
+local STREAM_MS_MIN, STREAM_MS_MAX = 100, 86400000 -- as for the setting user_stream_ms
 
 local function is_between(value, min, max)
   return type(value) == "number" and value >= min and value <= max
@@ -18,14 +20,18 @@ local function read(pattern, limits)
     elseif name == "rate_per_node" then
       result.interval_us = is_between(value, RATE_MIN, RATE_MAX) and math.floor(1e6 / value)
         or fail("limits.rate_per_node is from %g to %d requests a second", RATE_MIN, RATE_MAX)
+    elseif name == "stream_ms" then
+      result.stream_ms = is_between(value, STREAM_MS_MIN, STREAM_MS_MAX)
+          and math.tointeger(value)
+        or fail("limits.stream_ms is an integer from %d to %d", STREAM_MS_MIN, STREAM_MS_MAX)
     else
-      fail("there is no limit `%s`: use body_bytes or rate_per_node", name)
+      fail("there is no limit `%s`: use body_bytes, rate_per_node or stream_ms", name)
     end
   end
   return result
 end
 
--- Returns { body_bytes, interval_us } for each route that declares limits, by its pattern.
+-- Returns { body_bytes, interval_us, stream_ms } for each route with limits, by its pattern.
 return function(routes)
   local report = {}
   for pattern, route in pairs(routes) do

@@ -56,8 +56,17 @@ describe("a handler's stream", function()
     shell.must("chmod 600 %s", shell.quote(path))
     local flags = { "--secret-file=" .. path, "--user-stream-ms=1000" }
     local closed <close> = cluster.started { app = APP, nodes = 1, flags = flags }
+    local download <close> = streams.open(closed, "n1", "/download?ending=never")
+    download:sees "^HTTP/1.1 206"
     local code, text = curl(url("/raw?ending=never", closed))
     assert.equal(TRUNCATED, code)
     assert.not_matches("retry", text)
+    -- The download began earlier, but its route declares a longer limit.
+    assert.not_matches("<end>", download.text)
   end)
+
+  cluster.it(
+    "is truncated after the stream_ms of its route, whoever the caller is",
+    function() assert.equal(TRUNCATED, (curl(url "/brief?ending=never"))) end
+  )
 end)
