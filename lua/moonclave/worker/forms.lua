@@ -7,6 +7,9 @@ local M = {}
 
 local FIELDS_MAX = 1000
 local HEAD_BYTES_MAX, HEADERS_MAX = 4096, 16 -- for each part
+local PARAMETERS_MAX = 8 -- for each header
+-- A byte of a header costs far more time than a byte of content.
+local ALL_HEADS_BYTES_MAX = 256 * 1024
 local BOUNDARY_BYTES_MAX = 70 -- RFC 2046, section 5.1.1
 local TOKEN = "[%w!#$%%&'*+.^_`|~-]+"
 
@@ -58,19 +61,22 @@ end
 local function read_quoted(header, start)
   local value, after = header:match('^"([^"]*)"%s*()', start)
   if not value or not header:find("^[^;]", after) then return value, after end
-  local at = start + 1
-  while header:find('^[^"]', at) do
-    at = at + (header:find("^\\", at) and 2 or 1)
-  end
-  after = header:match('^"%s*()', at)
-  return after and header:sub(start + 1, at - 1):gsub('\\([\\"])', "%1"), after
+  local rest = header:sub(start + 1)
+  local quote = rest:gsub("\\.", "__"):find('"', 1, true)
+  if not quote then return nil end
+  return rest:sub(1, quote - 1):gsub('\\([\\"])', "%1"),
+    header:match("^%s*()", start + quote + 1)
 end
 
 -- Splits a header such as `form-data; name="a"` into its first word and its parameters.
 local function read_parameters(header)
   local word, at = header:match "^([^;%s]*)%s*()"
-  local parameters = {}
+  local parameters, count = {}, 0
   while not header:find("^;?$", at) do
+    count = count + 1
+    if count > PARAMETERS_MAX then
+      reject("a header of the form has more than %d parameters", PARAMETERS_MAX)
+    end
     local name, start = header:match("^;%s*(" .. TOKEN .. ")=()", at)
     if not name then reject 'a header of the form has a parameter that is not name="value"' end
     local value, after = read_quoted(header, start)
@@ -114,7 +120,7 @@ end
 local UNENCODED = { ["7bit"] = true, ["8bit"] = true, binary = true }
 
 -- `text` ends with the line break that begins the next delimiter. In a part without content, that
--- may also be the empty line after the headers.
+-- may also be the empty line after the headers. Returns the part, and the size of its headers.
 local function read_part(text)
   local head_end = text:find("\r\n\r\n", 1, true)
   if not head_end or head_end > HEAD_BYTES_MAX then
@@ -133,7 +139,8 @@ local function read_part(text)
     filename = filename_of(parameters),
     headers = headers,
     body = text:sub(head_end + 4, -3),
-  }
+  },
+    head_end
 end
 
 local function delimiter_of(content_type)
@@ -150,7 +157,7 @@ end
 
 local function read_multipart(request)
   local delimiter = delimiter_of(request.headers["content-type"] or "")
-  local body, parts = "\r\n" .. request.body, {}
+  local body, parts, heads_bytes = "\r\n" .. request.body, {}, 0
   local function next_delimiter(from)
     return body:find(delimiter, from, true) or reject "the form ends before its last boundary"
   end
@@ -164,7 +171,11 @@ local function read_multipart(request)
     if not start then reject "a boundary of the form is not followed by a line break" end
     if #parts == FIELDS_MAX then reject("the form has more than %d parts", FIELDS_MAX) end
     at = next_delimiter(start)
-    parts[#parts + 1] = read_part(body:sub(start, at + 1))
+    local part, head_bytes = read_part(body:sub(start, at + 1))
+    parts[#parts + 1], heads_bytes = part, heads_bytes + head_bytes
+    if heads_bytes > ALL_HEADS_BYTES_MAX then
+      reject("the headers of the form's parts exceed %d bytes together", ALL_HEADS_BYTES_MAX)
+    end
   end
   return parts
 end

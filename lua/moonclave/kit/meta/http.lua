@@ -67,7 +67,8 @@ function http.parse_query(text) end
 ---@field body string The value of the field, or the contents of the file.
 
 ---Parses a body of the type `multipart/form-data`, in which browsers upload files. A form can have
----1,000 parts, each with at most 16 headers in 4 KiB.
+---1,000 parts, each with at most 16 headers in 4 KiB, and 256 KiB of headers in all. A header can
+---have 8 parameters.
 ---@param request moonclave.request The request that a handler has received.
 ---@return moonclave.http.part[]? parts The parts, in their original order.
 ---@return moonclave.error? err An error if the body has another type, is malformed or incomplete,

@@ -93,6 +93,8 @@ describe("http.parse_multipart", function()
       ["not followed by a line break"] = part(NAMED, "\r\n--B--x"),
       ["within 4096 bytes"] = part(NAMED .. (" "):rep(4096)),
       ["more than 16 headers"] = part(NAMED .. ("abcdefghijklmnop"):gsub(".", "\r\n%0:")),
+      ["more than 8 parameters"] = part(NAMED .. ("abcdefgh"):gsub(".", ";%0=")),
+      ["exceed 262144 bytes together"] = part(NAMED .. (" "):rep(4000)):rep(65),
       ["more than 1000 parts"] = part(NAMED):rep(1001),
     } do
       assert_rejected(wanted, parse(parts .. "--B--"))
