@@ -16,6 +16,7 @@
 #include "server/events.h"
 #include "server/http/exchange.h"
 #include "server/operations.h"
+#include "server/options.h"
 #include "server/pending.h"
 #include "sim/internal.h"
 #include "worker/protocol.h"
@@ -30,6 +31,8 @@
 /* How long attempts may continue after a deploy. This is the default of stop_timeout_ms, because
  * the simulator's own value of that setting is much shorter. */
 #define DRAIN_MS 10000
+/* Carries the field `interrupt_after` of the spec's request. */
+#define INTERRUPT_HEADER "moonclave-interrupt-after"
 
 struct front {
     struct sim_node *node;
@@ -48,6 +51,9 @@ struct job {
     LIST_ENTRY(job) link;
     struct front *front;
     uint64_t exchange, write_id;
+    /* The handler is interrupted when this many further commands have been answered; 0: never. */
+    uint64_t commands_left;
+    uint64_t last_command; /* the request id of the command after which that happens */
     bool authenticates;
     struct web_connection *connection; /* null: the client has left */
     struct link_request request;
@@ -119,6 +125,20 @@ static void job_cancelled(void *context)
     job_free(job);
 }
 
+/* The app does not see this header. */
+static void take_interrupt_header(struct job *job)
+{
+    struct link_request *request = &job->request;
+    size_t kept = 0;
+    for (size_t i = 0; i < request->http.header_count; i++) {
+        if (slice_is(request->headers[i].name, INTERRUPT_HEADER))
+            (void)options_number(request->headers[i].value, &job->commands_left);
+        else
+            request->headers[kept++] = request->headers[i];
+    }
+    request->http.header_count = kept;
+}
+
 static void serve(void *front, struct web_connection *connection, const struct http_request *http,
                   size_t literals, bool authenticates)
 {
@@ -130,6 +150,7 @@ static void serve(void *front, struct web_connection *connection, const struct h
     buffer_append_slice(&job->bytes, http->body);
     link_read_request(buffer_slice(&job->bytes), &job->request);
     job->request.http.address = slice_text("127.0.0.1");
+    take_interrupt_header(job);
     if (authenticates)
         api_authenticate(job->front->api, job->exchange, &job->request.http);
     else
@@ -187,9 +208,28 @@ static void write_stream(void *context, uint64_t request_id, const struct http_r
     job_cancelled(job);
 }
 
+/* Ends a handler as a crash of its node would. The client gets a timeout. */
+static void interrupt(struct front *front, uint64_t exchange)
+{
+    struct job *job = job_take(front, exchange);
+    world_push_to(front->node, 0, EVENT_FRONT, exchange);
+    tell(front, "interrupted", 0, slice_text(""), NULL);
+    if (job != NULL)
+        web_fail(job->connection, ERROR_TIMEOUT, "the test has interrupted the handler");
+    job_free(job);
+}
+
 static void answered(const struct pending *pending, const struct reply *reply)
 {
-    resume_after(pending->owner, 0, pending->id, reply);
+    struct front *front = pending->owner;
+    const struct job *job = LIST_FIRST(&front->jobs);
+    while (job != NULL && job->last_command != pending->id)
+        job = LIST_NEXT(job, link);
+    if (reply->code == ERROR_IDEMPOTENCY_CONFLICT) tell(front, "conflict", 0, reply->body, NULL);
+    if (job != NULL && job->write_id == 0)
+        interrupt(front, job->exchange);
+    else
+        resume_after(front, 0, pending->id, reply);
 }
 
 /* The simulator's checks know only about the operator actions that the simulator has sent
@@ -198,8 +238,10 @@ static void submit(void *context, uint64_t request_id, const struct request *req
 {
     struct front *front = context;
     if (api_is_request(front->running) && api_is_command(request)) {
-        if (pending_find(front->server, front->running) == NULL)
-            return; /* It is being cancelled. */
+        const struct pending *held = pending_find(front->server, front->running);
+        if (held == NULL) return; /* It is being cancelled. */
+        struct job *job = held->owner;
+        if (job->commands_left > 0 && --job->commands_left == 0) job->last_command = request_id;
         pending_keep(front->server, front->running);
     }
     if (request->kind == REQUEST_ADMIN) {

@@ -547,6 +547,8 @@ end
 ---@field json? any         the body, as a value
 ---@field token? string     is sent as `Authorization: Bearer TOKEN`
 ---@field node? string      default: the leader, or any running node
+---@field interrupt_after? integer  ends the handler when this many of its commands have been
+---  applied, as a crash would; the response then has the status 504
 
 ---@class moonclave.sim.response
 ---@field status integer
@@ -609,6 +611,48 @@ function cluster:request(request)
   return self:wait(
     front:send(request.node and node_number(self, request.node) or any_node(self), text, name)
   )
+end
+
+-- Returns the name of the next running node after `name`, in rotation.
+local function node_after(self, name)
+  for step = 1, #self.names do
+    local number = (node_number(self, name) + step) % #self.names
+    if self.box:up(number) then return self.names[number + 1] end
+  end
+  return name
+end
+
+---Tests that a route is safe to retry. Sends the request with an idempotency key, interrupts its
+---handler after the first command, and retries a second later on the next node. Each attempt gets
+---one command further, until the handler finishes. Returns the same values as `request` for that
+---attempt. Raises an error if an attempt meets an idempotency conflict.
+---@param request moonclave.sim.request
+---@return moonclave.sim.response? response
+---@return moonclave.error? err
+function cluster:request_with_retries(request)
+  local front = front_of(self)
+  local _, name = fronts.request_text(request)
+  local attempt = collections.merge({}, request)
+  attempt.headers = { ["idempotency-key"] = ("retried-request-%d"):format(front.sent) }
+  for header, value in pairs(request.headers or {}) do
+    attempt.headers[tostring(header):lower()] = value
+  end
+  attempt.node = request.node or self.names[(any_node(self) or 0) + 1]
+  for count = 1, math.maxinteger do
+    local interruptions, conflicts = front.interruptions, #front.conflicts
+    attempt.interrupt_after = count
+    local response, err = self:request(attempt)
+    local conflict = front.conflicts[conflicts + 1]
+    if conflict then
+      error(
+        ("%s is not safe to retry: attempt %d: %s"):format(name, count, conflict.message),
+        2
+      )
+    end
+    if front.interruptions == interruptions then return response, err end
+    self:run(1)
+    attempt.node = node_after(self, attempt.node)
+  end
 end
 
 ---Makes a token, as `moonclave token` does. The cluster needs the option `secret = true`.

@@ -24,6 +24,7 @@ local REQUEST = {
   json = true,
   token = "string",
   node = "string",
+  interrupt_after = "number",
 }
 local ANSWER = {
   status = "number",
@@ -109,6 +110,10 @@ function M.request_text(request)
       3
     )
   end
+  local count = request.interrupt_after
+  if count and (math.type(count) ~= "integer" or count < 1) then
+    error("a request: interrupt_after is a number of commands, from 1", 3)
+  end
   for _, name in ipairs(names.of(request.query or {})) do
     path = ("%s%s%s=%s"):format(
       path,
@@ -124,6 +129,7 @@ function M.request_text(request)
     host = "localhost",
     connection = "close",
     authorization = request.token and "Bearer " .. request.token,
+    ["moonclave-interrupt-after"] = count,
   })
   return name .. " HTTP/1.1\r\n" .. head .. body, name
 end
@@ -216,6 +222,8 @@ function M.new(cluster, options)
     secrets = options.secrets or {},
     exchanges = {},
     sent = 0,
+    interruptions = 0, -- the number of handlers that `interrupt_after` has ended
+    conflicts = {}, -- the idempotency conflicts that handlers have met
     busy_until = 0, -- in virtual seconds
     lines = {},
     task_rows = {},
@@ -341,6 +349,10 @@ function told:log(node, level, text)
     text
   )
 end
+
+function told:interrupted() self.interruptions = self.interruptions + 1 end
+
+function told:conflict(_, _, body) table.insert(self.conflicts, core.unpack(body)) end
 
 function told:tasks(node, _, rows) self.task_rows[node] = core.unpack(rows) end
 
