@@ -23,7 +23,8 @@ local function sign_up(request)
     error { code = "bad_request", message = "a name has only small letters and digits" }
   end
   local hash = crypto.hash_password(request.data.password)
-  return 200, assert(cluster.command("sign_up", { name = request.data.name, hash = hash }))
+  local account = { name = request.data.name, hash = hash }
+  return 200, assert(cluster.command("sign_up", account, { may_differ = { "hash" } }))
 end
 
 local function sign_in(request)

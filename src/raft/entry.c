@@ -28,7 +28,7 @@ static void put_provenance(const struct provenance *provenance, uint8_t *out)
 {
     put_u64(out, provenance->owner);
     put_u64(out + 8, provenance->request_hash);
-    put_u64(out + 16, provenance->inputs_hash);
+    put_u64(out + 16, provenance->call_hash);
 }
 
 /* Moves the provenance from the start of the payload into its field. */

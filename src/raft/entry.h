@@ -11,7 +11,7 @@
  *   72  payload
  *
  * With RAFT_ENTRY_PROVENANCE three u64 come before the payload, and count in its size: owner,
- * request_hash and inputs_hash. The digest of such an entry is XXH3(these 24 bytes, XXH3(payload)).
+ * request_hash and call_hash. The digest of such an entry is XXH3(these 24 bytes, XXH3(payload)).
  *
  * digest = XXH3(payload); chain = XXH3(previous chain, bytes 0..55, digest); checksum = XXH3(bytes
  * 0..63, digest). So the payload is hashed once, the checksum covers every byte, and the chain

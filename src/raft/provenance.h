@@ -25,13 +25,19 @@ enum {
 
 #define OWNER_IS_ADDRESS(owner) ((owner) / OWNER_ADDRESSES == 1)
 
+/* These bits of call_hash are copied from request_hash. They tell a client that has used its key
+ * for another request from a handler that has sent another command. Only the error depends on it.
+ */
+#define CALL_HASH_REQUEST (UINT64_C(0xFFFF) << 48)
+
 struct provenance {
     uint64_t owner; /* of the session or idempotency key */
-    /* Both are 0 unless a handler sends the command under the idempotency key of its HTTP request
-     * (script/api/retries.c). */
-    uint64_t request_hash; /* of the method, the URL and the body */
-    /* The hash of everything that the handler had received, and of the command's name; never 0 */
-    uint64_t inputs_hash;
+    /* The hash of the method, the URL and the body, if a handler sends the command under the
+     * idempotency key of its HTTP request (script/api/retries.c); otherwise 0. */
+    uint64_t request_hash;
+    /* The hash of that request, and of the command's user, name and arguments, without those that
+     * may differ between attempts. It is 0 if a retry must simply have the same bytes. */
+    uint64_t call_hash;
 };
 
 #endif

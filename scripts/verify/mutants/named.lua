@@ -987,7 +987,7 @@ return {
   {
     "salt_compared",
     "a handler's retry is rejected because it has made another salt",
-    "return `same_inputs` ||",
+    "return `same_call` ||",
     "(!ON && ...)",
   },
   {

@@ -165,7 +165,7 @@ end)
 
 describe("an entry with a provenance", function()
   local entry = entry_of(4, "put", 7, 9)
-  entry.flags, entry.owner, entry.request_hash, entry.inputs_hash = 3, -2, 5, 6
+  entry.flags, entry.owner, entry.request_hash, entry.call_hash = 3, -2, 5, 6
 
   it("stores it before the payload, and includes it in the digest", function()
     local encoded, provenance = formats.entry_encode(entry), string.pack("<i8i8i8", -2, 5, 6)

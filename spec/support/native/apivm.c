@@ -55,7 +55,7 @@ static bool call_port(struct fixture *fixture, int arguments, int results)
 }
 
 /* submit(request_id, {kind=, consistency=, timeout_ms=, session=, sequence=, owner=, request_hash=,
- * inputs_hash=, body=}) */
+ * call_hash=, body=}) */
 static void submit(void *context, uint64_t request_id, const struct request *request)
 {
     static const char *const kinds[] = {"command", "query", "session", "keyed", "admin"};
@@ -72,7 +72,7 @@ static void submit(void *context, uint64_t request_id, const struct request *req
     set_u64(L, "sequence", request->sequence);
     set_u64(L, "owner", request->provenance.owner);
     set_u64(L, "request_hash", request->provenance.request_hash);
-    set_u64(L, "inputs_hash", request->provenance.inputs_hash);
+    set_u64(L, "call_hash", request->provenance.call_hash);
     set_slice(L, "body", request->body);
     call_port(fixture, 2, 0);
 }

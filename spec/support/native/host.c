@@ -510,7 +510,7 @@ static struct request check_request(lua_State *L, int table)
         .session = field_u64(L, table, "session"),
         .sequence = field_u64(L, table, "sequence"),
         .provenance = {field_u64(L, table, "owner"), field_u64(L, table, "request_hash"),
-                       field_u64(L, table, "inputs_hash")},
+                       field_u64(L, table, "call_hash")},
         .timeout_ms = (uint32_t)field_u64(L, table, "timeout_ms"),
         .client = field_u64(L, table, "client"),
         .term = field_u64(L, table, "term"),

@@ -182,7 +182,7 @@ static inline void port_forward(void *context, const struct raft_id *to, uint64_
     set_u64(L, "client", request->client);
     set_u64(L, "owner", request->provenance.owner);
     set_u64(L, "request_hash", request->provenance.request_hash);
-    set_u64(L, "inputs_hash", request->provenance.inputs_hash);
+    set_u64(L, "call_hash", request->provenance.call_hash);
     set_u64(L, "session", request->session);
     set_u64(L, "sequence", request->sequence);
     set_u64(L, "term", request->term);

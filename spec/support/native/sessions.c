@@ -8,7 +8,7 @@
  *   s:command{session=, sequence=, keyed=, body=, code=, reply=} -> code, reply, ran
  *        `code` and `reply`: what the machine would answer, where the command is run
  *   s:session{index=, session=, body=}   -> code, reply
- *        both also take owner=, request_hash= and inputs_hash=
+ *        both also take owner=, request_hash= and call_hash=
  *   s:encode() -> bytes    s:hash() -> integer    s:figures() -> {open=, bytes=, keys=, key_bytes=}
  *   s:configure{setting = n}             changes settings
  *   s:keys() -> {promised_bytes=, reach_ms=, index_bytes=, overdue=}
@@ -99,7 +99,7 @@ static struct raft_entry check_entry(lua_State *L)
         .session = field_u64(L, 2, "session"),
         .sequence = field_u64(L, 2, "sequence"),
         .provenance = {field_u64(L, 2, "owner"), field_u64(L, 2, "request_hash"),
-                       field_u64(L, 2, "inputs_hash")},
+                       field_u64(L, 2, "call_hash")},
         .payload.bytes = field_slice(L, 2, "body"),
     };
 }

@@ -194,7 +194,7 @@ describe("the encoding of idempotency keys", function()
       body = "b",
       reply = "no",
       code = "rejected",
-      inputs_hash = 9,
+      call_hash = 9,
     }
     local name = ("<i8i8"):pack(1 ~ base.hash(("\0"):rep(16)), 2)
     local rest = ("<I5Bi8i8s1"):pack(7, 0x80 + REJECTED, base.hash "b", 9, "no")

@@ -457,9 +457,9 @@ describe("an owner", function()
 end)
 
 describe("a command of a handler", function()
-  it("is a retry if the request matches, and its body or the handler's inputs do", function()
+  it("is a retry if the request matches, and its body or the hash of its call does", function()
     local s = machine()
-    local function send(body, request, inputs)
+    local function send(body, request, call)
       return (
         s:command {
           session = 1,
@@ -468,7 +468,7 @@ describe("a command of a handler", function()
           body = body,
           reply = "r",
           request_hash = request,
-          inputs_hash = inputs,
+          call_hash = call,
         }
       )
     end

@@ -24,7 +24,7 @@ static void describe(struct raft_entry *entry, const struct waiter *waiter)
     entry->session = waiter->session;
     entry->sequence = waiter->sequence;
     if (waiter_is_deduplicated(waiter)) entry->provenance = waiter->provenance;
-    if (entry->provenance.owner != 0 || entry->provenance.inputs_hash != 0)
+    if (entry->provenance.owner != 0 || entry->provenance.call_hash != 0)
         entry->flags |= RAFT_ENTRY_PROVENANCE;
     entry->payload = waiter->body;
 }
@@ -36,7 +36,7 @@ static bool checks_early(const struct host *host, const struct waiter *waiter)
 {
     uint64_t owner = waiter->provenance.owner;
     bool of_token =
-        (owner == OWNER_OPERATOR || owner & CLIENT_TOKEN) && waiter->provenance.inputs_hash == 0;
+        (owner == OWNER_OPERATOR || owner & CLIENT_TOKEN) && waiter->provenance.call_hash == 0;
     return (!of_token || waiter->size > SMALL_COMMAND_BYTES) && waiter->kind != REQUEST_SESSION &&
            host->machine.rejects != NULL && !host->replica.is_loading &&
            host->replica.applied_term == host->term &&
@@ -46,13 +46,15 @@ static bool checks_early(const struct host *host, const struct waiter *waiter)
 void propose_add(struct host *host, struct waiter *waiter)
 {
     waiter_move(&host->waiters, waiter, WAITER_COMMAND);
-    if (!checks_early(host, waiter) ||
-        !host->machine.rejects(host->machine.context, waiter->body.bytes, scratch_clear(host)))
-        return;
-    /* An earlier version of the app may have accepted the command. */
+    if (!checks_early(host, waiter)) return;
     struct raft_entry entry = {0};
     describe(&entry, waiter);
-    if (!sessions_is_retry(&host->replica.system.sessions, &entry))
+    if (sessions_is_key_check(&entry))
+        reply_write_error(scratch_clear(host), ERROR_BAD_REQUEST, NULL);
+    else if (!host->machine.rejects(host->machine.context, waiter->body.bytes, scratch_clear(host)))
+        return;
+    /* An earlier version of the app may have accepted a command with this key. */
+    if (!sessions_is_used(&host->replica.system.sessions, &entry))
         answer(host, waiter, ERROR_BAD_REQUEST, buffer_slice(&host->scratch));
 }
 

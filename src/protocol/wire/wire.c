@@ -85,7 +85,7 @@ static const struct field own_fields[][20] = {
         {.name = "timeout_ms", PLAIN(forward.request.timeout_ms)},
         {.name = "owner", PLAIN(forward.request.provenance.owner)},
         {.name = "request_hash", PLAIN(forward.request.provenance.request_hash)},
-        {.name = "inputs_hash", PLAIN(forward.request.provenance.inputs_hash)},
+        {.name = "call_hash", PLAIN(forward.request.provenance.call_hash)},
         {.name = "client", PLAIN(forward.request.client)},
         {.name = "term", PLAIN(forward.request.term)},
         {.name = "body", AT(forward.request.body), .kind = FIELD_REST},

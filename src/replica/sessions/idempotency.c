@@ -4,9 +4,9 @@
  *
  *   16 bytes   the name
  *    5         age_ms when the key was stored, modulo 2^40
- *    1         the code of the reply, plus HAS_INPUTS
+ *    1         the code of the reply, plus HAS_CALL
  *    8         command_hash
- *    8         inputs_hash, only with HAS_INPUTS
+ *    8         call_hash, only with HAS_CALL
  *    1         the size of the reply; or LONG_REPLY, and then the size as u32
  *              the reply
  *
@@ -32,7 +32,7 @@
 #define CODE_AT     21
 #define HASH_AT     22
 #define RECORD_HEAD 30
-#define HAS_INPUTS  0x80
+#define HAS_CALL    0x80
 #define LONG_REPLY  0xFF
 
 static const size_t numbers[] = {
@@ -69,13 +69,13 @@ static void write_record(struct buffer *out, const uint8_t *name, uint64_t age_m
 {
     uint8_t head[RECORD_HEAD + 8 + 5];
     size_t size = RECORD_HEAD;
-    assert(kept->code < HAS_INPUTS);
+    assert(kept->code < HAS_CALL);
     memcpy(head, name, KEY_NAME_SIZE);
     put_u64(head + AGE_AT, age_ms & AGE_MASK);
-    head[CODE_AT] = (uint8_t)(kept->code | (kept->inputs_hash != 0 ? HAS_INPUTS : 0));
+    head[CODE_AT] = (uint8_t)(kept->code | (kept->call_hash != 0 ? HAS_CALL : 0));
     put_u64(head + HASH_AT, kept->command_hash);
-    if (kept->inputs_hash != 0) {
-        put_u64(head + size, kept->inputs_hash);
+    if (kept->call_hash != 0) {
+        put_u64(head + size, kept->call_hash);
         size += 8;
     }
     head[size++] = kept->reply.size < LONG_REPLY ? (uint8_t)kept->reply.size : LONG_REPLY;
@@ -98,13 +98,13 @@ static struct record record_at(const struct idempotency_keys *keys, const struct
            at = RECORD_HEAD;
     const struct record invalid = {.age_ms = AGE_MASK, .size = left};
     struct record record = {.name = bytes};
-    if (left <= at || !error_from_number(bytes[CODE_AT] & (HAS_INPUTS - 1), &record.kept.code))
+    if (left <= at || !error_from_number(bytes[CODE_AT] & (HAS_CALL - 1), &record.kept.code))
         return invalid;
     record.age_ms = (keys->age_ms - get_u64(bytes + AGE_AT)) & AGE_MASK;
     record.kept.command_hash = get_u64(bytes + HASH_AT);
-    if (bytes[CODE_AT] & HAS_INPUTS) {
+    if (bytes[CODE_AT] & HAS_CALL) {
         if (left <= at + 8) return invalid;
-        record.kept.inputs_hash = get_u64(bytes + at);
+        record.kept.call_hash = get_u64(bytes + at);
         at += 8;
     }
     size_t size = bytes[at++];
@@ -437,7 +437,7 @@ static void erase_block(struct idempotency_keys *keys, struct state_key key, str
         const struct record record = record_at(keys, &block, at);
         if (record.name == NULL) break;
         uint8_t *start = copy.data + BLOCK_HEAD + at;
-        start[CODE_AT] = (start[CODE_AT] & HAS_INPUTS) | KEPT_ERASED;
+        start[CODE_AT] = (start[CODE_AT] & HAS_CALL) | KEPT_ERASED;
         memset(start + record.size - record.kept.reply.size, 0, record.kept.reply.size);
         at += record.size;
     }

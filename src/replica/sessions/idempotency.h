@@ -54,7 +54,7 @@
 /* The outcome of a command, which is kept for its retries. */
 struct kept {
     uint64_t command_hash; /* of the command's bytes, and of the request that it came from */
-    uint64_t inputs_hash;  /* from its provenance */
+    uint64_t call_hash;    /* from its provenance */
     enum error_code code;
     struct slice reply;
 };

@@ -15,7 +15,8 @@
 #include <stdio.h>
 #include <string.h>
 
-#define TEXT_MAX 512
+#define TEXT_MAX       512
+#define NAME_SHOWN_MAX 128
 /* One entry erases the replies of further sessions until it has erased this many. */
 #define ERASE_REPLIES 20000
 
@@ -89,7 +90,7 @@ static void kept_write(const struct kept *kept, struct buffer *out)
 {
     uint8_t head[KEPT_HEAD];
     put_u64(head, kept->command_hash);
-    put_u64(head + 8, kept->inputs_hash);
+    put_u64(head + 8, kept->call_hash);
     put_u16(head + 16, (uint16_t)kept->code);
     buffer_append(out, head, sizeof head);
     buffer_append_slice(out, kept->reply);
@@ -100,7 +101,7 @@ bool kept_read(struct slice bytes, struct kept *kept)
     if (bytes.size < KEPT_HEAD || !error_from_number(get_u16(bytes.data + 16), &kept->code))
         return false;
     kept->command_hash = get_u64(bytes.data);
-    kept->inputs_hash = get_u64(bytes.data + 8);
+    kept->call_hash = get_u64(bytes.data + 8);
     kept->reply = slice_from(bytes, KEPT_HEAD);
     return true;
 }
@@ -368,23 +369,60 @@ static uint64_t command_hash(const struct raft_entry *entry)
 
 static bool is_retry(const struct raft_entry *entry, const struct kept *kept)
 {
-    bool same_inputs = kept->inputs_hash != 0 && kept->inputs_hash == entry->provenance.inputs_hash;
-    return same_inputs || kept->command_hash == command_hash(entry);
+    bool same_call = kept->call_hash != 0 && kept->call_hash == entry->provenance.call_hash;
+    return same_call || kept->command_hash == command_hash(entry);
 }
 
-static bool reject_reuse(const struct raft_entry *entry, enum error_code *code,
-                         struct buffer *reply)
+/* The error must not read as if nothing had happened, or its client would use a new key. */
+static bool reject_handler(const struct raft_entry *entry, const struct kept *kept,
+                           enum error_code *code, struct buffer *reply)
 {
-    if (entry->provenance.inputs_hash != 0)
-        return reject(
-            code, reply, ERROR_IDEMPOTENCY_CONFLICT,
-            "this idempotency key was used for another request, or the handler "
-            "sent another command in an earlier attempt: what was applied then stands, and "
-            "this command was "
-            "not applied. A retry must have the same URL, headers and body. If the handler "
-            "queries what its "
-            "command changes, make random values and times in the command, with "
-            "math.random() and ctx.time");
+    const bool is_same = kept->call_hash != 0 &&
+                         ((kept->call_hash ^ entry->provenance.call_hash) & CALL_HASH_REQUEST) == 0;
+    struct slice name = slice_text("");
+    char text[TEXT_MAX];
+    (void)call_name(entry->payload.bytes, &name);
+    name = utf8_for_message(name, NAME_SHOWN_MAX);
+    if (sessions_is_key_check(entry))
+        snprintf(text, sizeof text,
+                 "%s has had an effect. The app does not accept the request as it is now. Check "
+                 "the outcome before you use a new key",
+                 is_same ? "an earlier attempt of this request"
+                         : "another request with this idempotency key");
+    else if (is_same)
+        snprintf(text, sizeof text,
+                 "an earlier attempt of this request has had an effect, but this attempt sends "
+                 "'%.*s' with other arguments, or in place of another command. Check the outcome "
+                 "before you use a new key. If the handler makes a salt or a time, list that "
+                 "argument in may_differ",
+                 SLICE_PRINTF(name));
+    else
+        snprintf(
+            text, sizeof text,
+            "another request with this idempotency key has had an effect, so '%.*s' was not "
+            "applied. If this was meant as a retry, check the outcome before you use a new key",
+            SLICE_PRINTF(name));
+    *code = ERROR_IDEMPOTENCY_CONFLICT;
+    struct mp_map map = mp_map_begin(reply);
+    mp_put_text(&map, "code", error_name(*code));
+    mp_put_text(&map, "message", text);
+    if (is_same) mp_put_boolean(&map, "same_request", true);
+    return false;
+}
+
+static bool reject_reuse(const struct raft_entry *entry, const struct kept *kept,
+                         enum error_code *code, struct buffer *reply)
+{
+    struct slice name = slice_text("");
+    if (entry->provenance.request_hash != 0) return reject_handler(entry, kept, code, reply);
+    (void)call_name(entry->payload.bytes, &name);
+    name = utf8_for_message(name, NAME_SHOWN_MAX);
+    if (entry->provenance.owner == OWNER_APP)
+        return reject(code, reply, ERROR_IDEMPOTENCY_CONFLICT,
+                      "an earlier attempt with this key has had an effect, but this one sends "
+                      "'%.*s' with other arguments, or in place of another command. If an argument "
+                      "is a salt or a time, list it in may_differ",
+                      SLICE_PRINTF(name));
     return reject(code, reply, ERROR_IDEMPOTENCY_CONFLICT,
                   "this %s was used for another command: that one stands, and this one was "
                   "not applied",
@@ -396,7 +434,7 @@ static bool reject_reuse(const struct raft_entry *entry, enum error_code *code,
 static bool replay(const struct raft_entry *entry, const struct kept *kept, enum error_code *code,
                    struct buffer *reply)
 {
-    if (!is_retry(entry, kept)) return reject_reuse(entry, code, reply);
+    if (!is_retry(entry, kept)) return reject_reuse(entry, kept, code, reply);
     if (kept->code == KEPT_ERASED)
         return reject(code, reply, KEPT_ERASED,
                       "this command was executed before, and a purge has erased its reply: it was "
@@ -424,6 +462,8 @@ static bool admit_keyed(struct sessions *sessions, const struct settings *settin
     struct kept kept;
     name_of(entry, name);
     if (idempotency_find(&sessions->keys, name, &kept)) return replay(entry, &kept, code, reply);
+    if (sessions_is_key_check(entry))
+        return reject(code, reply, ERROR_BAD_REQUEST, "the idempotency key is not used");
     if (idempotency_share_is_full(&sessions->keys, settings, sharer_of(entry)))
         return reject(code, reply, ERROR_OVERLOADED,
                       "this client's recent idempotency keys fill its share of "
@@ -495,19 +535,24 @@ bool sessions_admit(struct sessions *sessions, const struct settings *settings,
     return admit_in_session(sessions, settings, entry, code, reply);
 }
 
-bool sessions_is_retry(struct sessions *sessions, const struct raft_entry *entry)
+bool sessions_is_used(struct sessions *sessions, const struct raft_entry *entry)
 {
     uint8_t name[KEY_NAME_SIZE];
-    struct kept kept;
     name_of(entry, name);
     if (entry->flags & RAFT_ENTRY_KEYED)
-        return idempotency_find(&sessions->keys, name, &kept) && is_retry(entry, &kept);
+        return idempotency_find(&sessions->keys, name, &(struct kept){0});
     const struct session *session = find_own(sessions, entry);
     if (session == NULL) return false;
     struct state_value value =
         state_get(session->replies, state_key_integer((int64_t)entry->sequence));
-    if (value.type != STATE_STRING) return entry->sequence <= session->floor;
-    return kept_read(value.string, &kept) && is_retry(entry, &kept);
+    return value.type == STATE_STRING || entry->sequence <= session->floor;
+}
+
+bool sessions_is_key_check(const struct raft_entry *entry)
+{
+    struct slice name;
+    return entry->provenance.request_hash != 0 && call_name(entry->payload.bytes, &name) &&
+           slice_is(name, KEY_CHECK_NAME);
 }
 
 static void keep_in_session(struct sessions *sessions, const struct settings *settings,
@@ -532,10 +577,10 @@ void sessions_keep(struct sessions *sessions, const struct settings *settings,
     if (!keyed && entry->session == 0) return;
     if (!reply_is_final(&(struct reply){code, .body = reply})) return;
     /* The handler uses this key for its next command (script/api/retries.c). */
-    if (code == ERROR_BAD_REQUEST && entry->provenance.inputs_hash != 0) return;
+    if (code == ERROR_BAD_REQUEST && entry->provenance.request_hash != 0) return;
     struct kept kept = {
         .command_hash = command_hash(entry),
-        .inputs_hash = entry->provenance.inputs_hash,
+        .call_hash = entry->provenance.call_hash,
         .code = code,
         .reply = reply,
     };

@@ -18,9 +18,9 @@
  * Only final replies are kept (reply_is_final). After a rejection that means "try again", the
  * sequence or key can be used again.
  *
- * A command gets a kept reply if it comes from the same request, and either has the same bytes or
- * was made by a handler from the same inputs (script/api/retries.c). Any other command is rejected
- * (IDEMPOTENCY_CONFLICT).
+ * A command gets a kept reply if it comes from the same request, and has the same bytes or the same
+ * call_hash, which leaves out the arguments that may differ (script/api/retries.c). Any other
+ * command is rejected (IDEMPOTENCY_CONFLICT).
  *
  * A command with RAFT_ENTRY_KEYED has the 128-bit digest of a client's key in (session, sequence).
  * idempotency.h says how long its reply is kept.
@@ -97,9 +97,14 @@ bool sessions_admit(struct sessions *sessions, const struct settings *settings,
                     const struct raft_entry *entry, enum error_code *code, struct buffer *reply);
 void sessions_keep(struct sessions *sessions, const struct settings *settings,
                    const struct raft_entry *entry, enum error_code code, struct slice reply);
-/* Returns true if the COMMAND repeats one that was applied, or if its sequence is too old to tell.
- * Changes no replicated data. */
-bool sessions_is_retry(struct sessions *sessions, const struct raft_entry *entry);
+/* Returns true if the COMMAND's key or sequence has a kept reply, or is too old to tell. Changes no
+ * replicated data. */
+bool sessions_is_used(struct sessions *sessions, const struct raft_entry *entry);
+/* A route that rejects its input sends this command first, to learn whether an earlier attempt has
+ * used the key (lua/moonclave/worker/retries.lua). The command never runs, and is never kept. Its
+ * reply is IDEMPOTENCY_CONFLICT if the key is used, and otherwise BAD_REQUEST. */
+#define KEY_CHECK_NAME "$key"
+bool sessions_is_key_check(const struct raft_entry *entry);
 
 /* Applies a SESSION entry, which opens, renews or closes a session (protocol/request.h), and
  * appends the response. Returns VERSION, and changes nothing, for an action that only a newer

@@ -401,8 +401,7 @@ static void begin(struct api *api, uint64_t id, const struct route *route,
     exchange->is_head = slice_is(request->method, "HEAD");
     exchange->may_format = route != api->vm->authenticate.list;
     if (request_push(exchange->thread.L, route, request, params) ||
-        (route != api->vm->authenticate.list &&
-         retries_init(&exchange->retries, request, buffer_slice(&api->vm->access), &error)))
+        (route != api->vm->authenticate.list && retries_init(&exchange->retries, request, &error)))
         reject_malformed(api, exchange, error.text);
     else
         run(api, exchange, 2);
@@ -477,7 +476,7 @@ void api_reply(struct api *api, uint64_t request_id, const struct reply *reply)
     if (slot >= api->slot_count || api->slots[slot]->request_id != request_id) return;
     struct exchange *exchange = api->slots[slot];
     exchange->request_id = 0;
-    retries_reply(&exchange->retries, reply);
+    retries_reply(exchange, reply);
     run(api, exchange, push_reply(exchange, reply));
 }
 

@@ -23,7 +23,7 @@ static const struct verb {
     enum request_kind kind;
     const char *options;
 } verbs[] = {
-    {"command", REQUEST_COMMAND, "timeout_ms, key, term"},
+    {"command", REQUEST_COMMAND, "timeout_ms, key, may_differ, term"},
     {"query", REQUEST_QUERY, "consistency, timeout_ms"},
     {"sql", REQUEST_QUERY, "consistency, timeout_ms"},
     {"admin", REQUEST_ADMIN, "timeout_ms"},
@@ -106,13 +106,23 @@ static bool read_idempotency(lua_State *L, struct request *request)
     bool never = type == LUA_TBOOLEAN && !lua_toboolean(L, -1);
     if (type != LUA_TNIL && type != LUA_TSTRING && !never)
         luaL_error(L, "key is a string, or false");
-    if (type == LUA_TNIL && retries->key_size > 0)
-        retries_number(retries, value_text(L, 1), request);
+    if (retries->has_conflict) {
+        const char *text = lua_pushfstring(
+            L,
+            "an earlier attempt has had an effect, and this attempt has met a conflict with it, so "
+            "its later command '%s' was not sent. Check the outcome before you use a new key",
+            lua_tostring(L, 1));
+        cluster_push_failure(L, ERROR_IDEMPOTENCY_CONFLICT, text);
+        return false;
+    }
     struct error error;
-    if (type != LUA_TSTRING || request_key(request, value_text(L, -1), 0, &error) == ERROR_OK)
-        return true;
-    cluster_push_failure(L, ERROR_BAD_REQUEST, error.text);
-    return false;
+    if (type == LUA_TSTRING && request_key(request, value_text(L, -1), 0, &error) != ERROR_OK) {
+        cluster_push_failure(L, ERROR_BAD_REQUEST, error.text);
+        return false;
+    }
+    if (type == LUA_TNIL && retries->key_size > 0) retries_number(retries, request);
+    if (request->kind == REQUEST_KEYED) retries_describe(L, request);
+    return true;
 }
 
 bool api_is_command(const struct request *request)
@@ -208,7 +218,7 @@ static int mark_input_declared(lua_State *L)
     return 0;
 }
 
-/* command(name, arguments [, {timeout_ms=, key=, term=}]), query(name, arguments [,
+/* command(name, arguments [, {timeout_ms=, key=, may_differ=, term=}]), query(name, arguments [,
  * {consistency=, timeout_ms=}]) and admin(action, arguments [, {timeout_ms=}]) -> result.
  * The upvalues are the verb, and true if the request must be sent only once. */
 static int call_cluster(lua_State *L)
@@ -219,6 +229,7 @@ static int call_cluster(lua_State *L)
     lua_settop(L, 3);
     check_waiting(L, verb->name);
     if (!lua_isnil(L, 3)) check_names(L, verb);
+    retries_check_paths(L);
     if (!read_options(L, &request)) return lua_error(L);
     request.body = buffer_slice(write_call(L, verb->name, request.kind != REQUEST_ADMIN));
     if (request.kind == REQUEST_COMMAND && !read_idempotency(L, &request)) return lua_error(L);

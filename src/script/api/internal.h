@@ -33,6 +33,7 @@
 #define REQUEST_METATABLE   "moonclave.request"
 #define ERROR_METATABLE     "moonclave.error"
 #define REJECTION_METATABLE "moonclave.rejection"
+#define CHECK_MAY_DIFFER    "moonclave.check_may_differ"
 #define ACTION_REQUEST      "moonclave.action_request"
 
 /*
@@ -100,16 +101,11 @@ struct vm {
 struct retries {
     uint64_t owner;            /* the owner of the client's sessions and idempotency keys */
     char key[REQUEST_KEY_MAX]; /* the request's Idempotency-Key */
-    size_t key_size;           /* 0: there is none, and the fields below are not used */
-    uint64_t request_hash, inputs_hash;
-    uint64_t number; /* the number of the next command under the key */
-    /* The hash of the last command with that number, which has no final reply; 0: there was
-     * none. */
-    uint64_t unsettled_hash;
-    /* How often the handler has given up a command and sent another with the same number. */
-    uint64_t abandoned;
-    /* The kind of request that the next reply answers. */
-    enum awaits { AWAITS_NOTHING, AWAITS_NUMBERED, AWAITS_INPUT } awaits;
+    size_t key_size;           /* 0: there is none, and the next three fields are not used */
+    uint64_t request_hash;
+    uint64_t number;      /* the number of the next command under the key */
+    bool awaits_numbered; /* The next reply is that of a command with this number. */
+    bool has_conflict;    /* A command has met a conflict, under this key or under its own. */
 };
 
 /* One run of a handler or of a task. */
@@ -226,17 +222,24 @@ void api_report_running(lua_State *L, struct slice text); /* the same, for the r
 int api_report_caught(lua_State *L); /* the same as a Lua function: report_error(text) */
 
 /* ---- retries.c ---- */
-/* `retries` must be zero. `report` is vm->access. Fails with BAD_REQUEST if the request's
- * Idempotency-Key is not valid. */
+/* `retries` must be zero. Fails with BAD_REQUEST if the request's Idempotency-Key is not valid. */
 enum error_code retries_init(struct retries *retries, const struct http_request *request,
-                             struct slice report, struct error *error);
-/* Assigns the request's idempotency key and the next number to a command, whose body must be set.
- * The request must have a key. */
-void retries_number(struct retries *retries, struct slice name, struct request *command);
+                             struct error *error);
+/* Assigns the request's idempotency key and the next number to a command. The request must have a
+ * key. */
+void retries_number(const struct retries *retries, struct request *command);
+/* These two find the arguments of cluster.command at the stack indexes 1 to 3. retries_check_paths
+ * raises an error if may_differ is wrong. After that, retries_describe sets the call_hash of a
+ * command that has its body and its key. */
+void retries_check_paths(lua_State *L);
+void retries_describe(lua_State *L, struct request *command);
 /* Records that the handler begins to wait for the cluster's reply to this request. */
 void retries_await(struct retries *retries, const struct request *request);
 /* Records that the handler is resumed with this reply, from the cluster or from elsewhere. */
-void retries_reply(struct retries *retries, const struct reply *reply);
+void retries_reply(struct exchange *exchange, const struct reply *reply);
+
+/* ---- pairs.c ---- */
+int pairs_in_order(lua_State *L); /* the global `pairs` */
 
 /* ---- tasks.c ---- */
 extern const luaL_Reg tasks_functions[];

@@ -9,58 +9,34 @@
  * the number: the first to be applied takes it, and the other is rejected (`idempotency_conflict`)
  * in every attempt. No combination of attempts applies both.
  *
- * The arguments may differ between attempts, because the handler makes a salt or reads the clock.
- * The cluster accepts that if the handler's inputs were equal: the request with its headers, and
- * the replies to the handler's queries and to its commands outside the key. If these differ too,
- * the command may be meant for another user or another record, and is rejected. That includes a
- * handler that queries what its own command changes and also makes a salt: from the outside, its
- * retry looks like one whose query has found another record.
+ * A kept reply answers only a command with the same request, name and arguments, apart from the
+ * arguments that the call lists in `may_differ`. So every attempt repeats a prefix of one sequence
+ * of commands. After a conflict the attempt has left that sequence, and may send no more commands.
  */
 #include "script/api/internal.h"
 
 #include "base/hash.h"
 #include "base/msgpack/mp.h"
+#include "script/values.h"
 
+#include <assert.h>
 #include <string.h>
 
-/* Clients and proxies change these headers from one attempt to the next. */
-static const char varying_headers[] =
-    "host, connection, keep-alive, content-length, content-encoding, transfer-encoding, expect, "
-    "date, user-agent, "
-    "idempotency-key, via, forwarded, x-forwarded-for, x-forwarded-host, x-forwarded-port, "
-    "x-forwarded-proto, "
-    "x-forwarded-server, x-real-ip, x-request-id, x-correlation-id, traceparent, tracestate, "
-    "baggage, b3, "
-    "x-b3-traceid, x-b3-spanid, x-b3-parentspanid, x-b3-sampled, sentry-trace, x-amzn-trace-id, "
-    "x-cloud-trace-context, cf-ray, x-envoy-attempt-count, x-envoy-expected-rq-timeout-ms";
+#define PATHS_MAX 16 /* as in lua/moonclave/worker/retries.lua */
+
+/* The dotted paths of may_differ, relative to one value. */
+struct paths {
+    struct slice list[PATHS_MAX];
+    size_t count;
+};
 
 static uint64_t mix(uint64_t hash, struct slice bytes)
 {
     return hash_pair(hash, hash_bytes(bytes.data, bytes.size));
 }
 
-/* The order of the headers does not matter. Credentials are left out, because renewed ones have the
- * same owner. */
-static uint64_t hash_headers(const struct http_request *request, struct slice report, uint64_t seed)
-{
-    struct slice token_header = {0};
-    (void)mp_get_string(report, "token_header", &token_header);
-    bool has_token = request->access != NULL && request->access->name[0] != 0;
-    bool has_user = request->access != NULL && request->access->role == ROLE_USER;
-    uint64_t sum = 0;
-    for (size_t i = 0; i < request->header_count; i++) {
-        const struct http_header *header = &request->headers[i];
-        bool is_token = (has_token || has_user) && (slice_is(header->name, "authorization") ||
-                                                    slice_equal(header->name, token_header));
-        bool is_cookie = has_user && slice_is(header->name, "cookie");
-        if (!is_token && !is_cookie && !slice_is_listed(header->name, varying_headers))
-            sum += mix(mix(seed, header->name), header->value);
-    }
-    return sum;
-}
-
 enum error_code retries_init(struct retries *retries, const struct http_request *request,
-                             struct slice report, struct error *error)
+                             struct error *error)
 {
     struct slice key;
     retries->owner = request->access != NULL ? access_owner(request->access) : OWNER_OPERATOR;
@@ -68,46 +44,141 @@ enum error_code retries_init(struct retries *retries, const struct http_request 
     if (code != ERROR_OK || key.size == 0) return code;
     memcpy(retries->key, key.data, key.size);
     retries->key_size = key.size;
-    /* The hashes are stored in the log, and the body may contain a password. So they are salted
-     * with the idempotency key, which the log does not store. */
-    uint64_t hash = mix(mix(mix(mix(mix(0, key), request->method), request->path), request->query),
-                        request->body);
-    retries->request_hash = hash;
-    retries->inputs_hash = hash_pair(hash, hash_headers(request, report, hash));
+    /* The hash is stored in the log, and the body may contain a password. So it is salted with the
+     * idempotency key, which the log does not store. */
+    retries->request_hash = mix(
+        mix(mix(mix(mix(0, key), request->method), request->path), request->query), request->body);
     return ERROR_OK;
 }
 
-void retries_number(struct retries *retries, struct slice name, struct request *command)
+/* ---- comparing arguments ---- */
+
+/* Collects the paths that lead into a field. Returns false if the whole field may differ. */
+static bool enter_field(const struct paths *paths, struct slice packed_key, struct paths *inner)
 {
-    uint64_t body_hash = hash_bytes(command->body.data, command->body.size);
-    if (retries->unsettled_hash != 0 && retries->unsettled_hash != body_hash) retries->abandoned++;
-    retries->unsettled_hash = body_hash;
+    struct mp_reader reader = mp_reader_of(packed_key);
+    struct slice name;
+    inner->count = 0;
+    if (paths->count == 0 || !mp_read_string(&reader, &name)) return true;
+    for (size_t i = 0; i < paths->count; i++) {
+        const struct slice path = paths->list[i];
+        if (slice_equal(path, name)) return false;
+        if (path.size > name.size && path.data[name.size] == '.' &&
+            slice_equal(slice_of(path.data, name.size), name))
+            inner->list[inner->count++] = slice_from(path, name.size + 1);
+    }
+    return true;
+}
+
+/* Returns the sum of the hashes of a value's parts, each with its place. A field that may differ
+ * adds nothing, like one that is absent, and so does a table that has only such fields. A path
+ * applies to every item of a list. */
+static uint64_t hash_parts(struct slice value, const struct paths *paths, uint64_t place)
+{
+    struct mp_reader reader = mp_reader_of(value);
+    struct mp_item head;
+    struct slice key, item;
+    struct paths inner;
+    if (!mp_read(&reader, &head) || (head.type != MP_MAP && head.type != MP_ARRAY))
+        return mix(place, value);
+    uint64_t sum = 0;
+    for (uint64_t i = 0; head.type == MP_ARRAY && mp_skip(&reader, &item); i++)
+        sum += hash_pair(place, i) + hash_parts(item, paths, hash_pair(place, i));
+    while (head.type == MP_MAP && mp_skip(&reader, &key) && mp_skip(&reader, &item)) {
+        if (!enter_field(paths, key, &inner)) continue;
+        sum += inner.count > 0 ? hash_parts(item, &inner, mix(place, key))
+                               : mix(mix(place, key), item);
+    }
+    return sum;
+}
+
+/* Sets the call_hash of a command, from its body and its request_hash. */
+static void hash_call(struct request *command, const struct paths *paths)
+{
+    struct slice caller, name = {0};
+    struct mp_reader reader = mp_reader_of(call_split(command->body, &caller));
+    (void)mp_read_string(&reader, &name);
+    const uint64_t request_hash = command->provenance.request_hash;
+    const uint64_t seed = mix(hash_pair(request_hash, access_user_owner(caller)), name);
+    const uint64_t hash = hash_pair(seed, hash_parts(mp_rest(&reader), paths, seed));
+    command->provenance.call_hash =
+        (request_hash & CALL_HASH_REQUEST) | (hash & ~CALL_HASH_REQUEST) | 1;
+}
+
+/* Reads the option may_differ. The paths borrow from the list, which stays on the stack. */
+static void read_paths(lua_State *L, struct paths *paths)
+{
+    paths->count = 0;
+    if (lua_isnil(L, 3) || lua_getfield(L, 3, "may_differ") == LUA_TNIL) return;
+    while (lua_rawgeti(L, -1, (lua_Integer)paths->count + 1) == LUA_TSTRING) {
+        assert(paths->count < PATHS_MAX); /* retries_check_paths has counted them. */
+        paths->list[paths->count++] = value_text(L, -1);
+        lua_pop(L, 1);
+    }
+    lua_pop(L, 1);
+}
+
+void retries_check_paths(lua_State *L)
+{
+    const int top = lua_gettop(L);
+    if (!lua_isnil(L, 3) && lua_getfield(L, 3, "may_differ") != LUA_TNIL) {
+        lua_getfield(L, LUA_REGISTRYINDEX, CHECK_MAY_DIFFER);
+        lua_pushvalue(L, 1);
+        lua_pushvalue(L, top + 1);
+        lua_call(L, 2, 1);
+        if (!lua_isnil(L, -1)) luaL_error(L, "%s", lua_tostring(L, -1));
+    }
+    lua_settop(L, top);
+}
+
+/* ---- commands and their replies ---- */
+
+void retries_number(const struct retries *retries, struct request *command)
+{
     request_key(command, slice_of(retries->key, retries->key_size), retries->number, NULL);
-    command->provenance = (struct provenance){
-        .owner = retries->owner,
-        .request_hash = retries->request_hash,
-        .inputs_hash = mix(hash_pair(retries->inputs_hash, retries->abandoned), name) | 1,
-    };
+    command->provenance =
+        (struct provenance){.owner = retries->owner, .request_hash = retries->request_hash};
+}
+
+void retries_describe(lua_State *L, struct request *command)
+{
+    struct paths paths;
+    read_paths(L, &paths);
+    /* Without a request or paths, the replica's own comparison of the bytes is enough. */
+    if (command->provenance.request_hash != 0 || paths.count > 0) hash_call(command, &paths);
 }
 
 void retries_await(struct retries *retries, const struct request *request)
 {
-    if (retries->key_size == 0) return;
-    retries->awaits = request->provenance.inputs_hash != 0 ? AWAITS_NUMBERED : AWAITS_INPUT;
+    retries->awaits_numbered = request->provenance.request_hash != 0;
 }
 
-void retries_reply(struct retries *retries, const struct reply *reply)
+/* The log and the list of errors show only conflicts that the app has caused. A client that uses
+ * one key for two requests gets its error, and nothing else happens. */
+static void report_conflict(const struct exchange *exchange, struct slice body)
 {
-    enum awaits awaited = retries->awaits;
-    retries->awaits = AWAITS_NOTHING;
-    if (awaited == AWAITS_NOTHING || !reply_is_final(reply)) return;
-    if (awaited == AWAITS_INPUT) {
-        retries->inputs_hash = mix(retries->inputs_hash, reply->body);
-        return;
-    }
-    /* Wrong arguments are usually rejected before the log, so this reply is never kept. */
-    if (reply->code == ERROR_BAD_REQUEST) return;
-    retries->number++;
-    retries->abandoned = 0;
-    retries->unsettled_hash = 0;
+    lua_State *L = exchange->vm->L;
+    struct slice message;
+    if (!mp_is_true(body, "same_request") || !mp_get_string(body, "message", &message)) return;
+    const int top = lua_gettop(L);
+    const char *text = value_push_text(L, message), *pattern = exchange->route->pattern;
+    luaL_traceback(L, exchange->thread.L, text, 0);
+    api_report_error(L, pattern, exchange->log_id, value_text(L, -1));
+    exchange->vm->api->client = exchange->client;
+    api_log(L, LOG_LEVEL_WARN,
+            lua_pushfstring(L, "id %s: %s: %s", exchange->log_id, pattern, text));
+    lua_settop(L, top);
+}
+
+void retries_reply(struct exchange *exchange, const struct reply *reply)
+{
+    struct retries *retries = &exchange->retries;
+    /* Wrong arguments are usually rejected before the log, so that reply is never kept. */
+    if (retries->awaits_numbered && reply_is_final(reply) && reply->code != ERROR_BAD_REQUEST)
+        retries->number++;
+    retries->awaits_numbered = false;
+    /* A task runs for the whole term, and its commands do not form one attempt. */
+    if (reply->code != ERROR_IDEMPOTENCY_CONFLICT || exchange->term != 0) return;
+    retries->has_conflict = true;
+    report_conflict(exchange, reply->body);
 }

@@ -233,6 +233,7 @@ static void open_libraries(lua_State *L)
     static const struct ranges_host plain_tables;
     static const struct pure_host host = {.scratch = scratch_of, .encode = value_encode};
     luaL_openlibs(L);
+    lua_register(L, "pairs", pairs_in_order);
     luaL_getsubtable(L, LUA_REGISTRYINDEX, LUA_LOADED_TABLE);
     pure_modules(L, &host);
     lua_pop(L, 1);

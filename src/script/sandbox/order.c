@@ -26,7 +26,7 @@
 /* A key of a Lua table, for sorting. The table owns the string. `at` is the key's index in the list
  * of keys. */
 struct sort_key {
-    enum { SORT_NUMBER, SORT_STRING, SORT_BOOLEAN } kind;
+    enum { SORT_NUMBER, SORT_STRING, SORT_BOOLEAN, SORT_OTHER } kind;
     uint32_t at;
     union {
         struct {
@@ -65,7 +65,7 @@ static bool to_sort_key(lua_State *L, int at, struct sort_key *key)
         key->kind = SORT_BOOLEAN;
         key->boolean = lua_toboolean(L, at);
         break;
-    default: return false;
+    default: key->kind = SORT_OTHER; return false;
     }
     return true;
 }
@@ -86,7 +86,7 @@ static int compare_keys(const void *left, const void *right)
     if (a->kind != b->kind) return a->kind < b->kind ? -1 : 1;
     if (a->kind == SORT_NUMBER) return compare_numbers(a, b);
     if (a->kind == SORT_STRING) return slice_compare(a->string, b->string);
-    return a->boolean - b->boolean;
+    return a->kind == SORT_BOOLEAN ? a->boolean - b->boolean : 0;
 }
 
 /* Replaces the list of keys on top by a sorted one. */
@@ -130,6 +130,21 @@ lua_Integer sandbox_push_keys(lua_State *L, int at)
     budget_charge(L, (uint64_t)count * (highest > (uint64_t)count ? 12 : 4));
     if (!sorted) sort_list(L, count);
     return count;
+}
+
+void order_push_any_keys(lua_State *L, int at)
+{
+    struct sort_key last = {.kind = SORT_NUMBER}, key = last;
+    bool sorted = true;
+    lua_Integer count = 0;
+    lua_createtable(L, 4, 0);
+    for (lua_pushnil(L); lua_next(L, at); lua_rawseti(L, -3, ++count), last = key) {
+        lua_copy(L, -2, -1);
+        if (!sorted) continue;
+        to_sort_key(L, -1, &key);
+        sorted = count == 0 || compare_keys(&last, &key) <= 0;
+    }
+    if (!sorted) sort_list(L, count);
 }
 
 /* ---- pairs ---- */

@@ -117,6 +117,8 @@ int sandbox_pairs(lua_State *L);
 int sandbox_next(lua_State *L);
 /* Pushes a Lua table's keys, sorted; returns their number. */
 lua_Integer sandbox_push_keys(lua_State *L, int at);
+/* The same for any Lua state: it charges no steps, and puts the keys without an order last. */
+void order_push_any_keys(lua_State *L, int at);
 /* Returns true if next has an index of the table's keys. Code without write guards must call
  * order_will_assign when it adds a key to a table of a script. */
 bool order_has_index(lua_State *L, int at);

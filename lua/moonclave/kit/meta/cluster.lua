@@ -29,6 +29,8 @@ Functions that wait for the cluster cannot be called while `api.lua` is loading.
 ---  [idempotency key](routes.md#choosing-the-idempotency-key-of-a-command) that is shared by all
 ---  clients, or false for no key. By default, the command uses the request's `Idempotency-Key`,
 ---  which is private to its client.
+---@field may_differ? string[] The arguments that [may differ in a retry](routes.md#retried-handlers),
+---  such as a salted hash or a time. Each is a name, or a dotted path like "user.token".
 
 ---The options of `cluster.query` and `cluster.sql`.
 ---@class moonclave.query_options
@@ -42,7 +44,8 @@ local cluster = {}
 
 ---Sends a command to the state machine, and waits until it has been committed and applied. If a
 ---client [retries its request](routes.md#retried-handlers) with the same `Idempotency-Key`, this
----function returns the result of the first attempt, even if the arguments differ.
+---function returns the result of the first attempt. If the arguments differ, the error is
+---"idempotency_conflict".
 ---@async
 ---@param command string The name of the command.
 ---@param arguments? any The command's arguments, as plain data. The default is an empty table.

@@ -297,7 +297,7 @@ static bool number_it(struct sim *sim, struct sim_retrying_client *retrying, str
         if (!mistake || !retrying->has_key) retrying->slot = once_new_key(sim, retrying->owner);
         retrying->has_key = true;
         if (chance(sim, STREAM_RETRYING, sim->extra->plan.salts))
-            call->provenance.request_hash = call->provenance.inputs_hash = sim->clients.count + 1;
+            call->provenance.request_hash = call->provenance.call_hash = sim->clients.count + 1;
         call->slot = retrying->slot;
         call->session = sim->extra->once.keys[call->slot].hash[0];
         call->sequence = sim->extra->once.keys[call->slot].hash[1];
@@ -332,10 +332,10 @@ static void ask(struct sim *sim, unsigned client, unsigned node, struct sim_call
     };
     struct sim_attempt attempt = {call->first, call->session,    call->sequence,
                                   call->slot,  call->provenance, 0};
-    if (call->provenance.inputs_hash != 0) {
+    if (call->provenance.call_hash != 0) {
         attempt.salt = (uint32_t)draw(sim, STREAM_RETRYING, 3);
         if (chance(sim, STREAM_RETRYING, BRANCHES))
-            attempt.provenance.inputs_hash |= UINT64_C(1) << 63;
+            attempt.provenance.call_hash |= UINT64_C(1) << 63;
     }
     call->request_id = send_attempt(sim, &ask, client, node, &attempt);
     if (!call->first) call->first = call->request_id;

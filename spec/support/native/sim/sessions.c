@@ -308,8 +308,8 @@ static enum once_decision by_kept(struct sim *sim, const struct once_kept *kept,
 {
     if (kept->provenance.request_hash != claim->provenance.request_hash) return ONCE_reused;
     if (kept->body_hash == claim->body_hash) return ONCE_again;
-    uint64_t inputs_hash = claim->provenance.inputs_hash;
-    if (inputs_hash == 0 || inputs_hash != kept->provenance.inputs_hash) return ONCE_reused;
+    uint64_t call_hash = claim->provenance.call_hash;
+    if (call_hash == 0 || call_hash != kept->provenance.call_hash) return ONCE_reused;
     COUNT(sim, kept_replies_salted);
     return ONCE_again;
 }
@@ -323,7 +323,7 @@ static void keep(struct sim *sim, raft_index index, const struct once_claim *cla
     if (claim->flags & RAFT_ENTRY_KEYED) {
         struct once_key *key = key_of(sim, claim);
         if (!key || key->kept.index > 0) return;
-        kept.cost = KEY_COST + (claim->provenance.inputs_hash != 0 ? 8u : 0) +
+        kept.cost = KEY_COST + (claim->provenance.call_hash != 0 ? 8u : 0) +
                     (reply_size >= 255 ? 4u : 0) + reply_size;
         key->kept = kept;
         key->age_ms = once->age_ms;

@@ -27,7 +27,7 @@ static const struct field entry_fields[] = {
 static const struct field provenance_fields[] = {
     {.name = "owner", FIELD_PLAIN(struct provenance, owner)},
     {.name = "request_hash", FIELD_PLAIN(struct provenance, request_hash)},
-    {.name = "inputs_hash", FIELD_PLAIN(struct provenance, inputs_hash)},
+    {.name = "call_hash", FIELD_PLAIN(struct provenance, call_hash)},
     {0},
 };
 

@@ -32,7 +32,8 @@ local function count(name) return assert(cluster.query("count", { name = name })
 
 api.routes["POST /login"] = function(request)
   local token = ("%016x"):format(math.random(0))
-  return 200, cluster.command("login", { user = request.headers["x-user"] or request.body, token = token })
+  local user = request.headers["x-user"] or request.body
+  return 200, cluster.command("login", { user = user, token = token }, { may_differ = { "token" } })
 end
 api.routes["POST /both"] = function() return 200, { assert(add "first"), (assert(add "second")) } end
 api.routes["POST /either"] = function() return 200, { add "cheap" and "cheap" or assert(add "dear") and "dear" } end

@@ -138,7 +138,7 @@ local golden = {
       timeout_ms = 5000,
       owner = 3,
       request_hash = 4,
-      inputs_hash = 5,
+      call_hash = 5,
       client = 6,
       term = 7,
       body = "\x92\xa3put\x92\x01\x02",
@@ -158,7 +158,7 @@ local golden = {
       timeout_ms = 0,
       owner = 0,
       request_hash = 0,
-      inputs_hash = 0,
+      call_hash = 0,
       client = 0,
       term = 0,
       body = "\x92\xa3get\x90",
@@ -567,7 +567,7 @@ describe("a frame's body", function()
 
   it("from an older program has 0, false or empty for its missing elements", function()
     for name, case in pairs {
-      ["forward of a command"] = { 8, { inputs_hash = 0, client = 0, term = 0 } },
+      ["forward of a command"] = { 8, { call_hash = 0, client = 0, term = 0 } },
       append_result = { 15, { eager = false, fitness = 0, longest_write_us = 0 } },
       forward_reply = { 2, { index = 0 } },
       hello_rejected = { 1, { text = "" } },

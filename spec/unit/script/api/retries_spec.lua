@@ -69,7 +69,6 @@ describe("a request with an Idempotency-Key", function()
       { "unavailable", 0 },
       { "overloaded", 0 },
       { "state_full", 0 },
-      { "idempotency_conflict", 0 },
       { "rejected", 0, 429 },
       { "rejected", 1, 409 },
       { "command_failed", 1 },
@@ -86,7 +85,7 @@ describe("a request with an Idempotency-Key", function()
     end
   end)
 
-  it("sends hashes of the request and of the inputs with each command", function()
+  it("sends hashes of the request and of the call with each command", function()
     local node = node_with(api .. [[
       ["POST /each"] = function()
         for item = 1, 2 do cluster.command("a", { item = item }) end
@@ -100,7 +99,7 @@ describe("a request with an Idempotency-Key", function()
       node:reply(1)
       node:reply(result or 2)
       local command = node:reply(3)
-      return { request = command.request_hash, inputs = command.inputs_hash }
+      return { request = command.request_hash, call = command.call_hash }
     end
     local first = hashes("POST /two", "x", { cookie = "ann", host = "n1" })
     assert.are.same(
@@ -112,21 +111,20 @@ describe("a request with an Idempotency-Key", function()
       hashes("POST /two?x", "", { cookie = "ann" }),
     } do
       assert.are_not.equal(first.request, other.request)
-      assert.are_not.equal(first.inputs, other.inputs)
+      assert.are_not.equal(first.call, other.call)
     end
     for _, other in ipairs {
       hashes("POST /two", "x", { cookie = "bob" }),
       hashes("POST /two", "x", { cookie = "ann", authorization = "Basic Ym9iOg==" }),
       hashes("POST /two", "x", { cookie = "ann" }, "another result"),
     } do
-      assert.are.equal(first.request, other.request)
-      assert.are_not.equal(first.inputs, other.inputs)
+      assert.are.same(first, other)
     end
     node:request("POST /each", "", { ["idempotency-key"] = "abc" })
     local rejected, instead = node:reply(error_of "unavailable", "unavailable"), node:reply(1)
     assert.are.equal(rejected.session, instead.session)
-    -- The inputs differ, so neither command can get the other's reply.
-    assert.are_not.equal(rejected.inputs_hash, instead.inputs_hash)
+    -- The arguments differ, so neither command can get the other's reply.
+    assert.are_not.equal(rejected.call_hash, instead.call_hash)
   end)
 
   it("may quote or pad the key, and a request without a key sends plain commands", function()
