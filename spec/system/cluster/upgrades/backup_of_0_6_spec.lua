@@ -169,7 +169,7 @@ end)
 -- This app must run on release 0.6.0, so it never changes.
 local PAYMENTS_OF_0_6 = {
   ["fsm.lua"] = [[
-local fsm = require "moonclave.fsm" { version = 3 }
+local fsm = require "moonclave.app" { version = 3 }
 function fsm.init() return { paid = 0 } end
 function fsm.commands.pay(state, args)
   state.paid = state.paid + args.amount
@@ -182,8 +182,8 @@ return fsm
 local cluster = require "moonclave.cluster"
 local api = { routes = {} }
 api.routes["POST /pay"] = function(request)
-  cluster.command("pay", { amount = 1 })
-  return 200, { paid = cluster.command("pay", request:json()) }
+  assert(cluster.command("pay", { amount = 1 }))
+  return 200, { paid = assert(cluster.command("pay", request:json())) }
 end
 return api
 ]],
@@ -191,8 +191,8 @@ return api
 
 -- The same app, for the present interfaces.
 local PAYMENTS = {
-  ["fsm.lua"] = "-- converted\n" .. PAYMENTS_OF_0_6["fsm.lua"],
-  ["api.lua"] = PAYMENTS_OF_0_6["api.lua"],
+  ["fsm.lua"] = PAYMENTS_OF_0_6["fsm.lua"]:gsub("moonclave%.app", "moonclave.fsm"),
+  ["api.lua"] = PAYMENTS_OF_0_6["api.lua"]:gsub("assert(%b())", function(call) return call:sub(2, -2) end),
 }
 
 describe("a route's idempotency key from a real node of release 0.6.0", function()
