@@ -253,9 +253,7 @@ extern const luaL_Reg crypto_functions[];
 int types_checker(lua_State *L);
 
 /* ---- request.c ---- */
-int request_json(lua_State *L);
-/* Like request_json, but also keeps the nulls of the outermost object. */
-int request_json_with_nulls(lua_State *L); /* request:json() */
+int request_json(lua_State *L); /* request:json() */
 /* Pushes a function and its two arguments for a thread to run. Fails with BAD_REQUEST for an
  * invalid percent escape. */
 enum error_code request_push(lua_State *L, const struct route *route,

@@ -207,7 +207,7 @@ int response_write(lua_State *L)
 /* ---- the request as a handler sees it ---- */
 
 /* request:json([default]) -> value; or nil, err */
-static int read_json(lua_State *L, bool (*push)(lua_State *L, struct mp_reader *reader))
+int request_json(lua_State *L)
 {
     struct api *api = vm_of(L)->api;
     luaL_checktype(L, 1, LUA_TTABLE);
@@ -228,20 +228,10 @@ static int read_json(lua_State *L, bool (*push)(lua_State *L, struct mp_reader *
     enum error_code code = http_check_charset(type, &error);
     if (code == ERROR_OK) code = json_to_data(body, &api->scratch, &error);
     struct mp_reader reader = mp_reader_of(buffer_slice(&api->scratch));
-    if (code == ERROR_OK && push(L, &reader) && !lua_isnil(L, -1)) return 1;
+    if (code == ERROR_OK && value_push_data(L, &reader) && !lua_isnil(L, -1)) return 1;
     const char *text =
         lua_pushfstring(L, "the body is not the JSON that was expected: %s", error.text);
     return cluster_push_failure(L, ERROR_BAD_REQUEST, text);
-}
-
-int request_json(lua_State *L)
-{
-    return read_json(L, value_push_arguments);
-}
-
-int request_json_with_nulls(lua_State *L)
-{
-    return read_json(L, value_push_data);
 }
 
 static void set_string(lua_State *L, const char *name, struct slice value)

@@ -227,7 +227,6 @@ static void open_libraries(lua_State *L)
         {"key", ranges_key},
         {"unkey", ranges_unkey},
         {"checker", types_checker},
-        {"json_with_nulls", request_json_with_nulls},
         {NULL, NULL},
     };
     static const struct ranges_host plain_tables;

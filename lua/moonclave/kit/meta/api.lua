@@ -184,7 +184,8 @@ the node. The functions [`key`](#key) and [`unkey`](#unkey) are the same as in `
 local request = {}
 
 ---Parses the request body as JSON. An object of the form `{"$bytes": BASE64}` is decoded to a
----binary string.
+---binary string. At every depth, JSON's null becomes [`null`](apps.md#null), which conditions treat
+---as true. To get nil instead, [declare the body](routes.md#declared-routes).
 ---@param default? any The value to return for an empty body, as in `request:json({})`.
 ---@return any value The decoded body, or nil if there is an error.
 ---@return moonclave.error? err An error if the body is invalid, is null, or is empty and there is

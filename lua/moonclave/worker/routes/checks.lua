@@ -53,7 +53,7 @@ local function read_body(request, fields)
       data[name] = value_of(name, values, fields[name])
     end
   else
-    local value, err = native.json_with_nulls(request, data)
+    local value, err = native.json(request, data)
     if err then error(err) end
     data = type(value) == "table" and value or reject "the body must be a JSON object"
   end

@@ -104,7 +104,7 @@ describe("a handler", function()
       return 200, { got = value, integer = math.type(value.n) == "integer" }]]
     assert.same(
       { got = { n = 1, s = "é", list = { 1, 2 } }, integer = true },
-      node:answer("POST /x", '{"n":1,"s":"é","none":null,"list":[1,2]}').value
+      node:answer("POST /x", '{"n":1,"s":"é","list":[1,2]}').value
     )
     for _, body in ipairs { "", "{", '{"a":}', "null" } do
       local answer = node:answer("POST /x", body)
@@ -146,6 +146,14 @@ describe("a handler", function()
       answer("200, moonclave.object{}").body,
       "unless it is said to be an object"
     )
+  end)
+
+  it("keeps the nulls of request:json() at every depth", function()
+    local node = handling [[
+      local body = request:json()
+      return 200, { body.a == null, body.b.c == null, body.d[1] == null }]]
+    local body = '{"a":null,"b":{"c":null},"d":[null]}'
+    assert.same({ true, true, true }, node:answer("POST /x", body).value)
   end)
 
   it("preserves an empty JSON object from the request to the response", function()
