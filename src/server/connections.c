@@ -33,7 +33,7 @@
 #define IDLE_MS         10000
 #define RESERVED        16
 #define NOT_FOR_USERS \
-    "this does not exist, or is not open to users: api.access says what users may call"
+    "this does not exist, or is not open to users: access rules say what users may call"
 
 /* ---- the limit ---- */
 
@@ -394,7 +394,7 @@ static enum error_code check_role(const struct connection *connection, enum role
     if (access->role == ROLE_USER) return error_set(error, ERROR_FORBIDDEN, NOT_FOR_USERS);
     if (needed == ROLE_INTERNAL)
         return error_set(error, ERROR_FORBIDDEN,
-                         "api.access makes this internal: only the app's timers, tasks and "
+                         "the access of this is internal: only the app's timers, tasks and "
                          "handlers may call it");
     if (access->role == ROLE_ANYBODY && !auth_required(connection->server))
         return error_set(
@@ -493,7 +493,7 @@ enum error_code connection_check_listed(const struct connection *connection,
     if (outline_rule_lists(*rule, access)) return ERROR_OK;
     audit(connection, EVENT_DENIED, access->name, asked);
     return error_set(error, ERROR_FORBIDDEN,
-                     "api.access does not list %s among the callers of this: use a token with a "
+                     "the access rule does not list %s among its callers: use a token with a "
                      "listed name, or add the name to the rule",
                      access->name);
 }
@@ -504,9 +504,21 @@ static bool is_built_in(struct slice name)
     return slice_is(name, SELECT_NAME) || fsm_names_repair(name);
 }
 
-/* Checks that api.access lets the client call this name. `usual` is READ for a query and WRITE for
- * a command. An admin can replace the app, and so need not wait for its roles: the last ones that
- * are known apply. */
+/* Returns true if fsm.declare closes the name to all clients. This is known without api.lua. */
+static bool is_declared_internal(const struct fsm *fsm, struct slice name)
+{
+    struct mp_reader pairs = mp_get_pairs(fsm_names(fsm), "access");
+    for (struct slice listed, rule; mp_read_string(&pairs, &listed) && mp_skip(&pairs, &rule);) {
+        struct mp_reader reader = mp_reader_of(rule);
+        if (slice_equal(listed, name))
+            return mp_read_string(&reader, &rule) && slice_is(rule, "internal");
+    }
+    return false;
+}
+
+/* Checks that the access rules let the client call this name. `usual` is READ for a query and WRITE
+ * for a command. An admin can replace the app, and so need not wait for its roles: the last ones
+ * that are known apply, unless the name is declared internal. */
 static enum error_code check_name(const struct connection *connection, struct slice name,
                                   enum role usual, struct error *error)
 {
@@ -518,8 +530,10 @@ static enum error_code check_name(const struct connection *connection, struct sl
     if (rule == ROLE_READ) rule = usual; /* a wildcard does not let the role read send commands */
     /* Built-in names can read any data, as a backup does. */
     if (is_built_in(name)) rule = slice_is(name, FSM_EXEC_NAME) ? ROLE_ADMIN : ROLE_OPERATE;
-    if (role < ROLE_ADMIN && connections_know_roles(connection->server, error) != ERROR_OK)
-        return error->code;
+    if (connections_know_roles(connection->server, error) != ERROR_OK) {
+        if (role < ROLE_ADMIN) return error->code;
+        if (is_declared_internal(connection->server->fsm, name)) rule = ROLE_INTERNAL;
+    }
     if (check_role(connection, connection_needs(connection, rule, usual), name, error) != ERROR_OK)
         return error->code;
     return connection_check_listed(connection, &declared, name, error);

@@ -1,6 +1,7 @@
 -- Checks fsm.declare, and turns it into the rules that src/script/fsm/calls/arguments.c applies to
 -- each call. It runs in a Lua state of its own while an app loads, on every node, so nothing here
 -- may depend on the order of a table. A function in the declarations arrives as null.
+local access = require "moonclave.sandbox.access"
 local declaration = require "moonclave.sandbox.declaration"
 local types = require "moonclave.sandbox.types"
 
@@ -10,11 +11,8 @@ local fail, names_of = declaration.fail, declaration.names_of
 local function entry_of(name, declared, roots)
   local place, entry = "declare." .. name, setmetatable({}, { __jsontype = "object" })
   declaration.check_options(place, declared, "access, arguments and result")
-  if declared.access ~= nil and type(declared.access) ~= "table" then
-    if type(declared.access) ~= "string" then
-      fail(place, '.access must be a role, such as "public", or a table with `callers`')
-    end
-  end
+  local objection = declared.access ~= nil and access.objection(declared.access)
+  if objection then fail(place, ".access %s", objection) end
   entry.access = declared.access
   if declared.arguments ~= nil then
     local at = ("fsm.lua: %s.arguments"):format(place)
@@ -34,6 +32,7 @@ end
 -- returns a table with these fields:
 --   declare  { NAME = { access, arguments = { FIELD = normal form }, result = normal form } }. An
 --            entry has `patch = true` if its arguments are a patch.
+--   access   { NAME = rule } for the entries that have one, or nil if none has
 --   rules    as types.rules returns them. The first `roots` of them have the name of a command or
 --            query, and `is_result` unless they are for its arguments.
 return function(app)
@@ -43,8 +42,15 @@ return function(app)
   end
   local names = names_of(declared)
     or fail("`declare`", ' is a table of tables: { NAME = { arguments = { id = "integer" } } }')
+  local rules_of_access = {}
   for _, name in ipairs(names) do
     entries[name] = entry_of(name, declared[name], roots)
+    rules_of_access[name] = entries[name].access
   end
-  return { declare = names[1] and entries, roots = #roots, rules = types.rules(roots) }
+  return {
+    access = next(rules_of_access) and rules_of_access,
+    declare = names[1] and entries,
+    roots = #roots,
+    rules = types.rules(roots),
+  }
 end

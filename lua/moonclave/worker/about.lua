@@ -138,14 +138,18 @@ return function(names, declare, sql, api, version, watches)
     version = version,
   }
   if names.modules then add_modules(result, names.modules.list) end
-  if not api and (files["api.lua"] or result.modules) then result.roles_unknown = true end
+  local has_api = files["api.lua"] or names.modules or names.access
+  if has_api and not api then result.roles_unknown = true end
   for pattern, rule in pairs(rules.routes or {}) do
     if rule ~= "internal" then result.access.routes[pattern] = rule end
   end
   for kind, list in pairs { command = "commands", query = "queries" } do
     local open, about, arguments = {}, object(), object()
     for _, name in ipairs(names[list]) do
-      local rule = (rules[list] or {})[name] or kind == "command" and "write" or "read"
+      local rule = (rules[list] or {})[name]
+        or (names.access or {})[name] == "internal" and "internal"
+        or kind == "command" and "write"
+        or "read"
       if rule == "internal" then
         declare[name] = nil
       else

@@ -1,11 +1,11 @@
--- Resolves api.access into one rule for each command, query and route of an app.
--- guide/reference/security.md describes the table, and the node enforces the result
+-- Resolves the declared access and api.access into one rule for each command, query and route of an
+-- app. guide/reference/security.md describes them, and the node enforces the result
 -- (src/server/connections.c).
 local Rule = require "moonclave.worker.rule"
+local objection = require "moonclave.sandbox.access".objection
 
 local M = {}
 
-local NAME_MAX = 64 -- of a token, as in src/secure/access.h
 local MODULE_DEFAULT = "operate"
 
 local function fail(format, ...) error("api.lua: " .. format:format(...), 0) end
@@ -89,7 +89,8 @@ end
 ---second result has the rules by name for the node, without those that are only defaults. There,
 ---the role read stands for the usual role, because a command and a query can share a name.
 ---@param api table what api.lua has returned, or an empty table
----@param names table the lists `commands` and `queries` of the state machine, and its `modules`
+---@param names table the lists `commands` and `queries` of the state machine, its `modules`, and
+---  in `access` the rules that fsm.declare gives to the app's own names
 ---@param owners? table<string, string> for each route that a module has added, the module's name
 function M.resolve(api, names, owners)
   local access, modules = api.access or {}, modules_of(names)
@@ -97,7 +98,7 @@ function M.resolve(api, names, owners)
   local declared = {}
   for list, usual in pairs { commands = "write", queries = "read" } do
     for _, name in ipairs(names[list] or {}) do
-      local rule = rule_of_name(access, modules, name)
+      local rule = (names.access or {})[name] or rule_of_name(access, modules, name)
       declared[name] = effective(rule, "read")
       rules[list][name] = rule ~= "read" and effective(rule, usual) or usual
     end
@@ -147,74 +148,38 @@ local function reject_unknown(key, valid, distance)
   )
 end
 
-local function is_list_of_strings(list)
-  if type(list) ~= "table" then return false end
-  local count = 0
-  for _ in pairs(list) do
-    count = count + 1
-    if type(list[count]) ~= "string" then return false end
+-- `kind` is the key's value in the result of valid_keys.
+local function check_rule(api, key, rule, kind)
+  local wrong = objection(rule)
+  if rule == "user" and not api.authenticate then
+    wrong = "admits users, but the app has no api.authenticate to identify them"
+  elseif rule == "read" and kind == "command" then
+    wrong = 'gives a command to the role read, which cannot write: use "write"'
   end
-  return true
+  if wrong then fail("the rule of `%s` %s", key, wrong) end
 end
 
-local function check_callers(key, rule)
-  local form = 'write it as { callers = { "billing", "agent-*" } }'
-  if not is_list_of_strings(rule.callers) then
-    fail("the rule of `%s` needs a list of names in `callers`: %s", key, form)
-  end
-  for field in pairs(rule) do
-    if field ~= "callers" then
-      fail("the rule of `%s` has the unknown field `%s`: %s", key, field, form)
-    end
-  end
-  if not rule.callers[1] then
-    fail('the rule of `%s` lists no callers: add a name, or use "admin"', key)
-  end
-  for _, pattern in ipairs(rule.callers) do
-    local name = pattern:match "^([A-Za-z0-9_-]+)%*?$"
-    if not name or #name > NAME_MAX then
-      fail(
-        "the rule of `%s` has the invalid caller `%s`: write the name of a token "
-          .. "(1 to %d letters, digits, - and _), or the start of a name followed by *",
-        key,
-        pattern,
-        NAME_MAX
-      )
-    end
-  end
-end
-
----Raises an error if api.access has a rule that is malformed, or that would have no effect.
+---Raises an error if api.access has a rule that is malformed, or that would have no effect, or if
+---a declared rule admits callers who cannot make the call.
 ---@param names? table as for M.resolve. If it is nil, the keys are not checked
 ---@param distance fun(a: string, b: string): integer counts the characters that differ
 function M.check(api, names, distance)
   local access, valid = api.access or {}, names and valid_keys(api, names)
-  for key, rule in pairs(access) do
-    if type(key) == "string" and type(rule) == "table" then
-      check_callers(key, rule)
-    elseif type(key) ~= "string" or not Rule.LEVELS[rule] then
-      fail(
-        "the rule of `%s` is not one of public, user, read, write, operate, admin and internal, "
-          .. "or a table with `callers`",
-        key
-      )
+  local declared = names and names.access or {}
+  for key in pairs(access) do
+    if type(key) ~= "string" then
+      fail 'api.access has rules by name, as in { ["*"] = "user" }'
     end
   end
   for _, key in ipairs(sorted_keys(access)) do
-    local rule = access[key]
-    if rule == "user" and not api.authenticate then
-      fail(
-        "the rule of `%s` admits users, but the app has no api.authenticate to identify them",
-        key
-      )
-    elseif valid and not valid[key] then
-      reject_unknown(key, valid, distance)
-    elseif valid and valid[key] == "command" and rule == "read" then
-      fail(
-        'api.access gives the command `%s` to the role read, which cannot write: use "write"',
-        key
-      )
+    check_rule(api, key, access[key], valid and valid[key])
+    if valid and not valid[key] then reject_unknown(key, valid, distance) end
+    if declared[key] then
+      fail("fsm.declare gives `%s` its access: remove it from api.access", key)
     end
+  end
+  for _, name in ipairs(sorted_keys(declared)) do
+    check_rule(api, name, declared[name], valid[name])
   end
 end
 

@@ -65,7 +65,7 @@ local function check_field(name, value, knows_modules)
   if name == "middleware" then
     fail(
       "api.lua: an api has no `middleware`: it has `route_middleware`, which does not run for "
-        .. "/v1/command, /v1/query or static files. Protect commands and queries with api.access"
+        .. "/v1/command, /v1/query or static files. Give those an `access` in fsm.declare"
     )
   end
   if name == "actions" then
@@ -231,8 +231,10 @@ local function access_report(app, routes, names, owners)
   access.check(api, names, distance)
   local report = { authenticates = api.authenticate ~= nil, public = false }
   report.rules, report.declared = access.resolve(api, names or {}, owners)
-  for _, rule in pairs(api.access) do
-    report.public = report.public or rule == "public"
+  for _, rules in ipairs { api.access, names and names.access } do
+    for _, rule in pairs(rules) do
+      report.public = report.public or rule == "public"
+    end
   end
   return report
 end

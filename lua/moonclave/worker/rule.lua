@@ -3,8 +3,7 @@
 -- `callers` is a sorted list of patterns: names of tokens, or prefixes followed by "*".
 local M = {}
 
----The rank of each word. A word with a lower rank admits more callers.
-M.LEVELS = { public = 1, user = 2, read = 3, write = 4, operate = 5, admin = 6, internal = 7 }
+M.LEVELS = require("moonclave.sandbox.access").LEVELS
 
 local function callers_of(rule) return type(rule) == "table" and rule.callers or { "*" } end
 

@@ -241,6 +241,32 @@ describe("moonclave check", function()
     }, { table.unpack(shell.lines(text), 1, 5) })
   end)
 
+  it("notes a command of a timer or a workflow that declares no access", function()
+    local files = {
+      ["fsm.lua"] = [[local fsm = require "moonclave.fsm" {}
+        for name in ("expire hold release tick pay"):gmatch "%a+" do fsm.commands[name] = function() end end
+        fsm.declare = { tick = { access = "internal" }, pay = { access = "write" } }
+        function fsm.commands.begin(_, _, ctx)
+          ctx.at(math.max(ctx.time, 1), "expire")
+          ctx.after(5, "expire") ctx.after(5, "tick") ctx.after(5, "pay")
+        end
+        function fsm.order(flow) flow:command("hold", {}, { compensation = "release" }) end
+        fsm.order = nil
+        return fsm]],
+    }
+    local code, lines = check(files)
+    assert.same({ 0, 4 }, { code, #lines })
+    for i, name in ipairs {
+      "5: note: .* `expire`",
+      "8: note: .* `hold`",
+      "8: note: .* `release`",
+    } do
+      assert.matches(name .. '.*access = "internal".*%[access%]$', lines[i])
+    end
+    files["api.lua"] = 'return { access = { ["*"] = "internal" } }'
+    assert.equal(1, #select(2, check(files)))
+  end)
+
   it("shortens a long list of access rules only if its names need a token", function()
     local function text_of(rule)
       local rules = { commands = {}, queries = {}, routes = {} }

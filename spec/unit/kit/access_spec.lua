@@ -161,3 +161,60 @@ describe("the command that a module's on_end names", function()
     end)
   end
 end)
+
+describe("declared access", function()
+  local folder
+  before_each(function() folder = shell.folder() end)
+  after_each(function() folder.remove() end)
+
+  local function files_for(rule, api)
+    local fsm = [[local fsm = require "moonclave.fsm" {}
+      function fsm.commands.set() end
+      fsm.commands.other = fsm.commands.set
+      fsm.declare.set = { access = %s }
+      return fsm]]
+    return { ["fsm.lua"] = fsm:format(rule), ["api.lua"] = api }
+  end
+
+  local function start(rule, api)
+    shell.write_files(folder.path, files_for(rule, api))
+    return sim.cluster { app = folder.path, nodes = 1, secret = true }
+  end
+
+  local function status(c, name, role)
+    local token = role and c:token(role)
+    return c:request { path = "/v1/command/" .. name, json = {}, token = token }.status
+  end
+
+  it("follows each deploy of an app without api.lua, forward and back", function()
+    local c <close> = start '"public"'
+    for _, row in ipairs {
+      { '"operate"', 401, 403, 200 },
+      { '{ callers = { "wri*" } }', 401, 200, 403 },
+      { "nil", 401, 200, 200 },
+      { '"internal"', 401, 403, 403 },
+      { '"public"', 200, 200, 200 },
+    } do
+      assert(c:deploy(files_for(row[1])))
+      local write, operate = status(c, "set", "write"), status(c, "set", "operate")
+      assert.same(row, { row[1], status(c, "set"), write, operate })
+    end
+  end)
+
+  it("takes precedence over a wildcard of api.access", function()
+    local c <close> = start('"write"', 'return { access = { ["*"] = "internal" } }')
+    assert.same({ 200, 403 }, { status(c, "set", "write"), status(c, "other", "admin") })
+  end)
+
+  it("keeps the app from loading if it is invalid", function()
+    for rule, message in pairs {
+      ['"everybody"'] = "declare.set.access is not one of public, user",
+      ["false"] = "declare.set.access is not one of public, user",
+      ['{ "ann" }'] = "declare.set.access needs a list of names",
+      ['"read"'] = "`set` gives a command to the role read",
+      ['"user"'] = "`set` admits users, but the app has no api.authenticate",
+    } do
+      assert.error_matches(function() start(rule) end, message, 1, true)
+    end
+  end)
+end)

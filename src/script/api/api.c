@@ -335,7 +335,8 @@ void api_stop(struct api *api)
 bool api_is_needed(struct slice bundle, struct slice names)
 {
     struct slice found;
-    return bundle_file(bundle, "api.lua", &found) || mp_map_get(names, "modules", &found);
+    return bundle_file(bundle, "api.lua", &found) || mp_map_get(names, "modules", &found) ||
+           mp_map_get(names, "access", &found);
 }
 
 enum error_code api_load(struct api *api, struct slice bundle, struct slice config,

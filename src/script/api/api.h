@@ -96,7 +96,7 @@ void api_stop(struct api *api);
 /* Returns the bytes that count against ports.memory_max. */
 size_t api_memory_used(const struct api *api);
 
-/* Returns true if the app has an api.lua, or uses a module. Otherwise the
+/* Returns true if the app has an api.lua, uses a module, or declares access. Otherwise the
  * comments in this file call it an app "without api.lua". */
 bool api_is_needed(struct slice bundle, struct slice names);
 /* Loads api.lua from the bundle into a new Lua state, calls its start(config), and then calls
@@ -162,7 +162,7 @@ void api_outline(const struct api *api, struct buffer *out);
 /* Copies the bytes from api_outline. Returns null if they are not valid. */
 struct outline *outline_new(struct slice bytes);
 void outline_free(struct outline *outline);
-/* A rule of api.access. A client needs the role, and must pass outline_rule_lists. */
+/* An access rule. A client needs the role, and must pass outline_rule_lists. */
 struct outline_rule {
     enum role role;       /* ANYBODY stands for "public"; UNSET: there is no rule */
     struct slice callers; /* a msgpack array of patterns, within the outline; empty: any name */
@@ -200,11 +200,11 @@ void outline_add_methods(const struct outline *outline, struct slice path, size_
 struct outline_route *outline_authenticator(struct outline *outline);
 /* Visits each route, each of its operations, and api.authenticate with the kind "authenticate". */
 void outline_each_stats(const struct outline *outline, stats_visit *visit, void *context);
-/* Returns the rule of api.access for a command or query. */
+/* Returns the access rule of a command or query. */
 struct outline_rule outline_access(const struct outline *outline, struct slice name);
 /* Returns true if api.require_key covers this command. */
 bool outline_requires_key(const struct outline *outline, struct slice name);
-/* Returns true if api.access opens anything to anonymous clients. */
+/* Returns true if an access rule opens anything to anonymous clients. */
 bool outline_is_public(const struct outline *outline);
 /* Returns true if the app has api.authenticate. */
 bool outline_authenticates(const struct outline *outline);

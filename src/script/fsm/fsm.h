@@ -70,7 +70,8 @@ void fsm_end_thread(void); /* A thread that has run calls of a machine calls thi
 bool fsm_has_command(const struct fsm *fsm, struct slice name);
 bool fsm_has_query(const struct fsm *fsm, struct slice name);
 /* Returns the sorted names as one msgpack map {"commands": [...], "queries": [...], "modules"?,
- * "declare"?: as fsm_declarations}, borrowed until the next call. */
+ * "declare"?: as fsm_declarations, "access"?: {NAME: its declared rule}}, borrowed until the next
+ * call. */
 struct slice fsm_names(const struct fsm *fsm);
 /* Returns fsm.declare as {NAME: {"access"?, "arguments"?: {FIELD: type}, "result"?: type}}, with
  * the types in the normal form of lua/moonclave/sandbox/types.lua. */

@@ -83,6 +83,9 @@ local function check_loading(bundle, config, files, findings, unhealthy)
     findings[#findings + 1] =
       { file = "fsm.lua", line = 0, rule = "undeclared", note = true, text = warning }
   end
+  if rules then
+    source.check_background(files, rules, machine:names().access or {}, findings)
+  end
   return code == "ok", rules
 end
 

@@ -142,10 +142,37 @@ local function uses_of(files, of_fsm, patterns)
   return uses
 end
 
-local function note_use(findings, use, text)
+local function note_use(findings, use, text, rule)
   if use.is_ignored then return end
   findings[#findings + 1] =
-    { file = use.file, line = use.line, rule = "action", note = true, text = text }
+    { file = use.file, line = use.line, rule = rule or "action", note = true, text = text }
+end
+
+-- The commands of timers, schedules and workflows.
+local BACKGROUND = {
+  "()ctx%.at%s*%([^\"']-,%s*" .. QUOTED,
+  "()ctx%.after%s*%([^\"']-,%s*" .. QUOTED,
+  "()ctx%.every%s*%([^\"']-,%s*" .. QUOTED,
+  "()%f[%w_]command%s*=%s*" .. QUOTED,
+  "():command[%s(]*" .. QUOTED,
+  table.unpack(COMPENSATIONS),
+}
+
+---Adds a note for each command that a timer or a workflow uses, and that clients can call although
+---it declares no access. A name that is computed is missed.
+---@param effective table the access rules, from M.load_scripts
+---@param declared table<string, any> the access that fsm.declare gives, by name
+function M.check_background(files, effective, declared, findings)
+  local text = "a timer or a workflow uses `%s`, which clients can call too: declare it with "
+    .. 'access = "internal" in fsm.declare, or with the access that you intend'
+  local own, seen = M.own_files(files), {}
+  for _, use in ipairs(uses_of(own, reached(own, "fsm.lua"), BACKGROUND)) do
+    local is_open = (effective.commands[use.name] or "internal") ~= "internal"
+    if is_open and not declared[use.name] and not seen[use.name] then
+      seen[use.name] = not use.is_ignored
+      note_use(findings, use, text:format(use.name), "access")
+    end
+  end
 end
 
 local function nearest(name, set)

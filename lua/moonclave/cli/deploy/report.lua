@@ -141,7 +141,7 @@ function M.complete(found)
   end
   for _, name in ipairs(trial.unchecked or {}) do
     local text =
-      "the SELECT `%s` no longer has a check: all callers that api.access allows can run it"
+      "the SELECT `%s` no longer has a check: all callers that its access allows can run it"
     table.insert(report.warnings, text:format(name))
   end
   for _, name in ipairs(printer.sorted_keys(trial.builds or {})) do

@@ -235,7 +235,7 @@ M.functions = {
     "call commands and queries as a user of the app",
     "The first argument is a user's id, or the table that becomes ctx.user. The "
       .. "second is a function or an expression, which can call only the names that "
-      .. "api.access opens to users or to the public. This needs the role `admin`, and is "
+      .. "the app opens to users or to the public. This needs the role `admin`, and is "
       .. "audited.",
     { 'as({ id = "ann", team = "red" }, "live rooms{}")' },
   },

@@ -39,9 +39,9 @@ the node. The functions [`key`](#key) and [`unkey`](#unkey) are the same as in `
 ---@field format_error? fun(err: table): integer, any, table? Returns the status, body and headers
 ---  for [an error on the app's routes](routes.md#the-form-of-errors). It must not wait.
 ---@field access? table<string, moonclave.role|"public"|"user"|"internal"|{ callers: string[] }> The
----  [access rules](security.md#access-rules), which determine who may call what. Each key is a
----  command, a query, a route, "GET /prefix/*", "MODULE.*", or "*" for all of the app's own
----  commands and queries. A key that matches nothing is an error.
+---  [access rules](security.md#access-rules), which apply where no access is declared. Each key is
+---  "GET /prefix/*", "MODULE.*", a command, query or route of a module, or "*" for all of the app's
+---  own commands and queries. A key that matches nothing is an error.
 ---  The rules do not apply to the app's own handlers, tasks and timers.
 ---@field token_header? string The name of [another header](security.md#tokens) in which clients may
 ---  send a cluster token, such as "x-token".
@@ -83,8 +83,7 @@ the node. The functions [`key`](#key) and [`unkey`](#unkey) are the same as in `
 ---A route that declares more than its handler. An unknown field is an error when the app loads.
 ---@class moonclave.route
 ---@field handler moonclave.handler
----@field access? string|{ callers: string[] } Who may call the route. This is the same as an entry
----  for the route in `api.access`.
+---@field access? string|{ callers: string[] } [Who may call](security.md#access-rules) the route.
 ---@field limits? { body_bytes?: integer, rate_per_node?: number, stream_ms?: integer } The
 ---  [limits](security.md#limits-of-a-route-or-a-user) on the size of a body, on each caller's
 ---  requests per second on each node, and on the duration of a streamed response.

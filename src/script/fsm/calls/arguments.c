@@ -121,6 +121,8 @@ void fsm_take_declarations(lua_State *L, int module, struct mp_map *names)
         luaL_error(L, "%s", value_push_text(L, value));
     if (mp_map_get(buffer_slice(types), "declare", &value))
         mp_write_raw(mp_put(names, "declare"), value);
+    if (mp_map_get(buffer_slice(types), "access", &value))
+        mp_write_raw(mp_put(names, "access"), value);
 }
 
 void fsm_assign_rules(lua_State *L)
