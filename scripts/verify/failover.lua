@@ -16,7 +16,7 @@ local API = [[
 local cluster = require "moonclave.cluster"
 local api = { routes = {} }
 api.routes["POST /add"] = function(request)
-  return 200, assert(cluster.command("add", request:json()))
+  return 200, cluster.command("add", request:json())
 end
 return api
 ]]

@@ -36,7 +36,7 @@ function fsm.commands.audit() end
 function fsm.commands.wrap(_, args, ctx)
   ctx.sql.update("orders", { id = order_of(args, ctx).id }, { gift = args.ref })
   ctx.sql.insert("notes", { ref = args.ref })
-  assert(cron.set { name = args.ref, cron = "@yearly", command = "audit" })
+  cron.set { name = args.ref, cron = "@yearly", command = "audit" }
 end
 ]]
 

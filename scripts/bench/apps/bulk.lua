@@ -1,7 +1,7 @@
 -- The app of support/datasets.lua, which deploys it with and without the rules.
 local RULES = false
 
-local fsm = require "moonclave.fsm" { version = 1 }
+local fsm = { commands = {}, queries = {} }
 
 local users = {
   columns = {
@@ -25,7 +25,12 @@ fsm.sql = {
   queries = { user = "SELECT * FROM users WHERE id = :id" },
 }
 
-fsm.arguments = { user = { id = "integer" } }
+-- The benchmark also runs release 0.6.0, which has neither moonclave.try nor declarations.
+if moonclave.try then
+  fsm.declare = { user = { arguments = { id = "integer" } } }
+else
+  fsm.arguments = { user = { id = "integer" } }
+end
 
 function fsm.init() return { people = {} } end
 

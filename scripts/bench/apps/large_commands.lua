@@ -1,5 +1,5 @@
 -- The app of the section `bulk` of operations.lua. Its index has another order than its key.
-local fsm = require "moonclave.fsm" { version = 1 }
+local fsm = { commands = {}, queries = {} }
 
 fsm.sql = {
   tables = {

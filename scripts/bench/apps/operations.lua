@@ -1,5 +1,5 @@
 -- The app of operations.lua, with records in the state and rows of about 150 bytes.
-local fsm = require "moonclave.fsm" { version = 1 }
+local fsm = { commands = {}, queries = {} }
 
 fsm.sql = {
   tables = { notes = { columns = { id = "integer", text = "string" }, key = { "id" } } },

@@ -1,5 +1,5 @@
 -- The app of support/followers.lua: a page of 20 cards, as a SELECT and as a Lua query.
-local fsm = require "moonclave.fsm" { version = 1 }
+local fsm = { commands = {}, queries = {} }
 
 fsm.sql = {
   tables = {
@@ -10,7 +10,13 @@ fsm.sql = {
   },
   queries = { selected = "SELECT * FROM cards WHERE board = :board ORDER BY id LIMIT 20" },
 }
-fsm.arguments.selected = { board = "integer" }
+
+-- The benchmark also runs release 0.6.0, which has neither moonclave.try nor declarations.
+if moonclave.try then
+  fsm.declare = { selected = { arguments = { board = "integer" } } }
+else
+  fsm.arguments = { selected = { board = "integer" } }
+end
 
 function fsm.queries.listed(_, args, ctx)
   local cards = {}

@@ -9,7 +9,7 @@ local systems = require "scripts.bench.support.systems"
 local BOARDS = 8000
 
 local APP = [[
-local fsm = require "moonclave.fsm" { version = 1 }
+local fsm = { commands = {} }
 local sql = "SELECT id, revision FROM cards WHERE board = :board ORDER BY id"
 local cards = {
   columns = { id = "integer", board = "integer", revision = "integer" },
@@ -17,7 +17,12 @@ local cards = {
   indexes = { { "board" } },
 }
 fsm.sql = { tables = { cards = cards }, queries = { board = sql } }
-fsm.arguments.board = { board = "integer" }
+-- The benchmark also runs release 0.6.0, which has neither moonclave.try nor declarations.
+if moonclave.try then
+  fsm.declare = { board = { arguments = { board = "integer" } } }
+else
+  fsm.arguments = { board = { board = "integer" } }
+end
 function fsm.commands.put(_, arguments, ctx)
   local board = arguments.value + tonumber(arguments.key:sub(-8), 16)
   ctx.sql.put("cards", { id = board, board = board, revision = ctx.index })

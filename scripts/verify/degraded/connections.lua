@@ -8,12 +8,12 @@ local STREAM = "GET /v1/query/nothing?live HTTP/1.1\r\nauthorization: %s\r\n\r\n
 require "degraded.greedy".run {
   flags = { "--clients-max=300" },
   fsm = [[
+    fsm.declare = { nothing = { access = "user" }, visit = { access = "user" } }
     function fsm.queries.nothing() end
     function fsm.commands.visit() end
   ]],
   api = [[
     return {
-      access = { nothing = "user", visit = "user" },
       authenticate = function(request) return { id = request.headers.authorization } end,
     }
   ]],

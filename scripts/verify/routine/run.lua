@@ -13,7 +13,7 @@ local AUDIT_LINES_MAX = 10 -- of ad hoc SELECTs, in all logs together
 local FSM = [[
 local fsm = require "moonclave.fsm" { version = %d }
 fsm.sql = { tables = { entries = { columns = { n = "integer", text = "string" }, key = { "n" } } } }
-fsm.arguments = { add = { rows = { type = "integer", required = true } } }
+fsm.declare.add = { arguments = { rows = "integer" } }
 function fsm.init() return { count = 0 } end
 function fsm.commands.add(state, args, ctx)
   for _ = 1, args.rows do

@@ -17,7 +17,7 @@ end
 if step >= 2 then
   notes.indexes = { by_code = { "code", unique = true } }
   notes.search = { "text" }
-  fsm.arguments.search = { word = "string" }
+  fsm.declare.search = { arguments = { word = "string" } }
   fsm.sql.queries.search = [[SELECT
     (SELECT count(*) FROM notes_search(words(:word))) AS found,
     (SELECT count(*) FROM notes WHERE instr(text, :word)) AS scanned]]

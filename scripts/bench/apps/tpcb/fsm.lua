@@ -33,8 +33,8 @@ function fsm.init()
   return { loaded = 0, accounts = {}, tellers = {}, branches = {}, history = {}, records = {} }
 end
 
-fsm.arguments = {
-  transact = { account = "integer", teller = "integer", branch = "integer", delta = "integer" },
+fsm.declare.transact = {
+  arguments = { account = "integer", teller = "integer", branch = "integer", delta = "integer" },
 }
 
 -- Adds some accounts, with their branch and its tellers. Returns the number of all accounts.

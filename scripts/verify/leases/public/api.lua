@@ -1,4 +1,4 @@
-local api = { access = { compute = "public" }, actions = {} }
+local api = { access = {}, actions = {} }
 
 for _, name in ipairs {
   "leases.grant",

@@ -7,6 +7,8 @@ fsm.use("locks", require "moonclave.locks")
 fsm.use("jobs", require "moonclave.queue", { attempts = 1 })
 fsm.use("chores", require "moonclave.queue", { attempts = 1, action = "chore" })
 
+fsm.declare.compute = { access = "public" }
+
 function fsm.init() return { ended = 0 } end
 
 function fsm.commands.note_end(state) state.ended = state.ended + 1 end
