@@ -27,7 +27,11 @@ local function add(state, command)
   state[command.key] = (state[command.key] or 0) + 1
   return state[command.key]
 end
-return { commands = { add = add }, queries = { get = function(state, query) return state[query.key] or 0 end } }
+return {
+  commands = { add = add },
+  queries = { get = function(state, query) return state[query.key] or 0 end },
+  declare = { get = { access = "read" } },
+}
 ]]
 
 local API = [[

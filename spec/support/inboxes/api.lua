@@ -2,18 +2,7 @@
 -- authenticate misbehave.
 -- luacheck: read globals log sleep
 local cluster = require "moonclave.cluster"
-local api = {
-  routes = {},
-  access = {
-    ["GET /*"] = "public",
-    ["POST /*"] = "public",
-    visit = "public",
-    sweep = "internal",
-  },
-}
-for name in ("say caller sweep_soon crash inbox inbox_of me echo notice broken"):gmatch "%S+" do
-  api.access[name] = "user"
-end
+local api = { routes = {}, access = { ["GET /*"] = "public", ["POST /*"] = "public" } }
 
 local SPECIAL = {
   rejected = function() error { code = "unauthorized", message = "this token is forged" } end,

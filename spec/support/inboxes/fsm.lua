@@ -1,6 +1,11 @@
 -- An app with signed-in users, for the specs of authentication.
 local fsm = { commands = {}, queries = {} }
 
+fsm.declare = { visit = { access = "public" }, sweep = { access = "internal" } }
+for name in ("say caller sweep_soon crash inbox inbox_of me echo notice broken"):gmatch "%S+" do
+  fsm.declare[name] = { access = "user" }
+end
+
 function fsm.init() return { inboxes = {}, sessions = {}, notice = "none" } end
 
 function fsm.commands.say(state, message, ctx)

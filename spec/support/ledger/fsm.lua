@@ -1,7 +1,10 @@
 -- The app of the soak test: a ledger in which a lost or repeated command is detectable.
 local fsm = { commands = {}, queries = {} }
 
-fsm.arguments = { balance = { id = "integer" }, page = { limit = "integer" } }
+fsm.declare = {
+  balance = { arguments = { id = "integer?" } },
+  page = { arguments = { limit = "integer?" } },
+}
 
 function fsm.init() return { accounts = {}, transfers = {} } end
 

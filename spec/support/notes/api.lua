@@ -1,6 +1,6 @@
 -- The token "ann" is the user ann.
 local cluster = require "moonclave.cluster"
-local api = { routes = {}, access = { ["GET /*"] = "public", mine = "user", secret = "admin" } }
+local api = { routes = {}, access = { ["GET /*"] = "public" } }
 
 function api.authenticate(request)
   local token = (request.headers.authorization or ""):match "^Bearer (.+)"

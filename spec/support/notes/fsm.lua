@@ -36,15 +36,18 @@ fsm.sql = {
   },
 }
 
-local INTEGER = { type = "integer", required = true }
-fsm.arguments = {
-  notes = { owner = "string", after = INTEGER },
+fsm.declare = {
+  notes = { arguments = { owner = "string?", after = "integer" } },
   page = {
-    owner = "string",
-    from = "integer",
-    limit = { type = "integer", default = 2, max = 50 },
+    arguments = {
+      owner = "string?",
+      from = "integer?",
+      limit = { type = "integer", default = 2, max = 50 },
+    },
   },
-  feed = { index = INTEGER, number = INTEGER },
+  feed = { arguments = { index = "integer", number = "integer" } },
+  mine = { access = "user" },
+  secret = { access = "admin" },
 }
 
 function fsm.init() return { events = 0 } end

@@ -1,4 +1,4 @@
-local api = { actions = {}, access = { compute = "user" } }
+local api = { actions = {} }
 
 function api.authenticate() end
 

@@ -84,8 +84,10 @@ fsm.sql = {
   },
 }
 
-fsm.arguments.tags = { note = "integer" }
-fsm.arguments.finish_if_large = { reason = { type = "string", nullable = true } }
+fsm.declare.compute = { access = "user" }
+fsm.declare.tags = { arguments = { note = "integer?" } }
+fsm.declare.finish_if_large =
+  { arguments = require("moonclave.types").patch { reason = "string?" } }
 
 fsm.reset_after_each_call = { "counter" }
 
