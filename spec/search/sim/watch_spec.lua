@@ -33,7 +33,7 @@ fsm.sql = {
   },
 }
 for name in pairs(fsm.sql.queries) do
-  fsm.arguments[name] = { v = { type = "any", required = false } }
+  fsm.declare[name] = { arguments = { v = "any?" } }
 end
 function fsm.sql.queries.checked.check(_, _, ctx) return not ctx.sql.get("stars", { id = 1 }) end
 function fsm.commands.write(_, calls, ctx)
@@ -229,7 +229,8 @@ describe("a live SELECT that compares a column with a parameter", function()
 
   it("is listed in the description of the app, as is a feed without keep_ms #extra", function()
     local feeds = [[
-      fsm.arguments.of_cards, fsm.arguments.of_stars = { v = "integer" }, { v = "integer" }
+      local BY_ID = { arguments = { v = "integer?" } }
+      fsm.declare.of_cards, fsm.declare.of_stars = BY_ID, BY_ID
       fsm.feed("of_cards", { table = "cards", where = "id = :v" })
       fsm.feed("of_stars", { table = "stars", where = "id = :v" })
       return fsm]]
@@ -271,7 +272,7 @@ describe("a live SELECT that compares a column with a parameter", function()
         cards = { key = { "id" }, indexes = { by_board = { "COLUMN" } }, columns = {
           id = "integer", COLUMN = { type = "number", renamed_from = "FORMER" },
           lane = { type = "integer", references = "lanes", on_delete = "cascade" } } } } }
-      fsm.arguments.watched = { v = "integer" }
+      fsm.declare.watched = { arguments = { v = "integer?" } }
       fsm.sql.queries.watched = "SELECT id FROM cards WHERE COLUMN = :v"
       function fsm.queries.indexed(_, args, ctx)
         return { (ctx.sql.range("cards.by_board", { COLUMN = args.v })()) }

@@ -22,7 +22,7 @@ for name in (%q):gmatch "%%S+" do
   end
 end
 fsm.use("member", { version = 1, commands = { add = function() end },
-  arguments = { add = { nickname = "string" } } })
+  declare = { add = { arguments = { nickname = "string?" } } } })
 return fsm]]
 
 local function write_app(folder, file, code)

@@ -108,7 +108,7 @@ describe("moonclave check", function()
   it("does not take the arguments of a SELECT for its result", function()
     local code, lines = check({
       ["fsm.lua"] = [[return { commands = { pass = function() end },
-        arguments = { echo = { n = "integer" } },
+        declare = { echo = { arguments = { n = "integer?" } } },
         sql = { tables = { t = { columns = { n = "integer" }, key = { "n" } } },
           queries = { echo = "SELECT n FROM t WHERE n = :n" } } }]],
     }, "--entries 50")
@@ -222,9 +222,9 @@ describe("moonclave check", function()
     local code, lines = check {
       ["fsm.lua"] = [[local function f() end
         return { commands = { bid = f, join = f, put = f, tick = f }, queries = { top = f, put = f },
-          arguments = { join = {} } }]],
-      ["api.lua"] = [[return { authenticate = function() end, routes = { ["GET /"] = print },
-        access = { bid = "user", join = "public", top = "public", tick = "internal" } }]],
+          declare = { bid = { access = "user" }, join = { access = "public", arguments = {} },
+            top = { access = "public" }, tick = { access = "internal" } } }]],
+      ["api.lua"] = [[return { authenticate = function() end, routes = { ["GET /"] = print } }]],
     }
     assert.same({ 0, 2 }, { code, #lines })
     assert.matches(
@@ -602,7 +602,7 @@ describe("moonclave check", function()
   it("only notes an internal command that fails on generated calls", function()
     local app = {
       ["fsm.lua"] = machine "return ctx.due // 1000",
-      ["api.lua"] = "return { access = { run = 'internal' } }",
+      ["api.lua"] = "return { access = { ['*'] = 'internal' } }",
     }
     local lines = expect.exit(0, check(app, "--entries 20"))
     assert.matches("note: every command run fails", lines[1])
@@ -715,7 +715,8 @@ function fsm.commands.put(state, command) state.totals.n = command.n end
 function fsm.commands.no() error { code = "no", message = "never", status = 200 } end
 function fsm.commands.add(state, command) state.n = state.n + (command.by or 1) end
 function fsm.queries.get(state, query) return state.items[query.key] end
-fsm.arguments = { add = { by = "integer" }, put = { n = "integer" }, get = { key = "string" } }
+fsm.declare = { add = { arguments = { by = "integer?" } }, put = { arguments = { n = "integer?" } },
+  get = { arguments = { key = "string?" } } }
 return fsm]]
     local lines = expect.exit(1, check({ ["fsm.lua"] = fsm }, "--entries 60"))
     assert.matches(

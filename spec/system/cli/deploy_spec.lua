@@ -198,13 +198,13 @@ describe("moonclave deploy", function()
     local function printed(rules, ...)
       local next_version = app(
         1,
-        "function fsm.commands.fresh() end",
-        { ["api.lua"] = API:format("api.access = " .. rules) }
+        "function fsm.commands.fresh() end fsm.declare = " .. rules,
+        { ["api.lua"] = API:format "" }
       )
       return (select(2, deploy(next_version, ...)))
     end
     for _, flag in ipairs { "--dry-run", "--skip-dry-run" } do -- Without --yes, nothing is sent.
-      local text = printed('{ put = "public" }', flag)
+      local text = printed('{ put = { access = "public" } }', flag)
       assert.not_matches("\naccess ", text)
       assert.not_matches("\ncloses ", text)
       assert.matches("\nopens     write %-> public: put\n +nobody %-> write: fresh\n%S", text)
@@ -212,11 +212,15 @@ describe("moonclave deploy", function()
     end
     assert.matches(
       "\ncloses    write %-> admin: put\n%S",
-      printed('{ put = "admin" }', "--dry-run")
+      printed('{ put = { access = "admin" } }', "--dry-run")
     )
     assert.matches(
       '"opens":%[%]',
-      printed('{ put = "admin", fresh = "internal" }', "--dry-run", "--json")
+      printed(
+        '{ put = { access = "admin" }, fresh = { access = "internal" } }',
+        "--dry-run",
+        "--json"
+      )
     )
   end)
 
@@ -245,7 +249,7 @@ describe("moonclave deploy", function()
     local function version(query)
       local body = [[
         local checked = { sql = "SELECT 1 AS n", check = function() end }
-        fsm.arguments = { kept = {}, cards = {} }
+        fsm.declare = { kept = { arguments = {} }, cards = { arguments = {} } }
         local cards = { columns = { id = "integer" }, key = { "id" } }
         fsm.sql = { tables = { cards = cards }, queries = { kept = checked, cards = %s } }]]
       return app(1, body:format(query))

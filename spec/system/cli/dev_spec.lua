@@ -121,7 +121,7 @@ describe("moonclave dev", function()
         [[
         fsm.use("a", require "moonclave.queue")
         function fsm.commands.abort() error { code = "never" } end
-        fsm.arguments.add.size = { type = "string", required = true, one_of = { "it's" } }
+        fsm.declare.add.arguments.size = { type = "string", one_of = { "it's" } }
         return fsm]]
       )
       author.start("--nodes=1", "--no-open")

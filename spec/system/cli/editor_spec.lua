@@ -15,12 +15,12 @@ fsm.sql = { tables = {
     indexes = { by_tag = { "tag" } } },
   users = { columns = { name = "string" }, key = { "name" } },
 } }
-fsm.arguments.ship = {
+fsm.declare.ship = { arguments = {
   package = { type = "string", default = "box" },
-  size = { type = "string", one_of = { "s", 'x"\n' } },
-  address = { type = "table", fields = { city = "string" } },
-  lines = { type = "list", required = true, items = { type = "table", fields = { n = "any" } } },
-}
+  size = { type = "string?", one_of = { "s", 'x"\n' } },
+  address = { type = "record?", fields = { city = "string?" } },
+  lines = { type = "list", items = { n = "any?" } },
+} }
 function fsm.commands.ship(_, args, ctx)
   log(args.package:upper(), args.size, args.lines[1].n, json.encode(timezones.names()))
   log(args.sise) -- undefined-field

@@ -8,7 +8,7 @@ local shell = require "support.shell"
 local streams = require "support.streams"
 
 local FSM = [[
-local fsm = { commands = {}, queries = {} }
+local fsm = { commands = {}, queries = {}, declare = { add = { access = "internal" } } }
 fsm.sql = { tables = { orders = { key = { "id" }, columns = { id = "integer", ref = "string" } } } }
 function fsm.init(_, ctx)
   for id = 1, 3 do ctx.sql.put("orders", { id = id, ref = "A" }) end
@@ -50,10 +50,7 @@ local function start(nodes) c = cluster.started { nodes = nodes, app = path "app
 
 before_each(function()
   folder = shell.folder()
-  shell.write_files(
-    path "app",
-    { ["fsm.lua"] = FSM, ["api.lua"] = 'return { access = { add = "internal" } }' }
-  )
+  shell.write_files(path "app", { ["fsm.lua"] = FSM, ["api.lua"] = "return {}" })
 end)
 
 after_each(function()

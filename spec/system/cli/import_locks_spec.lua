@@ -16,7 +16,7 @@ fsm.sql = { tables = { bans = ids, posts = ids }, queries = {
   posts = "SELECT * FROM posts",
   checked = { sql = "SELECT * FROM posts", check = is_welcome },
 } }
-fsm.arguments.declared, fsm.arguments.checked = {}, {}
+fsm.declare.declared, fsm.declare.checked = { arguments = {} }, { arguments = {} }
 fsm.queries.is_welcome = is_welcome
 function flows.define.counting(flow) return flow:select("count")[1].n end
 return fsm]]

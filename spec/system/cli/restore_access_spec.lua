@@ -3,7 +3,8 @@ local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
 
-local FSM = "return { commands = { pay = function() end, wipe = function() end } }"
+local FSM =
+  "return { commands = { pay = function() end, wipe = function() end }, declare = { %s } }"
 
 describe("moonclave restore #extra", function()
   local folder, c
@@ -14,12 +15,17 @@ describe("moonclave restore #extra", function()
   end
   local function preview(...) return must("restore", folder .. "/backup", "--dry-run", ...) end
 
-  -- Makes a backup of an app with this api.lua, and then deploys one in which `wipe` is internal.
-  local function back_up(api)
-    shell.write_files(folder .. "/app", { ["fsm.lua"] = FSM, ["api.lua"] = api })
+  -- Makes a backup of an app with this api.lua and these declarations, and then deploys one in
+  -- which `wipe` is internal.
+  local function back_up(api, declarations)
+    shell.write_files(
+      folder .. "/app",
+      { ["fsm.lua"] = FSM:format(declarations or ""), ["api.lua"] = api }
+    )
     c = cluster.started { nodes = 1, app = folder .. "/app" }
     must("backup", folder .. "/backup")
-    shell.write(folder .. "/app/api.lua", 'return { access = { wipe = "internal" } }')
+    shell.write(folder .. "/app/fsm.lua", FSM:format 'wipe = { access = "internal" }')
+    shell.write(folder .. "/app/api.lua", "return {}")
     must("deploy", folder .. "/app", "--yes")
   end
 
@@ -30,7 +36,7 @@ describe("moonclave restore #extra", function()
   end)
 
   cluster.it("prints the access rules that change, also with --force", function()
-    back_up 'return { access = { wipe = "public", pay = "admin" } }'
+    back_up("return {}", 'wipe = { access = "public" }, pay = { access = "admin" }')
     for _, text in ipairs { preview(), (preview "--force") } do
       assert.matches("opens: +nobody %-> public: wipe\ncloses: +write %-> admin: pay\n", text)
       assert.not_matches("tasks", text)

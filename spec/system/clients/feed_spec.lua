@@ -24,7 +24,7 @@ describe("fsm.feed", function()
     local folder <close> = shell.folder()
     local declaration = [[
       fsm.feed("rows", { table = "order", where = '"from" = :user OR "from" = :also' })
-      fsm.arguments = { rows = { also = "string" } }]]
+      fsm.declare.rows = { arguments = { also = "string?" } }]]
     local c <close> = sim.cluster { app = app_with(folder, declaration) }
     c:command("add", { "zoe", "bob", "ann" })
     local as_ann = { user = { id = "ann" } }
@@ -107,7 +107,7 @@ describe("fsm.feed", function()
     for declaration, message in pairs {
       ['fsm.feed("a", { table = "orders" })'] = "fsm.sql has no table orders",
       ['fsm.feed("a", { table = "order", were = "1" })'] = "fsm.lua:2: fsm.feed: the options",
-      ['fsm.feed("a", { table = "order" }) fsm.arguments.a = { index = "any" }'] = "rename yours",
+      ['fsm.feed("a", { table = "order" }) fsm.declare.a = { arguments = { index = "any" } }'] = "rename yours",
     } do
       local _, text = shell.run("'%s' check '%s'", shell.program, app_with(folder, declaration))
       assert.matches(message, text, 1, true)

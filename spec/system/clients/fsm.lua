@@ -23,7 +23,7 @@ fsm.feed("events", {
   columns = "n, hex(zeroblob(size / 2)) AS padding",
   where = "name = :name",
 })
-fsm.arguments.events = { name = "string" }
+fsm.declare.events = { arguments = { name = "string?" } }
 
 function fsm.init() return { counts = {} } end
 

@@ -11,17 +11,19 @@ local fsm = require "moonclave.fsm" { version = 1 }
 fsm.sql = { tables = { news = { columns = { n = "integer" }, key = { "n" } } } }
 fsm.feed("2news", { table = "news", where = "n >= :least" })
 for _, name in ipairs { "free", "a.b", "a_b" } do fsm.commands[name] = function() end end
-local from = { type = "string", required = true, one_of = { 'x"\n', "y" } }
-fsm.arguments = {
-  ["a.b"] = { from = from, ["a-b"] = "table" },
-  a_b = { n = { type = "integer", one_of = { 1, 1 << 62 } } },
-  ["2news"] = { least = { type = "integer", default = 0 } },
+local from = { type = "string", one_of = { 'x"\n', "y" } }
+fsm.declare = {
+  ["a.b"] = { arguments = { from = from, ["a-b"] = { type = "map?", items = "any" } } },
+  a_b = { arguments = { n = { type = "integer?", one_of = { 1, 1 << 62 } } } },
+  ["2news"] = {
+    arguments = { least = { type = "integer", default = 0 } },
+    result = { type = "list", items = { n = "integer" } },
+  },
 }
 return fsm]],
   ["api.lua"] = [[
 print "This must not become a part of the types."
-local row = { type = "table", fields = { n = { type = "integer", required = true } } }
-return { results = { ["2news"] = { type = "list", items = row } } }]],
+return {}]],
 }
 
 -- Returns a folder with the client packages, the programs, and the types of both apps.

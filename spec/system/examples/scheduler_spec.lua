@@ -147,7 +147,7 @@ describe("the scheduler", function()
     "rejects a deploy that breaks the arguments of a schedule, or removes its workflow",
     function()
       local APP = [[
-local fsm = require "moonclave.fsm" { arguments = { work = { n = "%s" } } }
+local fsm = require "moonclave.fsm" { declare = { work = { arguments = { n = "%s?" } } } }
 fsm.use("flows", require "moonclave.workflows").define.%s = function() end
 fsm.use("s", require "moonclave.scheduler", { commands = { "work", "flows.start" } })
 function fsm.commands.work() end

@@ -30,7 +30,7 @@ describe("the log of a simulated node", function()
       local folder <close> = shell.folder()
       shell.write_files(folder.path, {
         ["app/fsm.lua"] = [[return { commands = { crash = function() error "a bug" end } }]],
-        ["app/api.lua"] = [[return { access = { crash = "public" } }]],
+        ["app/api.lua"] = [[return { access = { ["*"] = "public" } }]],
         ["run.lua"] = [[local options = { app = ..., nodes = 1, secret = true }
         local c <close> = require("moonclave.sim").cluster(options)
         c:request { method = "POST", path = "/v1/command/crash" }]],

@@ -16,8 +16,14 @@ fsm.sql = {
 function fsm.init() return {} end
 function fsm.commands.put(state, args) state.value = args.value end
 function fsm.commands.bug(state, args) return args.value + state.missing end
-fsm.arguments.typed = { value = "integer" }
-fsm.arguments.series = { value = "string" }
+fsm.declare = {
+  put = { access = "user" },
+  bug = { access = "user" },
+  typed = { access = "user", arguments = { value = "integer?" } },
+  one = { access = "public" },
+  spin = { access = "public" },
+  series = { access = "public", arguments = { value = "string?" } },
+}
 function fsm.commands.typed() end
 function fsm.queries.one() return 1 end
 function fsm.queries.spin()
@@ -29,8 +35,7 @@ return fsm
 
 local API = [[
 local cluster = require "moonclave.cluster"
-local api = { routes = {}, access = { one = "public", spin = "public", series = "public" } }
-api.access.put, api.access.bug, api.access.typed = "user", "user", "user"
+local api = { routes = {}, access = { ["GET /*"] = "public" } }
 function api.authenticate(request)
   local session = request.cookies.session or ""
   if session:find "bug" then return session + 1 end
@@ -45,7 +50,6 @@ api.routes["POST /run"] = {
     return 200, "done"
   end,
 }
-api.access["GET /stream"] = "public"
 api.routes["GET /stream"] = function()
   return 200, function(send)
     sleep(300)

@@ -323,7 +323,7 @@ end)
 
 describe("the metrics of the app", function()
   local FSM = [[
-local fsm = { commands = {}, queries = {}, arguments = { add = { name = "string" } } }
+local fsm = { commands = {}, queries = {}, declare = { add = { arguments = { name = "string?" } } } }
 function fsm.init() return { items = { a = { 1 }, b = { 2 } }, count = 1 } end
 function fsm.commands.add(state, command) state[command.name] = { "x" } end
 function fsm.commands.reject() error { code = "no" } end

@@ -6,12 +6,13 @@ local shell = require "support.shell"
 local uv = require "luv"
 
 local FSM = [[
-local fsm = { commands = {}, queries = {}, arguments = { nap = { wait = "integer" }, none = {} } }
-local row = { type = "table", fields = { id = { type = "integer", required = true, min = 1, max = 9 } } }
-fsm.arguments.book = {
-  rows = { type = "list", items = row, max = 3, required = true }, name = { type = "string", min = 1 },
+local fsm = { commands = {}, queries = {}, declare = { none = { arguments = {} } } }
+fsm.declare.nap = { access = "admin", arguments = { wait = "integer?" } }
+local row = { id = { type = "integer", min = 1, max = 9 } }
+fsm.declare.book = { arguments = {
+  rows = { type = "list", items = row, max = 3 }, name = { type = "string?", min = 1 },
   class = { type = "string", one_of = { "first", "second" }, default = "second" },
-}
+} }
 function fsm.commands.book() end
 -- Sells a seat.
 function fsm.commands.sell(_, command) return command.seat end
@@ -28,7 +29,7 @@ local routes = { ["PURGE /cache"] = print, ["GET /files/*rest"] = print }
 routes["GET /seats/:id"] = function(r) return 200, r.query.view end
 routes["PUT /seats/:number"] = function(r) return 200, r.body end
 require("luv").sleep(100)
-return { routes = routes, access = { nap = "admin", ["GET /*"] = "public", ["PUT /*"] = "public" } }]]
+return { routes = routes, access = { ["GET /*"] = "public", ["PUT /*"] = "public" } }]]
 
 local function start(c)
   c.app = c.folder .. "/app"

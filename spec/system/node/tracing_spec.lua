@@ -9,7 +9,7 @@ local APP = {
   ["fsm.lua"] = [[return { commands = {
     note = function() return true end,
     broken = function() error "a bug" end,
-  } }]],
+  }, declare = { note = { access = "public" } } }]],
   ["api.lua"] = [[
 local cluster, http = require "moonclave.cluster", require "moonclave.http"
 local routes, released = {}, false
@@ -35,11 +35,9 @@ routes["POST /notes/:count"] = function(request)
   return 201
 end
 routes["POST /release"] = function() released = true return 200 end
-local access = { note = "public" }
-for pattern in pairs(routes) do access[pattern] = "public" end
 return {
   routes = routes,
-  access = access,
+  access = { ["GET /*"] = "public", ["POST /*"] = "public" },
   authenticate = function(request)
     assert(not request.headers.broken, "a bug")
     if request.headers.binary then return { id = "ann\255x" } end

@@ -473,7 +473,7 @@ describe("workers", function()
       deploy(
         c,
         (
-          "api.access = { add = 'admin' } if io.open '/proc/self/comm':read() == "
+          "api.access = { ['*'] = 'admin' } if io.open '/proc/self/comm':read() == "
           .. "'moonclave-api' and require 'moonclave.cluster'.status().workers.loading then "
           .. "io.open %q end"
         ):format(fifo),
@@ -503,7 +503,7 @@ describe("workers", function()
     local broken = c.folder .. "/broken"
     faults.write(
       c.app,
-      RUN .. ("api.access = { add = 'admin' } assert(not io.open %q)"):format(broken)
+      RUN .. ("api.access = { ['*'] = 'admin' } assert(not io.open %q)"):format(broken)
     )
     secure(c)
     c:start()

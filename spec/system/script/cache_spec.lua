@@ -52,8 +52,10 @@ describe("the program", function()
   end
 
   it("compiles an app and checks its declarations once in a tool", function()
-    local text =
-      run("loads", "return { commands = { a = print }, arguments = { a = { n = 'integer' } } }")
+    local text = run(
+      "loads",
+      "return { commands = { a = print }, declare = { a = { arguments = { n = 'integer?' } } } }"
+    )
     assert.equal(10, count(text, "%f[%w]ok%s"), text)
     assert.equal(1, count(text, "@fsm.lua as t"))
     assert.equal(1, count(text, "sandbox/log.lua as t"))

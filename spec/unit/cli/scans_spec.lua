@@ -5,7 +5,8 @@ local selects = require "moonclave.cli.check.selects"
 local APP = [[return { commands = {}, sql = { queries = { q = %q }, tables = { t = {
   columns = { id = "integer", name = "string", status = "string", open = "boolean", x = "bytes",
     z = "integer?" },
-  key = { "id" }, %s } } }, arguments = { q = { text = "string", id = "integer" } } }]]
+  key = { "id" }, %s } } },
+  declare = { q = { arguments = { text = "string?", id = "integer?" } } } }]]
 local PLAIN, SEARCH = 'indexes = { { "name" } }', 'search = { "name" }'
 local FOLDED = 'indexes = { by = { "name", ignore_case = true } }'
 local PARTIAL = [[indexes = { by = { "name",

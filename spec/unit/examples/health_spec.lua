@@ -63,7 +63,7 @@ describe("the health of a scheduler", function()
     function flows.define.invoice(flow) flow:sleep(70000) error { code = "no_paper" } end
     fsm.use("cron", require "moonclave.scheduler",
       { commands = { "report", "flows.start", "cron.delete" } })
-    fsm.arguments.report = { day = "integer" }
+    fsm.declare.report = { arguments = { day = "integer?" } }
     function fsm.commands.set(state, mode) state.mode = mode.mode end
     function fsm.commands.report(state)
       assert(state.mode ~= "fails", "no printer")

@@ -3,7 +3,7 @@ local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
 local FSM = [[
-local fsm = { commands = {}, queries = {}, arguments = { add = { by = { type = "integer", required = true } } } }
+local fsm = { commands = {}, queries = {}, declare = { add = { arguments = { by = "integer" } } } }
 function fsm.init() return { total = 0, ticks = {} } end
 function fsm.commands.add(state, command)
   state.total = state.total + command.by
@@ -48,7 +48,7 @@ routes["GET /count"] = function()
     send { n = 2 }
   end
 end
-return { routes = routes, access = { reset = "operate", tick = "internal" },
+return { routes = routes,
   on_event = function(event) events[event.type] = true end }]]
 
 local TASKS = [[
@@ -67,7 +67,7 @@ local SIGN_IN = [[
 local crypto, jwt = require "moonclave.crypto", require "moonclave.jwt"
 local own = { secret = moonclave.secret "KEY", cookie = "who", lifetime_s = 100 }
 local hash = crypto.hash_password "right"
-return { secrets = { "KEY" }, access = { ["GET /*"] = "public", ["POST /*"] = "public", me = "user" },
+return { secrets = { "KEY" }, access = { ["GET /*"] = "public", ["POST /*"] = "public" },
   authenticate = jwt.verifier(own), routes = {
   ["POST /sign-in"] = function(r)
     if not crypto.verify_password(r.body, hash) then return 401 end
@@ -76,6 +76,11 @@ return { secrets = { "KEY" }, access = { ["GET /*"] = "public", ["POST /*"] = "p
   end,
   ["GET /who"] = function(r) return 200, { r.user and r.user.id or (require "guest"), own.secret } end,
 } }]]
+
+local ME = 'fsm.declare.me = { access = "user" }'
+
+-- Returns the files of an app whose fsm.lua has these further declarations.
+local function declaring(code) return { ["fsm.lua"] = (FSM:gsub("return fsm$", code .. " %0")) } end
 
 describe("api.lua in the test kit", function()
   local folder, apps = nil, 0
@@ -154,7 +159,7 @@ describe("api.lua in the test kit", function()
       local cluster = require "moonclave.cluster"
       return { token_header = "x-token", cors = { origins = { "*" } },
         authenticate = function(r) return r.headers["x-token"] and { id = "ann" } end,
-        access = { ["POST /who"] = "public" },
+        access = { ["POST /*"] = "public" },
         routes = { ["POST /who"] = function(r)
           cluster.command("add", { by = math.random(1 << 30) })
           return 200, r.caller.name, { ["cache-control"] = r.query.cache }
@@ -214,9 +219,10 @@ describe("api.lua in the test kit", function()
 
   it("serves users and other origins on a route that replaces a built-in path", function()
     local api = [[
-      return { cors = { origins = { "*" } }, access = { ["GET /v1/members"] = "user" },
+      return { cors = { origins = { "*" } },
         authenticate = function() return { id = "ann" } end,
-        routes = { ["GET /v1/members"] = function(r) return 200, r.user.id end } }]]
+        routes = { ["GET /v1/members"] =
+          { access = "user", handler = function(r) return 200, r.user.id end } } }]]
     local c <close> = start(api, { secret = true })
     local headers = { origin = "https://a.example" }
     local response = c:request { path = "/v1/members", headers = headers }
@@ -477,8 +483,10 @@ describe("api.lua in the test kit", function()
     assert.linearizable(c:history())
   end)
 
-  it("applies the roles of tokens and api.access", function()
-    local c <close> = start(API, { secret = true })
+  it("applies the roles of tokens and the declared access", function()
+    local rules =
+      'fsm.declare.reset, fsm.declare.tick = { access = "operate" }, { access = "internal" }'
+    local c <close> = start(API, { secret = true }, declaring(rules))
     local function status(path, role)
       return c:request { path = path, body = "", token = role and c:token(role) }.status
     end
@@ -498,6 +506,7 @@ describe("api.lua in the test kit", function()
     function()
       local key = ("k"):rep(32)
       local c <close> = start(SIGN_IN, { nodes = 1, secret = true, secrets = { KEY = key } }, {
+        ["fsm.lua"] = declaring(ME)["fsm.lua"],
         ["public/index.html"] = "<p>hello",
         ["lua_modules/share/lua/5.4/guest.lua"] = "return 'nobody'",
       })
@@ -524,9 +533,9 @@ describe("api.lua in the test kit", function()
   it("leaves credentials that are not a JSON Web Token to a public route", function()
     local api = [[return {
       authenticate = require "moonclave.jwt".verifier { secret = ("k"):rep(32) },
-      access = { ["GET /hook"] = "public", me = "user" },
+      access = { ["GET /*"] = "public" },
       routes = { ["GET /hook"] = function(r) return 200, { r.caller.role, r.headers.authorization } end } }]]
-    local c <close> = start(api, { nodes = 1, secret = true })
+    local c <close> = start(api, { nodes = 1, secret = true }, declaring(ME))
     for _, credentials in ipairs { "Bearer key-of-a-webhook", "Basic YTpi" } do
       local headers = { authorization = credentials }
       assert.same(

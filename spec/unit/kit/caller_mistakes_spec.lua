@@ -1,4 +1,4 @@
--- Values that pass fsm.arguments, but that a row, the state or a SELECT cannot take.
+-- Values that pass their declarations, but that a row, the state or a SELECT cannot take.
 local json = require "moonclave.json"
 local sim = require "moonclave.sim"
 
@@ -30,10 +30,10 @@ function fsm.commands.divide(_, a, ctx) post(nil, { title = "t", score = a.score
 function fsm.commands.cycle(_, a) a.self = a return a end
 function fsm.commands.crash(_, a) return a.no.such end
 for name in ("like escaped listed path bytes"):gmatch "%l+" do
-  fsm.arguments[name] = { title = "string" }
+  fsm.declare[name] = { arguments = { title = "bytes?" } }
 end
-fsm.arguments.absolute = { score = "integer" }
-fsm.arguments.post = { title = "string", score = "number" }
+fsm.declare.absolute = { arguments = { score = "integer?" } }
+fsm.declare.post = { arguments = { title = "bytes?", score = "number?" } }
 return fsm]]
 
 local ZERO, BINARY = '{"title":"a\\u0000b"}', '{"title":{"$bytes":"/w=="}}'
@@ -169,7 +169,9 @@ describe("a SELECT that fails while it runs", function()
     for i, case in ipairs(CASES) do
       file:write(("fsm.sql.queries.q%d = %q\n"):format(i, "SELECT " .. case[2]))
       local kind = math.type(case[3]) == "integer" and "integer" or type(case[3])
-      if case[3] then file:write(("fsm.arguments.q%d = { v = %q }\n"):format(i, kind)) end
+      if case[3] then
+        file:write(("fsm.declare.q%d = { arguments = { v = %q } }\n"):format(i, kind))
+      end
     end
     file:write("return fsm"):close()
     c = sim.cluster { app = path, nodes = 1, seed = 1 }

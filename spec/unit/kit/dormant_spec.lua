@@ -237,7 +237,7 @@ describe("a deploy with keep_data", function()
 
   for what, older in pairs {
     command = "",
-    argument = RING .. " fsm.arguments.ring = { times = 'integer' }",
+    argument = RING .. " fsm.declare.ring = { arguments = { times = 'integer?' } }",
   } do
     it(
       ("keeps timers with an unknown %s pending, and lists them when due"):format(what),

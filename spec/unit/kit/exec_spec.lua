@@ -17,7 +17,7 @@ fsm.sql = { tables = {
   notes = { key = { "text" }, columns = { text = "string" } },
 }, queries = { refs = "SELECT ref FROM orders" } }
 function fsm.init() return { n = 0, list = { "a", "b" }, users = { ann = { age = 1, tags = { "x" } } } } end
-fsm.arguments.add = { n = "integer" }
+fsm.declare.add = { arguments = { n = "integer?" } }
 function fsm.commands.add(state, args) state.n = state.n + args.n return state.n end
 function fsm.commands.refuse(state)
   moonclave.on_rollback(function(root) root.attempts = 1 end)

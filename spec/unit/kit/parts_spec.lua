@@ -91,13 +91,13 @@ describe("the fields of arguments", function()
 
   it("are made up so that their declarations accept them", function()
     local machine = require "support.fsm".machine [[
-      local code = { type = "string", required = true, min = 7, max = 8 }
-      return { commands = { put = function() end }, arguments = { put = {
-        low = { type = "integer", max = -5 }, high = { type = "integer", min = math.maxinteger - 1 },
-        share = { type = "number", min = 0.5, max = 1 }, size = { type = "string", one_of = { "s", "m" } },
-        rows = { type = "list", min = 1, items = { type = "table", fields = { code = code, all = "list" } } },
-      } } }]]
-    local draw, random = fields.generator(nil, machine:types().put), randoms.new(1)
+      local code = { type = "string", min = 7, max = 8 }
+      return { commands = { put = function() end }, declare = { put = { arguments = {
+        low = { type = "integer?", max = -5 }, high = { type = "integer?", min = math.maxinteger - 1 },
+        share = { type = "number?", min = 0.5, max = 1 }, size = { type = "string?", one_of = { "s", "m" } },
+        rows = { type = "list?", min = 1, items = { code = code, all = { type = "list?", items = "any" } } },
+      } } } }]]
+    local draw, random = fields.generator(nil, machine:names().declare.put), randoms.new(1)
     for index = 2, 200 do
       assert.equal("ok", (machine:apply({ index = index }, "put", draw(random))))
     end

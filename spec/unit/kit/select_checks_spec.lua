@@ -8,7 +8,7 @@ local fsm = require "moonclave.fsm" { version = %d }
 local TABLE = { columns = { n = "integer" }, key = { "n" } }
 local SQL = "SELECT max(n) AS n FROM cards WHERE n >= :min"
 fsm.sql = { tables = { cards = TABLE, grants = TABLE }, queries = { top = SQL } }
-fsm.arguments.top = { min = { type = "integer", default = 0 } }
+fsm.declare.top = { arguments = { min = { type = "integer", default = 0 } } }
 function fsm.init(_, ctx) ctx.sql.put("cards", { n = 0 }) return { n = 0, ann = true } end
 function fsm.commands.set(state, a) state[a[1] ] = a[2] end
 function fsm.commands.grant(_, _, ctx) ctx.sql.put("grants", { n = 1 }) end
@@ -108,7 +108,8 @@ describe("the check of a SELECT", function()
   it("protects feeds, and gets a module's own state", function()
     local c <close> = start [[
       fsm.feed("feed", { table = "cards", check = is_member })
-      fsm.use("m", { version = 1, init = function() return { bob = true } end, arguments = { all = {} },
+      fsm.use("m", { version = 1, init = function() return { bob = true } end,
+        declare = { all = { arguments = {} } },
         sql = { tables = { t = TABLE },
           queries = { all = { sql = "SELECT n FROM {t}", check = is_member } } } })]]
     assert.equal(0, c:query("feed", {}, ANN)[1].n)
@@ -123,7 +124,7 @@ describe("the check of a SELECT", function()
       ["guard(true)"] = "top.check must be a function",
       ["guard(is_member) fsm.sql.queries.top.watch = {}"] = "top has no option `watch`: it has sql and check",
       ["SQL = nil guard(is_member)"] = "top.sql must be a string",
-      ["guard(is_member) fsm.arguments.top = nil"] = "declare its arguments",
+      ["guard(is_member) fsm.declare.top = nil"] = "declare its arguments",
     } do
       assert.error_matches(function() start(code) end, message)
     end

@@ -159,7 +159,7 @@ describe("deleting the parent of rows with set_null", function()
   end)
 
   it("updates live queries", function()
-    start [[fsm.arguments.of = { owner = "integer" }
+    start [[fsm.declare.of = { arguments = { owner = "integer" } }
       fsm.sql.queries.of = "SELECT id FROM keys WHERE user = :owner"]]
     local watched = c:live("of", { owner = 1 })
     local indexed =

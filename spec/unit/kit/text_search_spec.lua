@@ -109,7 +109,7 @@ describe("text search", function()
   it("merges redundant words, and limits the number of the others", function()
     local c <close> = start [[for _, how in ipairs { "words", "prefixes" } do
       fsm.sql.queries[how] = "SELECT " .. how .. "(:text) AS q"
-      fsm.arguments[how] = { text = "string" }
+      fsm.declare[how] = { arguments = { text = "string" } }
     end]]
     local function query(how, text)
       local rows, err = c:query(how, { text = text })

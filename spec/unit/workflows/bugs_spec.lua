@@ -12,8 +12,8 @@ fsm.sql = { tables = {
   },
   b = { key = { "id" }, columns = { id = "integer", a = { type = "integer", references = "a" } } },
 }, queries = { large = "SELECT hex(zeroblob(:bytes)) AS text FROM json_each('[1,2,3,4,5,6]')" } }
-fsm.arguments.large = { bytes = "integer" }
-fsm.arguments.strict = not FIXED and { n = { type = "integer", required = true } } or nil
+fsm.declare.large = { arguments = { bytes = "integer?" } }
+fsm.declare.strict = not FIXED and { arguments = { n = "integer" } } or nil
 function fsm.commands.strict() end
 function fsm.commands.work(_, args, ctx)
   if FIXED then return end

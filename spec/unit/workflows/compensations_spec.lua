@@ -637,7 +637,7 @@ describe("the stored arguments of a compensation", function()
     assert(
       app:deploy(
         source((body:gsub('"old"', '"new", n = 1')))
-          .. ' fsm.arguments.note = { text = "string", n = { type = "integer", required = true } }'
+          .. ' fsm.declare.note = { arguments = { text = "string?", n = "integer" } }'
       )
     )
     assert.matches('compensation "note", would fail', app:get "w".problem)

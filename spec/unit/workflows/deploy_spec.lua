@@ -59,7 +59,7 @@ return fsm]]
     {
       "new arguments of a compensation's command",
       "function fsm.commands.other",
-      "fsm.arguments.other = { n = { type = 'integer', required = true } } %0",
+      "fsm.declare.other = { arguments = { n = 'integer' } } %0",
       'step 1, compensation "other", would fail: ',
     },
     {

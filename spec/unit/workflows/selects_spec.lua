@@ -14,7 +14,7 @@ fsm.sql = {
     },
   },
 }
-fsm.arguments.sales = { id = "integer", bytes = { type = "integer", default = 8 } }
+fsm.declare.sales = { arguments = { id = "integer?", bytes = { type = "integer", default = 8 } } }
 function fsm.commands.sell(_, sale, ctx) ctx.sql.put("sales", sale) end
 function flows.define.main(flow, input) return flow:select("sales", input) end
 function flows.define.report(flow, id)

@@ -86,7 +86,9 @@ function fsm.commands.write(_, calls, ctx)
 end
 
 for name in pairs(fsm.sql.queries) do
-  fsm.arguments[name] = { n = name ~= "mine" and { type = "integer", required = false } or nil }
+  fsm.declare[name] =
+    { access = "user", arguments = { n = name ~= "mine" and "integer?" or nil } }
 end
+fsm.declare.lua_board, fsm.declare.lua_lane = { access = "user" }, { access = "user" }
 
 return fsm

@@ -160,8 +160,7 @@ local function ring(state, op, ctx)
 end
 
 fsm.commands.ring = (version.ring or version.demands) and ring or nil
-fsm.arguments.ring = version.demands and { added = { type = "integer", required = true } }
-  or nil
+fsm.declare.ring = version.demands and { arguments = { added = "integer" } } or nil
 
 local OPTIONS = {
   scheduler = { commands = { fsm.commands.ring and "ring" or "run" } },

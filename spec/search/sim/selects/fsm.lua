@@ -1,6 +1,6 @@
 -- Numbered rows, which only SELECTs read. Every fourth is also in a second table, whose SELECT
 -- often runs while the file lacks rows of the first.
-local fsm = { commands = {}, arguments = { even = {} } }
+local fsm = { commands = {}, declare = { even = { arguments = {} } } }
 
 fsm.sql = {
   tables = {

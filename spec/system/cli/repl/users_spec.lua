@@ -7,8 +7,9 @@ local shell = require "support.shell"
 
 local FSM = [[
 local function who(_, _, ctx) return ctx.user and ctx.user.id .. (ctx.user.team or "") or "nobody" end
-return { commands = { act = who, wipe = who }, queries = { who = who } }]]
-local API = 'return { authenticate = function() end, access = { act = "user", who = "user" } }'
+return { commands = { act = who, wipe = who }, queries = { who = who },
+  declare = { act = { access = "user" }, who = { access = "user" } } }]]
+local API = "return { authenticate = function() end }"
 
 local function with_node(body)
   cluster.in_folder(function(folder)

@@ -19,7 +19,7 @@ function fsm.commands.keep(state, command) state.value = command.value end
 function fsm.commands.fail() error "a secret" end
 function fsm.queries.kept(state) return state.value end
 function fsm.queries.range(_, query) return { query.from, math.type(query.from), query.on } end
-fsm.arguments = { range = { from = "integer", on = "boolean" } }
+fsm.declare = { range = { arguments = { from = "integer?", on = "boolean?" } } }
 return fsm
 ]]
 

@@ -651,11 +651,12 @@ describe("an app behind a real OpenID provider #extra", function()
       )
       cluster.write_file(
         c.app .. "/fsm.lua",
-        "return { commands = { who = function(_, _, ctx) return ctx.user.id end } }"
+        [[return { commands = { who = function(_, _, ctx) return ctx.user.id end },
+          declare = { who = { access = "user" } } }]]
       )
       cluster.write_file(
         c.app .. "/api.lua",
-        ([[return { access = { who = "user" },
+        ([[return {
       authenticate = require "moonclave.jwt".verifier { issuer = "%s", audience = "app" } }]]):format(
           provider.issuer
         )

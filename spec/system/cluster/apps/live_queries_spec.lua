@@ -219,7 +219,7 @@ describe("a live query", function()
     must(
       c,
       "deploy",
-      app_with(c, 'return { routes = {}, access = { get = "admin" } }'),
+      app_with(c, 'return { routes = {}, access = { ["*"] = "admin" } }'),
       "--yes",
       c.flags[1]
     )

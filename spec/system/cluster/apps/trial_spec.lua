@@ -159,7 +159,7 @@ describe("the trial of an app on the members", function()
     local before, bodies = served "n1", {}
     for code, reason in pairs {
       ["function api.start() error 'no database' end"] = "api.lua:1: no database",
-      ["api.access = { missing = 'admin' }"] = ".*missing",
+      ["api.access = { ['missing.*'] = 'admin' }"] = ".*missing",
       ["os.execute 'kill -KILL $PPID'"] = "api.lua has crashed its process",
     } do
       local path, name = app(code), c.names[#bodies + 1]

@@ -15,7 +15,7 @@ local cluster = require "moonclave.cluster"
 if not os.getenv "FROM_ENVIRONMENT" then io.stderr:write "api.lua runs outside a node\n" end
 local at_load = moonclave.secret "FROM_ENVIRONMENT"
 return {
-  access = { ["GET /*"] = "public", ["POST /*"] = "public", ["OPTIONS /own"] = "public" },
+  access = { ["GET /*"] = "public", ["POST /*"] = "public", ["OPTIONS /*"] = "public" },
   secrets = { "FROM_ENVIRONMENT", "FROM_FILE", %s },
   cors = { origins = { "https://app.example" }, credentials = true, headers = { "x-own" }, expose = { "x-total" } },
   routes = {
@@ -386,8 +386,8 @@ describe("a web app", function()
     'that allows the origin "*" rejects cookies, and runs a public OPTIONS route',
     function()
       write {
-        ["api.lua"] = [[return { cors = { origins = { "*" } }, access = { ["OPTIONS /own"] = "public" },
-      routes = { ["OPTIONS /own"] = function() return 200, "the route" end } }]],
+        ["api.lua"] = [[return { cors = { origins = { "*" } }, routes = { ["OPTIONS /own"] =
+      { access = "public", handler = function() return 200, "the route" end } } }]],
       }
       assert.equal(0, (operate("deploy", app, "-y")))
       local answer =

@@ -5,7 +5,7 @@ local history = require "support.history"
 local json = require "moonclave.json"
 local shim = require "support.shim"
 
-local SLOW_CHECK = [[return { commands = {}, arguments = { all = {} }, sql = {
+local SLOW_CHECK = [[return { commands = {}, declare = { all = { arguments = {} } }, sql = {
   tables = { t = { key = { "n" }, columns = { n = "integer" } } },
   queries = { all = { sql = "SELECT n FROM t",
     check = function() for _ = 1, 5e7 do end return true end } },

@@ -11,7 +11,7 @@ local APP = [[
       fill = function(_, q) fill(q.n) return true end,
       done = function(state) return state.done end,
     },
-    arguments = { fill = { n = "integer" } },
+    declare = { fill = { arguments = { n = "integer?" } } },
   }]]
 
 describe("a command near command_steps_max", function()

@@ -31,7 +31,7 @@ return fsm
 
 local API_WITH_USERS = [[
 return {
-  access = { text = "user" },
+  access = { ["*"] = "user" },
   authenticate = function(request) return { id = request.headers.authorization } end,
 }
 ]]

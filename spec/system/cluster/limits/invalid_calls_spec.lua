@@ -5,14 +5,15 @@ local uv = require "luv"
 local wire = require "native.wire"
 
 local FSM = [[
-local fsm = { commands = {}, arguments = { add = { name = { type = "string", max = %d } } } }
+local fsm = { commands = {} }
+fsm.declare = { add = { access = "user", arguments = { name = { type = "string?", max = %d } } } }
 function fsm.init() return { count = 0 } end
 function fsm.commands.add(state) state.count = state.count + 1 return state.count end
 return fsm]]
 
 local API = [[
 local cluster = require "moonclave.cluster"
-local api = { routes = {}, access = { add = "user", ["POST /*"] = "public" } }
+local api = { routes = {}, access = { ["POST /*"] = "public" } }
 function api.authenticate(request) return request.headers.authorization and { id = "ann" } end
 api.routes["POST /forward"] = function(request) return 200, cluster.command("add", request:json()) end
 api.routes["POST /command"] = function(request)

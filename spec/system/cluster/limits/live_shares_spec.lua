@@ -6,6 +6,8 @@ local uv = require "luv"
 
 local FSM = [[
 local fsm = { commands = {}, queries = {} }
+local USER = { access = "user" }
+fsm.declare = { text = { access = "public" }, own = USER, slow = USER, grow = USER }
 function fsm.init() return { size = 1 } end
 function fsm.commands.grow(state) state.size = 20000 end
 function fsm.queries.text(state) return ("~"):rep(state.size) .. state.size end
@@ -20,7 +22,6 @@ return fsm]]
 local API = [[
 return {
   routes = {},
-  access = { text = "public", own = "user", slow = "user", grow = "user" },
   authenticate = function(request)
     return request.headers.authorization and { id = request.headers.authorization:sub(8) }
   end,

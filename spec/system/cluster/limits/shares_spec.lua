@@ -14,6 +14,7 @@ fsm.sql = {
     endless = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n FROM c) SELECT max(n) n FROM c",
   },
 }
+fsm.declare = { visits = { access = "user" } }
 function fsm.init() return { visits = 0 } end
 function fsm.commands.visit(state) state.visits = state.visits + 1 end
 function fsm.queries.visits(state) return state.visits end
@@ -23,7 +24,6 @@ return fsm]]
 local API = [[
 local cluster = require "moonclave.cluster"
 return {
-  access = { visits = "user" },
   authenticate = function(request) return { id = request.headers.authorization } end,
   routes = {
     ["GET /hello"] = function() return 200, "hello" end,

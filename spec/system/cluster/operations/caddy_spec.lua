@@ -33,7 +33,7 @@ function fsm.commands.add(state, args) state[args.id] = (state[args.id] or 0) + 
 function fsm.queries.count(state, args) return state[args.id] or 0 end
 return fsm]]
 FILES["api.lua"] = [[
-local api = { routes = {}, access = { ["*"] = "public", ["POST /echo"] = "public" } }
+local api = { routes = {}, access = { ["*"] = "public", ["POST /*"] = "public" } }
 api.routes["POST /echo"] = function(request) return 200, request.address .. " " .. request.body end
 return api]]
 

@@ -6,9 +6,9 @@ local secret = require "moonclave.secret"
 local shell = require "support.shell"
 
 local APP = [[
-local fsm = { commands = {}, queries = {}, arguments = { get = {
-  key = { type = "string", required = true, max = 9 }, view = { type = "string", one_of = { "a", "b" }, default = "b" },
-} } }
+local fsm = { commands = {}, queries = {}, declare = { get = { arguments = {
+  key = { type = "string", max = 9 }, view = { type = "string", one_of = { "a", "b" }, default = "b" },
+} } } }
 fsm.sql = { tables = { notes = { columns = { text = "string", n = "integer?" }, key = { "text" } } } }
 function fsm.init()
   local state = { items = {}, long = {}, odd = { [1] = 1.0, [math.maxinteger] = { "far" }, ["\255"] = { "raw" } } }
@@ -358,6 +358,7 @@ describe("the dashboard #extra", function()
       end
       function fsm.commands.order() end
       function fsm.commands.tidy() end
+      fsm.declare.tidy = { access = "internal" }
       return fsm]]
     with_cluster(1, function(c, token)
       c:leader()
@@ -376,7 +377,7 @@ describe("the dashboard #extra", function()
       page:choose "Workflows"
       page:sees("#runs", '^a .*{"paid":7}.* b .*failed {"code":"declined"')
       assert.same({}, page.errors)
-    end, app, 'return { access = { tidy = "internal" } }')
+    end, app, "return {}")
   end)
 
   cluster.it("deletes an ended workflow through its link", function()

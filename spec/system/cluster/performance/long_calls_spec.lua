@@ -18,7 +18,7 @@ local APP = [[
       end,
     },
     queries = { total = function(state, q) burn(q.n) return total(state) end },
-    arguments = { total = { n = "integer" } },
+    declare = { total = { arguments = { n = "integer?" } } },
   }]]
 
 local function start()

@@ -11,9 +11,9 @@ local API = [[return {
   authenticate = function(request)
     if request.headers.cookie then error { code = "unauthorized", message = "sign in again" } end
   end,
-  access = { ["GET /hold"] = "public", closed = "write", ["*"] = "public" } }]]
+  access = { ["GET /*"] = "public", ["*"] = "public" } }]]
 local FSM = [[return { commands = { set = function() end, closed = function() end },
-  queries = { get = function() end } }]]
+  queries = { get = function() end }, declare = { closed = { access = "write" } } }]]
 local GET = "GET %s HTTP/1.1\r\nhost: a\r\n\r\n"
 
 describe("the public port", function()

@@ -20,7 +20,7 @@ fsm.sql = { tables = { t = { columns = { n = "integer" }, key = { "n" } } }, que
   slow_by_row = { sql = COUNT:format(2000000), check = row_check },
   endless = { sql = COUNT:format(-1), check = check },
 } }
-for name in pairs(fsm.sql.queries) do fsm.arguments[name] = {} end
+for name in pairs(fsm.sql.queries) do fsm.declare[name] = { arguments = {} } end
 function fsm.commands.toil() for _ = 1, 5e6 do end end
 function fsm.init() return { n = 0 } end
 function fsm.commands.close(state) state.closed = true end

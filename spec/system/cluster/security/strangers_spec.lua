@@ -9,11 +9,12 @@ local FSM = [[
 return {
   commands = { crash = function() error "a bug" end },
   queries = { one = function() return 1 end },
+  declare = { crash = { access = "public" }, one = { access = "public" } },
 }]]
 
 local API = [[
 local crypto = require "moonclave.crypto"
-local api, calls = { routes = {}, access = { crash = "public", one = "public" } }, 0
+local api, calls = { routes = {} }, 0
 function api.authenticate(request)
   local name = (request.headers.authorization or ""):match "^Bearer (.+)"
   calls = calls + 1
@@ -22,7 +23,7 @@ function api.authenticate(request)
   return name and { id = name, rate_per_node = tonumber(name) }
 end
 local function route(pattern, handler)
-  api.routes[pattern], api.access[pattern] = handler, "public"
+  api.routes[pattern] = { access = "public", handler = handler }
 end
 route("POST /address", function(request) return 200, request.address end)
 route("POST /calls", function() return 200, calls end)

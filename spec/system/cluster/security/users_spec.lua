@@ -655,12 +655,13 @@ describe("the users of a module", function()
         queries = { me = function(_, _, ctx) return ctx.user.id end },
         sql = { tables = { rows = { columns = { owner = "string" }, key = { "owner" } } },
           queries = { mine = "SELECT owner FROM {rows} WHERE owner = :user", all = "SELECT owner FROM {rows}" } } })
+      fsm.declare.nested = { access = "user" }
       function fsm.queries.nested() return fsm.query "notes.me" end
       return fsm]]
     )
     cluster.write_file(
       folder .. "/api.lua",
-      [[return { access = { nested = "user", ["notes.add"] = "user", ["notes.mine"] = "user" },
+      [[return { access = { ["notes.add"] = "user", ["notes.mine"] = "user" },
       authenticate = function(request) return { id = request.headers.authorization:sub(8) } end }]]
     )
     return cluster.new { nodes = 1, app = folder }

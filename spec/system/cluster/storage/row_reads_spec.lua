@@ -10,7 +10,7 @@ local fsm = { commands = {}, queries = {}, version = 1 }
 fsm.sql = { tables = { counters = {
   columns = { id = "integer", value = "integer", text = "string?" }, key = { "id" },
 } } }
-fsm.arguments = { add = { id = "integer" }, get = { id = "integer" } }
+fsm.declare = { add = { arguments = { id = "integer?" } }, get = { arguments = { id = "integer?" } } }
 function fsm.init(_, ctx)
   for id = 1, 300 do
     ctx.sql.put("counters", { id = id, value = 0, text = ("row %d;"):format(id):rep(40) })

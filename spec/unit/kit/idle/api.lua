@@ -4,7 +4,6 @@ local jwt = require "moonclave.jwt"
 
 local signing = { secret = ("s"):rep(32), lifetime_s = 86400 }
 local api = { actions = {}, tasks = {}, routes = {}, authenticate = jwt.verifier(signing) }
-api.access = { ["GET /time"] = "user" }
 
 local function note(what) cluster.command("note", { what = what }) end
 
@@ -30,6 +29,9 @@ end
 
 api.routes["GET /token"] = function() return 200, jwt.sign({ sub = "ann" }, signing) end
 
-api.routes["GET /time"] = function() return 200, { os.time(), os.date "!%F %H:%M" } end
+api.routes["GET /time"] = {
+  access = "user",
+  handler = function() return 200, { os.time(), os.date "!%F %H:%M" } end,
+}
 
 return api

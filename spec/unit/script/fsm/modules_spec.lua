@@ -4,7 +4,7 @@ local support = require "support.fsm"
 
 local TALLY = [[
 local M = { version = 1, commands = {}, queries = {} }
-M.arguments = { add = { n = { type = "integer", default = 1 } } }
+M.declare = { add = { arguments = { n = { type = "integer", default = 1 } } } }
 M.sql = { tables = { log = { key = { "n" }, columns = { n = "integer" } } }, queries = { all = "SELECT n FROM {log}" } }
 function M.init(options) return { sum = options.from or 0 } end
 -- Adds to the sum.

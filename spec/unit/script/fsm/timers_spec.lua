@@ -341,7 +341,8 @@ describe("a deploy with pending timers", function()
 
   it("is rejected if the declared arguments no longer accept those of a timer", function()
     run "ctx.after(1, 'note', { n = 1 }) ctx.after(1, 'note', { n = 20 }) ctx.after(1, 'note')"
-    local DECLARED = "fsm.arguments = { note = { n = { type = 'integer', max = %d } } }"
+    local DECLARED =
+      "fsm.declare = { note = { arguments = { n = { type = 'integer?', max = %d } } } }"
     assert.matches(
       "^1 of .* timer 2: note: the argument 'n' must be",
       deploy(DECLARED:format(10))
@@ -350,7 +351,7 @@ describe("a deploy with pending timers", function()
   end)
 
   it("is not held up by an invalid timer if it changes no name and no declaration", function()
-    local DECLARED = "fsm.arguments = { note = { n = 'integer' } } "
+    local DECLARED = "fsm.declare = { note = { arguments = { n = 'integer?' } } } "
     run "ctx.after(1, 'note', { m = 1 })"
     assert.is_true(deploy(DECLARED, true))
     assert.is_true(deploy(DECLARED .. "function fsm.commands.note() end"))

@@ -6,7 +6,7 @@ local found = require "found"
 local function run(state, command) %s end
 return {
   init = function() return { a = { x = 1 }, b = { x = 2 }, list = { { x = 3 }, moonclave.object() } } end,
-  arguments = { run = { n = "integer" } },
+  declare = { run = { arguments = { n = "integer?" } } },
   commands = { run = run },
 }]]
 
