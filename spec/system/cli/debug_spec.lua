@@ -269,6 +269,28 @@ debug> n + 1
     )
   end)
 
+  cluster.it(
+    "stops at the app's line for a bug within moonclave.try or a nested call",
+    function()
+      for i, call in ipairs { "broken", 'fsm.command, "broken"' } do
+        local path = app("try" .. i, 5)
+        cluster.write_file(
+          path .. "/fsm.lua",
+          ([[
+local fsm = require "moonclave.fsm" {}
+local function broken() local inner = 42 return inner.field end
+fsm.commands.broken = broken
+function fsm.commands.add() moonclave.try(error, { code = "no" }) moonclave.try(%s) end
+function fsm.commands.spin() end
+function fsm.commands.later() end
+return fsm]]):format(call)
+        )
+        local _, text = debug(ADD .. " --app " .. path, "c", "inner + 1")
+        has(text, "error: fsm.lua:2: attempt to index", "\n43\n")
+      end
+    end
+  )
+
   cluster.it("explains invalid debugger input, and continues", function()
     has(
       expect.exit(

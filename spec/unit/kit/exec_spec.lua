@@ -269,6 +269,16 @@ describe("a one-off transaction", function()
     assert.matches("^exec:1: the query `refs` is a SELECT", err.message)
   end)
 
+  it("catches a rejection with moonclave.try, but not an unknown name", function()
+    assert.same(
+      { false, { code = "refused", message = "never" } },
+      c:exec("return { moonclave.try(command.refuse) }").result
+    )
+    for _, call in ipairs { "command.ad", "command.add, { m = 1 }" } do
+      assert.equal("command_failed", select(2, c:exec("moonclave.try(" .. call .. ")")).code)
+    end
+  end)
+
   it("returns its output with an error", function()
     for _, code in ipairs { "error 'x'", "command.refuse()", "while true do end", "state.n = 1" } do
       local _, err = c:exec("print('n is', state.n) " .. code, { max_keys = 0 })

@@ -8,6 +8,7 @@ local fsm = require "moonclave.fsm" { version = 1 }
 function fsm.commands.pay(state) return state.missing.field end
 function fsm.queries.total() error "no total" end
 function fsm.commands.reject() error { code = "sold_out" } end
+fsm.declare.reject = { arguments = { seat = "string?" } }
 fsm.sql = {
   tables = { items = { columns = { id = "integer" }, key = { "id" } } },
   queries = { overflow = "SELECT abs(-9223372036854775807 - 1) AS n" },
@@ -25,6 +26,7 @@ api.routes["POST /fail"] = function() error "broken" end
 api.routes["GET /tail"] = function() return 200, "", "no headers" end
 api.routes["GET /table"] = function() error { message = "no stock" } end
 api.routes["POST /typo"] = function() return 200, cluster.command "pya" end
+api.routes["POST /saet"] = function() return 200, cluster.command("reject", { saet = "a" }) end
 return api]]
 
 local CATCH_ALL = [[
@@ -120,6 +122,13 @@ describe("the app's recent errors", function()
     assert.are.equal(404, c:http("n2", "POST", "/v1/command/pya", "{}").status)
     assert.matches("pya", expect_group(c, "POST /typo", { line = 10, count = 1 }).message)
     assert.are.same({}, groups_of(c, "n1", "pya"))
+  end)
+
+  cluster.it("include a handler's unknown argument, but not a client's", function()
+    assert.are.equal(400, c:http("n2", "POST", "/saet", "").status)
+    assert.are.equal(400, c:http("n2", "POST", "/v1/command/reject", '{"saet":1}').status)
+    assert.matches("saet", expect_group(c, "POST /saet", { line = 11, count = 1 }).message)
+    assert.are.same({}, groups_of(c, "n1", "reject"))
   end)
 
   cluster.it("have the id of the latest request", function()
