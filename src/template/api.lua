@@ -8,29 +8,28 @@ local cluster = require "moonclave.cluster"
 ---@type moonclave.api
 local api = { routes = {} }
 
--- Returns a handler that sends a command. The request's body is JSON, such as {"count": 3}.
+-- Returns a route that sends a command. The request's body is JSON, such as {"count": 3}.
 local function change(command)
-  return function(request)
-    local body = request:json()
-    if type(body) ~= "table" then
-      error { code = "bad_request", message = "the body must be a JSON object" }
-    end
-    local args = { name = request.params.name, count = body.count }
-    -- If the command is rejected, assert raises its error, which becomes the response.
-    return 200, assert(cluster.command(command, args))
-  end
+  return {
+    body = { count = "integer" },
+    handler = function(request)
+      local args = { name = request.params.name, count = request.data.count }
+      -- If the command is rejected, this call raises its error, which becomes the response.
+      return 200, cluster.command(command, args)
+    end,
+  }
 end
 
 api.routes["POST /items/:name/add"] = change "add"
 api.routes["POST /items/:name/take"] = change "take"
 
 api.routes["GET /items/:name"] = function(request)
-  return 200, assert(cluster.query("get", { name = request.params.name }))
+  return 200, cluster.query("get", { name = request.params.name })
 end
 
-api.routes["GET /items"] = function(request)
-  local args = { after = request.query.after, limit = request.query.limit }
-  return 200, assert(cluster.query("list", args))
-end
+api.routes["GET /items"] = {
+  query = { after = "string?", limit = "integer?" },
+  handler = function(request) return 200, cluster.query("list", request.query) end,
+}
 
 return api

@@ -2,18 +2,26 @@
 -- Every node applies the same commands in the same order, so all nodes have the same state.
 --
 -- When you change the structure of the state, increase `version` and define fsm.migrate.
--- When you change fsm.arguments, run `moonclave types . --language lua` to tell your editor.
+-- When you change fsm.declare, run `moonclave types . --language lua` to tell your editor.
 local fsm = require "moonclave.fsm" { version = 1 }
+local types = require "moonclave.types"
 
-local NAME = { type = "string", required = true, min = 1, max = 200 }
-local COUNT = { type = "integer", required = true, min = 1, max = 1000000 }
+local NAME = { type = "string", min = 1, max = 200 }
+local COUNT = { type = "integer", min = 1, max = 1000000 }
+local LIMIT = { type = "integer", default = 100, min = 1, max = 1000 }
+local ITEM = { name = "string", count = "integer" }
 
--- A request whose arguments do not match these declarations is rejected with the status 400.
-fsm.arguments = {
-  add = { name = NAME, count = COUNT },
-  take = { name = NAME, count = COUNT },
-  get = { name = NAME },
-  list = { after = "string", limit = { type = "integer", default = 100, min = 1, max = 1000 } },
+-- Declares who may call each function, what it accepts, and what it returns. A field is required
+-- unless its type ends in ? or it has a default. Wrong arguments are rejected with the status 400.
+fsm.declare = {
+  add = { access = "write", arguments = { name = NAME, count = COUNT }, result = ITEM },
+  take = { access = "write", arguments = { name = NAME, count = COUNT }, result = ITEM },
+  get = { access = "read", arguments = { name = NAME }, result = ITEM },
+  list = {
+    access = "read",
+    arguments = { after = "string?", limit = LIMIT },
+    result = types.list(ITEM),
+  },
 }
 
 -- Returns the state of a new cluster.
