@@ -15,7 +15,7 @@ stds.fsm = {
 }
 files["examples/**/fsm.lua"] = { std = "fsm" }
 files["examples/chat"] = { read_globals = { "key", "moonclave", "null" } }
-files["examples/consul"] = { read_globals = { "null" } }
+files["examples/consul"] = { read_globals = { "moonclave", "null" } }
 files["examples/streams/api.lua"] = { read_globals = { "moonclave" } }
 files["examples/counter"] = { std = "fsm" }
 files["lua/moonclave/modules"] = { std = "fsm", read_globals = { debug = { fields = { "traceback" } } } }

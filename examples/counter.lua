@@ -3,15 +3,15 @@ local fsm = require "moonclave.fsm" { version = 1 }
 
 function fsm.init() return { counters = {} } end
 
-local NAME = { type = "string", max = 200 }
-fsm.arguments = { add = { name = NAME, by = "integer" }, get = { name = NAME } }
+local NAME = { type = "string", default = "default", max = 200 }
+fsm.declare.add = { arguments = { name = NAME, by = { type = "integer", default = 1 } } }
+fsm.declare.get = { arguments = { name = NAME } }
 
 function fsm.commands.add(state, command)
-  local name = command.name or "default"
-  state.counters[name] = (state.counters[name] or 0) + (command.by or 1)
-  return state.counters[name]
+  state.counters[command.name] = (state.counters[command.name] or 0) + command.by
+  return state.counters[command.name]
 end
 
-function fsm.queries.get(state, query) return state.counters[query.name or "default"] or 0 end
+function fsm.queries.get(state, query) return state.counters[query.name] or 0 end
 
 return fsm

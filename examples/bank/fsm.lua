@@ -8,38 +8,31 @@ function fsm.init() return { balances = {}, total = 0 } end
 
 -- Commands decide by the balances, which are in memory. Only people read the ledger, so it is on
 -- disk.
-fsm.sql = {
-  tables = {
-    ledger = {
-      columns = {
-        account = "string",
-        line = "integer",
-        time = "integer",
-        amount = "integer",
-        other = "string?",
-        balance = "integer",
-      },
-      key = { "account", "line" },
-    },
+fsm.sql.tables.ledger = {
+  columns = {
+    account = "string",
+    line = "integer",
+    time = "integer",
+    amount = "integer",
+    other = "string?",
+    balance = "integer",
   },
-  queries = {
-    -- A page of the account's lines, newest first. For the next page, give the last line as
-    -- `before`.
-    statement = [[SELECT line, time, amount, other, balance FROM ledger
-      WHERE account = :account AND line < :before ORDER BY line DESC LIMIT 20]],
-  },
+  key = { "account", "line" },
 }
 
-local ACCOUNT = { type = "string", required = true, max = 200 }
-fsm.arguments = {
-  open = { account = ACCOUNT, amount = { type = "integer", default = 0, min = 0 } },
-  transfer = {
-    from = ACCOUNT,
-    to = ACCOUNT,
-    amount = { type = "integer", required = true, min = 1 },
-  },
-  balance = { account = ACCOUNT },
-  statement = { account = ACCOUNT, before = { type = "integer", default = TOTAL_MAX } },
+-- A page of the account's lines, newest first. For the next page, give the last line as `before`.
+fsm.sql.queries.statement = [[SELECT line, time, amount, other, balance FROM ledger
+  WHERE account = :account AND line < :before ORDER BY line DESC LIMIT 20]]
+
+local ACCOUNT = { type = "string", max = 200 }
+local DEPOSIT, AMOUNT =
+  { type = "integer", default = 0, min = 0 }, { type = "integer", min = 1 }
+local LINE = { type = "integer", default = TOTAL_MAX }
+fsm.declare = {
+  open = { arguments = { account = ACCOUNT, amount = DEPOSIT } },
+  transfer = { arguments = { from = ACCOUNT, to = ACCOUNT, amount = AMOUNT } },
+  balance = { arguments = { account = ACCOUNT } },
+  statement = { arguments = { account = ACCOUNT, before = LINE } },
 }
 
 local function reject(code, message) error { code = code, message = message } end

@@ -1,14 +1,6 @@
--- Your services record events and read totals. Only operators change plans and past events.
+-- The action that sends invoices.
 local http = require "moonclave.http"
 local api = { actions = {} }
-api.access = {
-  ["*"] = "operate",
-  record = "write",
-  usage = "read",
-  invoices = "read",
-  close_month = "internal",
-  delete_workflow = "internal",
-}
 local URL = os.getenv "INVOICE_URL" or "http://127.0.0.1:8000/invoices"
 
 -- The call is repeated with the same key until the service accepts it.

@@ -5,36 +5,37 @@ local flows = fsm.use("flows", require "moonclave.workflows")
 local timezones = require "moonclave.timezones"
 
 local ZERO = { type = "integer", default = 0 }
-fsm.sql = {
-  tables = {
-    events = {
-      columns = { tenant = "string", id = "string", month = "string", units = "integer" },
-      key = { "tenant", "id" },
-    },
-    usage = { -- `billed` is the number of units that invoices have charged for this month.
-      columns = { tenant = "string", month = "string", units = "integer", billed = ZERO },
-      key = { "tenant", "month" },
-    },
-    invoices = {
-      columns = { tenant = "string", month = "string", units = "integer", cents = "integer" },
-      key = { "tenant", "month" },
-    },
-  },
-  queries = {
-    invoices = "SELECT month, units, cents FROM invoices WHERE tenant = :tenant ORDER BY month",
-  },
+fsm.sql.tables.events = {
+  columns = { tenant = "string", id = "string", month = "string", units = "integer" },
+  key = { "tenant", "id" },
 }
+fsm.sql.tables.usage = { -- `billed` is the number of units that invoices have charged.
+  columns = { tenant = "string", month = "string", units = "integer", billed = ZERO },
+  key = { "tenant", "month" },
+}
+fsm.sql.tables.invoices = {
+  columns = { tenant = "string", month = "string", units = "integer", cents = "integer" },
+  key = { "tenant", "month" },
+}
+fsm.sql.queries.invoices =
+  "SELECT month, units, cents FROM invoices WHERE tenant = :tenant ORDER BY month"
 
-local TEXT = { type = "string", required = true, min = 1, max = 100 }
-local UNITS = { type = "integer", required = true, min = 0, max = 1 << 32 }
-local PRICE = { type = "integer", required = true, min = 0, max = 100000 }
-fsm.arguments = {
-  subscribe = { tenant = TEXT, zone = TEXT, quota = UNITS, unit_cents = PRICE },
-  record = { tenant = TEXT, id = TEXT, units = UNITS },
-  correct = { tenant = TEXT, id = TEXT, units = UNITS },
-  erase = { tenant = TEXT },
-  usage = { tenant = TEXT },
-  invoices = { tenant = TEXT },
+local TEXT = { type = "string", min = 1, max = 100 }
+local UNITS = { type = "integer", min = 0, max = 1 << 32 }
+local PRICE = { type = "integer", min = 0, max = 100000 }
+local PLAN = { tenant = TEXT, zone = TEXT, quota = UNITS, unit_cents = PRICE }
+local EVENT, TENANT = { tenant = TEXT, id = TEXT, units = UNITS }, { tenant = TEXT }
+
+-- Your services record events and read totals. Only operators change plans and past events.
+fsm.declare = {
+  record = { access = "write", arguments = EVENT },
+  usage = { access = "read", arguments = TENANT },
+  invoices = { access = "read", arguments = TENANT },
+  subscribe = { access = "operate", arguments = PLAN },
+  correct = { access = "operate", arguments = EVENT },
+  erase = { access = "operate", arguments = TENANT },
+  close_month = { access = "internal" },
+  delete_workflow = { access = "internal" },
 }
 
 function fsm.init() return { tenants = {} } end
@@ -61,7 +62,7 @@ function fsm.commands.subscribe(state, plan, ctx)
   state.tenants[plan.tenant] = plan
   local period =
     { tenant = plan.tenant, zone = plan.zone, month = month_at(plan.zone, ctx.time) }
-  assert(flows.start { id = plan.workflow, name = "bill", input = period })
+  flows.start { id = plan.workflow, name = "bill", input = period }
 end
 
 -- Counts an event in the current month, unless an event with its id has ever been counted.
@@ -133,14 +134,14 @@ function fsm.commands.erase(state, key, ctx)
   ctx.sql.delete("events", key, "all")
   ctx.sql.delete("usage", key, "all")
   ctx.sql.delete("invoices", key, "all")
-  flows.cancel { id = workflow, force = true } -- An operator may have ended it already.
+  moonclave.try(flows.cancel, { id = workflow, force = true }) -- It may have ended already.
   ctx.after(0, "delete_workflow", { id = workflow })
 end
 
 -- A cancelled workflow still has the tenant's name, and can only be deleted once it has ended.
 function fsm.commands.delete_workflow(_, workflow, ctx)
-  local _, err = flows.delete(workflow)
-  if err and err.code == "conflict" then ctx.after(100, "delete_workflow", workflow) end
+  local ok, err = moonclave.try(flows.delete, workflow)
+  if not ok and err.code == "conflict" then ctx.after(100, "delete_workflow", workflow) end
 end
 
 return fsm

@@ -2,10 +2,7 @@
 local cluster, config = require "moonclave.cluster", require "config"
 local crypto, jwt = require "moonclave.crypto", require "moonclave.jwt"
 
-local api = { routes = {}, access = { ["*"] = "internal" } }
-for name in ("here create invite invitations join leave say rooms room messages"):gmatch "%S+" do
-  api.access[name] = "user"
-end
+local api = { routes = {} }
 api.cors = { origins = config.origins }
 api.routes["GET /config"] = { access = "public", handler = function() return 200, config end }
 
@@ -15,22 +12,22 @@ api.authenticate = jwt.verifier(login)
 if config.provider then return api end
 api.secrets = { "LOGIN_KEY" }
 
-local function text(min) return { type = "string", required = true, min = min } end
-local FORM, TOKEN = { name = text(1), password = text(8) }, { token = text(1) }
+local FORM = { name = { type = "string", min = 1 }, password = { type = "string", min = 8 } }
 
 local function sign_up(request)
   if request.data.name:find "[^%l%d]" then
     error { code = "bad_request", message = "a name has only small letters and digits" }
   end
-  local hash = crypto.hash_password(request.data.password)
-  local account = { name = request.data.name, hash = hash }
-  return 200, assert(cluster.command("sign_up", account, { may_differ = { "hash" } }))
+  local person =
+    { name = request.data.name, hash = crypto.hash_password(request.data.password) }
+  -- If the client retries, the hash has another salt.
+  return 200, cluster.command("sign_up", person, { may_differ = { "hash" } })
 end
 
 local function sign_in(request)
   local attempt = { name = request.data.name, address = request.address }
-  local hash = assert(cluster.command("attempt", attempt, { key = false }))
-  if crypto.verify_password(request.data.password, hash ~= null and hash or nil) then
+  local hash = cluster.command("attempt", attempt, { key = false })
+  if crypto.verify_password(request.data.password, hash) then
     cluster.command("signed_in", attempt, { key = false })
     return 200, { token = jwt.sign({ sub = attempt.name }, login) }
   end
@@ -39,5 +36,5 @@ end
 
 api.routes["POST /sign-up"] = { access = "public", body = FORM, handler = sign_up }
 api.routes["POST /sign-in"] =
-  { access = "public", body = FORM, result = TOKEN, handler = sign_in }
+  { access = "public", body = FORM, result = { token = "string" }, handler = sign_in }
 return api

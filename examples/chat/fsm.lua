@@ -9,27 +9,26 @@ function fsm.init() return { people = {}, rooms = {}, online = {}, attempts = {}
 -- Messages are on disk.
 local MESSAGE =
   { room = "integer", number = "integer", author = "string", text = "string", time = "integer" }
-fsm.sql = { tables = {}, queries = {} }
 fsm.sql.tables.messages = { columns = MESSAGE, key = { "room", "number" }, keep_ms = YEAR_MS }
 
-local function text(max) return { type = "string", required = true, min = 1, max = max } end
-local NAME, ROOM = text(255), { type = "integer", required = true }
+local function text(max) return { type = "string", min = 1, max = max } end
+local NAME, ROOM = text(255), "integer"
 local BEFORE = { type = "integer", default = 1 << 53 }
-fsm.arguments = {
-  sign_up = { name = NAME, hash = text(255) },
-  attempt = { name = NAME, address = NAME },
-  signed_in = { name = NAME, address = NAME },
-  forget = { name = NAME },
-  here = {},
-  create = { title = text(60) },
-  invite = { room = ROOM, name = NAME },
-  join = { from = NAME },
-  invitations = {},
-  leave = { room = ROOM },
-  rooms = {},
-  say = { room = ROOM, text = text(1000) },
-  room = { room = ROOM },
-  messages = { room = ROOM, before = BEFORE },
+fsm.declare = {
+  sign_up = { access = "internal", arguments = { name = NAME, hash = text(255) } },
+  attempt = { access = "internal", arguments = { name = NAME, address = NAME } },
+  signed_in = { access = "internal", arguments = { name = NAME, address = NAME } },
+  forget = { access = "internal", arguments = { name = NAME } },
+  here = { access = "user", arguments = {} },
+  create = { access = "user", arguments = { title = text(60) } },
+  invite = { access = "user", arguments = { room = ROOM, name = NAME } },
+  join = { access = "user", arguments = { from = NAME } },
+  invitations = { access = "user", arguments = {} },
+  leave = { access = "user", arguments = { room = ROOM } },
+  rooms = { access = "user", arguments = {} },
+  say = { access = "user", arguments = { room = ROOM, text = text(1000) } },
+  room = { access = "user", arguments = { room = ROOM } },
+  messages = { access = "user", arguments = { room = ROOM, before = BEFORE } },
 }
 
 local function reject(status, code, message)

@@ -24,7 +24,7 @@ local function unsupported(what)
   reject(501, "%s is not supported: this server has only Consul's keys and sessions", what)
 end
 
--- Consul ignores unknown parameters, so no route declares its `query`. These must not be ignored.
+-- Like Consul, the routes ignore unknown parameters. These must not be ignored.
 local function check_parameters(request, next)
   for _, name in ipairs { "ns", "partition", "filter" } do
     if request.query[name] then unsupported("the parameter " .. name) end
@@ -68,7 +68,7 @@ local function read(name, arguments, query)
     end
   end
   -- Reading again keeps a node that was cut off during the wait from reporting a lost lock as held.
-  local result = assert(cluster.query(name, arguments, reading))
+  local result = cluster.query(name, arguments, reading)
   local headers = {
     ["x-consul-index"] = result.index,
     ["x-consul-knownleader"] = "true",
@@ -82,14 +82,13 @@ end
 -- Returns the entries of a transaction, or nil and the errors that have rolled it back.
 local function transact(operations)
   for _, op in ipairs(operations) do
-    if type(op.key) ~= "string" or not utf8.len(op.key) then
-      reject(400, "A key must be UTF-8")
-    end
     op.flags = op.flags and wire.unsigned(op.flags, "flags")
   end
-  local entries, err = cluster.command("transact", { operations = operations }, IN_TIME)
-  if err and err.code ~= "rolled_back" then error(err) end
-  return entries, err and err.errors
+  local ok, result =
+    moonclave.try(cluster.command, "transact", { operations = operations }, IN_TIME)
+  if ok then return result end
+  if result.code ~= "rolled_back" then error(result) end
+  return nil, result.errors
 end
 
 -- Applies one operation. `variants` maps query parameters to the verbs that they select instead.
@@ -112,7 +111,6 @@ routes["GET /v1/kv/*key"] = function(request)
   local key, query, found, headers = request.params.key, request.query
   if query.keys or query.recurse then
     local separator = query.keys and (query.separator or "")
-    if not utf8.len(separator or "") then reject(400, "A separator must be UTF-8") end
     found, headers = read("tree", { prefix = key, separator = separator }, query)
   else
     if key == "" then reject(400, "Missing key name") end
@@ -184,26 +182,26 @@ local function create_session(request)
     reject(500, "Invalid Session TTL '%d', must be between [10s=24h0m0s]", ttl_ms * 1000000)
   end
   if type(delay) == "number" then delay = delay .. (delay < 1000 and "s" or "ns") end
-  local session = assert(cluster.command("create_session", {
+  local session = cluster.command("create_session", {
     name = body.name,
     node = body.node or NODE,
     behavior = body.behavior,
     ttl = body.ttl,
     ttl_ms = ttl_ms,
     lock_delay_ms = delay and wire.duration_ms(delay, "LockDelay"),
-  }))
+  })
   return 200, { ID = session.id }
 end
 
 routes["PUT /v1/session/create"] = { result = { ID = "string" }, handler = create_session }
 
 routes["PUT /v1/session/renew/:id"] = function(request)
-  local session = assert(cluster.command("renew_session", request.params, IN_TIME))
+  local session = cluster.command("renew_session", request.params, IN_TIME)
   return 200, { wire.session(session) }
 end
 
 routes["PUT /v1/session/destroy/:id"] = function(request)
-  return 200, assert(cluster.command("destroy_session", request.params))
+  return 200, cluster.command("destroy_session", request.params)
 end
 
 for _, path in ipairs { "info/:id", "node/:node", "list" } do

@@ -1,6 +1,7 @@
 -- The keys and sessions of Consul. Clients reach them through the routes in api.lua.
 -- The texts of the errors are Consul's, because its clients look for them.
 local fsm = require "moonclave.fsm" { version = 1 }
+local types = require "moonclave.types"
 local limits = require "limits"
 
 local TOMBSTONES_MAX = 1000
@@ -20,8 +21,8 @@ function fsm.init(_, ctx)
   }
 end
 
-local KEY = { type = "string", required = true, max = limits.key_length }
-local SESSION = { type = "string", required = true, max = 36 }
+local KEY = { type = "string", max = limits.key_length }
+local SESSION = { type = "string", max = 36 }
 
 -- ---- keys ----
 
@@ -187,20 +188,16 @@ local function for_each(step, state, operations, index)
 end
 
 local OPERATION = {
-  type = "table",
-  fields = {
-    verb = { type = "string", required = true, max = 32 },
-    key = KEY,
-    value = { type = "string", default = "", max = limits.value_bytes },
-    flags = { type = "string", default = "0", max = 20 }, -- Lua has no unsigned 64-bit integer.
-    index = { type = "integer", default = 0, min = 0 },
-    session = { type = "string", default = "", max = SESSION.max },
-  },
+  verb = { type = "string", max = 32 },
+  key = KEY,
+  value = { type = "bytes", default = "", max = limits.value_bytes },
+  flags = { type = "string", default = "0", max = 20 }, -- Lua has no unsigned 64-bit integer.
+  index = { type = "integer", default = 0, min = 0 },
+  session = { type = "string", default = "", max = SESSION.max },
 }
 
-fsm.arguments.transact = {
-  operations = { type = "list", required = true, max = limits.operations, items = OPERATION },
-}
+fsm.declare.transact =
+  { arguments = { operations = types.list(OPERATION, { max = limits.operations }) } }
 
 -- Applies all operations and returns their entries, or is rejected with `rolled_back`.
 function fsm.commands.transact(state, args, ctx)
@@ -212,7 +209,7 @@ end
 
 -- Each query returns a list `found`, and an `index` that grows whenever that list changes. An
 -- index is at least 1, because a client that sends back 0 would not wait.
-fsm.arguments.entry = { key = KEY }
+fsm.declare.entry = { arguments = { key = KEY } }
 
 function fsm.queries.entry(state, args)
   local entry = state.entries[args.key]
@@ -223,7 +220,7 @@ function fsm.queries.entry(state, args)
 end
 
 -- With `separator`, finds only the distinct keys, each cut after the first separator in it.
-fsm.arguments.tree = { prefix = KEY, separator = "string" }
+fsm.declare.tree = { arguments = { prefix = KEY, separator = "string?" } }
 
 function fsm.queries.tree(state, args)
   local found, index = {}, 1
@@ -263,13 +260,15 @@ local function keep_alive(state, session, ctx)
   return session
 end
 
-fsm.arguments.create_session = {
-  name = { type = "string", default = "", max = limits.key_length },
-  node = { type = "string", required = true, max = 255 },
-  behavior = { type = "string", default = "release", one_of = { "release", "delete" } },
-  ttl = { type = "string", default = "", max = 32 }, -- as the client wrote it
-  ttl_ms = { type = "integer", default = 0, min = 0, max = limits.ttl_ms_max },
-  lock_delay_ms = { type = "integer", default = 15000, min = 0 },
+fsm.declare.create_session = {
+  arguments = {
+    name = { type = "string", default = "", max = limits.key_length },
+    node = { type = "string", max = 255 },
+    behavior = { type = "string", default = "release", one_of = { "release", "delete" } },
+    ttl = { type = "string", default = "", max = 32 }, -- as the client wrote it
+    ttl_ms = { type = "integer", default = 0, min = 0, max = limits.ttl_ms_max },
+    lock_delay_ms = { type = "integer", default = 15000, min = 0 },
+  },
 }
 
 function fsm.commands.create_session(state, args, ctx)
@@ -281,7 +280,7 @@ function fsm.commands.create_session(state, args, ctx)
   return keep_alive(state, session, ctx)
 end
 
-fsm.arguments.renew_session = { id = SESSION }
+fsm.declare.renew_session = { arguments = { id = SESSION } }
 
 function fsm.commands.renew_session(state, args, ctx)
   ctx.exceed_limit(100) -- A full state must not keep sessions from being renewed or ended.
@@ -292,7 +291,7 @@ function fsm.commands.renew_session(state, args, ctx)
   return keep_alive(state, state.sessions[args.id], ctx)
 end
 
-fsm.arguments.destroy_session = { id = SESSION }
+fsm.declare.destroy_session = { arguments = { id = SESSION } }
 
 function fsm.commands.destroy_session(state, args, ctx)
   ctx.exceed_limit(100)
@@ -315,8 +314,8 @@ function fsm.commands.destroy_session(state, args, ctx)
   return true
 end
 
-fsm.arguments.expire_session =
-  { id = SESSION, downtime = { type = "integer", required = true } }
+fsm.declare.expire_session =
+  { access = "internal", arguments = { id = SESSION, downtime = "integer" } }
 
 -- Nobody can renew a session while the cluster is unavailable, so that time does not count.
 function fsm.commands.expire_session(state, args, ctx)
@@ -326,7 +325,7 @@ function fsm.commands.expire_session(state, args, ctx)
   return fsm.command("destroy_session", { id = args.id })
 end
 
-fsm.arguments.sessions = { id = "string", node = "string" }
+fsm.declare.sessions = { arguments = { id = "string?", node = "string?" } }
 
 function fsm.queries.sessions(state, args)
   local found = {}

@@ -14,10 +14,6 @@ local PAGE = [[
 </script>
 ]]
 
-return {
-  -- Anybody may watch. Changing a score needs a token.
-  access = { ["GET /"] = "public", top = "public" },
-  routes = {
-    ["GET /"] = function() return 200, PAGE, { ["content-type"] = "text/html; charset=utf-8" } end,
-  },
-}
+local function page() return 200, PAGE, { ["content-type"] = "text/html; charset=utf-8" } end
+
+return { routes = { ["GET /"] = { access = "public", handler = page } } }

@@ -4,18 +4,17 @@ local fsm = require "moonclave.fsm" { version = 1 }
 
 function fsm.init() return { scores = {}, order = {} } end
 
-local PLAYER = { type = "string", required = true, max = 64 }
-fsm.arguments = {
-  score = {
-    player = PLAYER,
-    points = { type = "integer", default = 1, min = -1000000, max = 1000000 },
-  },
-  remove = { player = PLAYER },
-  player = { player = PLAYER },
-  top = {
-    n = { type = "integer", default = 10, min = 0, max = 1000 },
-    from = { type = "integer", default = 1, min = 1 },
-  },
+local PLAYER = { type = "string", max = 64 }
+local POINTS = { type = "integer", default = 1, min = -1000000, max = 1000000 }
+local PAGE = {
+  n = { type = "integer", default = 10, min = 0, max = 1000 },
+  from = { type = "integer", default = 1, min = 1 },
+}
+fsm.declare = {
+  score = { arguments = { player = PLAYER, points = POINTS } },
+  remove = { arguments = { player = PLAYER } },
+  player = { arguments = { player = PLAYER } },
+  top = { access = "public", arguments = PAGE }, -- Anybody may watch. The others need a token.
 }
 
 local function index_key(state, player) return key(-state.scores[player], player) end

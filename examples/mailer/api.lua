@@ -9,6 +9,5 @@ return {
     ["outbox.ready"] = "read",
     ["quota.used"] = "read",
     ["outbox.push"] = "internal",
-    report = "internal",
   },
 }

@@ -11,21 +11,20 @@ local scheduler =
 function fsm.init() return { sent = 0 } end
 
 function fsm.on_deploy()
-  assert(scheduler.set { name = "daily", cron = "0 6 * * *", command = "report" })
+  scheduler.set { name = "daily", cron = "0 6 * * *", command = "report" }
 end
 
-local ADDRESS = { type = "string", required = true, max = 254 }
-fsm.arguments.send = {
-  from = ADDRESS,
-  to = ADDRESS,
-  text = { type = "string", required = true, max = 10000 },
-  delay_ms = "integer",
+local ADDRESS = { type = "string", max = 254 }
+local TEXT = { type = "string", max = 10000 }
+fsm.declare = {
+  send = { arguments = { from = ADDRESS, to = ADDRESS, text = TEXT, delay_ms = "integer?" } },
+  report = { access = "internal" },
 }
 
 -- Queues a mail, and returns the id of its job. If the queue rejects it, the sender's quota is not
 -- touched.
 function fsm.commands.send(state, mail)
-  assert(quota.take { name = mail.from })
+  quota.take { name = mail.from }
   state.sent = state.sent + 1
   return outbox.push {
     body = { from = mail.from, to = mail.to, text = mail.text },

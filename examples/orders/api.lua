@@ -2,9 +2,8 @@
 -- luacheck: read globals null
 local http = require "moonclave.http"
 local api = { actions = {} }
-api.access = { hold = "internal", release = "internal", sell = "internal" }
-api.access["flows.start"] = "internal"
-api.access["flows.result"] = "read" -- The rest of `flows`, such as approving, is for operators.
+-- The rest of `flows`, such as approving, is for operators.
+api.access = { ["flows.start"] = "internal", ["flows.result"] = "read" }
 local PAY = os.getenv "PAY_URL" or "http://127.0.0.1:8000"
 
 -- Returns a successful response. Only a 402 proves that no money has moved, so only a 402 ends the

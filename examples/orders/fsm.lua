@@ -3,11 +3,14 @@
 local fsm = require "moonclave.fsm" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows")
 
-local TEXT, COUNT =
-  { type = "string", required = true, max = 128 },
-  { type = "integer", required = true, min = 1, max = 1 << 32 }
-fsm.arguments =
-  { stock = { item = TEXT, count = COUNT }, order = { id = TEXT, item = TEXT, cents = COUNT } }
+local TEXT, COUNT = { type = "string", max = 128 }, { type = "integer", min = 1, max = 1 << 32 }
+fsm.declare = {
+  stock = { arguments = { item = TEXT, count = COUNT } },
+  order = { arguments = { id = TEXT, item = TEXT, cents = COUNT } },
+  hold = { access = "internal" },
+  release = { access = "internal" },
+  sell = { access = "internal" },
+}
 
 function fsm.init() return { left = {}, held = {}, stocked = 0, sold = 0, cents = 0 } end
 

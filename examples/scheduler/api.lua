@@ -1,7 +1,7 @@
 -- The action that calls a webhook.
 local http = require "moonclave.http"
 
-local api = { actions = {}, access = { schedule = "operate", notify = "internal" } }
+local api = { actions = {} }
 
 function api.actions.deliver(job, call)
   local response = assert(http.request {

@@ -14,10 +14,11 @@ local deliveries = fsm.use("deliveries", require "moonclave.queue", {
   timeout_ms = 5000,
 })
 
-local NAME = { type = "string", required = true, max = 200 }
-local TEXT = { type = "string", required = true, max = 2000 }
-fsm.arguments.schedule = { name = NAME, cron = TEXT, timezone = "string", url = TEXT }
-fsm.arguments.notify = { name = NAME, url = TEXT }
+local NAME = { type = "string", max = 200 }
+local TEXT = { type = "string", max = 2000 }
+local WEBHOOK = { name = NAME, cron = TEXT, timezone = "string?", url = TEXT }
+fsm.declare.schedule = { access = "operate", arguments = WEBHOOK }
+fsm.declare.notify = { access = "internal", arguments = { name = NAME, url = TEXT } }
 
 -- Adds or replaces a webhook, and returns the time of its next call.
 function fsm.commands.schedule(_, args)
@@ -37,7 +38,7 @@ end
 function fsm.commands.notify(_, args, ctx)
   -- A receiver that is gone for good must not fill the state with dead letters.
   if deliveries.counts().dead > DEAD_LETTERS_MAX then
-    assert(deliveries.delete { id = deliveries.dead({ limit = 1 }).jobs[1].id })
+    deliveries.delete { id = deliveries.dead({ limit = 1 }).jobs[1].id }
   end
   -- Each webhook is a group, so the jobs of slow receivers leave slots for the others.
   return deliveries.push {

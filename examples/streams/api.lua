@@ -7,7 +7,7 @@ local LIMITS = { body_bytes = 1024 * 1024, rate_per_node = 5000 }
 local WAIT_MS = 3000 -- for new data, in a long poll and between two events
 local EVENTS_S = 50 -- A stream of events ends before the node's user_stream_ms would truncate it.
 
-local api = { routes = {}, access = { ["*"] = "internal" } }
+local api = { routes = {} }
 
 local function route(method, access, handler)
   api.routes[method .. " /v1/stream/*name"] =
@@ -48,7 +48,7 @@ local function config_of(headers)
   if config.ttl and config.expires then wire.invalid "give either a TTL or a time of expiry" end
   if config.source then
     local source =
-      assert(cluster.query("describe", { path = config.source, deleted_status = 409 })).config
+      cluster.query("describe", { path = config.source, deleted_status = 409 }).config
     config.type, config.sub_offset = config.type or source.type, config.sub_offset or 0
     if not (config.ttl or config.expires) then
       config.ttl, config.expires = source.ttl, source.expires
@@ -65,7 +65,7 @@ route("PUT", "write", function(request)
   local args =
     { path = request.path, config = config_of(request.headers), close = closes(request) }
   args.data = wire.data(request.body, args.config.media)
-  local result = assert(cluster.command("create", args))
+  local result = cluster.command("create", args)
   local scheme, host = request.headers["x-forwarded-proto"] or "http", request.headers.host
   local location = host and scheme .. "://" .. host .. request.path
   return result.status, nil, headers_of(result.stream, { location = location })
@@ -76,7 +76,7 @@ route("POST", "write", function(request)
   local args = { path = request.path, close = closes(request), seq = headers["stream-seq"] }
   local epoch, seq =
     wire.integer(headers, "producer-epoch"), wire.integer(headers, "producer-seq")
-  if id and id ~= "" and utf8.len(id) and epoch and seq then
+  if id and id ~= "" and epoch and seq then
     args.producer = { id = id, epoch = epoch, seq = seq }
   elseif id or epoch or seq then
     wire.invalid "a producer needs an id, an epoch and a sequence number"
@@ -86,26 +86,26 @@ route("POST", "write", function(request)
   if (request.body ~= "" or not args.close) and (args.data == "" or args.media == "") then
     wire.invalid "an append needs data and a content type"
   end
-  local result = assert(cluster.command("append", args))
+  local result = cluster.command("append", args)
   local accepted = { ["producer-epoch"] = epoch, ["producer-seq"] = result.seq or seq }
   return result.status, nil, headers_of(result.stream, accepted)
 end)
 
 route("DELETE", "write", function(request)
-  assert(cluster.command("delete", { path = request.path }))
+  cluster.command("delete", { path = request.path })
   return 204
 end)
 
 route("HEAD", "read", function(request)
-  local stream = assert(cluster.query("describe", { path = request.path }))
+  local stream = cluster.query("describe", { path = request.path })
   local expires = stream.config.expires and os.date("!%FT%TZ", stream.config.expires // 1000)
   local headers = { ["stream-ttl"] = stream.config.ttl, ["stream-expires-at"] = expires }
   return 200, nil, headers_of(stream, headers)
 end)
 
 local function read(path, offset, id)
-  local page = assert(cluster.query("read", { path = path, offset = offset, id = id }))
-  if page.config.ttl then assert(cluster.command("renew", { path = path }, { key = false })) end
+  local page = cluster.query("read", { path = path, offset = offset, id = id })
+  if page.config.ttl then cluster.command("renew", { path = path }, { key = false }) end
   return page
 end
 

@@ -1,12 +1,12 @@
 -- Append-only streams of bytes. Clients reach them through the routes in api.lua.
 -- Each append is one SQL row. A fork reads the bytes before its `base` from its parent's rows.
 local fsm = require "moonclave.fsm" { version = 1 }
+local types = require "moonclave.types"
 
 local PAGE_BYTES, PAGE_APPENDS = 256 * 1024, 1000 -- A read ends when it reaches either.
 local FORK_DEPTH_MAX = 100
 local START = "0000000000000000_0000000000000000"
 
-fsm.sql = { tables = {} }
 fsm.sql.tables.appends = {
   columns = { stream = "integer", start = "string", stop = "string", data = "bytes" },
   key = { "stream", "start" },
@@ -14,6 +14,36 @@ fsm.sql.tables.appends = {
 fsm.sql.tables.producers = {
   columns = { stream = "integer", id = "string", epoch = "integer", seq = "integer" },
   key = { "stream", "id" },
+}
+
+-- Paths and headers come from clients, and need not be text.
+local CONFIG = {
+  type = { type = "bytes" },
+  media = "bytes",
+  ttl = "integer?",
+  expires = "integer?",
+  source = "bytes?",
+  offset = "bytes?",
+  sub_offset = "integer?",
+}
+local PRODUCER = types.optional { id = "string", epoch = "integer", seq = "integer" }
+
+local function internal(arguments) return { access = "internal", arguments = arguments } end
+
+fsm.declare = {
+  create = internal { path = "bytes", config = CONFIG, data = "bytes", close = "boolean" },
+  append = internal {
+    path = "bytes",
+    media = "bytes",
+    data = "bytes",
+    close = "boolean",
+    seq = "bytes?",
+    producer = PRODUCER,
+  },
+  renew = internal { path = "bytes" },
+  delete = internal { path = "bytes" },
+  describe = internal { path = "bytes", deleted_status = "integer?" },
+  read = internal { path = "bytes", offset = "bytes", id = "integer?" },
 }
 
 function fsm.init() return { streams = {} } end -- by path; `create` shows the fields
@@ -61,7 +91,6 @@ function fsm.commands.renew(state, args, ctx)
     or stream.config.expires
   if stream.timer then ctx.cancel(stream.timer) end
   stream.timer = time and ctx.at(time, "delete", { path = args.path })
-  return true
 end
 
 -- A stream that has forks keeps its path and its rows until the last of them is deleted.
@@ -77,7 +106,6 @@ function fsm.commands.delete(state, args, ctx)
     path, stream = parent, parent and state.streams[parent]
     if stream then stream.forks = stream.forks - 1 end
   end
-  return true
 end
 
 -- A fork also takes `sub_offset` bytes of the next append, or that many JSON messages.

@@ -1,9 +1,9 @@
 -- A warehouse. All data is in SQL tables, whose indexes and references keep the rules.
 local fsm = require "moonclave.fsm" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows", { selects = { "packing_list" } })
+local types = require "moonclave.types"
 
 local SKU = { type = "string", references = "products" }
-fsm.sql = { tables = {}, queries = {} }
 fsm.sql.tables.customers = {
   columns = { id = "integer", email = "string" },
   key = { "id" },
@@ -48,21 +48,36 @@ fsm.sql.queries.packing_list = [[SELECT location, sku, name, count
 fsm.sql.queries.search = [[SELECT p.sku, p.name FROM products_search(prefixes(:text)) AS hit
   JOIN products p USING (sku) ORDER BY hit.rank, p.sku LIMIT 20]]
 
-local TEXT = { type = "string", required = true, min = 1, max = 100 }
-local COUNT = { type = "integer", required = true, min = 1, max = 1000000 }
-local ITEM = { type = "table", fields = { sku = TEXT, count = COUNT } }
-local ITEMS = { type = "list", required = true, items = ITEM, min = 1, max = 50 }
-fsm.arguments = {
-  register = { email = TEXT },
-  describe = { sku = TEXT, name = TEXT },
-  receive = { sku = TEXT, location = TEXT, count = COUNT },
-  place = { email = TEXT, ref = TEXT, items = ITEMS, due = "integer" },
-  cancel = { email = TEXT, ref = TEXT },
-  pick = {},
-  order = { email = TEXT, ref = TEXT },
-  shelf = { location = TEXT },
-  packing_list = { id = { type = "integer", required = true } },
-  search = { text = TEXT },
+local TEXT = { type = "string", min = 1, max = 100 }
+local COUNT = { type = "integer", min = 1, max = 1000000 }
+local ITEMS = types.list({ sku = TEXT, count = COUNT }, { min = 1, max = 50 })
+local REF = { email = TEXT, ref = TEXT }
+local STATUS = { type = "string", one_of = { "new", "picked", "shipped" } }
+local ORDER =
+  { id = "integer", customer = "integer", ref = TEXT, status = STATUS, due = "integer" }
+
+-- `moonclave types` turns the arguments and results into types for clients.
+fsm.declare = {
+  register = { arguments = { email = TEXT } },
+  describe = { arguments = { sku = TEXT, name = TEXT } },
+  receive = { arguments = { sku = TEXT, location = TEXT, count = COUNT } },
+  place = {
+    arguments = { email = TEXT, ref = TEXT, items = ITEMS, due = "integer?" },
+    result = ORDER,
+  },
+  cancel = { arguments = REF },
+  pick = { arguments = {}, result = types.optional(ORDER) },
+  shipped = { access = "internal" },
+  order = { arguments = REF, result = ORDER },
+  shelf = {
+    arguments = { location = TEXT },
+    result = types.list { sku = TEXT, count = "integer" },
+  },
+  packing_list = {
+    arguments = { id = "integer" },
+    result = types.list { location = TEXT, sku = TEXT, name = TEXT, count = COUNT },
+  },
+  search = { arguments = { text = TEXT }, result = types.list { sku = TEXT, name = TEXT } },
 }
 
 local function customer_of(args, ctx)
@@ -131,7 +146,7 @@ function fsm.commands.pick(_, _, ctx)
   if not order then return nil end
   order.status = "picked"
   ctx.sql.put("orders", order)
-  assert(flows.start { id = "ship-" .. order.id, name = "ship", input = { id = order.id } })
+  flows.start { id = "ship-" .. order.id, name = "ship", input = { id = order.id } }
   return order
 end
 

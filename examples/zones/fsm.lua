@@ -4,8 +4,9 @@ local fsm = require "moonclave.fsm" { version = 1 }
 
 function fsm.init() return { settings = {} } end
 
-local NAME = { type = "string", required = true, max = 200 }
-fsm.arguments = { set = { name = NAME, value = "any" }, get = { name = NAME } }
+local NAME = { type = "string", max = 200 }
+fsm.declare.set = { arguments = { name = NAME, value = "any?" } }
+fsm.declare.get = { arguments = { name = NAME } }
 
 function fsm.commands.set(state, command, ctx)
   state.settings[command.name] = { value = command.value, index = ctx.index }
