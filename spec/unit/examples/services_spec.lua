@@ -326,16 +326,16 @@ describe("the rate limiter", function()
   local FSM = [[
     local fsm = require "moonclave.fsm" { version = 1 }
     local tries = fsm.use("tries", require "moonclave.limiter", { limit = 3, window_ms = 60000 })
-    fsm.sql = { tables = { rows = { columns = { id = "integer" }, key = { "id" } } } }
+    fsm.sql.tables.rows = { columns = { id = "integer" }, key = { "id" } }
     function fsm.commands.guess(state, a, ctx)
       state.changed = true
       ctx.sql.put("rows", { id = 1 })
-      assert(tries.take { name = "ann" })
+      tries.take { name = "ann" }
       error(a.fails and "wrong" or { code = "wrong_code" })
     end
     function fsm.commands.many(_, a)
       local codes = {}
-      for i = 1, 4 do codes[i] = select(2, fsm.command("guess", {})).code end
+      for i = 1, 4 do codes[i] = select(2, moonclave.try(fsm.command, "guess", {})).code end
       error { code = table.concat(codes, " ") }
     end
     function fsm.commands.later(_, _, ctx) ctx.after(1, "guess", {}) end
@@ -344,7 +344,7 @@ describe("the rate limiter", function()
     local cluster = require "moonclave.cluster"
     return { routes = {
       ["POST /forward"] = function() return 200, cluster.command("guess", {}) end,
-      ["POST /raise"] = function() assert(cluster.command("guess", {})) end,
+      ["POST /raise"] = function() cluster.command("guess", {}) end,
     } }]]
 
   it("counts the attempts of rejected commands, and answers 429 with Retry-After", function()
@@ -381,7 +381,7 @@ describe("the rate limiter", function()
     local source = [[
     local tries = fsm.use("tries", require "moonclave.limiter", { limit = 3 })
     function fsm.commands.exceed(state, a)
-      assert(tries.take { name = "ann" })
+      tries.take { name = "ann" }
       while a.spins do end
       for i = 1, 20 do state["big" .. i] = ("x"):rep(a.bytes) end
     end]]
