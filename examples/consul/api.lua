@@ -63,8 +63,8 @@ local function read(name, arguments, query)
       consistency = reading.consistency,
       interruptible = true,
     }
-    for result, err in cluster.live(name, arguments, options) do
-      if err or result.index > seen then break end
+    for result in cluster.live(name, arguments, options) do
+      if result.index > seen then break end
     end
   end
   -- Reading again keeps a node that was cut off during the wait from reporting a lost lock as held.

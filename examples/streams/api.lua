@@ -111,8 +111,8 @@ end
 
 -- Returns the page after this one, which is empty if nothing is appended within WAIT_MS.
 local function read_next(path, page)
-  for stream, err in cluster.live("describe", { path = path }, { total_timeout_ms = WAIT_MS }) do
-    if err or stream.offset ~= page.offset or stream.closed then break end
+  for stream in cluster.live("describe", { path = path }, { total_timeout_ms = WAIT_MS }) do
+    if stream.offset ~= page.offset or stream.closed then break end
   end
   return read(path, page.offset, page.id)
 end
