@@ -203,18 +203,13 @@ local function add_routes(routes, keyed, around)
   return types
 end
 
--- Returns where each handler is defined, for openapi.lua: the file, the first and last line, and
--- the name of its parameter.
+-- Returns where each handler is defined, for openapi.lua: the file, and the first and last line.
 local function definitions_of(routes)
   local definitions = {}
   for pattern, route in pairs(routes) do
     local at = debug.getinfo(route.handler, "S")
-    definitions[pattern] = {
-      at.source:match "^@(.*)" or "",
-      at.linedefined,
-      at.lastlinedefined,
-      debug.getlocal(route.handler, 1),
-    }
+    definitions[pattern] =
+      { at.source:match "^@(.*)" or "", at.linedefined, at.lastlinedefined }
   end
   return definitions
 end

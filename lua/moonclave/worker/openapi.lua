@@ -10,7 +10,7 @@ local object, null, about, declaration, hash, app, files, api, errors = ...
 local names_of = declaration().names_of
 api = api or { routes = {} }
 
--- The methods that OpenAPI knows, and whether a request may have a body.
+-- The methods that OpenAPI knows, and whether it lets a request have a body.
 local METHODS = {
   get = false,
   head = false,
@@ -23,69 +23,84 @@ local METHODS = {
 }
 local ANY, STRING = object(), { type = "string" }
 local ANY_CONTENT = { ["*/*"] = { schema = ANY } }
-local SCHEMAS = {
-  any = ANY,
-  string = STRING,
-  bytes = STRING,
-  map = { type = "object" },
-  boolean = { type = "boolean" },
-  number = { type = "number" },
-  integer = { type = "integer", format = "int64" },
-  list = { type = "array" },
-}
 local ROWS = { type = "array", items = { type = "object", additionalProperties = true } }
-local BOUNDS = { string = { "minLength", "maxLength" }, list = { "minItems", "maxItems" } }
+local TAGGED_BYTES = { ["$ref"] = "#/components/schemas/Bytes" }
+
+-- ---- schemas: each is made from a type in its normal form ----
+
+local JSON_TYPES = { bytes = "string", list = "array", map = "object", record = "object" }
+local BOUNDS = {
+  bytes = { "x-min-bytes", "x-max-bytes" }, -- JSON Schema can only count characters.
+  integer = { "minimum", "maximum" },
+  number = { "minimum", "maximum" },
+  string = { "minLength", "maxLength" },
+  list = { "minItems", "maxItems" },
+  map = { "minProperties", "maxProperties" },
+}
+
+local function may_be_omitted(declared) return declared.optional or declared.default ~= nil end
+
+local function add_bounds(schema, declared)
+  local bounds = BOUNDS[declared.type]
+  if bounds then
+    schema[bounds[1]], schema[bounds[2]] = declared.min, declared.max
+  end
+  schema.enum = declared.one_of and table.move(declared.one_of, 1, #declared.one_of, 1, {})
+  if declared.type == "string" and not schema.enum then schema.pattern = "^[^\\x00]*$" end
+end
 
 -- In OpenAPI 3.0, `nullable` needs a `type`, and an `enum` must also list null.
-local function or_null(schema)
-  if not schema.type then return ANY end
-  if schema.enum and not schema.nullable then
-    schema.enum = table.move(schema.enum, 1, #schema.enum, 1, {})
-    table.insert(schema.enum, null)
+local function allow_null(schema)
+  schema.nullable = schema.type and true
+  if schema.enum then table.insert(schema.enum, null) end
+end
+
+local schema_of
+
+local function add_fields(schema, record, how)
+  local required = {}
+  schema.properties = object()
+  for _, name in ipairs(names_of(record.fields)) do
+    local field = record.fields[name]
+    schema.properties[name] = schema_of(field, how, record.patch)
+    required[#required + 1] = not (record.patch or may_be_omitted(field)) and name or nil
   end
-  schema.nullable = true
+  schema.required = required[1] and required
+  if not how.is_result then schema.additionalProperties = how.ignores_unknown or false end
+end
+
+-- `how` says where the value is, with these optional fields:
+--   is_result        Results are not checked against their bounds, so none are promised.
+--   is_text          The value is in a URL or a form, which have neither null nor tagged bytes.
+--   ignores_unknown  Records may have undeclared fields.
+--   bytes_format     The format of bytes in such text.
+function schema_of(declared, how, is_in_patch)
+  local schema, kind = object(), declared.type
+  schema.type = kind ~= "any" and (JSON_TYPES[kind] or kind) or nil
+  schema.format = kind == "integer" and "int64" or nil
+  if not how.is_result then add_bounds(schema, declared) end
+  if kind == "record" then add_fields(schema, declared, how) end
+  if kind == "list" then schema.items = schema_of(declared.items, how) end
+  if kind == "map" then schema.additionalProperties = schema_of(declared.items, how) end
+  local default = nil
+  if not (is_in_patch or how.is_result) then default = declared.default end
+  if not how.is_text and (declared.optional or default ~= nil) then allow_null(schema) end
+  if kind == "bytes" and how.is_text then
+    schema.format = how.bytes_format
+  elseif kind == "bytes" then
+    local min, max = table.unpack(BOUNDS.bytes)
+    local text = { type = "string", nullable = schema.nullable, enum = schema.enum }
+    schema = { anyOf = { text, TAGGED_BYTES }, [min] = schema[min], [max] = schema[max] }
+  end
+  schema.default = default
+  -- An empty Lua table would be encoded as a list.
+  if default and JSON_TYPES[kind] == "object" then object(default) end
   return schema
 end
 
--- Returns the schema for a declaration in its normal form (sandbox/types.lua).
-local function schema_of(declared)
-  local schema, bounds = object(), BOUNDS[declared.type] or { "minimum", "maximum" }
-  if declared.fields then
-    local required = {}
-    schema.type, schema.properties, schema.additionalProperties = "object", object(), false
-    for name, field in pairs(declared.fields) do
-      schema.properties[name] = schema_of(field)
-      if not (declared.patch or field.optional or field.default ~= nil) then
-        required[#required + 1] = name
-      end
-    end
-    table.sort(required)
-    schema.required = required[1] and required
-  else
-    for key, value in pairs(SCHEMAS[declared.type]) do
-      schema[key] = value
-    end
-  end
-  schema[bounds[1]], schema[bounds[2]] = declared.min, declared.max
-  schema.enum, schema.items =
-    declared.one_of, declared.type == "list" and schema_of(declared.items) or nil
-  schema.default = declared.default
-  -- An empty Lua table would be encoded as a list.
-  if declared.fields and declared.default then object(declared.default) end
-  return declared.optional and or_null(schema) or schema
-end
+local RESULT = { is_result = true }
 
--- Returns the schema for an entry of api.results, or a part of one. A value that is not required
--- may be null, and a table may have more fields than it declares.
-local function result_schema(declared, is_item)
-  local schema = schema_of(declared)
-  if declared.type == "list" then schema.items = result_schema(declared.items, true) end
-  if declared.fields then schema.additionalProperties = nil end
-  for name, field in pairs(declared.fields or {}) do
-    schema.properties[name] = result_schema(field)
-  end
-  return (is_item or not declared.optional) and schema or or_null(schema)
-end
+-- ---- operations ----
 
 local function parameter(location, name, description, schema)
   return {
@@ -103,7 +118,12 @@ local PARAMETERS = {
     "Idempotency-Key",
     "Repeats with this key are applied once, and get the first reply."
   ),
-  timeout = parameter("query", "timeout", "Seconds to wait for the outcome.", SCHEMAS.number),
+  timeout = parameter(
+    "query",
+    "timeout",
+    "Seconds to wait for the outcome.",
+    { type = "number" }
+  ),
   consistency = parameter(
     "query",
     "consistency",
@@ -151,8 +171,8 @@ local function unique_id(name)
   return number == 1 and id or id .. "_" .. number
 end
 
--- Adds an operation, and returns it. `rule` is its rule of api.access.
-local function add(method, path, tag, name, comment, rule, result)
+-- Adds an operation, and returns it. `rule` is its access rule.
+local function add(method, path, tag, name, comment, rule)
   if type(rule) == "string" then rule = { role = rule } end
   if not utf8.len(comment) then comment = comment:gsub("[\128-\255]", "?") end
   paths[path] = paths[path] or {}
@@ -163,35 +183,25 @@ local function add(method, path, tag, name, comment, rule, result)
     ["x-role"] = rule.role,
     ["x-callers"] = rule.callers,
     security = rule.role == "public" and { ANY, { token = {} } } or nil,
-    responses = {
-      ["200"] = { description = "The result.", content = result },
-      default = { ["$ref"] = "#/components/responses/Failure" },
-    },
   }
   return paths[path][method]
 end
 
 -- Queries are described with POST, too: JSON keeps the types of arguments, and a URL does not.
 local function add_call(kind, tag, name, parameters)
-  local declared, properties = (app.declare[name] or {}).arguments, object()
-  for _, field in ipairs(app.arguments[kind][name]) do
-    properties[field] = ANY
-  end
-  local role = app.access[tag][name]
-  if role == "internal" then return end
-  local path = ("/v1/%s/%s"):format(kind, escaped(name))
-  local result = app.sql and app.sql.queries[name] and ROWS or ANY
-  if api.results and api.results[name] then result = result_schema(api.results[name]) end
-  local operation = add("post", path, tag, name, app.about[kind][name], role, json(result))
-  local schema = declared and schema_of { fields = declared }
-    or next(properties) and {
-      type = "object",
-      properties = properties,
-      additionalProperties = true,
-    }
+  local declared, path = app.declare[name] or {}, ("/v1/%s/%s"):format(kind, escaped(name))
+  local operation = add("post", path, tag, name, app.about[kind][name], app.access[tag][name])
+  local result = declared.result and schema_of(declared.result, RESULT)
+    or kind == "query" and app.sql and app.sql.queries[name] and ROWS
     or ANY
+  local fields = declared.arguments
+  local arguments = fields and { type = "record", fields = fields, patch = declared.patch }
   operation.parameters = parameters
-  operation.requestBody = json_body(schema)
+  operation.requestBody = json_body(arguments and schema_of(arguments, {}) or ANY)
+  operation.responses = {
+    ["200"] = { description = "The result.", content = json(result) },
+    default = { ["$ref"] = "#/components/responses/Failure" },
+  }
 end
 
 -- OpenAPI forbids two paths that differ only in the names of their parameters, so the names in the
@@ -207,22 +217,54 @@ local function template_of(path)
   return templates[shape]
 end
 
--- Returns the parameters in the path and the query string. `types` has the route's declarations.
-local function route_parameters(pattern, template, types, query)
+-- In the next three functions, `route` is the route's declaration, from routes/checks.lua.
+local function route_parameters(pattern, template, route)
   local parameters, next_name = {}, pattern:gmatch "/[:*]([%w_]+)"
   for name in template:gmatch "{(.-)}" do
-    local schema = types.params and schema_of(types.params.fields[next_name()])
+    local declared = route.params and route.params.fields[next_name()]
+    local schema = declared and schema_of(declared, { is_text = true })
     table.insert(parameters, parameter("path", name, nil, schema))
   end
-  for _, name in ipairs(types.query and names_of(types.query.fields) or query) do
-    local declared = types.query and types.query.fields[name] or STRING
-    table.insert(parameters, parameter("query", name, nil, schema_of(declared)))
-    parameters[#parameters].required = types.query
-        and not declared.optional
-        and declared.default == nil
+  for _, name in ipairs(names_of(route.query and route.query.fields or {})) do
+    local declared = route.query.fields[name]
+    local schema = schema_of(declared, { is_text = true }, route.query.patch)
+    table.insert(parameters, parameter("query", name, nil, schema))
+    parameters[#parameters].required = not (route.query.patch or may_be_omitted(declared))
       or nil
   end
   return parameters
+end
+
+local function route_body(route)
+  local body, how =
+    route.body or route.multipart, { ignores_unknown = route.unknown == "ignore" }
+  if not body then return { content = ANY_CONTENT } end
+  how.is_text = route.multipart or body.type == "string" or body.type == "bytes"
+  how.bytes_format = "binary"
+  local schema = schema_of(body, how)
+  local media_type = route.multipart and "multipart/form-data"
+    or body.type == "string" and "text/plain"
+    or body.type == "bytes" and "application/octet-stream"
+    or "application/json"
+  -- An empty body stands for an empty record or an empty string.
+  local is_needed = body.type ~= "record" and not how.is_text or schema.required or body.min
+  return {
+    content = { [media_type] = { schema = schema } },
+    required = (route.multipart or is_needed and not may_be_omitted(body)) and true or nil,
+  }
+end
+
+-- A handler can return any response, so only a declared status or result has a known form.
+local function route_responses(route)
+  local content = route.result and json(schema_of(route.result, RESULT)) or ANY_CONTENT
+  local is_empty = route.status == 204 or route.status == 205
+  local success = { description = "Success.", content = not is_empty and content or nil }
+  local other = api.formats_errors and "Any other response."
+    or "Any other response. An error that is raised has the schema Failure."
+  local responses = { default = { description = other, content = ANY_CONTENT } }
+  responses[tostring(route.status or 200)] = success
+  if not route.status then responses["2XX"] = success end
+  return responses
 end
 
 local function without_names(pattern)
@@ -240,35 +282,24 @@ end
 
 local omitted = {} -- the patterns of the routes that OpenAPI cannot describe
 
--- `query` and `request` list the fields of request.query and of request that the handler reads.
-local function add_route(pattern, comment, query, request)
+local function add_route(pattern, comment)
   local method, path = pattern:match "^(%u+) +(.*)$"
-  local role, types = app.access.routes[pattern], (api.route_types or {})[pattern] or {}
+  local role, route = app.access.routes[pattern], (api.route_types or {})[pattern] or {}
   if not role then return end
-  if METHODS[method:lower()] == nil or is_shadowed(pattern) then
+  local has_body = METHODS[method:lower()]
+  local loses_body = not has_body and (route.body or route.multipart)
+  if has_body == nil or loses_body or is_shadowed(pattern) then
     return table.insert(omitted, "`" .. pattern .. "`")
   end
   method, path = method:lower(), template_of(path)
-  local reads = method == "get" or method == "head"
   local name = method .. (path == "/" and "/root" or path:gsub("{(.-)}", "by_%1"))
-  local result = types.result and json(result_schema(types.result)) or ANY_CONTENT
-  local operation = add(method, path, "routes", name, comment, role, result)
-  -- Otherwise a status such as 201 would be described as a failure.
-  if types.result then operation.responses["2XX"] = operation.responses["200"] end
-  if api.formats_errors then
-    operation.responses.default = { description = "An error.", content = ANY_CONTENT }
+  local operation = add(method, path, "routes", name, comment, role)
+  operation.parameters = route_parameters(pattern, path, route)
+  if method ~= "get" and method ~= "head" then
+    table.insert(operation.parameters, key_parameter(keyed[pattern]))
   end
-  local parameters = route_parameters(pattern, path, types, query)
-  if not reads then parameters[#parameters + 1] = key_parameter(keyed[pattern]) end
-  operation.parameters = parameters
-  operation.requestBody = types.body and json_body(schema_of(types.body))
-  if types.body or not METHODS[method] then return end
-  operation.requestBody = { content = json(ANY) }
-  for _, field in ipairs(request) do
-    if field == "body" then
-      operation.requestBody.content = { ["text/plain"] = { schema = STRING } }
-    end
-  end
+  operation.requestBody = has_body and route_body(route) or nil
+  operation.responses = route_responses(route)
 end
 
 -- Returns the line at which a route's table begins, if the file has it as `["PATTERN"] = {`.
@@ -278,32 +309,22 @@ local function line_of_table(file, pattern)
   return at and select(2, text:sub(1, at):gsub("\n", "")) + 1
 end
 
+-- A route's description is the comment above its table, or else the one above its handler.
 local function add_routes()
   local patterns = names_of(api.routes)
-  -- about.lua reads each handler twice: as a command for `request.NAME`, as a query for
-  -- `request.query.NAME`.
-  local function find(list, pattern)
-    local file, first, last, name = table.unpack(api.routes[pattern])
-    return file,
-      first,
-      last,
-      name and name:match "^[%w_]+" .. (list == "queries" and "%.query" or "")
+  local function comments(find)
+    return about(find, object, files)({ commands = {}, queries = patterns }, {}).about.query
   end
-  local found = about(find, object, files)({ commands = patterns, queries = patterns }, {})
-  local function find_table(_, pattern)
+  local of_handlers = comments(
+    function(_, pattern) return table.unpack(api.routes[pattern]) end
+  )
+  local of_tables = comments(function(_, pattern)
     local file = api.routes[pattern][1]
     local line = line_of_table(file, pattern) or 1
     return file, line, line
-  end
-  local tables = about(find_table, object, files)({ commands = {}, queries = patterns }, {})
+  end)
   for _, pattern in ipairs(patterns) do
-    local comment = tables.about.query[pattern]
-    add_route(
-      pattern,
-      comment ~= "" and comment or found.about.query[pattern],
-      found.arguments.query[pattern],
-      found.arguments.command[pattern]
-    )
+    add_route(pattern, of_tables[pattern] ~= "" and of_tables[pattern] or of_handlers[pattern])
   end
 end
 
@@ -364,7 +385,16 @@ return {
   security = { { token = {} }, ANY },
   components = {
     parameters = PARAMETERS,
-    schemas = { Failure = failure_schema() },
+    schemas = {
+      Failure = failure_schema(),
+      Bytes = {
+        description = "Bytes that need not be UTF-8, in base64.",
+        type = "object",
+        required = { "$bytes" },
+        properties = { ["$bytes"] = { type = "string", format = "byte" } },
+        additionalProperties = false,
+      },
+    },
     responses = {
       Failure = {
         content = json { ["$ref"] = "#/components/schemas/Failure" },

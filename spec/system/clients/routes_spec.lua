@@ -12,14 +12,15 @@ return { commands = { add = add }, queries = { list = list } }]]
 
 local API = [[
 local cluster, routes = require "moonclave.cluster", {}
-local TEXT = { type = "string", required = true, max = 9 }
-local NOTE = { board = { type = "integer", required = true }, text = TEXT }
+local TEXT = { type = "string", max = 9 }
+local NOTE = { board = "integer", text = TEXT }
 -- Pins a note to a board.
 routes["POST /boards/:number"] = {
   access = "public",
   params = { number = "integer" },
-  body = { text = TEXT, color = { type = "string", one_of = { "red", "blue" } },
-    due = { type = "integer", nullable = true } },
+  body = { text = TEXT, color = { type = "string?", one_of = { "red", "blue" } },
+    due = "integer?" },
+  status = 201,
   result = NOTE,
   handler = function(request)
     request.data.board = request.params.number
@@ -27,8 +28,8 @@ routes["POST /boards/:number"] = {
   end,
 }
 routes["GET /boards/:id"] = {
-  query = { at = { type = "list", items = "integer", required = true } },
-  result = { type = "list", items = { type = "table", fields = NOTE } },
+  query = { at = { type = "list", items = "integer" } },
+  result = { type = "list", items = NOTE },
   handler = function(request)
     local notes, found = cluster.query "list", {}
     for i, position in ipairs(request.query.at) do found[i] = notes[position] end
@@ -61,7 +62,7 @@ await boards.getBoardsById("7", {}).catch(show);
 // @ts-expect-error
 data[0].color;
 // @ts-expect-error
-body.color = null;
+body.text = null;
 // @ts-expect-error
 type Hidden = App["routes"]["GET /hidden"];
 ]]
@@ -118,7 +119,7 @@ describe("declared routes #extra", function()
       .. [[
 
 assert PostBoardsNumberBody.__required_keys__ == {"text"}
-assert t.get_type_hints(PostBoardsNumberBody)["color"] == t.Literal["red", "blue"]
+assert t.get_type_hints(PostBoardsNumberBody)["color"] == t.Optional[t.Literal["red", "blue"]]
 assert t.get_type_hints(PostBoardsNumberBody)["due"] == t.Optional[int]
 assert GetBoardsIdResult == list[GetBoardsIdResultItem]
 ]]

@@ -94,10 +94,7 @@ describe("a node", function()
         { "sell_2", "caf?", "read" },
         { twin.operationId, twin.description, twin["x-role"] }
       )
-      assert.same(
-        { type = "object", properties = { seat = {} }, additionalProperties = true },
-        arguments(sell)
-      )
+      assert.same({}, arguments(sell))
       assert.equal("integer", arguments(first.paths["/v1/query/nap"].post).properties.wait.type)
       assert.is_false(arguments(first.paths["/v1/query/none"].post).additionalProperties)
       local id = { type = "integer", format = "int64", minimum = 1, maximum = 9 }
@@ -113,8 +110,13 @@ describe("a node", function()
         required = { "rows" },
         properties = {
           rows = { type = "array", items = row, maxItems = 3 },
-          name = { type = "string", minLength = 1 },
-          class = { type = "string", enum = { "first", "second" }, default = "second" },
+          name = { type = "string", minLength = 1, nullable = true, pattern = "^[^\\x00]*$" },
+          class = {
+            type = "string",
+            enum = { "first", "second" },
+            default = "second",
+            nullable = true,
+          },
         },
       }, arguments(first.paths["/v1/command/book"].post))
       local rejected = c:http("n1", "POST", "/v1/command/book", '{"rows":[{}]}')
@@ -136,11 +138,8 @@ describe("a node", function()
       assert.equal("write", paths["/v1/command/sell"].post["x-role"])
       assert.equal("Shows a seat.", seats.get.description)
       assert.equal("public", seats.get["x-role"])
-      assert.same(
-        { "id", "view" },
-        { seats.get.parameters[1].name, seats.get.parameters[2].name }
-      )
-      assert.is_table(seats.put.requestBody.content["text/plain"])
+      assert.same({ 1, "id" }, { #seats.get.parameters, seats.get.parameters[1].name })
+      assert.is_table(seats.put.requestBody.content["*/*"])
     end
   )
 

@@ -372,63 +372,50 @@ describe("api.lua in the test kit", function()
     end
   )
 
-  it("passes null from a route to a nullable argument, and describes it in OpenAPI", function()
+  it("passes the nulls of a patch from a route to a command, and describes them", function()
     local app <close> = shell.folder()
     shell.write_files(app.path, {
-      ["fields.lua"] = [[return { bio = { type = "string", nullable = true, required = true },
-        size = { type = "string", nullable = true, one_of = { "s" }, default = "s" } }]],
-      ["fsm.lua"] = [[return { arguments = { set = require "fields" },
+      ["changes.lua"] = [[return require "moonclave.types".patch {
+        bio = "string?", size = { type = "string?", one_of = { "s" } } }]],
+      ["fsm.lua"] = [[return { declare = { set = { arguments = require "changes" } },
         commands = { set = function(_, args) return args end } }]],
-      ["api.lua"] = [[local cluster, fields = require "moonclave.cluster", require "fields"
-        return { routes = { ["POST /me"] = { body = fields,
-          result = { bio = "string", size = { type = "string", nullable = true, one_of = { "s" } } },
+      ["api.lua"] = [[local cluster, changes = require "moonclave.cluster", require "changes"
+        return { routes = { ["POST /me"] = { body = changes, result = changes,
           handler = function(request) return 200, cluster.command("set", request.data) end } } }]],
     })
     local c <close> = sim.cluster { app = app.path, nodes = 1 }
-    local cleared = { bio = sim.null, size = sim.null }
+    local cleared = { size = sim.null }
     assert.same(cleared, c:request({ path = "/me", json = cleared }):json())
-    assert.same({ bio = "a", size = "s" }, c:command("set", { bio = "a" }))
-    assert.matches("'bio' is missing", select(2, c:command("set", {})).message)
     local paths = c:request { path = "/v1/openapi.json" }:json().paths
-    local command, route = paths["/v1/command/set"].post, paths["/me"].post
-    for _, part in ipairs { command.requestBody, route.requestBody, route.responses["200"] } do
-      local size = part.content["application/json"].schema.properties.size
+    for _, operation in ipairs { paths["/v1/command/set"].post, paths["/me"].post } do
+      local size = operation.requestBody.content["application/json"].schema.properties.size
       assert.same({ true, { "s", sim.null } }, { size.nullable, size.enum })
     end
   end)
 
-  it("describes api.results in OpenAPI, and says where a declaration is wrong", function()
-    local c <close> = start [[
-      local count = { type = "integer", required = true }
-      local list = { type = "list", items = count }
-      return { results = { total = count, add = { type = "table", fields = { all = list } } } }]]
+  it("describes declared results in OpenAPI, without their bounds", function()
+    local app <close> = shell.folder()
+    shell.write_files(app.path, {
+      ["fsm.lua"] = [[local function run() end
+        local count = { type = "integer", min = 1 }
+        return { commands = { add = run, reset = run }, queries = { total = run }, declare = {
+          total = { result = count },
+          add = { result = { type = "record?", fields = { all = { type = "list", items = count } } } },
+        } }]],
+    })
+    local c <close> = sim.cluster { app = app.path, nodes = 1 }
     local paths = c:request { path = "/v1/openapi.json" }:json().paths
     local function schema(path)
       return paths[path].post.responses["200"].content["application/json"].schema
     end
     local count = { type = "integer", format = "int64" }
-    local all = { type = "array", items = count, nullable = true }
+    local properties = { all = { type = "array", items = count } }
     assert.same(count, schema "/v1/query/total")
     assert.same(
-      { type = "object", nullable = true, properties = { all = all } },
+      { type = "object", nullable = true, properties = properties, required = { "all" } },
       schema "/v1/command/add"
     )
     assert.same({}, schema "/v1/command/reset")
-    for results, message in pairs {
-      ["true"] = " must be a table",
-      ['{ totl = "integer" }'] = " names `totl`, but",
-      ['{ total = { type = "list", items = "int" } }'] = ".total.items: a type is",
-      ['{ total = { type = "integer", default = 1 } }'] = ".total: a result has no default",
-      ["{ total = loop }"] = " is nested too deeply, or contains itself",
-    } do
-      local api = "local loop = {}; loop.items = loop; return { results = " .. results .. " }"
-      assert.error_matches(
-        function() start(api) end,
-        "api.lua: api.results" .. message,
-        1,
-        true
-      )
-    end
   end)
 
   it("sends a comment every 15 seconds on an idle live query", function()

@@ -176,7 +176,7 @@ end
 
 -- Adds a type for each part that the route declares, such as PostNotesBody for "POST /notes".
 local function add_route(module, route)
-  for _, part in ipairs { "params", "query", "body", "result" } do
+  for _, part in ipairs { "params", "query", "body", "multipart", "result" } do
     local declared, words = route[part], route.name:lower() .. " " .. part
     if declared then
       local text = type_of(module, words, declared, part == "result" and RECEIVED or REQUESTED)

@@ -72,7 +72,7 @@ local function routes_of(routes)
   local lines = {}
   for i, route in ipairs(routes) do
     local parts = {}
-    for _, part in ipairs { "params", "query", "body", "result" } do
+    for _, part in ipairs { "params", "query", "body", "multipart", "result" } do
       local texts = part == "result" and RECEIVED or REQUESTED
       parts[#parts + 1] = route[part] and property(part, true, type_of(route[part], texts))
     end

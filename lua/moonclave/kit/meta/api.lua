@@ -90,9 +90,13 @@ the node. The functions [`key`](#key) and [`unkey`](#unkey) are the same as in `
 ---@field operations? string[] Up to 256 names for `request:set_operation`.
 ---@field params? table The [types](routes.md#declared-routes) of the parameters in the path.
 ---@field query? table The names and types of the parameters in the query string.
----@field body? table The names and types of the fields in the body, for `request.data`.
----@field result? table The names and types of the fields in a successful response. If the table has
----  a string in `type`, it describes the whole response, as in `{ type = "list", items = ... }`.
+---@field body? string|table The type of the body, for `request.data`. It is usually a record.
+---@field multipart? table The names and types of the fields of an [upload](routes.md#uploads), for
+---  `request.data`.
+---@field unknown? "ignore"|"reject" Whether names that `query`, `body` or `multipart` lack are
+---  removed or rejected. The default is "ignore" for GET and HEAD, and "reject" otherwise.
+---@field status? integer The [status of a success](routes.md#status-and-result), from 200 to 299.
+---@field result? table The type of a successful response, which is a record, a list or a map.
 
 ---A function that handles the HTTP requests for a [route](routes.md). It returns the status, the
 ---body, and optionally a table of headers, whose values are strings, numbers or lists of strings.
@@ -173,7 +177,8 @@ the node. The functions [`key`](#key) and [`unkey`](#unkey) are the same as in `
 ---  the first value is used.
 ---@field body string The request body. A body that was sent with gzip has already been
 ---  decompressed.
----@field data table The checked fields of the body, if the route declares a `body`.
+---@field data any The checked body, if the route declares `body` or `multipart`.
+---@field parts? moonclave.http.part[] The parts of the form, if the route declares `multipart`.
 ---@field address string The IP address of the client, without a port. Behind a proxy, set
 ---  `--trusted-proxies` to get the original address.
 ---@field caller moonclave.caller The role and name of the client. The handler's commands and

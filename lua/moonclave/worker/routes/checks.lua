@@ -1,12 +1,12 @@
--- Applies the `params`, `query`, `body` and `result` that a route declares. The values are checked
--- by the same code as the arguments of commands (src/script/type_rules.c).
+-- Applies the `params`, `query`, `body`, `multipart`, `status` and `result` that a route declares.
+-- The values are checked by the same code as those of commands (src/script/type_rules.h).
 local native = ...
 local forms = require "moonclave.worker.forms"
 local types = require "moonclave.worker.types"
 
 local null, object = native.null, native.object
 local NESTED = { list = true, map = true, record = true }
-local WARNING = "the request succeeded, but its result does not have the declared type"
+local WARNING = "the request succeeded, but its response is not the one that the route declares"
 
 local function fail(place, format, ...) error(("api.lua: %s" .. format):format(place, ...), 0) end
 
@@ -16,120 +16,157 @@ end
 
 local function is_read(pattern) return pattern:find "^GET " or pattern:find "^HEAD " end
 
--- ---- the parts of a request: each function returns a table, which is then checked in place ----
+-- ---- the parts of a request: each function returns the value that is then checked in place ----
 
 -- Returns the value of a name that a query string or form has given once or more.
 local function value_of(name, values, field)
   if field and field.type == "list" then return values end
   if field and values[2] then
-    reject(("the argument '%s' is repeated: give it once"):format(name))
+    local message = ("the argument '%s' is repeated: give it once"):format(name)
+    reject(message, { { path = name, rule = "type" } })
   end
   return values[1]
+end
+
+local function record_of(lists, form)
+  local record = object()
+  for name, values in pairs(lists) do
+    record[name] = value_of(name, values, form.fields[name])
+  end
+  return record
 end
 
 local function read_params(request) return request.params end
 
 -- Only lists are replaced, so that the changes that middleware has made to other values remain.
-local function read_query(request, fields)
+local function read_query(request, form)
   for name, values in pairs(assert(forms.parse_query(request.query_string))) do
-    local value = value_of(name, values, fields[name])
+    local value = value_of(name, values, form.fields[name])
     if value == values then request.query[name] = values end
   end
   return request.query
 end
 
--- `curl -d` labels JSON as a form. A real form would escape the brace.
+-- `curl -d` labels JSON as a form. A real form would escape the brace or the bracket.
 local function is_form(request)
   local media_type = (request.headers["content-type"] or ""):match "^[^;%s]*":lower()
-  return media_type == "application/x-www-form-urlencoded" and not request.body:find "^%s*{"
+  return media_type == "application/x-www-form-urlencoded" and not request.body:find "^%s*[{[]"
 end
 
-local function data_of(request) return request.data end
-
-local function read_body(request, fields)
-  local data = object()
-  if is_form(request) then
-    for name, values in pairs(assert(forms.parse_query(request.body))) do
-      data[name] = value_of(name, values, fields[name])
-    end
-  else
-    local value, err = native.json(request, data)
-    if err then error(err) end
-    data = type(value) == "table" and value or reject "the body must be a JSON object"
+local function read_body(request, form)
+  local may_be_omitted = form.optional or form.default ~= nil
+  local is_raw = form.type == "string" or form.type == "bytes"
+  if request.body == "" and may_be_omitted then return nil end
+  if is_raw then return request.body end
+  if request.body == "" then return form.fields and object() end
+  if request.body:find "^%s*null%s*$" then return null end
+  if form.fields and is_form(request) then
+    return record_of(assert(forms.parse_query(request.body)), form)
   end
-  -- If request:json() parsed the body again, it would return the unconverted values.
-  request.data, request.json = data, data_of
-  return data
+  local value, err = native.json(request)
+  if err then error(err) end
+  return value
 end
 
--- ---- what each part can declare ----
+-- For a file input that is left empty, a browser sends a part without a file name and content.
+local function read_multipart(request, form)
+  local lists = {}
+  request.parts = assert(forms.parse_multipart(request))
+  for _, part in ipairs(request.parts) do
+    if part.filename ~= "" or part.body ~= "" then
+      lists[part.name] = lists[part.name] or {}
+      table.insert(lists[part.name], part.body)
+    end
+  end
+  return record_of(lists, form)
+end
 
-local function check_params(place, fields, pattern)
-  for name, field in pairs(fields) do
-    if not name:find "^[%w_]+$" or not (pattern .. "/"):find("/[:*]" .. name .. "/") then
+-- ---- what each part can declare: each function returns the normal form ----
+
+-- A parameter of the path that is not declared is a string.
+local function declare_params(place, declared, pattern)
+  local form, in_path = types.read_record(place, declared), {}
+  for name in pattern:gmatch "/[:*]([%w_]+)" do
+    form.fields[name], in_path[name] = form.fields[name] or types.read(place, "string"), true
+  end
+  for name, field in pairs(form.fields) do
+    if not in_path[name] then
       fail(place, ".%s: the path has no such parameter: correct or remove it", name)
-    elseif NESTED[field.type] or field.default ~= nil then
-      fail(
-        place,
-        ".%s: a part of the path cannot be a table or a list, or have a default",
-        name
-      )
-    end
-    field.optional = nil
-  end
-end
-
-local function check_query(place, fields)
-  for name, field in pairs(fields) do
-    if NESTED[(field.items or field).type] then
-      fail(place, ".%s: a query string has no tables or nested lists: use the body", name)
+    elseif NESTED[field.type] or field.optional or field.default ~= nil then
+      fail(place, ".%s: a part of the path cannot be a table, have a ? or a default", name)
     end
   end
+  return form
 end
 
-local function check_body(place, _, pattern)
-  if is_read(pattern) then fail(place, ": this method has no body: use `query`") end
+local function declare_flat(place, declared)
+  local form = types.read_record(place, declared)
+  for name, field in pairs(form.fields) do
+    if NESTED[(field.type == "list" and field.items or field).type] then
+      fail(place, ".%s cannot be a record, a map or a nested list: use a JSON `body`", name)
+    end
+  end
+  return form
 end
 
 -- The last part is checked first.
 local PARTS = {
-  { name = "body", label = "the body", read = read_body, check = check_body },
-  { name = "query", label = "the query string", read = read_query, check = check_query },
-  { name = "params", label = "the path", read = read_params, check = check_params },
+  { name = "body", label = "the body", read = read_body, declare = types.read, is_body = true },
+  {
+    name = "multipart",
+    label = "the form",
+    read = read_multipart,
+    declare = declare_flat,
+    is_body = true,
+  },
+  { name = "query", label = "the query string", read = read_query, declare = declare_flat },
+  { name = "params", label = "the path", read = read_params, declare = declare_params },
 }
 
--- Returns `params` with a string for each parameter of the path that it does not declare.
-local function all_params(pattern, params)
-  if type(params) ~= "table" then return params end
-  local all = {}
-  for name in pattern:gmatch "/[:*]([%w_]+)" do
-    all[name] = "string"
-  end
-  for name, field in pairs(params) do
-    all[name] = field
-  end
-  return all
-end
+local function data_of(request) return request.data end
 
-local function checking_part(handler, part, record, place)
-  local check = types.checker(place, record)
+-- The checks work on records, so any other body is checked as the field `body` of a record.
+local function checking_part(handler, part, form, place, ignores_unknown)
+  local is_record = form.fields and not form.optional and form.default == nil
+  local record = is_record and form or { type = "record", fields = { body = form } }
+  local checker =
+    types.checker(is_record and place or place:gsub("%.body$", ""), record, ignores_unknown)
+  local function check(values)
+    local wrong, fields = checker(is_record and part.label or "the request", values)
+    if not wrong then return end
+    for _, field in ipairs(is_record and {} or fields) do
+      field.path = field.path:gsub("^body%.?", "")
+    end
+    reject(wrong, fields)
+  end
+  local function read(request)
+    local value = part.read(request, form)
+    if is_record and type(value) ~= "table" then
+      reject("the body must be a JSON object", { { path = "", rule = "type" } })
+    end
+    local values = is_record and value or { body = value }
+    -- If request:json() parsed the body again, it would return the unconverted values.
+    if part.is_body then
+      request.data, request.json = values, data_of
+    end
+    return values
+  end
   return function(request)
-    local wrong, fields = check(part.label, part.read(request, record.fields))
-    if wrong then reject(wrong, fields) end
+    check(read(request))
+    if not is_record then request.data = request.data.body end
     return handler(request)
   end
 end
 
--- ---- results ----
+-- ---- responses ----
 
--- Returns true if a handler has returned a success with a body. In `return 200, cluster.query()`, a
--- failed call puts its error in the place of the headers.
-local function has_result(status, body, headers)
+-- In `return 200, request:json()`, a failure puts its error in the place of the headers.
+local function is_success(status, body, headers)
   if math.type(status) ~= "integer" or status // 100 ~= 2 then return false end
-  if type(body) == "function" then return false end -- a stream
-  local has_failed = type(headers) == "table" and (headers.code or headers.status)
-  return body ~= nil or not (status == 204 or status == 205 or has_failed)
+  return body ~= nil or not (type(headers) == "table" and (headers.code or headers.status))
 end
+
+local function has_no_content(status) return status == 204 or status == 205 end
 
 local function with_warning(headers)
   local all = { ["moonclave-warning"] = WARNING }
@@ -139,38 +176,79 @@ local function with_warning(headers)
   return all
 end
 
-local function checking_result(handler, pattern, declared, place)
-  local shape = types.result_checker(place, declared)
+-- `shape` is from types.result_checker. It or `declared_status` may be nil.
+local function checking_response(handler, pattern, declared_status, shape)
+  -- Returns the body that is sent, and what is wrong with the response.
+  local function check(status, body)
+    local wrong
+    local is_stream = type(body) == "function"
+    if shape and not is_stream and not (body == nil and has_no_content(status)) then
+      body, wrong = shape(body)
+    end
+    if wrong then return null, "the result does not have the declared type: " .. wrong end
+    if status == (declared_status or status) then return body end
+    local text = "the status is %d, but the route declares %d: change one of them"
+    return body, text:format(status, declared_status)
+  end
   local function respond(status, body, headers, ...)
-    if not has_result(status, body, headers) then return status, body, headers, ... end
-    local copy, wrong = shape(body)
-    if not wrong then return status, copy, headers, ... end
-    wrong = "the response does not have the declared type: " .. wrong
+    if not is_success(status, body, headers) then return status, body, headers, ... end
+    local sent, wrong = check(status, body)
+    if not wrong then return status, sent, headers, ... end
     if is_read(pattern) then error(wrong, 0) end
     -- The handler's commands have been applied. After an error, the client would repeat them.
     native.report_error(debug.traceback(wrong))
-    native.log("error", ("%s succeeded with a wrong result: %s"):format(pattern, wrong))
-    return status, null, with_warning(headers), ...
+    native.log("error", ("%s succeeded with a wrong response: %s"):format(pattern, wrong))
+    return status, sent, with_warning(headers), ...
   end
   return function(request) return respond(handler(request)) end
 end
 
--- Returns the route's handler within its checks, and the normal forms of its declarations, as
--- { params, query, body, result }. For a route that declares none, returns only its own handler.
--- Raises an error that says where a declaration has a mistake.
-return function(pattern, route)
-  local handler, place, declared = route.handler, ('api.routes["%s"]'):format(pattern), {}
-  if route.result ~= nil then
-    declared.result = types.read(place .. ".result", route.result)
-    handler = checking_result(handler, pattern, declared.result, place .. ".result")
+local function declare_result(place, declared)
+  local form = types.read(place, declared)
+  if not NESTED[form.type] or form.optional then
+    fail(place, ' must be a record, a list or a map without ?, as in { id = "integer" }')
   end
+  return form
+end
+
+local function check_options(place, pattern, route)
+  local status, unknown, has_body = route.status, route.unknown, route.body or route.multipart
+  if status ~= nil and (math.type(status) ~= "integer" or status // 100 ~= 2) then
+    fail(place, ".status must be the status of a success, from 200 to 299")
+  elseif has_no_content(status) and route.result then
+    fail(place, ": the status %d has no body: remove `result`", status)
+  elseif route.body and route.multipart then
+    fail(place, ": give `body` or `multipart`, not both")
+  elseif has_body and is_read(pattern) then
+    fail(place, ": this method has no body: use `query`")
+  elseif unknown ~= nil and unknown ~= "ignore" and unknown ~= "reject" then
+    fail(place, '.unknown must be "ignore" or "reject"')
+  elseif unknown and not (has_body or route.query) then
+    fail(place, ".unknown has no effect: declare the known names in `query` or `body`")
+  end
+end
+
+-- Returns the route's handler within its checks, and what it declares: the normal forms `params`,
+-- `query`, `body`, `multipart` and `result`, and the values `status` and `unknown`. For a route
+-- that declares none, returns only its own handler. Raises an error that says where a mistake is.
+return function(pattern, route)
+  local handler, place = route.handler, ('api.routes["%s"]'):format(pattern)
+  local declared, shape = { status = route.status, unknown = route.unknown }, nil
+  check_options(place, pattern, route)
+  if route.result ~= nil then
+    declared.result = declare_result(place .. ".result", route.result)
+    shape = types.result_checker(place .. ".result", declared.result)
+  end
+  if shape or route.status then
+    handler = checking_response(handler, pattern, route.status, shape)
+  end
+  local unknown = route.unknown or is_read(pattern) and "ignore"
   for _, part in ipairs(PARTS) do
     local given, at = route[part.name], place .. "." .. part.name
     if given ~= nil then
-      local record =
-        types.read_record(at, part.name == "params" and all_params(pattern, given) or given)
-      part.check(at, record.fields, pattern)
-      handler, declared[part.name] = checking_part(handler, part, record, at), record
+      local form = part.declare(at, given, pattern)
+      handler = checking_part(handler, part, form, at, unknown == "ignore")
+      declared[part.name] = form
     end
   end
   return handler, next(declared) and declared

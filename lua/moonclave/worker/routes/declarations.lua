@@ -1,8 +1,19 @@
 -- Reads api.routes, in which a route is a function, or a table that declares its handler and more.
 local M = {}
 
-local FIELDS =
-  { "handler", "access", "params", "query", "body", "result", "limits", "operations" }
+local FIELDS = {
+  "handler",
+  "access",
+  "params",
+  "query",
+  "body",
+  "multipart",
+  "unknown",
+  "status",
+  "result",
+  "limits",
+  "operations",
+}
 
 local function fail(pattern, format, ...)
   error(('api.lua: the route "%s" %s'):format(pattern, format:format(...)), 0)

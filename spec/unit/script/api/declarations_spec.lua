@@ -4,6 +4,7 @@ local sim = require "moonclave.sim"
 
 local FSM = "return { commands = { add = function() end } }"
 local HEAD = [[
+local types = require "moonclave.types"
 local api = { routes = {} }
 local routes = api.routes
 local function ok() return 200 end
@@ -13,15 +14,14 @@ local FORM = { ["content-type"] = "application/x-www-form-urlencoded" }
 local ECHO = [[
 routes["POST /notes/:id/*rest"] = {
   params = { id = "integer" },
-  query = { limit = { type = "integer", default = 10 }, tag = { type = "list", items = "integer" } },
-  body = { text = { type = "string", required = true, max = 3 }, done = "boolean", free = "any",
-    by = { type = "table", fields = { name = "string" } } },
+  query = { limit = { type = "integer", default = 10 }, tag = { type = "list?", items = "integer" } },
+  body = { text = { type = "string", max = 3 }, done = "boolean?", free = "any?",
+    by = types.optional { name = "string" } },
   handler = function(r) return 200, { r.params, r.query, r.data, r:json() } end,
 }]]
 
 local RESULTS = [[
-local user = { type = "table", fields = { name = "string" } }
-local result = { id = { type = "integer", required = true }, users = { type = "list", items = user } }
+local result = { id = "integer", users = types.optional(types.list { name = "string?" }) }
 for pattern, handler in pairs {
   ["POST /echo"] = function(r) return table.unpack(r:json()) end,
   ["POST /failed"] = function() return 200, require("moonclave.cluster").command "missing" end,
@@ -93,16 +93,21 @@ describe("a declared route", function()
     for fields, message in pairs {
       ['query = { a = "text" }'] = '.query.a: a type is "any"',
       ['query = { a = { type = "integer", default = "x" } }'] = ".query.a: the argument 'default'",
-      ['query = { a = "table" }'] = ".query.a: a query string has no tables",
-      ["query = false"] = ".query must be a table",
+      ['query = { a = "map" }'] = ".query.a cannot be a record, a map or a nested list",
+      ["query = false"] = ".query must be a record",
       ['params = { i = "string" }'] = ".params.i: the path has no such parameter",
       ['params = { id = "list" }'] = ".params.id: a part of the path cannot be",
-      ['query = { a = { type = "string", nullable = true } }'] = ".query.a: a URL cannot contain null",
-      ['result = { a = { type = "string", nullable = 1 } }'] = ".result.fields.a.nullable must be",
-      ['result = { type = "list", nullable = true }'] = ".result is always a table or a list",
-      ["body = {}"] = ".body: this method has no body",
-      ['result = { type = "string" }'] = ".result is always a table or a list",
-      ['result = { a = { type = "any", default = 1 } }'] = ".result.fields.a: a result has no default",
+      ['params = { id = "integer?" }'] = ".params.id: a part of the path cannot be",
+      ['query = { a = { type = "string", required = true } }'] = ".query.a: remove `required`",
+      ["body = {}"] = ": this method has no body",
+      ["multipart = {}"] = ": this method has no body",
+      ["body = {}, multipart = {}"] = ": give `body` or `multipart`, not both",
+      ['result = "string"'] = ".result must be a record, a list or a map",
+      ['result = "list?"'] = ".result must be a record, a list or a map",
+      ["status = 404"] = ".status must be the status of a success",
+      ["status = 204, result = {}"] = ": the status 204 has no body",
+      ['query = {}, unknown = "allow"'] = '.unknown must be "ignore" or "reject"',
+      ['unknown = "reject"'] = ".unknown has no effect",
     } do
       local api = ('routes["GET /:id"] = { handler = ok, %s }'):format(fields)
       assert_rejected { [api] = 'api.lua: api.routes["GET /:id"]' .. message }
@@ -122,24 +127,136 @@ describe("a declared route", function()
     assert.matches('"free":null', response.body)
   end)
 
-  it("tells null from a missing value in a nullable field, and checks other values", function()
-    local c <close> = start [[
-      local user = { type = "table", fields = {
-        bio = { type = "string", nullable = true, max = 3 },
-        nullable = { type = "integer", nullable = true, required = true },
-      } }
-      local all = { users = { type = "list", items = user } }
-      routes["POST /"] = { body = all, result = all, handler = function(r) return 200, r.data end }]]
-    for user, expected in pairs {
-      ['{"bio":null,"nullable":null}'] = '[{"bio":null,"nullable":null}]',
-      ['{"nullable":1}'] = '[{"nullable":1}]',
-      ['{"bio":null}'] = "'users[1].nullable' is missing",
-      ['{"bio":"long","nullable":1}'] = "at most 3 characters",
-    } do
-      local response = c:request { path = "/", body = '{"users":[' .. user .. "]}" }
-      assert.matches(expected, response.body, 1, true)
-      assert.is_nil(response.headers["moonclave-warning"])
+  -- Returns the body of a successful response, or the paths and rules of an error's fields.
+  local function outcome(c, request)
+    local response, mistakes = c:request(request), {}
+    if response.status ~= 400 then return (response.body:gsub("\n$", "")) end
+    for i, field in ipairs(response:json().error.fields or {}) do
+      mistakes[i] = field.path .. ":" .. field.rule
     end
+    return table.concat(mistakes, " ")
+  end
+
+  it("accepts a body of any type, and lists each of its wrong fields", function()
+    local c <close> = start [[
+      for name, body in pairs {
+        patch = types.patch { bio = "string?", age = { type = "integer", default = 1 } },
+        list = types.list({ n = { type = "integer", min = 1 } }, { max = 2 }),
+        map = types.map "boolean",
+        optional = types.optional { n = "integer" },
+        text = { type = "string", max = 4 },
+        bytes = "bytes",
+      } do
+        routes["POST /" .. name] = { body = body, handler = function(r) return 200, { r.data } end }
+      end]]
+    for _, row in ipairs {
+      { "/patch", '{"bio":null}', '[{"bio":null}]' },
+      { "/patch", "", "[{}]" },
+      { "/patch", '{"age":null,"boi":"a"}', "age:type boi:unknown" },
+      { "/patch", "[]", ":type" },
+      { "/list", '[{"n":"2"}]', '[[{"n":2}]]' },
+      { "/list", '[{"n":0},{}]', "[1].n:min [2].n:required" },
+      { "/list", "{}", ":type" },
+      { "/list", "", ":required" },
+      { "/map", '{"a":true,"b":1}', "b:type" },
+      { "/optional", "", "[]" },
+      { "/optional", "null", "[]" },
+      { "/optional", "n=1", '[{"n":1}]' },
+      { "/text", "null", '["null"]' },
+      { "/text", "longer", ":max" },
+      { "/text", "\xff", ":type" },
+      { "/bytes", "\xff", '[{"$bytes":"/w=="}]' },
+    } do
+      local request = { path = row[1], body = row[2], headers = FORM }
+      assert.equal(row[3], outcome(c, request), row[1] .. " " .. row[2])
+    end
+  end)
+
+  it("drops unknown names in a GET, rejects them otherwise, and lets a route choose", function()
+    local c <close> = start [[
+      local function echo(r) return 200, { r.query, r.data } end
+      local query, body = { a = "integer?" }, { by = { id = "integer" } }
+      routes["GET /"] = { query = query, handler = echo }
+      routes["DELETE /"] = { query = query, handler = echo }
+      routes["GET /strict"] = { query = query, unknown = "reject", handler = echo }
+      routes["POST /hook"] = { query = query, body = body, unknown = "ignore", handler = echo }]]
+    assert.equal('[{"a":1}]', outcome(c, { path = "/?a=1&utm_source=x&utm_source=y" }))
+    assert.equal(200, c:request({ method = "HEAD", path = "/?utm_source=x" }).status)
+    assert.equal("b:unknown", outcome(c, { method = "DELETE", path = "/?b=1" }))
+    assert.equal("b:unknown", outcome(c, { path = "/strict?b=1" }))
+    local request = { path = "/hook?b=1", body = '{"by":{"id":1,"admin":true},"c":null}' }
+    assert.equal('[{},{"by":{"id":1}}]', outcome(c, request))
+  end)
+
+  it("checks the parts of a multipart form", function()
+    local c <close> = start [[routes["POST /"] = {
+      multipart = { file = { type = "bytes", max = 3 }, n = "integer?", more = "list?" },
+      handler = function(r) return 200, { r.data, r.parts[1].filename } end }]]
+    local function send(...)
+      local parts = {}
+      for i, part in ipairs { ... } do
+        parts[i] = ("--B\r\nContent-Disposition: form-data; name=%s\r\n\r\n%s\r\n"):format(
+          part:match "(.*):(.*)"
+        )
+      end
+      local headers = { ["content-type"] = "multipart/form-data; boundary=B" }
+      return outcome(
+        c,
+        { path = "/", body = table.concat(parts) .. "--B--", headers = headers }
+      )
+    end
+    assert.equal(
+      '[{"file":"abc","more":["x","y"],"n":2},"a.txt"]',
+      send('file; filename="a.txt":abc', "n:2", "more:x", "more:y")
+    )
+    assert.equal("file:max n:type z:unknown", send("file:abcd", "n:x", "z:"))
+    assert.equal("file:required", send 'file; filename="":')
+    assert.equal("file:type", send("file:a", "file:b"))
+    assert.equal(400, c:request({ path = "/", json = { file = "a" } }).status)
+  end)
+
+  it("reports a success with another status than it declares", function()
+    local c <close> = start [[
+      local function answer(r) return tonumber(r.params.status), "text" end
+      routes["POST /:status"] = { status = 201, handler = answer }
+      routes["GET /:status"] = { status = 200, handler = answer }]]
+    for status, is_wrong in pairs { [201] = false, [409] = false, [303] = false, [200] = true } do
+      local response = c:request { path = "/" .. status, body = "" }
+      local warning = response.headers["moonclave-warning"]
+      assert.same(
+        { status, "text", is_wrong },
+        { response.status, response.body, warning ~= nil }
+      )
+    end
+    assert.matches("the status is 200, but the route declares 201", c:log()[1])
+    assert.equal(500, c:request({ path = "/202" }).status)
+  end)
+
+  it("is described in OpenAPI by what it declares, and by nothing else", function()
+    local c <close> = start [[
+      routes["POST /plain"] = function(r) return 200, { r.query.view, r:json() } end
+      routes["POST /form"] = { multipart = { file = "bytes" }, status = 204, handler = ok }
+      routes["POST /raw"] = { body = "bytes", status = 201, handler = ok,
+        result = types.map { type = "integer", max = 1 } }
+      routes["DELETE /some"] = { body = types.list "integer", handler = ok }]]
+    local description = c:request({ path = "/v1/openapi.json" }):json()
+    local paths, ANY = description.paths, { ["*/*"] = { schema = {} } }
+    local plain, form, raw = paths["/plain"].post, paths["/form"].post, paths["/raw"].post
+    local BINARY = { type = "string", format = "binary" }
+    assert.same({ 1, ANY }, { #plain.parameters, plain.requestBody.content })
+    assert.same(
+      { ANY, ANY },
+      { plain.responses["2XX"].content, plain.responses.default.content }
+    )
+    assert.same(BINARY, form.requestBody.content["multipart/form-data"].schema.properties.file)
+    assert.same({ description = "Success." }, form.responses["204"])
+    assert.is_nil(form.responses["200"] or form.responses["2XX"])
+    assert.same({ ["application/octet-stream"] = { schema = BINARY } }, raw.requestBody.content)
+    assert.same(
+      { type = "object", additionalProperties = { type = "integer", format = "int64" } },
+      raw.responses["201"].content["application/json"].schema
+    )
+    assert.matches("cannot describe these routes: `DELETE /some`", description.info.description)
   end)
 
   it("needs no result with status 205", function()
@@ -160,13 +277,16 @@ describe("a declared route", function()
       ["at most 3 characters, not one of 4"] = { "1/y", "text=abcd" },
       ["the body has no argument 'admin'"] = { "1/y", '{"text":"a","admin":null}' },
       ["no argument 'by.admin'"] = { "1/y", '{"text":"a","by":{"admin":true}}' },
-      ["'done' must be true or false, not null"] = { "1/y", '{"text":"a","done":null}' },
-      ["the body: the argument 'text' must be valid UTF-8"] = { "1/y", "text=%ff" },
-      ["'by.name' must be valid UTF-8"] = {
+      ["'text' is missing: give"] = { "1/y", '{"text":null}' },
+      ["the body: the argument 'text' must be a string of at most 3 characters, not bytes"] = {
+        "1/y",
+        "text=%ff",
+      },
+      ["'by.name' must be a string, not bytes"] = {
         "1/y",
         '{"text":"","by":{"name":{"$bytes":"/w=="}}}',
       },
-      ["the path: the argument 'rest' must be valid UTF-8"] = { "1/%ff", "text=a" },
+      ["the path: the argument 'rest' must be a string, not bytes"] = { "1/%ff", "text=a" },
       ["not the JSON"] = { "1/y", "{" },
       ["must be a JSON object"] = { "1/y", "false", {} },
     } do
@@ -211,7 +331,7 @@ describe("a declared route", function()
       assert.same({ 201, "b" }, { response.status, response.headers.a })
       assert.matches("succeeded", response.headers["moonclave-warning"])
       assert.not_matches("hash", response.body)
-      assert.matches("error: POST /echo succeeded with a wrong result", c:log()[i])
+      assert.matches("error: POST /echo succeeded with a wrong response", c:log()[i])
     end
     assert.equal(500, c:request({ path = "/empty" }).status)
   end)
