@@ -1,6 +1,6 @@
 // Usage: node judge.js OPENAPI.json CASES.jsonl
 // Each case is { path, body, status, response }, with the body and the response as JSON texts. For
-// each, prints one line: whether the description allows the body, and whether it allows the response.
+// each, prints whether the description allows the body, and whether it allows the response.
 const fs = require("node:fs");
 const Ajv = require("ajv");
 
@@ -10,11 +10,13 @@ ajv.addFormat("int64", { type: "number", validate: (n) => n >= -(2 ** 63) && n <
 ajv.addFormat("byte", /^([\w+/]{4})*([\w+/]{2}==|[\w+/]{3}=)?$/);
 ajv.addKeyword("components");
 
+// The limits of bytes apply to a string in UTF-8, and to the content of {"$bytes": ...}.
 function addByteLimit(keyword, holds) {
-  const size = (value) =>
-    typeof value === "string" ? Buffer.byteLength(value) : Buffer.byteLength(value.$bytes, "base64");
-  const isBytes = (value) => typeof value === "string" || typeof value?.$bytes === "string";
-  ajv.addKeyword({ keyword, validate: (limit, value) => !isBytes(value) || holds(size(value), limit) });
+  function validate(limit, value) {
+    if (typeof value === "string") return holds(Buffer.byteLength(value), limit);
+    return !value || !("$bytes" in Object(value)) || holds(atob(value.$bytes).length, limit);
+  }
+  ajv.addKeyword({ keyword, validate });
 }
 addByteLimit("x-min-bytes", (size, limit) => size >= limit);
 addByteLimit("x-max-bytes", (size, limit) => size <= limit);

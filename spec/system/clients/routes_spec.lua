@@ -119,7 +119,7 @@ describe("declared routes #extra", function()
       .. [[
 
 assert PostBoardsNumberBody.__required_keys__ == {"text"}
-assert t.get_type_hints(PostBoardsNumberBody)["color"] == t.Optional[t.Literal["red", "blue"]]
+assert t.get_type_hints(PostBoardsNumberBody)["color"] == t.Optional[t.Literal["red", "blue"] ]
 assert t.get_type_hints(PostBoardsNumberBody)["due"] == t.Optional[int]
 assert GetBoardsIdResult == list[GetBoardsIdResultItem]
 ]]

@@ -400,7 +400,8 @@ describe("api.lua in the test kit", function()
         local count = { type = "integer", min = 1 }
         return { commands = { add = run, reset = run }, queries = { total = run }, declare = {
           total = { result = count },
-          add = { result = { type = "record?", fields = { all = { type = "list", items = count } } } },
+          add = { result =
+            { type = "record?", fields = { all = { type = "list", items = count } } } },
         } }]],
     })
     local c <close> = sim.cluster { app = app.path, nodes = 1 }

@@ -14,7 +14,8 @@ local FORM = { ["content-type"] = "application/x-www-form-urlencoded" }
 local ECHO = [[
 routes["POST /notes/:id/*rest"] = {
   params = { id = "integer" },
-  query = { limit = { type = "integer", default = 10 }, tag = { type = "list?", items = "integer" } },
+  query = { limit = { type = "integer", default = 10 },
+    tag = { type = "list?", items = "integer" } },
   body = { text = { type = "string", max = 3 }, done = "boolean?", free = "any?",
     by = types.optional { name = "string" } },
   handler = function(r) return 200, { r.params, r.query, r.data, r:json() } end,
