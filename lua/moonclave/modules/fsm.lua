@@ -6,6 +6,8 @@
 -- luacheck: read globals debug.getinfo
 local failures = require "moonclave.failures"
 
+local next = next -- fsm.lua may replace this global before the app is assembled.
+
 local VERSIONS = "_modules" -- the key of the state under which each module's version is kept
 
 local FIELDS = {
