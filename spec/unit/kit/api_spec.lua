@@ -161,7 +161,7 @@ describe("api.lua in the test kit", function()
         authenticate = function(r) return r.headers["x-token"] and { id = "ann" } end,
         access = { ["POST /*"] = "public" },
         routes = { ["POST /who"] = function(r)
-          cluster.command("add", { by = math.random(1 << 30) })
+          cluster.command("add", { by = math.random(1 << 30) }, { may_differ = { "by" } })
           return 200, r.caller.name, { ["cache-control"] = r.query.cache }
         end } }]]
     local c <close> = start(api, { secret = true })

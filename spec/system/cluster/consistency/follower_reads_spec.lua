@@ -27,7 +27,7 @@ describe("a follower #extra", function()
   end)
 
   cluster.it("forwards the app's SELECTs while its tables lag, but no ad hoc SELECT", function()
-    local c <close> = cluster.started { app = "spec/support/notes/fsm.lua", wrap = shim.wrap }
+    local c <close> = cluster.started { app = "spec/support/notes", wrap = shim.wrap }
     local leader = c:leader()
     local slow = c:others(leader)[1]
     local function post(name, path, body)

@@ -5,7 +5,8 @@ local json = require "moonclave.json"
 local shim = require "support.shim"
 local streams = require "support.streams"
 
-local APP = "spec/support/notes/fsm.lua"
+-- The app runs without its api.lua, which identifies users.
+local FSM = cluster.read_file("spec/support/notes/fsm.lua"):gsub('access = "user"', "")
 local EVENTS = 'events = { columns = { n = "integer", padding = "string?" }, key = { "n" } },'
 local INDEXED = EVENTS:gsub("key =", 'indexes = { { "padding" } }, key =')
 local NARROWED = EVENTS:gsub(', padding = "string%?"', "")
@@ -38,7 +39,7 @@ describe("a long write to the SQL tables:", function()
   -- Deploys the app with another declaration in place of the table `events`. Returns the output.
   local function deploy(declaration, ...)
     local path = c.folder .. "/next.lua"
-    local source = cluster.read_file(APP):gsub(EVENTS:gsub("%p", "%%%0"), declaration)
+    local source = FSM:gsub(EVENTS:gsub("%p", "%%%0"), declaration)
     cluster.write_file(path, source)
     local code, text = cluster.moonclave(
       "deploy",
@@ -73,7 +74,11 @@ describe("a long write to the SQL tables:", function()
 
   before_each(function()
     cluster.run(function()
-      c = cluster.started { nodes = 1, app = APP, wrap = shim.wrap }
+      c = cluster.new { nodes = 1, wrap = shim.wrap }
+      c.app = c.folder .. "/fsm.lua"
+      cluster.write_file(c.app, FSM)
+      c:start()
+      c:leader()
       post("command/note", { owner = "ann", n = 1 })
       post("command/emit", { count = 1 })
       selects({ { n = 1 } }, "SELECT n FROM events")
@@ -115,7 +120,7 @@ describe("a long write to the SQL tables:", function()
       c = cluster.new { nodes = 1, wrap = shim.wrap, flags = { "--request-timeout-ms=500" } }
       c.app = c.folder .. "/fsm.lua"
       local watched = [[%0 owned = "SELECT n FROM notes WHERE owner = :owner",]]
-      cluster.write_file(c.app, (cluster.read_file(APP):gsub("\n  queries = {", watched)))
+      cluster.write_file(c.app, (FSM:gsub("\n  queries = {", watched)))
       c:start()
       cluster.eventually(
         "the file is open",
