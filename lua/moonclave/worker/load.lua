@@ -16,6 +16,7 @@ local declarations = require "moonclave.worker.routes.declarations"
 local errors = require "moonclave.worker.routes.errors"
 local globals = require "moonclave.worker.globals"
 local limits_of = require "moonclave.worker.routes.limits"
+local input = require "moonclave.worker.routes.input"
 local middleware = require "moonclave.worker.routes.middleware"
 local operations = require "moonclave.worker.routes.operations"
 local with_checks = require "moonclave.worker.routes.checks"
@@ -196,7 +197,7 @@ local function add_routes(routes, keyed, around)
   for _, pattern in ipairs(patterns) do
     local handler, declared = with_checks(pattern, routes[pattern])
     types[pattern] = declared
-    handler = middleware.wrap(around, pattern, handler)
+    handler = middleware.wrap(around, pattern, input.wrap(declared, handler))
     if keyed[pattern] then handler = requiring_key(handler) end
     add("routes", pattern, handler)
   end

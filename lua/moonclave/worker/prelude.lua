@@ -165,6 +165,8 @@ loaded["moonclave.worker.authenticate"] =
   library "moonclave/worker/authenticate.lua"(native.pack, native.log)
 loaded["moonclave.worker.types"] = library "moonclave/worker/types.lua"(native)
 loaded["moonclave.worker.routes.checks"] = library "moonclave/worker/routes/checks.lua"(native)
+loaded["moonclave.worker.routes.input"] =
+  library "moonclave/worker/routes/input.lua"(native.mark_input_declared)
 loaded["moonclave.worker.routes.errors"] =
   library "moonclave/worker/routes/errors.lua"(native.pack, native.log, native.plain_message)
 local operations = library "moonclave/worker/routes/operations.lua"(native.set_operation)
