@@ -73,6 +73,31 @@ describe("moonclave check", function()
     end
   end)
 
+  it("finds code that expects nil and an error from a call that raises", function()
+    local lines = expect.exit(
+      1,
+      check {
+        ["fsm.lua"] = [[local fsm = require "moonclave.fsm" { version = 1 }
+        local jobs = fsm.use("jobs", require "moonclave.queue")
+        function fsm.commands.a() assert(jobs.push {}) end
+        function fsm.commands.b() local _, err = fsm.command "a" return err end
+        function fsm.commands.c() return assert(jobs.take {}, "idle").id, assert(jobs.take {}.id) end
+        function fsm.commands.d() local ok, err = moonclave.try(jobs.push, {}) return ok or err end
+        return fsm]],
+        ["api.lua"] = [[local c, routes = require "moonclave.cluster", {}
+        routes["GET /a"] = function() return 200, assert(c.command "a") end
+        routes["GET /b"] = function() for _, err in c.live "jobs.counts" do error(err) end end
+        routes["GET /c"] = function(r) local a, b = c.command "a", assert(r:json()) return a, b end
+        return { routes = routes }]],
+      }
+    )
+    assert.matches("^app/api.lua:2: c.command raises .* remove `assert` %[call%]$", lines[1])
+    assert.matches("^app/api.lua:3: c.live returns one value", lines[2])
+    assert.matches("^app/fsm.lua:3: jobs.push raises", lines[3])
+    assert.matches("^app/fsm.lua:4: fsm.command returns one value.*moonclave.try", lines[4])
+    assert.matches("4 findings", lines[#lines])
+  end)
+
   it("finds an invalid result of policy.lua", function()
     local policy = "return { plan = function() return 1 end }"
     local lines = expect.exit(1, check { ["fsm.lua"] = machine "", ["policy.lua"] = policy })

@@ -398,6 +398,7 @@ statement["for"] = function(self)
   end
   take(self) -- `=` or `in`
   local values = expressions(self)
+  say(self, "results", #names, values)
   take(self, "do")
   open(self)
   for _, token in ipairs(names) do
@@ -440,6 +441,7 @@ statement["local"] = function(self)
     end
   until not accept(self, ",")
   local values = accept(self, "=") and expressions(self) or {}
+  say(self, "results", #names, values)
   for i, token in ipairs(names) do
     declare(self, token.text, token.line, values[i])
   end
@@ -474,6 +476,7 @@ local function expression_statement(self)
   end
   if not accept(self, "=") then return end
   local values = expressions(self)
+  say(self, "results", #targets, values)
   for i, target in ipairs(targets) do
     say(self, "assign", target, values[i], self.scope)
   end
@@ -487,7 +490,8 @@ function statements(self)
 end
 
 ---Parses `text` and calls the listener's methods: name(node), index(node), call(node), field(key,
----line, value), assign(target, value, scope), enter(scope), binary(node).
+---line, value), assign(target, value, scope), enter(scope), binary(node), and results(count,
+---values) for the variables of a declaration, an assignment or a loop.
 ---@param text string
 ---@param listener table
 ---@return table<integer, string> comments  by line

@@ -4,6 +4,7 @@
 --
 -- fsm.lua and the files that it requires run in the sandbox. The checker asks the sandbox itself
 -- which globals exist and what to use instead, so that the two cannot disagree.
+local calls = require "moonclave.cli.check.calls"
 local reader = require "moonclave.cli.check.reader"
 
 local M = {}
@@ -300,10 +301,21 @@ local function check_clock(self, node)
   end
 end
 
+function listener:results(count, values)
+  local objection = calls.objection_to_results(count, values)
+  if objection then find(self, values[#values].line, "call", "%s", objection) end
+end
+
+local function note_call(self, node)
+  node.target.called = true
+  local objection = calls.objection_to_call(node)
+  if objection then find(self, node.line, "call", "%s", objection) end
+end
+
 -- table.insert(t, ...) and its relatives change t.
 function listener:call(node)
   local target = node.target
-  target.called = true
+  note_call(self, node)
   local callee = (target.name == "pcall" or target.name == "xpcall") and node.arguments[1]
     or target
   callee.is_function = not node.method
@@ -435,8 +447,7 @@ end
 
 -- The functions of api.lua that may set globals (worker/globals.lua).
 local HOOKS = { start = true, stop = true, on_event = true }
-local api_listener =
-  { name = listener.name, call = function(_, node) node.target.called = true end }
+local api_listener = { name = listener.name, call = note_call, results = listener.results }
 api_listener.__index = api_listener
 
 function api_listener:field(key, _, value)
@@ -453,7 +464,7 @@ function api_listener:assign(target, value, scope)
   self.written[#self.written + 1] = { name = target.name, line = target.line, scope = scope }
 end
 
----Finds the globals that handlers and tasks set, in api.lua or a file that it requires.
+---Finds mistakes in api.lua or a file that it requires, such as globals that handlers set.
 ---@param shared table<string, true>  the names of api.globals; those that this file lists are added
 ---@return moonclave.cli.check.finding[]
 function M.check_api(file, text, shared)
