@@ -49,6 +49,11 @@ routes["POST /typo"] = {
     return 204
   end,
 }
+routes["POST /returned"] = {
+  result = "any",
+  status = 201,
+  handler = function() return 200, moonclave.try(cluster.command, "pay", { amount = 10 }) end,
+}
 local function forward(request) return 200, cluster.command("pay", request:json().payment) end
 routes["POST /free"] = { body = { payment = "any" }, handler = forward }
 routes["POST /partly/:id"] = { params = { id = "integer" }, handler = forward }
@@ -102,6 +107,11 @@ describe("a call", function()
     assert.same({ 200, { false, { code = "own" } } }, { post "/own" })
   end)
 
+  it("through moonclave.try sends its rejection if the handler returns both values", function()
+    assert.equal(409, post "/returned")
+    assert.not_matches("/returned", table.concat(c:log(), "\n"))
+  end)
+
   it("through moonclave.try still raises a bug", function()
     assert.equal(500, post "/try/crash")
     assert.equal(500, post "/bug")
@@ -117,7 +127,7 @@ describe("a call", function()
 
   it("with an unknown argument is a 500 only if the client cannot have chosen it", function()
     assert.equal(500, post("/typo", '{"amount":1}'))
-    assert.matches("api.lua:%d+: [^\n]*amuont", table.concat(c:log(), "\n"))
+    assert.matches("no argument 'amuont'[^\n]*api.lua:19:", table.concat(c:log(), "\n"))
     assert.equal(400, post("/plain", '{"amuont":1}'))
     assert.equal(400, post("/free", '{"payment":{"amuont":1}}'))
     assert.equal(400, post("/partly/1", '{"payment":{"amuont":1}}'))

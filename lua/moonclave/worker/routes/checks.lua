@@ -163,7 +163,7 @@ end
 -- In `return 200, request:json()`, a failure puts its error in the place of the headers.
 local function is_success(status, body, headers)
   if math.type(status) ~= "integer" or status // 100 ~= 2 then return false end
-  return body ~= nil or not (type(headers) == "table" and (headers.code or headers.status))
+  return body or not (type(headers) == "table" and (headers.code or headers.status))
 end
 
 local function has_no_content(status) return status == 204 or status == 205 end
