@@ -50,7 +50,7 @@ routes["POST /typo"] = {
   end,
 }
 routes["POST /returned"] = {
-  result = "any",
+  result = { paid = "integer" },
   status = 201,
   handler = function() return 200, moonclave.try(cluster.command, "pay", { amount = 10 }) end,
 }
