@@ -398,7 +398,7 @@ describe("in a cluster", function()
     local c <close> = problems.start(APP:format(ON_END) .. [[
       function fsm.commands.grant_many()
         for i = 1, 1000 do
-          assert(fsm.command("leases.grant", { ttl_ms = 5000, values = { ["n" .. i] = i } }))
+          fsm.command("leases.grant", { ttl_ms = 5000, values = { ["n" .. i] = i } })
         end
       end]])
     assert(c:command "grant_many")

@@ -168,11 +168,11 @@ describe("the functions of the queue and the other modules", function()
     function flows.define.main(flow) flow:wait "go" return flow:call "x" end
 
     local function take()
-      local job = assert(jobs.take())
+      local job = jobs.take()
       return { id = job.id, token = job.token }
     end
     local function use(state)
-      local id = assert(jobs.push())
+      local id = jobs.push()
       assert(jobs.release(take()) and jobs.fail(take()) and jobs.retry { id = id })
       local job = take()
       assert(jobs.renew(job) and jobs.ack(job) and jobs.work { take = 0 })

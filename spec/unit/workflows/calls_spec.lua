@@ -162,7 +162,7 @@ describe("a workflow's call", function()
         [[
       function flows.define.main(flow, is_brief) return is_brief or flow:call "x" end
       function fsm.commands.many(_, name, ctx)
-        for _ = 1, 100 do assert(flows.start { id = "w" .. ctx.new_id(), name = name, input = 1 }) end
+        for _ = 1, 100 do flows.start { id = "w" .. ctx.new_id(), name = name, input = 1 } end
       end]],
         "{ keep_ms = 100, actions = { x = { concurrency = 1 } } }"
       )

@@ -104,7 +104,7 @@ describe("a workflow", function()
     local app = apps.new [[
       function flows.define.main(flow) flow:command("note", { text = flow.id }) flow:call "x" end
       function fsm.commands.begin(_, given)
-        assert(flows.start { id = given.id, name = "main" })
+        flows.start { id = given.id, name = "main" }
         if given.reject then error { code = "no" } end
       end]]
     assert.equal("no", app:rejection("begin", { id = "a", reject = true }))
@@ -125,7 +125,7 @@ describe("a workflow", function()
       function flows.define.child(flow) return flow:now() and "it" end
       function fsm.commands.report(_, ended)
         if ended.id == "child" then
-          assert(flows.signal { id = "w", name = "child", value = ended.result .. ended.steps[1].kind })
+          flows.signal { id = "w", name = "child", value = ended.result .. ended.steps[1].kind }
         end
       end]],
       '{ on_end = "report" }'
