@@ -103,3 +103,25 @@ enum error_code uri_query_to_value(struct slice query, struct buffer *out)
     buffer_deinit(&decoded);
     return code;
 }
+
+enum error_code uri_query_to_lists(struct slice query, struct buffer *out)
+{
+    struct pair pairs[URI_QUERY_MAX];
+    struct buffer decoded = {0};
+    size_t count = 0;
+    enum error_code code = read_pairs(query, pairs, &count, &decoded);
+    if (code == ERROR_OK) {
+        if (count > 1) qsort(pairs, count, sizeof *pairs, compare_pairs);
+        struct mp_map map = mp_map_begin(out);
+        for (size_t i = 0, end = 0; i < count;) {
+            while (end < count && slice_equal(pairs[end].name, pairs[i].name))
+                end++;
+            mp_write_string(mp_put_pair(&map), pairs[i].name);
+            mp_write_array(out, (uint32_t)(end - i));
+            for (; i < end; i++)
+                mp_write_string(out, pairs[i].value);
+        }
+    }
+    buffer_deinit(&decoded);
+    return code;
+}

@@ -17,5 +17,7 @@ enum error_code uri_percent_decode(struct slice text, bool plus, struct buffer *
 #define URI_QUERY_MAX       128
 #define URI_QUERY_MALFORMED "the query string has a broken escape (%XX) or more than 128 names"
 enum error_code uri_query_to_value(struct slice query, struct buffer *out);
+/* Works like uri_query_to_value, but each name has an array of all its values, in their order. */
+enum error_code uri_query_to_lists(struct slice query, struct buffer *out);
 
 #endif

@@ -45,6 +45,45 @@ static enum error_code read_json(const struct call *call, bool keeps_nulls, stru
                             : error_set(error, code, "the body, read as JSON: %.400s", why.text);
 }
 
+/* Returns the normal form of a declared argument, or nothing. */
+static struct slice declared_argument(const struct fsm *fsm, struct slice function,
+                                      struct slice argument)
+{
+    char text[NAME_MAX_BYTES + 1];
+    struct slice form;
+    const bool is_found =
+        slice_to_text(function, text, sizeof text) &&
+        mp_map_get(fsm_declarations(fsm), text, &form) && mp_map_get(form, "arguments", &form) &&
+        slice_to_text(argument, text, sizeof text) && mp_map_get(form, text, &form);
+    return is_found ? form : (struct slice){0};
+}
+
+/* Writes the parameters that `arguments` has kept. A parameter becomes a list if it is repeated, or
+ * if the query declares it as one. */
+static void write_parameters(const struct call *call, struct slice function, struct slice arguments,
+                             struct buffer *out)
+{
+    struct buffer lists = {0};
+    (void)uri_query_to_lists(call->http->query, &lists);
+    struct mp_reader kept = mp_reader_of(arguments), all = mp_reader_of(buffer_slice(&lists));
+    struct slice name, value, other, list = {0}, type;
+    uint32_t count = 0;
+    (void)mp_read_map(&all, &count);
+    (void)mp_read_map(&kept, &count);
+    mp_write_map(out, count);
+    while (mp_read_string(&kept, &name) && mp_skip(&kept, &value)) {
+        while (mp_read_string(&all, &other) && mp_skip(&all, &list) && !slice_equal(name, other))
+            continue; /* Both maps are sorted. */
+        const bool is_repeated = list.size > 1 + value.size;
+        const bool is_list =
+            mp_get_string(declared_argument(call->server->fsm, function, name), "type", &type) &&
+            slice_is(type, "list");
+        mp_write_string(out, name);
+        mp_write_raw(out, is_repeated || is_list ? list : value);
+    }
+    buffer_deinit(&lists);
+}
+
 /* Writes [name, arguments]. The arguments are the body's JSON, or the remaining parameters of the
  * query string. */
 static enum error_code write_call(const struct call *call, struct slice arguments,
@@ -72,7 +111,7 @@ static enum error_code write_call(const struct call *call, struct slice argument
     } else if (body.size > 0) {
         code = read_json(call, true, out, error);
     } else if (arguments.size > 0) {
-        mp_write_raw(out, arguments);
+        write_parameters(call, buffer_slice(&decoded), arguments, out);
     } else {
         mp_write_array(out, 0); /* an empty table */
     }
@@ -107,13 +146,9 @@ static enum error_code write_session(const struct call *call, struct request *re
 static enum error_code check_wait(const struct fsm *fsm, struct slice arguments, struct slice body,
                                   struct error *error)
 {
-    struct slice name, declared, value;
-    char text[NAME_MAX_BYTES + 1];
+    struct slice name, value;
     if (!mp_map_get(arguments, "wait", &value) || !call_name(body, &name) ||
-        !fsm_has_query(fsm, name) || !slice_to_text(name, text, sizeof text))
-        return ERROR_OK;
-    if (mp_map_get(fsm_declarations(fsm), text, &declared) &&
-        mp_map_get(declared, "arguments", &declared) && mp_map_get(declared, "wait", &value))
+        !fsm_has_query(fsm, name) || declared_argument(fsm, name, slice_text("wait")).size > 0)
         return ERROR_OK;
     return error_set(
         error, ERROR_BAD_REQUEST,
