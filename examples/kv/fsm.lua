@@ -9,33 +9,32 @@ function fsm.init(config)
   return { items = {}, value_bytes_max = config.value_bytes_max or 1024 * 1024 }
 end
 
--- The arguments of queries and commands. In a URL everything is text: these types turn `?limit=10`
+-- Keys and values may contain any bytes. In a URL everything is text: these types turn `?limit=10`
 -- into a number. Mistyped names are rejected.
-fsm.arguments = {
-  get = { key = { type = "string", required = true } },
+local KEY = { type = "bytes", min = 1 }
+local WRITE = { arguments = { key = KEY, value = "bytes" } }
+fsm.declare = {
+  put = WRITE,
+  append = WRITE,
+  cas = { arguments = { key = KEY, expected = "bytes?", value = "bytes" } },
+  delete = { arguments = { key = "bytes" } },
+  get = { arguments = { key = "bytes" } },
   list = {
-    prefix = "string",
-    after = "string",
-    limit = { type = "integer", default = 100, min = 0 },
+    arguments = {
+      prefix = "bytes?",
+      after = "bytes?",
+      limit = { type = "integer", default = 100, min = 0 },
+    },
   },
-  append = {
-    key = { type = "string", required = true },
-    value = { type = "string", required = true },
-  },
-  delete = { key = { type = "string", required = true } },
 }
 
 local function reject(code, message) error { code = code, message = message } end
 
 -- The item's revision is ctx.index, which grows with each command.
 local function write(state, key, value, ctx)
-  if type(key) ~= "string" or key == "" then
-    reject("bad_request", "a key is a string that is not empty")
-  end
   if #key > KEY_BYTES_MAX then
     reject("too_large", ("a key has at most %d bytes, not %d"):format(KEY_BYTES_MAX, #key))
   end
-  if type(value) ~= "string" then reject("bad_request", "a value is a string") end
   local max = state.value_bytes_max
   if #value > max then
     reject(
