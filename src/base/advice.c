@@ -138,7 +138,7 @@ static const struct row {
      ": leave out DESC, because a key or an index can be read in both directions"},
     {".references: there is no table `", "`",
      ": name only the table, as it is declared in sql.tables"},
-    {" needs a type, because a URL", "in fsm.arguments",
+    {" needs a type, because a URL", "in fsm.declare",
      ". If it is compared with a string column, check the names of that column and its table"},
     /* Rows. */
     {" must be an integer, but it is ", ".",

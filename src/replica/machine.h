@@ -174,19 +174,23 @@ struct machine {
 
     /* Runs one query on the current state, which it never changes. Replies like apply. */
     enum error_code (*query)(void *context, struct slice body, struct buffer *reply);
-    /* The app's SELECTs, which the host runs (host/requests/selects.c). These two run no script,
-     * and may be called while a call runs in the background. Both are null if the machine has no
+    /* The app's SELECTs, which the host runs (host/requests/selects.c). These three run no script,
+     * and may be called while a call runs in the background. All are null if the machine has no
      * tables.
      *
      * find_select returns whether a query is a SELECT. If its arguments are declared, `query`
      * checks them, and replies with them in their declared form, unless the app's check of the
      * SELECT rejects the call. count_select adds to the statistics of that query: a call if
-     * `outcome` is null, and otherwise its time and error. */
+     * `outcome` is null, and otherwise its time and error. shape_select takes the rows of a
+     * successful SELECT. If the app declares its result, it returns true, and sets the code and the
+     * body of `shaped` to the declared part of the rows, or to an error. */
     bool (*find_select)(void *context, struct slice body, struct select_query *select);
     void (*count_select)(void *context, struct slice name, const struct select_outcome *outcome);
+    bool (*shape_select)(void *context, struct slice name, struct slice rows, size_t bytes_max,
+                         struct select_outcome *shaped);
     /* Returns true if `query` would temporarily reject this SELECT, because an import has locked
      * one of its tables. Must not be called while a call runs in the background. Null like those
-     * two. */
+     * three. */
     bool (*is_locked_out)(void *context, const struct select_query *select);
 
     /* Timers and expiries, which are part of the state. A machine without them leaves all these

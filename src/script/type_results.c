@@ -55,7 +55,7 @@ static bool reject(struct type_shaping *shaping, const struct type_rule *rule,
 static bool shape(struct type_shaping *shaping, const struct type_rule *rule, struct slice value,
                   const struct step *step);
 
-/* Finds a field among the pairs of a map. Keys are normally sorted like the rules, so the search
+/* Finds a field among the pairs of a map. Canonical keys are sorted like the rules, so the search
  * continues at `cursor`, and ends at the first later name. */
 static bool find_field(struct type_shaping *shaping, struct mp_reader *cursor, struct slice name,
                        struct slice *value)
@@ -63,9 +63,9 @@ static bool find_field(struct type_shaping *shaping, struct mp_reader *cursor, s
     struct mp_item key;
     for (struct mp_reader at = *cursor; mp_read(&at, &key); shaping->visited++) {
         const int order = key.type == MP_STRING ? slice_compare(key.string, name) : -1;
-        if (order > 0 && !shaping->is_from_sql) break;
+        if (order > 0) break;
         (void)mp_skip(&at, value);
-        if (!shaping->is_from_sql) *cursor = at;
+        *cursor = at;
         if (order == 0) return true;
     }
     return false;

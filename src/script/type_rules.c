@@ -56,7 +56,7 @@ static bool to_list(lua_State *L, struct slice text)
 {
     (void)text;
     const int list = lua_gettop(L);
-    if (!lua_istable(L, list) || value_tag_of(L, list) == VALUE_OBJECT) return false;
+    if (!lua_istable(L, list)) return false;
     lua_Integer left = value_count_keys(L, list);
     for (; left > 0 && lua_rawgeti(L, list, left) != LUA_TNIL; left--)
         lua_pop(L, 1);
@@ -385,6 +385,7 @@ static void check_items(struct walk *walk, const struct type_rule *rule, const s
                         lua_Integer count)
 {
     if (rule->is_sandboxed) budget_charge(walk->L, (uint64_t)count);
+    if (count == 0) value_set_tag(walk->L, -1, VALUE_ARRAY);
     for (lua_Integer i = 1; i <= count && !is_full(walk); i++) {
         lua_rawgeti(walk->L, -1, i);
         check(walk, rule->inner, &(struct place){.outer = place, .position = i});
@@ -436,11 +437,14 @@ static bool is_choice(lua_State *L, const struct type_rule *rule)
     return false;
 }
 
-/* Lua code sends an empty table as a list. So only a route, which gets JSON, rejects that list. */
-static bool is_list(lua_State *L, const struct type_rule *rule)
+/* Returns true for an object in the place of a list, or for the opposite. Lua code cannot be
+ * expected to tag its empty tables, so only a route, which gets JSON, rejects those. */
+static bool is_other_table(lua_State *L, const struct type_rule *rule)
 {
     const bool has_first = lua_rawgeti(L, -1, 1) != LUA_TNIL;
     lua_pop(L, 1);
+    if (rule->kind == TYPE_LIST)
+        return (has_first || !rule->is_sandboxed) && value_tag_of(L, -1) == VALUE_OBJECT;
     return has_first || (!rule->is_sandboxed && value_tag_of(L, -1) == VALUE_ARRAY);
 }
 
@@ -462,9 +466,10 @@ static bool check_type(struct walk *walk, const struct type_rule *rule, const st
         fits = is_text(value_text(L, -1));
     }
     if (fits && rule->kind == TYPE_NUMBER) fits = isfinite(lua_tonumber(L, -1));
-    const bool is_wrong_table = fits && type->accepted == LUA_TTABLE && is_list(L, rule);
+    const bool is_wrong_table = fits && given == LUA_TTABLE && is_other_table(L, rule);
     if (fits && !is_wrong_table) return true;
-    report_wrong(walk, rule, place, "type", is_wrong_table ? "a list" : NULL);
+    report_wrong(walk, rule, place, "type",
+                 is_wrong_table && rule->kind != TYPE_LIST ? "a list" : NULL);
     return false;
 }
 

@@ -47,15 +47,17 @@ const char *type_rule_check(lua_State *L, const struct type_rule *rule, struct s
 const char *type_rule_check_default(lua_State *L, const struct type_rule *rule);
 
 /* ---- type_results.c ---- */
+#define TYPE_WRONG_RESULT "does not have the declared type"
+
 struct type_shaping {
     struct buffer *out; /* gets the copy; after a failure it has a part of it */
     size_t bytes_max;   /* the limit of that whole buffer, since defaults can enlarge a result */
-    bool is_from_sql;   /* 0 and 1 count as booleans, and a map's keys may be in any order */
+    bool is_from_sql;   /* 0 and 1 count as booleans, because SQL has no others */
     uint64_t visited;   /* is raised by the number of values and fields that were looked at */
     struct error error;
 };
 
-/* Checks the shape of a result, which is one valid msgpack value, but not its bounds. Appends a
+/* Checks the shape of a result, which is one canonical msgpack value, but not its bounds. Appends a
  * copy that has only the declared fields, and the defaults of missing ones. Returns false if the
  * shape is wrong; the error then says where, as in "'[2].id' must be an integer, not a string". */
 bool type_rule_shape(const struct type_rule *rule, struct slice result,

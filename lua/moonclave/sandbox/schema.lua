@@ -6,6 +6,7 @@ local declaration = require "moonclave.sandbox.declaration"
 local fills = require "moonclave.sandbox.fills"
 local index_changes = require "moonclave.sandbox.index_changes"
 local indexes = require "moonclave.sandbox.indexes"
+local types = require "moonclave.sandbox.types"
 
 local fail, names_of = declaration.fail, declaration.names_of
 local is_list, by_name, list_of = declaration.is_list, declaration.by_name, declaration.list_of
@@ -16,7 +17,6 @@ local M = {}
 local TABLES_MAX, COLUMNS_MAX, FORMER_NAMES_MAX = 100, 200, 8
 local KEEP_MS_MAX = 1 << 52
 
-local TYPES = { boolean = true, bytes = true, integer = true, number = true, string = true }
 local RESERVED = { json_each = true, json_tree = true } -- a table would hide these functions
 local DORMANT_PREFIX = "_dormant_" -- as in src/rows/schema.h
 local OBJECT = { __jsontype = "object" }
@@ -98,16 +98,8 @@ local function columns_of(place, declared)
       options,
       "type, default, fill, fill_from, computed, references, on_delete and renamed_from"
     )
-    local kind, mark = (type(options.type) == "string" and options.type or ""):match "^(%l*)(%??)$"
-    if not TYPES[kind] then
-      fail(
-        place,
-        '.%s: a type is "boolean", "bytes", "integer", "number" or "string"; %s',
-        name,
-        "add ? if the value may be missing"
-      )
-    end
-    columns[i] = { name = name, type = kind, optional = mark == "?" }
+    local form = types.read_column(("fsm.lua: %s.%s"):format(place, name), options.type)
+    columns[i] = { name = name, type = form.type, optional = form.optional == true }
     columns[i].renamed_from = former_names_of(place .. "." .. name, options.renamed_from)
     indexes.declare_reference(place .. "." .. name, options, columns[i])
     if options.default ~= nil then

@@ -64,7 +64,7 @@ end
 
 -- ---- the options of a type ----
 
-local function check_names(place, kind, names)
+local function check_names(place, kind, names, declared)
   local options, known = { "type", "default", table.unpack(TYPES[kind]) }, {}
   for _, option in ipairs(options) do
     known[option] = true
@@ -73,14 +73,15 @@ local function check_names(place, kind, names)
     if FORMER_OPTIONS[name] then
       fail(place, ": remove `%s`: %s", name, FORMER_OPTIONS[name])
     elseif not known[name] and not (COLUMN_OPTIONS[name] and TYPES[kind].is_scalar) then
+      local hint = '. If this is a record with a field named type, write type = { type = "%s" }'
+      local may_be_field = type(declared[name]) == "string" or names_of(declared[name])
       fail(
         place,
-        ": the type %s has no option `%s`: it has %s. If this is a record with a field named "
-          .. 'type, write type = { type = "%s" }',
+        ": the type %s has no option `%s`: it has %s%s",
         kind,
         name,
         join(options, "and"),
-        kind
+        may_be_field and hint:format(declared.type) or ""
       )
     end
   end
@@ -198,7 +199,7 @@ function normal(place, declared, depth)
   end
   local kind, mark = declared.type:match "^(%l*)(%??)$"
   local names = TYPES[kind] and names_of(declared) or fail_unknown(place, kind)
-  check_names(place, kind, names)
+  check_names(place, kind, names, declared)
   local form =
     { type = kind, optional = mark == "?" or nil, min = declared.min, max = declared.max }
   check_bounds(place, form)
@@ -235,6 +236,17 @@ function M.read_record(place, declared)
   return record_of(place, declared, 0)
 end
 
+---Returns the normal form for the name of a column's type, such as "string?".
+function M.read_column(place, name)
+  local kind = type(name) == "string" and TYPES[name:match "^(%l*)%??$"]
+  if kind and kind.is_scalar then return normal(place, name, 0) end
+  fail(
+    place,
+    ': a type is "boolean", "bytes", "integer", "number" or "string"; %s',
+    "add ? if the value may be missing"
+  )
+end
+
 -- ---- for the readers of the normal form ----
 
 ---Returns true if a caller must give `field`, which is one of the fields of `record`.
@@ -251,9 +263,6 @@ end
 function M.accepts_null(field)
   return field.optional == true or field.type == "any" or field.default ~= nil
 end
-
----Returns true for the types that a column can have.
-function M.is_scalar(form) return TYPES[form.type].is_scalar == true end
 
 ---Returns the normal form of the arguments in an entry of an app's `declare` (signatures.lua), as a
 ---record. Returns nil if the entry is nil or declares no arguments.

@@ -59,7 +59,7 @@ describe("the program", function()
     assert.equal(10, count(text, "%f[%w]ok%s"), text)
     assert.equal(1, count(text, "@fsm.lua as t"))
     assert.equal(1, count(text, "sandbox/log.lua as t"))
-    assert.equal(1, count(text, "sandbox/arguments.lua as b"))
+    assert.equal(1, count(text, "sandbox/signatures.lua as b"))
   end)
 
   it("charges each load for the powers that the compiler folds", function()

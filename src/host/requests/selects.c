@@ -447,6 +447,17 @@ bool selects_recheck(struct host *host)
     return more;
 }
 
+/* Returns true if the app declares the result of this SELECT. `shaped` then replaces `outcome`. */
+static bool shape(const struct host *host, const struct select *select,
+                  const struct select_outcome *outcome, struct select_outcome *shaped)
+{
+    struct slice name;
+    return outcome->code == ERROR_OK && host->machine.shape_select != NULL &&
+           mp_get_string(select->job.bytes, "name", &name) &&
+           host->machine.shape_select(host->machine.context, name, buffer_slice(&outcome->body),
+                                      select->job.bytes_max, shaped);
+}
+
 void selects_done(struct host *host, uint64_t token, const struct select_outcome *outcome)
 {
     struct select *select = find(host, token);
@@ -474,6 +485,8 @@ void selects_done(struct host *host, uint64_t token, const struct select_outcome
         restart(host, select);
         return;
     }
+    struct select_outcome shaped = {.tables = outcome->tables, .took_us = outcome->took_us};
+    if (shape(host, select, outcome, &shaped)) outcome = &shaped;
     count(host, select, outcome);
     if (select->done != NULL)
         select->done(host, outcome);
@@ -481,6 +494,7 @@ void selects_done(struct host *host, uint64_t token, const struct select_outcome
         live_selected(host, select->result, outcome);
     else if (waiter != NULL && !reads_wait_for_peer(host, waiter))
         answer(host, waiter, outcome->code, buffer_slice(&outcome->body));
+    buffer_deinit(&shaped.body);
     select_free(host, select);
 }
 

@@ -184,6 +184,14 @@ static bool checked_find_select(void *context, struct slice body, struct select_
     return true;
 }
 
+static bool checked_shape_select(void *context, struct slice name, struct slice rows,
+                                 size_t bytes_max, struct select_outcome *shaped)
+{
+    const struct machine *inner = &((const struct sim_machine *)context)->inner;
+    return inner->shape_select != NULL &&
+           inner->shape_select(inner->context, name, rows, bytes_max, shaped);
+}
+
 static bool checked_is_locked_out(void *context, const struct select_query *select)
 {
     const struct sim_machine *machine = context;
@@ -344,6 +352,7 @@ const struct machine machine_checker = {
     .fire = checked_fire,
     .saw = checked_saw,
     .find_select = checked_find_select,
+    .shape_select = checked_shape_select,
     .is_locked_out = checked_is_locked_out,
     .pending = checked_pending,
     .build = checked_build,

@@ -9,6 +9,22 @@
 #include "store/sql/reader.h"
 #include "store/sql/tables.h"
 
+/* A client gets only the declared part of the rows. */
+static uint64_t hash_for_client(const struct sim_node *node, const struct host_select *select,
+                                const struct select_outcome *outcome)
+{
+    const struct machine *machine = &node->machine.inner;
+    struct select_outcome shaped = {0};
+    struct slice name;
+    if (outcome->code == ERROR_OK && mp_get_string(select->bytes, "name", &name) &&
+        machine->shape_select(machine->context, name, buffer_slice(&outcome->body),
+                              select->bytes_max, &shaped))
+        outcome = &shaped;
+    const uint64_t hash = machine_reply_hash(outcome->code, buffer_slice(&outcome->body));
+    buffer_deinit(&shaped.body);
+    return hash;
+}
+
 void selects_note(void *context, const struct host_select *select)
 {
     struct sim_node *node = node_port(context);
@@ -21,8 +37,7 @@ void selects_note(void *context, const struct host_select *select)
     vfs_lossy_seed_sqlite(NULL);
     TRACE(sim, node, "runs a SELECT at index %llu: %s", (unsigned long long)tables->index,
           error_name(outcome.code));
-    clients_selected(node, select->tag,
-                     machine_reply_hash(outcome.code, buffer_slice(&outcome.body)));
+    clients_selected(node, select->tag, hash_for_client(node, select, &outcome));
     outcome.took_us = 1 + draw(sim, STREAM_SELECTS, sim->plan.write_max_us + 1);
     struct blob *report = blob_new_empty(sizeof outcome + outcome.body.size);
     memcpy(report->data, &outcome, sizeof outcome);

@@ -425,19 +425,17 @@ describe("the REPL's help", function()
       "cas{ key = ..., value = ... }    a command of the app\nOnly where it is expected.",
       help.topic("cas", app)
     )
-    app.types = loadfile "lua/moonclave/sandbox/arguments.lua"(function() return {} end) {
-      cas = {
-        key = { type = "string", required = true, max = 9 },
-        value = {
-          type = "list",
-          items = { type = "table", fields = { n = { type = "integer", default = 1 } } },
-        },
-      },
-    }.types
+    local arguments = {
+      key = { type = "string", max = 9 },
+      value = { type = "list?", items = { n = { type = "integer", default = 1 } } },
+    }
+    app.declare = require "moonclave.sandbox.signatures" {
+      declare = { cas = { arguments = arguments } },
+    }.declare
     assert.equal(
       "cas{ key = string, value = list }    a command of the app\nOnly where it is expected.\n"
         .. "  key: a string of at most 9 characters; required\n  value: a list\n"
-        .. "  value[]: a table\n"
+        .. "  value[]: a record\n"
         .. "  value[].n: an integer; default 1",
       help.topic("cas", app)
     )
@@ -600,7 +598,10 @@ describe("moonclave repl", function()
         },
         { { "a b" }, "syntax error near 'b'\n  1 | a b\n" },
         { { 'delete{ key = "none" }' }, "not_found: there is no such key" },
-        { { "put{ key = 1 }" }, "bad_request: a key is a string that is not empty" },
+        {
+          { "put{ key = 1 }" },
+          "bad_request: put: the argument 'key' must be a string of at least 1 byte",
+        },
         { { 'error{ code = "mine", message = "said" }' }, 'code = "mine"' },
         {
           { 'member.remove "n3"' },

@@ -1,4 +1,4 @@
--- fsm.arguments: the declared arguments of commands and queries are checked, whatever interface a
+-- fsm.declare: the declared arguments of commands and queries are checked, whatever interface a
 -- call comes from.
 local fsm = require "native.machine"
 local support = require "support.fsm"
@@ -8,10 +8,12 @@ local function echo(_, arguments) return arguments end
 return {
   commands = { add = echo, free = echo },
   queries = { range = echo, all = echo, add = echo },
-  arguments = {
-    add = { key = "string", by = "number", on = "boolean", options = "table", value = "any" },
-    range = { from = "integer", to = "integer" },
-    all = {},
+  declare = {
+    add = { arguments = {
+      key = "string?", by = "number?", on = "boolean?", options = "list?", value = "any?" } },
+    range = { arguments = { from = "integer?", to = "integer?" } },
+    all = { arguments = {} },
+    free = { access = "public" },
   },
 }]]
 
@@ -29,11 +31,11 @@ describe("declared arguments", function()
 
   it("may use a required argument's declaration for the items of a list", function()
     local shared = support.machine [[
-      local NAME = { type = "string", required = true }
+      local NAME = { type = "string" }
       return {
         commands = {},
         queries = { find = function() return true end },
-        arguments = { find = { name = NAME, others = { type = "list", items = NAME } } },
+        declare = { find = { arguments = { name = NAME, others = { type = "list", items = NAME } } } },
       }]]
     assert.is_true(told(shared:query("find", { name = "a", others = { "b" } })))
     assert.matches("'name' is missing", told(shared:query("find", { others = {} })))
@@ -55,8 +57,8 @@ describe("declared arguments", function()
 
   it("of the type number are finite, also in lists and tables", function()
     local nested = support.machine [[return { commands = {}, queries = { q = function() end },
-      arguments = { q = { list = { type = "list", items = "number" },
-        record = { type = "table", fields = { n = { type = "number", min = 0 } } } } } }]]
+      declare = { q = { arguments = { list = { type = "list?", items = "number" },
+        record = { type = "record?", fields = { n = { type = "number", min = 0 } } } } } } }]]
     for _, n in ipairs { 0 / 0, math.huge, -math.huge } do
       assert.equal(
         "bad_request: add: the argument 'by' must be a number, not infinite or NaN",
@@ -65,16 +67,6 @@ describe("declared arguments", function()
       assert.equal("bad_request", (nested:query("q", { list = { 1, n } })))
       assert.equal("bad_request", (nested:query("q", { record = { n = n } })))
     end
-  end)
-
-  it("can be nullable, except for the items of a list #extra", function()
-    local function load(declared)
-      local source = "return { commands = { set = print }, arguments = { set = { a = %s } } }"
-      return select(2, fsm.new():load(fsm.bundle { ["fsm.lua"] = source:format(declared) }))
-    end
-    local text = "{ type = 'string', nullable = true }"
-    assert.is_nil(load(text))
-    assert.matches("cannot be nullable", load("{ type = 'list', items = " .. text .. " }"))
   end)
 
   it("may be omitted, and null counts as omitted unless the type is any", function()
@@ -108,7 +100,7 @@ describe("declared arguments", function()
       apply("add", { by = "1e999" })
     )
     assert.equal(
-      "bad_request: add: the argument 'by' must be a number, not these bytes",
+      "bad_request: add: the argument 'by' must be a number, not bytes that are not UTF-8",
       apply("add", { by = "\xff" })
     )
     assert.equal(
@@ -125,7 +117,7 @@ describe("declared arguments", function()
       ask("range", { form = 1, to = 2, z = 1 })
     )
     assert.equal(
-      "bad_request: range has no argument 'without a name': it takes from and to",
+      "bad_request: range takes named arguments, in a table, not a list",
       ask("range", { 1 })
     )
     assert.equal(
@@ -133,7 +125,7 @@ describe("declared arguments", function()
       ask("all", { x = 1 })
     )
     assert.equal(
-      "bad_request: range takes named arguments, in a table, not a string",
+      'bad_request: range takes named arguments, in a table, not the text "a"',
       ask("range", "a")
     )
   end)
@@ -162,40 +154,50 @@ describe("declared arguments", function()
   )
 
   it("are validated when the app loads", function()
-    for arguments, message in pairs {
-      ["{ get = { a = 'integer' } }"] = "fsm.lua: arguments.get: there is no command and no "
-        .. "query of that name",
-      ["{ put = { a = 'int' } }"] = "fsm.lua: arguments.put.a: a type is",
-      ["{ put = { 'a' } }"] = "fsm.lua: arguments.put must be a table of names and types",
-      ["{ put = 'a' }"] = "fsm.lua: arguments.put must be a table of names and types",
-      ["{ put = { a = { 'integer' } } }"] = "fsm.lua: arguments.put.a: a type is",
-      ["{ put = { a = { type = 'string', requried = true } } }"] = "fsm.lua: arguments.put.a: the type string has no "
-        .. "option `requried`: it has type, required, default, nullable, min, max and one_of",
-      ["{ put = { a = { type = 'any', required = 1 } } }"] = "fsm.lua: arguments.put.a.required must "
-        .. "be true or false",
-      ["{ put = { a = { type = 'any', required = true, default = 1 } } }"] = "fsm.lua: arguments.put.a: give required",
-      ["{ put = { a = { type = 'integer', min = 2, max = 1 } } }"] = "fsm.lua: arguments.put.a: min is above max",
-      ["{ put = { a = { type = 'integer', min = 0.5 } } }"] = "fsm.lua: arguments.put.a.min must be an integer",
-      ["{ put = { a = { type = 'list', max = -1 } } }"] = "fsm.lua: arguments.put.a.max must be "
-        .. "an integer from 0",
-      ["{ put = { a = { type = 'number', max = 1 / 0 } } }"] = "fsm.lua: arguments.put.a.max must be "
-        .. "a finite number",
-      ["{ put = { a = { type = 'string', one_of = {} } } }"] = "fsm.lua: arguments.put.a.one_of must be a list of",
-      ["{ put = { a = { type = 'string', one_of = { 'x', 1 } } } }"] = "fsm.lua: arguments.put.a.one_of must be a list",
-      ["{ put = { a = { type = 'list', items = { type = 'table', fields = { b = 'int' } } } } }"] = "fsm.lua: arguments.put.a.items.fields.b: a type is",
-      ["{ put = { a = { type = 'list', items = { type = 'any', default = 1 } } } }"] = "fsm.lua: arguments.put.a.items: an item cannot be missing",
-      ["{ put = { a = { type = 'integer', default = 0, min = 1 } } }"] = "fsm.lua: arguments.put.a: the argument "
-        .. "'default' must be an "
-        .. "integer of at least "
-        .. "1, not the number 0",
-      ["5"] = "fsm.lua: `arguments` is a table of tables",
-      ["{ 5 }"] = "fsm.lua: `arguments` is a table of tables",
+    local function assert_rejected(declare, message)
+      local source = "return { commands = { put = function() end }, declare = %s }"
+      local _, text = pcall(support.machine, source:format(declare))
+      assert.matches("script_error: fsm.lua: " .. message, tostring(text), 1, true)
+    end
+    for declare, message in pairs {
+      ["{ get = {} }"] = "declare.get: there is no command and no query of that name",
+      ["{ put = { a = 'integer' } }"] = "declare.put has no option `a`",
+      ["{ put = { access = print } }"] = "declare.put.access is not one of",
+      ["{ put = { arguments = { 'a' } } }"] = "declare.put.arguments must be a table of names",
+      ["{ put = { arguments = 'a' } }"] = "declare.put.arguments must be a record",
+      ["{ put = { arguments = { type = 'list' } } }"] = "declare.put.arguments must be a record",
+      ["{ put = { result = 'int' } }"] = "declare.put.result: a type is",
+      ["5"] = "`declare` is a table of tables",
+      ["{ 5 }"] = "`declare` is a table of tables",
     } do
-      local _, text = pcall(
-        support.machine,
-        ("return { commands = { put = function() end }, arguments = %s }"):format(arguments)
-      )
-      assert.matches("script_error: " .. message, text, 1, true)
+      assert_rejected(declare, message)
+    end
+    for declared, message in pairs {
+      ["'int'"] = ": a type is",
+      ["print"] = ": a type is",
+      ["'table'"] = ': there is no type "table"',
+      ["{ 'integer' }"] = " must be a table of names and types. For a list, write types.list",
+      ["{ type = 'string', mx = 1 }"] = ": the type string has no option `mx`: it has type, default",
+      ["{ type = 'string', id = 'integer' }"] = ": the type string has no option `id`: it has type, "
+        .. "default, min, max and one_of. If this is a record with a field named type",
+      ["{ type = 'any', required = true }"] = ": remove `required`",
+      ["{ type = 'any', nullable = true }"] = ": remove `nullable`",
+      ["{ type = 'integer', min = 2, max = 1 }"] = ": min is above max",
+      ["{ type = 'integer', min = 0.5 }"] = ".min must be an integer",
+      ["{ type = 'list', max = -1 }"] = ".max must be an integer from 0",
+      ["{ type = 'number', max = 1 / 0 }"] = ".max must be a finite number",
+      ["{ type = 'string', one_of = {} }"] = ".one_of must be a list of",
+      ["{ type = 'string', one_of = { 'x', 1 } }"] = ".one_of must be a list of",
+      ["{ type = 'list', items = { b = 'int' } }"] = ".items.b: a type is",
+      ["{ type = 'list', items = 'string?' }"] = ".items: an item cannot be missing",
+      ["{ type = 'map', items = { type = 'any', default = 1 } }"] = ".items: an item cannot be",
+      ["{ type = 'any', default = print }"] = ".default must be plain data",
+      ["{ type = 'integer', default = 0, min = 1 }"] = ": the argument 'default' must be an integer",
+      [("{ a = "):rep(8) .. "'any'" .. (" }"):rep(8)] = (".a"):rep(8)
+        .. " is nested deeper than 8",
+    } do
+      local declare = ("{ put = { arguments = { a = %s } } }"):format(declared)
+      assert_rejected(declare, "declare.put.arguments.a" .. message)
     end
   end)
 end)
@@ -206,10 +208,10 @@ describe("arguments with options", function()
     function()
       machine = support.machine [[
       local function echo(_, arguments) return arguments end
-      local line = { type = "table", fields = {
-        item = { type = "string", required = true, min = 1, max = 3 },
+      local line = {
+        item = { type = "string", min = 1, max = 3 },
         count = { type = "integer", default = 1, min = 1, max = 9 },
-      } }
+      }
       return {
         commands = { keep = function(state, arguments)
           table.insert(arguments.tags, "new")
@@ -217,17 +219,23 @@ describe("arguments with options", function()
           return state.kept
         end },
         queries = { order = echo, fit = echo },
-        arguments = {
-          order = { id = { type = "integer", required = true }, lines = { type = "list", items = line, max = 2 } },
-          fit = {
-            size = { type = "string", one_of = { "s", "m", "l" } }, floor = { type = "integer", one_of = { 0, 2 } },
-            share = { type = "number", min = 0, max = 1.5 }, big = { type = "integer", max = (1 << 62) + 1 },
-            numbers = { type = "list", items = "integer" }, things = "list",
-          },
-          keep = {
-            tags = { type = "list", default = {} }, on = { type = "boolean", default = false },
-            page = { type = "table", default = {}, fields = { limit = { type = "integer", default = 10 } } },
-          },
+        declare = {
+          order = { arguments = { id = "integer", lines = { type = "list?", items = line, max = 2 } } },
+          fit = { arguments = {
+            size = { type = "string?", one_of = { "s", "m", "l" } },
+            floor = { type = "integer?", one_of = { 0, 2 } },
+            share = { type = "number?", min = 0, max = 1.5 },
+            big = { type = "integer?", max = (1 << 62) + 1 },
+            numbers = { type = "list?", items = "integer" },
+            things = "list?",
+            raw = { type = "bytes?", max = 3 },
+            counts = { type = "map?", items = "integer", max = 30 },
+          } },
+          keep = { arguments = {
+            tags = { type = "list", default = {} },
+            on = { type = "boolean", default = false },
+            page = { type = "record", default = {}, fields = { limit = { type = "integer", default = 10 } } },
+          } },
         },
       }]]
     end
@@ -275,14 +283,15 @@ describe("arguments with options", function()
     assert.matches("must be an integer of at most", ask("fit", { big = (1 << 62) + 2 }))
   end)
 
-  it("have their length measured in characters, or in bytes if they are not UTF-8", function()
+  it("have their length measured in characters, or in bytes for the type bytes", function()
     local function item(text) return ask("order", { id = 1, lines = { { item = text } } }) end
     local wrong =
       "order: the argument 'lines[1].item' must be a string of 1 to 3 characters, not one of "
     assert.same({ id = 1, lines = { { item = "ééé", count = 1 } } }, item "ééé")
     assert.equal(wrong .. 4, item "éééé")
     assert.equal(wrong .. 0, item "")
-    assert.equal(wrong .. 5, item "a\x80\x80\x80\x80")
+    assert.same({ raw = "\0\255a" }, ask("fit", { raw = "\0\255a" }))
+    assert.matches("of at most 3 bytes, not one of 4", ask("fit", { raw = "éé" }))
   end)
 
   it("may be restricted to a list of values", function()
@@ -306,7 +315,7 @@ describe("arguments with options", function()
       "fit: the argument 'numbers[2]' must be an integer, not null",
       ask("fit", { numbers = { 1, fsm.null } })
     )
-    for _, other in ipairs { { a = 1 }, { [2] = 1 }, { 1, a = 1 }, fsm.object {} } do
+    for _, other in ipairs { { a = 1 }, { [2] = 1 }, { 1, a = 1 }, fsm.object { 1 } } do
       assert.equal(
         "fit: the argument 'things' must be a list, not a table",
         ask("fit", { things = other })
@@ -326,17 +335,64 @@ describe("arguments with options", function()
       "order has no argument 'lines[1].cuont': lines[1] takes count and item",
       lines { cuont = 1 }
     )
-    assert.equal("order: the argument 'lines[1]' must be a table, not the number 7", lines(7))
+    assert.equal("order: the argument 'lines[1]' must be a record, not the number 7", lines(7))
+  end)
+
+  it("may be maps, whose keys are text", function()
+    assert.same({ counts = { a = 1, b = 2 } }, ask("fit", { counts = { a = "1", b = 2 } }))
+    assert.matches("'counts.b' must be an integer", ask("fit", { counts = { b = fsm.null } }))
+    assert.matches(
+      "must be a map of at most 30 items, not a list",
+      ask("fit", { counts = { 1 } })
+    )
+    assert.matches("numbers as keys", ask("fit", { counts = { [5] = 1 } }))
+    assert.matches("a key that is not text", ask("fit", { counts = { ["\255"] = 1 } }))
+  end)
+
+  it("list each mistake in `fields`, sorted, and without the caller's values", function()
+    local lines = { { item = "", count = 10 }, { cuont = 1 }, { item = 5 } }
+    assert.same({
+      { path = "aa", rule = "unknown" },
+      { path = "id", rule = "required" },
+      { path = "lines", rule = "max", limit = 2, size = 3 },
+      { path = "lines[1].count", rule = "max", limit = 9 },
+      { path = "lines[1].item", rule = "min", limit = 1, size = 0 },
+      { path = "lines[2].cuont", rule = "unknown" },
+      { path = "lines[2].item", rule = "required" },
+      { path = "lines[3].item", rule = "type" },
+    }, select(2, machine:query("order", { aa = 1, lines = lines })).fields)
+    local _, err = machine:query("fit", { size = "xl" })
+    assert.same({ { path = "size", rule = "one_of" } }, err.fields)
+  end)
+
+  it("list only the first 20 mistakes, whatever the order of a table", function()
+    local numbers, counts, unknown = {}, {}, {}
+    for i = 1, 30 do
+      numbers[i], counts[("k%02d"):format(i)], unknown[("k%02d"):format(i)] = "x", "x", 1
+    end
+    for format, arguments in pairs {
+      ["numbers[%d]"] = { numbers = numbers },
+      ["counts.k%02d"] = { counts = counts },
+      ["k%02d"] = unknown,
+    } do
+      local fields = select(2, machine:query("fit", arguments)).fields
+      assert.equal(20, #fields)
+      for i, field in ipairs(fields) do
+        assert.equal(format:format(i), field.path)
+      end
+    end
   end)
 end)
 
 it("a query cannot declare an argument whose name its URL reserves", function()
-  local source = "return { commands = { c = log }, queries = { q = log }, arguments = { %s } }"
-  support.machine(source:format "c = { timeout = 'integer' }")
+  local source = "return { commands = { c = log }, queries = { q = log }, declare = { %s } }"
+  support.machine(source:format "c = { arguments = { timeout = 'integer' } }")
   for _, name in ipairs { "timeout", "consistency" } do
     assert.error_matches(
-      function() support.machine(source:format("q = { a = 'any', " .. name .. " = 'any' }")) end,
-      "arguments.q." .. name .. ": this name is reserved"
+      function()
+        support.machine(source:format("q = { arguments = { " .. name .. " = 'any' } }"))
+      end,
+      "declare.q.arguments." .. name .. ": this name is reserved"
     )
   end
 end)

@@ -47,7 +47,7 @@ describe("a parameter of a named SELECT", function()
         "SELECT n FROM t WHERE length(k) = :x",
       } do
         assert.matches(
-          "^fsm.lua: sql.queries.q: :x needs a type.*fsm.arguments%. If .* its table$",
+          "^fsm.lua: sql.queries.q: :x needs a type.*fsm.declare%. If .* its table$",
           rejection(statement) or statement
         )
         assert.is_nil(rejection(statement, '{ q = { x = "integer", n = "integer" } }'))

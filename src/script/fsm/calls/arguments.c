@@ -55,7 +55,7 @@ void fsm_encode_result(lua_State *L, const struct fsm_function *function, int at
     budget_charge(L, shaping.visited);
     budget_charge_bytes(L, written);
     if (fits) return;
-    lua_pushfstring(L, "the result of %s does not have the declared type: %s",
+    lua_pushfstring(L, "the result of %s " TYPE_WRONG_RESULT ": %s",
                     value_push_text(L, function->name), shaping.error.text);
     lua_error(L);
 }

@@ -9,6 +9,7 @@
 #include "script/fsm/calls/calls.h"
 #include "script/fsm/core/app.h"
 #include "script/fsm/core/locks.h"
+#include "script/type_rules.h"
 #include "script/values.h"
 
 #include <assert.h>
@@ -92,6 +93,9 @@ void fsm_mark_checks(lua_State *L)
         query->is_select = true;
         query->is_check = lua_tocfunction(L, -1) != return_arguments;
         lua_pop(L, 1);
+        if (query->result && (query->result->kind != TYPE_LIST))
+            luaL_error(L, "%s: a SELECT returns a list of rows: write types.list { COLUMN = TYPE }",
+                       value_push_text(L, query->result->place));
         /* Without types, Lua and SQLite could disagree about whether 1 and "1" are equal. */
         if (query->is_check && !query->rule)
             luaL_error(L,
@@ -170,6 +174,24 @@ static void count_select(void *context, struct slice name, const struct select_o
         stats_add(&query->stats, STAT_BUGS, 1);
 }
 
+static bool shape_select(void *context, struct slice name, struct slice rows, size_t bytes_max,
+                         struct select_outcome *shaped)
+{
+    const struct fsm_function *query = fsm_find(&((const struct fsm *)context)->app->queries, name);
+    if (!query || !query->result) return false;
+    struct type_shaping shaping = {
+        .out = &shaped->body, .bytes_max = bytes_max, .is_from_sql = true};
+    shaped->code = ERROR_OK;
+    if (type_rule_shape(query->result, rows, &shaping)) return true;
+    struct error error;
+    shaped->code =
+        error_set(&error, shaping.error.code, "the result of %.*s " TYPE_WRONG_RESULT ": %.300s",
+                  SLICE_PRINTF(name), shaping.error.text);
+    buffer_clear(&shaped->body);
+    reply_write_error(&shaped->body, shaped->code, error.text);
+    return true;
+}
+
 /* Returns the statement if it is the app's, and nothing for the ad hoc statement of an operator. */
 static struct slice statement_of_app(const struct select_query *select)
 {
@@ -215,5 +237,6 @@ void fsm_machine_selects(struct machine *machine)
 {
     machine->find_select = find_select;
     machine->count_select = count_select;
+    machine->shape_select = shape_select;
     machine->is_locked_out = is_locked_out;
 }
