@@ -114,12 +114,14 @@ describe("the guide's reference", function()
     assert_same(fsm.value(list), written)
   end)
 
-  it("lists exactly the names in moonclave.timezones", function()
-    local real = {}
-    for name in pairs(require "moonclave.timezones") do
-      real["timezones." .. name] = true
+  it("lists exactly the names in moonclave.timezones and moonclave.types", function()
+    for _, module in ipairs { "timezones", "types" } do
+      local real = {}
+      for name in pairs(require("moonclave." .. module)) do
+        real[module .. "." .. name] = true
+      end
+      assert_same(real, documented(module, {}))
     end
-    assert_same(real, documented("timezones", {}))
   end)
 
   it("lists exactly the names that a handler has beyond standard Lua", function()

@@ -5,7 +5,7 @@ return {
   usage = "APP [flags]",
   help = [[
 Prints the types of an app's commands, queries and feeds for a client library. A type checker then
-rejects a misspelled name or a wrong argument. The types come from fsm.arguments and api.results.
+rejects a misspelled name or a wrong argument. The types come from fsm.declare and from the routes.
 The types that routes declare are included, for use with any HTTP library.
 Names whose access is "internal" are left out. The command needs no cluster. It does not run
 fsm.init, but it does run api.start, which gets the app_config of --config.

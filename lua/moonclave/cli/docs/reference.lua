@@ -6,6 +6,7 @@ local M = {}
 local FILES = {
   "fsm",
   "app",
+  "types",
   "leases",
   "pure",
   "timezones",

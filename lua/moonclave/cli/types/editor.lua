@@ -26,6 +26,7 @@ local ANNOTATED = {
   "kit.meta.pure",
   "kit.meta.sim",
   "kit.meta.timezones",
+  "kit.meta.types",
   "kit.meta.workflows",
   "sim",
   "kit.sim.app",
@@ -36,7 +37,7 @@ local ANNOTATED = {
 
 -- The language server needs a file for each name that `require` gets. These modules have none in
 -- kit/meta, which refers to each of them by a class of the same name.
-local CLASSES = { "base64", "json", "leases", "sha256", "timezones", "workflows" }
+local CLASSES = { "base64", "json", "leases", "sha256", "timezones", "types", "workflows" }
 local CLASS = "---@meta moonclave.$\n\n---@class moonclave.$\nlocal M = {}\n\nreturn M\n"
 
 -- Returns a module without its code: the annotations, and the tables and functions that they

@@ -4,7 +4,7 @@
 ## Modules, in fsm.lua
 
 Every app begins with `local fsm = require "moonclave.fsm" { version = 1 }`. The resulting table has
-empty `commands`, `queries` and `arguments` tables for you to fill. It also has the following
+empty `commands`, `queries` and `declare` tables for you to fill. It also has the following
 functions, which add [modules](modules.md) and call one command from another.
 ]]
 
@@ -32,7 +32,7 @@ function fsm.use(name, module, options) end
 ---@param options { table: string, columns?: string, where?: string, check?: function }
 ---  `table` names the SQL table. `check` [decides who may read](sql.md#checking-the-caller).
 ---  `columns` is an SQL list of the columns to return, by default all. `where` is an SQL condition,
----  which may use `:user` and the arguments in `fsm.arguments[name]`.
+---  which may use `:user` and the arguments in `fsm.declare[name]`.
 function fsm.feed(name, options) end
 
 ---Runs a command of the app or a module within the current transaction. If that command rejects the

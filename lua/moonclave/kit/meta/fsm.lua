@@ -42,10 +42,8 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---  transaction.
 ---@field queries? table<string, fun(state: table, arguments: any, ctx: moonclave.context): any> The
 ---  functions that read the state without changing it, by name.
----@field arguments? table<string, table<string, moonclave.type|moonclave.argument>> The
----  [argument declarations](apps.md#arguments) of each command and query, as in
----  `{ buy = { name = "string" } }`. A request that does not match is rejected with `bad_request`.
----  Functions without a declaration accept any arguments.
+---@field declare? table<string, moonclave.declaration> The [declarations](apps.md#declarations) of
+---  the commands and queries, by name, as in `{ buy = { arguments = { name = "string" } } }`.
 ---@field sql? moonclave.sql The app's [SQL tables](sql.md), and the SELECT statements that read
 ---  them.
 ---@field expected_errors? string[] The error codes that end background work without
@@ -127,23 +125,14 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---  has the given value, or one of a list of values. `null` selects the rows in which it is NULL.
 ---  `{ except = VALUES }` selects the rows in which it is neither NULL nor one of those values.
 
----The name of a type in an [argument declaration](apps.md#arguments).
----@alias moonclave.type "any"|"boolean"|"integer"|"list"|"number"|"string"|"table"
-
----The declaration of one argument in `fsm.arguments`, for example
----`{ type = "integer", default = 10, min = 1, max = 100 }`.
----@class moonclave.argument
----@field type moonclave.type The type that the argument must have.
----@field required? boolean If true, a request that omits the argument is rejected.
----@field default? any The value to use when a request omits the argument.
----@field nullable? boolean If true, the function receives `null` when a request sends null.
----@field min? number The minimum value of a number, or the minimum length of a string or list.
----@field max? number The maximum value of a number, or the maximum length of a string or list.
----@field one_of? (string|integer)[] The allowed values of a string or integer argument.
----@field fields? table<string, moonclave.type|moonclave.argument> The declarations of a table
----  argument's fields. Undeclared fields are rejected.
----@field items? moonclave.type|moonclave.argument The declaration that every item of a list
----  argument must match.
+---The entry of a command, query, SELECT or feed in `fsm.declare`.
+---@class moonclave.declaration
+---@field access? string|{ callers: string[] } [Who may call](security.md#access-rules) the
+---  function, such as "public" or "internal".
+---@field arguments? table The record of its arguments. A request that does not match is rejected
+---  with `bad_request`. Without this field, the function accepts any arguments.
+---@field result? moonclave.type The type of its [result](apps.md#results). Clients get only the
+---  declared fields.
 
 ---The `ctx` parameter of commands and queries, which describes the current request. In a command,
 ---its values are the same on every node.
