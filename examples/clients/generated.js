@@ -8,7 +8,7 @@ const api = new Api({
 });
 
 await api.v1.put({ key: "fruit/apple", value: "red" });
-await api.kv.putKvByKey(encodeURIComponent("fruit/lime"), "green"); // a route of api.lua
+await api.store.postStore({ key: "fruit/lime", value: "green" }); // a route of api.lua
 const { data } = await api.v1.list({ prefix: "fruit/", limit: 10 });
 for (const item of data) console.log(item.key, item.value);
 await api.v1.delete({ key: "nothing" }).catch(({ status, error }) => console.log(status, error.error.code));
