@@ -11,9 +11,7 @@ local next = next -- fsm.lua may replace this global before the app is assembled
 local VERSIONS = "_modules" -- the key of the state under which each module's version is kept
 
 local FIELDS = {
-  access = "table",
   api = "string",
-  arguments = "table",
   callbacks = "table",
   checks = "table",
   commands = "table",
@@ -390,7 +388,7 @@ end
 
 -- Returns the restrictions that a module declares, by the names of its commands and queries.
 local function access_of(module)
-  local access = copy(module.access or {})
+  local access = {}
   for own, entry in pairs(module.declare or {}) do
     access[own] = entry.access
   end
@@ -400,7 +398,14 @@ end
 local function check_module(name, module)
   for field, value in pairs(module) do
     local kind = math.type(value) or type(value)
-    if not FIELDS[field] then
+    if field == "access" or field == "arguments" then
+      fail(
+        "the module %s has a field `%s`, which nothing reads: write declare.NAME = { %s = ... }",
+        name,
+        field,
+        field
+      )
+    elseif not FIELDS[field] then
       local known = {}
       for one in pairs(FIELDS) do
         known[#known + 1] = one
@@ -449,7 +454,7 @@ local function check_module(name, module)
   for own, rule in pairs(access_of(module)) do
     local selects = (module.sql or {}).queries or {}
     if not ((module.commands or {})[own] or (module.queries or {})[own] or selects[own]) then
-      fail("the module %s: `access` names `%s`, which is not its command or query", name, own)
+      fail("the module %s: `declare` names `%s`, which is not its command or query", name, own)
     elseif rule ~= "operate" and rule ~= "admin" and rule ~= "internal" then
       fail(
         "the module %s: `access` can only restrict `%s` to operate, admin or internal. "
@@ -538,9 +543,6 @@ local function add_module(app, mount, wrapped)
       claim(app, field, name .. "." .. own, wrapper)
       wrapped[wrapper] = body
     end
-  end
-  for own, declared in pairs(module.arguments or {}) do
-    claim(app, "arguments", name .. "." .. own, declared)
   end
   for own, entry in pairs(module.declare or {}) do
     local types = copy(entry)
@@ -737,17 +739,10 @@ local function add_feed(app, name, feed)
   local declared = app.sql and app.sql.tables and app.sql.tables[feed.table]
   if not declared then fail("the feed %s: fsm.sql has no table %s", name, feed.table) end
   app.sql.tables[feed.table] = with_feed_index(declared)
-  local columns, arguments = {}, copy(FEED_ARGUMENTS)
+  local columns = {}
   for column in pairs(declared.columns or {}) do
     columns[#columns + 1] = ('"%s"'):format(column)
   end
-  for argument, form in pairs(app.arguments[name] or {}) do
-    if arguments[argument] then
-      fail("the feed %s needs the argument `%s` for its cursor: rename yours", name, argument)
-    end
-    arguments[argument] = form
-  end
-  if app.arguments[name] then app.arguments[name] = arguments end
   app.declare[name] = feed_declaration(name, app.declare[name] or {})
   app.sql.queries = app.sql.queries or {}
   if app.sql.queries[name] then fail("%s is both a feed and a SELECT: rename one", name) end
@@ -772,6 +767,20 @@ local function check_declare(old, new)
     end
   end
 end
+
+local function reject_arguments()
+  error(
+    "nothing reads `arguments`: write fsm.declare.NAME = { arguments = { ... } }, where a field "
+      .. "is required unless its type ends in ?",
+    2
+  )
+end
+
+-- This explains `fsm.arguments.NAME = ...`. The host rejects a whole table of that name.
+local FORMER_ARGUMENTS = setmetatable(
+  {},
+  { __index = reject_arguments, __newindex = reject_arguments }
+)
 
 local function check_own_declarations(declare, mounts)
   for name in pairs(declare) do
@@ -813,8 +822,7 @@ return function(app)
   -- `mounts` is a list, and also has each mount under its name.
   local mounts, host = {}, { checks = {} }
   local calls, attempt = calls_of(host)
-  app.commands, app.queries, app.arguments =
-    app.commands or {}, app.queries or {}, app.arguments or {}
+  app.commands, app.queries = app.commands or {}, app.queries or {}
 
   local function use(name, module, options)
     if type(name) ~= "string" or not name:find "^%l[%l%d_]*$" then
@@ -854,6 +862,7 @@ return function(app)
   -- assignment is seen.
   local inherited = { use = use, feed = feed, sql = app.sql or { tables = {}, queries = {} } }
   local metatable = { __index = setmetatable(inherited, { __index = calls }) }
+  inherited.arguments = FORMER_ARGUMENTS
   check_declare({}, app.declare or {})
   inherited.declare, app.declare, app.sql = app.declare or {}, nil, nil
   function metatable.__newindex(_, field, value)

@@ -37,9 +37,6 @@ end
 --            query, and `is_result` unless they are for its arguments.
 return function(app)
   local declared, entries, roots = app.declare == nil and {} or app.declare, {}, {}
-  if app.arguments and names_of(declared) then
-    require "moonclave.sandbox.old_types".add_arguments(declared, app.arguments)
-  end
   local names = names_of(declared)
     or fail("`declare`", ' is a table of tables: { NAME = { arguments = { id = "integer" } } }')
   local rules_of_access = {}

@@ -6,8 +6,7 @@
 --   search_app                        the package searcher for the app's modules
 --   declare_secrets                   from secrets.lua
 --   has_file(module)                  returns true if the module is among the app's files
---   results_of                        from results.lua
-local distance, add, add_tasks, search_app, declare_secrets, has_file, results_of = ...
+local distance, add, add_tasks, search_app, declare_secrets, has_file = ...
 local access = require "moonclave.worker.access"
 local add_modules = require "moonclave.worker.modules"
 local authenticator = require "moonclave.worker.authenticate"
@@ -38,7 +37,6 @@ local fields = { -- name, type, how many characters may be mistyped
   { "tasks", "table", 0 },
   { "cors", "table", 0 },
   { "secrets", "table", 1 },
-  { "results", "table", 1 },
   { "authenticate", "function", 3 },
   { "authenticate_cache_ms", "number", 3 },
   { "format_error", "function", 3 },
@@ -59,7 +57,7 @@ local function check_field(name, value, knows_modules)
     end
   end
   if name == "arguments" then
-    fail "api.lua: an api has no `arguments`: declare them in fsm.lua"
+    fail "api.lua: an api has no `arguments`: declare them in fsm.lua, with fsm.declare"
   end
   if meant then fail("api.lua: an api has no `%s`: it has `%s`", name, meant) end
   if not knows_modules then return end
@@ -69,13 +67,19 @@ local function check_field(name, value, knows_modules)
         .. "/v1/command, /v1/query or static files. Give those an `access` in fsm.declare"
     )
   end
+  if name == "results" then
+    fail(
+      "api.lua: nothing reads `results`: write fsm.declare.NAME = { result = ... } in fsm.lua, "
+        .. "where a value is required unless its type ends in ?"
+    )
+  end
   if name == "actions" then
     fail "api.lua: nothing reads `actions`: use workflows, or give a queue the option `action`"
   end
   fail(
     "api.lua: nothing reads `%s`: make it a local if it is your own, or upgrade this node if "
       .. "it is from a newer release. An api has routes, tasks, start, stop, "
-      .. "on_event, globals, access, authenticate, token_header, require_key, cors, results, "
+      .. "on_event, globals, access, authenticate, token_header, require_key, cors, "
       .. "authenticate_cache_ms, format_error, route_middleware and secrets",
     name
   )
@@ -309,11 +313,8 @@ return function(config, names)
   report.limits = limits_of(routes)
   report.operations = operations.read(routes)
   report.has_tasks = next(api.tasks or {}) ~= nil
-  -- If one of the app's modules reads one of these two fields, the field belongs to that module.
+  -- If one of the app's modules reads this field, the field belongs to that module.
   if not read.token_header then report.token_header = token_header_of(api.token_header) end
-  if api.results ~= nil and not read.results then
-    report.results = results_of(api.results, names)
-  end
   declare_secrets(api.secrets or {})
   local stop, on_event = api.stop, api.on_event
   local authenticate, cache_ms = api.authenticate, api.authenticate_cache_ms

@@ -180,7 +180,6 @@ return load_api(
   add_tasks,
   search_app,
   secrets.declare,
-  native.find,
-  library "moonclave/worker/results.lua"()
+  native.find
 ),
   run_callbacks

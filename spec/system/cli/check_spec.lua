@@ -688,7 +688,12 @@ describe("moonclave check", function()
     {
       "",
       "access = { audit = 'admin' }",
-      "`access`: move it to the table that api.lua returns [loading]",
+      "`access`: write fsm.declare.NAME = { access = ... } [loading]",
+    },
+    {
+      "results = { audit = 'any' }",
+      "",
+      "write fsm.declare.NAME = { result = ... } in fsm.lua",
     },
     { "", "Queries = {}", "write `queries`, or make it a local [loading]" },
   } do

@@ -86,13 +86,13 @@ function M.of(path, config)
     reject
   )
   local declare, selects = machine:names().declare or {}, (machine:sql() or {}).queries or {}
-  local results, routes = api.results or {}, routes_of(api.route_types or {}, rules.routes)
+  local routes = routes_of(api.route_types or {}, rules.routes)
   local calls = { commands = {}, queries = {}, feeds = {}, routes = routes }
   for _, kind in ipairs { "commands", "queries" } do
     for _, name in ipairs(names.of(rules[kind])) do
       if rules[kind][name] ~= "internal" then
         local args = arguments_of(types.arguments_of(declare[name]))
-        local result = (declare[name] or {}).result or results[name] or ANY
+        local result = (declare[name] or {}).result or ANY
         table.insert(calls[kind], { name = name, args = args, result = result })
       end
     end

@@ -111,8 +111,6 @@ void fsm_take_declarations(lua_State *L, int module, struct mp_map *names)
                                       .bytes_max = fsm_of(L)->budget.block_max};
     buffer_clear(types);
     struct mp_map map = mp_map_begin(types);
-    if (lua_getfield(L, module, "arguments") != LUA_TNIL)
-        value_encode_with(L, lua_gettop(L), mp_put(&map, "arguments"), &rules);
     if (lua_getfield(L, module, "declare") != LUA_TNIL)
         value_encode_with(L, lua_gettop(L), mp_put(&map, "declare"), &rules);
     lua_settop(L, top);
