@@ -148,6 +148,17 @@ local function reject_unknown(key, valid, distance)
   )
 end
 
+-- Returns true for a command or query that belongs to no module.
+local function is_own_name(names, key)
+  if modules_of(names)[key:match "^([^.]+)%."] then return false end
+  for _, list in ipairs { names.commands, names.queries } do
+    for _, name in ipairs(list) do
+      if name == key then return true end
+    end
+  end
+  return false
+end
+
 -- `kind` is the key's value in the result of valid_keys.
 local function check_rule(api, key, rule, kind)
   local wrong = objection(rule)
@@ -159,7 +170,7 @@ local function check_rule(api, key, rule, kind)
   if wrong then fail("the rule of `%s` %s", key, wrong) end
 end
 
----Raises an error if api.access has a rule that is malformed, or that would have no effect, or if
+---Raises an error if api.access has a rule that is malformed, misplaced or without effect, or if
 ---a declared rule admits callers who cannot make the call.
 ---@param names? table as for M.resolve. If it is nil, the keys are not checked
 ---@param distance fun(a: string, b: string): integer counts the characters that differ
@@ -174,8 +185,13 @@ function M.check(api, names, distance)
   for _, key in ipairs(sorted_keys(access)) do
     check_rule(api, key, access[key], valid and valid[key])
     if valid and not valid[key] then reject_unknown(key, valid, distance) end
-    if declared[key] then
-      fail("fsm.declare gives `%s` its access: remove it from api.access", key)
+    if names and is_own_name(names, key) then
+      fail(
+        "api.access names `%s`, which is the app's own: move its rule to fsm.lua, as in "
+          .. "fsm.declare%s = { access = ... }",
+        key,
+        key:find "^[%a_][%w_]*$" and "." .. key or ("[%q]"):format(key)
+      )
     end
   end
   for _, name in ipairs(sorted_keys(declared)) do

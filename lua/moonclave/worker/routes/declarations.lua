@@ -56,14 +56,15 @@ function M.access(access, declarations, owners)
     rules[key] = rule
   end
   for pattern, route in pairs(declarations) do
-    if route.access ~= nil then
-      if owners[pattern] then
-        fail(pattern, "belongs to a module, so only api.access can give it a rule")
-      elseif rules[pattern] ~= nil and rules[pattern] ~= route.access then
-        fail(pattern, "has `access`, and another rule in api.access: remove one of them")
-      end
-      rules[pattern] = route.access
+    if owners[pattern] and route.access ~= nil then
+      fail(pattern, "belongs to a module, so only api.access can give it a rule")
+    elseif not owners[pattern] and rules[pattern] ~= nil then
+      fail(
+        pattern,
+        "is in api.access: move its rule to the route, as in { access = ..., handler = ... }"
+      )
     end
+    if route.access ~= nil then rules[pattern] = route.access end
   end
   return rules
 end

@@ -74,8 +74,9 @@ describe("a declared route", function()
         ['routes["GET /"] = { handler = ok, access = false }'] = "lua: the rule of `GET /` is not",
         ['routes["GET /"] = { handler = ok, access = {} }'] = "lua: the rule of `GET /` needs",
         ['routes["GET /"] = { handler = ok, access = "user" }'] = "`GET /` admits users, but",
-        [ [[routes["GET /"] = { handler = ok, access = "read" }
-        api.access = { ["GET /"] = "admin" }]] ] = "another rule in api.access",
+        [ [[routes["GET /"] = ok
+        api.access = { ["GET /"] = "admin" }]] ] = "is in api.access: move its rule to the route",
+        ['api.access = { add = "admin" }'] = "as in fsm.declare.add = { access = ... }",
         [ [[routes["GET /"] = { handler = ok }
         function api.start() routes["GET /"].access = "admin" end]] ] = "start() changes",
       }
