@@ -129,7 +129,7 @@ describe("an access rule that names callers", function()
   it("cannot be changed by start()", function()
     local files = files_for ""
     files["api.lua"] = [[local list = { "ann" }
-      return { access = { set = { callers = list } }, start = function() list[1] = "bob" end }]]
+      return { access = { ["*"] = { callers = list } }, start = function() list[1] = "bob" end }]]
     shell.write_files(folder.path, files)
     assert.error_matches(
       function() sim.cluster { app = folder.path, nodes = 1 } end,
@@ -140,19 +140,21 @@ end)
 
 describe("the command that a module's on_end names", function()
   for _, module in ipairs { "leases", "workflows" } do
-    it("is internal unless a rule has its full name: " .. module, function()
+    it("is internal unless it declares its access: " .. module, function()
       for rules, status in pairs {
         [""] = 403,
         ['["*"] = "public"'] = 403,
-        ['ended = "write"'] = 200,
+        ['fsm.declare.ended = { access = "write" }'] = 200,
       } do
         local folder <close> = shell.folder()
+        local wildcard = rules:match "^%[.*"
         shell.write_files(folder.path, {
           ["fsm.lua"] = ([[local fsm = require "moonclave.fsm" { version = 1 }
             fsm.use("m", require "moonclave.%s", { on_end = "ended" })
             function fsm.commands.ended() end
-            return fsm]]):format(module),
-          ["api.lua"] = rules ~= "" and ("return { access = { %s } }"):format(rules) or nil,
+            %s
+            return fsm]]):format(module, wildcard and "" or rules),
+          ["api.lua"] = wildcard and ("return { access = { %s } }"):format(wildcard),
         })
         local c <close> = sim.cluster { app = folder.path, nodes = 1, secret = true }
         local request = { path = "/v1/command/ended", json = {}, token = c:token "write" }

@@ -10,6 +10,7 @@ local uv = require "luv"
 
 local FSM = [[
 local fsm = { commands = {}, queries = {} }
+fsm.declare = { wipe = { access = "admin" }, audit = { access = "operate" } }
 function fsm.commands.put(state, command)
   state[command.key or "value"] = command.value
   return true
@@ -25,7 +26,7 @@ return fsm
 local API = [[
 local cluster = require "moonclave.cluster"
 return {
-  access = { wipe = "admin", audit = "operate" }, %s
+  %s
   routes = {
     ["GET /who"] = function(request) return 200, request.caller end,
     ["POST /order/:action"] = function(request)
@@ -174,7 +175,7 @@ describe("an app", function()
   end)
 
   it("lets requests wait for a starting node, unless they have their own timeout", function()
-    with_app(PUBLIC:format 'wipe = "admin"', function(c, ask)
+    with_app(PUBLIC:format "", function(c, ask)
       c:kill("n1", "n2")
       table.insert(c.flags, "--request-timeout-ms=30s")
       c:launch "n1"
@@ -194,7 +195,7 @@ describe("an app", function()
   end)
 
   it("passes the caller's identity to its handlers, and can serve anonymous clients", function()
-    with_app(PUBLIC:format '["*"] = "operate", wipe = "admin"', function(_, ask)
+    with_app(PUBLIC:format '["*"] = "operate"', function(_, ask)
       assert.equal(
         200,
         (ask("admin", "POST", "/v1/admin/config", '{"user_body_bytes_max":100000}'))

@@ -29,21 +29,29 @@ local ADMITTED = {
 -- Each rule has a command, a query, a SELECT, a module, two routes and a prefix, named after it.
 local FILES = {}
 FILES["rules.lua"] = [[
+local lists = { named = { callers = { "ann", "the-write" } },
+  prefixed = { callers = { "a*", "the-r*", "the-write*", "the-o*" } },
+  others = { callers = { "the-", "write", "he-*", "THE-*", "the-writer", "the-reader*" } } }
 return { "public", "user", "none", "write", "operate", "admin", "internal",
-  "named", "prefixed", "others" }]]
+  "named", "prefixed", "others",
+  access_of = function(rule) return lists[rule] or rule ~= "none" and rule or nil end }]]
 FILES["fsm.lua"] = [[
 local fsm = require "moonclave.fsm" { version = 1 }
 fsm.sql = { tables = { t = { columns = { k = "string" }, key = { "k" } } }, queries = {} }
 local function run() return "ran" end
 local function module()
   return { commands = { set = run, tick = run, fix = run }, queries = { get = run }, api = "hooks",
-    access = { tick = "internal", fix = "operate" } }
+    declare = { tick = { access = "internal" }, fix = { access = "operate" } } }
 end
 for _, rule in ipairs(require "rules") do
   fsm.commands["set_" .. rule], fsm.queries["get_" .. rule] = run, run
   fsm.sql.queries["select_" .. rule] = "SELECT k FROM t"
+  for _, prefix in ipairs { "set_", "get_", "select_" } do
+    fsm.declare[prefix .. rule] = { access = require "rules".access_of(rule) }
+  end
   fsm.use(rule, module)
 end
+for _, name in ipairs { "fail", "broken", "who", "me" } do fsm.declare[name] = { access = "public" } end
 fsm.use("read", module)
 fsm.use("mixed", module)
 local function who(_, _, ctx)
@@ -60,28 +68,23 @@ return fsm]]
 FILES["hooks.lua"] = [[
 return function(name) return { routes = { ["PUT /hooks/" .. name] = function() return 200 end } } end]]
 FILES["api.lua"] = [[
-local api = { routes = {}, access = { fail = "public", broken = "public", ["read.*"] = "read",
-  ["mixed.*"] = "admin", ["mixed.get"] = "public", ["PUT /*"] = "public", ["POST /search"] = "read",
-  ["GET /healthz"] = "public",
-  ["GET /below/public/staff/*"] = "operate", ["GET /below/admin/open"] = "public" } }
+local api = { routes = {}, access = { ["read.*"] = "read",
+  ["mixed.*"] = "admin", ["mixed.get"] = "public", ["PUT /*"] = "public",
+  ["GET /below/public/staff/*"] = "operate" } }
 function api.authenticate(request) return request.headers["x-user"] and { id = "ann" } end
 api.token_header = "X-Token"
 local function run() return 200 end
-local lists = { named = { callers = { "ann", "the-write" } },
-  prefixed = { callers = { "a*", "the-r*", "the-write*", "the-o*" } },
-  others = { callers = { "the-", "write", "he-*", "THE-*", "the-writer", "the-reader*" } } }
 for _, rule in ipairs(require "rules") do
-  for _, route in ipairs { "GET /@/:id", "POST /@/:id", "GET /below/@/a/:b" } do
-    api.routes[route:gsub("@", rule)] = run
+  local access = require "rules".access_of(rule)
+  for _, route in ipairs { "GET /@/:id", "POST /@/:id" } do
+    api.routes[route:gsub("@", rule)] = { access = access, handler = run }
   end
-  for _, key in ipairs { "set_@", "get_@", "select_@", "@.*", "GET /@/:id", "POST /@/:id", "GET /below/@/*" } do
-    api.access[key:gsub("@", rule)] = lists[rule] or rule ~= "none" and rule or nil
-  end
+  api.routes[("GET /below/%s/a/:b"):format(rule)] = run
+  api.access[rule .. ".*"], api.access[("GET /below/%s/*"):format(rule)] = access, access
 end
-for _, route in ipairs { "POST /search", "GET /below/public/staff/a", "GET /below/admin/open", "OPTIONS /a" } do
-  api.routes[route] = run
-end
-api.access.who, api.access.me = "public", "public"
+api.routes["GET /below/public/staff/a"], api.routes["OPTIONS /a"] = run, run
+api.routes["POST /search"] = { access = "read", handler = run }
+api.routes["GET /below/admin/open"] = { access = "public", handler = run }
 api.routes["PUT /who"] = function() return 200, { require("moonclave.cluster").command "who" } end
 api.routes["PUT /exec"] = function()
   return 200, { pcall(require("moonclave.cluster").command, "$exec", { code = "state.runs = -1" }) }
@@ -89,7 +92,7 @@ end
 api.routes["PUT /snapshot"] = function()
   return 200, { select(2, pcall(require("moonclave.cluster").admin, "snapshot")) }
 end
-api.routes["GET /healthz"] = function() return 200, "the app's" end
+api.routes["GET /healthz"] = { access = "public", handler = function() return 200, "the app's" end }
 return api]]
 
 local c, public_port
