@@ -16,6 +16,12 @@ local function under_callgrind(c, name, program, arguments)
     end
     program = table.remove(arguments, 1)
   end
+  -- In the repository, a node would take its default app from the folder examples/kv, which an
+  -- older program may be unable to load.
+  if c.options.app == false and arguments[1] == "start" then
+    table.insert(words, 1, "--chdir=" .. c.folder)
+    program = uv.fs_realpath(program) or program
+  end
   for _, word in ipairs {
     "valgrind",
     "--tool=callgrind",
