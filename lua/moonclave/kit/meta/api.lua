@@ -51,8 +51,6 @@ the node. The functions [`key`](#key) and [`unkey`](#unkey) are the same as in `
 ---  `Idempotency-Key`, as in `{ "pay", "POST /orders" }`. The value true selects all commands, and
 ---  all routes except GET, HEAD and OPTIONS. Commands that are sent in a session or by the app's
 ---  own handlers are exempt.
----@field results? table<string, string|table> The [types of the results](clients.md#types) of
----  commands and queries, by name, for `moonclave types` and the OpenAPI description.
 ---@field secrets? string[] The names of the [secrets](routes.md#secrets) that the app reads with
 ---  `moonclave.secret`. Every node must have all of them.
 

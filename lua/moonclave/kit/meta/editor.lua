@@ -5,7 +5,7 @@
 ---@class moonclave.fsm
 ---@field commands moonclave.commands
 ---@field queries moonclave.queries
----@field arguments table<string, table<string, moonclave.type|moonclave.argument>>
+---@field declare table<string, moonclave.declaration>
 
 ---@class moonclave.commands
 ---@field [string] fun(state: table, arguments: any, ctx: moonclave.context): ...
