@@ -74,8 +74,13 @@ local function assert_bounded(path, rules)
   assert.equal("ok", (machine:restore_begin((fsm.bundle(path)))))
   for name, rule in pairs(rules.commands) do
     if not CLOSED[rule] and not name:find "%." then
-      for argument, form in pairs((assert(machine:types()[name], name .. " is not declared"))) do
-        assert(form.type ~= "string" or form.max, name .. " has no max for " .. argument)
+      for argument, form in
+        pairs((assert(machine:names().declare[name].arguments, name .. " is not declared")))
+      do
+        assert(
+          form.type ~= "string" and form.type ~= "bytes" or form.max,
+          name .. " has no max for " .. argument
+        )
       end
     end
   end

@@ -4,7 +4,7 @@ local fsm = require "native.machine"
 -- Returns why an app with this query does not load, or nil.
 local function rejection(statement, arguments)
   local code, text = fsm.check(fsm.bundle {
-    ["fsm.lua"] = ([[return { commands = {}, arguments = %s, sql = {
+    ["fsm.lua"] = ([[return { commands = {}, declare = { q = { arguments = %s } }, sql = {
     tables = { t = { columns = { k = "string", n = "integer", done = "boolean", raw = "bytes" }, key = { "k" } },
       other = { columns = { total = "string" }, key = { "total" } } },
     queries = { q = %q } } }]]):format(arguments, statement),
@@ -50,7 +50,7 @@ describe("a parameter of a named SELECT", function()
           "^fsm.lua: sql.queries.q: :x needs a type.*fsm.declare%. If .* its table$",
           rejection(statement) or statement
         )
-        assert.is_nil(rejection(statement, '{ q = { x = "integer", n = "integer" } }'))
+        assert.is_nil(rejection(statement, '{ x = "integer", n = "integer" }'))
       end
     end
   )
@@ -71,16 +71,13 @@ describe("a parameter of a named SELECT", function()
     } do
       assert.matches(
         text,
-        rejection(
-          "SELECT n FROM t WHERE " .. rest,
-          '{ q = { key = "string", user = "string" } }'
-        ),
+        rejection("SELECT n FROM t WHERE " .. rest, '{ key = "string", user = "string" }'),
         1,
         true
       )
     end
     assert.is_nil(
-      rejection("SELECT n FROM t WHERE raw = CAST(:key AS BLOB)", '{ q = { key = "string" } }')
+      rejection("SELECT n FROM t WHERE raw = CAST(:key AS BLOB)", '{ key = "string" }')
     )
   end)
 end)
