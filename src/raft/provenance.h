@@ -40,4 +40,9 @@ struct provenance {
     uint64_t call_hash;
 };
 
+/* This bit of call_hash is set if the handler has caught the rejection of wrong arguments, and
+ * sends this command in their place. A retry must get that rejection again, although the key is
+ * used. */
+#define CALL_HASH_AFTER_INVALID UINT64_C(2)
+
 #endif

@@ -18,6 +18,7 @@ local limits_of = require "moonclave.worker.routes.limits"
 local input = require "moonclave.worker.routes.input"
 local middleware = require "moonclave.worker.routes.middleware"
 local operations = require "moonclave.worker.routes.operations"
+local retries = require "moonclave.worker.retries"
 local with_checks = require "moonclave.worker.routes.checks"
 local SEGMENTS_MAX = 16
 local TOKEN_HEADER_BYTES_MAX = 64 -- as in src/script/api/routes.c
@@ -281,6 +282,7 @@ end
 -- `on_event`.
 return function(config, names)
   table.insert(package.searchers, 2, function(name) return globals.watch(search_app(name)) end)
+  retries.set_declarations(names and names.declare)
   local api = {}
   if has_file "api" then api = globals.watch(search_app "api")("api", "api.lua") end
   if type(api) ~= "table" then fail("api.lua must return a table, not a %s", type(api)) end

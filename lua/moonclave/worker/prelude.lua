@@ -117,7 +117,7 @@ registry["moonclave.report_error"] = native.report_error
 registry["moonclave.log"] = native.log -- takes the level first, unlike the global `log`
 loaded["moonclave.cluster"], moonclave.try =
   library "moonclave/worker/cluster.lua"(native, error_type)
-loaded["moonclave.worker.retries"] = library "moonclave/worker/retries.lua"()
+loaded["moonclave.worker.retries"] = library "moonclave/worker/retries.lua"(native)
 loaded["moonclave.http"] =
   library "moonclave/worker/http.lua"(native.fetch, native.json, error_type, native.trace)
 loaded["moonclave.worker.attempts"], registry["moonclave.receive"] =

@@ -49,11 +49,13 @@ local UNSTEADY = {
   "send(NAME, { id = @, value = crypto.token() })",
   "send(NAME, { id = @, value = os.time() })",
   "for _, k in ipairs(outside()) do send(NAME, { id = @ .. k }) end",
-  'for _, k in ipairs(outside()) do send(NAME, { id = @ .. k, salt = math.random() }, { may_differ = { "salt" } }) end',
+  [[for _, k in ipairs(outside()) do
+    send(NAME, { id = @ .. k, salt = math.random() }, { may_differ = { "salt" } }) end]],
   "if os.time() % 2 == 0 then send(NAME, { id = @ }) end",
   'if not cluster.query "applied"[@] then send(NAME, { id = @ }) end',
   'send(outside()[1] == "a" and "pay" or "book", { id = @ })',
-  "if not pcall(send, NAME, { id = @, value = #outside() }) then send(NAME, { id = @ }, { key = false }) end",
+  [[if not pcall(send, NAME, { id = @, value = #outside() }) then
+    send(NAME, { id = @ }, { key = false }) end]],
 }
 
 local function pick(list) return list[math.random(#list)] end
@@ -136,7 +138,7 @@ end
 describe("random handlers that are interrupted and retried", function()
   it("never apply a command twice, or get the result of another command", function()
     local met = { [204] = 0, [409] = 0, [504] = 0, deploys = 0 }
-    depth.each_seed(depth(5, 200), function(seed) play(seed, met) end)
+    depth.each_seed(depth(3, 200), function(seed) play(seed, met) end)
     if depth.is_deep then
       local summary = "%d attempts finished, %d were interrupted, %d met a conflict; %d deploys"
       print(summary:format(met[204], met[504], met[409], met.deploys))

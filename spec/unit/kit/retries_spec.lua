@@ -132,6 +132,15 @@ describe("a retried route", function()
     assert.same({}, c:log())
   end)
 
+  it("catches the rejection of wrong arguments again, and gets its next result", function()
+    local c <close> = start(
+      route [[moonclave.try(pay, { n = "many" }); return 200, pay { n = 2 }]],
+      'fsm.declare.pay = { arguments = { n = "integer" } }'
+    )
+    assert.equal(1, c:request_with_retries { method = "POST", path = "/r" }:json().number)
+    assert.same({ { n = 2 } }, c:query "applied")
+  end)
+
   it("applies nothing twice if it skips the command that it finds applied", function()
     local c <close> = start(route [[
       if #cluster.query "applied" == 0 then pay { n = 1 } end
@@ -139,6 +148,106 @@ describe("a retried route", function()
     post(c, "n1")
     conflict_of(post(c, "n2"))
     assert.same({ { n = 1 }, { n = 2 } }, c:query "applied")
+  end)
+end)
+
+describe("a retry after a deploy", function()
+  local function declared(body)
+    return ([[api.routes["POST /r"] = { body = %s,
+      handler = function(request) return 200, pay(request.data) end }]]):format(body)
+  end
+
+  local function deploy(c, api, fsm)
+    assert(c:deploy(files(api, fsm)))
+    c:settle()
+  end
+
+  local function send(c, path, key, json)
+    return c:request { path = path, json = json, headers = { ["idempotency-key"] = key } }
+  end
+
+  it("gets a conflict, and not 400, from a route whose types have become narrower", function()
+    local c <close> = start(declared '{ to = "string" }')
+    assert.equal(200, post(c).status)
+    for _, body in ipairs { '{ to = { type = "string", max = 2 } }', '{ name = "string?" }' } do
+      deploy(c, declared(body))
+      for _, node in ipairs { "n1", "n2", "n3" } do
+        local err = conflict_of(post(c, node))
+        assert.matches("an earlier attempt of this request has had an effect", err.message)
+      end
+    end
+    assert.equal(1, #c:query "applied")
+  end)
+
+  it("gets 400 if its key is unused, which takes neither the key nor a log entry", function()
+    local c <close> = start(declared '{ to = "string" }')
+    post(c)
+    local before = c:status(c:leader()).commit_index
+    assert.equal("to", send(c, "/r", "new", { to = {} }):json().error.fields[1].path)
+    assert.equal(assert(before), c:status(c:leader()).commit_index)
+    assert.equal(200, send(c, "/r", "new", { to = "bob" }).status)
+  end)
+
+  it("does not get 400 from a node that cannot look up the key", function()
+    local c <close> = start(declared '{ to = "string" }')
+    c:partition({ "n1" }, { "n2" }, { "n3" })
+    c:run(10)
+    assert.equal(503, post(c, "n1", {}).status)
+  end)
+
+  it("gets its result from a command whose types have become narrower", function()
+    local api = route "return 200, pay(request:json())"
+    local c <close> = start(api)
+    local large = { to = ("x"):rep(10000) } -- The leader checks a large command early.
+    local paths = { "/r", "/v1/command/pay" }
+    for _, path in ipairs(paths) do
+      assert.equal(200, send(c, path, path, large).status)
+    end
+    deploy(c, api, 'fsm.declare.pay = { arguments = { to = { type = "string", max = 2 } } }')
+    for number, path in ipairs(paths) do
+      assert.equal(number, send(c, path, path, large):json().number)
+      conflict_of(send(c, path, path, { to = ("y"):rep(10000) }))
+      assert.equal(400, send(c, path, "new" .. path, large).status)
+    end
+  end)
+
+  it("gets its result although the route or the command has new defaults", function()
+    local c <close> =
+      start(declared '{ items = { type = "list", items = { sku = "string" } } }')
+    local order = { items = { { sku = "a" } } }
+    local first = post(c, "n1", order).body
+    local TYPE = [[{ unit = { type = "string", default = "EUR" }, items = { type = "list",
+      items = { sku = "string", count = { type = "integer", default = 1 } } } }]]
+    local declaration = ("fsm.declare.pay = { arguments = %s }"):format(TYPE)
+    for _, api in ipairs { route "return 200, pay(request:json())", declared(TYPE) } do
+      deploy(c, api, declaration)
+      assert.equal(first, post(c, "n2", order).body)
+    end
+    deploy(c, (declared(TYPE):gsub("return 200", 'request.data.unit = "USD"; %0')), declaration)
+    conflict_of(post(c, "n3", order))
+  end)
+end)
+
+describe("an action", function()
+  it("sends no command after a conflict under its own key, but a task does", function()
+    local c <close> = start(
+      [[local function twice()
+        pay({ salt = 1 }, { key = "own" })
+        print(select(2, pcall(pay, { salt = 2 }, { key = "own" })).message)
+        print((pcall(pay, {})))
+      end
+      api.actions = { twice = twice }
+      api.tasks = { twice = function() sleep(5000); twice(); sleep(1e9) end }]],
+      [[local flows = fsm.use("flows", require "moonclave.workflows")
+      function flows.define.once(flow) flow:call("twice", {}) end
+      function fsm.commands.begin() flows.start { name = "once", id = "a" } end]]
+    )
+    c:command "begin"
+    c:run(10)
+    assert.matches(
+      "has had an effect[^\n]*'pay'[^\n]*may_differ\n[^\n]*false\n.*true$",
+      table.concat(c:log(), "\n")
+    )
   end)
 end)
 
@@ -164,6 +273,20 @@ describe("pairs in api.lua", function()
   )
 
   it(
+    "works for Penlight, which busted depends on",
+    function()
+      assert.same(
+        { { "a", "b", "c" }, { a = { 1, 2 } }, "{a=1,b={2}}", { "x", "y" }, 3 },
+        result_of [[
+        local tablex, Set = require "pl.tablex", require "pl.Set"
+        seen = { tablex.keys { c = 1, a = 1, b = 1 }, tablex.deepcopy { a = { 1, 2 } },
+          require "pl.pretty".write({ b = { 2 }, a = 1 }, ""),
+          Set.values(Set { "y" } + Set { "x" }), tablex.size { 1, 2, a = 3 } }]]
+      )
+    end
+  )
+
+  it(
     "sees the changes of its loop, obeys __pairs, and gives an iterator like next",
     function()
       assert.same(
@@ -184,10 +307,13 @@ end)
 
 describe("may_differ", function()
   -- The handler sends the arguments that the header names, because headers are not compared.
-  local function statuses(paths, attempts, key)
-    local c <close> = start(route(([[
+  local function statuses(paths, attempts, key, fsm)
+    local c <close> = start(
+      route(([[
       local arguments = load("return " .. request.headers.arguments)()
-      return 200, pay(arguments, { may_differ = %s, key = %s })]]):format(paths, key)))
+      return 200, pay(arguments, { may_differ = %s, key = %s })]]):format(paths, key)),
+      fsm
+    )
     local list = {}
     for i, arguments in ipairs(attempts) do
       local headers = { ["idempotency-key"] = key and "k" .. i or "k", arguments = arguments }
@@ -221,6 +347,41 @@ describe("may_differ", function()
       })))
     end
   )
+
+  it("must name declared arguments, even in a first attempt", function()
+    local fsm = [[fsm.declare.pay = { arguments = { s = "string?", x = "any?",
+      l = { type = "list?", items = { id = "string" } },
+      m = { type = "map?", items = "string" } } }]]
+    assert.same({ 200 }, (statuses('{ "s", "x.y.z", "l.id", "m.k" }', { "{}" }, nil, fsm)))
+    for _, path in ipairs { "salt", "s.t", "l.di", "m.k.j" } do
+      local list, line = statuses(("{ %q }"):format(path), { "{}" }, nil, fsm)
+      assert.same({ 500 }, list)
+      assert.matches(
+        "api.lua:%d+: may_differ names '" .. path .. "', but fsm.declare.pay",
+        line
+      )
+    end
+  end)
+
+  it("is suggested by moonclave check for a random value or a time", function()
+    local found = {}
+    local api = [[
+local started, OPTIONS = os.time(), { may_differ = { "at" } }
+api.routes["POST /r"] = function(request)
+  local hash = crypto.hash_password(request.body)
+  local account = { hash = hash, started = started, day = os.time { year = 2031 } }
+  cluster.command("pay", account)
+  cluster.command("pay", { ends = moonclave.time_ms() + 5 }, { timeout_ms = 9 })
+  cluster.command("pay", { at = os.time() }, OPTIONS)
+  cluster.command("pay", { at = os.time() }, { key = false })
+  cluster.command("pay", { at = os.time() }) -- check: ignore
+end
+function api.tasks.tick() cluster.command("pay", { at = os.time() }) end]]
+    for i, line in ipairs(require "moonclave.cli.check.source".lines(files(api))) do
+      found[i] = line:match 'may_differ = { "(%a+)" }.*%[retry%]' or line
+    end
+    assert.same({ "hash", "ends" }, found)
+  end)
 
   it("must be a list of names", function()
     for _, paths in ipairs { '"s"', "{ s = true }", "{ 1 }", '{ "" }', '{ "a..b" }' } do

@@ -16,11 +16,11 @@
 #include "server/events.h"
 #include "server/http/exchange.h"
 #include "server/operations.h"
-#include "server/options.h"
 #include "server/pending.h"
 #include "sim/internal.h"
 #include "worker/protocol.h"
 
+#include <stdlib.h>
 #include <sys/socket.h>
 
 /* A limit of processor time, so that an endless loop fails its spec. */
@@ -131,10 +131,11 @@ static void take_interrupt_header(struct job *job)
     struct link_request *request = &job->request;
     size_t kept = 0;
     for (size_t i = 0; i < request->http.header_count; i++) {
-        if (slice_is(request->headers[i].name, INTERRUPT_HEADER))
-            (void)options_number(request->headers[i].value, &job->commands_left);
-        else
+        char count[24];
+        if (!slice_is(request->headers[i].name, INTERRUPT_HEADER))
             request->headers[kept++] = request->headers[i];
+        else if (slice_to_text(request->headers[i].value, count, sizeof count))
+            job->commands_left = strtoull(count, NULL, 10);
     }
     request->http.header_count = kept;
 }

@@ -373,12 +373,17 @@ static bool is_retry(const struct raft_entry *entry, const struct kept *kept)
     return same_call || kept->command_hash == command_hash(entry);
 }
 
+static bool is_same_request(const struct raft_entry *entry, const struct kept *kept)
+{
+    return entry->provenance.request_hash != 0 && kept->call_hash != 0 &&
+           ((kept->call_hash ^ entry->provenance.call_hash) & CALL_HASH_REQUEST) == 0;
+}
+
 /* The error must not read as if nothing had happened, or its client would use a new key. */
 static bool reject_handler(const struct raft_entry *entry, const struct kept *kept,
                            enum error_code *code, struct buffer *reply)
 {
-    const bool is_same = kept->call_hash != 0 &&
-                         ((kept->call_hash ^ entry->provenance.call_hash) & CALL_HASH_REQUEST) == 0;
+    const bool is_same = is_same_request(entry, kept);
     struct slice name = slice_text("");
     char text[TEXT_MAX];
     (void)call_name(entry->payload.bytes, &name);
@@ -535,12 +540,20 @@ bool sessions_admit(struct sessions *sessions, const struct settings *settings,
     return admit_in_session(sessions, settings, entry, code, reply);
 }
 
+/* Returns true if an earlier attempt has also sent an invalid command here, and then went on. */
+static bool repeats_invalid(const struct raft_entry *entry, const struct kept *kept)
+{
+    return kept->call_hash & CALL_HASH_AFTER_INVALID && is_same_request(entry, kept) &&
+           !is_retry(entry, kept) && !sessions_is_key_check(entry);
+}
+
 bool sessions_is_used(struct sessions *sessions, const struct raft_entry *entry)
 {
     uint8_t name[KEY_NAME_SIZE];
+    struct kept kept;
     name_of(entry, name);
     if (entry->flags & RAFT_ENTRY_KEYED)
-        return idempotency_find(&sessions->keys, name, &(struct kept){0});
+        return idempotency_find(&sessions->keys, name, &kept) && !repeats_invalid(entry, &kept);
     const struct session *session = find_own(sessions, entry);
     if (session == NULL) return false;
     struct state_value value =

@@ -97,8 +97,8 @@ bool sessions_admit(struct sessions *sessions, const struct settings *settings,
                     const struct raft_entry *entry, enum error_code *code, struct buffer *reply);
 void sessions_keep(struct sessions *sessions, const struct settings *settings,
                    const struct raft_entry *entry, enum error_code code, struct slice reply);
-/* Returns true if the COMMAND's key or sequence has a kept reply, or is too old to tell. Changes no
- * replicated data. */
+/* Returns true if a COMMAND with wrong arguments must not be rejected for them, because its key or
+ * sequence has a kept reply, or is too old to tell. Changes no replicated data. */
 bool sessions_is_used(struct sessions *sessions, const struct raft_entry *entry);
 /* A route that rejects its input sends this command first, to learn whether an earlier attempt has
  * used the key (lua/moonclave/worker/retries.lua). The command never runs, and is never kept. Its

@@ -101,11 +101,13 @@ struct vm {
 struct retries {
     uint64_t owner;            /* the owner of the client's sessions and idempotency keys */
     char key[REQUEST_KEY_MAX]; /* the request's Idempotency-Key */
-    size_t key_size;           /* 0: there is none, and the next three fields are not used */
+    size_t key_size;           /* 0: there is none, and the next four fields are not used */
     uint64_t request_hash;
-    uint64_t number;      /* the number of the next command under the key */
-    bool awaits_numbered; /* The next reply is that of a command with this number. */
-    bool has_conflict;    /* A command has met a conflict, under this key or under its own. */
+    uint64_t number;        /* the number of the next command under the key */
+    bool awaits_numbered;   /* The next reply is that of a command with this number. */
+    bool is_after_invalid;  /* A command with this number had wrong arguments. */
+    bool has_conflict;      /* A command has met a conflict, under this key or under its own. */
+    struct buffer defaults; /* the hashes (u64) of the fields that the route has filled in */
 };
 
 /* One run of a handler or of a task. */
@@ -222,6 +224,7 @@ void api_report_running(lua_State *L, struct slice text); /* the same, for the r
 int api_report_caught(lua_State *L); /* the same as a Lua function: report_error(text) */
 
 /* ---- retries.c ---- */
+extern const luaL_Reg retries_functions[];
 /* `retries` must be zero. Fails with BAD_REQUEST if the request's Idempotency-Key is not valid. */
 enum error_code retries_init(struct retries *retries, const struct http_request *request,
                              struct error *error);

@@ -12,6 +12,9 @@
  * A kept reply answers only a command with the same request, name and arguments, apart from the
  * arguments that the call lists in `may_differ`. So every attempt repeats a prefix of one sequence
  * of commands. After a conflict the attempt has left that sequence, and may send no more commands.
+ *
+ * A deploy between two attempts may add a default to the route's declared input. So a field with
+ * the name and the value of a default that the route has filled in counts as absent.
  */
 #include "script/api/internal.h"
 
@@ -70,39 +73,53 @@ static bool enter_field(const struct paths *paths, struct slice packed_key, stru
     return true;
 }
 
-/* Returns the sum of the hashes of a value's parts, each with its place. A field that may differ
- * adds nothing, like one that is absent, and so does a table that has only such fields. A path
- * applies to every item of a list. */
-static uint64_t hash_parts(struct slice value, const struct paths *paths, uint64_t place)
+static bool is_default(const struct retries *retries, struct slice field)
 {
-    struct mp_reader reader = mp_reader_of(value);
+    const uint64_t hash = retries->defaults.size > 0 ? hash_bytes(field.data, field.size) : 0;
+    for (size_t at = 0; at < retries->defaults.size; at += 8) {
+        if (get_u64(retries->defaults.data + at) == hash) return true;
+    }
+    return false;
+}
+
+/* Reads a value, and returns the sum of the hashes of its parts, each with its place. A field that
+ * may differ adds nothing, like one that is absent, and so does a table that a path leads through
+ * and that has only such fields. A path applies to every item of a list. */
+static uint64_t hash_parts(const struct retries *retries, struct mp_reader *reader,
+                           const struct paths *paths, uint64_t place)
+{
+    const uint8_t *start = reader->at;
     struct mp_item head;
-    struct slice key, item;
+    struct slice key;
     struct paths inner;
-    if (!mp_read(&reader, &head) || (head.type != MP_MAP && head.type != MP_ARRAY))
-        return mix(place, value);
+    if (!mp_read(reader, &head) || (head.type != MP_MAP && head.type != MP_ARRAY))
+        return mix(place, slice_of(start, (size_t)(reader->at - start)));
     uint64_t sum = 0;
-    for (uint64_t i = 0; head.type == MP_ARRAY && mp_skip(&reader, &item); i++)
-        sum += hash_pair(place, i) + hash_parts(item, paths, hash_pair(place, i));
-    while (head.type == MP_MAP && mp_skip(&reader, &key) && mp_skip(&reader, &item)) {
-        if (!enter_field(paths, key, &inner)) continue;
-        sum += inner.count > 0 ? hash_parts(item, &inner, mix(place, key))
-                               : mix(mix(place, key), item);
+    for (uint32_t i = 0; head.type == MP_ARRAY && i < head.count; i++)
+        sum += hash_pair(place, i) + hash_parts(retries, reader, paths, hash_pair(place, i));
+    for (uint32_t i = 0; head.type == MP_MAP && i < head.count && mp_skip(reader, &key); i++) {
+        const bool is_compared = enter_field(paths, key, &inner);
+        const uint64_t field = mix(place, key), hash = hash_parts(retries, reader, &inner, field);
+        if (is_compared &&
+            !is_default(retries, slice_of(key.data, (size_t)(reader->at - key.data))))
+            sum += inner.count > 0 ? hash : field + hash;
     }
     return sum;
 }
 
 /* Sets the call_hash of a command, from its body and its request_hash. */
-static void hash_call(struct request *command, const struct paths *paths)
+static void hash_call(const struct retries *retries, struct request *command,
+                      const struct paths *paths)
 {
     struct slice caller, name = {0};
     struct mp_reader reader = mp_reader_of(call_split(command->body, &caller));
     (void)mp_read_string(&reader, &name);
     const uint64_t request_hash = command->provenance.request_hash;
     const uint64_t seed = mix(hash_pair(request_hash, access_user_owner(caller)), name);
-    const uint64_t hash = hash_pair(seed, hash_parts(mp_rest(&reader), paths, seed));
-    command->provenance.call_hash =
-        (request_hash & CALL_HASH_REQUEST) | (hash & ~CALL_HASH_REQUEST) | 1;
+    const uint64_t hash = hash_pair(seed, hash_parts(retries, &reader, paths, seed));
+    command->provenance.call_hash = (request_hash & CALL_HASH_REQUEST) |
+                                    (hash & ~(CALL_HASH_REQUEST | CALL_HASH_AFTER_INVALID)) |
+                                    (retries->is_after_invalid ? CALL_HASH_AFTER_INVALID : 0) | 1;
 }
 
 /* Reads the option may_differ. The paths borrow from the list, which stays on the stack. */
@@ -145,7 +162,10 @@ void retries_describe(lua_State *L, struct request *command)
     struct paths paths;
     read_paths(L, &paths);
     /* Without a request or paths, the replica's own comparison of the bytes is enough. */
-    if (command->provenance.request_hash != 0 || paths.count > 0) hash_call(command, &paths);
+    if (command->provenance.request_hash != 0)
+        hash_call(&vm_of(L)->api->running->retries, command, &paths);
+    else if (paths.count > 0) /* Requests with other defaults may share the app's own key. */
+        hash_call(&(struct retries){0}, command, &paths);
 }
 
 void retries_await(struct retries *retries, const struct request *request)
@@ -174,11 +194,34 @@ void retries_reply(struct exchange *exchange, const struct reply *reply)
 {
     struct retries *retries = &exchange->retries;
     /* Wrong arguments are usually rejected before the log, so that reply is never kept. */
-    if (retries->awaits_numbered && reply_is_final(reply) && reply->code != ERROR_BAD_REQUEST)
-        retries->number++;
+    if (retries->awaits_numbered && reply_is_final(reply)) {
+        retries->is_after_invalid = reply->code == ERROR_BAD_REQUEST;
+        if (!retries->is_after_invalid) retries->number++;
+    }
     retries->awaits_numbered = false;
     /* A task runs for the whole term, and its commands do not form one attempt. */
     if (reply->code != ERROR_IDEMPOTENCY_CONFLICT || exchange->term != 0) return;
     retries->has_conflict = true;
     report_conflict(exchange, reply->body);
 }
+
+/* ---- for lua/moonclave/worker/retries.lua ---- */
+
+static int has_idempotency_key(lua_State *L)
+{
+    lua_pushboolean(L, vm_of(L)->api->running->retries.key_size > 0);
+    return 1;
+}
+
+/* note_default(the msgpack of a field's name and of its value) */
+static int note_default(lua_State *L)
+{
+    const struct slice field = value_text(L, 1);
+    uint8_t hash[8];
+    put_u64(hash, hash_bytes(field.data, field.size));
+    buffer_append(&vm_of(L)->api->running->retries.defaults, hash, sizeof hash);
+    return 0;
+}
+
+const luaL_Reg retries_functions[] = {
+    {"has_idempotency_key", has_idempotency_key}, {"note_default", note_default}, {NULL, NULL}};

@@ -246,6 +246,7 @@ static void open_libraries(lua_State *L)
     value_add_constructors(L);
     cluster_add_functions(L);
     luaL_setfuncs(L, tasks_functions, 0);
+    luaL_setfuncs(L, retries_functions, 0);
     luaL_setfuncs(L, modules_functions, 0);
     luaL_setfuncs(L, crypto_functions, 0);
     lua_pushboolean(L, vm_of(L)->api->ports.is_simulated);

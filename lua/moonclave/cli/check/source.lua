@@ -6,6 +6,7 @@ local collections = require "moonclave.cli.base.collections"
 local fsm = require "moonclave.fsmcore"
 local names = require "moonclave.cli.base.names"
 local scripts = require "moonclave.scripts"
+local retries_in = require "moonclave.cli.check.retries"
 local rules = require "moonclave.cli.check.rules"
 
 local M = {}
@@ -249,6 +250,7 @@ function M.check(files, findings)
       local found = of_fsm[path] and rules.check(path, text, ask)
         or rules.check_api(path, text, shared)
       collections.append(findings, found)
+      if not of_fsm[path] then collections.append(findings, retries_in(path, text)) end
     end
   end
   check_actions(files, of_fsm, of_api, findings)

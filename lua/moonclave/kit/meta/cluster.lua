@@ -29,8 +29,9 @@ Functions that wait for the cluster cannot be called while `api.lua` is loading.
 ---  [idempotency key](routes.md#choosing-the-idempotency-key-of-a-command) that is shared by all
 ---  clients, or false for no key. By default, the command uses the request's `Idempotency-Key`,
 ---  which is private to its client.
----@field may_differ? string[] The arguments that [may differ in a retry](routes.md#retried-handlers),
----  such as a salted hash or a time. Each is a name, or a dotted path like "user.token".
+---@field may_differ? string[] The arguments that
+---  [may differ in a retry](routes.md#retried-handlers), such as a salted hash or a time. Each is a
+---  name, or a dotted path like "user.token".
 
 ---The options of `cluster.query` and `cluster.sql`.
 ---@class moonclave.query_options

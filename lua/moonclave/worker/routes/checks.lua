@@ -2,6 +2,7 @@
 -- The values are checked by the same code as those of commands (src/script/type_rules.h).
 local native = ...
 local forms = require "moonclave.worker.forms"
+local retries = require "moonclave.worker.retries"
 local types = require "moonclave.worker.types"
 
 local null, object = native.null, native.object
@@ -152,7 +153,7 @@ local function checking_part(handler, part, form, place, ignores_unknown)
     return values
   end
   return function(request)
-    check(read(request))
+    retries.check_input(request, record, read, check)
     if not is_record then request.data = request.data.body end
     return handler(request)
   end

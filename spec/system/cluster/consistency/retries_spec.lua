@@ -2,6 +2,7 @@
 -- isolation of one caller's idempotency keys and sessions from another's. Requests go to the nodes
 -- in rotation, so most of them are forwarded.
 local cluster = require "support.cluster"
+local json = require "moonclave.json"
 local moonclave = require "moonclave"
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
@@ -28,25 +29,26 @@ local API = [[
 local cluster = require "moonclave.cluster"
 local api = { routes = {}, tasks = {}, access = { ["POST /*"] = "public" } }
 local function add(name, options) return cluster.command("add", { name = name }, options) end
-local function count(name) return assert(cluster.query("count", { name = name })) end
+local function count(name) return cluster.query("count", { name = name }) end
 
 api.routes["POST /login"] = function(request)
   local token = ("%016x"):format(math.random(0))
   local user = request.headers["x-user"] or request.body
   return 200, cluster.command("login", { user = user, token = token }, { may_differ = { "token" } })
 end
-api.routes["POST /both"] = function() return 200, { assert(add "first"), (assert(add "second")) } end
-api.routes["POST /either"] = function() return 200, { add "cheap" and "cheap" or assert(add "dear") and "dear" } end
+api.routes["POST /both"] = function() return 200, { add "first", add "second" } end
+api.routes["POST /either"] = function()
+  return 200, { moonclave.try(add, "cheap") and "cheap" or add "dear" and "dear" }
+end
 api.routes["POST /insist"] = function()
-  local sum = add "handler"
-  if not sum then assert(not select(2, cluster.command("reject", { name = "handler" }, { key = false }))) end
-  return 200, sum or assert(add "handler")
+  local is_done, sum = moonclave.try(add, "handler")
+  if is_done then return 200, sum end
+  cluster.command("reject", { name = "handler" }, { key = false })
+  return 200, add "handler"
 end
-api.routes["POST /next"] = function()
-  return 200, assert(add(count "a" == 0 and "a" or "b"))
-end
-api.routes["POST /daily"] = function() return 200, assert(add("daily", { key = "daily" })) end
-function api.tasks.daily() assert(add("daily", { key = "daily" })) end
+api.routes["POST /next"] = function() return 200, add(count "a" == 0 and "a" or "b") end
+api.routes["POST /daily"] = function() return 200, add("daily", { key = "daily" }) end
+function api.tasks.daily() add("daily", { key = "daily" }) end
 return api
 ]]
 
@@ -226,11 +228,11 @@ describe("with tokens and three nodes", function()
       end
     end)
 
-    cluster.it("repeats the command that it sent in place of a rejected one", function()
+    cluster.it("gets a conflict if it has sent another command after a 429", function()
       reject("cheap", LIMITED)
       assert.equal('["dear"]', ask("ann", "POST /either", "", key "either"))
       allow "cheap"
-      assert.equal('["dear"]', ask("ann", "POST /either", "", key "either"))
+      assert.equal("409 idempotency_conflict", ask("ann", "POST /either", "", key "either"))
       assert.same({ "0", "1" }, { count "cheap", count "dear" })
     end)
 
@@ -245,6 +247,34 @@ describe("with tokens and three nodes", function()
       assert.equal("1", ask("ann", "POST /next", "", key "next"))
       assert.equal("409 idempotency_conflict", ask("ann", "POST /next", "", key "next"))
       assert.same({ "1", "0" }, { count "a", count "b" })
+    end)
+
+    cluster.it("has its conflicts listed in errors, and health stays good", function()
+      local admin = { authorization = "Bearer " .. secret.token(file, "admin", "op", FOREVER) }
+      local function get(path) return json.decode(ask(nil, "GET " .. path, "", admin)) end
+      local function listed()
+        local counts = {}
+        for _, group in ipairs(get "/v1/errors".errors) do
+          counts[group.name] = (counts[group.name] or 0) + group.count
+        end
+        return counts
+      end
+      local before = listed()
+      for _, user in ipairs { "ida", "joe" } do
+        ask("ann", "POST /both", user, key "another request")
+      end
+      for i = 1, 31 do
+        ask("ann", "POST /login", "", { ["idempotency-key"] = "same", ["x-user"] = i })
+      end
+      local expected = (before["POST /login"] or 0) + 30
+      cluster.eventually(
+        "all are listed",
+        function() return listed()["POST /login"] == expected end
+      )
+      assert.is_nil(listed()["POST /both"])
+      for _, problem in ipairs(get "/v1/health".problems) do
+        assert.is_nil(json.encode(problem):find "login")
+      end
     end)
   end)
 

@@ -5,9 +5,6 @@ local support = require "support.api"
 
 local HEAD = [[
 local cluster = require "moonclave.cluster"
-local function told(result, err)
-  return 200, { result = result, code = err and err.code, message = err and err.message }
-end
 ]]
 
 local nodes = {}
@@ -35,7 +32,7 @@ local function key(text, nth) return { "keyed", sessions.key(text, nth) } end
 describe("a request with an Idempotency-Key", function()
   local api = [[
     ["POST /two"] = function()
-      local a = cluster.command("a", {})
+      local _, a = pcall(cluster.command, "a", {})
       local q = cluster.query("q")
       local b = cluster.command("b", {}, { timeout_ms = 2000 })
       return 200, { a, b }
@@ -45,7 +42,7 @@ describe("a request with an Idempotency-Key", function()
       cluster.command("b", {}, { key = false })
       return 200, { (cluster.command("d", {})) }
     end,
-    ["POST /bad"] = function(request) return told(cluster.command("a", {}, { key = request.body })) end,
+    ["POST /bad"] = function(request) cluster.command("a", {}, { key = request.body }) end,
     ["POST /type"] = function() cluster.command("a", {}, { key = 7 }) end,
   ]]
 
@@ -88,7 +85,7 @@ describe("a request with an Idempotency-Key", function()
   it("sends hashes of the request and of the call with each command", function()
     local node = node_with(api .. [[
       ["POST /each"] = function()
-        for item = 1, 2 do cluster.command("a", { item = item }) end
+        for item = 1, 2 do pcall(cluster.command, "a", { item = item }) end
         return 204
       end,
     ]])
@@ -157,8 +154,8 @@ describe("a request with an Idempotency-Key", function()
       assert.are.same({ 400, "bad_request" }, { answer.status, answer.value.error.code })
     end
     assert.are.equal(0, #node.waiting)
-    assert.are.equal("bad_request", node:answer("POST /bad", "").value.code)
-    assert.are.equal("bad_request", node:answer("POST /bad", ("x"):rep(256)).value.code)
+    assert.are.equal("bad_request", node:answer("POST /bad", "").value.error.code)
+    assert.are.equal("bad_request", node:answer("POST /bad", ("x"):rep(256)).value.error.code)
     assert.are.equal(500, node:answer("POST /type").status)
     assert.is_truthy(node:logged "key is a string, or false")
   end)
