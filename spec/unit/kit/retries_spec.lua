@@ -132,6 +132,25 @@ describe("a retried route", function()
     assert.same({}, c:log())
   end)
 
+  it("gets its result if an upload has a new boundary, but not for another file", function()
+    local c <close> = start [[
+      api.routes["POST /r"] = { multipart = { file = "bytes" },
+        handler = function() return 200, pay {} end }]]
+    local FORM = '--@\r\nContent-Disposition: form-data; name="file"\r\n\r\n%s\r\n--@--\r\n'
+    local function upload(boundary, content)
+      local content_type = "multipart/form-data; boundary=" .. boundary
+      return c:request {
+        path = "/r",
+        headers = { ["idempotency-key"] = "k", ["content-type"] = content_type },
+        body = FORM:gsub("@", boundary):format(content),
+      }
+    end
+    assert.equal(1, upload("first", "a"):json().number)
+    assert.equal(1, upload("the-second", "a"):json().number)
+    conflict_of(upload("first", "b"))
+    conflict_of(upload("third", "a--third"))
+  end)
+
   it("catches the rejection of wrong arguments again, and gets its next result", function()
     local c <close> = start(
       route [[moonclave.try(pay, { n = "many" }); return 200, pay { n = 2 }]],

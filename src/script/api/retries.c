@@ -25,7 +25,8 @@
 #include <assert.h>
 #include <string.h>
 
-#define PATHS_MAX 16 /* as in lua/moonclave/worker/retries.lua */
+#define PATHS_MAX         16 /* as in lua/moonclave/worker/retries.lua */
+#define BOUNDARY_LINE_MAX 72 /* two hyphens and a boundary (RFC 2046, section 5.1.1) */
 
 /* The dotted paths of may_differ, relative to one value. */
 struct paths {
@@ -36,6 +37,26 @@ struct paths {
 static uint64_t mix(uint64_t hash, struct slice bytes)
 {
     return hash_pair(hash, hash_bytes(bytes.data, bytes.size));
+}
+
+/* An HTTP library picks a new boundary each time that it sends a multipart form, so the boundary is
+ * left out. It is on the form's first line, unless the form has a preamble. */
+static uint64_t mix_body(uint64_t hash, const struct http_request *request)
+{
+    struct slice type, rest = request->body;
+    const struct slice line = slice_split(&rest, '\r');
+    if (http_single_header(request, "content-type", &type, NULL) != ERROR_OK ||
+        !slice_is_word(slice_split(&type, ';'), "multipart/form-data") || rest.size == 0 ||
+        line.size > BOUNDARY_LINE_MAX)
+        return mix(hash, request->body);
+    char delimiter[2 + BOUNDARY_LINE_MAX] = "\r\n";
+    memcpy(delimiter + 2, line.data, line.size);
+    for (const uint8_t *at; (at = memmem(rest.data, rest.size, delimiter, 2 + line.size));) {
+        const size_t size = (size_t)(at - rest.data);
+        hash = mix(hash, slice_of(rest.data, size));
+        rest = slice_from(rest, size + 2 + line.size);
+    }
+    return mix(hash, rest);
 }
 
 enum error_code retries_init(struct retries *retries, const struct http_request *request,
@@ -49,8 +70,8 @@ enum error_code retries_init(struct retries *retries, const struct http_request 
     retries->key_size = key.size;
     /* The hash is stored in the log, and the body may contain a password. So it is salted with the
      * idempotency key, which the log does not store. */
-    retries->request_hash = mix(
-        mix(mix(mix(mix(0, key), request->method), request->path), request->query), request->body);
+    retries->request_hash = mix_body(
+        mix(mix(mix(mix(0, key), request->method), request->path), request->query), request);
     return ERROR_OK;
 }
 
