@@ -40,12 +40,21 @@ local BOUNDS = {
 
 local function may_be_omitted(declared) return declared.optional or declared.default ~= nil end
 
+local function without_repeats(values)
+  local list, seen = {}, {}
+  for _, value in ipairs(values) do
+    if not seen[value] then table.insert(list, value) end
+    seen[value] = true
+  end
+  return list
+end
+
 local function add_bounds(schema, declared)
   local bounds = BOUNDS[declared.type]
   if bounds then
     schema[bounds[1]], schema[bounds[2]] = declared.min, declared.max
   end
-  schema.enum = declared.one_of and table.move(declared.one_of, 1, #declared.one_of, 1, {})
+  schema.enum = declared.one_of and without_repeats(declared.one_of)
   if declared.type == "string" and not schema.enum then schema.pattern = "^[^\\x00]*$" end
 end
 

@@ -261,6 +261,14 @@ describe("a declared route", function()
     assert.matches("cannot describe these routes: `DELETE /some`", description.info.description)
   end)
 
+  it("lists a repeated choice once in OpenAPI, which forbids duplicates", function()
+    local c <close> = start [[
+      local size = { type = "string", one_of = { "s", "m", "s" } }
+      routes["GET /shirts"] = { query = { size = size }, handler = ok }]]
+    local paths = c:request({ path = "/v1/openapi.json" }):json().paths
+    assert.same({ "s", "m" }, paths["/shirts"].get.parameters[1].schema.enum)
+  end)
+
   it("needs no result with status 205", function()
     local c <close> =
       start 'routes["GET /"] = { result = { a = "any" }, handler = function() return 205 end }'
