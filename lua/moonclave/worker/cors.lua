@@ -66,6 +66,6 @@ return function(cors)
     origins = origins,
     credentials = cors.credentials,
     headers = header_names(cors, "headers"),
-    expose = exposed and exposed .. ", retry-after, x-request-id",
+    expose = exposed and exposed .. ", retry-after, x-request-id, moonclave-warning",
   }
 end

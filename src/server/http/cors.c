@@ -17,7 +17,7 @@ void cors_prepare(struct web_connection *connection, const struct http_request *
     const struct web_page page = http != NULL ? auth_page(server, http) : (struct web_page){0};
     struct buffer lines = {0};
     /* The list of api.cors includes these. */
-    struct slice names = slice_text("retry-after, x-request-id");
+    struct slice names = slice_text("retry-after, x-request-id, moonclave-warning");
     memory_free(connection->cors);
     connection->cors = NULL;
     if (server->options.origin_count == 0 && outline_cors(server->app.outline).size == 0) return;

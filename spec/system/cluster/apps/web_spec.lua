@@ -260,7 +260,7 @@ describe("a web app", function()
     for _, line in ipairs { "GET /cookies", "GET /app.js", "GET /missing", "GET /readyz" } do
       local headers = ask(c, line, { origin = APP }).headers
       assert.same(
-        { APP, "x-total, retry-after, x-request-id" },
+        { APP, "x-total, retry-after, x-request-id, moonclave-warning" },
         { headers["access-control-allow-origin"], headers["access-control-expose-headers"] }
       )
     end

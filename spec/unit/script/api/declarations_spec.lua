@@ -269,6 +269,16 @@ describe("a declared route", function()
     assert.same({ "s", "m" }, paths["/shirts"].get.parameters[1].schema.enum)
   end)
 
+  it("lets a page of another origin read the warning about a wrong response", function()
+    local c <close> = start [[
+      api.cors = { origins = { "https://shop.example" } }
+      routes["POST /r"] = { access = "public", status = 201, handler = ok }]]
+    local sent = { origin = "https://shop.example" }
+    local headers = c:request({ method = "POST", path = "/r", headers = sent }).headers
+    assert.is_string(headers["moonclave-warning"])
+    assert.matches("moonclave-warning", headers["access-control-expose-headers"], 1, true)
+  end)
+
   it("needs no result with status 205", function()
     local c <close> =
       start 'routes["GET /"] = { result = { a = "any" }, handler = function() return 205 end }'
