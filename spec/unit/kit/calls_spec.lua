@@ -56,6 +56,9 @@ routes["POST /returned"] = {
 }
 local function forward(request) return 200, cluster.command("pay", request:json().payment) end
 routes["POST /free"] = { body = { payment = "any" }, handler = forward }
+routes["POST /raw"] = { body = "bytes", handler = function(request)
+  return 200, cluster.command("pay", require("moonclave.json").decode(request.data))
+end }
 routes["POST /partly/:id"] = { params = { id = "integer" }, handler = forward }
 return { routes = routes }]]
 
@@ -130,6 +133,7 @@ describe("a call", function()
     assert.matches("no argument 'amuont'[^\n]*api.lua:19:", table.concat(c:log(), "\n"))
     assert.equal(400, post("/plain", '{"amuont":1}'))
     assert.equal(400, post("/free", '{"payment":{"amuont":1}}'))
+    assert.equal(400, post("/raw", '{"amuont":1}'))
     assert.equal(400, post("/partly/1", '{"payment":{"amuont":1}}'))
   end)
 end)

@@ -20,6 +20,7 @@ function M.wrap(declared, handler)
     not (declared.params or query or body)
     or has_free_names(query)
     or has_free_names(body)
+    or body and (body.type == "string" or body.type == "bytes") -- The handler may parse it.
   then
     return handler
   end
