@@ -8,6 +8,8 @@ local jobs = fsm.use("jobs", require "moonclave.queue")
 local locks = fsm.use("locks", require "moonclave.locks")
 local leases = fsm.use("leases", require "moonclave.leases")
 local quota = fsm.use("quota", require "moonclave.limiter", { limit = 9 })
+fsm.use("cron", require "moonclave.scheduler", { commands = { "guesses" } })
+fsm.use("flows", require "moonclave.workflows").define.wait = function(flow) flow:wait "end" end
 fsm.declare.pay = { arguments = { amount = "integer" } }
 fsm.declare.paid = { arguments = { code = "string?" } }
 function fsm.init() return { paid = 0 } end
@@ -89,6 +91,29 @@ describe("a call", function()
   it("of the limiter still counts if moonclave.try catches a later rejection", function()
     assert.is_false(c:command "guesses")
     assert.equal(1, c:query("quota.used", { name = "a" }))
+  end)
+
+  it("of a module accepts any bytes as a name, and 255 characters of any size", function()
+    local function call(method, name, arguments)
+      local result, err = c[method](c, name, arguments)
+      assert(not err, err and err.message)
+      return result
+    end
+    for _, name in ipairs { "a\0\xff", ("\u{1F600}"):rep(255) } do
+      call("command", "locks.acquire", { name = name, owner = name })
+      assert.equal(name, call("query", "locks.holder", { name = name }).owner)
+      call("command", "quota.take", { name = name })
+      call("command", "flows.start", { id = name, name = "wait" })
+      call("command", "flows.signal", { id = name, name = "go\0" })
+      assert.equal(name, call("query", "flows.list", { prefix = name }).workflows[1].id)
+      call("command", "cron.set", { name = name, cron = "0 0 1 1 *", command = "guesses" })
+      call("command", "cron.delete", { name = name })
+    end
+    local job = call("command", "jobs.push", { group = "a\0\xff" })
+    call("command", "jobs.delete", { id = job })
+    local lease = call("command", "leases.grant", {}).id
+    call("command", "leases.put", { lease = lease, name = "a\0b", value = 1 })
+    assert.equal(1, call("query", "leases.get", { name = "a\0b" }).value)
   end)
 
   it("of an empty queue returns nil", function() assert.is_true(c:command "is_idle") end)

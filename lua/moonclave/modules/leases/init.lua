@@ -25,13 +25,13 @@ local DECLARE = {
   release = { arguments = BY_ID },
   revoke = { access = "operate", arguments = BY_ID },
   dismiss = { access = "operate", arguments = BY_ID },
-  put = { arguments = { lease = "integer", name = "string", value = "any" } },
-  delete = { arguments = { name = "string", lease = "integer?" } },
-  get = { arguments = { name = "string" } },
+  put = { arguments = { lease = "integer", name = "bytes", value = "any" } },
+  delete = { arguments = { name = "bytes", lease = "integer?" } },
+  get = { arguments = { name = "bytes" } },
   list = {
     arguments = {
-      prefix = "string?",
-      after = "string?",
+      prefix = "bytes?",
+      after = "bytes?",
       limit = { type = "integer", default = 1000, min = 1, max = 10000 },
     },
   },

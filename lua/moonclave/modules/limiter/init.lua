@@ -2,7 +2,7 @@
 -- these are given as options of the module, they apply to all names. Otherwise each call gives
 -- them.
 local DAY_MS = 24 * 60 * 60 * 1000
-local NAME = { type = "bytes", max = 256 } -- It may be the result of key().
+local NAME = { type = "bytes", max = 1024 } -- It may be the result of key().
 
 local commands, queries = {}, {}
 

@@ -15,16 +15,16 @@ function M.init() return { leases = {} } end
 M.declare = {
   acquire = {
     arguments = {
-      name = "string",
-      owner = "string",
+      name = "bytes",
+      owner = "bytes",
       ttl_ms = leasing.TTL_MS,
       token = "integer?",
     },
   },
-  release = { arguments = { name = "string", owner = "string" } },
-  revoke = { access = "operate", arguments = { name = "string" } },
-  holder = { arguments = { name = "string" } },
-  check = { arguments = { name = "string", token = "integer" } },
+  release = { arguments = { name = "bytes", owner = "bytes" } },
+  revoke = { access = "operate", arguments = { name = "bytes" } },
+  holder = { arguments = { name = "bytes" } },
+  check = { arguments = { name = "bytes", token = "integer" } },
   end_lease = { access = "internal" },
 }
 

@@ -30,7 +30,7 @@ local DECLARE = {
       attempts = optional(1),
       retry_ms = optional(0, YEAR_MS),
       timeout_ms = optional(1, YEAR_MS),
-      group = { type = "string?", max = 255 },
+      group = { type = "bytes?", max = 1024 },
     },
   },
   take = { arguments = { lease_ms = optional(1, YEAR_MS) } },

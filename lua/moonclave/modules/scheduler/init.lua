@@ -31,11 +31,11 @@ local function init()
   return { schedules = {}, failing = {}, waiting = {}, failed_runs = {}, zones = {} }
 end
 
-local BY_NAME = { arguments = { name = "string" } }
+local BY_NAME = { arguments = { name = "bytes" } }
 local DECLARE = {
   set = {
     arguments = {
-      name = "string",
+      name = "bytes",
       cron = "string",
       timezone = "string?",
       command = "string",
@@ -49,7 +49,7 @@ local DECLARE = {
   get = BY_NAME,
   list = {
     arguments = {
-      after = "string?",
+      after = "bytes?",
       limit = { type = "integer", default = 50, min = 1, max = 500 },
     },
   },

@@ -12,7 +12,7 @@ local runs = require "moonclave.workflows.runs"
 local supervisor = require "moonclave.workflows.supervisor"
 local values = require "moonclave.runner.values"
 
-local NAME = { type = "string", min = 1, max = 255 }
+local NAME = { type = "bytes", min = 1, max = 1024 } -- It may be the result of key().
 local AGE = { type = "integer?", min = 0 }
 local BY_ID = { arguments = { id = NAME } }
 
@@ -22,10 +22,10 @@ local DECLARE = {
   cancel = { arguments = { id = NAME, force = "boolean?" } },
   retry = {
     arguments = {
-      id = "string?",
-      name = "string?",
+      id = "bytes?",
+      name = "bytes?",
       skip = "boolean?",
-      accept = { type = "list?", items = "string", max = 100 },
+      accept = { type = "list?", items = "bytes", max = 100 },
     },
   },
   delete = BY_ID,
@@ -34,14 +34,14 @@ local DECLARE = {
   list = {
     arguments = {
       status = { type = "string?", one_of = runs.STATUSES },
-      name = "string?",
+      name = "bytes?",
       failing = "boolean?",
       min_age_ms = AGE,
       max_age_ms = AGE,
       order = { type = "string?", one_of = { "oldest", "newest" } },
-      parent = "string?",
-      prefix = "string?",
-      after = "string?",
+      parent = "bytes?",
+      prefix = "bytes?",
+      after = "bytes?",
       limit = { type = "integer", default = 50, min = 1, max = 500 },
     },
   },
