@@ -709,7 +709,7 @@ local function with_feed_index(declared)
   return indexed
 end
 
--- Returns a record of a feed with the fields of its cursor. Other types are returned unchanged.
+-- Returns a record of a feed with the fields of its cursor.
 local function with_cursor(name, record, cursor)
   if type(record) ~= "table" then return record end
   local fields = copy(cursor)
@@ -727,9 +727,11 @@ local function feed_declaration(name, declared)
   if type(declared) ~= "table" then return declared end
   local entry, result = copy(declared), declared.result
   entry.arguments = with_cursor(name, declared.arguments or {}, FEED_ARGUMENTS)
-  if type(result) == "table" and result.type == "list" then
+  local row = type(result) == "table" and result.items
+  -- Rows of another type than a record lose no fields.
+  if type(row) == "table" and (row.type == "record" or type(row.type) ~= "string") then
     entry.result = copy(result)
-    entry.result.items = with_cursor(name, result.items, FEED_ROW)
+    entry.result.items = with_cursor(name, row, FEED_ROW)
   end
   return entry
 end

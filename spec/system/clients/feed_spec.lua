@@ -34,6 +34,23 @@ describe("fsm.feed", function()
     assert.same({ rows[2] }, c:query("rows", after, as_ann))
   end)
 
+  it("keeps the cursor in its rows, in whichever form their type is declared", function()
+    for _, result in ipairs {
+      '{ type = "list", items = { from = "string" } }',
+      '{ type = "list?", items = { from = "string" } }',
+      '{ type = "list", items = { type = "map" } }',
+      '{ type = "list", items = { type = "record", fields = { from = "string" } } }',
+    } do
+      local folder <close> = shell.folder()
+      local declaration =
+        'fsm.feed("rows", { table = "order" }) fsm.declare.rows = { result = %s }'
+      local c <close> = sim.cluster { app = app_with(folder, declaration:format(result)) }
+      c:command("add", { "zoe" })
+      local row = assert(c:query "rows")[1]
+      assert.same({ "zoe", "integer" }, { row.from, math.type(row._index) }, result)
+    end
+  end)
+
   it("rejects a cursor only if keep_ms has deleted a row after it", function()
     local folder <close> = shell.folder()
     local c <close> =
