@@ -160,14 +160,14 @@ local function is_own_name(names, key)
 end
 
 -- `kind` is the key's value in the result of valid_keys.
-local function check_rule(api, key, rule, kind)
+local function check_rule(api, file, key, rule, kind)
   local wrong = objection(rule)
   if rule == "user" and not api.authenticate then
     wrong = "admits users, but the app has no api.authenticate to identify them"
   elseif rule == "read" and kind == "command" then
     wrong = 'gives a command to the role read, which cannot write: use "write"'
   end
-  if wrong then fail("the rule of `%s` %s", key, wrong) end
+  if wrong then error(("%s: the rule of `%s` %s"):format(file, key, wrong), 0) end
 end
 
 ---Raises an error if api.access has a rule that is malformed, misplaced or without effect, or if
@@ -183,7 +183,7 @@ function M.check(api, names, distance)
     end
   end
   for _, key in ipairs(sorted_keys(access)) do
-    check_rule(api, key, access[key], valid and valid[key])
+    check_rule(api, "api.lua", key, access[key], valid and valid[key])
     if valid and not valid[key] then reject_unknown(key, valid, distance) end
     if names and is_own_name(names, key) then
       fail(
@@ -195,7 +195,7 @@ function M.check(api, names, distance)
     end
   end
   for _, name in ipairs(sorted_keys(declared)) do
-    check_rule(api, name, declared[name], valid[name])
+    check_rule(api, "fsm.lua", name, declared[name], valid[name])
   end
 end
 

@@ -266,6 +266,15 @@ describe("moonclave check", function()
     }, { table.unpack(shell.lines(text), 1, 5) })
   end)
 
+  it("locates a wrong access rule in fsm.lua, also if that file is the whole app", function()
+    local _, lines = check {
+      ["fsm.lua"] = 'return { commands = { a = function() end }, declare = { a = { access = "user" } } }',
+    }
+    assert.matches("^app/fsm.lua: the rule of `a` admits users", lines[1])
+    local _, text = shell.run("cd '%s' && '%s' check app/fsm.lua", folder.path, shell.program)
+    assert.matches("^app/fsm.lua: the rule of `a` admits users", text)
+  end)
+
   it("notes a command of a timer or a workflow that declares no access", function()
     local files = {
       ["fsm.lua"] = [[local fsm = require "moonclave.fsm" {}

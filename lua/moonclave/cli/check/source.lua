@@ -340,7 +340,10 @@ function M.load_scripts(bundle, config, served, ports, problem)
   end
   local outline, _, why =
     scripts.check_api(bundle, config, served and channel.pack(served) or "", node)
-  if not outline then problem("api.lua", why) end
+  if not outline then
+    local of_fsm = why:match "^fsm%.lua: (.*)" -- The access in fsm.declare is checked here too.
+    problem(of_fsm and "fsm.lua" or "api.lua", of_fsm or why)
+  end
   local fine, _, reason = scripts.check_policy(bundle)
   if not fine then problem("policy.lua", reason) end
   if not outline or not served then return secrets end
