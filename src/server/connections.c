@@ -468,6 +468,11 @@ enum error_code connections_know_roles(const struct server *server, struct error
         return error_set(
             error, ERROR_UNAVAILABLE,
             "api.lua is loading, so the roles that it requires are not known yet: try again");
+    if (app->api_failed && server->settings->api_workers == 0)
+        return error_set(error, ERROR_UNAVAILABLE,
+                         "this node was started with --api-workers 0, so it cannot read the app's "
+                         "access rules, and admits only admins: use another node, or remove that "
+                         "flag");
     if (app->api_failed)
         return error_set(error, ERROR_UNAVAILABLE,
                          "api.lua does not load on this node, so the roles that it requires are "

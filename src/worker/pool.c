@@ -446,7 +446,7 @@ void workers_load(struct workers *pool, struct slice names)
         adopt(pool, NULL);
     } else if (pool->settings->api_workers == 0) {
         log_write(LOG_LEVEL_WARN, "app",
-                  "--api-workers is 0, so api.lua does not load: its routes are not served, and "
+                  "--api-workers is 0, so the app's routes and access rules are not loaded: "
                   "commands and queries need the role admin");
         server_api_failed(pool->server);
     } else {

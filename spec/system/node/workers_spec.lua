@@ -521,7 +521,7 @@ describe("workers", function()
     c:stop "n1"
     table.insert(c.flags, "--api-workers=0")
     assert.equal(404, run(c:start(), "").status)
-    assert.matches("unavailable.*roles that it requires are not known", add(c, "a").body)
+    assert.matches("unavailable.*started with %-%-api%-workers 0", add(c, "a").body)
   end)
 end)
 

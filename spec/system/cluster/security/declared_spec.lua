@@ -53,6 +53,17 @@ describe("declared access", function()
     assert.equal("forbidden", select(2, client:command "wipe").code)
   end)
 
+  cluster.it("admits only admins without workers, and tells the others why", function()
+    local c <close> = cluster.new { nodes = 1, flags = { "--api-workers=0" } }
+    start(c)
+    await_admin(c)
+    local headers = { authorization = "Bearer " .. token(c, "write") }
+    local answer = c:http("n1", "POST", "/v1/command/open", "{}", { headers = headers })
+    assert.equal(503, answer.status)
+    assert.matches("--api-workers 0", answer.body, 1, true)
+    assert.not_matches("api.lua", answer.body, 1, true)
+  end)
+
   cluster.it(
     "admits only admins, and nobody to what is internal, while api.lua fails",
     function()
