@@ -52,17 +52,23 @@ static bool to_number(lua_State *L, struct slice text)
            lua_stringtonumber(L, digits);
 }
 
-static bool to_list(lua_State *L, struct slice text)
+/* Returns true if the table on top has only the keys 1 to n. */
+static bool is_list(lua_State *L)
 {
-    (void)text;
     const int list = lua_gettop(L);
-    if (!lua_istable(L, list)) return false;
     lua_Integer left = value_count_keys(L, list);
     for (; left > 0 && lua_rawgeti(L, list, left) != LUA_TNIL; left--)
         lua_pop(L, 1);
     lua_settop(L, list);
-    if (left == 0) lua_pushvalue(L, list);
     return left == 0;
+}
+
+static bool to_list(lua_State *L, struct slice text)
+{
+    (void)text;
+    if (!lua_istable(L, -1) || !is_list(L)) return false;
+    lua_pushvalue(L, -1);
+    return true;
 }
 
 /* Text is what a column of the type "string" can store. */
@@ -131,6 +137,9 @@ static const char *push_shown(lua_State *L)
     if (lua_type(L, -1) == LUA_TNUMBER && isfinite(lua_tonumber(L, -1)))
         return lua_pushfstring(L, "the number %f", lua_tonumber(L, -1));
     if (lua_type(L, -1) == LUA_TNUMBER) return "infinite or NaN";
+    if (lua_istable(L, -1) && lua_rawlen(L, -1) > 0 && is_list(L) &&
+        value_tag_of(L, -1) != VALUE_OBJECT)
+        return "a list";
     if (lua_type(L, -1) != LUA_TSTRING) return lua_pushfstring(L, "a %s", luaL_typename(L, -1));
     struct slice text = value_text(L, -1), shown = {text.data, utf8_prefix_size(text, TEXT_SHOWN)};
     if (!utf8_valid(text)) return "bytes that are not UTF-8";

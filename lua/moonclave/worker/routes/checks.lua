@@ -7,32 +7,24 @@ local types = require "moonclave.worker.types"
 
 local null, object = native.null, native.object
 local NESTED = { list = true, map = true, record = true }
+local FIELDS_MAX = 20 -- as MISTAKES_MAX in src/script/type_rules.c
 local WARNING = "the request succeeded, but its response is not the one that the route declares"
 
 local function fail(place, format, ...) error(("api.lua: %s" .. format):format(place, ...), 0) end
-
-local function reject(message, fields)
-  error { code = "bad_request", message = message, fields = fields }
-end
 
 local function is_read(pattern) return pattern:find "^GET " or pattern:find "^HEAD " end
 
 -- ---- the parts of a request: each function returns the value that is then checked in place ----
 
 -- Returns the value of a name that a query string or form has given once or more.
-local function value_of(name, values, field)
-  if field and field.type == "list" then return values end
-  if field and values[2] then
-    local message = ("the argument '%s' is repeated: give it once"):format(name)
-    reject(message, { { path = name, rule = "type" } })
-  end
-  return values[1]
+local function value_of(values, field)
+  return field and (field.type == "list" or values[2]) and values or values[1]
 end
 
 local function record_of(lists, form)
   local record = object()
   for name, values in pairs(lists) do
-    record[name] = value_of(name, values, form.fields[name])
+    record[name] = value_of(values, form.fields[name])
   end
   return record
 end
@@ -42,7 +34,7 @@ local function read_params(request) return request.params end
 -- Only lists are replaced, so that the changes that middleware has made to other values remain.
 local function read_query(request, form)
   for name, values in pairs(assert(forms.parse_query(request.query_string))) do
-    local value = value_of(name, values, form.fields[name])
+    local value = value_of(values, form.fields[name])
     if value == values then request.query[name] = values end
   end
   return request.query
@@ -110,8 +102,9 @@ local function declare_flat(place, declared)
   return form
 end
 
--- The last part is checked first.
 local PARTS = {
+  { name = "params", label = "the path", read = read_params, declare = declare_params },
+  { name = "query", label = "the query string", read = read_query, declare = declare_flat },
   { name = "body", label = "the body", read = read_body, declare = types.read, is_body = true },
   {
     name = "multipart",
@@ -120,41 +113,70 @@ local PARTS = {
     declare = declare_flat,
     is_body = true,
   },
-  { name = "query", label = "the query string", read = read_query, declare = declare_flat },
-  { name = "params", label = "the path", read = read_params, declare = declare_params },
 }
 
 local function data_of(request) return request.data end
 
--- The checks work on records, so any other body is checked as the field `body` of a record.
-local function checking_part(handler, part, form, place, ignores_unknown)
+-- Returns { record, read, check } for a declared part. The checks work on records, so any other
+-- body is checked as the field `body` of a record. `check` returns nothing, or a message and fields.
+local function input_of(part, form, place, ignores_unknown)
   local is_record = form.fields and not form.optional and form.default == nil
-  local record = is_record and form or { type = "record", fields = { body = form } }
-  local checker =
-    types.checker(is_record and place or place:gsub("%.body$", ""), record, ignores_unknown)
-  local function check(values)
+  local input = { record = is_record and form or { type = "record", fields = { body = form } } }
+  local checker = types.checker(
+    is_record and place or place:gsub("%.body$", ""),
+    input.record,
+    ignores_unknown
+  )
+  function input.read(request)
+    local value = part.read(request, form)
+    if is_record then return value end
+    return { body = value }
+  end
+  function input.check(request, values)
+    if type(values) ~= "table" then
+      return "the body must be a JSON object", { { path = "", rule = "type" } }
+    end
     local wrong, fields = checker(is_record and part.label or "the request", values)
-    if not wrong then return end
-    for _, field in ipairs(is_record and {} or fields) do
+    for _, field in ipairs(not is_record and fields or {}) do
       field.path = field.path:gsub("^body%.?", "")
     end
-    reject(wrong, fields)
-  end
-  local function read(request)
-    local value = part.read(request, form)
-    if is_record and type(value) ~= "table" then
-      reject("the body must be a JSON object", { { path = "", rule = "type" } })
-    end
-    local values = is_record and value or { body = value }
     -- If request:json() parsed the body again, it would return the unconverted values.
     if part.is_body then
       request.data, request.json = values, data_of
+      if not is_record then request.data = values.body end
+    end
+    return wrong, fields
+  end
+  return input
+end
+
+-- The error has the message of the first wrong input, and the wrong fields of all.
+local function checking_request(handler, inputs)
+  local all = { fields = {} }
+  for i, input in ipairs(inputs) do
+    all.fields[i] = input.record
+  end
+  local function read(request)
+    local values = {}
+    for i, input in ipairs(inputs) do
+      values[i] = input.read(request)
     end
     return values
   end
+  local function check(values, request)
+    local err
+    for i, input in ipairs(inputs) do
+      local wrong, fields = input.check(request, values[i])
+      if wrong then
+        err = err or { code = "bad_request", message = wrong, fields = {} }
+        local count = #err.fields
+        table.move(fields, 1, math.min(#fields, FIELDS_MAX - count), count + 1, err.fields)
+      end
+    end
+    if err then error(err) end
+  end
   return function(request)
-    retries.check_input(request, record, read, check)
-    if not is_record then request.data = request.data.body end
+    retries.check_input(request, all, read, function(values) check(values, request) end)
     return handler(request)
   end
 end
@@ -243,14 +265,15 @@ return function(pattern, route)
   if shape or route.status then
     handler = checking_response(handler, pattern, route.status, shape)
   end
-  local unknown = route.unknown or is_read(pattern) and "ignore"
+  local unknown, inputs = route.unknown or is_read(pattern) and "ignore", {}
   for _, part in ipairs(PARTS) do
     local given, at = route[part.name], place .. "." .. part.name
     if given ~= nil then
       local form = part.declare(at, given, pattern)
-      handler = checking_part(handler, part, form, at, unknown == "ignore")
+      table.insert(inputs, input_of(part, form, at, unknown == "ignore"))
       declared[part.name] = form
     end
   end
+  if inputs[1] then handler = checking_request(handler, inputs) end
   return handler, next(declared) and declared
 end

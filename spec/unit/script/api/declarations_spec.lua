@@ -174,6 +174,16 @@ describe("a declared route", function()
     end
   end)
 
+  it("lists the wrong fields of the path, the query string and the body together", function()
+    local c <close> = start(ECHO)
+    local request = { path = "/notes/x/y?limit=1&limit=2&tag=x", body = '{"done":1}' }
+    assert.equal("id:type limit:type tag[1]:type done:type text:required", outcome(c, request))
+    assert.matches("^the path: ", c:request(request):json().error.message)
+    assert.equal("id:type :type", outcome(c, { path = "/notes/x/y", body = "false" }))
+    request.path = "/notes/x/y?" .. ("tag=x&"):rep(30)
+    assert.equal(20, #c:request(request):json().error.fields)
+  end)
+
   it("drops unknown names in a GET, rejects them otherwise, and lets a route choose", function()
     local c <close> = start [[
       local function echo(r) return 200, { r.query, r.data } end
@@ -290,9 +300,9 @@ describe("a declared route", function()
     for message, row in pairs {
       ["the path: the argument 'id' must be an integer"] = { "x/y", "text=a" },
       ["the query string has no argument 'id'"] = { "1/y?id=2", "text=a" },
-      ["'limit' is repeated"] = { "1/y?limit=1&limit=2", "text=a" },
+      ["'limit' must be an integer, not a list"] = { "1/y?limit=1&limit=2", "text=a" },
       ["'tag[1]' must be an integer"] = { "1/y?tag=x", "text=a" },
-      ["'text' is repeated"] = { "1/y", "text=a&text=b" },
+      ["at most 3 characters, not a list"] = { "1/y", "text=a&text=b" },
       ["'text' is missing"] = { "1/y", "" },
       ["at most 3 characters, not one of 4"] = { "1/y", "text=abcd" },
       ["the body has no argument 'admin'"] = { "1/y", '{"text":"a","admin":null}' },

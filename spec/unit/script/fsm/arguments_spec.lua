@@ -80,7 +80,7 @@ describe("declared arguments", function()
       ["range: the argument 'from' must be an integer, not the text \"ten\""] = { from = "ten" },
       ["range: the argument 'to' must be an integer, not the text \"010\""] = { to = "010" },
       ["range: the argument 'to' must be an integer, not the number 1.5"] = { to = 1.5 },
-      ["range: the argument 'from' must be an integer, not a table"] = {
+      ["range: the argument 'from' must be an integer, not a list"] = {
         from = { 1 },
         to = "x",
       },
