@@ -348,16 +348,18 @@ static void check_fields(struct walk *walk, const struct type_rule *rule, const 
          field < rule->inner + rule->count && !is_full(walk); field++, lua_settop(L, table)) {
         const struct place inner = {place, field->name, 0};
         value_push_text(L, field->name);
-        lua_pushvalue(L, -1);
         const int given = lua_rawget(L, table);
+        const bool is_kept = given == types[field->kind].accepted ||
+                             (field->kind == TYPE_INTEGER && lua_isinteger(L, -1));
         unknown -= given != LUA_TNIL;
         if (given == LUA_TNIL || (given == LUA_TLIGHTUSERDATA && field->kind != TYPE_ANY))
             check_absent(walk, rule, field, &inner);
         else
             check(walk, field, &inner);
-        const bool is_kept = given == types[field->kind].accepted;
         kept += is_kept;
         if (!is_kept && (given != LUA_TNIL || !lua_isnil(L, -1))) {
+            value_push_text(L, field->name);
+            lua_insert(L, -2);
             if (rule->is_sandboxed) order_will_assign(L, table);
             lua_rawset(L, table);
         }
@@ -496,7 +498,9 @@ static void check(struct walk *walk, const struct type_rule *rule, const struct 
         size = (lua_Integer)lua_rawlen(L, -1);
     else if (has_range && rule->kind == TYPE_STRING)
         size = count_characters(value_text(L, -1));
-    if (has_range) check_range(walk, rule, place, size);
+    /* A number, which has no size, is always below size_min here. */
+    if (has_range && (size < rule->size_min || size > rule->size_max))
+        check_range(walk, rule, place, size);
     if (rule->kind != TYPE_RECORD && rule->kind != TYPE_MAP && rule->kind != TYPE_LIST) return;
     luaL_checkstack(L, LUA_MINSTACK, NULL);
     if (rule->kind == TYPE_RECORD) check_fields(walk, rule, place, size);
@@ -547,6 +551,11 @@ static void read_rule(struct type_rule *rule, const struct type_rule *rules, str
     (void)mp_map_get(row, "one_of", &rule->one_of);
     (void)mp_map_get(row, "min", &rule->min);
     (void)mp_map_get(row, "max", &rule->max);
+    uint64_t size_min = 0, size_max = INT64_MAX;
+    (void)mp_get_u64(row, "min", &size_min);
+    (void)mp_get_u64(row, "max", &size_max);
+    rule->size_min = (int64_t)size_min;
+    rule->size_max = (int64_t)size_max;
     (void)mp_get_u64(row, "first", &first);
     (void)mp_get_u64(row, "count", &rule->count);
     rule->inner = rules + first;

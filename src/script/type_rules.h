@@ -27,6 +27,7 @@ struct type_rule {
     enum type_kind kind;
     struct slice name, text, takes, place;
     struct slice initial, min, max, one_of; /* msgpack values; `initial` is the default */
+    int64_t size_min, size_max;             /* `min` and `max` of a size; never negative */
     const struct type_rule *inner; /* the `count` rules of the fields by name, or of the items */
     uint64_t count;
     bool is_optional, is_patch, is_result;
