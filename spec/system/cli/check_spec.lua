@@ -268,7 +268,8 @@ describe("moonclave check", function()
 
   it("locates a wrong access rule in fsm.lua, also if that file is the whole app", function()
     local _, lines = check {
-      ["fsm.lua"] = 'return { commands = { a = function() end }, declare = { a = { access = "user" } } }',
+      ["fsm.lua"] = [[return { commands = { a = function() end },
+        declare = { a = { access = "user" } } }]],
     }
     assert.matches("^app/fsm.lua: the rule of `a` admits users", lines[1])
     local _, text = shell.run("cd '%s' && '%s' check app/fsm.lua", folder.path, shell.program)

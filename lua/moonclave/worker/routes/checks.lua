@@ -118,7 +118,8 @@ local PARTS = {
 local function data_of(request) return request.data end
 
 -- Returns { record, read, check } for a declared part. The checks work on records, so any other
--- body is checked as the field `body` of a record. `check` returns nothing, or a message and fields.
+-- body is checked as the field `body` of a record. For wrong values, `check` returns a message and
+-- the list of fields.
 local function input_of(part, form, place, ignores_unknown)
   local is_record = form.fields and not form.optional and form.default == nil
   local input = { record = is_record and form or { type = "record", fields = { body = form } } }
