@@ -90,7 +90,7 @@ function fsm.commands.renew(state, args, ctx)
   local time = stream.config.ttl and ctx.time + stream.config.ttl * 1000
     or stream.config.expires
   if stream.timer then ctx.cancel(stream.timer) end
-  stream.timer = time and ctx.at(time, "delete", { path = args.path })
+  stream.timer = time and ctx.at(math.max(time, ctx.time), "delete", { path = args.path })
 end
 
 -- A stream that has forks keeps its path and its rows until the last of them is deleted.

@@ -64,6 +64,13 @@ describe("examples/streams", function()
     assert.equal(400, ask("GET", "again?offset=" .. offset).status)
   end)
 
+  it("deletes a stream at once if it has expired in 1970", function()
+    local headers = { ["stream-expires-at"] = "1970-01-02T00:00:00Z" }
+    assert.equal(201, ask("PUT", "old", headers).status)
+    c:run(1)
+    assert.equal(404, ask("HEAD", "old").status)
+  end)
+
   it("converts a time of expiry to UTC, and rejects a day that does not exist", function()
     ask("PUT", "time", { ["stream-expires-at"] = "2099-01-01T00:00:00.5-01:30" })
     assert.equal("2099-01-01T01:30:00Z", ask("HEAD", "time").headers["stream-expires-at"])
