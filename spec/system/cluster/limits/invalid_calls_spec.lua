@@ -1,6 +1,7 @@
 -- An invalid call costs no log entry, and does not disturb other calls.
 local base = require "native.base"
 local cluster = require "support.cluster"
+local moonclave = require "moonclave"
 local uv = require "luv"
 local wire = require "native.wire"
 
@@ -98,6 +99,30 @@ describe("a command with wrong arguments", function()
     local other = post("ann", "/v1/command/add", "87654321", { ["idempotency-key"] = "old" })
     assert.matches("idempotency_conflict", other)
     assert.matches("not one of 8", add "new")
+  end)
+
+  cluster.it("gets its first reply or a conflict over msgpack-RPC too", function()
+    local function deploy(max)
+      cluster.write_file(folder .. "/fsm.lua", FSM:format(max))
+      local address = c:address(leader)
+      assert.equal(
+        0,
+        (cluster.moonclave("deploy", folder, "-y", "--skip-dry-run", "--addr", address))
+      )
+    end
+    local client <close> = assert(moonclave.connect { addresses = { c:address(follower) } })
+    local function add(letter, key) -- The leader checks a large command early.
+      local count, err = client:command("add", { name = letter:rep(10000) }, { key = key })
+      return count or err.code
+    end
+    deploy(10000)
+    local first = add("a", "rpc")
+    assert.is_number(first)
+    deploy(4)
+    assert.same(
+      { first, "idempotency_conflict", "bad_request" },
+      { add("a", "rpc"), add("b", "rpc"), add("a", "unused") }
+    )
   end)
 end)
 
