@@ -25,10 +25,13 @@ enum {
 
 #define OWNER_IS_ADDRESS(owner) ((owner) / OWNER_ADDRESSES == 1)
 
-/* These bits of call_hash are copied from request_hash. They tell a client that has used its key
- * for another request from a handler that has sent another command. Only the error depends on it.
- */
+/* These bits of call_hash are copied from request_hash. They distinguish two causes of a conflict:
+ * a client has used its key for another request, or a handler has sent another command. */
 #define CALL_HASH_REQUEST (UINT64_C(0xFFFF) << 48)
+/* These bits count, up to their maximum, the commands with wrong arguments that the handler has
+ * sent under the same number before this one. A retry must get those rejections again, although the
+ * key is used. */
+#define CALL_HASH_INVALID UINT64_C(0xF)
 
 struct provenance {
     uint64_t owner; /* of the session or idempotency key */
@@ -39,10 +42,5 @@ struct provenance {
      * may differ between attempts. It is 0 if a retry must simply have the same bytes. */
     uint64_t call_hash;
 };
-
-/* This bit of call_hash is set if the handler has caught the rejection of wrong arguments, and
- * sends this command in their place. A retry must get that rejection again, although the key is
- * used. */
-#define CALL_HASH_AFTER_INVALID UINT64_C(2)
 
 #endif

@@ -160,6 +160,29 @@ describe("a retried route", function()
     assert.same({ { n = 2 } }, c:query "applied")
   end)
 
+  it("gets a conflict, and not 400, if its command after caught ones is now invalid", function()
+    local answers = { "many", "2" }
+    local c <close> = start(
+      route [[
+        for _ = 1, 2 do moonclave.try(pay, { n = "many" }) end
+        local text = http.request { url = "https://a.test" }.body
+        return 200, pay { n = tonumber(text) or text }]],
+      'fsm.declare.pay = { arguments = { n = "integer" } }',
+      function() return { body = table.remove(answers) or "2" } end
+    )
+    local first = post(c, "n1").body
+    conflict_of(post(c, "n2"))
+    assert.equal(first, post(c, "n3").body)
+  end)
+
+  it("gets its result again after catching any number of wrong arguments", function()
+    local c <close> = start(
+      route [[for _ = 1, 40 do moonclave.try(pay, { n = "many" }) end return 200, pay { n = 2 }]],
+      'fsm.declare.pay = { arguments = { n = "integer" } }'
+    )
+    assert.equal(1, c:request_with_retries { method = "POST", path = "/r" }:json().number)
+  end)
+
   it("applies nothing twice if it skips the command that it finds applied", function()
     local c <close> = start(route [[
       if #cluster.query "applied" == 0 then pay { n = 1 } end

@@ -543,8 +543,11 @@ bool sessions_admit(struct sessions *sessions, const struct settings *settings,
 /* Returns true if an earlier attempt has also sent an invalid command here, and then went on. */
 static bool repeats_invalid(const struct raft_entry *entry, const struct kept *kept)
 {
-    return kept->call_hash & CALL_HASH_AFTER_INVALID && is_same_request(entry, kept) &&
-           !is_retry(entry, kept) && !sessions_is_key_check(entry);
+    const uint64_t count = kept->call_hash & CALL_HASH_INVALID;
+    const bool is_earlier =
+        (entry->provenance.call_hash & CALL_HASH_INVALID) < count || count == CALL_HASH_INVALID;
+    return is_earlier && is_same_request(entry, kept) && !is_retry(entry, kept) &&
+           !sessions_is_key_check(entry);
 }
 
 bool sessions_is_used(struct sessions *sessions, const struct raft_entry *entry)

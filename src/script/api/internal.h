@@ -104,8 +104,8 @@ struct retries {
     size_t key_size;           /* 0: there is none, and the next four fields are not used */
     uint64_t request_hash;
     uint64_t number;        /* the number of the next command under the key */
+    uint64_t invalid_count; /* of the commands with this number that had wrong arguments */
     bool awaits_numbered;   /* The next reply is that of a command with this number. */
-    bool is_after_invalid;  /* A command with this number had wrong arguments. */
     bool has_conflict;      /* A command has met a conflict, under this key or under its own. */
     struct buffer defaults; /* the hashes (u64) of the fields that the route has filled in */
 };

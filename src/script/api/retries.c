@@ -138,9 +138,10 @@ static void hash_call(const struct retries *retries, struct request *command,
     const uint64_t request_hash = command->provenance.request_hash;
     const uint64_t seed = mix(hash_pair(request_hash, access_user_owner(caller)), name);
     const uint64_t hash = hash_pair(seed, hash_parts(retries, &reader, paths, seed));
+    const uint64_t middle = hash & ~(CALL_HASH_REQUEST | CALL_HASH_INVALID);
     command->provenance.call_hash = (request_hash & CALL_HASH_REQUEST) |
-                                    (hash & ~(CALL_HASH_REQUEST | CALL_HASH_AFTER_INVALID)) |
-                                    (retries->is_after_invalid ? CALL_HASH_AFTER_INVALID : 0) | 1;
+                                    (middle != 0 ? middle : CALL_HASH_INVALID + 1) |
+                                    retries->invalid_count;
 }
 
 /* Reads the option may_differ. The paths borrow from the list, which stays on the stack. */
@@ -216,8 +217,12 @@ void retries_reply(struct exchange *exchange, const struct reply *reply)
     struct retries *retries = &exchange->retries;
     /* Wrong arguments are usually rejected before the log, so that reply is never kept. */
     if (retries->awaits_numbered && reply_is_final(reply)) {
-        retries->is_after_invalid = reply->code == ERROR_BAD_REQUEST;
-        if (!retries->is_after_invalid) retries->number++;
+        if (reply->code != ERROR_BAD_REQUEST) {
+            retries->number++;
+            retries->invalid_count = 0;
+        } else if (retries->invalid_count < CALL_HASH_INVALID) {
+            retries->invalid_count++;
+        }
     }
     retries->awaits_numbered = false;
     /* A task runs for the whole term, and its commands do not form one attempt. */
