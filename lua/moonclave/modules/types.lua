@@ -38,6 +38,18 @@ end
 
 M.list, M.map = collection "list", collection "map"
 
+function M.record(fields, options)
+  if type(fields) ~= "table" or options ~= nil and type(options) ~= "table" then
+    error(
+      'types.record takes fields and options, as in ({ n = "integer?" }, { default = {} })',
+      2
+    )
+  end
+  local declared = shallow_copy(options or {})
+  declared.type, declared.fields = "record", fields
+  return declared
+end
+
 function M.optional(declared)
   check_type("optional", declared)
   local optional = long_form(declared)

@@ -155,10 +155,27 @@ end
 
 local normal
 
+-- Returns true for { type = RECORD, default = {} } and the like, which are not meant as records.
+local function has_stray_options(declared)
+  if type(declared.type) ~= "table" then return false end
+  local default = declared.default
+  local name = type(default) == "table" and default.type or default
+  local is_type = default == nil or type(name) == "string"
+  return not is_type or type(declared.min) == "number" or type(declared.max) == "number"
+end
+
 local function fields_of(place, declared, is_patch, depth)
   local fields = setmetatable({}, OBJECT)
   local names = names_of(declared)
     or fail(place, " must be a table of names and types. For a list, write types.list(TYPE)")
+  if has_stray_options(declared) then
+    fail(
+      place,
+      ": beside options, `type` must be a name: write types.record(FIELDS, { default = {} }) or "
+        .. "types.list(TYPE, { default = {} }). "
+        .. "If default is a field, declare its type with types.record(FIELDS)"
+    )
+  end
   for _, name in ipairs(names) do
     fields[name] = normal(place .. "." .. name, declared[name], depth + 1)
     if is_patch then fields[name].default = nil end

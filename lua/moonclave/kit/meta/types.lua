@@ -40,6 +40,12 @@ function types.list(items, options) end
 ---@return moonclave.type_options
 function types.map(items, options) end
 
+---Returns the type of a record with options, as in `types.record(ADDRESS, { default = {} })`.
+---@param fields table<string, moonclave.type> The fields of the record.
+---@param options? { default?: table } The value to use if the record is omitted.
+---@return moonclave.type_options
+function types.record(fields, options) end
+
 ---Returns a type that also allows the value to be omitted, as a `?` does.
 ---@param type moonclave.type
 ---@return moonclave.type_options
