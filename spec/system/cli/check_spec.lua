@@ -98,6 +98,68 @@ describe("moonclave check", function()
     assert.matches("4 findings", lines[#lines])
   end)
 
+  it("finds names that the declarations and the shipped modules lack", function()
+    local lines = expect.exit(
+      1,
+      check {
+        ["fsm.lua"] = [[local fsm = require "moonclave.fsm" { version = 1 }
+        local flows = fsm.use("flows", require "moonclave.workflows")
+        function flows.define.ask(flow) return flow:wait "decision" end
+        fsm.declare.buy = { arguments = { coupon = "string?" } }
+        function fsm.commands.buy(_, args) args.id = 1 return { args.id, args.coupon, args.cupon } end
+        function fsm.commands.a(_, args) flows.signal { id = args.id, name = "decison" } end
+        function fsm.commands.b(_, args) flows.signal { id = args.id, name = "decision" } end
+        return fsm]],
+        ["api.lua"] = [[local crypto, routes = require "moonclave.crypto", {}
+        routes["GET /a"] = function() return 200, crypto.token() .. crypto.random_bytes(8) end
+        routes["POST /b/:id"] = { body = { kind = "string" }, handler = function(r)
+          return 200, { r.data.kind, r.params.id, r.query.free, r.data.knid, r.params.di } end }
+        return { routes = routes }]],
+      }
+    )
+    assert.matches(
+      "^app/api.lua:2: moonclave.crypto has no `random_bytes`.* random, ",
+      lines[1]
+    )
+    assert.matches("^app/api.lua:4: `knid` is always nil.*: it has kind", lines[2])
+    assert.matches("^app/api.lua:4: `di` is always nil", lines[3])
+    assert.matches("^app/fsm.lua:5: `cupon` is always nil.*: it has coupon", lines[4])
+    assert.matches("^app/fsm.lua:6: note: no workflow waits for .*`decison`", lines[5])
+    assert.equal(6, #lines)
+  end)
+
+  it("makes up times, and finds a query without arguments that always fails", function()
+    local app = [[local fsm = require "moonclave.fsm" { version = 1 }
+      fsm.declare.open = { access = "write", arguments = { closes = "integer" } }
+      function fsm.commands.open(_, args, ctx) ctx.at(args.closes, "open", args) end
+      function fsm.queries.overdue(state) return %s end
+      return fsm]]
+    expect.exit(0, check({ ["fsm.lua"] = app:format "state.a" }, "--entries 200"))
+    local lines =
+      expect.exit(1, check({ ["fsm.lua"] = app:format "state.a.b" }, "--entries 200"))
+    assert.matches("^app/fsm.lua:4: every query overdue fails", lines[1])
+  end)
+
+  it("finds a type that is a table with options beside it", function()
+    local function declaring(declared)
+      return check {
+        ["fsm.lua"] = ([[local fsm, types = require "moonclave.fsm" {}, require "moonclave.types"
+        fsm.declare.a = { arguments = { b = %s } }
+        function fsm.commands.a() end
+        return fsm]]):format(declared),
+      }
+    end
+    for _, declared in ipairs {
+      '{ type = { n = "integer?" }, default = {} }',
+      'types.optional { type = types.list "string", default = {} }',
+      '{ type = types.list "string", max = 3 }',
+    } do
+      assert.matches("write types.record", expect.exit(1, declaring(declared))[1])
+    end
+    expect.exit(0, declaring 'types.record({ n = "integer?" }, { default = {} })')
+    expect.exit(0, declaring '{ type = { type = "string" }, default = "any", min = "integer" }')
+  end)
+
   it("finds an invalid result of policy.lua", function()
     local policy = "return { plan = function() return 1 end }"
     local lines = expect.exit(1, check { ["fsm.lua"] = machine "", ["policy.lua"] = policy })

@@ -4,10 +4,12 @@ local access = require "moonclave.cli.check.access"
 local apps = require "moonclave.kit.sim.app"
 local collections = require "moonclave.cli.base.collections"
 local core = require "moonclave.simcore"
+local fields = require "moonclave.kit.sim.fields"
 local fsm = require "moonclave.fsmcore"
 local health = require "moonclave.cli.check.health"
 local json = require "moonclave.json"
 local json_types = require "moonclave.cli.check.json_types"
+local misspellings = require "moonclave.cli.check.misspellings"
 local names = require "moonclave.cli.base.names"
 local plural = require "moonclave.cli.base.format".plural
 local policy = require "moonclave.cli.check.policy"
@@ -86,6 +88,8 @@ local function check_loading(bundle, config, files, findings, unhealthy)
   if rules then
     source.check_background(files, rules, machine:names().access or {}, findings)
   end
+  local declare = code == "ok" and machine:names().declare or {}
+  collections.append(findings, misspellings(files, declare))
   return code == "ok", rules
 end
 
@@ -127,17 +131,19 @@ local function untested(list)
 end
 
 -- Reports commands and queries that never succeeded: they were not really checked. Without a
--- sim.lua, that is a mistake only if a function raises errors for the arguments that it declares.
--- Rejecting made-up arguments may be right, and an internal function may trust its callers.
-local function check_done(app, rules, tally, findings)
-  local excused = {}
+-- sim.lua, that is a mistake only if a function raises errors for the arguments that it declares,
+-- or takes none. Rejecting made-up arguments may be right, and an internal function may trust its
+-- callers.
+local function check_done(app, files, rules, tally, findings)
+  local excused, takes_none = {}, fields.without_arguments(source.own_files(files))
   for _, one in ipairs(tallies.never_done(tally)) do
     if not forbidden(one.text, findings) then
       local entry = (app.names.declare or {})[one.what:match " (.*)"]
       local is_declared = entry and entry.arguments
-      if app.scenario_path then
+      local is_bug = one.raised and not is_internal(rules, one.what)
+      if app.scenario_path or is_bug and takes_none[one.what] then
         findings[#findings + 1] = never_done(one, "")
-      elseif one.raised and is_declared and not is_internal(rules, one.what) then
+      elseif is_bug and is_declared then
         findings[#findings + 1] = never_done(one, MADE_UP)
       else
         excused[#excused + 1] = one
@@ -181,7 +187,7 @@ local function check_json_types(results, findings)
   end
 end
 
-local function check_replay(path, rules, options, findings, unhealthy)
+local function check_replay(path, files, rules, options, findings, unhealthy)
   local app, problem = apps.load(path, options.app_config)
   if not app then
     local file = path:match "%.lua$" and "fsm.lua" or "sim.lua"
@@ -210,7 +216,7 @@ local function check_replay(path, rules, options, findings, unhealthy)
       findings[#findings + 1] = finding_of("fsm.lua", "raises", failures[name])
     end
   end
-  check_done(app, rules, tally, findings)
+  check_done(app, files, rules, tally, findings)
   check_statuses(tally, findings)
   check_json_types(results, findings)
   return options.entries
@@ -284,7 +290,7 @@ function M.find(bundle, options)
       loads, rules = check_loading(bundle, options.app_config, files, findings, unhealthy)
     end
     if loads and options.entries > 0 then
-      entries = check_replay(options.app, rules, options, findings, unhealthy)
+      entries = check_replay(options.app, files, rules, options, findings, unhealthy)
     end
   end)
   warnings.report(warned, files, findings)

@@ -6,6 +6,8 @@ local types = require "moonclave.sandbox.types"
 
 local M = {}
 
+local TIME_MS, YEAR_MS = 1700000000000, 365 * 86400000 -- `check` starts its clock at TIME_MS
+
 local HEADS = {
   "function%s+[%w_.]-%f[%w_](commands)[.:]([%a_][%w_]*)%s*(%b())",
   "function%s+[%w_.]-%f[%w_](queries)[.:]([%a_][%w_]*)%s*(%b())",
@@ -115,6 +117,22 @@ function M.of(files)
   return found
 end
 
+---Returns the set of the functions whose source has no parameter for arguments, or names it `_`.
+---Its keys are like "query overdue".
+---@param files table<string, string>  the app's files
+function M.without_arguments(files)
+  local set = {}
+  for _, text in pairs(files) do
+    text = text:gsub("%-%-[^\n]*", "")
+    for _, head in ipairs(heads(text)) do
+      local what = (head.kind == "queries" and "query " or "command ") .. head.name
+      local has_dots = text:sub(head.at, head.after):find "%.%.%."
+      set[what] = set[what] ~= false and (head.parameter or "_") == "_" and not has_dots
+    end
+  end
+  return set
+end
+
 -- Locks, leases and the runner read ctx.user through moonclave.leasing. The runner does not count,
 -- because its simulated workers have a fixed caller.
 local function depends_on_user(path, text)
@@ -160,11 +178,20 @@ local function of_declared(random, declared)
   return OF_TYPE[declared.type](random, declared)
 end
 
-function OF_TYPE.integer(random, declared) return between(random, declared, 0, 10) end
+-- An integer may be a time, and ctx.at and expire reject small ones.
+local function maybe_time(random, declared)
+  if declared.max or random(8) > 1 then return nil end
+  return math.max(TIME_MS + random(0, YEAR_MS), declared.min or 0)
+end
+
+function OF_TYPE.integer(random, declared)
+  return maybe_time(random, declared) or between(random, declared, 0, 10)
+end
 
 function OF_TYPE.number(random, declared)
   local min = declared.min or math.min(0, declared.max or 0)
-  return math.min(min + random(0, 100) / 4, declared.max or math.huge)
+  return maybe_time(random, declared)
+    or math.min(min + random(0, 100) / 4, declared.max or math.huge)
 end
 
 function OF_TYPE.string(random, declared)

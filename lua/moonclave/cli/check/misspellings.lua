@@ -1,0 +1,171 @@
+-- Finds literal names that can only be mistakes: a field that the declared arguments or a route's
+-- declarations lack, a function that a shipped module lacks, and a signal that nothing waits for.
+local names = require "moonclave.cli.base.names"
+local reader = require "moonclave.cli.check.reader"
+local source = require "moonclave.cli.check.source"
+
+local SHIPPED = { cluster = true, crypto = true, http = true, jwt = true, types = true }
+
+local function value_of(node) return node.variable and node.variable.value or node end
+
+local function listed(set) return next(set) and table.concat(names.of(set), ", ") or "nothing" end
+
+-- Returns a text like "args.id" that is the same for all uses of one local variable, or nil.
+local function path_of(node)
+  if node.variable then return tostring(node.variable) end
+  local base = node.kind == "index" and node.key and path_of(node.base)
+  return base and base .. "." .. node.key or nil
+end
+
+-- Returns the indexes, calls and definitions of a file, the keys of the items of its tables, and
+-- the paths that it may add fields to.
+local function read(text)
+  local file, listener = { indexes = {}, calls = {}, defined = {}, keys = {}, changed = {} }, {}
+  local function change(node) file.changed[path_of(node) or ""] = node end
+  function listener.index(_, node) table.insert(file.indexes, node) end
+  function listener.call(_, node)
+    table.insert(file.calls, node)
+    for _, argument in ipairs(node.target.variable and node.arguments or {}) do
+      change(argument)
+    end
+  end
+  function listener.field(_, key, _, item)
+    file.keys[item] = key
+    table.insert(file.defined, { key = key, value = item })
+  end
+  function listener.assign(_, target, value)
+    change(target)
+    if target.kind ~= "index" then return end
+    if not target.key then return change(target.base) end
+    file.changed[(path_of(target.base) or "") .. "{}"] = true
+    table.insert(file.defined, { key = target.key, value = value, base = target.base })
+  end
+  file.comments = reader.read(text, listener)
+  return file
+end
+
+-- Returns the items of a table constructor by name, or nil if it may have others.
+local function items_of(file, node)
+  local items, path = {}, node and path_of(node) or "?"
+  if not node or value_of(node).kind ~= "table" then return nil end
+  if file.changed[path] or file.changed[path .. "{}"] then return nil end
+  for _, item in ipairs(value_of(node).items) do
+    if not file.keys[item] then return nil end
+    items[file.keys[item]] = item
+  end
+  return items
+end
+
+local function parameter_of(node, position)
+  local scope = node and value_of(node).scope
+  return scope and scope.parameters[position] and tostring(scope.parameters[position])
+end
+
+local function add_route(file, pattern, node, known)
+  local route = items_of(file, node) or { handler = node }
+  local request = parameter_of(route.handler, 1)
+  -- A function that several routes share may read what any of them declares.
+  if not request or route.handler.kind ~= "function" then return end
+  for field, part in pairs { data = "body", query = "query" } do
+    local fields = items_of(file, route[part])
+    known[request .. "." .. field] = fields and not fields.type and fields or nil
+  end
+  local params = {}
+  for name in pattern:gmatch "/[:*]([%w_]*)" do
+    params[name] = true
+  end
+  known[request .. ".params"] = not params[""] and params or nil
+end
+
+-- Returns the declared fields by the path of the table that has them.
+local function declared_in(file, declare)
+  local known = {}
+  for _, one in ipairs(file.defined) do
+    local base, value = one.base or {}, one.value or {}
+    if (base.key == "commands" or base.key == "queries") and base.base.name == "fsm" then
+      local args = value.kind == "function" and parameter_of(value, 2)
+      if args and declare[one.key] then known[args] = declare[one.key].arguments end
+    elseif one.key:find "^%u+ /" then
+      add_route(file, one.key, value, known)
+    end
+  end
+  return known
+end
+
+-- Returns the name and the set of the functions of the shipped module that `node` stands for.
+local function module_of(node)
+  local call = value_of(node)
+  local argument = call.kind == "call" and call.target.name == "require" and call.arguments[1]
+  local name = argument and (argument.value or ""):match "^moonclave%.(%l+)$"
+  if not SHIPPED[name] then return nil end
+  local annotations = require "moonclave.library".read("moonclave/kit/meta/" .. name .. ".lua")
+  local functions = {}
+  for key in annotations:gmatch "\nfunction %l+%.([%w_]+)" do
+    functions[key] = true
+  end
+  return argument.value, functions
+end
+
+local function check_fields(file, declare, report)
+  local known = declared_in(file, declare)
+  for _, node in ipairs(file.indexes) do
+    local base = path_of(node.base)
+    if base and node.key and not file.changed[base .. "." .. node.key] then
+      local fields, module, functions = known[base], module_of(node.base)
+      if fields and not fields[node.key] and not file.changed[base] then
+        local text = "`%s` is always nil, because the declaration lacks it: it has %s"
+        report(node, text:format(node.key, listed(fields)))
+      elseif module and not functions[node.key] then
+        report(node, ("%s has no `%s`: it has %s"):format(module, node.key, listed(functions)))
+      end
+    end
+  end
+end
+
+-- Returns the set of the names that the app waits for, or nil if it computes one.
+local function waits_of(parsed)
+  local waits = {}
+  for _, file in pairs(parsed) do
+    for _, call in ipairs(file.calls) do
+      local name = call.method == "wait" and call.arguments[1]
+      if name and name.kind ~= "value" then return nil end
+      if name then waits[name.value] = true end
+    end
+  end
+  return waits
+end
+
+local function check_signals(file, waits, report)
+  for _, call in ipairs(file.calls) do
+    local signal = call.target.key == "signal" and items_of(file, call.arguments[1])
+    local name = signal and signal.id and signal.name and signal.name.value
+    if name and not waits[name] then
+      local text = "no workflow waits for the signal `%s`: they wait for %s"
+      report(call, text:format(name, listed(waits)), true)
+    end
+  end
+end
+
+---Returns the findings in an app whose files compile. `declare` is that of machine:names().
+---@return moonclave.cli.check.finding[]
+return function(files, declare)
+  local own, parsed, findings = source.own_files(files), {}, {}
+  for _, first in ipairs { "fsm.lua", "api.lua" } do
+    for path in pairs(source.reached(own, first)) do
+      parsed[path] = parsed[path] or read(own[path])
+    end
+  end
+  local waits = waits_of(parsed)
+  for _, path in ipairs(names.of(parsed)) do
+    local file = parsed[path]
+    local function report(node, text, is_note)
+      local comment = file.comments[node.line] or ""
+      if own[path]:find "check: ignore file" or comment:find "check: ignore" then return end
+      findings[#findings + 1] =
+        { file = path, line = node.line, rule = "name", text = text, note = is_note }
+    end
+    check_fields(file, declare, report)
+    if waits then check_signals(file, waits, report) end
+  end
+  return findings
+end
