@@ -50,16 +50,17 @@ end
 -- These reach the worker as rejections, but are not the app's answer.
 local NOT_READY = { importing = true, index_not_ready = true }
 
--- Returns true for a rejection by the app or a module, and for a wrong value.
+-- Returns true for a rejection by the app or a module. Arguments that do not match their
+-- declaration are not one, also in a nested call.
 local function is_rejection(err)
   if type(err) ~= "table" then return false end
   local metatable = debug.getmetatable(err)
+  if rawget(err, "code") == "bad_request" then
+    if metatable == ERROR or type(rawget(err, "fields")) == "table" then return false end
+  end
   if metatable == REJECTION then return not (NOT_READY[err.code] and err.status == 503) end
   if not (metatable and metatable.is_built_in) then
     return type(rawget(err, "code")) == "string" or type(rawget(err, "status")) == "number"
-  end
-  for _, field in ipairs(err.fields or {}) do
-    if field.rule == "unknown" then return false end
   end
   return err.code == "bad_request" or err.code == "unauthorized"
 end

@@ -21,6 +21,7 @@ end
 function fsm.queries.paid(state, args) return args.code and error(args) or state.paid end
 function fsm.commands.guess() quota.take { name = "a" } error { code = "wrong" } end
 function fsm.commands.guesses() return (moonclave.try(fsm.command, "guess")) end
+function fsm.commands.nested(_, args) fsm.command("pay", args) end
 function fsm.commands.crash() error "broken" end
 function fsm.commands.is_idle() return jobs.take {} == nil end
 function fsm.commands.order(state) state.paid = 1 jobs.push { boddy = 1 } end
@@ -124,11 +125,10 @@ describe("a call", function()
     assert.equal(400, post("/plain", '{"amount":"x"}'))
   end)
 
-  it("through moonclave.try returns a result, a rejection or a wrong value", function()
+  it("through moonclave.try returns a result or a rejection", function()
     for body, expected in pairs {
       ['{"amount":0}'] = { ok = true, result = false },
       ['{"amount":10}'] = { ok = false, result = "too_much" },
-      ['{"amount":"x"}'] = { ok = false, result = "bad_request" },
     } do
       assert.same({ 200, expected }, { post("/try/pay", body) })
     end
@@ -138,6 +138,13 @@ describe("a call", function()
   it("through moonclave.try sends its rejection if the handler returns both values", function()
     assert.equal(409, post "/returned")
     assert.not_matches("/returned", table.concat(c:log(), "\n"))
+  end)
+
+  it("through moonclave.try raises arguments that do not match their declaration", function()
+    for _, body in ipairs { "{}", '{"amount":"x"}' } do
+      assert.equal(400, post("/try/pay", body))
+      assert.equal(400, post("/try/nested", body))
+    end
   end)
 
   it("through moonclave.try still raises a bug", function()

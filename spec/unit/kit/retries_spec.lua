@@ -153,7 +153,7 @@ describe("a retried route", function()
 
   it("catches the rejection of wrong arguments again, and gets its next result", function()
     local c <close> = start(
-      route [[moonclave.try(pay, { n = "many" }); return 200, pay { n = 2 }]],
+      route [[pcall(pay, { n = "many" }); return 200, pay { n = 2 }]],
       'fsm.declare.pay = { arguments = { n = "integer" } }'
     )
     assert.equal(1, c:request_with_retries { method = "POST", path = "/r" }:json().number)
@@ -164,7 +164,7 @@ describe("a retried route", function()
     local answers = { "many", "2" }
     local c <close> = start(
       route [[
-        for _ = 1, 2 do moonclave.try(pay, { n = "many" }) end
+        for _ = 1, 2 do pcall(pay, { n = "many" }) end
         local text = http.request { url = "https://a.test" }.body
         return 200, pay { n = tonumber(text) or text }]],
       'fsm.declare.pay = { arguments = { n = "integer" } }',
@@ -177,7 +177,7 @@ describe("a retried route", function()
 
   it("gets its result again after catching any number of wrong arguments", function()
     local c <close> = start(
-      route [[for _ = 1, 40 do moonclave.try(pay, { n = "many" }) end return 200, pay { n = 2 }]],
+      route [[for _ = 1, 40 do pcall(pay, { n = "many" }) end return 200, pay { n = 2 }]],
       'fsm.declare.pay = { arguments = { n = "integer" } }'
     )
     assert.equal(1, c:request_with_retries { method = "POST", path = "/r" }:json().number)

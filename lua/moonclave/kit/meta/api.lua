@@ -280,8 +280,8 @@ function moonclave.object(table) end
 function moonclave.array(table) end
 
 ---Calls a function as `pcall` does, but catches only [rejections](routes.md#errors-in-handlers),
----after which the rejected command has changed nothing. Bugs and errors of the cluster, such as
----`timeout`, are raised again.
+---after which the rejected command has changed nothing. Bugs, arguments that do not match their
+---declaration, and errors of the cluster, such as `timeout`, are raised again.
 ---@param f function The function to call, such as `cluster.command`.
 ---@param ... any The arguments to pass to `f`.
 ---@return boolean ok True if `f` returned, and false if it raised a rejection.

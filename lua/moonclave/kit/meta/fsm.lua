@@ -325,8 +325,8 @@ function moonclave.object(table) end
 function moonclave.array(table) end
 
 ---Calls a function as `pcall` does, but catches only [rejections](modules.md#catching-a-rejection).
----Bugs are raised again. A rejected command is rolled back, but other changes that `f` has made are
----kept.
+---Bugs, and arguments that do not match their declaration, are raised again. A rejected command is
+---rolled back, but other changes that `f` has made are kept.
 ---@param f function The function to call, such as `tickets.push` or `fsm.command`.
 ---@param ... any The arguments to pass to `f`.
 ---@return boolean ok True if `f` returned, and false if it raised a rejection.

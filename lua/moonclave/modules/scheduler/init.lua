@@ -75,7 +75,8 @@ local function objection_to(name, schedule, ctx)
     if objection then return objection end
     arguments = workflows.arguments_of(name, schedule, ctx.time)
   end
-  local is_accepted, err = moonclave.try(ctx.check, schedule.command, arguments)
+  local is_accepted, err = pcall(ctx.check, schedule.command, arguments)
+  if not is_accepted and type(err) ~= "table" then error(err, 0) end
   return not is_accepted and err.message or nil
 end
 

@@ -135,8 +135,9 @@ function M.objection_to(world, step)
     return message:format(step.place, history.title(step), step.compensation)
   end
   if not M.is_open(step) then return nil end
-  local accepted, err = moonclave.try(world.ctx.check, step.name, values.decode(step.input))
+  local accepted, err = pcall(world.ctx.check, step.name, values.decode(step.input))
   if accepted then return nil end
+  if type(err) ~= "table" then error(err, 0) end
   local advice = arguments_advice(step)
   return ("step %s, %s, would fail: %s%s"):format(
     step.place,

@@ -22,7 +22,7 @@ api.routes["POST /command"] = function(request)
 end
 api.routes["POST /both"] = function(request)
   if not request.headers["x-skip"] then
-    assert(select(2, moonclave.try(cluster.command, "add", { name = 1 })).code == "bad_request")
+    assert(select(2, pcall(cluster.command, "add", { name = 1 })).code == "bad_request")
   end
   return 200, cluster.command("add", {})
 end

@@ -330,7 +330,7 @@ describe("cluster.command and cluster.query", function()
 
   it("raise bad_request for an unknown consistency, and a bug for other misuse", function()
     local node = handling [[
-      local _, err = moonclave.try(cluster.query, "get", nil, { consistency = request.query.consistency })
+      local _, err = pcall(cluster.query, "get", nil, { consistency = request.query.consistency })
       return cluster.http_status(err), { err }]]
     local answer = node:answer("POST /x?consistency=wild")
     assert.same({ 400, "bad_request" }, { answer.status, answer.value[1].code })

@@ -95,7 +95,7 @@ describe("a nested call", function()
         .. "return { a1, r, a2, err.code, a.sum() }"
       assert.same({ true, sum, false, "negative", sum }, run(code:format(catch, catch)))
     end
-    assert.equal("bad_request", run "return { moonclave.try(a.add, { n = 'x' }) }"[2].code)
+    assert.equal("bad_request", run "return { moonclave.try(a.add, { n = 'x' }) }".code)
     assert.same(
       { false, { code = "kept" } },
       run "state.err = { code = 'kept' } return { moonclave.try(error, state.err) }"

@@ -143,6 +143,19 @@ static int as_app(lua_State *L)
 
 /* ---- catching rejections ---- */
 
+/* Returns true for a rejection, except one of arguments that do not match their declaration. */
+static bool is_caught(lua_State *L, int at)
+{
+    if (!value_is_rejection(L, at)) return false;
+    lua_pushliteral(L, "fields");
+    const bool has_fields = lua_rawget(L, at) == LUA_TTABLE;
+    lua_pushliteral(L, "code");
+    const bool is_mismatch = lua_rawget(L, at) == LUA_TSTRING && has_fields &&
+                             slice_is(value_text(L, -1), "bad_request");
+    lua_pop(L, 2);
+    return !is_mismatch;
+}
+
 /* The message handler of moonclave.try. A bug is raised again after the stack has been unwound, so
  * a debugger must see it now. */
 static int inspect_error(lua_State *L)
@@ -162,7 +175,7 @@ static int try_call(lua_State *L)
     lua_insert(L, 1);
     const int status = lua_pcall(L, lua_gettop(L) - 2, LUA_MULTRET, 1);
     budget_rethrow(L, status);
-    if (status != LUA_OK && !value_is_rejection(L, -1)) return lua_error(L);
+    if (status != LUA_OK && !is_caught(L, lua_gettop(L))) return lua_error(L);
     luaL_checkstack(L, 1, NULL);
     lua_pushboolean(L, status == LUA_OK);
     lua_replace(L, 1);
