@@ -17,7 +17,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define TEXT_SHOWN   40  /* An error shows this many bytes of a wrong value. */
 #define NAME_SHOWN   100 /* A path shows this many bytes of a name. */
 #define MISTAKES_MAX 20
 #define SORT_STEPS   4 /* for each name of a table that is sorted */
@@ -129,23 +128,21 @@ static const char *push_function(lua_State *L, const struct place *place)
     return place->outer ? push_function(L, place->outer) : value_push_text(L, place->name);
 }
 
-/* Describes the value on top. */
+/* Names the type of the value on top. The value itself may be a secret that a handler has passed by
+ * mistake, and the message reaches its client. */
 static const char *push_shown(lua_State *L)
 {
     if (value_is_null(L, -1)) return "null";
-    if (lua_isinteger(L, -1)) return lua_pushfstring(L, "the number %I", lua_tointeger(L, -1));
-    if (lua_type(L, -1) == LUA_TNUMBER && isfinite(lua_tonumber(L, -1)))
-        return lua_pushfstring(L, "the number %f", lua_tonumber(L, -1));
+    if (lua_isinteger(L, -1)) return "an integer";
+    if (lua_type(L, -1) == LUA_TNUMBER && isfinite(lua_tonumber(L, -1))) return "a float";
     if (lua_type(L, -1) == LUA_TNUMBER) return "infinite or NaN";
     if (lua_istable(L, -1) && lua_rawlen(L, -1) > 0 && is_list(L) &&
         value_tag_of(L, -1) != VALUE_OBJECT)
         return "a list";
     if (lua_type(L, -1) != LUA_TSTRING) return lua_pushfstring(L, "a %s", luaL_typename(L, -1));
-    struct slice text = value_text(L, -1), shown = {text.data, utf8_prefix_size(text, TEXT_SHOWN)};
+    const struct slice text = value_text(L, -1);
     if (!utf8_valid(text)) return "bytes that are not UTF-8";
-    if (!is_text(text)) return "text with a zero byte";
-    return lua_pushfstring(L, "the text \"%s\"%s", value_push_text(L, shown),
-                           shown.size < text.size ? "..." : "");
+    return is_text(text) ? "a string" : "text with a zero byte";
 }
 
 /* ---- mistakes: the `report` functions leave the stack as they find it, apart from `shown` ---- */
@@ -430,8 +427,8 @@ static void check_range(struct walk *walk, const struct type_rule *rule, const s
         lua_setfield(L, -2, "limit");
         lua_pushvalue(L, measure);
         if (size >= 0) lua_setfield(L, -2, "size");
-        explain(walk, rule, place,
-                size >= 0 ? lua_pushfstring(L, "one of %I", size) : push_shown(L));
+        const char *side = is_below ? "a smaller one" : "a larger one";
+        explain(walk, rule, place, size >= 0 ? lua_pushfstring(L, "one of %I", size) : side);
     }
     lua_settop(L, value);
 }
@@ -489,7 +486,7 @@ static void check(struct walk *walk, const struct type_rule *rule, const struct 
     lua_State *L = walk->L;
     if (rule->kind == TYPE_ANY || !check_type(walk, rule, place)) return;
     if (rule->one_of.size > 0 && !is_choice(L, rule))
-        report_wrong(walk, rule, place, "one_of", NULL);
+        report_wrong(walk, rule, place, "one_of", "another value");
     const bool has_range = rule->min.size + rule->max.size > 0;
     lua_Integer size = -1;
     if (rule->kind == TYPE_RECORD || rule->kind == TYPE_MAP)

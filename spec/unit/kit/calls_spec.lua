@@ -63,6 +63,7 @@ routes["POST /raw"] = { body = "bytes", handler = function(request)
   return 200, cluster.command("pay", require("moonclave.json").decode(request.data))
 end }
 routes["POST /partly/:id"] = { params = { id = "integer" }, handler = forward }
+routes["POST /leak"] = function() return 200, cluster.command("pay", { amount = "a-secret" }) end
 return { routes = routes }]]
 
 describe("a call", function()
@@ -158,6 +159,11 @@ describe("a call", function()
     assert.same({ 0 }, c:request({ path = "/live" }):json())
     assert.equal(404, c:request({ path = "/live?code=not_found" }).status)
     assert.equal(400, c:request({ path = "/live?cdoe=1" }).status)
+  end)
+
+  it("with a wrong value does not show that value to the client", function()
+    local message = select(2, post "/leak").error.message
+    assert.equal("pay: the argument 'amount' must be an integer, not a string", message)
   end)
 
   it("with an unknown argument is a 500 only if the client cannot have chosen it", function()

@@ -154,7 +154,7 @@ describe("an app's clients", function()
     end)
     assert.same({ 3, "integer", false }, client:query("range", { from = "3", on = false }))
     assert.equal(
-      "range: the argument 'on' must be true or false, not the number 1",
+      "range: the argument 'on' must be true or false, not an integer",
       select(2, client:query("range", { on = 1 })).message
     )
   end)

@@ -77,9 +77,9 @@ describe("declared arguments", function()
 
   it("are rejected if they have another type, and the error names the right one", function()
     for message, arguments in pairs {
-      ["range: the argument 'from' must be an integer, not the text \"ten\""] = { from = "ten" },
-      ["range: the argument 'to' must be an integer, not the text \"010\""] = { to = "010" },
-      ["range: the argument 'to' must be an integer, not the number 1.5"] = { to = 1.5 },
+      ["range: the argument 'from' must be an integer, not a string"] = { from = "ten" },
+      ["range: the argument 'to' must be an integer, not a string"] = { to = "010" },
+      ["range: the argument 'to' must be an integer, not a float"] = { to = 1.5 },
       ["range: the argument 'from' must be an integer, not a list"] = {
         from = { 1 },
         to = "x",
@@ -88,15 +88,15 @@ describe("declared arguments", function()
       assert.equal("bad_request: " .. message, ask("range", arguments))
     end
     assert.equal(
-      "bad_request: add: the argument 'key' must be a string, not the number 10",
+      "bad_request: add: the argument 'key' must be a string, not an integer",
       apply("add", { key = 10 })
     )
     assert.equal(
-      "bad_request: add: the argument 'by' must be a number, not the text \"0x10\"",
+      "bad_request: add: the argument 'by' must be a number, not a string",
       apply("add", { by = "0x10" })
     )
     assert.equal(
-      "bad_request: add: the argument 'by' must be a number, not the text \"1e999\"",
+      "bad_request: add: the argument 'by' must be a number, not a string",
       apply("add", { by = "1e999" })
     )
     assert.equal(
@@ -104,9 +104,7 @@ describe("declared arguments", function()
       apply("add", { by = "\xff" })
     )
     assert.equal(
-      ("bad_request: add: the argument 'by' must be a number, not the text \"%s\"..."):format(
-        ("é"):rep(20)
-      ),
+      "bad_request: add: the argument 'by' must be a number, not a string",
       apply("add", { by = ("é"):rep(30) })
     )
   end)
@@ -125,7 +123,7 @@ describe("declared arguments", function()
       ask("all", { x = 1 })
     )
     assert.equal(
-      'bad_request: range takes named arguments, in a table, not the text "a"',
+      "bad_request: range takes named arguments, in a table, not a string",
       ask("range", "a")
     )
   end)
@@ -135,7 +133,7 @@ describe("declared arguments", function()
       local code, reply =
         support.machine(SOURCE):query("add", { a = 1, value = 1, options = 1, on = 1, key = 1 })
       assert.equal(
-        "bad_request: add: the argument 'key' must be a string, not the number 1",
+        "bad_request: add: the argument 'key' must be a string, not an integer",
         told(code, reply)
       )
     end
@@ -276,8 +274,8 @@ describe("arguments with options", function()
       assert.equal(tonumber(share), ask("fit", { share = share }).share)
     end
     local wrong = "fit: the argument 'share' must be a number from 0 to 1.5, not "
-    assert.equal(wrong .. "the number -1", ask("fit", { share = -1 }))
-    assert.equal(wrong .. "the number 1.75", ask("fit", { share = "1.75" }))
+    assert.equal(wrong .. "a smaller one", ask("fit", { share = -1 }))
+    assert.equal(wrong .. "a larger one", ask("fit", { share = "1.75" }))
     assert.equal(wrong .. "infinite or NaN", ask("fit", { share = 0 / 0 }))
     assert.same({ big = (1 << 62) + 1 }, ask("fit", { big = (1 << 62) + 1 }))
     assert.matches("must be an integer of at most", ask("fit", { big = (1 << 62) + 2 }))
@@ -297,11 +295,11 @@ describe("arguments with options", function()
   it("may be restricted to a list of values", function()
     assert.same({ size = "l", floor = 2 }, ask("fit", { size = "l", floor = "2" }))
     assert.equal(
-      [[fit: the argument 'size' must be "s", "m" or "l", not the text "xl"]],
+      [[fit: the argument 'size' must be "s", "m" or "l", not another value]],
       ask("fit", { size = "xl" })
     )
     assert.equal(
-      "fit: the argument 'floor' must be 0 or 2, not the number 1",
+      "fit: the argument 'floor' must be 0 or 2, not another value",
       ask("fit", { floor = 1 })
     )
   end)
@@ -335,7 +333,7 @@ describe("arguments with options", function()
       "order has no argument 'lines[1].cuont': lines[1] takes count and item",
       lines { cuont = 1 }
     )
-    assert.equal("order: the argument 'lines[1]' must be a record, not the number 7", lines(7))
+    assert.equal("order: the argument 'lines[1]' must be a record, not an integer", lines(7))
   end)
 
   it("may be maps, whose keys are text", function()
