@@ -431,15 +431,15 @@ bool api_authenticate(struct api *api, uint64_t id, const struct http_request *r
     return true;
 }
 
-/* Returns true if a reply rejects the name of an argument. */
-static bool has_unknown_argument(const struct reply *reply)
+/* Returns true if a reply rejects an argument for one of the listed rules. */
+static bool breaks_rule(const struct reply *reply, const char *rules)
 {
     struct mp_reader fields;
     struct slice field, rule;
     if (reply->code != ERROR_BAD_REQUEST) return false;
     for (uint32_t left = mp_get_array(reply->body, "fields", &fields); left > 0; left--) {
         if (mp_skip(&fields, &field) && mp_get_string(field, "rule", &rule) &&
-            slice_is(rule, "unknown"))
+            slice_is_listed(rule, rules))
             return true;
     }
     return false;
@@ -449,13 +449,16 @@ static bool has_unknown_argument(const struct reply *reply)
  *
  * A misspelt name would look like any 404 or 400, so it is reported as an error of the app. The
  * response keeps that status if the handler may have passed on a name that its client has chosen,
- * because a 500 would let any client degrade the cluster's health. */
+ * because a 500 would let any client degrade the cluster's health. The same goes for a
+ * missing or mistyped argument, which a route's declared input should have prevented. */
 static int push_reply(const struct exchange *exchange, const struct reply *reply)
 {
     lua_State *L = exchange->vm->L, *thread = exchange->thread.L;
-    const bool is_unknown = has_unknown_argument(reply);
+    const bool is_unknown = breaks_rule(reply, "unknown");
+    const bool is_mistake = is_unknown || reply->code == ERROR_NO_SUCH_COMMAND ||
+                            (exchange->is_input_declared && breaks_rule(reply, "required, type"));
     struct slice message;
-    if ((!is_unknown && reply->code != ERROR_NO_SUCH_COMMAND) || !api_is_request(exchange->id) ||
+    if (!is_mistake || !api_is_request(exchange->id) ||
         exchange->route == exchange->vm->authenticate.list ||
         !mp_get_string(reply->body, "message", &message))
         return cluster_push_reply(thread, reply);

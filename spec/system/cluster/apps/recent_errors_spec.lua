@@ -13,6 +13,8 @@ fsm.sql = {
   tables = { items = { columns = { id = "integer" }, key = { "id" } } },
   queries = { overflow = "SELECT abs(-9223372036854775807 - 1) AS n" },
 }
+fsm.declare.book = { arguments = { seat = { type = "integer", max = 9 } } }
+function fsm.commands.book() end
 return fsm]]
 
 local API = [[
@@ -27,6 +29,9 @@ api.routes["GET /tail"] = function() return 200, "", "no headers" end
 api.routes["GET /table"] = function() error { message = "no stock" } end
 api.routes["POST /typo"] = function() return 200, cluster.command "pya" end
 api.routes["POST /saet"] = function() return 200, cluster.command("reject", { saet = "a" }) end
+api.routes["POST /book"] = { body = { seat = "integer?" }, handler = function(request)
+  return 200, cluster.command("book", request.data)
+end }
 return api]]
 
 local CATCH_ALL = [[
@@ -129,6 +134,14 @@ describe("the app's recent errors", function()
     assert.are.equal(400, c:http("n2", "POST", "/v1/command/reject", '{"saet":1}').status)
     assert.matches("saet", expect_group(c, "POST /saet", { line = 11, count = 1 }).message)
     assert.are.same({}, groups_of(c, "n1", "reject"))
+  end)
+
+  cluster.it("include an argument that a route with declared input omits", function()
+    assert.are.equal(400, c:http("n2", "POST", "/book", '{"seat":10}').status)
+    assert.are.equal(400, c:http("n2", "POST", "/book", '{"seat":"a"}').status)
+    assert.are.same({}, groups_of(c, "n1", "POST /book"))
+    assert.are.equal(400, c:http("n2", "POST", "/book", "{}").status)
+    assert.matches("'seat' is missing", expect_group(c, "POST /book", { count = 1 }).message)
   end)
 
   cluster.it("have the id of the latest request", function()
