@@ -30,6 +30,19 @@ describe("a workflow", function()
     )
   end)
 
+  it(
+    "is suspended if arguments do not fit their declaration, even if it catches errors",
+    function()
+      for _, catch in ipairs { "moonclave.try", "pcall" } do
+        local app = main(([[%s(flow.command, flow, "count", { n = "many" }) end
+        fsm.declare.count = { arguments = { n = "integer" } }
+        function fsm.commands.count()]]):format(catch))
+        app:start "w"
+        assert.equal("suspended", app:get "w".status)
+      end
+    end
+  )
+
   it("starts only once for an id, until its result has expired", function()
     local app = main(
       [[flow:command("note", { text = input }) return flow:wait "go"]],

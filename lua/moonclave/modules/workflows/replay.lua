@@ -368,7 +368,13 @@ local function perform(pass, step, action, ...)
   local fine, result, err, has_failed, is_refused = pcall(action, ...)
   moonclave.pure(true)
   if is_refused then refuse(pass, step, err) end
-  if has_failed or not fine then
+  -- Arguments that do not fit their declaration are a bug, which the workflow must not catch.
+  local is_unfit = fine
+    and err
+    and err.fields
+    and err.code == "bad_request"
+    and values.is_bug(err)
+  if has_failed or is_unfit or not fine then
     local why = fine and err.message or values.without_engine(tostring(result))
     note_bug(pass, ("%s failed: %s"):format(history.title(step), why), fine and err.traceback)
     pass.bug.step = step
