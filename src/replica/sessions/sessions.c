@@ -398,8 +398,8 @@ static bool reject_handler(const struct raft_entry *entry, const struct kept *ke
         snprintf(text, sizeof text,
                  "an earlier attempt of this request has had an effect, but this attempt sends "
                  "'%.*s' with other arguments, or in place of another command. Check the outcome "
-                 "before you use a new key. If the handler makes a salt or a time, list that "
-                 "argument in may_differ",
+                 "before you use a new key. Either a deploy has changed the app between the "
+                 "attempts, or an argument such as a salt or a time is missing from may_differ",
                  SLICE_PRINTF(name));
     else
         snprintf(
