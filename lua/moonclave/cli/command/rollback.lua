@@ -2,7 +2,7 @@ local deploy = require "moonclave.cli.command.deploy"
 local fail = require "moonclave.cli.base.errors".fail
 
 local NO_PREVIOUS = "the cluster has no previous app. It keeps one after a deploy, but not "
-  .. "after a rollback. To go back further, deploy the files with --keep-data"
+  .. "after a rollback or a restore. To go back further, deploy the files with --keep-data"
 
 return {
   summary = "return to the previous version of the app",
