@@ -134,6 +134,7 @@ return function(names, declare, sql, api, version, watches)
     arguments = object(),
     token_header = api and api.token_header,
     declare = declare,
+    route_types = object(),
     sql = sql,
     version = version,
   }
@@ -141,7 +142,10 @@ return function(names, declare, sql, api, version, watches)
   local has_api = files["api.lua"] or names.modules or names.access
   if has_api and not api then result.roles_unknown = true end
   for pattern, rule in pairs(rules.routes or {}) do
-    if rule ~= "internal" then result.access.routes[pattern] = rule end
+    if rule ~= "internal" then
+      result.access.routes[pattern] = rule
+      result.route_types[pattern] = (api.route_types or {})[pattern]
+    end
   end
   for kind, list in pairs { command = "commands", query = "queries" } do
     local open, about, arguments = {}, object(), object()

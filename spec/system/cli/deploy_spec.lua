@@ -194,6 +194,27 @@ describe("moonclave deploy", function()
     assert.matches("^keys that will expire: 1 now, 0 after migrate", found.report.warnings[1])
   end)
 
+  it("shows the fields of results that are no longer hidden", function()
+    local function version(result, route)
+      local fsm = 'fsm.declare = { get = { access = "internal", result = %s } }'
+      local api = 'api.routes["GET /r"] = { result = %s, handler = print }'
+      return app(1, fsm:format(result), { ["api.lua"] = API:format(api:format(route)) })
+    end
+    local function printed(...) return (select(2, deploy(...))) end
+    local LIST = '{ type = "list", items = { id = "any", owner = { name = "any"%s } } }'
+    local narrow = version(LIST:format "", '{ id = "any" }')
+    local wide = version(LIST:format ', hash = "any"', "nil")
+    assert.equal(0, deploy(narrow, "--yes"))
+    local LINES =
+      "\n[opens ]+the result of get: owner.hash\n +the result of GET /r: all fields\n"
+    assert.matches(LINES, printed(wide, "--dry-run"))
+    assert.matches(LINES, printed(wide, "--skip-dry-run"))
+    assert.equal(0, deploy(wide, "--yes"))
+    assert.not_matches("the result of", printed(narrow, "--yes"))
+    assert.matches(LINES, select(2, run("rollback", "--addr", address, "--dry-run")))
+    assert.equal(0, deploy(app(1), "--yes"))
+  end)
+
   it("shows only the access rules that change", function()
     local function printed(rules, ...)
       local next_version = app(

@@ -102,13 +102,56 @@ function M.closed(before, after)
   return closed
 end
 
+local function hides_fields(declared)
+  return declared ~= nil and (declared.fields ~= nil or hides_fields(declared.items))
+end
+
+-- Adds to `paths` the fields that the type `old` removes from a result, and `new` does not. The
+-- items of a list or a map have the path of that list or map.
+local function add_revealed(paths, path, old, new)
+  if not hides_fields(old) then return paths end
+  if new and old.items and new.items then
+    return add_revealed(paths, path, old.items, new.items)
+  end
+  if new and old.fields and new.fields then
+    for _, name in ipairs(names.of(new.fields)) do
+      local inner = path and path .. "." .. name or name
+      if not old.fields[name] then table.insert(paths, inner) end
+      add_revealed(paths, inner, old.fields[name], new.fields[name])
+    end
+  elseif not new or new.type == "any" or new.items or new.fields then
+    table.insert(paths, path and "all fields of " .. path or "all fields")
+  end
+  return paths
+end
+
+---Returns the results that show more fields than before, as a list of { name, fields }. `before`
+---and `after` have declarations by name, and `rules` are the new rules. Internal commands and
+---queries count too, because routes pass on their results.
+function M.revealed(before, after, rules)
+  local revealed = {}
+  for _, name in ipairs(names.of(before)) do
+    local fields = add_revealed({}, nil, before[name].result, (after[name] or {}).result)
+    local exists = after[name]
+      or rules.commands[name]
+      or rules.queries[name]
+      or rules.routes[name]
+    if exists and fields[1] then table.insert(revealed, { name = name, fields = fields }) end
+  end
+  return revealed
+end
+
 local function who(rule) return rule and rule ~= "internal" and Rule.text(rule) or "nobody" end
 
 ---Returns lines that list the whole result of M.opened or M.closed. `rules` are the new rules.
-function M.change_lines(label, changes, rules)
+---`revealed` is an optional result of M.revealed.
+function M.change_lines(label, changes, rules, revealed)
   local lines = {}
   for _, group in ipairs(groups_of(changes, rules)) do
     add_wrapped(lines, label, ("%s -> %s:"):format(who(group.was), who(group.rule)), group)
+  end
+  for _, result in ipairs(revealed or {}) do
+    add_wrapped(lines, label, ("the result of %s:"):format(result.name), result.fields)
   end
   return lines
 end

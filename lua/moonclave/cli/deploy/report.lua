@@ -398,10 +398,9 @@ local function add_fills(lines, fills)
 end
 
 local function add_access(lines, report)
-  for _, label in ipairs { "opens", "closes" } do
-    local changes = access.change_lines(label, report[label], report.access)
-    collections.append(lines, changes)
-  end
+  local opens = access.change_lines("opens", report.opens, report.access, report.reveals)
+  collections.append(lines, opens)
+  collections.append(lines, access.change_lines("closes", report.closes, report.access))
 end
 
 local function add_policy(lines, policy)

@@ -3,6 +3,7 @@
 local access = require "moonclave.cli.check.access"
 local channel = require "moonclave.channel"
 local collections = require "moonclave.cli.base.collections"
+local fsm = require "moonclave.fsmcore"
 local printer = require "moonclave.cli.printer"
 local scripts = require "moonclave.scripts"
 local source = require "moonclave.cli.check.source"
@@ -56,10 +57,21 @@ local function warn_of_hidden_routes(warnings, running, routes)
   end
 end
 
+-- Returns the declarations of the running app's commands and queries. `app`, the response to the
+-- method of that name, lacks the internal ones, so it is only used if the app does not load.
+local function running_declarations(found, cluster, app)
+  local machine = fsm.new(found.about and found.about.settings, found.status.level)
+  local bundle = found.app and found.app.bundle or cluster:rpc("app/bundles").running
+  if bundle and machine:restore_begin(bundle) == "ok" then
+    return machine:names().declare or {}
+  end
+  return app and app.declare or {}
+end
+
 -- Checks that the scripts of found.bundle load, and adds the reason for each failure to `list`.
--- Adds to found.report.warnings, and sets the report's `access`, `opens` and `closes`. Sets its
--- `rejected` if a node lacks a secret, because the trial would fail there. `machine` has loaded the
--- new version.
+-- Adds to found.report.warnings, and sets the report's `access`, `opens`, `reveals` and `closes`.
+-- Sets its `rejected` if a node lacks a secret, because the trial would fail there. `machine` has
+-- loaded the new version.
 function M.check(found, cluster, config, machine, list)
   local function packed(method)
     return function() return channel.pack(cluster:rpc(method)) end
@@ -87,7 +99,14 @@ function M.check(found, cluster, config, machine, list)
   found.report.access = rules
   found.report.opens = access.opened(running, rules)
   found.report.closes = access.closed(running, rules)
-  collections.append(found.report.warnings, access.undeclared(rules, machine:names().declare))
+  local declare = machine:names().declare or {}
+  found.report.reveals =
+    access.revealed(running_declarations(found, cluster, app), declare, rules)
+  collections.append(
+    found.report.reveals,
+    access.revealed(app and app.route_types or {}, api.route_types or {}, rules)
+  )
+  collections.append(found.report.warnings, access.undeclared(rules, declare))
 end
 
 return M
