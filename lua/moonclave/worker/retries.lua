@@ -52,40 +52,14 @@ end
 
 -- ---- the declared input of a route ----
 
--- Tells retries.c which defaults the check of a value is about to fill in. `noted` is the set of
--- the fields that it knows already.
-local function note_defaults(value, declared, noted)
-  if type(value) ~= "table" then return end
-  for name, field in next, declared.fields or {} do
-    if value[name] ~= nil and value[name] ~= native.null then
-      note_defaults(value[name], field, noted)
-    elseif field.default ~= nil and not noted[field] then
-      noted[field] = true
-      native.note_default(native.pack(name) .. native.pack(field.default))
-    end
-  end
-  local items = declared.items
-  if not (items and (items.fields or items.items)) then return end
-  for _, item in next, value do
-    note_defaults(item, items, noted)
-  end
-end
-
-local function check_keyed(request, declared, read, check)
-  local value = read(request)
-  note_defaults(value, declared, {})
-  check(value)
-end
-
----Runs check(read(request)), where both functions reject wrong input by raising an error.
+---Runs check(request), which rejects wrong input by raising an error.
 ---
 ---An earlier version of the app may have accepted the request. A client that gets 400 would send
 ---it again with a new key, so the error is a conflict if the key is used. If the cluster cannot
 ---tell, its own error is raised.
----@param declared table  the type that `check` applies
-function M.check_input(request, declared, read, check)
-  if not native.has_idempotency_key() then return check(read(request)) end
-  local is_valid, err = pcall(check_keyed, request, declared, read, check)
+function M.check_input(request, check)
+  if not native.has_idempotency_key() then return check(request) end
+  local is_valid, err = pcall(check, request)
   if is_valid then return end
   local _, reply = pcall(native.command, KEY_CHECK)
   error(reply.code == "bad_request" and err or reply, 0)

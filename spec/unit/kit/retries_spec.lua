@@ -253,7 +253,7 @@ describe("a retry after a deploy", function()
     end
   end)
 
-  it("gets its result although the route or the command has new defaults", function()
+  it("gets its result after new defaults of the command, but not of the route", function()
     local c <close> =
       start(declared '{ items = { type = "list", items = { sku = "string" } } }')
     local order = { items = { { sku = "a" } } }
@@ -261,11 +261,9 @@ describe("a retry after a deploy", function()
     local TYPE = [[{ unit = { type = "string", default = "EUR" }, items = { type = "list",
       items = { sku = "string", count = { type = "integer", default = 1 } } } }]]
     local declaration = ("fsm.declare.pay = { arguments = %s }"):format(TYPE)
-    for _, api in ipairs { route "return 200, pay(request:json())", declared(TYPE) } do
-      deploy(c, api, declaration)
-      assert.equal(first, post(c, "n2", order).body)
-    end
-    deploy(c, (declared(TYPE):gsub("return 200", 'request.data.unit = "USD"; %0')), declaration)
+    deploy(c, route "return 200, pay(request:json())", declaration)
+    assert.equal(first, post(c, "n2", order).body)
+    deploy(c, declared(TYPE), declaration)
     conflict_of(post(c, "n3", order))
   end)
 end)

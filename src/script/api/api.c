@@ -74,7 +74,6 @@ static struct exchange exchange_remove(struct api *api, struct exchange *exchang
     blob_unref(exchange->user);
     exchange->user = NULL;
     buffer_deinit(&exchange->trace);
-    buffer_deinit(&exchange->retries.defaults);
     const struct exchange removed = *exchange;
     *exchange = (struct exchange){.slot = exchange->slot, .next_free = api->free};
     api->free = exchange;

@@ -107,7 +107,6 @@ struct retries {
     uint64_t invalid_count; /* of the commands with this number that had wrong arguments */
     bool awaits_numbered;   /* The next reply is that of a command with this number. */
     bool has_conflict;      /* A command has met a conflict, under this key or under its own. */
-    struct buffer defaults; /* the hashes (u64) of the fields that the route has filled in */
 };
 
 /* One run of a handler or of a task. */

@@ -12,9 +12,6 @@
  * A kept reply answers only a command with the same request, name and arguments, apart from the
  * arguments that the call lists in `may_differ`. So every attempt repeats a prefix of one sequence
  * of commands. After a conflict the attempt has left that sequence, and may send no more commands.
- *
- * A deploy between two attempts may add a default to the route's declared input. So a field with
- * the name and the value of a default that the route has filled in counts as absent.
  */
 #include "script/api/internal.h"
 
@@ -94,20 +91,10 @@ static bool enter_field(const struct paths *paths, struct slice packed_key, stru
     return true;
 }
 
-static bool is_default(const struct retries *retries, struct slice field)
-{
-    const uint64_t hash = retries->defaults.size > 0 ? hash_bytes(field.data, field.size) : 0;
-    for (size_t at = 0; at < retries->defaults.size; at += 8) {
-        if (get_u64(retries->defaults.data + at) == hash) return true;
-    }
-    return false;
-}
-
 /* Reads a value, and returns the sum of the hashes of its parts, each with its place. A field that
  * may differ adds nothing, like one that is absent, and so does a table that a path leads through
  * and that has only such fields. A path applies to every item of a list. */
-static uint64_t hash_parts(const struct retries *retries, struct mp_reader *reader,
-                           const struct paths *paths, uint64_t place)
+static uint64_t hash_parts(struct mp_reader *reader, const struct paths *paths, uint64_t place)
 {
     const uint8_t *start = reader->at;
     struct mp_item head;
@@ -117,13 +104,11 @@ static uint64_t hash_parts(const struct retries *retries, struct mp_reader *read
         return mix(place, slice_of(start, (size_t)(reader->at - start)));
     uint64_t sum = 0;
     for (uint32_t i = 0; head.type == MP_ARRAY && i < head.count; i++)
-        sum += hash_pair(place, i) + hash_parts(retries, reader, paths, hash_pair(place, i));
+        sum += hash_pair(place, i) + hash_parts(reader, paths, hash_pair(place, i));
     for (uint32_t i = 0; head.type == MP_MAP && i < head.count && mp_skip(reader, &key); i++) {
         const bool is_compared = enter_field(paths, key, &inner);
-        const uint64_t field = mix(place, key), hash = hash_parts(retries, reader, &inner, field);
-        if (is_compared &&
-            !is_default(retries, slice_of(key.data, (size_t)(reader->at - key.data))))
-            sum += inner.count > 0 ? hash : field + hash;
+        const uint64_t field = mix(place, key), hash = hash_parts(reader, &inner, field);
+        if (is_compared) sum += inner.count > 0 ? hash : field + hash;
     }
     return sum;
 }
@@ -137,7 +122,7 @@ static void hash_call(const struct retries *retries, struct request *command,
     (void)mp_read_string(&reader, &name);
     const uint64_t request_hash = command->provenance.request_hash;
     const uint64_t seed = mix(hash_pair(request_hash, access_user_owner(caller)), name);
-    const uint64_t hash = hash_pair(seed, hash_parts(retries, &reader, paths, seed));
+    const uint64_t hash = hash_pair(seed, hash_parts(&reader, paths, seed));
     const uint64_t middle = hash & ~(CALL_HASH_REQUEST | CALL_HASH_INVALID);
     command->provenance.call_hash = (request_hash & CALL_HASH_REQUEST) |
                                     (middle != 0 ? middle : CALL_HASH_INVALID + 1) |
@@ -186,7 +171,7 @@ void retries_describe(lua_State *L, struct request *command)
     /* Without a request or paths, the replica's own comparison of the bytes is enough. */
     if (command->provenance.request_hash != 0)
         hash_call(&vm_of(L)->api->running->retries, command, &paths);
-    else if (paths.count > 0) /* Requests with other defaults may share the app's own key. */
+    else if (paths.count > 0) /* Other requests may share the app's own key. */
         hash_call(&(struct retries){0}, command, &paths);
 }
 
@@ -239,15 +224,4 @@ static int has_idempotency_key(lua_State *L)
     return 1;
 }
 
-/* note_default(the msgpack of a field's name and of its value) */
-static int note_default(lua_State *L)
-{
-    const struct slice field = value_text(L, 1);
-    uint8_t hash[8];
-    put_u64(hash, hash_bytes(field.data, field.size));
-    buffer_append(&vm_of(L)->api->running->retries.defaults, hash, sizeof hash);
-    return 0;
-}
-
-const luaL_Reg retries_functions[] = {
-    {"has_idempotency_key", has_idempotency_key}, {"note_default", note_default}, {NULL, NULL}};
+const luaL_Reg retries_functions[] = {{"has_idempotency_key", has_idempotency_key}, {NULL, NULL}};

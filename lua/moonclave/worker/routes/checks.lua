@@ -117,15 +117,15 @@ local PARTS = {
 
 local function data_of(request) return request.data end
 
--- Returns { record, read, check } for a declared part. The checks work on records, so any other
+-- Returns { read, check } for a declared part. The checks work on records, so any other
 -- body is checked as the field `body` of a record. For wrong values, `check` returns a message and
 -- the list of fields.
 local function input_of(part, form, place, ignores_unknown)
   local is_record = form.fields and not form.optional and form.default == nil
-  local input = { record = is_record and form or { type = "record", fields = { body = form } } }
+  local input = {}
   local checker = types.checker(
     is_record and place or place:gsub("%.body$", ""),
-    input.record,
+    is_record and form or { type = "record", fields = { body = form } },
     ignores_unknown
   )
   function input.read(request)
@@ -153,21 +153,10 @@ end
 
 -- The error has the message of the first wrong input, and the wrong fields of all.
 local function checking_request(handler, inputs)
-  local all = { fields = {} }
-  for i, input in ipairs(inputs) do
-    all.fields[i] = input.record
-  end
-  local function read(request)
-    local values = {}
-    for i, input in ipairs(inputs) do
-      values[i] = input.read(request)
-    end
-    return values
-  end
-  local function check(values, request)
+  local function check_request(request)
     local err
-    for i, input in ipairs(inputs) do
-      local wrong, fields = input.check(request, values[i])
+    for _, input in ipairs(inputs) do
+      local wrong, fields = input.check(request, input.read(request))
       if wrong then
         err = err or { code = "bad_request", message = wrong, fields = {} }
         local count = #err.fields
@@ -177,7 +166,7 @@ local function checking_request(handler, inputs)
     if err then error(err) end
   end
   return function(request)
-    retries.check_input(request, all, read, function(values) check(values, request) end)
+    retries.check_input(request, check_request)
     return handler(request)
   end
 end
