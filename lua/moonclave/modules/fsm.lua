@@ -47,8 +47,8 @@ local function rejection_of(err)
   return err
 end
 
--- Calls a function of the app. If it returns nil and an error table, as a parser does, that error is
--- raised.
+-- Calls a function of the app. If it returns nil and an error table, as a parser does, that error
+-- is raised.
 local function run(name, body, ...)
   local result, err = body(...)
   if result or err == nil then return result end
@@ -770,6 +770,21 @@ local function check_declare(old, new)
   end
 end
 
+-- Returns what fsm.declare is while fsm.lua loads. A second declaration of a name is an error,
+-- because it would drop the access and the result of the first.
+local function guarded(entries)
+  local metatable = { __index = entries, __pairs = function() return pairs(entries) end }
+  function metatable.__newindex(_, name, entry)
+    if entries[name] ~= nil and entry ~= nil then
+      local message = "fsm.declare.%s is declared twice: put its access, arguments and result "
+        .. "into one table"
+      error(message:format(name), 2)
+    end
+    entries[name] = entry
+  end
+  return setmetatable({}, metatable)
+end
+
 local function reject_arguments()
   error(
     "nothing reads `arguments`: write fsm.declare.NAME = { arguments = { ... } }, where a field "
@@ -865,12 +880,19 @@ return function(app)
   local inherited = { use = use, feed = feed, sql = app.sql or { tables = {}, queries = {} } }
   local metatable = { __index = setmetatable(inherited, { __index = calls }) }
   inherited.arguments = FORMER_ARGUMENTS
-  check_declare({}, app.declare or {})
-  inherited.declare, app.declare, app.sql = app.declare or {}, nil, nil
+  local declarations = app.declare or {}
+  check_declare({}, declarations)
+  inherited.declare, app.declare, app.sql = guarded(declarations), nil, nil
   function metatable.__newindex(_, field, value)
-    if field == "sql" then check_replacement(inherited.sql, value) end
-    if field == "declare" then check_declare(inherited.declare, value) end
-    rawset((field == "sql" or field == "declare") and inherited or app, field, value)
+    if field == "sql" then
+      check_replacement(inherited.sql, value)
+      inherited.sql = value
+    elseif field ~= "declare" then
+      rawset(app, field, value)
+    elseif value ~= inherited.declare then
+      check_declare(declarations, value)
+      declarations, inherited.declare = value, guarded(value)
+    end
   end
 
   function metatable.__assemble(
@@ -884,7 +906,7 @@ return function(app)
   )
     metatable.__newindex = nil
     if not is_empty_sql(inherited.sql) then app.sql = inherited.sql end
-    app.declare, inherited.declare, inherited.sql = inherited.declare, nil, nil
+    app.declare, inherited.declare, inherited.sql = declarations, nil, nil
     check_own_declarations(app.declare, mounts)
     local is_expected = expectation_of(app)
     for _, mount in ipairs(mounts) do

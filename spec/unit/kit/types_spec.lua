@@ -242,6 +242,23 @@ describe("fsm.declare", function()
     )
   end)
 
+  it(
+    "rejects a second declaration of a name, which would drop the first one's access",
+    function()
+      for _, first in ipairs {
+        'fsm.declare.a = { access = "admin" }',
+        'fsm.declare = { a = { access = "admin" } }',
+      } do
+        local message = load(first .. " fsm.declare.a = { arguments = {} }")
+        assert.matches("fsm.lua:3: fsm.declare.a is declared twice", message)
+      end
+      assert.is_not_string(load [[fsm.declare.a = {} fsm.declare.a.access = "admin"
+      fsm.declare = fsm.declare or {}
+      local names = {} for name in pairs(fsm.declare) do names[#names + 1] = name end
+      assert(names[1] == "a")]])
+    end
+  )
+
   it("rejects the names of a module, and a SELECT whose result is not a list", function()
     assert.matches(
       "`locks.acquire`, which belongs to a module",
