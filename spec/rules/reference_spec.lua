@@ -142,6 +142,7 @@ describe("the guide's reference", function()
     written["request.user"] = nil -- nil unless a user has called
     written["request.id"] = nil -- nil unless a server has passed on the request
     written["request.data"] = nil -- nil unless the route declares a body
+    written["request.parts"] = nil -- nil unless the route declares a multipart form
     assert_same(set_of((node.answers[exchange].body:gsub("%S+%.__%S+", ""))), written)
   end)
 

@@ -226,6 +226,7 @@ describe("moonclave check", function()
         f:call("charge", 1, { compensation = "refund" })
         f:call("charge", 1, { compensation = "release" })
       end
+      fsm.declare.release = { access = "internal" }
       function fsm.commands.release() end]]
     local api = "return { actions = { refund = function() end } }"
     local _, lines = check { ["fsm.lua"] = fsm, ["api.lua"] = api }
@@ -238,10 +239,10 @@ describe("moonclave check", function()
 
   it("rejects an invalid SELECT, and notes one that scans a whole table", function()
     local ARGUMENTS =
-      '{ q = { index = "integer", number = "integer", at = "integer", keys = "string" } }'
+      '{ index = "integer", number = "integer", at = "integer", keys = "string" }'
     local function findings(statement, arguments)
       local code, lines = check {
-        ["fsm.lua"] = ([=[return { commands = {}, arguments = %s, sql = { queries = {
+        ["fsm.lua"] = ([=[return { commands = {}, declare = { q = { arguments = %s } }, sql = { queries = {
         q = [[%s]] },
         tables = { t = { columns = { k = "string", v = "integer", at = "integer" }, key = { "k" },
           indexes = { { "at" } } }, log = { columns = { v = "integer" }, key = { "v" },

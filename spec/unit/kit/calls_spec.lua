@@ -84,7 +84,8 @@ describe("a call", function()
   end
 
   it("of a module stops the command that ignores its result", function()
-    for name, code in pairs { order = "command_failed", locked = "not_held", leased = "not_held" } do
+    local CODES = { order = "command_failed", locked = "not_held", leased = "not_held" }
+    for name, code in pairs(CODES) do
       assert.equal(code, select(2, c:command(name)).code)
     end
     assert.equal(0, c:query "paid")

@@ -170,8 +170,8 @@ local ctx = {}
 
 ---Sets a [timer](timers.md#timers) that runs a command once at the given time. Under load, the
 ---timer can run late. If the command fails or is rejected, the timer is kept as a failure.
----Timers can be set in commands, `init` and `migrate`. It is an error if the command does not exist,
----or if its declaration rejects the arguments.
+---Timers can be set in commands, `init` and `migrate`. It is an error if the command does not
+---exist, or if its declaration rejects the arguments.
 ---@param time integer The time at which to run the command, in milliseconds since 1970. A time
 ---  before 1973 is an error, because it is probably a duration or in seconds.
 ---@param command string The name of the command to run.
