@@ -124,8 +124,71 @@ describe("moonclave check", function()
     assert.matches("^app/api.lua:4: `knid` is always nil.*: it has kind", lines[2])
     assert.matches("^app/api.lua:4: `di` is always nil", lines[3])
     assert.matches("^app/fsm.lua:5: `cupon` is always nil.*: it has coupon", lines[4])
-    assert.matches("^app/fsm.lua:6: note: no workflow waits for .*`decison`", lines[5])
+    assert.matches("^app/fsm.lua:6: no workflow waits for .*`decison`", lines[5])
     assert.equal(6, #lines)
+  end)
+
+  local function check_api(api)
+    return check {
+      ["fsm.lua"] = [[local fsm = require "moonclave.fsm" { version = 1 }
+      fsm.declare.redeem = { arguments = { changes = { push = "boolean?" }, free = "any?" } }
+      function fsm.commands.redeem(_, args) return { args.changes.push, args.free and 1 } end
+      function fsm.queries.card() return 1 end
+      return fsm]],
+      ["api.lua"] = 'local cluster, routes = require "moonclave.cluster", {}\n'
+        .. api
+        .. "\nreturn { routes = routes }",
+    }
+  end
+
+  it("finds a handler's call of a command or query that the app lacks", function()
+    local lines = expect.exit(
+      1,
+      check_api [[routes["POST /a"] = function(r) moonclave.try(cluster.command, "redem", {})
+        pcall(cluster.query, "crad")
+        cluster.command "card"
+        cluster.command "redeem" cluster.query "card" cluster.command(r.body) end]]
+    )
+    assert.matches(
+      "^app/api.lua:2: the app has no command `redem`: did you mean redeem",
+      lines[1]
+    )
+    assert.matches("^app/api.lua:3: the app has no query `crad`: did you mean card", lines[2])
+    assert.matches("^app/api.lua:4: the app has no command `card`", lines[3])
+    assert.equal(4, #lines)
+  end)
+
+  it("finds a name that a nested record lacks, also through a local variable", function()
+    local lines = expect.exit(
+      1,
+      check_api [[local function show(value) return value end
+      routes["POST /a"] = { body = { object = { amount = "integer" }, free = "any" },
+        handler = function(r) local object = r.data.object
+          r.data.object.added = 1
+          return 200, { object.amount, object.added, r.data.free.a.b, show(object.ammount) } end }]]
+    )
+    assert.matches("^app/api.lua:6: `ammount` is always nil.*: it has amount", lines[1])
+    assert.equal(2, #lines)
+    lines = expect.exit(
+      1,
+      check {
+        ["fsm.lua"] = [[local fsm, types = require "moonclave.fsm" {}, require "moonclave.types"
+        fsm.declare.a = { arguments = { changes = types.patch { push = "boolean" } } }
+        function fsm.commands.a(_, args) return args.changes.psuh end
+        return fsm]],
+      }
+    )
+    assert.matches("^app/fsm.lua:3: `psuh` is always nil.*: it has push", lines[1])
+  end)
+
+  it("finds a PATCH route whose body should be a patch", function()
+    local route = 'routes["PATCH /a"] = { body = %s, handler = function() return 204 end }'
+    for _, body in ipairs { '{ a = "string?" }', '{ a = { type = "integer", default = 1 } }' } do
+      local lines = expect.exit(1, check_api(route:format(body)))
+      assert.matches("^app/api.lua:2: .*`a`.*types%.patch", lines[1])
+      expect.exit(0, check_api(route:format('require "moonclave.types".patch ' .. body)))
+    end
+    expect.exit(0, check_api(route:format '{ a = "string" }'))
   end)
 
   it("makes up times, and finds a query without arguments that always fails", function()

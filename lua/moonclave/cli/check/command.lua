@@ -72,7 +72,7 @@ local function check_loading(bundle, config, files, findings, unhealthy)
       text:gsub("^fsm%.lua: ", "") .. apps.config_advice(bundle, config)
     )
   end
-  local _, rules = source.load_scripts(
+  local _, rules, report = source.load_scripts(
     bundle,
     core.pack(config or core.object {}),
     code == "ok" and machine:names() or nil,
@@ -88,8 +88,8 @@ local function check_loading(bundle, config, files, findings, unhealthy)
   if rules then
     source.check_background(files, rules, machine:names().access or {}, findings)
   end
-  local declare = code == "ok" and machine:names().declare or {}
-  collections.append(findings, misspellings(files, declare))
+  local served, routes = code == "ok" and machine:names() or {}, report and report.route_types
+  collections.append(findings, misspellings(files, served, routes or {}))
   return code == "ok", rules
 end
 

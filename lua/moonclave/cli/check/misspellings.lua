@@ -1,26 +1,33 @@
 -- Finds literal names that can only be mistakes: a field that the declared arguments or a route's
--- declarations lack, a function that a shipped module lacks, and a signal that nothing waits for.
+-- declarations lack, a command or query that the app lacks, a function that a shipped module lacks,
+-- and a signal that nothing waits for. Also finds a PATCH route whose body is not a patch.
+local collections = require "moonclave.cli.base.collections"
 local names = require "moonclave.cli.base.names"
 local reader = require "moonclave.cli.check.reader"
 local source = require "moonclave.cli.check.source"
 
 local SHIPPED = { cluster = true, crypto = true, http = true, jwt = true, types = true }
+local LISTS = { command = "commands", query = "queries", live = "queries" }
 
 local function value_of(node) return node.variable and node.variable.value or node end
 
 local function listed(set) return next(set) and table.concat(names.of(set), ", ") or "nothing" end
 
 -- Returns a text like "args.id" that is the same for all uses of one local variable, or nil.
+-- After `local a = args.a`, both have the same text.
 local function path_of(node)
-  if node.variable then return tostring(node.variable) end
+  if node.variable then
+    return node.variable.value and path_of(node.variable.value) or tostring(node.variable)
+  end
   local base = node.kind == "index" and node.key and path_of(node.base)
   return base and base .. "." .. node.key or nil
 end
 
--- Returns the indexes, calls and definitions of a file, the keys of the items of its tables, and
--- the paths that it may add fields to.
+-- Returns the indexes, calls and definitions of a file, the keys of the items of its tables, the
+-- paths that it assigns to, and those that it may add fields to.
 local function read(text)
   local file, listener = { indexes = {}, calls = {}, defined = {}, keys = {}, changed = {} }, {}
+  file.assigned = {}
   local function change(node) file.changed[path_of(node) or ""] = node end
   function listener.index(_, node) table.insert(file.indexes, node) end
   function listener.call(_, node)
@@ -37,6 +44,7 @@ local function read(text)
     change(target)
     if target.kind ~= "index" then return end
     if not target.key then return change(target.base) end
+    file.assigned[path_of(target) or ""] = true
     file.changed[(path_of(target.base) or "") .. "{}"] = true
     table.insert(file.defined, { key = target.key, value = value, base = target.base })
   end
@@ -61,32 +69,30 @@ local function parameter_of(node, position)
   return scope and scope.parameters[position] and tostring(scope.parameters[position])
 end
 
-local function add_route(file, pattern, node, known)
+local function add_route(file, pattern, node, types, known)
   local route = items_of(file, node) or { handler = node }
   local request = parameter_of(route.handler, 1)
   -- A function that several routes share may read what any of them declares.
   if not request or route.handler.kind ~= "function" then return end
-  for field, part in pairs { data = "body", query = "query" } do
-    local fields = items_of(file, route[part])
-    known[request .. "." .. field] = fields and not fields.type and fields or nil
-  end
+  known[request .. ".data"] = types.body and types.body.fields
+  known[request .. ".query"] = types.query and types.query.fields
   local params = {}
   for name in pattern:gmatch "/[:*]([%w_]*)" do
-    params[name] = true
+    params[name] = {}
   end
   known[request .. ".params"] = not params[""] and params or nil
 end
 
 -- Returns the declared fields by the path of the table that has them.
-local function declared_in(file, declare)
-  local known = {}
+local function declared_in(file, app)
+  local known, declare = {}, app.declare
   for _, one in ipairs(file.defined) do
     local base, value = one.base or {}, one.value or {}
     if (base.key == "commands" or base.key == "queries") and base.base.name == "fsm" then
       local args = value.kind == "function" and parameter_of(value, 2)
       if args and declare[one.key] then known[args] = declare[one.key].arguments end
     elseif one.key:find "^%u+ /" then
-      add_route(file, one.key, value, known)
+      add_route(file, one.key, value, app.routes[one.key] or {}, known)
     end
   end
   return known
@@ -106,13 +112,22 @@ local function module_of(node)
   return argument.value, functions
 end
 
-local function check_fields(file, declare, report)
-  local known = declared_in(file, declare)
+-- Returns the declared fields of the record at `path`, unless the file may have changed it.
+local function fields_at(file, known, path)
+  if file.changed[path] then return nil end
+  if known[path] then return known[path] end
+  local parent, key = path:match "^(.*)%.(.-)$"
+  local fields = parent and fields_at(file, known, parent)
+  return fields and fields[key] and fields[key].fields
+end
+
+local function check_fields(file, app, report)
+  local known = declared_in(file, app)
   for _, node in ipairs(file.indexes) do
     local base = path_of(node.base)
-    if base and node.key and not file.changed[base .. "." .. node.key] then
-      local fields, module, functions = known[base], module_of(node.base)
-      if fields and not fields[node.key] and not file.changed[base] then
+    if base and node.key and not file.assigned[base .. "." .. node.key] then
+      local fields, module, functions = fields_at(file, known, base), module_of(node.base)
+      if fields and not fields[node.key] then
         local text = "`%s` is always nil, because the declaration lacks it: it has %s"
         report(node, text:format(node.key, listed(fields)))
       elseif module and not functions[node.key] then
@@ -122,10 +137,48 @@ local function check_fields(file, declare, report)
   end
 end
 
+local function check_calls(file, app, report)
+  for _, call in ipairs(file.calls) do
+    local target, name = call.target, call.arguments[1]
+    if target.name == "pcall" or target.key == "try" then
+      target, name = call.arguments[1], call.arguments[2]
+    end
+    target = target and value_of(target) or {}
+    local list = name and name.kind == "value" and app[LISTS[target.key]]
+    local is_own = list
+      and module_of(target.base) == "moonclave.cluster"
+      and not name.value:find "^%$"
+    if is_own and not collections.set(list)[name.value] then
+      local kind = target.key == "command" and "command" or "query"
+      local hint = names.hint(name.value, list)
+      report(name, ("the app has no %s `%s`%s"):format(kind, name.value, hint))
+    end
+  end
+end
+
+local function check_patches(file, app, report)
+  local text = "this PATCH route cannot tell whether `%s` is omitted or null, and would reset it: "
+    .. "declare its body as types.patch { ... }"
+  for _, one in ipairs(file.defined) do
+    local body = one.key:find "^PATCH /" and one.value and (app.routes[one.key] or {}).body
+    local fields = body and not body.patch and body.fields or {}
+    for _, name in ipairs(names.of(fields)) do
+      if fields[name].optional or fields[name].default ~= nil then
+        report(one.value, text:format(name), "patch")
+        break
+      end
+    end
+  end
+end
+
 -- Returns the set of the names that the app waits for, or nil if it computes one.
 local function waits_of(parsed)
   local waits = {}
   for _, file in pairs(parsed) do
+    for _, node in ipairs(file.indexes) do
+      -- It may be called in another way, as in pcall(flow.wait, flow, name).
+      if node.key == "wait" and node.base.name == "flow" then return nil end
+    end
     for _, call in ipairs(file.calls) do
       local name = call.method == "wait" and call.arguments[1]
       if name and name.kind ~= "value" then return nil end
@@ -141,14 +194,18 @@ local function check_signals(file, waits, report)
     local name = signal and signal.id and signal.name and signal.name.value
     if name and not waits[name] then
       local text = "no workflow waits for the signal `%s`: they wait for %s"
-      report(call, text:format(name, listed(waits)), true)
+      report(call, text:format(name, listed(waits)))
     end
   end
 end
 
----Returns the findings in an app whose files compile. `declare` is that of machine:names().
+---Returns the findings in an app whose files compile.
+---@param served table machine:names(), or an empty table if fsm.lua does not load
+---@param routes table the declared types of the routes, by pattern
 ---@return moonclave.cli.check.finding[]
-return function(files, declare)
+return function(files, served, routes)
+  local app = { declare = served.declare or {}, routes = routes }
+  app.commands, app.queries = served.commands, served.queries
   local own, parsed, findings = source.own_files(files), {}, {}
   for _, first in ipairs { "fsm.lua", "api.lua" } do
     for path in pairs(source.reached(own, first)) do
@@ -158,13 +215,15 @@ return function(files, declare)
   local waits = waits_of(parsed)
   for _, path in ipairs(names.of(parsed)) do
     local file = parsed[path]
-    local function report(node, text, is_note)
+    local function report(node, text, rule)
       local comment = file.comments[node.line] or ""
       if own[path]:find "check: ignore file" or comment:find "check: ignore" then return end
       findings[#findings + 1] =
-        { file = path, line = node.line, rule = "name", text = text, note = is_note }
+        { file = path, line = node.line, rule = rule or "name", text = text }
     end
-    check_fields(file, declare, report)
+    check_fields(file, app, report)
+    check_calls(file, app, report)
+    check_patches(file, app, report)
     if waits then check_signals(file, waits, report) end
   end
   return findings
