@@ -167,6 +167,13 @@ describe("ctx.sql.put", function()
     assert.equal(bytes("1", "3.0"), bytes("1", "3"))
   end)
 
+  it("suggests an optional type for a missing column, unless it is in the key", function()
+    local tables = 't = { columns = { id = "integer", name = "string" }, key = { "id" } }'
+    local function message_of(code) return select(3, run(new(tables), code)).message end
+    assert.matches('t.name .* is missing: .* as "string%?"', message_of "put('t', { id = 1 })")
+    assert.not_matches('%?"', message_of "put('t', { name = 'a' })")
+  end)
+
   for row, message in pairs {
     ["{ account = 'a' }"] = "entries.n must be an integer, but it is missing",
     ["{ account = 'a', n = '1' }"] = "entries.n must be an integer, but it is a string",

@@ -129,6 +129,22 @@ void rows_write_value(lua_State *L, struct buffer *out, size_t start,
     }
 }
 
+/* A column of the key cannot be optional, so rows_write_value reports it without this advice. */
+static void check_required(lua_State *L, const struct sql_table *table,
+                           const struct mp_item *values)
+{
+    for (uint32_t i = 0; i < table->column_count; i++) {
+        const struct sql_column *column = &table->columns[i];
+        if (values[i].type != MP_NIL || column->optional || column->initial.size > 0) continue;
+        for (uint32_t k = 0; k < table->key_count; k++) {
+            if (table->key[k] == i) return;
+        }
+        luaL_error(L, "%s.%s must be %s, but it is missing: set it, or declare it as \"%s?\"",
+                   lua_tostring(L, 1), value_push_text(L, column->name), column->type->wanted,
+                   column->type->name);
+    }
+}
+
 /* The app does not know the dormant columns, so a put keeps their values from the row `old`, as an
  * UPDATE in SQL would. */
 static void keep_dormant(const struct sql_table *table, struct mp_item *values, struct slice old)
@@ -147,6 +163,7 @@ void rows_write(lua_State *L, struct sql_table *table, enum rows_change kind,
     for (uint32_t i = 0; is_set && i < table->dormant_count; i++) {
         if (is_set[i]) values[i].type = MP_NIL; /* Only "set_null" names a dormant column. */
     }
+    check_required(L, table, values);
     struct buffer *out = rows_begin_change(fsm, fsm->entry.index);
     const size_t start = out->size;
     assert(kind == ROWS_PUT || kind == ROWS_ADD);
