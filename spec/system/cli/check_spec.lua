@@ -181,6 +181,13 @@ describe("moonclave check", function()
     assert.matches("^app/fsm.lua:3: `psuh` is always nil.*: it has push", lines[1])
   end)
 
+  it("finds a request header that is read with capital letters", function()
+    local route = 'routes["GET /a"] = function(r) return 200, r.headers["%s"] end'
+    local lines = expect.exit(1, check_api(route:format "X-Event"))
+    assert.matches("^app/api.lua:2: `X%-Event` is always nil.*write `x%-event`", lines[1])
+    expect.exit(0, check_api(route:format "x-event"))
+  end)
+
   it("finds a PATCH route whose body should be a patch", function()
     local route = 'routes["PATCH /a"] = { body = %s, handler = function() return 204 end }'
     for _, body in ipairs { '{ a = "string?" }', '{ a = { type = "integer", default = 1 } }' } do

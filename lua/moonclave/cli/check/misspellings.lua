@@ -130,6 +130,12 @@ local function check_fields(file, app, report)
       if fields and not fields[node.key] then
         local text = "`%s` is always nil, because the declaration lacks it: it has %s"
         report(node, text:format(node.key, listed(fields)))
+      elseif node.base.key == "headers" and node.key:find "%u" then
+        if known[path_of(node.base.base) .. ".params"] then
+          local text =
+            "`%s` is always nil, because request.headers has lower-case names: write `%s`"
+          report(node, text:format(node.key, node.key:lower()))
+        end
       elseif module and not functions[node.key] then
         report(node, ("%s has no `%s`: it has %s"):format(module, node.key, listed(functions)))
       end
