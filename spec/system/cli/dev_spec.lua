@@ -75,6 +75,14 @@ local function session(story)
 end
 
 describe("moonclave dev", function()
+  cluster.it("says that it does not apply the rules of an app for admins", function()
+    session(function(author)
+      author.edit("fsm.lua", "return fsm", 'fsm.declare.take.access = "admin" return fsm')
+      author.start()
+      author.sees "Every client is an admin"
+    end)
+  end)
+
   cluster.it("keeps the state, migrates it and starts afresh, as the guide shows", function()
     session(function(author)
       author.start()

@@ -39,6 +39,16 @@ local function describe_routes(app)
     .. (#routes > ROUTES_SHOWN and (", and %d more"):format(#routes - ROUTES_SHOWN) or "")
 end
 
+-- Returns true if the app restricts one of its own functions or routes to operators or admins.
+local function has_restriction(app)
+  for _, list in ipairs { "commands", "queries", "routes" } do
+    for name, role in pairs(app.access[list]) do
+      if (role == "operate" or role == "admin") and not name:find "^%w+%." then return true end
+    end
+  end
+  return false
+end
+
 -- Returns the commands as text, one on each line, and then a line that names the app's routes.
 -- `options` are the flags of `moonclave dev`.
 return function(bundle, app_config, options, address, http_ports)
@@ -59,5 +69,8 @@ return function(bundle, app_config, options, address, http_ports)
   end
   add("  %s status --addr %s%s", arg[0], address, secret or "")
   lines[#lines + 1] = app and describe_routes(app)
+  if app and not secret and has_restriction(app) then
+    add "Every client is an admin. To test access rules, set secret_file in a file for --config."
+  end
   return table.concat(lines, "\n")
 end
