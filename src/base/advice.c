@@ -152,7 +152,7 @@ static const struct row {
     {"", "a query cannot write rows", ": use a command"},
     {"a command may read", "MiB of rows", ": read them in several commands"},
     {"", "a health function cannot read rows", ": keep its figures in the state"},
-    {"", "has no row with this key", ": add it with ctx.sql.insert"},
+    {"", "has no row with this key", ": test for it with ctx.sql.get, or use ctx.sql.insert"},
     {"", "an update cannot change the key", ": delete the row, and put another"},
     {"ctx.sql.range: the option", "` is not valid",
      ": the options are from, to, column, after, limit (an integer from 0) and reverse (a "
