@@ -7,7 +7,7 @@ local SHIPPED = {
   ["moonclave.queue.api"] = { source = "moonclave.worker.runner.queue", versions = { 1 } },
   ["moonclave.workflows.api"] = {
     source = "moonclave.worker.runner.workflows",
-    versions = { 1 },
+    versions = { 2 },
   },
 }
 

@@ -200,7 +200,7 @@ local function group_objection(runs, group)
   for _, id in pairs(group.held) do
     if not (runs.done[id] or {}).held then return "a child that has lost its compensations" end
   end
-  if not (parent or (runs.done[group.parent] or {}).held or group.fate) then
+  if not (parent or (runs.done[group.parent] or {}).held or group.for_held) then
     return "children that it has neither compensated nor released"
   end
 end

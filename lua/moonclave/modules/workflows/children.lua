@@ -22,9 +22,9 @@
 --   cancel, cancelled           "wait" or "force", and the last item that was told of it
 --   error                       the first failure, as JSON text
 --   settled                     the outcome has been sent to the parent, or nobody waits for it
---   fate                        "compensate" or "release": what becomes of the held children
+--   for_held                    "compensate" or "release": what becomes of the held children
 --   blocks                      the parent is compensating, and waits until the group is deleted
---   awaits                      the next child's id, while a group with a `fate` still uses it
+--   awaits                      the next child's id, while a group with `for_held` still uses it
 --   is_awaited                  another group waits for such an id, until this group is deleted
 --   timer                       the pending timer of supervisor.lua
 --
@@ -111,7 +111,7 @@ end
 -- compensated.
 local function cancel(world, group_key, group, how)
   if group.cancel == how or group.cancel == "force" then return end
-  group.cancel, group.cancelled, group.inputs, group.fate = how, 0, nil, "compensate"
+  group.cancel, group.cancelled, group.inputs, group.for_held = how, 0, nil, "compensate"
   M.schedule(world, group_key, group)
 end
 
@@ -140,7 +140,7 @@ end
 ---Returns true if a workflow has a child that is held, and is not about to be compensated.
 function M.has_held_children(state, run)
   for _, group in range(state.groups, { prefix = prefix_of(run) }) do
-    if next(group.held) and not group.fate then return true end
+    if next(group.held) and not group.for_held then return true end
   end
   return false
 end
@@ -149,7 +149,7 @@ end
 function M.release(world, run)
   local groups = 0
   for group_key, group in range(world.state.groups, { prefix = prefix_of(run) }) do
-    group.fate, groups = group.fate or "release", groups + 1
+    group.for_held, groups = group.for_held or "release", groups + 1
     M.schedule(world, group_key, group)
   end
   return groups

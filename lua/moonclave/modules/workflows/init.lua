@@ -65,6 +65,14 @@ local function init()
   return state
 end
 
+-- Version 1 is that of release 0.6.0. Its apps do not run any more, so there is no rollback to it.
+local function migrate(state)
+  for _, group in pairs(state.groups) do
+    group.for_held, group.fate = group.fate, nil
+  end
+  return state
+end
+
 return function(name, given)
   local define, versions, checked = {}, {}, options.of_module(name, given or {})
 
@@ -86,8 +94,9 @@ return function(name, given)
   end
 
   local module = {
-    version = 1,
+    version = 2,
     init = init,
+    migrate = migrate,
     health = health,
     declare = copy(DECLARE),
     commands = {},

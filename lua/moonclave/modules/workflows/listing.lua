@@ -11,17 +11,17 @@ local M = {}
 
 local function entry_of(run) return key(run.name, run.started, run.id) end
 
-local function mark(state, run, value)
+local function set_entries(state, run, value)
   local entry, failing = entry_of(run), run.failing_calls and state.failing[run.status]
   state.by_age[run.status][entry] = value
   if failing then failing[entry] = value end
 end
 
 ---Adds a workflow to the index of its status.
-function M.add(state, run) mark(state, run, true) end
+function M.add(state, run) set_entries(state, run, true) end
 
 ---Removes a workflow from the index of its status.
-function M.remove(state, run) mark(state, run, nil) end
+function M.remove(state, run) set_entries(state, run, nil) end
 
 ---Adds 1 or -1 to the number of a workflow's open calls that have had a failed attempt.
 function M.count_failing(state, run, change)

@@ -24,7 +24,7 @@ local function start_child(world, group_key, group, item)
   local is_sibling = other and other.parent == group.parent
   if is_sibling and other.ended and not other.held then
     runs.remove(state, other)
-  elseif is_sibling and state.groups[other.group].fate then
+  elseif is_sibling and state.groups[other.group].for_held then
     group.awaits, state.groups[other.group].is_awaited = id, true
     return
   elseif other then
@@ -141,13 +141,13 @@ function timers.supervise(world, group_key)
   else
     has_more = start(world, group_key, group)
   end
-  if group.fate == "compensate" then has_more = compensate(world, group) or has_more end
+  if group.for_held == "compensate" then has_more = compensate(world, group) or has_more end
   if not group.settled and not next(group.open) and not has_more and not group.awaits then
     runs.post(world.state, group.parent, outcome_of(group))
     group.settled, group.results, group.inputs = true, nil, nil
     notify_parent(world, group)
   end
-  if group.fate == "release" then has_more = release(world, group) or has_more end
+  if group.for_held == "release" then has_more = release(world, group) or has_more end
   if has_more then return children.schedule(world, group_key, group) end
   if not group.settled or next(group.open) or next(group.held) then return end
   if group.blocks then notify_parent(world, group) end
