@@ -17,7 +17,7 @@ local EXCESS_PERCENT = 5
 
 local KNOWN = {
   ["$failures"] = "after kind limit",
-  ["$failures.dismiss"] = "after all id kind limit",
+  ["$failures.dismiss"] = "after all dry_run id kind limit",
   ["$failures.retry"] = "after all id kind limit",
 }
 
@@ -217,6 +217,17 @@ local function list_items(kind)
   return { items = items, after = after, count = kind.count }
 end
 
+-- The workflows that this call's dismissals may compensate, and the set of their ids.
+local compensates, is_named = {}, {}
+
+local function change_one(kind, action, id)
+  local effects = kind[action](id)
+  for _, workflow in ipairs(type(effects) == "table" and effects.compensates or {}) do
+    if not is_named[workflow.id] then table.insert(compensates, workflow) end
+    is_named[workflow.id] = true
+  end
+end
+
 -- An item that a module rejects must not hold up the others, so it is only reported. The size of a
 -- page must not depend on the steps that it takes, which releases of Lua may count differently.
 local function change_all(kind, action)
@@ -224,7 +235,7 @@ local function change_all(kind, action)
   for _, id in ipairs(ids) do
     local is_done, why = true, nil
     if kind.has(id) then
-      is_done, why = moonclave.savepoint(kind[action], readable, id)
+      is_done, why = moonclave.savepoint(change_one, readable, kind, action, id)
     end
     if not is_done then rejected[#rejected + 1] = { id = id, message = why } end
   end
@@ -241,8 +252,18 @@ local function change(kind, action)
   if not kind.has(id) then
     reject("not_found", "the kind %s has no failed item %s", arguments.kind, id)
   end
-  kind[action](id)
+  change_one(kind, action, id)
   return { count = 1, rejected = moonclave.array {} }
+end
+
+-- Makes the change, and rolls it back. Its reply and its errors are thus those of the real call.
+local function dry_run(kind, action)
+  local reply
+  local _, err = moonclave.savepoint(function()
+    reply = change(kind, action)
+    error { code = "dry_run" }
+  end, function(raised) return raised end)
+  return reply or error(err, 0)
 end
 
 if type(arguments) ~= "table" then reject("bad_request", "the arguments must be a map") end
@@ -256,5 +277,8 @@ if not action and next(arguments) == nil then return list_kinds() end
 if type(arguments.kind) ~= "string" then
   reject("bad_request", "`kind` must be a kind that `moonclave failures` lists")
 end
-if action then return change(find_kind(arguments.kind), action) end
-return list_items(find_kind(arguments.kind))
+local kind = find_kind(arguments.kind)
+if not action then return list_items(kind) end
+local reply = (arguments.dry_run and dry_run or change)(kind, action)
+reply.compensates = compensates[1] and compensates
+return reply

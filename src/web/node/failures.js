@@ -3,7 +3,7 @@
 import { $, clock, coloured, counted, h, link, number, show } from "./dom.js";
 import { ask, lacks } from "./http.js";
 
-const PAGE = 50, BATCH = 200, SHOWN = 2000; // items, items, characters
+const PAGE = 50, BATCH = 200, SHOWN = 2000, NAMED = 10; // items, items, characters, workflows
 const DONE = { retry: "Retried", dismiss: "Dismissed" };
 let kind, items, after, latest;
 
@@ -44,21 +44,43 @@ async function load(from) {
 // The scheduler's message is the only sign that a retry starts a workflow again.
 const restartsWorkflow = item => /^the workflow .* has failed: /.test(item.error);
 
+// Retries or dismisses an item, or all items of a kind, and yields each page of the response.
+async function* send(action, of, item, options) {
+  let page = {};
+  do {
+    yield page = await ask(`/v1/failures/${action}`,
+      { kind: of, ...item ? { id: item.id } : { all: true, limit: BATCH, after: page.after }, ...options },
+      { headers: { "idempotency-key": crypto.getRandomValues(new Uint32Array(4)).join("-") } });
+  } while (page.after !== undefined);
+}
+
+// Returns the part of the question that names the workflows which a dismissal can compensate.
+async function compensated(of, item) {
+  const byId = new Map();
+  for await (const page of send("dismiss", of, item, { dry_run: true }))
+    for (const workflow of page.compensates ?? []) byId.set(workflow.id, workflow);
+  if (byId.size === 0) return "";
+  const all = [...byId.values()].sort((a, b) => b.children - a.children), rest = all.slice(NAMED);
+  const family = total => total > 0 ? ` with ${number(total)} ${total === 1 ? "child" : "children"} and any descendants` : "";
+  const names = all.slice(0, NAMED).map(one => `${one.id} (${one.name})${family(one.children)}`);
+  if (rest.length > 0)
+    names.push(counted(rest.length, "more workflow") + family(rest.reduce((sum, one) => sum + one.children, 0)));
+  return " This cancels suspended workflows, whose parents fail too unless they catch that."
+    + ` It can run the compensations of ${names.join(", ")}.`;
+}
+
 async function change(action, item) {
   const what = item ? `item ${item.id}` : "all items", of = kind;
-  if (action === "dismiss" && !confirm(`Give up the work of ${what} of ${of}?`)) return;
+  if (action === "dismiss" && !confirm(`Give up the work of ${what} of ${of}?${await compensated(of, item)}`)) return;
   if (action === "retry" && (item ? [item] : items).some(restartsWorkflow)
     && !confirm(`Retry ${what} of ${of}? This restarts failed workflows, and repeats steps that were compensated.`)) return;
-  let count = 0, rejected = [], page = {};
-  do {
-    page = await ask(`/v1/failures/${action}`,
-      item ? { kind: of, id: item.id } : { kind: of, all: true, limit: BATCH, after: page.after },
-      { headers: { "idempotency-key": crypto.getRandomValues(new Uint32Array(4)).join("-") } });
+  let count = 0, rejected = [];
+  for await (const page of send(action, of, item)) {
     count += page.count;
     rejected.push(...page.rejected);
     report(rejected.length > 0 ? "bad" : "good", `${DONE[action]} ${counted(count, "item")}. `,
       rejected.length > 0 && `${counted(rejected.length, "item")} left: ${rejected[0].message}`);
-  } while (page.after !== undefined);
+  }
   await load();
 }
 

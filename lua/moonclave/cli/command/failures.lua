@@ -5,7 +5,7 @@ local plural = require "moonclave.cli.base.format".plural
 local printer = require "moonclave.cli.printer"
 
 local BATCH = 200 -- how many items one command retries or dismisses
-local REJECTED_SHOWN = 10
+local REJECTED_SHOWN, WORKFLOWS_SHOWN = 10, 10
 local DONE = { retry = "retried", dismiss = "dismissed" }
 
 local function call(cluster, how, name, arguments)
@@ -60,29 +60,37 @@ end
 
 -- ---- retrying and dismissing ----
 
-local function change_each(cluster, name, options, total)
+local function add_page(total, page)
+  total.count = total.count + page.count
+  collections.append(total.rejected, page.rejected)
+  for _, workflow in ipairs(page.compensates or {}) do
+    total.compensates = total.compensates or {}
+    total.compensates[workflow.id] = workflow
+  end
+end
+
+local function change_each(cluster, name, options, total, is_dry)
   for i = 2, #options do
-    local is_done, err =
-      pcall(call, cluster, "command", name, { kind = options[1], id = options[i] })
+    local asked = { kind = options[1], id = options[i], dry_run = is_dry }
+    local is_done, page = pcall(call, cluster, "command", name, asked)
     if is_done then
-      total.count = total.count + 1
-    elseif #options > 2 and (err.code == "not_found" or err.code == "conflict") then
-      table.insert(total.rejected, { id = options[i], message = err.message })
+      add_page(total, page)
+    elseif #options > 2 and (page.code == "not_found" or page.code == "conflict") then
+      table.insert(total.rejected, { id = options[i], message = page.message })
     else
-      error(err, 0)
+      error(page, 0)
     end
   end
 end
 
 -- An item that fails again keeps its id, so the cursor has passed it, and the loop ends. A batch
 -- that exceeds a limit of commands changes nothing, and is sent again in halves.
-local function change_all(cluster, name, options, total)
-  local asked = { kind = options[1], all = true, limit = BATCH }
+local function change_all(cluster, name, options, total, is_dry)
+  local asked = { kind = options[1], all = true, limit = BATCH, dry_run = is_dry }
   while asked do
     local is_done, page = pcall(call, cluster, "command", name, asked)
     if is_done then
-      total.count = total.count + page.count
-      collections.append(total.rejected, page.rejected)
+      add_page(total, page)
       cluster:wait_text(page.after and ("%d so far"):format(total.count))
       asked.after = page.after
       asked = page.after and asked
@@ -94,18 +102,51 @@ local function change_all(cluster, name, options, total)
   end
 end
 
-local function is_workflows(cluster, kind)
-  local has = collections.set(cluster:rpc "app".commands)
-  return has[kind .. ".start"] and has[kind .. ".signal"] and has[kind .. ".cancel"]
+-- Returns the `count` of the changed items, those that were `rejected`, and if there are any, the
+-- workflows that the change `compensates`, by id.
+local function change_chosen(cluster, action, options, is_dry)
+  local total = { count = 0, rejected = {} }
+  local apply = options.all and change_all or change_each
+  apply(cluster, "$failures." .. action, options, total, is_dry)
+  return total
+end
+
+-- Names the workflows with the most children first, because the operator has not chosen those.
+local function describe_compensated(by_id)
+  local ids, names, unnamed_children = collections.keys(by_id), {}, 0
+  table.sort(ids, function(a, b)
+    local more = by_id[a].children - by_id[b].children
+    return more > 0 or more == 0 and a < b
+  end)
+  local function with(children)
+    if children == 0 then return "" end
+    return (" with %d %s and any descendants"):format(
+      children,
+      children == 1 and "child" or "children"
+    )
+  end
+  for i, id in ipairs(ids) do
+    local one = by_id[id]
+    if i <= WORKFLOWS_SHOWN then
+      names[i] = ("%s (%s)%s"):format(printer.quote(id), one.name, with(one.children))
+    else
+      unnamed_children = unnamed_children + one.children
+    end
+  end
+  if #ids > #names then
+    table.insert(names, plural(#ids - #names, "more workflow") .. with(unnamed_children))
+  end
+  return table.concat(names, ", ")
 end
 
 local function describe_dismissal(cluster, options)
-  local count = not options.all and #options - 1
-    or call(cluster, "query", "$failures", { kind = options[1], limit = 1 }).count
-  local text = ("this gives up %s of %s"):format(plural(count, "item"), options[1])
-  if is_workflows(cluster, options[1]) then
+  local tried = change_chosen(cluster, "dismiss", options, true)
+  local text = ("this gives up %s of %s"):format(plural(tried.count, "item"), options[1])
+  if tried.compensates then
     return text
-      .. ". It cancels the suspended workflows among them, which runs their compensations"
+      .. ". It cancels suspended workflows, whose parents fail too unless they catch that. "
+      .. "It can run the compensations of "
+      .. describe_compensated(tried.compensates)
   end
   local command = options[1]:match "^timer:(.*)"
   if command and not collections.set(cluster:rpc "app".commands)[command] then
@@ -147,9 +188,7 @@ local function change(cluster, action, options)
   elseif action == "retry" and count_restarts(cluster, options) > 0 then
     cluster:confirm_unchanged(function() return describe_restarts(cluster, options) end)
   end
-  local total = { count = 0, rejected = {} }
-  local apply = options.all and change_all or change_each
-  apply(cluster, "$failures." .. action, options, total)
+  local total = change_chosen(cluster, action, options)
   local lines = { ("%s: %d"):format(DONE[action], total.count) }
   if action == "retry" and total.count > 0 then
     lines[1] = lines[1] .. ". Work that fails again returns to the list."

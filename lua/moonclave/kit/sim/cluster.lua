@@ -506,6 +506,27 @@ function cluster:retry(kind, id) return change_failures(self, "$failures.retry",
 ---@return moonclave.error? err
 function cluster:dismiss(kind, id) return change_failures(self, "$failures.dismiss", kind, id) end
 
+---Returns the workflows that `dismiss` with the same arguments can compensate, and changes nothing.
+---Each workflow also stands for its children and their descendants.
+---@param kind string
+---@param id? integer|string
+---@return { id: string, name: string, children: integer }[]? workflows
+---@return moonclave.error? err
+function cluster:preview_dismissal(kind, id)
+  local asked = { kind = kind, id = id, all = not id or nil, dry_run = true }
+  local workflows, is_named = {}, {}
+  repeat
+    local page, err = self:command("$failures.dismiss", asked)
+    if not page then return nil, err end
+    for _, workflow in ipairs(page.compensates or {}) do
+      if not is_named[workflow.id] then table.insert(workflows, workflow) end
+      is_named[workflow.id] = true
+    end
+    asked.after = page.after
+  until not page.after
+  return workflows
+end
+
 ---Iterates over a live query, as the client's `live` does. Each call of the iterator advances time
 ---until the result changes. The iterator returns nil after options.timeout virtual seconds (default
 ---5) without a change.

@@ -145,6 +145,16 @@ function M.has_held_children(state, run)
   return false
 end
 
+---Returns the highest number of children that a failure of the workflow can compensate. Items that
+---have yet to start count too, so that the number does not change while an operator reads it.
+function M.count_at_stake(state, run)
+  local total = 0
+  for _, group in range(state.groups, { prefix = prefix_of(run) }) do
+    total = total + group.total
+  end
+  return total
+end
+
 ---Releases the held children of a workflow that is done, or restarts. Returns the number of groups.
 function M.release(world, run)
   local groups = 0
@@ -177,6 +187,12 @@ function M.progress(state, run, step)
 end
 
 -- ---- for the child ----
+
+---Returns the id of the parent in which a workflow's failure would be raised, or nil.
+function M.parent_to_fail(state, run)
+  local group = run.group and state.groups[run.group]
+  return group and not group.cancel and group.parent or nil
+end
 
 ---Ends a group with an error, unless it is being cancelled already. The error gets the id of the
 ---child that has caused it.

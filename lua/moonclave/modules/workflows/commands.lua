@@ -271,13 +271,27 @@ function listed.retry(world, id)
   runs.wake_later(world, run)
 end
 
+-- Returns the workflows that a cancel can compensate, each with its children: this one, and the
+-- ancestors that its failure reaches. Only running their code shows whether they catch it.
+local function at_stake(state, run)
+  local list = {}
+  while run do
+    list[#list + 1] =
+      { id = run.id, name = run.name, children = children.count_at_stake(state, run) }
+    local parent = children.parent_to_fail(state, run)
+    run = parent and runs.find(state, parent)
+  end
+  return list
+end
+
 -- Cancels a suspended workflow. A compensation is too important to be left out along with other
 -- work, and a workflow that is retrying a call may have met only a brief outage.
 function listed.dismiss(world, id)
   local run = runs.get(world.state, id)
   if run.ended then
     kept.remove(world.state, run)
-    return runs.expire(world, run)
+    runs.expire(world, run)
+    return
   end
   if run.status ~= "suspended" then
     reject(
@@ -298,6 +312,7 @@ function listed.dismiss(world, id)
   end
   runs.note_cancel(run, "wait")
   runs.wake_later(world, run)
+  return { compensates = at_stake(world.state, run) }
 end
 
 -- ---- for the runner ----
