@@ -1,8 +1,61 @@
--- Normalizes the message and traceback of a caught error so that they can be stored in the state,
--- which must be identical on nodes with different releases of Lua 5.4. The sandbox already keeps
--- addresses out of these texts. The remaining difference is how Lua names the functions that it
--- calls implicitly, such as metamethods and iterators.
+-- The errors of background work: their three kinds (guide/concepts/background-work.md), and texts
+-- that are the same on every node. Modules, the worker of api.actions, and the host's timers
+-- (src/script/fsm/features/failures.c) all ask M.kind_of, so this file requires nothing.
 local M = {}
+
+-- ---- the kinds of errors ----
+
+local CONSTRAINTS = { duplicate = true, has_children = true, missing_parent = true }
+
+-- Returns true for the program's reports of a Lua error, a missing command or wrong arguments.
+local function blames_code(err)
+  return err.code == "command_failed"
+    or err.code == "no_such_command"
+    or err.code == "bad_request" and type(err.fields) == "table"
+end
+
+---Returns true if an HTTP status means "try again". With `of_action`, it is one that an action has
+---chosen: services answer 409 while an earlier request with the same idempotency key is running.
+function M.means_try_again(status, of_action)
+  if status == 409 or status == 425 then return of_action == true end
+  return status == 408 or status == 429 or status > 500 and status < 600
+end
+
+---Returns the name of a rejection in fsm.expected_errors, such as "paid" or "locks.held".
+function M.full_name(err)
+  return type(err.from_module) == "string" and err.from_module .. "." .. err.code or err.code
+end
+
+---Returns the kind of any raised value: "temporary", "rejection" or "bug".
+---
+---Pass `expected`, the set of the app's expected_errors, if nothing has caught the error. The
+---rejection of a module or an SQL constraint is then a bug, unless the app expects it. The second
+---result is true if the app does. `of_action` is as for M.means_try_again.
+function M.kind_of(err, expected, of_action)
+  if type(err) ~= "table" or type(err.code) ~= "string" then return "bug" end
+  local status = math.type(err.status) and err.status or err.code == "overloaded" and 429 or 400
+  if M.means_try_again(status, of_action) then return "temporary" end
+  if status < 400 or status > 499 or blames_code(err) then return "bug" end
+  if not expected then return "rejection" end
+  if expected[M.full_name(err)] then return "rejection", true end
+  return (err.from_module or CONSTRAINTS[err.code] and err.table) and "bug" or "rejection"
+end
+
+---Returns the text of an error with a code. If the error is a bug only because nothing has caught
+---it, the text says what to do.
+function M.describe_bug(err)
+  local text = tostring(err.message or err.code)
+  if not err.from_module or M.kind_of(err) ~= "rejection" then return text end
+  return ('%s. Catch this rejection, or add "%s" to fsm.expected_errors'):format(
+    text,
+    M.full_name(err)
+  )
+end
+
+-- ---- texts that can be stored in the state ----
+
+-- The sandbox keeps addresses out of messages and tracebacks. The remaining difference between the
+-- releases of Lua 5.4 is how they name functions that are called implicitly, such as metamethods.
 
 ---Returns a message without the notes that Lua has added since 5.4.3.
 function M.message(text)

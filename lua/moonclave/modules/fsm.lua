@@ -119,7 +119,7 @@ local function calls_of(host)
     end
     local state, checked, fields = host.prepare(kind == "query", name, arguments)
     if not state then
-      local err = { code = "bad_request", message = checked, fields = fields }
+      local err = { code = "bad_request", message = checked, fields = fields or {} }
       return nil, err, false, names_unknown(fields)
     end
     local protect = kind == "query" and host.read_only or moonclave.savepoint
@@ -138,6 +138,7 @@ local function calls_of(host)
         },
         true
     end
+    result.from_module = result.from_module or host.owners[name]
     result.message = result.message
       or ("the %s `%s` has rejected with `%s`"):format(kind, name, result.code)
     return nil, result
@@ -171,7 +172,9 @@ local function calls_of(host)
         error { code = "no_such_command", message = ("the app has no command '%s'"):format(name) }
       end
       local state, checked, fields = host.prepare(false, name, arguments)
-      if not state then error { code = "bad_request", message = checked, fields = fields } end
+      if not state then
+        error { code = "bad_request", message = checked, fields = fields or {} }
+      end
       local objection = host.checks[name] and host.checks[name](checked)
       if objection then error { code = "bad_request", message = objection } end
       return true
@@ -531,8 +534,8 @@ local function add_sql(app, mount)
 end
 
 -- `wrapped` maps each wrapper to the module's own function, so that help is taken from the module's
--- source.
-local function add_module(app, mount, wrapped)
+-- source. `owners` maps the full name of each command and query to the module's name.
+local function add_module(app, mount, wrapped, owners)
   local name, module, ctx = mount.name, mount.module, mount.ctx
   for _, field in ipairs { "commands", "queries" } do
     for own, body in pairs(module[field] or {}) do
@@ -541,7 +544,7 @@ local function add_module(app, mount, wrapped)
       end
       local function wrapper(state, arguments) return body(state[name], arguments, ctx) end
       claim(app, field, name .. "." .. own, wrapper)
-      wrapped[wrapper] = body
+      wrapped[wrapper], owners[name .. "." .. own] = body, name
     end
   end
   for own, entry in pairs(module.declare or {}) do
@@ -627,13 +630,22 @@ local function check_level(mount, level)
   )
 end
 
--- Returns ctx.is_expected for the modules. The host reports a list that is not valid.
-local function expectation_of(app)
-  local codes = {}
-  for _, code in ipairs(type(app.expected_errors) == "table" and app.expected_errors or {}) do
-    if type(code) == "string" then codes[code] = true end
+-- Returns fsm.expected_errors as a set. The host reports a list that is not valid.
+local function expected_errors_of(app, mounts)
+  local names = {}
+  for _, name in ipairs(type(app.expected_errors) == "table" and app.expected_errors or {}) do
+    local module = type(name) == "string" and name:match "^([^.]+)%."
+    if module and not mounts[module] then
+      fail(
+        "fsm.lua: `expected_errors` has %s, but the app uses no module %s: write the name that "
+          .. "fsm.use gives to the module, a dot, and the code",
+        name,
+        module
+      )
+    end
+    names[name] = true
   end
-  return function(err) return codes[err.code] == true end
+  return names
 end
 
 -- ---- fsm.sql ----
@@ -837,7 +849,7 @@ return function(app)
     error('write: local fsm = require "moonclave.fsm" { version = 1 }', 2)
   end
   -- `mounts` is a list, and also has each mount under its name.
-  local mounts, host = {}, { checks = {} }
+  local mounts, host = {}, { checks = {}, owners = {} }
   local calls, attempt = calls_of(host)
   app.commands, app.queries = app.commands or {}, app.queries or {}
 
@@ -908,13 +920,16 @@ return function(app)
     if not is_empty_sql(inherited.sql) then app.sql = inherited.sql end
     app.declare, inherited.declare, inherited.sql = declarations, nil, nil
     check_own_declarations(app.declare, mounts)
-    local is_expected = expectation_of(app)
+    local expected = expected_errors_of(app, mounts)
+    local function error_kind(err) return failures.kind_of(err, expected) end
+    local function is_expected(err) return select(2, error_kind(err)) == true end
     for _, mount in ipairs(mounts) do
       check_level(mount, level)
       -- The ctx.downtime of a module includes the time for which it was dormant.
       mount.ctx = context_of(mount, calls, module_context(mount.name))
-      mount.ctx.is_expected, mount.ctx._attempt = is_expected, attempt
-      add_module(app, mount, assembly)
+      mount.ctx.error_kind, mount.ctx.is_expected = error_kind, is_expected
+      mount.ctx._attempt = attempt
+      add_module(app, mount, assembly, host.owners)
       for own, check in pairs(mount.module.checks or {}) do
         host.checks[mount.name .. "." .. own] = check
       end

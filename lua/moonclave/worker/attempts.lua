@@ -29,7 +29,7 @@ M.now_ms = now_ms
 ---Takes a log level and the values of a line. The app may have replaced the global `log`.
 M.log = native.log
 
----Takes a time of M.now_ms, until which the calling attempt's temporarily rejected requests are
+---Takes a time of M.now_ms, until which the calling attempt's requests with temporary errors are
 ---repeated.
 M.begin_action = native.begin_action
 

@@ -14,18 +14,18 @@ end
 local ERROR = define("moonclave.error", error_type {})
 local REJECTION = define("moonclave.rejection", error_type {})
 
-local REFUSALS = require "moonclave.worker.refusals"
+local NOT_EXECUTED = require "moonclave.worker.not_executed"
+local failures = require "moonclave.modules.failures"
 local PAUSE_MS, PAUSE_MS_MAX = 100, 10000
-local LAST_TRY_MS = 200 -- before the action's timeout, so that its failure can name the rejection
+local LAST_TRY_MS = 200 -- before the action's timeout, so that its failure can name the error
 
-local function is_refusal(err)
-  if getmetatable(err) == ERROR then return REFUSALS[err.code] end
-  local status = native.http_status(err)
-  return status == 408 or status == 429 or status > 500
+local function may_repeat(err)
+  if getmetatable(err) == ERROR then return NOT_EXECUTED[err.code] end
+  return failures.kind_of(err) == "temporary"
 end
 
--- Sends a request of an action, and repeats it while it is temporarily rejected, because another
--- attempt would also repeat the action's earlier effects. The rejection is raised after the
+-- Sends a request of an action, and repeats it while its error is temporary, because another
+-- attempt would also repeat the action's earlier effects. The error is raised after the
 -- request's own timeout_ms, or at the action's deadline.
 registry["moonclave.action_request"] = function(send, deadline_ms, name, arguments, options)
   local own_ms = native.now_ms() + (options and options.timeout_ms or math.huge)
@@ -34,11 +34,11 @@ registry["moonclave.action_request"] = function(send, deadline_ms, name, argumen
     local is_done, result = pcall(send, name, arguments, options)
     if is_done then return result end
     local err, now_ms = result, native.now_ms()
-    if type(err) ~= "table" or not is_refusal(err) or now_ms >= last_ms then error(err, 0) end
+    if type(err) ~= "table" or not may_repeat(err) or now_ms >= last_ms then error(err, 0) end
     if pause_ms == PAUSE_MS then
       native.log(
         "warn",
-        ("an action waits, because %s was temporarily rejected: %s"):format(name, err)
+        ("an action waits, because %s has met a temporary error: %s"):format(name, err)
       )
     end
     local wanted_ms = math.max(pause_ms, tonumber(err.retry_after_ms) or 0)

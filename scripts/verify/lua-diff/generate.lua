@@ -47,7 +47,7 @@ local rules = {
     out(xpcall(function() $x end,debug.traceback));out(debug.traceback($v,$d));
     out(moonclave.savepoint(function() moonclave.as_app() state.x=$v $x end,type)) out(state.x);
     out(moonclave.savepoint(function() moonclave.on_rollback(function() state.x=$d end) $x end,type)) out(state.x);
-    out(moonclave.refusable(function() $x end,type));
+    out(moonclave.deferrable(function() $x end,type));
     out(moonclave.limited(1000,function() for n=1,$d$d do $x end end,type));
     out(moonclave.stoppable(function() out(moonclave.pure($v)) $x pcall(moonclave.stop,$v) $x end,type));
     out(range({$t},{fields={$i,$v}})());

@@ -39,7 +39,7 @@ local function plan(levels)
   return { kind = GROUPS[math.random(#GROUPS)], parts = parts }
 end
 
-local function bug() return { failure = "oh", bug = true } end
+local function bug() return { failure = "oh", status = 500 } end
 
 local function play(seed)
   math.randomseed(seed)

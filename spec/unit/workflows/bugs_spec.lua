@@ -220,10 +220,14 @@ describe("a workflow", function()
     assert.equal("failed: charge step refund", outcome())
   end)
 
-  it("can catch a bug, also around a race", function()
-    local duplicate = group("caught", COMMANDS["a duplicate key"])
-    start(group("all", duplicate, group("caught", BUGS["a bug in a race"])))
-    assert.same({ "duplicate", "call_failed" }, get().result)
+  it("can catch the rejection of a constraint", function()
+    start(group("caught", COMMANDS["a duplicate key"]))
+    assert.equal("duplicate", get().result)
+  end)
+
+  it("cannot catch a bug, also around a race", function()
+    start(group("caught", BUGS["a bug in a race"]))
+    assert.equal("suspended: charge", outcome())
   end)
 
   for _, code in ipairs { "declined", "duplicate", "bad_request" } do

@@ -204,7 +204,7 @@ describe("a workflow's call", function()
   it("keeps its only attempt if its worker answers with `refused`", function()
     local app = caller "{ attempts = 1 }"
     app:start "w"
-    app:answer(app:take "x"[1], { failure = "busy", refused = true })
+    app:answer(app:take "x"[1], { failure = "busy", waits = true })
     app:pass(2000)
     assert.equal(2, app:take "x"[1].attempt)
   end)

@@ -14,13 +14,15 @@ end
 
 local function assert_repeated(err)
   for _, answer in ipairs(answers(err)) do
-    assert.same({ key = "k", token = 1, failure = "no" }, answer)
+    local as_bug = (err.status == 303 or err.status == 500) and 500 or nil
+    assert.same({ key = "k", token = 1, failure = "no", status = as_bug }, answer)
   end
 end
 
 local function assert_final(err)
+  local status = err.status ~= 409 and err.status or nil
   for _, answer in ipairs(answers(err)) do
-    assert.same({ key = "k", token = 1, error = { code = "no", status = err.status } }, answer)
+    assert.same({ key = "k", token = 1, error = { code = "no", status = status } }, answer)
   end
 end
 
@@ -35,7 +37,7 @@ describe("an action's error", function()
   it("ends the call if public_only has rejected the URL", function()
     local err = { code = "http_not_public", status = 502 }
     for _, answer in ipairs(answers(err)) do
-      assert.same({ key = "k", token = 1, error = err }, answer)
+      assert.same({ key = "k", token = 1, error = { code = err.code } }, answer)
     end
   end)
 

@@ -384,7 +384,7 @@ function moonclave.limited(steps, f, handler, ...) end
 ---  wait for an index or an import.
 ---@return any ... The results of `f`, or the result of the handler. After nil, they are a message
 ---  and the code `index_not_ready` or `importing`.
-function moonclave.refusable(f, handler, ...) end
+function moonclave.deferrable(f, handler, ...) end
 
 ---Calls a function as `xpcall` does, and allows it to exit early with `moonclave.stop`. The changes
 ---that the function has made are not rolled back.

@@ -118,7 +118,7 @@ local function tallied(tally, name, action)
   return function(...)
     local fine, result, err = pcall(action, ...)
     local problem = not fine and result or not result and err
-    local text = values.is_rejection(problem) and values.text_of(problem) or tostring(problem)
+    local text = values.has_code(problem) and values.text_of(problem) or tostring(problem)
     tallies.note(tally, "action", name, problem and { code = "command_failed", message = text })
     if not fine then error(result, 0) end
     return result, err

@@ -61,7 +61,7 @@ function M.run(state, id, ctx)
   end
   local _, err = ctx._attempt("command", ctx.options.on_end, arguments_of(id, ended))
   if not state.ended[id] then return end -- The command has dismissed its own lease.
-  if err then timers.wait_if_refused(err) end
+  if err then timers.wait_if_temporary(err) end
   if not err or ctx.is_expected(err) then return forget(state, id, ctx) end
   if not state.failing[id] then
     log(
@@ -79,7 +79,7 @@ end
 function M.retry(state, id, ctx)
   local ended = find_for_timer(state, id, ctx)
   ctx.exceed_limit(leasing.EXCESS_PERCENT.timer)
-  -- The first timer is still pending if it was temporarily rejected, which is not a failure.
+  -- The first timer is still pending if it has met a temporary error, which is not a failure.
   if timers.is_pending(ctx, ended.run_timer) then
     ended.retry_timer = ctx.after(RETRY_MS_MAX, "retry_on_end", id)
     return

@@ -17,7 +17,7 @@
 -- A call's `attempt` numbers all its attempts. Its `failures` counts only the attempts that were at
 -- fault, and the option `attempts` limits those. An attempt is not at fault if its worker releases
 -- it, or if its lease expires for a reason that lies in the cluster (M.end_lease). Nor is it at
--- fault if its worker answers with `refused`, as it does for a SELECT. `refusals` counts those
+-- fault if its worker answers with `waits`, as it does for a SELECT. `refusals` counts those
 -- attempts since the last failure.
 --
 -- `world` has the module's `state` and `ctx`, the `options` for options.of_action, and optionally
@@ -30,8 +30,9 @@
 -- A function that ends a call returns its *ending*, unless the call was dropped. That is a table
 -- with the `call`, which is no longer in the state, and one of `result` and `error` (JSON text; no
 -- result is nil) and `failure` (why the last permitted attempt has failed). A failure `is_bug` if
--- the worker has said so, or if it is final, which no outage is.
+-- its `status` does not mean "try again", or if it is final, which no outage is.
 local claims = require "moonclave.runner.claims"
+local failures = require "moonclave.failures"
 local options = require "moonclave.runner.options"
 local values = require "moonclave.runner.values"
 
@@ -39,8 +40,8 @@ local M = {}
 
 -- A pause doubles until it is a minute, or PAUSE_GROWTH_MAX times the first pause if that is more.
 local PAUSE_MS_MAX, PAUSE_GROWTH_MAX = 60000, 120
--- The first pause after a temporary rejection, whatever the call's retry_ms.
-local REFUSED_PAUSE_MS = 1000
+-- The first pause after a temporary error, whatever the call's retry_ms.
+local POSTPONED_PAUSE_MS = 1000
 local RETRY_AFTER_MS_MAX = 3600000
 local BATCH_BYTES = 1 << 20 -- a worker gets no further call after inputs of this size
 -- A call whose attempts are lost or released this often is reported as failing, although it was not
@@ -441,33 +442,35 @@ local function pause(world, call_key, call, pause_ms, retry_after_ms)
   call.timer = world.ctx.at(due, "end_pause", call_key)
 end
 
----Returns the pause in milliseconds after work was temporarily rejected this many times in a row.
-function M.refused_pause_ms(refusals)
-  return math.min(REFUSED_PAUSE_MS << math.min(refusals - 1, 15), PAUSE_MS_MAX)
+---Returns the pause in milliseconds after this many temporary errors in a row.
+function M.postponed_pause_ms(errors)
+  return math.min(POSTPONED_PAUSE_MS << math.min(errors - 1, 15), PAUSE_MS_MAX)
 end
 
 -- Ends an attempt that was at fault. `answer` may have the fields `retry_after_ms`, `final` and
--- `bug` of a worker's answer.
+-- `status` of a worker's answer.
 local function fail(world, call_key, call, failure, answer)
   answer = answer or {}
-  local failures = call.failures + 1
+  local failed = call.failures + 1
+  local is_bug = answer.final
+    or answer.status and not failures.means_try_again(answer.status, true)
   unlease(world, call_key, call)
-  call.failures, call.refusals, failure = failures, nil, values.cut(failure)
+  call.failures, call.refusals, failure = failed, nil, values.cut(failure)
   if
     answer.final
     or call.dropped
     or call.stopping
-    or failures >= option(world, call, "attempts")
+    or failed >= option(world, call, "attempts")
   then
     local ending = conclude(world, call_key, call, "failure", failure)
-    if ending then ending.is_bug = answer.bug or answer.final end
+    if ending then ending.is_bug = is_bug end
     return ending
   end
   note_failure(world, call_key, call, failure)
-  if answer.bug and world.on_bug then world.on_bug(world.state, call) end
+  if is_bug and world.on_bug then world.on_bug(world.state, call) end
   local first_ms = option(world, call, "retry_ms")
   local pause_ms = math.min(
-    first_ms << math.min(failures - 1, 15),
+    first_ms << math.min(failed - 1, 15),
     math.max(first_ms * PAUSE_GROWTH_MAX, PAUSE_MS_MAX)
   )
   pause(world, call_key, call, pause_ms, answer.retry_after_ms)
@@ -482,13 +485,12 @@ function M.hold(world, call_key, call, failure)
   world.state.calls[call_key] = call
 end
 
--- Ends an attempt of which the cluster has temporarily rejected a request. The call waits, and
--- tries again.
+-- Ends an attempt whose request has met a temporary error. The call waits, and tries again.
 local function postpone(world, call_key, call, answer)
   unlease(world, call_key, call)
   call.refusals = (call.refusals or 0) + 1
   note_failure(world, call_key, call, values.cut(answer.failure))
-  pause(world, call_key, call, M.refused_pause_ms(call.refusals), answer.retry_after_ms)
+  pause(world, call_key, call, M.postponed_pause_ms(call.refusals), answer.retry_after_ms)
 end
 
 -- Returns a failure if the attempt has run for longer than its timeout. A supervised attempt may
@@ -578,8 +580,8 @@ local function is_well_formed(answer)
     + (answer.renew and 1 or 0)
     + (answer.release and 1 or 0)
   return given <= 1
-    and (not answer.error or values.is_rejection(answer.error))
-    and (not answer.refused or answer.failure and not answer.final)
+    and (not answer.error or values.has_code(answer.error))
+    and (not answer.waits or answer.failure and not answer.final)
 end
 
 local function is_success(answer)
@@ -594,10 +596,25 @@ local function counts_late(world, call, answer)
     or not answer.error and claims.is_earlier(world, call, answer.token)
 end
 
+-- Workers pass on any error with a code. Returns it as a failure unless it is a rejection.
+local function classified(answer)
+  local err = answer.error
+  local kind = values.has_code(err) and failures.kind_of(err, nil, true)
+  if not kind or kind == "rejection" or not is_well_formed(answer) then return answer end
+  return {
+    key = answer.key,
+    token = answer.token,
+    failure = values.text_of(err),
+    status = kind == "temporary" and 503 or 500,
+    retry_after_ms = values.retry_after_of(err),
+  }
+end
+
 ---Accepts a worker's answer (init.lua has its fields). A renewal lasts for `lease_ms`, or else as
 ---long as the last lease. Returns the ending of the call if this ends it, and then a code and a
 ---message if the answer is rejected.
 function M.answer(world, answer, lease_ms)
+  if answer.error then answer = classified(answer) end
   local call_key = answer.key
   local call = world.state.calls[call_key]
   -- Another worker may have been given the call in the history that a restore has discarded.
@@ -626,11 +643,11 @@ function M.answer(world, answer, lease_ms)
     return nil,
       "bad_request",
       "an answer has at most one of result, error (with a code), failure, renew and release, "
-        .. "and has refused only with a failure that is not final"
+        .. "and has waits only with a failure that is not final"
   end
   if answer.renew then return renew(world, call_key, call, lease_ms, answer.waiting_for) end
   if answer.release then return release(world, call_key, call) end
-  if answer.refused and not (call.dropped or call.stopping) then
+  if answer.waits and not (call.dropped or call.stopping) then
     return postpone(world, call_key, call, answer)
   end
   if answer.failure then return fail(world, call_key, call, answer.failure, answer) end
@@ -693,18 +710,18 @@ local function old_actions(state, before_ms)
 end
 
 -- Looks at an action's entries in state.retrying or state.renewed from before a time. Returns their
--- number, the oldest call, the ids of the first few, and whether all of those few were temporarily
--- rejected.
+-- number, the oldest call, the ids of the first few, and whether all of those few were
+-- postponed.
 local function oldest(state, index, action, before_ms)
   local within, first, ids = { from = key(action), to = key(action, before_ms) }, nil, {}
-  local total, are_refused = count(index, within), true
+  local total, are_postponed = count(index, within), true
   within.limit = IDS_SHOWN
   for _, call_key in range(index, within) do
     local call = state.calls[call_key]
     first, ids[#ids + 1] = first or call, call.id
-    are_refused = are_refused and call.refusals ~= nil
+    are_postponed = are_postponed and call.refusals ~= nil
   end
-  return total, first or {}, ids, are_refused
+  return total, first or {}, ids, are_postponed
 end
 
 -- Adds the fields about the action's next lane to its summary, if a call can be taken.
@@ -726,7 +743,7 @@ end
 ---  action       the name
 ---  failing      the number of open calls whose first failure was before `before_ms`
 ---  ids          the ids of the oldest three of them. `failure` is the last failure of the oldest
----  are_refused  true if the last attempts of those three were only rejected temporarily
+---  are_postponed  true if the last attempts of those three were only postponed
 ---  running      the number of attempts that began before `before_ms`, and are being renewed
 ---  running_ids  the ids of the oldest three of them. The oldest began at `running_since`
 ---  ready_since  since when a call could have been taken, but was not; nil if none can be taken
@@ -736,14 +753,14 @@ end
 function M.summary(state, before_ms)
   local list, actions, is_incomplete = {}, old_actions(state, before_ms)
   for i, action in ipairs(actions) do
-    local failing, failed, ids, are_refused = oldest(state, state.retrying, action, before_ms)
+    local failing, failed, ids, are_postponed = oldest(state, state.retrying, action, before_ms)
     local running, slowest, running_ids = oldest(state, state.renewed, action, before_ms)
     list[i] = {
       action = action,
       failing = failing,
       ids = ids,
       failure = failed.failure,
-      are_refused = are_refused,
+      are_postponed = are_postponed,
       running = running,
       running_ids = running_ids,
       running_since = slowest.began,

@@ -62,14 +62,14 @@ local function waiting_problem(one, subject, now_ms, words)
   return problem
 end
 
----Returns the problem of `total` pieces of work that wait after a temporary rejection. `subject`
----names them in the plural, and `reason` is the rejection of the first of the `ids`.
-function M.refused_problem(subject, ids, total, reason)
+---Returns the problem of `total` pieces of work that wait after a temporary error. `subject`
+---names them in the plural, and `reason` is the error of the first of the `ids`.
+function M.postponed_problem(subject, ids, total, reason)
   return {
-    code = "refused",
+    code = "waiting",
     count = total,
     message = subject
-      .. " are waiting, because the cluster keeps rejecting their requests: they continue by "
+      .. " are waiting, because their requests keep meeting temporary errors: they continue by "
       .. "themselves when the cause is gone",
     detail = M.detail(ids, total, reason),
   }
@@ -108,8 +108,8 @@ function M.add_problems(problems, state, ctx, words)
   local summary, is_incomplete = calls.summary(state, ctx.time - FAILING_MS)
   for _, one in ipairs(summary) do
     local subject = words.subject(one.action)
-    if one.failing > 0 and one.are_refused then
-      problems[#problems + 1] = M.refused_problem(subject, one.ids, one.failing, one.failure)
+    if one.failing > 0 and one.are_postponed then
+      problems[#problems + 1] = M.postponed_problem(subject, one.ids, one.failing, one.failure)
     elseif one.failing > 0 then
       problems[#problems + 1] = {
         code = "failing",
@@ -127,8 +127,8 @@ function M.add_problems(problems, state, ctx, words)
         severity = "note",
         count = one.running,
         message = (
-          "%s have been running for up to %s: the leader's log says whether they wait for a "
-          .. "temporarily rejected request. If they hang, lower timeout_ms"
+          "%s have been running for up to %s: the leader's log says whether they wait after a "
+          .. "temporary error. If they hang, lower timeout_ms"
         ):format(subject, M.duration(ctx.time - one.running_since)),
         detail = M.detail(one.running_ids, one.running),
       }

@@ -1,9 +1,9 @@
 -- Lets a module find out whether a timer is still to run, or has failed.
-local values = require "moonclave.runner.values"
+local failures = require "moonclave.failures"
 
 local M = {}
 
----Returns true if the timer with this id is pending, as it is after a temporary rejection. Only
+---Returns true if the timer with this id is pending, as it is after a temporary error. Only
 ---ctx.cancel tells that, so its effect on a pending timer is rolled back. If the timer has failed
 ---instead, the caller must record that, because ctx.cancel takes it off the list of failed timers.
 ---A query cannot call this function.
@@ -11,10 +11,10 @@ function M.is_pending(ctx, timer)
   return not moonclave.savepoint(function() assert(not ctx.cancel(timer)) end, tostring)
 end
 
----Takes the error of ctx._attempt in a timer's command. If it only rejects the work temporarily,
----this raises it, so that the timer waits.
-function M.wait_if_refused(err)
-  if values.is_refusal(err) then error(err) end
+---Takes the error of ctx._attempt in a timer's command. Raises it if it is temporary, so that the
+---timer waits.
+function M.wait_if_temporary(err)
+  if failures.kind_of(err) == "temporary" then error(err) end
 end
 
 return M

@@ -101,49 +101,18 @@ function M.decode(text)
   return value
 end
 
----Returns true for an error with a code: a rejection, which a workflow may handle. Any other error
----is a bug.
-function M.is_rejection(err) return type(err) == "table" and type(err.code) == "string" end
+---Returns true for an error with a code, whatever its kind (../failures.lua).
+function M.has_code(err) return type(err) == "table" and type(err.code) == "string" end
 
----Returns true if the rejection of a command or query is only temporary, because its
----HTTP status means "try again". The program's rule is reply_is_final in src/protocol/request.c.
-function M.is_refusal(err)
-  local status = err.status
-  if math.type(status) ~= "integer" or status < 400 or status > 599 then
-    return err.code == "overloaded"
-  end
-  return status == 408 or status == 429 or status > 500
-end
-
--- An app may use these codes for its own rejections, so the program's are recognized by their
--- texts, which are fixed within a compatibility level.
-local BUG_TEXTS = {
-  bad_request = {
-    "^%S+: the argument '",
-    "^%S+ has no argument '",
-    "^%S+ takes named arguments",
-    "^the arguments are malformed",
-    "^the app defines no workflow ",
-  },
-  duplicate = { "^%S+ already has a row with this key" },
-}
-local CONSTRAINTS = { duplicate = true, has_children = true, missing_parent = true }
-
----Returns true if a rejection is not the app's own answer, but reports a Lua error, wrong
----arguments, a missing command or a broken constraint.
-function M.is_bug(err)
-  if err.code == "command_failed" or err.code == "no_such_command" then return true end
-  if CONSTRAINTS[err.code] and err.table then return true end
-  if err.select and (err.code == "bad_request" or err.code == "too_large") then return true end
-  for _, pattern in ipairs(type(err.message) == "string" and BUG_TEXTS[err.code] or {}) do
-    if err.message:find(pattern) then return true end
-  end
-  return false
-end
-
----Returns the text of a rejection.
+---Returns the text of an error with a code.
 function M.text_of(err)
   return err.message and ("%s: %s"):format(err.code, err.message) or err.code
+end
+
+---Returns the `retry_after_ms` of any error as a positive integer, or nil.
+function M.retry_after_of(err)
+  local ms = type(err) == "table" and tonumber(err.retry_after_ms)
+  return ms and ms > 0 and math.ceil(math.min(ms, 1 << 48)) or nil
 end
 
 ---Shortens a message, but never within a character.

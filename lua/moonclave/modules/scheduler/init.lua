@@ -292,7 +292,7 @@ function commands.run(state, command, ctx)
     _, err = workflows.start(command.name, schedule, ctx)
   end
   if not state.schedules[command.name] then return end -- The command has deleted its schedule.
-  if err then timers.wait_if_refused(err) end
+  if err then timers.wait_if_temporary(err) end
   local failure = err and not ctx.is_expected(err) and tostring(err.message) or nil
   if not (command.task and schedule.run_timer) then
     record(state, command.name, failure, ctx)

@@ -1,9 +1,12 @@
 -- The calls that workflows make to actions, and their idempotency keys. ../runner/calls.lua queues
 -- and retries them.
 local claims = require "moonclave.runner.claims"
+local failures = require "moonclave.failures"
 local runner = require "moonclave.runner.calls"
 local sha256 = require "moonclave.sha256"
 local values = require "moonclave.runner.values"
+
+local NOTHING_EXPECTED = {}
 
 local M = {
   next_ticket = runner.next_ticket,
@@ -87,7 +90,10 @@ function M.event_of(ending)
         ending.failure
       ),
     }
-  local is_bug = ending.is_bug or ending.error and values.is_bug(values.decode(ending.error))
+  -- A rejection may still become a bug, if the workflow does not catch it.
+  local is_bug = ending.is_bug
+    or ending.error
+      and failures.kind_of(values.decode(ending.error), NOTHING_EXPECTED) == "bug"
   return {
     call = is_bug and not call.is_compensation and call or nil,
     place = call.place,

@@ -6,8 +6,9 @@
 -- needs no replay, so neither a cancel nor a bug can come between a step and its compensation.
 -- The compensation that flow:child or flow:map declares is given to each child that succeeds.
 local calls = require "moonclave.workflows.calls"
+local failures = require "moonclave.failures"
 local history = require "moonclave.workflows.history"
-local refusals = require "moonclave.workflows.refusals"
+local postponed = require "moonclave.workflows.postponed"
 local values = require "moonclave.runner.values"
 
 local M = {}
@@ -171,13 +172,15 @@ end
 
 ---Runs the command of a compensation or queues its call, unless that has happened. If the
 ---compensation has failed, returns the error, and leaves the step open for another try. A command
----that is temporarily rejected has not failed, and leaves the step open too.
+---that meets a temporary error has not failed, and leaves the step open too.
 function M.run(world, run, step)
   local err = values.decode(step.error)
   if M.is_unserved(world.state, step) then follow_deploy(world, run, step) end
   if not step.done and not step.options then
-    err = select(2, refusals.call(world.ctx, "command", step.name, values.decode(step.input)))
-    if err and values.is_refusal(err) then return refusals.note(world, step, err) end
+    err = select(2, postponed.call(world.ctx, "command", step.name, values.decode(step.input)))
+    if err and failures.kind_of(err) == "temporary" then
+      return postponed.note(world, step, err)
+    end
     step.done = true
   elseif not step.done and not step.calling then
     calls.add(world, run, step, step.input, values.decode(step.options))

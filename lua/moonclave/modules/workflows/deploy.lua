@@ -10,7 +10,7 @@ local compensations = require "moonclave.workflows.compensations"
 local failures = require "moonclave.failures"
 local history = require "moonclave.workflows.history"
 local kept = require "moonclave.workflows.kept"
-local refusals = require "moonclave.workflows.refusals"
+local postponed = require "moonclave.workflows.postponed"
 local replay = require "moonclave.workflows.replay"
 local runs = require "moonclave.workflows.runs"
 local values = require "moonclave.runner.values"
@@ -154,7 +154,7 @@ return function(world)
   end
   calls.apply_limits(world)
   kept.sweep(world.state, runs.find)
-  refusals.sweep(world.state, runs.find)
+  postponed.sweep(world.state, runs.find)
   if next(world.state.runs.suspended) then world.ctx.after(0, "resume", {}) end
   if next(world.state.unfit) then world.ctx.after(0, "suspend_unfit") end
 end

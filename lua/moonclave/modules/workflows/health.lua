@@ -1,5 +1,5 @@
--- The module's health function: suspended, kept and temporarily rejected workflows, and calls that
--- are stuck.
+-- The module's health function: suspended, kept and postponed workflows, and calls that are
+-- stuck.
 local health = require "moonclave.runner.health"
 local listing = require "moonclave.workflows.listing"
 
@@ -48,8 +48,8 @@ local function add_kept(problems, state, ctx)
   }
 end
 
--- refusals.lua describes state.refused.
-local function add_refused(problems, state, ctx)
+-- postponed.lua describes state.refused.
+local function add_postponed(problems, state, ctx)
   if not state.refused then return end
   local within, ids, reason = { to = key(ctx.time - health.FAILING_MS) }, {}, nil
   local total = count(state.refused, within)
@@ -58,13 +58,13 @@ local function add_refused(problems, state, ctx)
     ids[#ids + 1] = select(2, unkey(position))
     reason = reason or select(2, next(record.steps)).failure
   end
-  problems[#problems + 1] = ids[1] and health.refused_problem("workflows", ids, total, reason)
+  problems[#problems + 1] = ids[1] and health.postponed_problem("workflows", ids, total, reason)
 end
 
 return function(state, ctx)
   local problems = add_suspended({}, state, ctx)
   add_kept(problems, state, ctx)
-  add_refused(problems, state, ctx)
+  add_postponed(problems, state, ctx)
   return health.add_problems(problems, state, ctx, {
     subject = function(action) return "calls of the action " .. action end,
     failing = (

@@ -17,8 +17,7 @@ function M.items(state) return state.listed or state.runs.suspended end
 ---Returns true if a workflow that is ending must be kept. A child passes its error to its parent.
 function M.needs_operator(run)
   if run.status ~= "failed" or run.parent or run.cancel then return false end
-  local err = values.decode(run.error)
-  return err.code == "call_failed" or values.is_bug(err)
+  return values.decode(run.error).code == "call_failed"
 end
 
 local function is_stuck(run)

@@ -4,7 +4,7 @@ local calls = require "moonclave.workflows.calls"
 local children = require "moonclave.workflows.children"
 local history = require "moonclave.workflows.history"
 local listing = require "moonclave.workflows.listing"
-local refusals = require "moonclave.workflows.refusals"
+local postponed = require "moonclave.workflows.postponed"
 local replay = require "moonclave.workflows.replay"
 local runs = require "moonclave.workflows.runs"
 local values = require "moonclave.runner.values"
@@ -54,10 +54,10 @@ local function waits_of(world, run, steps)
       waits[#waits + 1], wait.input = wait, nil
     end
   end
-  local refused = refusals.of(world.state, run)
-  for place, step in pairs(refused and refused.steps or {}) do
+  local record = postponed.of(world.state, run)
+  for place, step in pairs(record and record.steps or {}) do
     local wait = copy(step)
-    wait.place, wait.due = place, refused.due
+    wait.place, wait.due = place, record.due
     waits[#waits + 1] = wait
   end
   return waits, signals

@@ -13,7 +13,7 @@ local compensations = require "moonclave.workflows.compensations"
 local failures = require "moonclave.failures"
 local history = require "moonclave.workflows.history"
 local options = require "moonclave.workflows.options"
-local refusals = require "moonclave.workflows.refusals"
+local postponed = require "moonclave.workflows.postponed"
 local runner_options = require "moonclave.runner.options"
 local values = require "moonclave.runner.values"
 
@@ -76,7 +76,7 @@ end
 -- or nil if the function stopped.
 local function attempt(pass, body, ...)
   local ended, result, err = moonclave.stoppable(purely, function(raised)
-    if not values.is_rejection(raised) then
+    if not values.has_code(raised) then
       note_bug(
         pass,
         type(raised) == "table" and "a table without a `code` was raised" or tostring(raised)
@@ -86,7 +86,7 @@ local function attempt(pass, body, ...)
   end, body, ...)
   pass.stopped = false
   if not ended or result or err == nil then return ended, result end
-  if result == false or not values.is_rejection(err) then
+  if result == false or not values.has_code(err) then
     note_bug(pass, failures.wrong_results("the function", result, err))
   end
   return false, err
@@ -213,8 +213,12 @@ local function outcome(pass, step)
   if not step.error then return values.decode(step.result) end
   local err = values.decode(step.error)
   if step.bug and not pass.draining then
-    step.bug.message = ("%s failed: %s"):format(history.title(step), err.message or err.code)
+    step.bug.message = ("%s failed: %s"):format(history.title(step), failures.describe_bug(err))
     step.bug.traceback = debug.traceback()
+    if step.bug.is_uncatchable then
+      pass.bug = pass.bug or step.bug
+      stop(pass)
+    end
     pass.raised = { error = err, bug = step.bug, earlier = pass.raised }
   end
   error(err)
@@ -222,11 +226,14 @@ end
 
 -- Returns the bug for an uncaught error, or nil if the error makes the workflow fail.
 local function bug_of(pass, err)
+  -- A temporary error that the function raises itself would return in each replay.
+  if pass.draining or pass.world.ctx.error_kind(err) == "rejection" then return nil end
   local raised = pass.raised
   while raised and raised.error ~= err do
     raised = raised.earlier
   end
-  return raised and raised.bug
+  if raised then return raised.bug end
+  return { message = "the workflow has raised an error: " .. failures.describe_bug(err) }
 end
 
 local function is_under_way(world, call_key)
@@ -353,28 +360,31 @@ local function postpone(pass)
   stop(pass)
 end
 
--- Handles a new step that must wait for an index or an import (refusals.lua). A branch that drains
--- ends there, as at any other step that would wait.
-local function refuse(pass, step, err)
-  local is_branch = pass.branch ~= ""
-  if not (is_branch and pass.draining) then refusals.note(pass.world, step, err) end
-  if not is_branch then pass.bug = { is_refusal = true } end
-  postpone(pass)
+-- Handles a new step that has met a temporary error (postponed.lua). A branch that drains ends
+-- there, as at any other step that would wait.
+local function wait_to_repeat(pass, step, err)
+  local is_branch, steps = pass.branch ~= "", pass.steps
+  if not (is_branch and pass.draining) then postponed.note(pass.world, step, err) end
+  if is_branch then postpone(pass) end
+  -- A cancel must not pass over the compensations that follow a query.
+  if pass.draining then pass.bug = { is_temporary = true } end
+  -- The queries just before the step run again with it, so that it does not act on old results.
+  repeat
+    steps[#steps] = nil
+    local last = steps[#steps]
+    local is_new_query = last and last.kind == "query" and pass.recorded[last.place] == nil
+  until not is_new_query or last.place:find(".", 1, true)
+  stop(pass)
 end
 
--- Executes a new step by calling `action`, which returns the same values as refusals.call.
+-- Executes a new step by calling `action`, which returns a result, or nil and an error.
 local function perform(pass, step, action, ...)
   moonclave.pure(false)
-  local fine, result, err, has_failed, is_refused = pcall(action, ...)
+  local fine, result, err = pcall(action, ...)
   moonclave.pure(true)
-  if is_refused then refuse(pass, step, err) end
-  -- Arguments that do not fit their declaration are a bug, which the workflow must not catch.
-  local is_unfit = fine
-    and err
-    and err.fields
-    and err.code == "bad_request"
-    and values.is_bug(err)
-  if has_failed or is_unfit or not fine then
+  local kind = not fine and "bug" or err and failures.kind_of(err)
+  if kind == "temporary" then wait_to_repeat(pass, step, err) end
+  if kind == "bug" then
     local why = fine and err.message or values.without_engine(tostring(result))
     note_bug(pass, ("%s failed: %s"):format(history.title(step), why), fine and err.traceback)
     pass.bug.step = step
@@ -382,7 +392,7 @@ local function perform(pass, step, action, ...)
   end
   local field = err and "error" or "result"
   step.done, step[field] = true, encode(pass, step, field, err or result)
-  if err and values.is_bug(err) then
+  if err and pass.world.ctx.error_kind(err) == "bug" then -- unless the workflow catches it
     step.bug = { step = { kind = step.kind, name = step.name, place = step.place } }
   end
 end
@@ -398,8 +408,8 @@ local function app_step(flow, kind, name, arguments, given, surplus)
       step.input = encode(pass, step, "input", arguments)
     end
     local may_wait = pass.branch ~= "" and not pass.draining
-    if may_wait and refusals.hold(pass.world, step) then postpone(pass) end
-    perform(pass, step, refusals.call, pass.world.ctx, kind, name, arguments)
+    if may_wait and postponed.hold(pass.world, step) then postpone(pass) end
+    perform(pass, step, postponed.call, pass.world.ctx, kind, name, arguments)
     if step.compensation then compensations.settle(pass.run, pass.steps, step, step) end
   end
   return outcome(pass, step)
@@ -614,7 +624,7 @@ local function run_branches(pass, step, branches, decides, force)
       pass.would_go_on = true
     elseif is_deciding then
       step.decided = i
-      refusals.drop(pass.world, step.place .. ".")
+      postponed.drop(pass.world, step.place .. ".")
       M.drop(pass.world, pass.run, pass.steps, step.place .. ".", force)
     end
     if step.decided == i then decision = ended end
@@ -688,7 +698,7 @@ end
 ---Runs a workflow's function over its history `steps`, and appends new steps to the history. `dry`
 ---is nil, "check" or "lines". Returns the pass, which has one of these fields unless the workflow
 ---is waiting:
----  bug      as for runs.suspend, or with `is_refusal` if the wake-up must be rolled back and wait
+---  bug      as for runs.suspend, or with `is_temporary` if the wake-up must be rolled back and wait
 ---  restart  holds the `input` and the first `steps` of the next round
 ---  ended    together with `result` or `error`
 ---It also has `corrected` if it has changed the name of a step (compensations.is_unserved).

@@ -22,7 +22,7 @@ local failures = require "moonclave.failures"
 local history = require "moonclave.workflows.history"
 local kept_runs = require "moonclave.workflows.kept"
 local listing = require "moonclave.workflows.listing"
-local refusals = require "moonclave.workflows.refusals"
+local postponed = require "moonclave.workflows.postponed"
 local replay = require "moonclave.workflows.replay"
 local rounds = require "moonclave.workflows.rounds"
 local values = require "moonclave.runner.values"
@@ -126,7 +126,7 @@ end
 ---answer of a call wakes the workflow. Returns the new record.
 function M.suspend(world, run, bug)
   run = move(world.state, run, "suspended")
-  refusals.forget(world.state, run)
+  postponed.forget(world.state, run)
   run.problem, run.failed_step = values.cut(failures.message(bug.message)), bug.step
   run.accepted, run.awaits_worker = nil, bug.awaits_worker
   run.traceback = failures.positions(bug.traceback, true)
@@ -167,7 +167,7 @@ local function is_timer(step) return step.kind == "sleep" or step.kind == "wait"
 local function complete(world, run, steps, step, event, position)
   if step.timer then world.ctx.cancel(step.timer) end
   history.finish(step, event)
-  if event.call then step.bug = { event = position } end
+  if event.call then step.bug = { event = position, is_uncatchable = event.unknown } end
   if step.compensation and step.kind == "call" then
     compensations.settle(run, steps, step, event)
   end
@@ -192,7 +192,7 @@ local function apply_event(world, run, steps)
   local event, step, position = next_event(state, id, waiting_for)
   local merges = event and not event.error and not event.signal and history.is_gathering(steps)
   local timers, last_timer = 0, nil
-  world.refusals.has_event = event ~= nil
+  world.postponed.has_event = event ~= nil
   while event do
     complete(world, run, steps, step, event, position)
     state.events[position] = nil
@@ -406,11 +406,11 @@ local function finish(world, run, steps, status)
   -- The origin of a child contains its parent's round, so it is never used again.
   if not run.parent then rounds.remember(state, run, world.options.remembered_max) end
   if not hook then return run end
-  local _, err = refusals.call(ctx, "command", hook, M.show(run, steps))
+  local _, err = postponed.call(ctx, "command", hook, M.show(run, steps))
   if not err then return run end
-  if values.is_refusal(err) then
-    refusals.note(world, { kind = "command", name = hook, place = "on_end" }, err)
-    error { is_refusal = true }
+  if failures.kind_of(err) == "temporary" then
+    postponed.note(world, { kind = "command", name = hook, place = "on_end" }, err)
+    error { is_temporary = true }
   end
   error {
     message = ("the command %s failed: %s"):format(hook, err.message),
@@ -553,7 +553,7 @@ end
 
 local function as_bug(err) return type(err) == "table" and err or { message = tostring(err) } end
 
--- Cancels the timer that would wake a workflow after a temporary rejection, and its guard.
+-- Cancels the timer that would wake a workflow after a temporary error, and its guard.
 local function end_pause(world, run)
   if not run.pause then return end
   world.ctx.cancel(run.pause)
@@ -568,10 +568,10 @@ local function set_timers(world, run, delay_ms)
   return wake
 end
 
--- Lets a workflow try again later if its wake-up has met a temporary rejection. Returns the
+-- Lets a workflow try again later if its wake-up has met a temporary error. Returns the
 -- workflow.
-local function pause_if_refused(world, run, is_rolled_back)
-  local pause_ms = refusals.settle(world, run, is_rolled_back)
+local function pause_if_postponed(world, run, is_rolled_back)
+  local pause_ms = postponed.settle(world, run, is_rolled_back)
   if pause_ms and not run.guard then run.pause = set_timers(world, run, pause_ms) end
   return run
 end
@@ -604,17 +604,17 @@ function M.wake_now(world, run)
   end
   if run.status == "suspended" then mark_retried(state, id) end
   state.busy = true
-  refusals.begin(world, run)
+  postponed.begin(world, run)
   if run.batch_size then close_batch(world, run) end
   local fine, outcome =
     moonclave.limited(world.options.instructions_max, advance, as_bug, world, run)
   state.busy = nil
   if fine then
     if outcome.accepted then outcome.accepted = nil end
-    return outcome.status == "suspended" and outcome or pause_if_refused(world, outcome)
+    return outcome.status == "suspended" and outcome or pause_if_postponed(world, outcome)
   end
   if type(outcome) == "string" then outcome = { message = M.TOO_LONG, detail = outcome } end
-  if outcome.is_refusal then return pause_if_refused(world, M.find(state, id), true) end
+  if outcome.is_temporary then return pause_if_postponed(world, M.find(state, id), true) end
   if outcome.event then return take_back_call(world, M.find(state, id), outcome) end
   return M.suspend(world, M.find(state, id), outcome)
 end

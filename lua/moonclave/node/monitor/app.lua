@@ -266,7 +266,7 @@ end
 
 -- Returns a sentence about declaring an error code, or "" if the code is not suitable for that.
 local function advice_to_declare(code)
-  local is_name = code and #code <= CODE_BYTES_MAX and code:find "^%a[%w_]*$"
+  local is_name = code and #code <= CODE_BYTES_MAX and code:find "^%a[%w_.]*$"
   if not is_name or UNSPECIFIC_CODES[code] then return "" end
   return ('. If the app intends this error, add "%s" to fsm.expected_errors'):format(code)
 end
@@ -285,11 +285,11 @@ local function add_kept_timers(problems, app_health)
   end
 end
 
-local function add_refused_timers(problems, app_health)
+local function add_waiting_timers(problems, app_health)
   for _, command in ipairs(sorted_keys(app_health.failed_timers)) do
     local failed = app_health.failed_timers[command]
     if failed.pending then
-      local text = "timers of the command %s are temporarily rejected, and wait: "
+      local text = "timers of the command %s wait after a temporary error: "
         .. "`moonclave events --type timer_failed` shows why"
       local severity = failed.failed_ms - failed.due_ms >= TIMER_WAIT_MS and "warning" or "note"
       add(problems, "timer_failed", severity, failed.count, text:format(printable(command)))
@@ -366,7 +366,7 @@ function M.problems(status)
   add_imports(problems, app_health)
   add_stopped_runs(problems, app_health)
   add_kept_timers(problems, app_health)
-  add_refused_timers(problems, app_health)
+  add_waiting_timers(problems, app_health)
   add_dormant_modules(problems, app_health)
   add_late_timers(problems, status)
   add_failed_tasks(problems, status)

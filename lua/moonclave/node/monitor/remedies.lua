@@ -13,7 +13,7 @@ M.LIST = {
     advice = "This should pass by itself, so act only if it lasts.",
     codes = [[archive_gap behind deploying fill_running health_delayed importing index_building
       installing joint lag moved purge restoring snapshot stopping]],
-    module_codes = "refused slow",
+    module_codes = "slow waiting",
   },
   {
     name = "check_machine",

@@ -1,54 +1,55 @@
 -- Runs the function of an action, and turns its outcome into an answer for the command `work`.
-local REFUSALS = require "moonclave.worker.refusals"
+local NOT_EXECUTED = require "moonclave.worker.not_executed"
+local failures = require "moonclave.modules.failures"
 local values = require "moonclave.modules.runner.values"
 
--- The client errors that a later attempt may not get. Services answer 409 while an earlier request
--- with the same idempotency key is still running.
-local TEMPORARY = { [408] = true, [409] = true, [425] = true, [429] = true }
-
--- The errors of the cluster that blame the app's code.
-local BUGS =
+-- The errors of the cluster that blame the app's code. Its other errors are outages.
+local MISTAKES =
   { bad_request = true, command_failed = true, no_such_command = true, too_large = true }
 
+local function origin_of(err)
+  local metatable = getmetatable(err)
+  return type(metatable) == "table" and metatable or {}
+end
+
+-- Returns the kind of an action's error. The errors of the cluster and of moonclave.http are not
+-- the app's answers, so they say by their type whether the code is at fault.
 local function kind_of(err)
-  return values.is_rejection(err) and ((getmetatable(err) or {}).__name or "plain")
-end
-
--- Returns true if an error is a rejection, which another attempt would get again. The errors of
--- moonclave.http have a status from 500 on. For the app's own commands, 409 is the usual status of
--- a rejection.
-local function is_final(err)
-  local kind = kind_of(err)
-  if not kind or kind == "moonclave.error" then return false end
-  if kind == "moonclave.rejection" and values.is_refusal(err) then return false end
-  if err.code == "http_not_public" then return true end -- The URL is at fault, not the service.
+  if type(err) ~= "table" then return "bug" end
+  local origin = origin_of(err)
+  if origin.__name == "moonclave.error" then
+    return MISTAKES[err.code] and "bug" or "temporary"
+  end
+  if err.code == "http_not_public" then return "rejection" end -- The URL is at fault.
+  if origin.is_http_error then return origin.is_http_mistake and "bug" or "temporary" end
+  if origin.__name == "moonclave.rejection" then return failures.kind_of(err) end
   local status = tonumber(err.status)
-  if not status or status == 409 and kind == "moonclave.rejection" then return true end
-  return status >= 400 and status < 500 and not TEMPORARY[status]
+  if status and failures.means_try_again(status, true) then return "temporary" end
+  return failures.kind_of(err, nil, true)
 end
 
-local function is_bug(err)
-  local kind = kind_of(err)
-  if kind == "moonclave.error" then return BUGS[err.code] end
-  return not kind or (getmetatable(err) or {}).is_http_mistake
+-- Returns a rejection without its metatable, and without a status that the cluster would take for
+-- the action's own request to try again. 409 is the usual status of a command's rejection.
+local function rejection_of(err)
+  local plain = {}
+  for name, value in pairs(err) do
+    plain[name] = value
+  end
+  if failures.kind_of(plain, nil, true) ~= "rejection" then plain.status = nil end
+  return plain
 end
 
--- A SELECT has no effects to repeat, so a temporary rejection does not count as one of its
--- attempts. It can therefore wait for an import of any length.
-local function is_refused_select(call, err)
-  if not call.action:find "^select:" then return false end
-  if kind_of(err) == "moonclave.error" then return REFUSALS[err.code] end
-  return kind_of(err) == "moonclave.rejection" and values.is_refusal(err)
+-- A SELECT has no effects to repeat, so a temporary error does not count as one of its attempts,
+-- and it can wait for an import of any length. A bug would only return in the next attempt.
+local function mark_select(answer, err, kind)
+  if kind == "bug" then
+    answer.final = true
+  elseif origin_of(err).__name == "moonclave.rejection" or NOT_EXECUTED[err.code] then
+    answer.waits = true
+  end
 end
 
-local function retry_after_of(err)
-  local ms = type(err) == "table" and tonumber(err.retry_after_ms)
-  return ms and ms > 0 and math.ceil(math.min(ms, 1 << 48)) or nil
-end
-
-local function text_of(err)
-  return values.is_rejection(err) and values.text_of(err) or tostring(err)
-end
+local function text_of(err) return values.has_code(err) and values.text_of(err) or tostring(err) end
 
 -- `call` is a call that the command `work` has returned. Returns the answer for that command, and
 -- its approximate size in bytes.
@@ -62,16 +63,14 @@ return function(action, call)
   end
   local field = "result"
   if not result and err ~= nil then
-    if not is_final(err) then
-      answer.failure, answer.retry_after_ms = values.cut(text_of(err)), retry_after_of(err)
-      answer.bug = is_bug(err) or nil
-      answer.refused = is_refused_select(call, err) or nil
+    local kind = kind_of(err)
+    if kind ~= "rejection" then
+      answer.failure, answer.status = values.cut(text_of(err)), kind == "bug" and 500 or nil
+      answer.retry_after_ms = values.retry_after_of(err)
+      if call.action:find "^select:" then mark_select(answer, err, kind) end
       return answer, #answer.failure
     end
-    field, result = "error", {}
-    for name, value in pairs(err) do
-      result[name] = value
-    end -- without its metatable
+    field, result = "error", rejection_of(err)
   end
   local text, wrong = values.encode(result)
   answer[field] = values.decode(text)

@@ -373,7 +373,7 @@ function M.task(name, actions)
     table.insert(worker.names, action)
     worker.held[action] = 0
     attempts.define(name .. "." .. action, function(call)
-      -- A temporarily rejected SELECT waits between attempts (action.lua).
+      -- After a temporary error, a SELECT waits between attempts (action.lua).
       if not action:find "^select:" then
         attempts.begin_action(attempts.now_ms() + call.timeout_ms)
       end

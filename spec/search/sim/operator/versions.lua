@@ -144,7 +144,7 @@ end
 
 -- The mistakes that are planted in built-in modules: the file, its text, and the replacement.
 M.PATCHES = {
-  ["wrong arguments fail a workflow"] = { "workflows/replay", "values.is_bug(err)", "false" },
+  ["wrong arguments fail a workflow"] = { "failures", " or blames_code(err)", "" },
   ["a deploy resumes no workflow"] = {
     "workflows/deploy",
     "next(world.state.runs.suspended)",

@@ -71,7 +71,10 @@ describe("ctx.sql", function()
   it("insert rejects the command if the key exists, and accepts a deleted key", function()
     local INSERT, hash = "sql.insert('t', { owner = 'a', n = 1, value = 6 })", machine:hash()
     local _, reply = apply("state.x = 1 " .. INSERT)
-    assert.same({ code = "duplicate", message = "t already has a row with this key" }, reply)
+    assert.same(
+      { code = "duplicate", message = "t already has a row with this key", table = "t" },
+      reply
+    )
     assert.same({ hash, 5 }, { machine:hash(), get().value })
     run("sql.delete('t', KEY) " .. INSERT)
     assert.equal(6, get().value)

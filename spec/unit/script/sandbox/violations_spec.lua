@@ -34,7 +34,7 @@ describe("a violation", function()
     "pcall(pcall, write)",
     "xpcall(write, function() return 'hidden' end)",
     "moonclave.savepoint(write, tostring)",
-    "moonclave.refusable(write, tostring)",
+    "moonclave.deferrable(write, tostring)",
     "moonclave.stoppable(write, tostring)",
     "pcall(function() local _ <close> = setmetatable({}, { __close = write }) error 'x' end)",
     "pcall(function() local _ <close> = setmetatable({}, { __close = error }) write() end)",

@@ -52,7 +52,7 @@ bool fsm_reject_mistake(struct fsm_call *call);
 /* ---- savepoints.c ---- */
 /* Calls the functions that moonclave.on_rollback has registered, except the first `skipped`. */
 void fsm_call_rollback_hooks(lua_State *L, int skipped);
-/* savepoint, limited, as_app, on_rollback, stoppable, stop, pure and refusable of `moonclave` */
+/* savepoint, limited, as_app, on_rollback, stoppable, stop, pure and deferrable of `moonclave` */
 extern const luaL_Reg fsm_control_functions[];
 /* Works like xpcall, but the function can only do what a query can. */
 int fsm_call_read_only(lua_State *L);

@@ -73,9 +73,9 @@ static void call_handler_late(lua_State *L)
     lua_call(L, 1, 1);
 }
 
-/* With `is_refusable`, BUDGET_REFUSED ends only the savepoint, which then returns nil, a message
+/* With `is_deferrable`, BUDGET_REFUSED ends only the savepoint, which then returns nil, a message
  * and a code. */
-static int run_savepoint(lua_State *L, int64_t steps, bool is_refusable)
+static int run_savepoint(lua_State *L, int64_t steps, bool is_deferrable)
 {
     struct fsm *fsm = fsm_of(L);
     sandbox_xpcall_prepare(L);
@@ -94,7 +94,7 @@ static int run_savepoint(lua_State *L, int64_t steps, bool is_refusable)
     const bool is_limited = steps < INT64_MAX, is_violation = fsm->budget.stop == BUDGET_VIOLATION;
     if (is_limited) violation_forgive(L, status);
     const bool is_refused =
-        is_refusable && status == LUA_ERRRUN && fsm->budget.stop == BUDGET_REFUSED;
+        is_deferrable && status == LUA_ERRRUN && fsm->budget.stop == BUDGET_REFUSED;
     char reason[FSM_MESSAGE_MAX];
     const char *code = NULL;
     if (is_refused) {
@@ -120,7 +120,7 @@ static int savepoint(lua_State *L)
     return run_savepoint(L, INT64_MAX, false);
 }
 
-static int refusable(lua_State *L)
+static int deferrable(lua_State *L)
 {
     return run_savepoint(L, INT64_MAX, true);
 }
@@ -228,7 +228,7 @@ const luaL_Reg fsm_control_functions[] = {{"savepoint", savepoint},
                                           {"stop", stop},
                                           {"pure", pure},
                                           {"on_rollback", on_rollback},
-                                          {"refusable", refusable},
+                                          {"deferrable", deferrable},
                                           {"try", try_call},
                                           {NULL, NULL}};
 

@@ -482,9 +482,11 @@ static int insert(lua_State *L)
         rows_write(L, table, ROWS_PUT, values, (struct slice){0}, NULL);
         return 0;
     }
-    lua_createtable(L, 0, 2);
+    lua_createtable(L, 0, 3);
     lua_pushliteral(L, "duplicate");
     lua_setfield(L, -2, "code");
+    lua_pushvalue(L, 1);
+    lua_setfield(L, -2, "table");
     lua_pushfstring(L, "%s already has a row with this key", lua_tostring(L, 1));
     lua_setfield(L, -2, "message");
     return lua_error(L);

@@ -4,7 +4,7 @@
 local json = require "moonclave.json"
 local names = require "moonclave.cli.base.names"
 local processes = require "moonclave.kit.sim.workers.process"
-local refusals = require "moonclave.worker.refusals"
+local not_executed = require "moonclave.worker.not_executed"
 local with_selects = require "moonclave.worker.runner.selects"
 
 local M = {}
@@ -52,13 +52,13 @@ local function command(runner, checks, arguments)
 end
 
 -- Stands in for cluster.query. A request without an outcome is repeated, and so is one that the
--- cluster has temporarily rejected.
+-- cluster has not executed.
 local function query(runner, name, arguments)
   while true do
     local operation = ask(runner, runner.queues.ready, arguments or {}, name).operation or {}
     if operation.result then return copy_of(operation.result) end
     local err = operation.error
-    if err and not refusals[err.code] then error(copy_of(err)) end
+    if err and not not_executed[err.code] then error(copy_of(err)) end
   end
 end
 

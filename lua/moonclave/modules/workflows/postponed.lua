@@ -1,18 +1,15 @@
--- Workflows that wait because the app's code was temporarily rejected: it needs an index that is
--- not ready or a table that an import has locked, or a compensation or on_end was rejected with a
--- status that means "try again".
+-- Workflows that wait because a step, a compensation or on_end has met a temporary error.
 --
 --   state.refused[key(run.refused_at, id)]  a workflow that waits. The table exists only if needed:
---     steps[place]  the `kind`, `name` and `failure` of each temporarily rejected step
---     count, due    the number of temporary rejections in a row, and the time of the next try
+--     steps[place]  the `kind`, `name` and `failure` of each postponed step
+--     count, due    the number of temporary errors in a row, and the time of the next try
 --
--- A temporarily rejected step is not recorded, so a later pass finds it new, and tries it again. In
--- a branch it stops only that branch. A pass that delivers an event does not try such steps, so
--- that the event decides a race as if they were still waiting. Any other temporarily rejected step
--- rolls back its whole wake-up, so that it stays in one transaction with the steps before it.
+-- A postponed step is not recorded, so a later pass finds it new, and tries it again. In a branch
+-- it stops only that branch. A pass that delivers an event does not try such steps, so that the
+-- event decides a race as if they were still waiting.
 --
--- During a wake-up, `world.refusals` has the `old` record and the `steps` for the next one. It has
--- `has_event` if an event was delivered, and `is_refused` if a step was tried in vain.
+-- During a wake-up, `world.postponed` has the `old` record and the `steps` for the next one. It has
+-- `has_event` if an event was delivered, and `has_tried` if a step was tried in vain.
 local runner = require "moonclave.runner.calls"
 local values = require "moonclave.runner.values"
 
@@ -22,7 +19,7 @@ local NONE = {}
 
 local function position_of(run) return key(run.refused_at, run.id) end
 
----Returns the record of a workflow that waits after a temporary rejection, or nil.
+---Returns the record of a workflow that waits after a temporary error, or nil.
 function M.of(state, run) return run.refused_at and (state.refused or NONE)[position_of(run)] end
 
 ---Deletes the record of a workflow, if it has one.
@@ -47,7 +44,7 @@ end
 -- ---- during a wake-up ----
 
 ---Begins the wake-up of a workflow.
-function M.begin(world, run) world.refusals = { old = M.of(world.state, run), steps = {} } end
+function M.begin(world, run) world.postponed = { old = M.of(world.state, run), steps = {} } end
 
 local function pass_on(err) return err end
 
@@ -55,26 +52,26 @@ local function results_of(returned, ...)
   if returned then return ... end
   if returned == false then error((...), 0) end
   local message, code = ...
-  return nil, { code = code, message = message, status = 503 }, false, true
+  return nil, { code = code, message = message, status = 503 }
 end
 
 ---Returns the results of ctx._attempt for a command or query. If the code needs an index that is
----not ready or a locked table, returns nil, that rejection, false and true.
+---not ready or a locked table, returns nil and a temporary error.
 function M.call(ctx, kind, name, arguments)
-  return results_of(moonclave.refusable(ctx._attempt, pass_on, kind, name, arguments))
+  return results_of(moonclave.deferrable(ctx._attempt, pass_on, kind, name, arguments))
 end
 
----Notes that a step has met the temporary rejection `err`, and that the workflow must try again.
+---Notes that a step has met the temporary error `err`, and that the workflow must try again.
 function M.note(world, step, err)
   local failure = values.cut(values.text_of(err))
-  world.refusals.is_refused = true
-  world.refusals.steps[step.place] = { kind = step.kind, name = step.name, failure = failure }
+  world.postponed.has_tried = true
+  world.postponed.steps[step.place] = { kind = step.kind, name = step.name, failure = failure }
 end
 
 ---Returns true, and lets the step go on waiting, if the new step of a branch must not be tried in
 ---this pass.
 function M.hold(world, step)
-  local new = world.refusals
+  local new = world.postponed
   local held = new.has_event and new.old and new.old.steps[step.place]
   if held then new.steps[step.place] = copy(held) end
   return held and true
@@ -82,7 +79,7 @@ end
 
 ---Stops waiting for the steps whose places begin with `prefix`.
 function M.drop(world, prefix)
-  local steps = world.refusals.steps
+  local steps = world.postponed.steps
   for place in pairs(steps) do
     if place:sub(1, #prefix) == prefix then steps[place] = nil end
   end
@@ -91,7 +88,7 @@ end
 ---Ends the wake-up of a workflow, which has not been suspended by it. Returns the milliseconds
 ---after which the workflow must try again, or nil if no step waits for that.
 function M.settle(world, run, is_rolled_back)
-  local state, time, new = world.state, world.ctx.time, world.refusals
+  local state, time, new = world.state, world.ctx.time, world.postponed
   if run.ended or not next(new.steps) then return M.forget(state, run) end
   if not new.old then
     state.refused, run.refused_at = state.refused or {}, time
@@ -102,9 +99,9 @@ function M.settle(world, run, is_rolled_back)
   for place, step in pairs(new.steps) do
     record.steps[place] = step
   end
-  if new.is_refused and record.due <= time then
+  if new.has_tried and record.due <= time then
     record.count = record.count + 1
-    record.due = time + runner.refused_pause_ms(record.count)
+    record.due = time + runner.postponed_pause_ms(record.count)
   end
   return math.max(record.due - time, 0)
 end

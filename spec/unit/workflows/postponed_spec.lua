@@ -117,7 +117,7 @@ local function attempts(id)
   return select(2, log:gsub("attempt of " .. id, ""))
 end
 
-describe("an action whose request is temporarily rejected", function()
+describe("an action whose request meets a temporary error", function()
   before_each(start)
   after_each(function() c:close() end)
 
@@ -174,7 +174,7 @@ describe("an action whose request is temporarily rejected", function()
   end)
 end)
 
-describe("a workflow whose step is temporarily rejected", function()
+describe("a workflow whose step meets a temporary error", function()
   before_each(start)
   after_each(function() c:close() end)
 
@@ -198,7 +198,7 @@ describe("a workflow whose step is temporarily rejected", function()
     )
     assert.equal("cancelled", get("cancel").status)
     c:run(40)
-    assert.matches("flows.refused 1", (problems.of(c)))
+    assert.matches("flows.waiting 1", (problems.of(c)))
     repair()
     assert.equal(1, get("wins").result)
     assert.same({ wins = 1, late = 2 }, done())
@@ -218,16 +218,16 @@ describe("a workflow whose step is temporarily rejected", function()
     begin "moves_on"
     c:run(41)
     assert.equal(1, #get("moves_on").waits)
-    assert.not_matches("refused", (problems.of(c)))
+    assert.not_matches("waiting", (problems.of(c)))
   end)
 
-  it("outside a branch waits with the steps before it, and accepts signals", function()
+  it("outside a branch keeps the commands before it, and accepts signals", function()
     begin "plain"
     for _ = 1, 5 do
       signal("plain", "go")
       c:run(1)
     end
-    assert.same({}, done())
+    assert.same({ before = 1 }, done())
     repair()
     assert.same({ "done", { before = 1, plain = 1 } }, { get("plain").status, done() })
   end)
@@ -240,7 +240,7 @@ describe("a workflow whose step is temporarily rejected", function()
     end
     c:run(40)
     assert.equal(0, c:query("flows.counts").suspended)
-    assert.matches("flows.refused 4", (problems.of(c)))
+    assert.matches("flows.waiting 4", (problems.of(c)))
     repair()
     assert.same({ undo_find = 1, undo_busy = 1, end_find = 1, end_busy = 1 }, done())
     assert.same({ "cancelled", "done" }, { get("undo_busy").status, get("end_busy").status })

@@ -1,4 +1,4 @@
--- The errors with which the cluster temporarily rejects a request. After a timeout, the request
+-- The temporary errors after which the cluster has not executed a request. After a timeout, it
 -- may have been applied, so it must not be repeated.
 return {
   disk_full = true,
