@@ -143,6 +143,10 @@ describe("a workflow", function()
       assert.equal("flows.suspended 1", (problems.of(c)))
       assert.matches('^%l+ "%l+" failed: ', listed()[1].error)
       deploy(true)
+      if not COMMANDS[title] then -- The action has no attempts left.
+        assert(c:retry "flows" == 1)
+        c:run(2)
+      end
       assert.same({ "done: charge", {} }, { outcome(), listed() })
     end)
   end
@@ -217,6 +221,7 @@ describe("a workflow", function()
     start(group("all", plan, command("work", { raises = { code = "no" } })))
     assert.equal("suspended: charge step", outcome())
     deploy(true)
+    operate "retry"
     assert.equal("failed: charge step refund", outcome())
   end)
 

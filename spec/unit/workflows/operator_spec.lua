@@ -59,3 +59,73 @@ describe("the dry run of a dismissal", function()
     assert.same({ 3, 4 }, { reply.count, #reply.compensates })
   end)
 end)
+
+local function bug_answer() return { failure = "a typo", bug = true } end
+
+describe("an action that has no attempts left", function()
+  local function assert_repeated_only_by_operator(source, retry)
+    local app = workflows.new(source)
+    app:start "w"
+    local first = app:take("mail")[1]
+    app:answer(first, bug_answer())
+    for i = 1, 3 do
+      assert(app:deploy(source .. " -- " .. i))
+      app:pass(61000)
+      assert.same(
+        { {}, "suspended", 1 },
+        { app:take "mail", app:get("w").status, #listed(app) }
+      )
+    end
+    assert.matches("1 of the suspended workflows.* no attempts left", app.machine:logged())
+    retry(app)
+    app:pass()
+    assert.equal(first.key, app:take("mail")[1].key)
+  end
+
+  local CALL = 'function flows.define.main(flow) flow:call("mail", 1, { attempts = 1 }) end'
+  local COMPENSATION = [[function flows.define.main(flow)
+    flow:add_compensation("mail", 1, { attempts = 1 })
+    error { code = "no" }
+  end]]
+
+  for title, retry in pairs {
+    ["$failures.retry"] = function(app) operate(app, "retry", "w") end,
+    ["flows.retry by id"] = function(app) app:must("flows.retry", { id = "w" }) end,
+    ["flows.retry by name"] = function(app) app:must("flows.retry", { name = "main" }) end,
+  } do
+    it("is repeated by " .. title .. ", and not by a deploy", function()
+      assert_repeated_only_by_operator(CALL, retry)
+      assert_repeated_only_by_operator(COMPENSATION, retry)
+    end)
+  end
+
+  it("is not repeated by a deploy if it has failed while the workflow was suspended", function()
+    local source = [[function flows.define.main(flow)
+      flow:all {
+        function() flow:call("mail", 1, { attempts = 1 }) end,
+        function() flow:sleep(10) %s end,
+      }
+    end]]
+    local app = workflows.new(source:format "typo()")
+    app:start "w"
+    local call = app:take("mail")[1]
+    app:pass(10)
+    app:answer(call, bug_answer())
+    assert(app:deploy(source:format ""))
+    app:pass(61000)
+    assert.same({ {}, "suspended" }, { app:take "mail", app:get("w").status })
+  end)
+
+  it("is not repeated by a cancel if it is a compensation", function()
+    local app = workflows.new [[function flows.define.main(flow)
+      local options = { attempts = 1, compensation = { name = "mail", attempts = 1 } }
+      pcall(flow.call, flow, "book", 1, options)
+      flow:wait "never"
+    end]]
+    app:start "w"
+    app:answer(app:take("book")[1], { failure = "down" })
+    app:answer(app:take("mail")[1], bug_answer())
+    app:must("flows.cancel", { id = "w" })
+    assert.same({ {}, "suspended" }, { app:take "mail", app:get("w").status })
+  end)
+end)

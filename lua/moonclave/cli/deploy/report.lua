@@ -207,6 +207,9 @@ function M.complete(found)
     end
     table.insert(report.warnings, text:format(one.kind, one.count, one.kind))
   end
+  for _, warning in ipairs(trial.exhausted) do
+    table.insert(report.warnings, warning)
+  end
   report.takes_ms, report.suspends = trial.took_ms, trial.unfit
   report.tried = {
     commands = commands.tried,

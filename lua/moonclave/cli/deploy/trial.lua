@@ -271,7 +271,7 @@ local function run(reader, about, bundle, log, options, cache)
     changes_code = backfills.changes_code(app.bundle, bundle),
   })
   trial.fills = backfills.try_fills(old, new, entry, cache)
-  trial.retryable = timers.retryable(new)
+  trial.retryable, trial.exhausted = timers.retryable(new), workflows.exhausted(new)
   trial.timers = timers.try(old, new, entry, cache)
   trial.commands = try_commands(old, new, trial.had_app and calls_of(log, entry) or {}, cache)
   return trial
@@ -289,6 +289,7 @@ end
 --   commands                   the result of try_commands
 --   timers                     the result of timers.try
 --   retryable                  the result of timers.retryable
+--   exhausted                  the result of workflows.exhausted
 --   unfit                      the result of workflows.unfit
 --   sql                        the result of schema.compare
 --   unchecked                  the result of rows.unchecked

@@ -3,6 +3,8 @@
 -- action may have moved to a worker outside the cluster.
 local fsm = require "moonclave.fsmcore"
 local modules = require "moonclave.cli.stored.modules"
+local plural = require "moonclave.cli.base.format".plural
+local quote = require "moonclave.cli.printer".quote
 local sorted_keys = require "moonclave.cli.printer".sorted_keys
 local source = require "moonclave.cli.check.source"
 local tree = require "moonclave.cli.stored.tree"
@@ -36,6 +38,33 @@ function M.unfit(machine)
     end
   end
   return found.count > 0 and found or nil
+end
+
+-- Returns a warning for each module with suspended workflows that the deploy does not resume,
+-- because an action has no attempts left (lua/moonclave/modules/workflows/runs.lua).
+function M.exhausted(machine)
+  local warnings = {}
+  for _, name in ipairs(modules.named(machine, "workflows")) do
+    local total, ids = 0, {}
+    for id, run in tree.entries(machine, nil, name, "runs", "suspended") do
+      if machine:get(run, "is_exhausted") then
+        total = total + 1
+        if total <= NAMED_MAX then ids[total] = quote(id) end
+      end
+    end
+    local text = "the deploy does not resume %s, because an action has no attempts left: %s%s. "
+      .. "To repeat those actions, run `moonclave failures %s --retry --all` afterwards"
+    local more = total > #ids and " and more" or ""
+    warnings[#warnings + 1] = total > 0
+        and text:format(
+          plural(total, "suspended workflow"),
+          table.concat(ids, ", "),
+          more,
+          name
+        )
+      or nil
+  end
+  return warnings
 end
 
 -- Adds a warning for each awaited action that is gone. `machine` has the new version; `before` and

@@ -476,11 +476,17 @@ local function fail(world, call_key, call, failure, answer)
   pause(world, call_key, call, pause_ms, answer.retry_after_ms)
 end
 
----Takes back the `call` of an ending, with all its attempts, and holds it until M.end_pause.
-function M.hold(world, call_key, call, failure)
+---Returns true if a call that has ended with an `error` could have another attempt.
+function M.has_attempts_left(world, call)
+  return call.failures + 1 < option(world, call, "attempts")
+end
+
+---Takes back the `call` of an ending, and holds it until M.end_pause. It then counts as having had
+---this number of `failures`.
+function M.hold(world, call_key, call, failure, failures)
   call.leased, call.ticket, call.is_renewed, call.downtime, call.expired =
     nil, nil, nil, nil, nil
-  call.failures, call.failure, call.failed_at = 0, failure, nil
+  call.failures, call.failure, call.failed_at = failures, failure, nil
   set_hold_timer(world, call_key, call)
   world.state.calls[call_key] = call
 end

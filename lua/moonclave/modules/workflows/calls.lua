@@ -44,11 +44,23 @@ local function key_of_call(run, call)
   return M.key(run, { place = call.place, label = call.label, name = runner.action_of(call) })
 end
 
----Takes back the call of an event that reports a bug, and holds it. Returns its key.
+---Returns true if a call runs a SELECT, which has no effects.
+function M.is_select(call) return runner.action_of(call):find "^select:" ~= nil end
+
+---Returns true if only an operator may repeat the call of an event that reports a bug.
+function M.is_exhausted(world, event)
+  if M.is_select(event.call) then return false end
+  return event.unknown or not runner.has_attempts_left(world, event.call)
+end
+
+---Takes back the call of an event that reports a bug, and holds it. Returns its key. A call that
+---has used up its attempts gets them all again, for the operator's retry.
 function M.hold(world, run, event)
   local call_key = key_of_call(run, event.call)
   local failure = values.cut(values.text_of(values.decode(event.error)))
-  runner.hold(world, call_key, copy(event.call), failure)
+  local goes_on = not event.unknown and runner.has_attempts_left(world, event.call)
+  local failed = goes_on and event.call.failures + 1 or 0
+  runner.hold(world, call_key, copy(event.call), failure, failed)
   return call_key
 end
 
@@ -74,8 +86,18 @@ end
 
 ---Notes that the call of a compensation has failed. If flows.retry repeats it, its attempts
 ---continue with the next number, and a late result of an old attempt still counts.
-function M.note_failure(run, call)
-  run.failed_call = claims.carry(call, { key = key_of_call(run, call) })
+function M.note_failure(run, ending)
+  local call, failure =
+    ending.call, ending.failure or values.text_of(values.decode(ending.error))
+  run.failed_call =
+    claims.carry(call, { key = key_of_call(run, call), failure = values.cut(failure) })
+end
+
+---Returns an error if the call of a compensation has failed, and no operator has retried it since.
+function M.unretried_failure(run, step)
+  local ended = run.failed_call
+  if not ended or ended.is_retried or ended.key ~= M.key(run, step) then return nil end
+  return { code = "call_failed", message = ended.failure }
 end
 
 ---Returns the event that tells a workflow about the ending of its call.

@@ -203,6 +203,7 @@ function clients.retry(world, command)
   if command.skip then skip_compensation(world, run) end
   if run.ended then run = runs.begin_again(world, run, run.input) end
   end_pauses(world, run)
+  runs.permit_repeats(world, run)
   return reply(runs.wake(world, run))
 end
 
@@ -268,6 +269,7 @@ function listed.retry(world, id)
   end
   children.resume(world, run)
   end_pauses(world, run)
+  runs.permit_repeats(world, run)
   runs.wake_later(world, run)
 end
 
@@ -325,7 +327,7 @@ local function on_calls_ended(world, endings, careful)
   for _, ending in ipairs(endings) do
     local id = ending.call.id
     if ending.call.is_compensation and (ending.failure or ending.error) then
-      calls.note_failure(runs.find(world.state, id), ending.call)
+      calls.note_failure(runs.find(world.state, id), ending)
     end
     runs.post(world.state, id, calls.event_of(ending))
     if not wakes[id] then
@@ -364,13 +366,15 @@ function timers.guard(world, guarded)
   )
 end
 
--- Wakes the suspended workflows. `page` may have the `name` and `accept` of flows.retry.
+-- Wakes the suspended workflows. `page` has the `name` and `accept` of flows.retry, and neither
+-- after a deploy.
 function timers.resume(world, page)
   local woken = 0
   for id in listing.ids(world, { "suspended" }, page) do
     local run = world.state.runs.suspended[id]
     if page.accept then accept_inputs(run, page.accept) end
-    runs.wake_later(world, run)
+    if page.name then runs.permit_repeats(world, run) end
+    if not run.is_exhausted then runs.wake_later(world, run) end
     woken = woken + 1
     if woken == SUSPEND_BATCH then
       local rest = { name = page.name, accept = page.accept, after = listing.after(page, run) }

@@ -183,6 +183,8 @@ function M.run(world, run, step)
     end
     step.done = true
   elseif not step.done and not step.calling then
+    err = calls.unretried_failure(run, step)
+    if err then return err end
     calls.add(world, run, step, step.input, values.decode(step.options))
     step.calling = true
   end

@@ -40,7 +40,7 @@ local function objection(world, run)
   )
   if not fine and type(pass) == "string" then return runs.TOO_LONG end
   local bug = pass.bug
-  if pass.corrected and not bug then runs.wake_later(world, run) end
+  if pass.corrected and not bug and not run.is_exhausted then runs.wake_later(world, run) end
   local line = bug
     and not bug.message:find "^%S+:%d+: "
     and failures.positions(bug.traceback, true)
@@ -136,6 +136,17 @@ local function check_definitions(world)
   end
 end
 
+local function log_exhausted(world)
+  local total = 0
+  for _, run in pairs(world.state.runs.suspended) do
+    if run.is_exhausted then total = total + 1 end
+  end
+  if total == 0 then return end
+  local text = "%d of the suspended workflows are not resumed, because an action has no attempts "
+    .. "left: `moonclave failures %s --retry --all` repeats those actions"
+  log(text:format(total, world.ctx.name))
+end
+
 -- Raises an error if the definitions are invalid. Otherwise applies the new limits, retries the
 -- suspended workflows, and suspends those that do not fit.
 return function(world)
@@ -152,6 +163,7 @@ return function(world)
       ):format(skipped)
     )
   end
+  log_exhausted(world)
   calls.apply_limits(world)
   kept.sweep(world.state, runs.find)
   postponed.sweep(world.state, runs.find)

@@ -4,6 +4,7 @@ local calls = require "moonclave.runner.calls"
 local commands = require "moonclave.workflows.commands"
 local deploy = require "moonclave.workflows.deploy"
 local health = require "moonclave.workflows.health"
+local is_select = require("moonclave.workflows.calls").is_select
 local kept = require "moonclave.workflows.kept"
 local options = require "moonclave.workflows.options"
 local queries = require "moonclave.workflows.queries"
@@ -69,6 +70,13 @@ end
 local function migrate(state)
   for _, group in pairs(state.groups) do
     group.for_held, group.fate = group.fate, nil
+  end
+  for _, call in pairs(state.calls) do
+    local run = call.timer and call.timer == call.hold_timer and state.runs.suspended[call.id]
+    if run and not is_select(call) then run.is_exhausted = true end
+  end
+  for _, run in pairs(state.runs.suspended) do
+    if run.failed_call then run.is_exhausted = true end
   end
   return state
 end

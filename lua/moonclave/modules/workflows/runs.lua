@@ -116,6 +116,7 @@ local function move(state, run, status)
   if run.status == status then return run end
   local moved = copy(run)
   moved.status, moved.problem, moved.traceback, moved.failed_step = status, nil, nil, nil
+  moved.is_exhausted = nil
   M.remove(state, run)
   M.add(state, moved)
   return moved
@@ -123,12 +124,13 @@ end
 
 ---Suspends a workflow. `bug` has a `message`. It may have a `traceback`, the `step` that has
 ---failed, and a `detail` for the log, which may differ between nodes. With `awaits_worker`, the
----answer of a call wakes the workflow. Returns the new record.
+---answer of a call wakes the workflow. With `is_exhausted`, an action has no attempts left, and no
+---deploy wakes the workflow. Returns the new record.
 function M.suspend(world, run, bug)
   run = move(world.state, run, "suspended")
   postponed.forget(world.state, run)
   run.problem, run.failed_step = values.cut(failures.message(bug.message)), bug.step
-  run.accepted, run.awaits_worker = nil, bug.awaits_worker
+  run.accepted, run.awaits_worker, run.is_exhausted = nil, bug.awaits_worker, bug.is_exhausted
   run.traceback = failures.positions(bug.traceback, true)
   log(
     ("warning: the workflow %s (%s) is suspended: %s"):format(
@@ -464,7 +466,8 @@ local function run_compensations(world, run, steps)
       local err = compensations.run(world, run, step)
       if err then
         local message = compensations.failure_message(step, err)
-        return false, { message = message, traceback = err.traceback }
+        local is_action = step.options and true
+        return false, { message = message, traceback = err.traceback, is_exhausted = is_action }
       end
       if compensations.is_unserved(world.state, step) then
         world.ctx.after(M.UNSERVED_MS, "suspend_unserved", { run.id, step.place })
@@ -577,10 +580,20 @@ local function pause_if_postponed(world, run, is_rolled_back)
 end
 
 -- A retry also applies to the calls that have failed while the workflow was suspended.
-local function mark_retried(state, id)
-  for _, event in M.events(state, id) do
-    if event.call then event.is_retried = true end
+local function mark_retried(world, id, is_by_operator)
+  for _, event in M.events(world.state, id) do
+    if event.call and (is_by_operator or not calls.is_exhausted(world, event)) then
+      event.is_retried = true
+    end
   end
+end
+
+---Notes an operator's retry, after which a wake-up also repeats actions without attempts left.
+function M.permit_repeats(world, run)
+  if run.status ~= "suspended" then return end
+  mark_retried(world, run.id, true)
+  if run.failed_call then run.failed_call.is_retried = true end
+  run.is_exhausted = nil
 end
 
 -- Handles the uncaught bug of a call. Its event becomes a call again, for which the step still
@@ -588,6 +601,7 @@ end
 local function take_back_call(world, run, bug)
   local event = world.state.events[bug.event]
   local call_key, is_retried = calls.hold(world, run, event), event.is_retried
+  bug.is_exhausted = calls.is_exhausted(world, event) or nil
   world.state.events[bug.event] = nil
   if not is_retried then return M.suspend(world, run, bug) end
   if run.status ~= "suspended" then calls.end_pause(world, call_key) end
@@ -602,7 +616,7 @@ function M.wake_now(world, run)
     world.ctx.cancel(run.guard)
     run.guard = nil
   end
-  if run.status == "suspended" then mark_retried(state, id) end
+  if run.status == "suspended" then mark_retried(world, id) end
   state.busy = true
   postponed.begin(world, run)
   if run.batch_size then close_batch(world, run) end
