@@ -129,3 +129,59 @@ describe("an action that has no attempts left", function()
     assert.same({ {}, "suspended" }, { app:take "mail", app:get("w").status })
   end)
 end)
+
+describe("an accepted input", function()
+  local CALL = [[function flows.define.main(flow)
+    flow:call("mail", { %s = "ann" }, { attempts = 2, retry_ms = 1, compensation = "undo" })
+    error { code = "no" }
+  end]]
+
+  local function accept(app, source)
+    assert(app:deploy(source:format "to"))
+    assert.equal("suspended", app:get("w").status)
+    app:must("flows.retry", { id = "w", accept = { "mail" } })
+    app:pass()
+  end
+
+  for title, failures in pairs { ["between attempts"] = 1, ["without attempts left"] = 2 } do
+    it("reaches the next attempt of a call " .. title .. ", under the same key", function()
+      local app, old = workflows.new(CALL:format "ot"), nil
+      app:start "w"
+      for _ = 1, failures do
+        old = app:take("mail")[1]
+        app:answer(old, bug_answer())
+      end
+      accept(app, CALL)
+      local new = app:take("mail")[1]
+      assert.same({ old.key, { to = "ann" } }, { new.key, new.input })
+      app:answer(new, {})
+      assert.same({ to = "ann" }, app:take("undo")[1].input.input)
+    end)
+  end
+
+  it(
+    "does not reach the compensation of an attempt that has succeeded with the old one",
+    function()
+      local app = workflows.new(CALL:format "ot")
+      app:start "w"
+      local running = app:take("mail")[1]
+      accept(app, CALL)
+      app:answer(running, {})
+      assert.same({ ot = "ann" }, app:take("undo")[1].input.input)
+    end
+  )
+
+  it("reaches the next attempt of a compensation", function()
+    local source = [[function flows.define.main(flow)
+      flow:add_compensation("mail", { %s = "ann" }, { attempts = 1 })
+      error { code = "no" }
+    end]]
+    local app = workflows.new(source:format "ot")
+    app:start "w"
+    local old = app:take("mail")[1]
+    app:answer(old, bug_answer())
+    accept(app, source)
+    local new = app:take("mail")[1]
+    assert.same({ old.key, { to = "ann" } }, { new.key, new.input })
+  end)
+end)

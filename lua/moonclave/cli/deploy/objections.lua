@@ -42,7 +42,9 @@ local function add_trial(list, trial, is_previous)
     add(
       list,
       "%s would be suspended: keep the old steps and inputs for the old "
-        .. "flow.version, unless this is a rollback or the change is harmless",
+        .. "flow.version, unless this is a rollback or the change is harmless. If you `accept` a "
+        .. "new input with flows.retry, an unfinished call's next attempt gets it under the "
+        .. "same key",
       plural(trial.unfit.count, "open workflow")
     )
   end

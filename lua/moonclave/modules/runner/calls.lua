@@ -209,6 +209,10 @@ function M.add(world, call_key, action, call, given)
   world.state.calls[call_key] = call
 end
 
+---Gives the next attempt of a call another input. A running attempt may still succeed, so `input`
+---stays that of the latest attempt. The call `has_new_input` once an attempt has received it.
+function M.change_input(call, input) call.next_attempt = { input = input } end
+
 ---Returns true if a worker has ever taken the call. A call that no longer exists was answered.
 function M.has_begun(world, call_key)
   local call = world.state.calls[call_key]
@@ -224,6 +228,7 @@ function M.drop(world, call_key)
   end_failing(world, call_key, call)
   set_waiting(world, call_key, call, nil)
   call.dropped, call.id, call.input, call.failure, call.failed_at = true, nil, nil, nil, nil
+  call.next_attempt = nil
 end
 
 ---Makes the running attempt of a call its last one, and rejects its renewals, which tells the
@@ -307,6 +312,9 @@ end
 -- worker receives it.
 local function begin_attempt(world, batch, action, call_key, is_first)
   local call, limits = world.state.calls[call_key], options.of_action(world.options, action)
+  if call.next_attempt then
+    call.input, call.has_new_input, call.next_attempt = call.next_attempt.input, true, nil
+  end
   local worker, attempt, input = batch.worker, call.attempt + 1, call.input
   local lease_ms = worker.lease_ms or call.lease_ms or limits.lease_ms
   call.ticket, call.attempt, call.began, call.supervised =

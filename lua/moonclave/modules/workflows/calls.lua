@@ -40,6 +40,16 @@ function M.add(world, run, step, input, given)
   runner.add(world, call_key, step.name, call, given)
 end
 
+---Gives the next attempt of a step's call another input, which is JSON text. A call that has ended
+---with a bug may still be in its event.
+function M.change_input(world, run, step, input)
+  local call = world.state.calls[M.key(run, step)]
+  if call and not call.dropped then return runner.change_input(call, input) end
+  for _, event in range(world.state.events, { prefix = key(run.id) }) do
+    if event.call and event.place == step.place then runner.change_input(event.call, input) end
+  end
+end
+
 local function key_of_call(run, call)
   return M.key(run, { place = call.place, label = call.label, name = runner.action_of(call) })
 end
@@ -119,6 +129,7 @@ function M.event_of(ending)
   return {
     call = is_bug and not call.is_compensation and call or nil,
     place = call.place,
+    input = call.has_new_input and (call.input or "null") or nil,
     result = ending.result,
     error = err or ending.error,
     unknown = err and true,

@@ -37,7 +37,7 @@ end
 ---Appends the compensation that a command or call has declared, unless the step was rejected.
 ---`outcome` has the `result` or `error`, and is `unknown` if the call has ended without an answer.
 function M.settle(run, steps, step, outcome)
-  local input = step.input
+  local input = outcome.input or step.input
   step.input = nil
   if outcome.error and not outcome.unknown then return end
   local new = new_step(step, "+" .. step.place, {

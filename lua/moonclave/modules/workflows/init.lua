@@ -154,7 +154,8 @@ return function(name, given)
 
   -- Wakes a suspended workflow, ends the pauses of its calls, or begins a failed or cancelled one
   -- again. `skip` leaves out a compensation that fails. `accept` names the steps whose input may
-  -- have changed. With a `name` in place of the `id`, wakes all suspended workflows of that name.
+  -- have changed: an unfinished call's next attempt gets the new input, under the same key. With a
+  -- `name` in place of the `id`, wakes all suspended workflows of that name.
   function module.commands.retry(state, command, ctx)
     return runs.for_caller(ctx, commands.clients.retry(world(state, ctx), command))
   end

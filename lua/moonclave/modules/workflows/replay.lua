@@ -435,8 +435,8 @@ end
 
 function Flow:add_compensation(name, input, given, surplus)
   local pass, step, is_new = named_step(self, "compensation", name, input, surplus)
-  -- A compensation whose call has not been queued takes the input that the operator has accepted.
-  if pass.run.accepted and not step.done and not step.calling then
+  -- An unfinished compensation takes the input that the operator has accepted.
+  if pass.run.accepted and not step.done then
     step.input = encode(pass, step, "input", input)
   end
   if not is_new then return end
@@ -448,12 +448,21 @@ end
 
 -- ---- steps that wait ----
 
+-- Gives an unfinished call the input that the operator has accepted.
+local function accept_input(pass, step, input)
+  if pass.run.accepted[step.name] and not pass.dry and history.is_pending(step) then
+    calls.change_input(pass.world, pass.run, step, encode(pass, step, "input", input))
+  end
+end
+
 function Flow:call(name, input, given, surplus)
   local pass, step, is_new = step_with_options(self, "call", name, input, given, surplus)
   if is_new then
     local text = encode(pass, step, "input", input)
     if step.compensation then step.input = text end
     calls.add(pass.world, pass.run, step, text, given or NO_OPTIONS)
+  elseif pass.run.accepted then
+    accept_input(pass, step, input)
   end
   return outcome(pass, step)
 end
@@ -474,6 +483,8 @@ function Flow:select(name, arguments, surplus)
   end
   if is_new then
     calls.add(pass.world, pass.run, step, encode(pass, step, "input", arguments), NO_OPTIONS)
+  elseif pass.run.accepted then
+    accept_input(pass, step, arguments)
   end
   return outcome(pass, step)
 end

@@ -5,7 +5,8 @@
 --   state.events[key(id, number)]  an unread event: { place, result, error } or { signal, result }
 --                                  ({ place, dropped } if the step's children were cancelled, and
 --                                  with `unknown` if a call has ended without an answer, and with
---                                  the `call` if a bug has ended it)
+--                                  the `call` if a bug has ended it, and with the `input` of its
+--                                  last attempt if the operator has accepted a new one)
 --
 -- A wake-up delivers a workflow's oldest event, and runs one pass. The workflow's decisions and the
 -- cost of a wake-up therefore do not depend on how many events are queued. A wake-up runs in one
@@ -446,6 +447,9 @@ local function correct_compensations(world, run, steps)
   if not fine or pass.bug then return steps end
   for i, step in ipairs(steps) do
     if step.name ~= corrected[i].name then calls.drop(world, calls.key(run, step)) end
+    if step.calling and step.input ~= corrected[i].input then
+      calls.change_input(world, run, step, corrected[i].input)
+    end
     if children.is_step(step) then children.redeclare(world, run, corrected[i]) end
   end
   return corrected
