@@ -185,3 +185,75 @@ describe("an accepted input", function()
     assert.same({ old.key, { to = "ann" } }, { new.key, new.input })
   end)
 end)
+
+describe("a bug that a timeout or a parent's cancel has overtaken", function()
+  local ORDER = [[
+    function flows.define.ship(flow) flow:sleep(1) %s flow:command("note", { text = "ship" }) end
+    function flows.define.main(flow)
+      flow:add_compensation("note", { text = "refund" })
+      local first = flow:first {
+        function() flow:child("ship", nil, { id = "child" }) end,
+        function() flow:sleep(1000) end,
+      }
+      if first == 2 then error { code = "late" } end
+    end]]
+
+  local function assert_kept(app, id, pattern)
+    app:pass(2 * 86400000)
+    assert.same({ 1, id }, { #listed(app), listed(app)[1].id })
+    assert.matches(pattern, listed(app)[1].error)
+    assert.equal("conflict", app:rejection("$failures.retry", { kind = "flows", id = id }))
+    operate(app, "dismiss", id)
+    app:pass(2 * 86400000)
+    assert.same({ {} }, { listed(app), (app:query("flows.get", { id = id })) })
+  end
+
+  for cause, overtake in pairs {
+    timeout = function(app) app:pass(1000) end,
+    cancel = function(app) app:must("flows.cancel", { id = "w" }) end,
+  } do
+    for place, bug in pairs {
+      code = "typo()",
+      command = 'flow:command "typo"',
+      action = 'flow:call("act", 1, { attempts = 1 })',
+    } do
+      it(("stays listed, and is not resumed: %s, %s"):format(cause, place), function()
+        local app = workflows.new(ORDER:format(bug))
+        app:start "w"
+        settle(app)
+        for _, call in ipairs(app:take "act") do
+          app:answer(call, bug_answer())
+        end
+        overtake(app)
+        settle(app)
+        assert.equal(1, #listed(app))
+        assert(app:deploy(ORDER:format((bug:gsub("typo%(%)", "")))))
+        settle(app)
+        assert.same({ "refund", {} }, { app:notes(), app:take "act" })
+        assert_kept(app, "child", "typo")
+      end)
+    end
+  end
+
+  it("stays listed if the child's action reports it after the timeout", function()
+    local app = workflows.new(ORDER:format 'flow:call("act", 1, { attempts = 1 })')
+    app:start "w"
+    settle(app)
+    local call = app:take("act")[1]
+    app:pass(1000)
+    settle(app)
+    app:answer(call, bug_answer())
+    assert_kept(app, "child", "typo")
+  end)
+
+  it("stays listed if the workflow has abandoned the action that it was retrying", function()
+    local app = workflows.new [[function flows.define.main(flow)
+      flow:first { function() flow:call "act" end, function() flow:sleep(1000) end }
+    end]]
+    app:start "w"
+    app:answer(app:take("act")[1], bug_answer())
+    app:pass(1000)
+    assert.equal("done", app:get("w").status)
+    assert_kept(app, "w", "typo")
+  end)
+end)

@@ -241,10 +241,14 @@ end
 -- workflows, so each is woken in a transaction of its own.
 local listed = {}
 
+local function is_only_overtaken(run) return run.overtaken and not kept.is_stuck(run) end
+
 function listed.describe(world, id)
   local run = runs.get(world.state, id)
   local item = { arguments = { name = run.name, input = values.decode(run.input) } }
-  if run.ended then
+  if is_only_overtaken(run) then
+    item.error, item.failed = "given up after a bug: " .. run.overtaken, run.ended
+  elseif run.ended then
     item.error = "compensated after " .. values.text_of(values.decode(run.error))
     item.failed = run.ended
   elseif run.status == "suspended" then
@@ -259,7 +263,14 @@ end
 -- when an operator retries all failed work.
 function listed.retry(world, id)
   local run = runs.get(world.state, id)
-  if run.ended then
+  if is_only_overtaken(run) then
+    reject(
+      "conflict",
+      "the failed work of %s was given up after a timeout or a cancel: correct the bug, "
+        .. "and dismiss it",
+      id
+    )
+  elseif run.ended then
     reject(
       "conflict",
       "the workflow %s was compensated: dismiss it, or start it again with %s.retry and its id",
@@ -290,9 +301,10 @@ end
 -- work, and a workflow that is retrying a call may have met only a brief outage.
 function listed.dismiss(world, id)
   local run = runs.get(world.state, id)
-  if run.ended then
+  if run.ended or is_only_overtaken(run) then
+    run.overtaken = nil
     kept.remove(world.state, run)
-    runs.expire(world, run)
+    if run.ended then runs.expire(world, run) end
     return
   end
   if run.status ~= "suspended" then
@@ -312,6 +324,7 @@ function listed.dismiss(world, id)
       world.ctx.name
     )
   end
+  run.overtaken = nil
   runs.note_cancel(run, "wait")
   runs.wake_later(world, run)
   return { compensates = at_stake(world.state, run) }
@@ -329,7 +342,12 @@ local function on_calls_ended(world, endings, careful)
     if ending.call.is_compensation and (ending.failure or ending.error) then
       calls.note_failure(runs.find(world.state, id), ending)
     end
-    runs.post(world.state, id, calls.event_of(ending))
+    local event = calls.event_of(ending)
+    local run = event.call and runs.find(world.state, id)
+    if run and run.parent and run.cancel then
+      kept.note_overtaken(world.state, run, values.text_of(values.decode(event.error)))
+    end
+    runs.post(world.state, id, event)
     if not wakes[id] then
       ids[#ids + 1], wakes[id] = id, runs.wake_for_batch
     end

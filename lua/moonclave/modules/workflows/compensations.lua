@@ -8,6 +8,7 @@
 local calls = require "moonclave.workflows.calls"
 local failures = require "moonclave.failures"
 local history = require "moonclave.workflows.history"
+local kept_runs = require "moonclave.workflows.kept"
 local postponed = require "moonclave.workflows.postponed"
 local values = require "moonclave.runner.values"
 
@@ -55,6 +56,14 @@ end
 ---attempt has stopped, so that the compensation cannot overtake that attempt.
 function M.abandon_call(world, run, steps, step)
   local call_key = calls.key(run, step)
+  local call = run.retries_bug and not run.cancel and world.state.calls[call_key]
+  if call and call.failed_at then
+    kept_runs.note_overtaken(
+      world.state,
+      run,
+      ("%s failed: %s"):format(history.title(step), call.failure)
+    )
+  end
   step.dropped = true
   if step.compensation and calls.has_begun(world, call_key) then
     step.stopping = calls.stop(world, call_key)

@@ -1,10 +1,12 @@
 -- The workflows that `moonclave failures` lists: the suspended ones, those that are retrying a
 -- call after a bug, and the *kept* ones, which have failed although the app has not rejected them,
--- and do not expire.
+-- and do not expire. A workflow is also listed, and kept when it ends, if a timeout or its parent
+-- has given up work that had met a bug.
 --
 --   state.kept[id]    the time at which a kept workflow has ended
 --   state.listed[id]  true for each listed workflow
 --   run.retries_bug   true from a bug in an attempt until the workflow has no failing call
+--   run.overtaken     the text of the first bug whose work was given up, until it is dismissed
 --
 -- Both tables are created when the first workflow is listed.
 local values = require "moonclave.runner.values"
@@ -16,13 +18,20 @@ function M.items(state) return state.listed or state.runs.suspended end
 
 ---Returns true if a workflow that is ending must be kept. A child passes its error to its parent.
 function M.needs_operator(run)
+  if run.overtaken then return true end
   if run.status ~= "failed" or run.parent or run.cancel then return false end
   return values.decode(run.error).code == "call_failed"
 end
 
-local function is_stuck(run)
+---Returns true if a workflow is suspended, or is retrying a call after a bug.
+function M.is_stuck(run)
   return run.status == "suspended" or run.failing_calls and run.retries_bug
 end
+
+local function is_listed(run) return M.is_stuck(run) or run.overtaken ~= nil end
+
+---Returns true if an ended workflow is kept.
+function M.has(state, run) return state.kept and state.kept[run.id] end
 
 local function list(state, id)
   if not state.kept then
@@ -42,8 +51,14 @@ end
 
 ---Updates the list after a change of a workflow's status, or of its failing calls.
 function M.update(state, run)
-  if is_stuck(run) then return list(state, run.id) end
+  if is_listed(run) then return list(state, run.id) end
   if state.kept and not state.kept[run.id] then state.listed[run.id] = nil end
+end
+
+---Keeps a workflow listed for a bug, although the work that has met the bug is being given up.
+function M.note_overtaken(state, run, text)
+  run.overtaken = run.overtaken or values.cut(text)
+  list(state, run.id)
 end
 
 ---Takes a workflow off the list.
@@ -57,8 +72,8 @@ end
 function M.sweep(state, find)
   for id in pairs(state.listed or {}) do
     local run = find(state, id)
-    if not (run and run.status == "failed" and run.ended == state.kept[id]) then
-      state.kept[id], state.listed[id] = nil, run and is_stuck(run) or nil
+    if not (run and run.ended and run.ended == state.kept[id]) then
+      state.kept[id], state.listed[id] = nil, run and is_listed(run) or nil
     end
   end
   for id in pairs(state.runs.suspended) do

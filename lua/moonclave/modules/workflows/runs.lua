@@ -106,6 +106,7 @@ end
 function M.on_bug(state, call)
   local run = M.find(state, call.id)
   run.retries_bug = true
+  if run.parent and run.cancel then kept_runs.note_overtaken(state, run, call.failure) end
   kept_runs.update(state, run)
 end
 
@@ -255,6 +256,7 @@ end
 ---caller wakes the workflow.
 function M.begin_again(world, run, input)
   children.release(world, run)
+  if run.ended then run.overtaken = nil end
   run = move(world.state, run, "running")
   for position, event in M.events(world.state, run.id) do
     if event.place then world.state.events[position] = nil end
@@ -282,8 +284,10 @@ function M.note_cancel(run, how)
   return not run.error or run.status == "compensating"
 end
 
----Lets an ended workflow expire after keep_ms, or deletes it if its parent was deleted.
+---Lets an ended workflow expire after keep_ms, or deletes it if its parent was deleted. Does
+---nothing while its parent or an operator still needs it.
 function M.expire(world, run)
+  if run.held or kept_runs.has(world.state, run) then return end
   if run.is_orphan then return M.delete(world, run) end
   local state, time = world.state, world.ctx.time + world.options.keep_ms
   expire(state.runs[run.status], run.id, time)
@@ -401,11 +405,8 @@ local function finish(world, run, steps, status)
     run.steps, run.length = nil, nil
     children.release(world, run)
   end
-  if is_listed then
-    kept_runs.add(state, run)
-  elseif not run.held then
-    M.expire(world, run)
-  end
+  if is_listed then kept_runs.add(state, run) end
+  M.expire(world, run)
   -- The origin of a child contains its parent's round, so it is never used again.
   if not run.parent then rounds.remember(state, run, world.options.remembered_max) end
   if not hook then return run end
