@@ -135,7 +135,7 @@ describe("the trial of an app on the members", function()
     assert.matches(
       REJECTED
         .. "n%d cannot load it: .*the module flows is version 99 of moonclave.workflows, "
-        .. "but this program supports only version 1: deploy the app with",
+        .. "but this program supports only version 2: deploy the app with",
       post("n1", later_workflows()).body
     )
     assert.equal(before, served "n1")
