@@ -3,6 +3,7 @@
 local callgrind = require "support.callgrind"
 local cluster = require "support.cluster"
 local cost = require "support.cost"
+local json = require "moonclave.json"
 local kit = require "scripts.bench.support.kit"
 local shell = require "support.shell"
 
@@ -94,9 +95,49 @@ local function http_cost(build)
   return costs
 end
 
+local WORKFLOWS = 50
+local WORKFLOW_APP = { ["fsm.lua"] = shell.read "scripts/bench/workflows/fsm.lua" }
+
+-- Returns the cost of a workflow of three calls. The benchmark acts as the worker, so that both
+-- programs get the same commands.
+local function workflow_cost(program)
+  local c <close> = callgrind.attach(cluster.new {
+    nodes = 1,
+    wrap = function(_, _, _, arguments) return program, arguments end,
+  })
+  c.app = c.folder .. "/app"
+  shell.write_files(c.app, WORKFLOW_APP)
+  local client, started = c:client(callgrind.start(c)), 0
+  local function command(name, arguments)
+    local response =
+      assert(client:request("POST", "/v1/command/" .. name, json.encode(arguments)))
+    assert(response.status == 200, response.body)
+    return json.decode(response.body)
+  end
+  local function run()
+    for _ = 1, WORKFLOWS do
+      started = started + 1
+      command("flows.start", { id = "w" .. started, name = "in_node", input = 0 })
+      local work = { actions = { "plus" }, take = 1 }
+      for _ = 1, 3 do
+        local call = command("flows.work", work).calls[1]
+        work.answers = { { key = call.key, token = call.token, result = call.input + 1 } }
+      end
+      command("flows.work", work)
+    end
+  end
+  run() -- This fills pools and buffers.
+  local instructions = callgrind.count(c, run)
+  local counts = json.decode(client:request("GET", "/v1/query/flows.counts").body)
+  assert(counts.done == started, "not all workflows are done")
+  client:close()
+  return { node = { instructions = instructions / WORKFLOWS } }
+end
+
 local function section(name, method, roles)
   local function measure(build)
     if method == "route" then return route_cost(build.program) end
+    if method == "workflow" then return workflow_cost(build.program) end
     if method == "HTTP put" then return http_cost(build) end
     return cost.of_program(build.program, { method })[method]
   end
@@ -127,6 +168,7 @@ kit.main({
   section("gets", "get", { "leader" }),
   section("http", "HTTP put", { "direct", "routed" }),
   section("routes", "route", { "node and worker" }),
+  section("workflows", "workflow", { "node" }),
 }, function()
   print(("Instructions for one request. Means of %d clusters."):format(options.rounds))
   kit.markdown(rows)
