@@ -101,7 +101,6 @@ describe("under the simulator's faults", function()
     "queue",
     "quota",
     "scheduler",
-    "mailer",
     "warehouse",
     "consul",
   } do

@@ -23,10 +23,7 @@ local APPS = {
   },
   leaderboard = { public = "GET /, top", read = "player", write = "remove, score" },
   locks = { read = "locks.holder", write = "locks.acquire, locks.release" },
-  mailer = {
-    read = "outbox.ready, quota.used",
-    write = "outbox.ack, outbox.fail, outbox.release, outbox.renew, outbox.take, send",
-  },
+  mcp = { write = "DELETE /mcp, GET /mcp, POST /mcp" },
   orders = { read = "flows.result, totals", write = "order, stock" },
   queue = {
     read = "queue.counts, queue.ready",

@@ -47,9 +47,9 @@ describe("the commands of", function()
     "orders",
     "quota",
     "scheduler",
-    "mailer",
     "consul",
     "streams",
+    "mcp",
   } do
     local title = ("the README of %s print the output that it shows"):format(name)
     cluster.it(title .. (QUICK[name] and "" or " #extra"), function()

@@ -335,7 +335,16 @@ end]]
   end)
 
   it("adds no time zones to the bundle of an app that does not ask for them", function()
-    for path in pairs((fsm.files(fsm.bundle "examples/mailer"))) do
+    local folder <close> = shell.folder()
+    shell.write(
+      folder.path .. "/fsm.lua",
+      [[
+      local fsm = require "moonclave.fsm" { version = 1 }
+      fsm.use("scheduler", require "moonclave.scheduler", { commands = { "report" } })
+      function fsm.commands.report() end
+      return fsm]]
+    )
+    for path in pairs((fsm.files(fsm.bundle(folder.path)))) do
       assert.is_nil(path:find "timezones")
     end
   end)

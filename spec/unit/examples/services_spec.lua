@@ -1,4 +1,4 @@
--- The guarantees of the locks, bank, leaderboard, queue and mailer examples, tested in simulated
+-- The guarantees of the locks, bank, leaderboard and queue examples, tested in simulated
 -- clusters with virtual time.
 local apps = require "support.workflows"
 local machines = require "support.fsm"
@@ -260,36 +260,6 @@ describe("the queue example", function()
     local job = run("queue.take", {})
     run("queue.ack", { id = job.id, token = job.token })
   end)
-end)
-
-describe("the mailer example", function()
-  it(
-    "takes from the quota and queues in one transaction, and queues a report on time "
-      .. "under any leader",
-    function()
-      local c <close> = sim.cluster { app = "examples/mailer" }
-      local function send(delay_ms)
-        return c:command("send", { from = "a", to = "b", text = "", delay_ms = delay_ms })
-      end
-      assert.equal("bad_request", rejection(send(-1)))
-      assert(send() and send() and send())
-      assert.equal("exhausted", rejection(send()))
-      assert.equal(
-        "bad_request",
-        rejection(c:command("quota.take", { name = "a", limit = 100 }))
-      )
-      assert(
-        c:command("scheduler.set", { name = "daily", cron = "0 * * * * *", command = "report" })
-      )
-      c:crash(c:leader())
-      c:run(60.5)
-      assert.equal(4, c:query("outbox.counts", {}).pushed)
-      for _ = 1, 3 do
-        c:command("outbox.take", {})
-      end
-      assert.equal("3 sent, 0 undeliverable", c:command("outbox.take", {}).body.text)
-    end
-  )
 end)
 
 describe("the failures of jobs and schedules", function()

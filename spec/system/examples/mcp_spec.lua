@@ -1,0 +1,27 @@
+-- Runs of scripts/verify/mcp.
+local depth = require "support.depth"
+local shell = require "support.shell"
+
+local RUN = "lua5.4 scripts/verify/mcp/run.lua %s"
+
+describe("examples/mcp on real nodes #extra", function()
+  local has_node = shell.has "build/mcp/node/bin/node"
+    or shell.run "node --version | grep -qE '^v(2[2-9]|[3-9][0-9])'" == 0
+  if not has_node or not shell.has "build/mcp/node_modules/.bin/conformance" then
+    return pending "needs Node.js 22, and the packages that scripts/deps --mcp installs"
+  end
+
+  it("passes the whole conformance suite", function()
+    local code, output = shell.run(RUN, "conformance")
+    assert.equal(0, code, output)
+    assert.matches("Total: 46 passed, 0 failed", output)
+  end)
+
+  it("finishes the official SDK's calls through kills of the leader and a rollback", function()
+    local kills = depth(1, 2)
+    local code, output = shell.run(RUN, "kills " .. kills)
+    assert.equal(0, code, output)
+    assert.matches(6 * (kills + 1) .. " calls got each message once", output)
+    assert.matches("resumed [1-9]", output)
+  end)
+end)
