@@ -360,6 +360,14 @@ function moonclave.on_rollback(f) end
 ---`moonclave.savepoint` or `moonclave.limited`, which restore the original caller when they return.
 function moonclave.as_app() end
 
+---Calls a function that finds the libraries in `fsm.reset_after_each_call` as they were loaded, and
+---returns its results. Afterwards the libraries are as the caller had left them, so the function
+---must not return their tables. A module uses this to keep unrelated work in one command apart.
+---@param f function
+---@param ... any The function's arguments.
+---@return any ...
+function moonclave.with_fresh_libraries(f, ...) end
+
 ---Calls a function with a limit on its steps (roughly, Lua instructions), so that a command can
 ---survive an endless loop in it. The function runs in a [savepoint](#moonclavesavepoint). If the
 ---function exceeds this limit or overflows the stack, its changes are rolled back, and the call

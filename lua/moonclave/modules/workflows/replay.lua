@@ -706,16 +706,7 @@ local function version_of(world, run)
   return math.min(run.version, world.versions[run.name] or 1)
 end
 
----Runs a workflow's function over its history `steps`, and appends new steps to the history. `dry`
----is nil, "check" or "lines". Returns the pass, which has one of these fields unless the workflow
----is waiting:
----  bug      as for runs.suspend, or with `is_temporary` if the wake-up must be rolled back and wait
----  restart  holds the `input` and the first `steps` of the next round
----  ended    together with `result` or `error`
----It also has `corrected` if it has changed the name of a step (compensations.is_unserved).
----A dry pass has `would_go_on` if another pass would have added a step, or decided a race.
----If `dry` is "lines", the pass also has `lines`: the debug.getinfo of each step, by its place.
-function M.run(world, run, steps, dry)
+local function run_pass(world, run, steps, dry)
   local recorded, known = {}, #steps
   for i = 1, known do
     recorded[steps[i].place] = not history.is_detached(steps[i]) and steps[i]
@@ -762,6 +753,19 @@ function M.run(world, run, steps, dry)
   end
   pass.ended, pass[returned and "result" or "error"] = true, text
   return pass
+end
+
+---Runs a workflow's function over its history `steps`, and appends new steps to the history. `dry`
+---is nil, "check" or "lines". Returns the pass, which has one of these fields unless the workflow
+---is waiting:
+---  bug      as for runs.suspend, or with `is_temporary` if the wake-up must be rolled back and wait
+---  restart  holds the `input` and the first `steps` of the next round
+---  ended    together with `result` or `error`
+---It also has `corrected` if it has changed the name of a step (compensations.is_unserved).
+---A dry pass has `would_go_on` if another pass would have added a step, or decided a race.
+---If `dry` is "lines", the pass also has `lines`: the debug.getinfo of each step, by its place.
+function M.run(world, run, steps, dry)
+  return moonclave.with_fresh_libraries(run_pass, world, run, steps, dry)
 end
 
 return M

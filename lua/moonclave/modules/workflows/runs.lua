@@ -625,8 +625,14 @@ function M.wake_now(world, run)
   state.busy = true
   postponed.begin(world, run)
   if run.batch_size then close_batch(world, run) end
-  local fine, outcome =
-    moonclave.limited(world.options.instructions_max, advance, as_bug, world, run)
+  local fine, outcome = moonclave.with_fresh_libraries(
+    moonclave.limited,
+    world.options.instructions_max,
+    advance,
+    as_bug,
+    world,
+    run
+  )
   state.busy = nil
   if fine then
     if outcome.accepted then outcome.accepted = nil end

@@ -9,6 +9,7 @@
 #include "script/fsm/core/transaction.h"
 #include "script/fsm/handles/expiry.h"
 #include "script/fsm/handles/handles.h"
+#include "script/sandbox/write_guards/reset.h"
 #include "script/values.h"
 
 #define SAVEPOINT_STEPS 20
@@ -141,6 +142,18 @@ static int as_app(lua_State *L)
     return 0;
 }
 
+static int with_fresh_libraries(lua_State *L)
+{
+    luaL_checktype(L, 1, LUA_TFUNCTION);
+    if (!reset_is_enabled(L)) {
+        lua_call(L, lua_gettop(L) - 1, LUA_MULTRET);
+        return lua_gettop(L);
+    }
+    const int status = reset_pcall(L, lua_gettop(L) - 1, LUA_MULTRET);
+    budget_rethrow(L, status);
+    return status == LUA_OK ? lua_gettop(L) : lua_error(L);
+}
+
 /* ---- catching rejections ---- */
 
 /* Returns true for a rejection, except one of arguments that do not match their declaration. */
@@ -224,6 +237,7 @@ static int pure(lua_State *L)
 const luaL_Reg fsm_control_functions[] = {{"savepoint", savepoint},
                                           {"limited", limited},
                                           {"as_app", as_app},
+                                          {"with_fresh_libraries", with_fresh_libraries},
                                           {"stoppable", stoppable},
                                           {"stop", stop},
                                           {"pure", pure},

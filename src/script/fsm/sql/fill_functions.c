@@ -3,6 +3,7 @@
 #include "script/fsm/sql/fills.h"
 
 #include "script/fsm/core/app.h"
+#include "script/sandbox/write_guards/reset.h"
 #include "script/values.h"
 
 #include <stdio.h>
@@ -161,7 +162,7 @@ static bool call_function(lua_State *L, struct fill fill, struct slice row, int 
     lua_pushvalue(L, function);
     push_inputs(L, fill, row, function + 1);
     fsm->mode = FSM_QUERY;
-    const int status = lua_pcall(L, 1, 1, 0);
+    const int status = reset_pcall(L, 1, 1);
     fsm->mode = mode;
     if (may_fail) violation_forgive(L, status);
     budget_rethrow(L, status);

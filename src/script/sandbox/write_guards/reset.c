@@ -188,11 +188,22 @@ static void restore_upvalue(lua_State *L, int saved)
     lua_setupvalue(L, -3, (int)lua_tointeger(L, -2));
 }
 
+/* Writes the values of the log on top of the stack to their places, and pops the log. */
+static void apply_log(lua_State *L)
+{
+    const int log = lua_gettop(L), place = log + 1, saved = log + 2;
+    for (lua_pushnil(L); lua_next(L, log); lua_settop(L, place))
+        lua_istable(L, place) ? restore_table(L, place, saved) : restore_upvalue(L, saved);
+    lua_pop(L, 1);
+}
+
 static int restore_all(lua_State *L)
 {
-    if (lua_rawgetp(L, LUA_REGISTRYINDEX, &log_key) == LUA_TNIL) return 0;
-    for (lua_pushnil(L); lua_next(L, 1); lua_settop(L, 2))
-        lua_istable(L, 2) ? restore_table(L, 2, 3) : restore_upvalue(L, 3);
+    if (lua_rawgetp(L, LUA_REGISTRYINDEX, &log_key) == LUA_TNIL) {
+        lua_pop(L, 1);
+        return 0;
+    }
+    apply_log(L);
     lua_pushnil(L);
     lua_rawsetp(L, LUA_REGISTRYINDEX, &log_key);
     return 0;
@@ -205,4 +216,84 @@ void reset_undo(lua_State *L)
     if (lua_pcall(L, 0, 0, 0) == LUA_OK) return;
     assert(budget_of(L)->exhausted);
     lua_pop(L, 1);
+}
+
+/* ---- a call within a call ---- */
+
+/* Pushes a table like `saved`, with the values that the table at `at` has now. */
+static void push_current_fields(lua_State *L, int at, int saved)
+{
+    lua_newtable(L);
+    const int current = lua_gettop(L), key = current + 1;
+    for (lua_pushnil(L); lua_next(L, saved); lua_settop(L, key)) {
+        budget_charge(L, RESET_SAVE_STEPS);
+        lua_pushvalue(L, key);
+        if (lua_touserdata(L, key) == &metatable_key) {
+            /* The reason is the same as in reset_save_metatable. */
+            if (luaL_getmetafield(L, at, "__gc") != LUA_TNIL) frozen_reject(L);
+            if (!lua_getmetatable(L, at)) lua_pushnil(L);
+        } else {
+            lua_pushvalue(L, key);
+            lua_rawget(L, at);
+        }
+        if (lua_isnil(L, -1)) {
+            lua_pop(L, 1);
+            lua_pushlightuserdata(L, &nil_value);
+        }
+        lua_rawset(L, current);
+    }
+}
+
+/* Pushes a list like `saved`, with the value that the upvalue has now. */
+static void push_current_upvalue(lua_State *L, int saved)
+{
+    budget_charge(L, RESET_SAVE_STEPS);
+    lua_createtable(L, SAVED_VALUE, 0);
+    const int current = lua_gettop(L);
+    lua_rawgeti(L, saved, SAVED_FUNCTION);
+    lua_rawgeti(L, saved, SAVED_NUMBER);
+    lua_getupvalue(L, -2, (int)lua_tointeger(L, -1));
+    for (int field = SAVED_VALUE; field >= SAVED_FUNCTION; field--)
+        lua_rawseti(L, current, field);
+}
+
+/* Pushes a log with the current values of the places in the log on top, or nil if that is nil. */
+static void push_redo_log(lua_State *L)
+{
+    const int log = lua_gettop(L), redo = log + 1, place = log + 2, saved = log + 3;
+    if (lua_isnil(L, log)) {
+        lua_pushnil(L);
+        return;
+    }
+    lua_newtable(L);
+    for (lua_pushnil(L); lua_next(L, log); lua_settop(L, place)) {
+        lua_pushvalue(L, place);
+        lua_istable(L, place) ? push_current_fields(L, place, saved)
+                              : push_current_upvalue(L, saved);
+        lua_rawset(L, redo);
+    }
+}
+
+/* Whenever this may raise an error, the registry's log covers every changed place. */
+int reset_pcall(lua_State *L, int arguments, int results)
+{
+    if (!reset_is_enabled(L)) return lua_pcall(L, arguments, results, 0);
+    const int log = lua_gettop(L) - arguments, redo = log + 1;
+    luaL_checkstack(L, LUA_MINSTACK, NULL);
+    lua_rawgetp(L, LUA_REGISTRYINDEX, &log_key);
+    push_redo_log(L);
+    lua_rotate(L, log, 2);
+    restore_all(L);
+    const int status = lua_pcall(L, arguments, results, 0);
+    luaL_checkstack(L, LUA_MINSTACK, NULL);
+    restore_all(L);
+    if (!lua_isnil(L, log)) {
+        lua_pushvalue(L, log);
+        lua_rawsetp(L, LUA_REGISTRYINDEX, &log_key);
+        lua_pushvalue(L, redo);
+        apply_log(L);
+    }
+    lua_remove(L, redo);
+    lua_remove(L, log);
+    return status;
 }

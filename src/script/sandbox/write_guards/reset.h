@@ -50,6 +50,10 @@ void reset_rawset(lua_State *L, int at);
  * function. They charge steps. */
 void reset_save_metatable(lua_State *L, int at);
 void reset_save_upvalue(lua_State *L, int at, int upvalue);
+/* Works like lua_pcall without a message handler, but the function finds the libraries as they were
+ * loaded, and the caller afterwards finds them as it had left them. Charges steps, so it may raise
+ * an error itself. */
+int reset_pcall(lua_State *L, int arguments, int results);
 /* Restores all saved values, after budget_finish. Never raises, but may set budget.exhausted. */
 void reset_undo(lua_State *L);
 
