@@ -15,6 +15,11 @@ local PAGE_SHARE = 0.25 -- A page ends early when its items take this share of v
 -- Retrying may add a little to the state, and the work that is retried may be what frees space.
 local EXCESS_PERCENT = 5
 
+-- The code and the text of the failed runs that remain after a retry of a repeating timer.
+local NOT_KEPT = "$not_kept"
+local NOT_KEPT_TEXT = "these runs never happened, because only the latest failed run was kept and "
+  .. "retried: do their work in another way, and then dismiss them"
+
 local KNOWN = {
   ["$failures"] = "after kind limit",
   ["$failures.dismiss"] = "after all dry_run id kind limit",
@@ -35,11 +40,17 @@ local function timer_kind(command, total)
     if not timers.has_command(command) then
       reject("conflict", "the app has no command %s: deploy it again, or dismiss", command)
     end
-    timers.retry(command, id)
+    if select(4, timers.describe(command, id)) == NOT_KEPT then
+      reject("conflict", "timer %d: %s", id, NOT_KEPT_TEXT)
+    end
+    timers.retry(command, id, NOT_KEPT)
   end
   function kind.dismiss(id) timers.dismiss(command, id) end
   function kind.describe(id)
     local times, failed, due, code, message, given = timers.describe(command, id)
+    if code == NOT_KEPT then
+      return { arguments = given, error = NOT_KEPT_TEXT, count = times }
+    end
     local text = code == "command_failed" and message or ("%s: %s"):format(code, message)
     return { arguments = given, error = text, count = times, failed = failed, due = due }
   end

@@ -119,6 +119,25 @@ describe("failed background work", function()
       end
     )
 
+    it("still lists the earlier runs of a repeating timer after a retry", function()
+      local c <close> = start "broken"
+      local id = c:command "every"
+      c:run(42)
+      assert.equal(1, c:retry "timer:work")
+      c:run(1)
+      assert.equal(4, c:failures("timer:work")[1].count)
+      correct(c)
+      assert.equal(1, c:retry "timer:work")
+      c:run(1)
+      local item = c:failures("timer:work")[1]
+      assert.same({ 1, 3 }, { #c:query "runs", item.count })
+      assert.matches("^these runs never happened", item.error)
+      assert.equal("conflict", select(2, c:retry("timer:work", id)).code)
+      assert.equal(1, c:dismiss "timer:work")
+      c:run(10)
+      assert.same({ "", 2 }, { kinds(c), #c:query "runs" })
+    end)
+
     it("is not lost if its timer repeats, and its retry is rejected for a while", function()
       local c <close> = start "broken"
       c:command "every"

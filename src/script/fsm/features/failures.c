@@ -54,6 +54,23 @@ static struct failure read_failure(const struct fsm *fsm, struct slice command, 
     return failure;
 }
 
+/* Call this within a transaction. The failure may borrow from the one that it replaces. */
+static void write_failure(struct fsm *fsm, struct slice command, int64_t id, struct failure failure)
+{
+    struct buffer *bytes = &fsm->scratch;
+    buffer_clear(bytes);
+    mp_write_array(bytes, 5);
+    mp_write_u64(bytes, failure.count);
+    mp_write_u64(bytes, failure.stored_ms);
+    mp_write_string(bytes, failure.code);
+    fsm_write_portable(bytes, failure.message);
+    mp_write_string(bytes, failure.timer);
+    system_root_extend(fsm, PART_FAILURES);
+    struct state_table *failures = state_make_table(
+        fsm->state, system_root_table(fsm, PART_FAILURES), state_key_string(command));
+    state_put(fsm->state, failures, state_key_integer(id), state_string(buffer_slice(bytes)));
+}
+
 /* `command` may be borrowed from the key that this removes. */
 static void remove_failure(struct fsm *fsm, struct slice command, int64_t id)
 {
@@ -88,19 +105,13 @@ void failures_keep(struct fsm *fsm, const struct machine_timer *timer, uint64_t 
     const int64_t id = (int64_t)timer->id;
     /* Without its message, a failure takes about as much space as its timer did. */
     if (fsm_exceeds_limit(fsm)) message = slice_text("see the log");
-    struct buffer *bytes = &fsm->scratch;
-    buffer_clear(bytes);
-    mp_write_array(bytes, 5);
-    mp_write_u64(bytes, read_failure(fsm, timer->command, id).count + 1);
-    mp_write_u64(bytes, system_root_stored_ms(fsm, time_ms));
-    mp_write_string(bytes, code);
-    fsm_write_portable(bytes, message);
-    mp_write_string(bytes, buffer_slice(&fsm->fired->stored));
+    const struct failure failure = {.count = read_failure(fsm, timer->command, id).count + 1,
+                                    .stored_ms = system_root_stored_ms(fsm, time_ms),
+                                    .code = code,
+                                    .message = message,
+                                    .timer = buffer_slice(&fsm->fired->stored)};
     state_begin(fsm->state);
-    system_root_extend(fsm, PART_FAILURES);
-    struct state_table *failures = state_make_table(
-        fsm->state, system_root_table(fsm, PART_FAILURES), state_key_string(timer->command));
-    state_put(fsm->state, failures, state_key_integer(id), state_string(buffer_slice(bytes)));
+    write_failure(fsm, timer->command, id, failure);
     state_commit(fsm->state);
 }
 
@@ -228,7 +239,8 @@ static int timers_dismiss(lua_State *L)
     return 0;
 }
 
-/* (command, id) */
+/* (command, id, code). Only the latest run of a repeating timer can be retried. Its earlier failed
+ * runs remain as a failure with this code. */
 static int timers_retry(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
@@ -236,7 +248,12 @@ static int timers_retry(lua_State *L)
     budget_charge_bytes(L, timer.size);
     timers_put_back(fsm, (uint64_t)lua_tointeger(L, 2),
                     system_root_stored_ms(fsm, fsm->entry.time_ms), timer);
-    return timers_dismiss(L);
+    struct failure earlier = check_failure(L);
+    if (--earlier.count == 0) return timers_dismiss(L);
+    earlier.code = sandbox_check_text(L, 3);
+    earlier.message = slice_text("");
+    write_failure(fsm, value_text(L, 1), lua_tointeger(L, 2), earlier);
+    return 0;
 }
 
 /* (command) -> whether the app has it */
