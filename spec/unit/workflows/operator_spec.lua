@@ -60,7 +60,7 @@ describe("the dry run of a dismissal", function()
   end)
 end)
 
-local function bug_answer() return { failure = "a typo", bug = true } end
+local function bug_answer() return { failure = "a typo", status = 500 } end
 
 describe("an action that has no attempts left", function()
   local function assert_repeated_only_by_operator(source, retry)
@@ -123,7 +123,7 @@ describe("an action that has no attempts left", function()
       flow:wait "never"
     end]]
     app:start "w"
-    app:answer(app:take("book")[1], { failure = "down" })
+    app:answer(app:take("book")[1], { failure = "down", status = 503 })
     app:answer(app:take("mail")[1], bug_answer())
     app:must("flows.cancel", { id = "w" })
     assert.same({ {}, "suspended" }, { app:take "mail", app:get("w").status })

@@ -100,6 +100,37 @@ describe("background work that fails", function()
     assert.not_matches("fix_app", (run(c, "health")))
   end)
 
+  cluster.it(
+    "is named by the deploy that leaves it, and by the question that dismisses it",
+    function()
+      local folder <close> = shell.folder()
+      local app = [[
+      local fsm = require "moonclave.fsm" { version = 1 }
+      local flows = fsm.use("flows", require "moonclave.workflows")
+      function flows.define.invoice(flow, n)
+        if n == 3 then flow:call("mail", n, { attempts = 1 }) end
+      end
+      function flows.define.bill(flow) flow:map("invoice", { 1, 2, 3 }) end
+      return fsm]]
+      shell.write(folder.path .. "/fsm.lua", app)
+      shell.write(
+        folder.path .. "/api.lua",
+        'return { actions = { mail = function() error "x" end } }'
+      )
+      local c <close> = cluster.started { nodes = 1, app = folder.path }
+      c:http("n1", "POST", "/v1/command/flows.start", '{"id":"w","name":"bill"}')
+      await_kinds(c, "flows")
+      shell.write(folder.path .. "/fsm.lua", app .. " -- A comment.")
+      local report = run(c, "deploy", folder.path, "--yes"):gsub("%s+", " ")
+      has(
+        report,
+        "does not resume 1 suspended workflow, because an action has no attempts left"
+      )
+      has(report, "moonclave failures flows --retry --all")
+      has(run(c, "failures", "flows", "--dismiss", "--all"), '"w" (bill) with 3 children')
+    end
+  )
+
   cluster.it("asks before a retry restarts a schedule's workflow #extra", function()
     local folder <close> = shell.folder()
     local app = [[
