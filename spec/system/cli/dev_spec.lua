@@ -203,7 +203,7 @@ describe("moonclave dev", function()
         "return fsm",
         [[
         fsm.commands.odd = require "odd"
-        function fsm.commands.later(_, c, ctx) ctx.after(1, c.name, { why = "late" }) end
+        function fsm.commands.later(_, c, ctx) ctx.after(1, c.name, c.with) end
         return fsm]]
       )
       author.start("--nodes=1", "--no-open")
@@ -212,10 +212,10 @@ describe("moonclave dev", function()
       author.sees "[not there] shop/odd.lua:2: error(c.why"
       author.asks("/v1/command/odd", '{"why":"now"}')
       author.sees "odd failed: now shop/odd.lua:2: error(c.why"
-      author.asks("/v1/command/later", '{"name":"odd"}')
+      author.asks("/v1/command/later", '{"name":"odd","with":{"why":"late"}}')
       author.sees "odd failed: late shop/odd.lua:2: error(c.why"
-      author.asks("/v1/command/later", '{"name":"add"}')
-      author.sees "(add) failed at index NUMBER: bad_request"
+      author.asks("/v1/command/later", '{"name":"take","with":{"name":"fig","count":1}}')
+      author.sees "(take) failed at index NUMBER: not_enough"
       assert.not_matches("(odd) failed at index", author.screen:text(), 1, true)
       assert.not_matches("the app is loaded", author.screen:text())
       author.save("api.lua", "error 'early'")
