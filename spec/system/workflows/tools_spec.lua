@@ -175,6 +175,12 @@ describe("moonclave deploy", function()
       write(1, "abe")
       has(expect.exit(0, deploy()), "suspends  1 open workflow")
       reaches "suspended"
+      write(1, "amy")
+      has(
+        expect.exit(0, deploy()),
+        "leaves    1 suspended workflow",
+        '! "w"  fsm.lua:1: step 1'
+      )
     end
   )
 end)

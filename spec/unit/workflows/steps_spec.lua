@@ -668,7 +668,7 @@ describe("compensations", function()
   end)
 end)
 
-describe("a workflow is suspended, and its wake-up is rolled back,", function()
+describe("a workflow is suspended, and keeps its earlier command,", function()
   for _, row in ipairs {
     { "by a bug", "\nreturn input.x.y", "fsm.lua:2: attempt to index", "fsm.lua:2" },
     {
@@ -724,6 +724,7 @@ describe("a workflow is suspended, and its wake-up is rolled back,", function()
       "by a history that is too large",
       "for _ = 1, 30 do flow:add_compensation('x', ('x'):rep(200000)) end flow:wait 'x'",
       "the history has more than",
+      after_cancel = "compensating",
       options = "{ instructions_max = 50000000 }",
       settings = { command_steps_max = 100000000 },
     },
@@ -784,10 +785,15 @@ describe("a workflow is suspended, and its wake-up is rolled back,", function()
         row.settings
       )
       app:start("w", {})
-      assert.same({ "suspended", "" }, { app:signal("w", "go").status, app:notes() })
+      app:signal("w", "go")
+      app:pass()
+      assert.same({ "suspended", "a" }, { app:get "w".status, app:notes() })
       has(app:get "w".problem, row[3])
       if row[4] then assert.equal(row[4], app:get "w".traceback:match "^%S+") end
-      assert.equal("cancelled", app:must("flows.cancel", { id = "w" }).status)
+      assert.equal(
+        row.after_cancel or "cancelled",
+        app:must("flows.cancel", { id = "w" }).status
+      )
     end)
   end
 

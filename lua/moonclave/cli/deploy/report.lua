@@ -211,6 +211,7 @@ function M.complete(found)
     table.insert(report.warnings, warning)
   end
   report.takes_ms, report.suspends = trial.took_ms, trial.unfit
+  report.leaves_suspended = trial.still_unfit
   report.tried = {
     commands = commands.tried,
     failed_after = commands.after,
@@ -347,11 +348,12 @@ local function add_timers(lines, timers)
   add_skipped(lines, timers.skipped, "timer")
 end
 
-local function add_suspended(lines, unfit)
+local function add_suspended(lines, unfit, heading, noun)
   add(
     lines,
-    "suspends  %s, until a version that fits is deployed",
-    format.plural(unfit.count, "open workflow")
+    "%-9s %s, until a version that fits is deployed",
+    heading,
+    format.plural(unfit.count, noun)
   )
   for _, one in ipairs(unfit.first) do
     add(lines, "          ! %s  %s", printer.quote(one.id), one.problem)
@@ -476,7 +478,12 @@ function M.text(found)
     if report.takes_ms >= LONG_MS then add(lines, "          %s", NOT_MEASURED) end
     if version then add_commands(lines, found) end
     if report.timers then add_timers(lines, report.timers) end
-    if report.suspends then add_suspended(lines, report.suspends) end
+    if report.suspends then
+      add_suspended(lines, report.suspends, "suspends", "open workflow")
+    end
+    if report.leaves_suspended then
+      add_suspended(lines, report.leaves_suspended, "leaves", "suspended workflow")
+    end
   end
   if report.dormant then add_all(lines, "dormant", report.dormant) end
   if report.drops_dormant then add_all(lines, "drops", report.drops_dormant) end

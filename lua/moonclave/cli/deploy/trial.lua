@@ -253,7 +253,8 @@ local function run(reader, about, bundle, log, options, cache)
   trial.rows = rows.between(written, cache, old, new)
   trial.dormant = new:dormant()
   function trial.try_rollback() return trial.had_app and try_rollback(new, app, entry) or nil end
-  trial.machine, trial.unfit = new, workflows.unfit(new)
+  trial.machine, trial.unfit = new, workflows.unfit(new, false)
+  trial.still_unfit = workflows.unfit(new, true)
   each_piece(new, function(bytes) trial.bytes_after = trial.bytes_after + #bytes end)
   if trial.had_app and round_trip.is_rollback(old, new) then
     trial.round_trip = round_trip.run {
@@ -290,7 +291,7 @@ end
 --   timers                     the result of timers.try
 --   retryable                  the result of timers.retryable
 --   exhausted                  the result of workflows.exhausted
---   unfit                      the result of workflows.unfit
+--   unfit, still_unfit         the results of workflows.unfit
 --   sql                        the result of schema.compare
 --   unchecked                  the result of rows.unchecked
 --   builds                     the indexes and references that would not be ready, by name

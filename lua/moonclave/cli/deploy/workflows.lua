@@ -26,14 +26,16 @@ end
 
 -- Returns the workflows that do not fit the version that `machine` has just switched to
 -- (lua/moonclave/modules/workflows/deploy.lua), as { count, first = { { id, problem }, ... } }, or
--- nil.
-function M.unfit(machine)
+-- nil. `were_suspended` chooses between those that were already suspended, and the others.
+function M.unfit(machine, were_suspended)
   local found = { count = 0, first = {} }
   for _, name in ipairs(modules.named(machine, "workflows")) do
     for id, problem in tree.entries(machine, nil, name, "unfit") do
-      found.count = found.count + 1
-      if found.count <= NAMED_MAX then
-        found.first[found.count] = { id = id, problem = problem }
+      if (tree.get(machine, nil, name, "runs", "suspended", id) ~= nil) == were_suspended then
+        found.count = found.count + 1
+        if found.count <= NAMED_MAX then
+          found.first[found.count] = { id = id, problem = problem }
+        end
       end
     end
   end

@@ -71,7 +71,7 @@ local function check_held(world)
   end
 end
 
--- Fills state.unfit. Returns the number of suspended workflows that do not fit either, and the
+-- Fills state.unfit. Returns the number of its workflows that were already suspended, and the
 -- number of workflows that were not replayed. After deploy_check_max steps, a workflow is replayed
 -- only if it is the first with its name, version and number of steps.
 local function check(world)
@@ -86,11 +86,8 @@ local function check(world)
         seen[kind] = true
         left = left - math.max(1, length) - runs.size(run) // BYTES_PER_STEP
         local wrong = objection(world, run)
-        if wrong and status == "suspended" then
-          still_suspended = still_suspended + 1
-        elseif wrong then
-          state.unfit[id] = values.cut(failures.message(wrong))
-        end
+        if wrong then state.unfit[id] = values.cut(failures.message(wrong)) end
+        if wrong and status == "suspended" then still_suspended = still_suspended + 1 end
       else
         skipped = skipped + 1
       end

@@ -67,6 +67,13 @@ local function bug(pass, format, ...)
   stop(pass)
 end
 
+-- Ends the pass because the code does not fit the history. Such a pass keeps none of its steps, or
+-- the history would fit neither version of the code.
+local function misfit(pass, ...)
+  pass.world.cut = nil
+  bug(pass, ...)
+end
+
 local function purely(body, ...)
   moonclave.pure(true)
   return body(...)
@@ -94,6 +101,18 @@ end
 
 -- ---- the history ----
 
+-- Notes that the steps so far are complete, so that a later bug can cut the history here (M.cut).
+-- `must_stay` is true for a command that has succeeded, and for flow:now.
+local function keep(pass, must_stay)
+  local world = pass.world
+  if not (must_stay or world.cut) then return end
+  world.cut, pass.is_tainted = #pass.steps, nil
+  local repeated = pass.run.repeated
+  if not repeated or world.cut < repeated.cut then return end
+  pass.bug = copy(repeated.bug)
+  stop(pass)
+end
+
 local function encode(pass, step, what, value)
   local text, wrong = values.encode(value)
   if wrong then bug(pass, "the %s of %s %s", what, history.title(step), wrong) end
@@ -108,7 +127,7 @@ local function compare_input(pass, step, fingerprint)
   if not (accepted and accepted[step.name or step.kind]) then
     local change = history.describe_change(step.fingerprint, fingerprint)
     local advice = pass.branch ~= "" and SHARED_VARIABLE or ""
-    bug(pass, "step %s, %s, %s%s", step.place, history.title(step), change, advice)
+    misfit(pass, "step %s, %s, %s%s", step.place, history.title(step), change, advice)
   end
   step.fingerprint = fingerprint
 end
@@ -141,6 +160,7 @@ local function correct_name(pass, step, kind, name, input)
   end
   if not pass.dry then calls.drop(world, calls.key(pass.run, step)) end
   step.name, step.label, step.calling, pass.corrected = name, nil, nil, true
+  pass.is_tainted = true
   return true
 end
 
@@ -173,7 +193,7 @@ local function next_step(flow, kind, name, input, surplus)
     end
     if step.kind ~= kind or step.name ~= name then
       local now = history.title { kind = kind, name = name }
-      bug(pass, "step %s was %s, and is now %s", place, history.title(step), now)
+      misfit(pass, "step %s was %s, and is now %s", place, history.title(step), now)
     end
     compare_input(pass, step, history.fingerprint(input))
     if step.done and (kind == "all" or kind == "first") then note_ended_branches(pass, step) end
@@ -182,7 +202,7 @@ local function next_step(flow, kind, name, input, surplus)
   end
   if not pass.draining and is_in_ended_branch(pass, place) then
     local now = history.title { kind = kind, name = name }
-    bug(pass, "step %s, %s, is new in a branch that had ended", place, now)
+    misfit(pass, "step %s, %s, is new in a branch that had ended", place, now)
   end
   if pass.draining and not WHILE_DRAINING[kind] then stop(pass) end
   if pass.dry then hold_back(pass) end
@@ -329,7 +349,7 @@ local function compare_compensation(pass, step, given)
     local had = step.compensation and "the compensation " .. step.compensation
       or "no compensation"
     local message = "step %s, %s, had %s, and now has %s"
-    bug(pass, message, step.place, history.title(step), had, name or "none")
+    misfit(pass, message, step.place, history.title(step), had, name or "none")
   end
   declare(pass, step, given)
   pass.corrected = true
@@ -354,27 +374,26 @@ end
 
 -- ---- steps that complete immediately ----
 
--- Stops a branch at its new step, which a later pass will find new again.
+-- Stops the function or a branch at its new step, which a later pass will find new again. The
+-- queries just before the step run again with it, so that it does not act on old results.
 local function postpone(pass)
-  pass.steps[#pass.steps] = nil
+  local steps, position = pass.steps, pass.position
+  repeat
+    steps[#steps], position = nil, position - 1
+    local last = steps[#steps]
+    local is_new_query = last and last.kind == "query" and pass.recorded[last.place] == nil
+  until not is_new_query or last ~= pass.trail[position]
   stop(pass)
 end
 
 -- Handles a new step that has met a temporary error (postponed.lua). A branch that drains ends
 -- there, as at any other step that would wait.
 local function wait_to_repeat(pass, step, err)
-  local is_branch, steps = pass.branch ~= "", pass.steps
+  local is_branch = pass.branch ~= ""
   if not (is_branch and pass.draining) then postponed.note(pass.world, step, err) end
-  if is_branch then postpone(pass) end
   -- A cancel must not pass over the compensations that follow a query.
-  if pass.draining then pass.bug = { is_temporary = true } end
-  -- The queries just before the step run again with it, so that it does not act on old results.
-  repeat
-    steps[#steps] = nil
-    local last = steps[#steps]
-    local is_new_query = last and last.kind == "query" and pass.recorded[last.place] == nil
-  until not is_new_query or last.place:find(".", 1, true)
-  stop(pass)
+  if pass.draining and not is_branch then pass.bug = { is_temporary = true } end
+  postpone(pass)
 end
 
 -- Executes a new step by calling `action`, which returns a result, or nil and an error.
@@ -391,6 +410,7 @@ local function perform(pass, step, action, ...)
     stop(pass)
   end
   local field = err and "error" or "result"
+  if step.kind == "command" and not err then pass.is_tainted = true end
   step.done, step[field] = true, encode(pass, step, field, err or result)
   if err and pass.world.ctx.error_kind(err) == "bug" then -- unless the workflow catches it
     step.bug = { step = { kind = step.kind, name = step.name, place = step.place } }
@@ -411,6 +431,12 @@ local function app_step(flow, kind, name, arguments, given, surplus)
     if may_wait and postponed.hold(pass.world, step) then postpone(pass) end
     perform(pass, step, postponed.call, pass.world.ctx, kind, name, arguments)
     if step.compensation then compensations.settle(pass.run, pass.steps, step, step) end
+    if kind == "command" and not step.error then
+      local why = step.compensation
+        and compensations.objection_to(pass.world, pass.steps[#pass.steps])
+      if why then bug(pass, "%s", why) end
+      keep(pass, true)
+    end
   end
   return outcome(pass, step)
 end
@@ -423,13 +449,17 @@ function Flow:now(surplus)
   local pass, step, is_new = next_step(self, "now", nil, nil, surplus)
   if is_new then
     step.done, step.result = true, values.encode(pass.world.ctx.time)
+    keep(pass, true)
   end
   return outcome(pass, step)
 end
 
 function Flow:random(...)
   local pass, step, is_new = next_step(self, "random", nil, ... and { ... })
-  if is_new then perform(pass, step, math.random, ...) end
+  if is_new then
+    perform(pass, step, math.random, ...)
+    keep(pass)
+  end
   return outcome(pass, step)
 end
 
@@ -444,6 +474,7 @@ function Flow:add_compensation(name, input, given, surplus)
   step.options = compensation_options(pass, name, given)
   local why = compensations.objection_to(pass.world, step)
   if why then bug(pass, "%s", why) end
+  if not pass.dry then keep(pass) end
 end
 
 -- ---- steps that wait ----
@@ -461,6 +492,7 @@ function Flow:call(name, input, given, surplus)
     local text = encode(pass, step, "input", input)
     if step.compensation then step.input = text end
     calls.add(pass.world, pass.run, step, text, given or NO_OPTIONS)
+    keep(pass)
   elseif pass.run.accepted then
     accept_input(pass, step, input)
   end
@@ -483,6 +515,7 @@ function Flow:select(name, arguments, surplus)
   end
   if is_new then
     calls.add(pass.world, pass.run, step, encode(pass, step, "input", arguments), NO_OPTIONS)
+    keep(pass)
   elseif pass.run.accepted then
     accept_input(pass, step, arguments)
   end
@@ -506,13 +539,17 @@ end
 
 function Flow:sleep(ms, surplus)
   local pass, step, is_new = next_step(self, "sleep", nil, nil, surplus)
-  if is_new then set_timer(pass, step, ms) end
+  if is_new then
+    set_timer(pass, step, ms)
+    keep(pass)
+  end
   outcome(pass, step)
 end
 
 function Flow:wait(name, timeout_ms, surplus)
   local pass, step, is_new = named_step(self, "wait", name, nil, surplus)
   if is_new and timeout_ms ~= nil then set_timer(pass, step, timeout_ms) end
+  if is_new then keep(pass) end
   return outcome(pass, step)
 end
 
@@ -589,6 +626,7 @@ local function children_step(flow, kind, name, input, given, surplus)
     local inputs = kind == "map" and encode_items(pass, step, input)
       or { encode(pass, step, "input", input) or "null" }
     children.add(pass.world, pass.run, step, inputs, given or NO_OPTIONS)
+    keep(pass)
   end
   return outcome(pass, step)
 end
@@ -637,12 +675,23 @@ local function run_branches(pass, step, branches, decides, force)
       step.decided = i
       postponed.drop(pass.world, step.place .. ".")
       M.drop(pass.world, pass.run, pass.steps, step.place .. ".", force)
+      -- A retry needs the other branches, so an uncaught bug must not have decided the step.
+      if ended == false and bug_of(pass, result) then
+        pass.is_tainted = true
+      else
+        keep(pass)
+      end
     end
     if step.decided == i then decision = ended end
   end
   pass.branch, pass.position, pass.draining, pass.trail = branch, position, draining, trail
   if step.decided and not decides(decision) then
-    bug(pass, "branch %d of step %s had ended it, and does not now", step.decided, step.place)
+    misfit(
+      pass,
+      "branch %d of step %s had ended it, and does not now",
+      step.decided,
+      step.place
+    )
   end
   return results, returned, decision
 end
@@ -706,6 +755,21 @@ local function version_of(world, run)
   return math.min(run.version, world.versions[run.name] or 1)
 end
 
+---Removes the steps after the first `length` from the history of a pass that has met a bug. They
+---have had no effect: they are queries, rejected commands and the failed step.
+function M.cut(steps, length)
+  local reopened = {}
+  for i = #steps, length + 1, -1 do
+    for _, place in ipairs(history.enclosing(steps[i])) do
+      reopened[place] = true
+    end
+    steps[i] = nil
+  end
+  for _, step in ipairs(steps) do
+    if reopened[step.place] then step.done = nil end
+  end
+end
+
 local function run_pass(world, run, steps, dry)
   local recorded, known = {}, #steps
   for i = 1, known do
@@ -727,7 +791,8 @@ local function run_pass(world, run, steps, dry)
   }
   local body = world.define[run.name]
   if not body then
-    return { bug = { message = ("the app no longer defines %s"):format(run.name) } }
+    pass.bug = { message = ("the app no longer defines %s"):format(run.name) }
+    return pass
   end
   local flow = setmetatable(
     { id = run.id, version = pass.version, _pass = pass },
@@ -738,6 +803,7 @@ local function run_pass(world, run, steps, dry)
   for i = 1, known do
     local step = recorded[steps[i].place]
     if step then
+      if not pass.bug then world.cut = nil end
       note_bug(
         pass,
         ("step %s was %s, and is no longer reached"):format(step.place, history.title(step)),
@@ -761,6 +827,8 @@ end
 ---  bug      as for runs.suspend, or with `is_temporary` if the wake-up must be rolled back and wait
 ---  restart  holds the `input` and the first `steps` of the next round
 ---  ended    together with `result` or `error`
+---If the pass has steps that must outlast a bug, it sets world.cut, which is the length for M.cut.
+---It `is_tainted` if it has had an effect since then, which only a rollback can remove.
 ---It also has `corrected` if it has changed the name of a step (compensations.is_unserved).
 ---A dry pass has `would_go_on` if another pass would have added a step, or decided a race.
 ---If `dry` is "lines", the pass also has `lines`: the debug.getinfo of each step, by its place.

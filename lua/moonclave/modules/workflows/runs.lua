@@ -9,8 +9,15 @@
 --                                  last attempt if the operator has accepted a new one)
 --
 -- A wake-up delivers a workflow's oldest event, and runs one pass. The workflow's decisions and the
--- cost of a wake-up therefore do not depend on how many events are queued. A wake-up runs in one
--- savepoint, so a bug leaves the history and the events unchanged.
+-- cost of a wake-up therefore do not depend on how many events are queued.
+--
+-- A pass that meets a bug keeps its commands and flow:now, and the other steps up to the last one
+-- that is not a query. The workflow then `is_interrupted`: its next pass gets no event, so that a
+-- later timeout cannot overtake the event that was delivered. If there is no command or flow:now to
+-- keep, the savepoint of the wake-up is rolled back, and the event stays queued.
+--
+-- Some bugs always need that rollback, such as an exhausted budget. The pass is then `repeated`:
+-- it runs again up to the `cut` after its last completed step, and ends there with the same `bug`.
 --
 -- With hundreds of waiting branches, one pass for each event is expensive, and most passes only
 -- find that the workflow still waits. After such a pass the workflow collects a *batch*: up to
@@ -131,6 +138,7 @@ end
 function M.suspend(world, run, bug)
   run = move(world.state, run, "suspended")
   postponed.forget(world.state, run)
+  run.repeated = nil
   run.problem, run.failed_step = values.cut(failures.message(bug.message)), bug.step
   run.accepted, run.awaits_worker, run.is_exhausted = nil, bug.awaits_worker, bug.is_exhausted
   run.traceback = failures.positions(bug.traceback, true)
@@ -389,11 +397,13 @@ function M.for_caller(ctx, shown, ...)
   return shown, ...
 end
 
-local function finish(world, run, steps, status)
+local function as_bug(err) return type(err) == "table" and err or { message = tostring(err) } end
+
+local function end_run(world, run, steps, status, result)
   local state, ctx, hook = world.state, world.ctx, world.options.on_end
   run = move(state, run, status)
   local is_listed = kept_runs.needs_operator(run)
-  run.ended, run.cancel = ctx.time, nil
+  run.ended, run.cancel, run.is_interrupted, run.result = ctx.time, nil, nil, result
   for position, event in M.events(state, run.id) do
     if event.signal then run.unread = (run.unread or 0) + 1 end
     state.events[position] = nil
@@ -420,6 +430,16 @@ local function finish(world, run, steps, status)
     message = ("the command %s failed: %s"):format(hook, err.message),
     traceback = err.traceback,
   }
+end
+
+-- Ends a workflow, and returns its new record. If on_end does not succeed, changes nothing, and
+-- returns the record and the bug.
+local function finish(world, run, ...)
+  if not world.options.on_end then return end_run(world, run, ...) end
+  local id = run.id
+  local fine, outcome = moonclave.savepoint(end_run, as_bug, world, run, ...)
+  if fine then return outcome end
+  return M.find(world.state, id), outcome
 end
 
 -- ---- waking ----
@@ -491,27 +511,40 @@ local function compensate(world, run, steps)
   local is_complete, bug = run_compensations(world, run, steps)
   if is_complete then
     local is_cancelled = run.cancel and run.error == CANCELLED
-    return finish(world, run, steps, is_cancelled and "cancelled" or "failed")
+    run, bug = finish(world, run, steps, is_cancelled and "cancelled" or "failed")
+    if not bug then return run end
   end
   M.save(run, steps)
-  return bug and M.suspend(world, run, bug) or run
+  return bug and not bug.is_temporary and M.suspend(world, run, bug) or run
 end
 
--- Applies the next event and replays the workflow. Returns the pass, or raises the pass's bug. A
--- declared compensation whose command would reject it is a bug now, long before it is needed.
+-- Applies the next event and replays the workflow. Returns the pass. A declared compensation whose
+-- command would reject it is a bug now, long before it is needed.
 local function replay_event(world, run, steps)
   local known = #steps
-  if known > 0 then apply_event(world, run, steps) end
-  world.replayed = world.replayed + M.size(run)
-  local pass = replay.run(world, run, steps)
-  if pass.bug then error(pass.bug) end
+  if run.is_interrupted then
+    run.is_interrupted = nil
+  elseif known > 0 then
+    apply_event(world, run, steps)
+  end
   for i = known + 1, #steps do
-    local is_declared = steps[i].kind == "compensation" and history.is_detached(steps[i])
-    local why = is_declared and not run.cancel and compensations.objection_to(world, steps[i])
+    local why = not run.cancel and compensations.objection_to(world, steps[i])
     if why then error { message = why } end
   end
+  world.replayed = world.replayed + M.size(run)
+  local pass = replay.run(world, run, steps)
   if run.version ~= pass.version then run.version = pass.version end
   return pass
+end
+
+-- Ends a wake-up whose pass has met a bug, and keeps the steps that the pass has completed. Raises
+-- the bug, which rolls back the wake-up, if there is nothing to keep or the pass is tainted.
+local function interrupt(world, run, steps, pass, bug)
+  if not world.cut or pass.is_tainted or bug.event then error(bug) end
+  replay.cut(steps, world.cut)
+  M.save(run, steps)
+  run.is_interrupted = true
+  return bug.is_temporary and run or M.suspend(world, run, bug)
 end
 
 local function advance(world, run)
@@ -528,6 +561,7 @@ local function advance(world, run)
   if was_suspended and not cancel then calls.release(world, run, steps) end
   local goes_on = not cancel or replay.drop(world, run, steps, "", cancel == "force")
   local pass = goes_on and replay_event(world, run, steps) or {}
+  if pass.bug then return interrupt(world, run, steps, pass, pass.bug) end
   if pass.ended and not pass.error then
     compensations.settle_child(world.state, run, steps, pass.result)
   end
@@ -545,11 +579,11 @@ local function advance(world, run)
     return M.wake_later(world, run)
   end
   if may_end and pass.ended then
-    run.result = pass.result
-    return finish(world, run, steps, "done")
+    run, bug = finish(world, run, steps, "done", pass.result)
+    return bug and interrupt(world, run, steps, pass, bug) or run
   end
   local unfit = was_suspended and not cancel and compensations.objection(world, steps)
-  if unfit then error { message = unfit } end
+  if unfit then return interrupt(world, run, steps, pass, { message = unfit }) end
   M.save(run, steps)
   if bug then return M.suspend(world, run, bug) end
   if next_event(world.state, run.id, history.index(steps)) then
@@ -558,8 +592,6 @@ local function advance(world, run)
   if #steps == known then open_batch(world, run, steps) end
   return run
 end
-
-local function as_bug(err) return type(err) == "table" and err or { message = tostring(err) } end
 
 -- Cancels the timer that would wake a workflow after a temporary error, and its guard.
 local function end_pause(world, run)
@@ -613,35 +645,69 @@ local function take_back_call(world, run, bug)
   return M.wake_later(world, run)
 end
 
+-- Advances a workflow in a savepoint. Returns true and its new record, or false and a bug.
+local function try_to_advance(world, run, instructions_max)
+  world.state.busy, world.cut = true, nil
+  postponed.begin(world, run)
+  local fine, outcome = moonclave.with_fresh_libraries(
+    moonclave.limited,
+    instructions_max,
+    advance,
+    as_bug,
+    world,
+    run
+  )
+  world.state.busy = nil
+  if type(outcome) == "string" then outcome = { message = M.TOO_LONG, detail = outcome } end
+  return fine, outcome
+end
+
+-- Returns true, and sets run.repeated, if a wake-up that `bug` has rolled back had steps to keep.
+-- If it was already repeated, those steps could not be stored, and the next one keeps half of them.
+local function prepare_repeat(world, run, bug)
+  if not world.cut or bug.event or bug.is_temporary then return false end
+  local repeated, known = run.repeated, run.length or 0
+  if repeated then
+    repeated.cut = (known + repeated.cut) // 2
+    return repeated.cut > known
+  end
+  if bug.detail then log(("warning: the workflow %s: %s"):format(run.id, bug.detail)) end
+  local message, traceback =
+    failures.message(bug.message), failures.positions(bug.traceback, true)
+  run.repeated =
+    { cut = world.cut, bug = { message = message, traceback = traceback, step = bug.step } }
+  return true
+end
+
 ---Runs a workflow until it waits again, or suspends it after a bug. Returns its new record.
 function M.wake_now(world, run)
-  local state, id = world.state, run.id
+  local state, id, budget = world.state, run.id, world.options.instructions_max
   end_pause(world, run)
   if run.guard then
     world.ctx.cancel(run.guard)
     run.guard = nil
   end
   if run.status == "suspended" then mark_retried(world, id) end
-  state.busy = true
-  postponed.begin(world, run)
   if run.batch_size then close_batch(world, run) end
-  local fine, outcome = moonclave.with_fresh_libraries(
-    moonclave.limited,
-    world.options.instructions_max,
-    advance,
-    as_bug,
-    world,
-    run
-  )
-  state.busy = nil
-  if fine then
-    if outcome.accepted then outcome.accepted = nil end
-    return outcome.status == "suspended" and outcome or pause_if_postponed(world, outcome)
+  -- A repeated pass may have needed its whole budget to reach the cut, and must still be stored.
+  local is_repeated = run.repeated ~= nil
+  local fine, outcome = try_to_advance(world, run, is_repeated and budget // 8 * 9 or budget)
+  if not fine and prepare_repeat(world, M.find(state, id), outcome) then
+    -- The rest of this command's budget is enough for a short pass only.
+    if not is_repeated then
+      fine, outcome = try_to_advance(world, M.find(state, id), math.max(budget // 8, 1000))
+    end
+    if not fine then return M.wake_later(world, M.find(state, id)) end
   end
-  if type(outcome) == "string" then outcome = { message = M.TOO_LONG, detail = outcome } end
-  if outcome.is_temporary then return pause_if_postponed(world, M.find(state, id), true) end
-  if outcome.event then return take_back_call(world, M.find(state, id), outcome) end
-  return M.suspend(world, M.find(state, id), outcome)
+  run = fine and outcome or M.find(state, id)
+  if run.repeated then run.repeated = nil end
+  if fine then
+    if run.accepted then run.accepted = nil end
+    return run.status == "suspended" and run or pause_if_postponed(world, run)
+  end
+  if outcome.is_temporary then return pause_if_postponed(world, run, true) end
+  if outcome.event then return take_back_call(world, run, outcome) end
+  return M.suspend(world, run, outcome)
 end
 
 ---Wakes a workflow in a separate transaction, using two timers. If the wake-up exceeds a limit that
