@@ -62,6 +62,7 @@ local function play(seed)
     answer_one(math.random(2) == 1)
   end
   assert(app:deploy(SOURCE))
+  app:must("flows.retry", { name = "main" })
   for _ = 1, 100 do
     answer_one(false)
   end
@@ -74,7 +75,7 @@ end
 
 describe("workflows whose actions have bugs", function()
   it(
-    "finish after one corrected deploy, and are compensated only after a cancel",
+    "finish after one corrected deploy and one retry, and are compensated only after a cancel",
     function() depth.each_seed(depth(10, 60), play) end
   )
 end)
