@@ -824,7 +824,7 @@ end
 ---Runs a workflow's function over its history `steps`, and appends new steps to the history. `dry`
 ---is nil, "check" or "lines". Returns the pass, which has one of these fields unless the workflow
 ---is waiting:
----  bug      as for runs.suspend, or with `is_temporary` if the wake-up must be rolled back and wait
+---  bug      as for runs.suspend, or with `is_temporary` if the wake-up must roll back and wait
 ---  restart  holds the `input` and the first `steps` of the next round
 ---  ended    together with `result` or `error`
 ---If the pass has steps that must outlast a bug, it sets world.cut, which is the length for M.cut.
