@@ -12,7 +12,7 @@ http.TIMEOUT = 2 -- LuaSocket blocks, so a request must end well within the leas
 -- moved: any other error is a failure, and is retried.
 local function post(path, input, call)
   local body, pieces = json.encode(input), {}
-  local _, status, headers = assert(http.request {
+  local _, status, headers = http.request {
     method = "POST",
     url = PAY .. path,
     headers = {
@@ -22,12 +22,14 @@ local function post(path, input, call)
     },
     source = ltn12.source.string(body),
     sink = ltn12.sink.table(pieces),
-  })
+  }
+  if not headers then error { message = status, status = 503 } end -- The connection has failed.
   if status >= 200 and status < 300 then return table.concat(pieces) end
   if status == 402 then error { code = "payment_rejected" } end
   error {
     message = "the payment service responded with " .. status,
-    retry_after_ms = 1000 * (tonumber(headers and headers["retry-after"] or 0) or 0),
+    status = status, -- tells an outage from a bug
+    retry_after_ms = 1000 * (tonumber(headers["retry-after"] or 0) or 0),
   }
 end
 

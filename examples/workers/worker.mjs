@@ -17,6 +17,7 @@ async function post(path, body, call) {
   if (response.ok) return text;
   if (response.status === 402) throw new Rejection("payment_rejected");
   const error = new Error(`the payment service responded with ${response.status}`);
+  error.status = response.status; // tells an outage from a bug
   error.retry_after_ms = 1000 * Number(response.headers.get("retry-after"));
   throw error;
 }

@@ -18,7 +18,6 @@ local FATAL =
 local UNACCEPTABLE = { bad_request = true, too_large = true, command_failed = true }
 local SEND_APART =
   { state_full = true, disk_full = true, index_not_ready = true, importing = true }
-local TEMPORARY = { [408] = true, [409] = true, [425] = true, [429] = true }
 
 ---@class moonclave_client.worker
 local worker = {}
@@ -83,14 +82,20 @@ local function renew_if_due(self, attempt)
   end
 end
 
--- As in api.lua, a table with a code is a rejection, unless its status asks for a retry. The errors
--- of this client have a metatable, and are failures.
-local function is_rejection(err)
-  if type(err) ~= "table" or type(err.code) ~= "string" or getmetatable(err) then
-    return false
-  end
-  local status = tonumber(err.status) or 400
-  return status >= 400 and status < 500 and not TEMPORARY[status]
+-- The cluster decides the kind of a table with a code, as it does for api.lua. The errors of this
+-- client have a metatable, and are not the action's answer.
+local function is_own_error(err)
+  return type(err) == "table" and type(err.code) == "string" and not getmetatable(err)
+end
+
+-- Returns the status by which the cluster tells a temporary error from a bug. An error of this
+-- client has no status after an outage, and its 409 is a command's rejection.
+local function status_of(err)
+  local status = type(err) == "table" and math.floor(tonumber(err.status) or 0) or 0
+  local is_of_client = type(err) == "table" and getmetatable(err) and type(err.code) == "string"
+  if is_of_client and status == 0 then return 503 end
+  return status >= 100 and status < 600 and not (is_of_client and status == 409) and status
+    or 500
 end
 
 local function failure_of(err)
@@ -99,6 +104,7 @@ local function failure_of(err)
   local fine, text = pcall(tostring, fields.message or fields.code or err)
   return {
     failure = fine and text or "the action's error cannot be converted to text",
+    status = status_of(err),
     retry_after_ms = ms > 0 and math.ceil(math.min(ms, 3600000)) or nil,
   }
 end
@@ -126,7 +132,7 @@ local function perform(self, attempt)
     result, err = nil, result or "nil was raised"
   end
   local answer = (result or not err) and { result = result }
-    or is_rejection(err) and { error = err }
+    or is_own_error(err) and not (attempt.verdict and err.status) and { error = err }
     or attempt.verdict
     or failure_of(err)
   -- The answer is nested as in its request, because the depth of a request is limited.

@@ -12,7 +12,7 @@ export class MoonclaveError extends Error {
   [field: string]: unknown;
 }
 
-/** An action throws this to end its call with an error. Any other exception is a failure, which is retried. */
+/** An action throws this to end its call with an error. Any other exception is temporary or a bug, and is retried. */
 export class Rejection extends Error {
   constructor(code: string, fields?: { message?: string; [field: string]: unknown });
 }

@@ -966,13 +966,27 @@ const SEND_APART = ["state_full", "disk_full", "index_not_ready", "importing"];
 const unsendable = ({ failure, release, final = !failure && !release }, error) =>
   ({ failure: `the result cannot be sent: ${error.message}`, final });
 
+const CONNECTION_ERRORS = ["EAI_AGAIN", "ECONNABORTED", "ECONNREFUSED", "ECONNRESET", "EHOSTUNREACH", "ENETDOWN",
+  "ENETUNREACH", "ENOTFOUND", "EPIPE", "ETIMEDOUT", "UND_ERR_BODY_TIMEOUT", "UND_ERR_CONNECT_TIMEOUT",
+  "UND_ERR_HEADERS_TIMEOUT", "UND_ERR_SOCKET"];
+
+// Returns the status by which the cluster tells a temporary error from a bug. The client's own 409 is a command's
+// rejection. `fetch` throws a TypeError, as a typo does, whose cause is the error of the connection.
+function statusOf(error) {
+  if (error instanceof MoonclaveError) return error.status === 409 ? 500 : error.status || 503;
+  if (Number.isInteger(error?.status) && error.status >= 100 && error.status < 600) return error.status;
+  if (error?.name === "TimeoutError" || CONNECTION_ERRORS.includes(error?.code)) return 503;
+  return error?.cause ? statusOf(error.cause) : 500;
+}
+
 function failureOf(error) {
   try {
     // A node rejects half of a surrogate pair, which the cut may leave.
     const failure = String(error?.message || error).slice(0, 1000).replace(/\p{Surrogate}/gu, "?");
-    return { failure, retry_after_ms: Math.min(Math.ceil(error?.retry_after_ms) || 0, 3_600_000) };
+    return { failure, status: statusOf(error),
+      retry_after_ms: Math.min(Math.ceil(error?.retry_after_ms) || 0, 3_600_000) };
   } catch {
-    return { failure: "the action's error cannot be converted to text" };
+    return { failure: "the action's error cannot be converted to text", status: 500 };
   }
 }
 

@@ -7,6 +7,7 @@ its own, and the caller of run() watches the time limits. One condition guards t
 """
 from __future__ import annotations
 
+import http.client
 import inspect
 import json
 import math
@@ -25,6 +26,9 @@ VALUE_BYTES_MAX, BATCH_BYTES = 256 << 10, 512 << 10
 FATAL = {"unauthorized", "forbidden", "no_such_command", "bad_response"}
 UNACCEPTABLE = {"bad_request", "too_large", "command_failed"}  # one answer may cause these
 SEND_APART = {"state_full", "disk_full", "index_not_ready", "importing"}
+FILE_ERRORS = (
+    FileExistsError, FileNotFoundError, IsADirectoryError, NotADirectoryError, PermissionError
+)
 RELEASE = {"release": True}
 
 
@@ -81,15 +85,30 @@ class Posted:
     is_replaced: bool = False
 
 
+def status_of(error: BaseException) -> int:
+    """Returns the status by which the cluster tells a temporary error from a bug."""
+    if isinstance(error, MoonclaveError):  # Its 409 is a command's rejection.
+        return 500 if error.status == 409 else error.status or 503
+    response = getattr(error, "response", None)
+    for status in getattr(error, "status", None), getattr(response, "status_code", None):
+        if isinstance(status, int) and 100 <= status < 600:
+            return status
+    if isinstance(error, (OSError, http.client.HTTPException)):
+        return 500 if isinstance(error, FILE_ERRORS) else 503
+    return status_of(error.__cause__) if error.__cause__ else 500
+
+
 def failure_of(error: BaseException) -> dict[str, Any]:
     try:
         text = str(error).encode(errors="replace").decode()  # File names may have surrogates.
         fields = error.fields if isinstance(error, MoonclaveError) else {}
         ms = getattr(error, "retry_after_ms", fields.get("retry_after_ms"))
+        status = status_of(error)
     except Exception:
-        text, ms = "the action's error cannot be converted to text", 0
+        text, ms, status = "the action's error cannot be converted to text", 0, 500
     ms = math.ceil(min(ms, 3600000)) if isinstance(ms, (int, float)) and ms > 0 else 0
-    return {"failure": f"{type(error).__name__}: {text}"[:1000], "retry_after_ms": ms}
+    failure = f"{type(error).__name__}: {text}"[:1000]
+    return {"failure": failure, "status": status, "retry_after_ms": ms}
 
 
 def unsendable(answer: dict[str, Any], reason: object) -> dict[str, Any]:
