@@ -13,8 +13,8 @@ ctx.sql.put ctx.sql.range ctx.sql.update ctx.term ctx.time debug.getinfo debug.t
 expire expires ipairs json json.decode json.encode key load log math.abs math.ceil math.max
 math.maxinteger math.min math.mininteger math.random math.tointeger math.type moonclave
 moonclave.array moonclave.as_app moonclave.limited moonclave.object moonclave.on_rollback
-moonclave.pure moonclave.deferrable moonclave.savepoint moonclave.stop moonclave.stoppable
-moonclave.try moonclave.with_fresh_libraries next null os.date os.time
+moonclave.pure moonclave.deferrable moonclave.report_bug moonclave.savepoint moonclave.stop
+moonclave.stoppable moonclave.try moonclave.with_fresh_libraries next null os.date os.time
 pairs pcall range rawset require select setmetatable sha256 sha256.digest sha256.hex string
 string.byte string.find string.format string.gmatch string.gsub string.lower string.match
 string.pack string.sub string.unpack table table.concat table.insert table.remove table.sort

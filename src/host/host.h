@@ -259,6 +259,8 @@ struct host_ports {
     /* Reports an event for operators (host/event.h). `data` is a msgpack map, borrowed. May
      * be null. */
     void (*event)(void *context, enum event_type type, struct slice data);
+    /* Reports the result of machine.take_bugs, borrowed, for the entry at `index`. May be null. */
+    void (*bugs)(void *context, raft_index index, struct slice bugs);
 };
 
 /* The entry that was being applied when this node crashed, and how many times in a row that

@@ -5,6 +5,7 @@
 #include "base/msgpack/mp.h"
 #include "node/monitor/monitor.h"
 #include "script/monitor.h"
+#include "server/app_errors.h"
 
 #include <inttypes.h>
 
@@ -109,6 +110,11 @@ static void event(void *context, enum event_type type, struct slice data)
     events_note(((struct node *)context)->server, type, data);
 }
 
+static void bugs(void *context, raft_index index, struct slice list)
+{
+    app_errors_note_bugs(((struct node *)context)->server, index, list);
+}
+
 /* Logs each step of an election at the debug level. The host itself logs the new leader. */
 static void role(void *context, enum raft_role now, raft_term term, const struct raft_id *leader)
 {
@@ -208,6 +214,7 @@ struct host_ports ports_for_host(struct node *node)
         .fatal = node_fatal,
         .log = log_line,
         .event = event,
+        .bugs = bugs,
     };
 }
 

@@ -317,6 +317,9 @@ struct machine {
     /* Returns the peaks since the last call, for monitoring only: they may differ between nodes.
      * May be null. */
     struct machine_peaks (*take_peaks)(void *context);
+    /* Hands over the bugs of background work since the last call, for monitoring only. Each is four
+     * msgpack strings: the kind of work, its name, a message and a traceback. May be null. */
+    struct buffer (*take_bugs)(void *context);
     /* Returns the name of the command that took the most steps in the latest entry, which is at
      * `index`. That may be the entry's own command or a timer's. The name is empty if no command
      * ran, and is borrowed until the next call. May be null. */

@@ -5,6 +5,7 @@
 #include "base/msgpack/mp.h"
 #include "server/internal.h"
 
+#define KIND_MAX      32
 #define MESSAGE_MAX   600
 #define TRACEBACK_MAX 1500
 
@@ -34,6 +35,19 @@ void app_errors_note(struct server *server, const struct app_error *error)
     put_text(&map, "traceback", error->traceback, TRACEBACK_MAX);
     server->ports.app_error(server->ports.context, buffer_slice(&out));
     buffer_deinit(&out);
+}
+
+void app_errors_note_bugs(struct server *server, uint64_t index, struct slice bugs)
+{
+    char text[KIND_MAX];
+    struct slice kind;
+    struct app_error error = {.kind = text, .version = server->app.version, .index = index};
+    struct mp_reader reader = mp_reader_of(bugs);
+    while (mp_read_string(&reader, &kind) && mp_read_string(&reader, &error.name) &&
+           mp_read_string(&reader, &error.message) && mp_read_string(&reader, &error.traceback)) {
+        snprintf(text, sizeof text, "%.*s", SLICE_PRINTF(kind));
+        app_errors_note(server, &error);
+    }
 }
 
 /* Finds the "error" in the reply to a live query. Unlike mp_map_get, it does not read through the

@@ -16,6 +16,7 @@ local REJECTION = define("moonclave.rejection", error_type {})
 
 local NOT_EXECUTED = require "moonclave.worker.not_executed"
 local failures = require "moonclave.modules.failures"
+local modules = require "moonclave.worker.modules"
 local PAUSE_MS, PAUSE_MS_MAX = 100, 10000
 local LAST_TRY_MS = 200 -- before the action's timeout, so that its failure can name the error
 
@@ -34,6 +35,9 @@ registry["moonclave.action_request"] = function(send, deadline_ms, name, argumen
     local is_done, result = pcall(send, name, arguments, options)
     if is_done then return result end
     local err, now_ms = result, native.now_ms()
+    if getmetatable(err) == REJECTION then
+      err.from_module = err.from_module or modules.owner_of(name)
+    end
     if type(err) ~= "table" or not may_repeat(err) or now_ms >= last_ms then error(err, 0) end
     if pause_ms == PAUSE_MS then
       native.log(

@@ -8,7 +8,7 @@
 --   has_file(module)                  returns true if the module is among the app's files
 local distance, add, add_tasks, search_app, declare_secrets, has_file = ...
 local access = require "moonclave.worker.access"
-local add_modules = require "moonclave.worker.modules"
+local add_modules = require "moonclave.worker.modules".add
 local authenticator = require "moonclave.worker.authenticate"
 local cors_of = require "moonclave.worker.cors"
 local declarations = require "moonclave.worker.routes.declarations"

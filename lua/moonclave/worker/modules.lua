@@ -11,6 +11,10 @@ local SHIPPED = {
   },
 }
 
+local M = {}
+
+local is_mounted = {} -- by the names of the app's modules
+
 local function fail(format, ...) error(format:format(...), 0) end
 
 local function add(api, field, name, value, module)
@@ -61,11 +65,18 @@ local function part_of(api, module)
   return part
 end
 
--- `modules` is a list of { name, version, options, api } from modules/fsm.lua. Returns the set of
--- the fields of api.lua that the modules read, and the name of the module for each added route.
-return function(api, modules)
+---Returns the name of the module to which a command or query belongs, or nil.
+function M.owner_of(name)
+  local prefix = name:match "^([^.]+)%."
+  return is_mounted[prefix] and prefix or nil
+end
+
+---`modules` is a list of { name, version, options, api } from modules/fsm.lua. Returns the set of
+---the fields of api.lua that the modules read, and the name of the module for each added route.
+function M.add(api, modules)
   local read, owners = {}, {}
   for _, module in ipairs(modules) do
+    is_mounted[module.name] = true
     local part, prefix = module.api and part_of(api, module) or {}, module.name .. "."
     for name, task in pairs(part.tasks or {}) do
       add(api, "tasks", prefix .. name, task, module.name)
@@ -80,3 +91,5 @@ return function(api, modules)
   end
   return read, owners
 end
+
+return M

@@ -1,5 +1,5 @@
 -- The rule for background work that fails: it is kept until an operator retries or dismisses it,
--- and work that is only rejected temporarily waits.
+-- and work that meets a temporary error waits.
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
@@ -187,7 +187,7 @@ describe("failed background work", function()
       assert.same({ 1, 1 }, { #c:query "runs", c:status("n1").timers.pending })
     end)
 
-    for _, err in ipairs { { code = "bank_down", status = 500 }, { code = "not_found" } } do
+    for _, err in ipairs { { code = "bank_down", status = 422 }, { code = "not_found" } } do
       it(
         ("includes the rejection %s, which health offers to declare"):format(err.code),
         function()
@@ -224,7 +224,7 @@ describe("failed background work", function()
   end)
 
   describe(
-    "does not include work that is temporarily rejected, or an expected error:",
+    "does not include work that meets a temporary error, or an expected error:",
     function()
       local BEGIN = {
         ["a timer"] = { "after" },
@@ -245,13 +245,18 @@ describe("failed background work", function()
           return c
         end
 
-        it(name .. " ends with an expected error", function()
-          local c <close> = begin { code = "already_paid" }
-          assert.same({ "", "" }, { kinds(c), problems(c) })
-          correct(c)
-          c:run(70)
-          assert.same({}, c:query "runs")
-        end)
+        local is_hook = call[1] == "leases.grant"
+        it(
+          name .. (is_hook and " is kept despite" or " ends with") .. " an expected error",
+          function()
+            local c <close> = begin { code = "already_paid" }
+            if is_hook then return assert.equal("leases 1", kinds(c)) end
+            assert.same({ "", "" }, { kinds(c), problems(c) })
+            correct(c)
+            c:run(70)
+            assert.same({}, c:query "runs")
+          end
+        )
 
         it(name .. " waits, and then runs once", function()
           local c <close> = begin { code = "busy", status = 429 }

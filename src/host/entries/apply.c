@@ -214,6 +214,18 @@ static enum error_code run_call(struct host *host)
     return replica_call(&host->replica);
 }
 
+/* Every node meets the bugs of background work, and meets them again when it replays its log. Only
+ * the leader reports them, for the entries of its own term, so that each is counted once. */
+static void report_bugs(struct host *host)
+{
+    if (host->machine.take_bugs == NULL) return;
+    struct buffer bugs = host->machine.take_bugs(host->machine.context);
+    const bool is_own = host->role == RAFT_LEADER && host->replica.entry.term == host->term;
+    if (bugs.size > 0 && is_own && host->ports.bugs != NULL)
+        host->ports.bugs(host->ports.context, host->replica.entry.index, buffer_slice(&bugs));
+    buffer_deinit(&bugs);
+}
+
 /* Gives the result of a call to the replica. `long_us` is the call's time in the background. */
 static inline enum replica_progress finish_call(struct host *host, enum error_code code,
                                                 uint64_t long_us)
@@ -226,6 +238,7 @@ static inline enum replica_progress finish_call(struct host *host, enum error_co
     /* A restart would repeat the work even if the app is rejected. */
     if (kind == REPLICA_CALL_DEPLOY && long_us >= LONG_DEPLOY_US)
         host->log_usage->snapshot_due = host->replica.entry.index;
+    report_bugs(host);
     const enum replica_progress progress = replica_continue(&host->replica, code);
     end_step(host, progress);
     return progress;

@@ -27,6 +27,7 @@ static enum error_code run_timer(struct fsm *fsm, const struct machine_entry *en
                                       .no_growth = entry->no_growth,
                                       .seed = hash_pair(entry->seed ^ entry->index, timer->id)};
     fsm->timer = timer;
+    fsm->timer_error = TIMER_UNJUDGED;
     const size_t reply_start = reply->size;
     enum error_code code = fsm_apply(fsm, &own, timer->body, bytes, reply);
     /* The host limits the sum of these. A command that a limit has stopped may have been in a

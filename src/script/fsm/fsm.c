@@ -136,6 +136,14 @@ static struct machine_peaks machine_take_peaks(void *context)
     return peaks;
 }
 
+static struct buffer machine_take_bugs(void *context)
+{
+    struct fsm *fsm = context;
+    const struct buffer bugs = fsm->bugs;
+    fsm->bugs = (struct buffer){0};
+    return bugs;
+}
+
 static struct slice machine_heaviest(void *context, uint64_t index)
 {
     const struct fsm *fsm = context;
@@ -166,6 +174,7 @@ void fsm_machine(struct fsm *fsm, struct machine *machine)
         .encode = machine_encode,
         .bytes = machine_bytes,
         .take_peaks = machine_take_peaks,
+        .take_bugs = machine_take_bugs,
         .heaviest = machine_heaviest,
         .state = machine_state,
     };

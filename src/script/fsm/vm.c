@@ -80,6 +80,7 @@ void fsm_free(struct fsm *fsm)
     snapshots_free(fsm->snapshots);
     buffer_deinit(&fsm->scratch);
     buffer_deinit(&fsm->traceback);
+    buffer_deinit(&fsm->bugs);
     memory_free(fsm);
 }
 
@@ -127,5 +128,6 @@ void fsm_take_successor(struct fsm *fsm)
     const struct fsm old = *fsm;
     take_vm(fsm, next);
     take_vm(next, &old);
+    buffer_append_slice(&fsm->bugs, buffer_slice(&next->bugs));
     fsm_free(next);
 }

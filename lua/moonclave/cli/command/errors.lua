@@ -53,10 +53,10 @@ return {
   summary = "show the app's recent errors, by file and line",
   usage = "[flags]",
   help = [[
-Lists the errors in the app's commands, queries, SELECTs, routes, api.authenticate and tasks, from
-all nodes, newest first. Errors on one line of one version of the app form a group, which shows the
-message, traceback and request id of the latest. Rejections are not errors. For timers, jobs and
-workflows, use `moonclave failures`.
+Lists the errors in the app's commands, queries, SELECTs, routes, api.authenticate, tasks and
+background work, from all nodes, newest first. Errors on one line of one version of the app form a
+group, which shows the message, traceback and request id of the latest. Only bugs are listed. To
+retry background work that has failed, use `moonclave failures`.
 
   moonclave errors
   moonclave errors --json

@@ -46,8 +46,9 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---  the commands and queries, by name, as in `{ buy = { arguments = { name = "string" } } }`.
 ---@field sql? moonclave.sql The app's [SQL tables](sql.md), and the SELECT statements that read
 ---  them.
----@field expected_errors? string[] The error codes that end background work without
----[a failure](../concepts/background-work.md#when-background-work-fails).
+---@field expected_errors? string[] The rejections, such as "paid" or a module's "locks.held", that
+---  end background work without
+---  [a failure](../concepts/background-work.md#when-background-work-fails).
 ---@field reset_after_each_call? string[] The libraries that may
 ---  [write to their own variables](libraries.md#libraries-that-keep-a-cache). Their changes are
 ---  undone when each call ends.
@@ -393,6 +394,14 @@ function moonclave.limited(steps, f, handler, ...) end
 ---@return any ... The results of `f`, or the result of the handler. After nil, they are a message
 ---  and the code `index_not_ready` or `importing`.
 function moonclave.deferrable(f, handler, ...) end
+
+---Lists a bug in `moonclave errors`. A module calls this if it catches an error of the background
+---work that it runs. It changes nothing, and has no effect if the command is rolled back.
+---@param kind string The kind of work, such as "schedule".
+---@param name string The name of the work in the app's code. Bugs without a line are grouped by it.
+---@param message string The error's text.
+---@param traceback? string The positions of the error, innermost first.
+function moonclave.report_bug(kind, name, message, traceback) end
 
 ---Calls a function as `xpcall` does, and allows it to exit early with `moonclave.stop`. The changes
 ---that the function has made are not rolled back.

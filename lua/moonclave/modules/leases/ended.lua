@@ -7,6 +7,7 @@
 --   state.failing[id]   the error of the last attempt
 --   state.lacks_on_end  true if a rollback has removed the option while leases waited for it
 local codec = require "moonclave.runner.values"
+local failures = require "moonclave.failures"
 local leasing = require "moonclave.leasing"
 local timers = require "moonclave.runner.timers"
 local usage = require "moonclave.leases.usage"
@@ -61,8 +62,9 @@ function M.run(state, id, ctx)
   end
   local _, err = ctx._attempt("command", ctx.options.on_end, arguments_of(id, ended))
   if not state.ended[id] then return end -- The command has dismissed its own lease.
-  if err then timers.wait_if_temporary(err) end
-  if not err or ctx.is_expected(err) then return forget(state, id, ctx) end
+  if not err then return forget(state, id, ctx) end
+  timers.wait_if_temporary(err)
+  failures.report(ctx, "on_end", ctx.options.on_end, err)
   if not state.failing[id] then
     log(
       ("warning: %s has failed for the lease %d: %s"):format(

@@ -61,7 +61,8 @@ local function failure_of(ending, ctx)
   local err = values.decode(ending.error)
   if not err then return ending.failure end
   if ctx.is_expected(err) then return nil end
-  return values.cut(err.message and ("%s: %s"):format(err.code, err.message) or err.code)
+  failures.report(ctx, "action", ctx.name .. "." .. ACTION, err)
+  return values.cut(values.text_of(err))
 end
 
 local function on_end(world, endings)

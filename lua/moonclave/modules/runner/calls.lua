@@ -17,7 +17,7 @@
 -- A call's `attempt` numbers all its attempts. Its `failures` counts only the attempts that were at
 -- fault, and the option `attempts` limits those. An attempt is not at fault if its worker releases
 -- it, or if its lease expires for a reason that lies in the cluster (M.end_lease). Nor is it at
--- fault if its worker answers with `waits`, as it does for a SELECT. `refusals` counts those
+-- fault if its worker answers with `waits`, as it does for a SELECT. `postponed` counts those
 -- attempts since the last failure.
 --
 -- `world` has the module's `state` and `ctx`, the `options` for options.of_action, and optionally
@@ -463,7 +463,10 @@ local function fail(world, call_key, call, failure, answer)
   local is_bug = answer.final
     or answer.status and not failures.means_try_again(answer.status, true)
   unlease(world, call_key, call)
-  call.failures, call.refusals, failure = failed, nil, values.cut(failure)
+  call.failures, call.postponed, failure = failed, nil, values.cut(failure)
+  if is_bug then
+    moonclave.report_bug("action", world.ctx.name .. "." .. M.action_of(call), failure)
+  end
   if
     answer.final
     or call.dropped
@@ -490,11 +493,11 @@ function M.has_attempts_left(world, call)
 end
 
 ---Takes back the `call` of an ending, and holds it until M.end_pause. It then counts as having had
----this number of `failures`.
-function M.hold(world, call_key, call, failure, failures)
+---this number of `failed` attempts.
+function M.hold(world, call_key, call, failure, failed)
   call.leased, call.ticket, call.is_renewed, call.downtime, call.expired =
     nil, nil, nil, nil, nil
-  call.failures, call.failure, call.failed_at = failures, failure, nil
+  call.failures, call.failure, call.failed_at = failed, failure, nil
   set_hold_timer(world, call_key, call)
   world.state.calls[call_key] = call
 end
@@ -502,9 +505,9 @@ end
 -- Ends an attempt whose request has met a temporary error. The call waits, and tries again.
 local function postpone(world, call_key, call, answer)
   unlease(world, call_key, call)
-  call.refusals = (call.refusals or 0) + 1
+  call.postponed = (call.postponed or 0) + 1
   note_failure(world, call_key, call, values.cut(answer.failure))
-  pause(world, call_key, call, M.postponed_pause_ms(call.refusals), answer.retry_after_ms)
+  pause(world, call_key, call, M.postponed_pause_ms(call.postponed), answer.retry_after_ms)
 end
 
 -- Returns a failure if the attempt has run for longer than its timeout. A supervised attempt may
@@ -525,7 +528,7 @@ local function hand_back(world, call_key, call)
   call.losses = (call.losses or 0) + 1
   if call.losses >= LOSSES_REPORTED then
     local failure = ("%d attempts were lost or handed back"):format(call.losses)
-    call.refusals = nil
+    call.postponed = nil
     note_failure(world, call_key, call, failure)
   end
   enqueue(world, call_key, call)
@@ -733,7 +736,7 @@ local function oldest(state, index, action, before_ms)
   for _, call_key in range(index, within) do
     local call = state.calls[call_key]
     first, ids[#ids + 1] = first or call, call.id
-    are_postponed = are_postponed and call.refusals ~= nil
+    are_postponed = are_postponed and call.postponed ~= nil
   end
   return total, first or {}, ids, are_postponed
 end

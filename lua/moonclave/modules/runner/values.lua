@@ -106,7 +106,9 @@ function M.has_code(err) return type(err) == "table" and type(err.code) == "stri
 
 ---Returns the text of an error with a code.
 function M.text_of(err)
-  return err.message and ("%s: %s"):format(err.code, err.message) or err.code
+  local name = type(err.from_module) == "string" and err.from_module .. "." .. err.code
+    or err.code
+  return err.message and ("%s: %s"):format(name, err.message) or name
 end
 
 ---Returns the `retry_after_ms` of any error as a positive integer, or nil.

@@ -293,7 +293,8 @@ function commands.run(state, command, ctx)
   end
   if not state.schedules[command.name] then return end -- The command has deleted its schedule.
   if err then timers.wait_if_temporary(err) end
-  local failure = err and not ctx.is_expected(err) and tostring(err.message) or nil
+  if err and err.code then failures.report(ctx, "schedule", command.name, err) end
+  local failure = err and not ctx.is_expected(err) and failures.describe_bug(err) or nil
   if not (command.task and schedule.run_timer) then
     record(state, command.name, failure, ctx)
   end

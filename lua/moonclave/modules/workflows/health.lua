@@ -48,13 +48,13 @@ local function add_kept(problems, state, ctx)
   }
 end
 
--- postponed.lua describes state.refused.
+-- postponed.lua describes state.postponed.
 local function add_postponed(problems, state, ctx)
-  if not state.refused then return end
+  if not state.postponed then return end
   local within, ids, reason = { to = key(ctx.time - health.FAILING_MS) }, {}, nil
-  local total = count(state.refused, within)
+  local total = count(state.postponed, within)
   within.limit = health.IDS_SHOWN
-  for position, record in range(state.refused, within) do
+  for position, record in range(state.postponed, within) do
     ids[#ids + 1] = select(2, unkey(position))
     reason = reason or select(2, next(record.steps)).failure
   end

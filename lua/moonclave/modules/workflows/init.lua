@@ -78,6 +78,17 @@ local function migrate(state)
   for _, run in pairs(state.runs.suspended) do
     if run.failed_call then run.is_exhausted = true end
   end
+  state.postponed, state.refused = state.refused and copy(state.refused), nil
+  for position in pairs(state.postponed or {}) do
+    local run = runs.find(state, (select(2, unkey(position))))
+    if run and run.refused_at then
+      run.postponed_at, run.refused_at = run.refused_at, nil
+    end
+  end
+  for _, call_key in pairs(state.retrying) do
+    local call = state.calls[call_key]
+    call.postponed, call.refusals = call.refusals, nil
+  end
   return state
 end
 

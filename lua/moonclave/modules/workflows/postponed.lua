@@ -1,6 +1,6 @@
 -- Workflows that wait because a step, a compensation or on_end has met a temporary error.
 --
---   state.refused[key(run.refused_at, id)]  a workflow that waits. The table exists only if needed:
+--   state.postponed[key(run.postponed_at, id)]  a workflow that waits; the table may be missing:
 --     steps[place]  the `kind`, `name` and `failure` of each postponed step
 --     count, due    the number of temporary errors in a row, and the time of the next try
 --
@@ -17,26 +17,28 @@ local M = {}
 
 local NONE = {}
 
-local function position_of(run) return key(run.refused_at, run.id) end
+local function position_of(run) return key(run.postponed_at, run.id) end
 
 ---Returns the record of a workflow that waits after a temporary error, or nil.
-function M.of(state, run) return run.refused_at and (state.refused or NONE)[position_of(run)] end
+function M.of(state, run)
+  return run.postponed_at and (state.postponed or NONE)[position_of(run)]
+end
 
 ---Deletes the record of a workflow, if it has one.
 function M.forget(state, run)
-  if not run.refused_at then return end
-  if state.refused then state.refused[position_of(run)] = nil end
-  run.refused_at = nil
+  if not run.postponed_at then return end
+  if state.postponed then state.postponed[position_of(run)] = nil end
+  run.postponed_at = nil
 end
 
 ---Deletes the records of workflows that have continued under a module which keeps no such records.
 ---`find(state, id)` returns a workflow.
 function M.sweep(state, find)
-  for position in pairs(state.refused or NONE) do
+  for position in pairs(state.postponed or NONE) do
     local since, id = unkey(position)
     local run = find(state, id)
-    if not (run and run.guard and run.refused_at == since) then
-      state.refused[position] = nil
+    if not (run and run.guard and run.postponed_at == since) then
+      state.postponed[position] = nil
     end
   end
 end
@@ -91,8 +93,8 @@ function M.settle(world, run, is_rolled_back)
   local state, time, new = world.state, world.ctx.time, world.postponed
   if run.ended or not next(new.steps) then return M.forget(state, run) end
   if not new.old then
-    state.refused, run.refused_at = state.refused or {}, time
-    state.refused[position_of(run)] = { count = 0, due = time, steps = {} }
+    state.postponed, run.postponed_at = state.postponed or {}, time
+    state.postponed[position_of(run)] = { count = 0, due = time, steps = {} }
   end
   local record = M.of(state, run)
   if not is_rolled_back then record.steps = {} end

@@ -142,6 +142,7 @@ function M.suspend(world, run, bug)
   run.problem, run.failed_step = values.cut(failures.message(bug.message)), bug.step
   run.accepted, run.awaits_worker, run.is_exhausted = nil, bug.awaits_worker, bug.is_exhausted
   run.traceback = failures.positions(bug.traceback, true)
+  moonclave.report_bug("workflow", run.name, run.problem, run.traceback)
   log(
     ("warning: the workflow %s (%s) is suspended: %s"):format(
       run.id,

@@ -36,7 +36,7 @@ local function position_of(message, frames)
     if frame:find "'xpcall'" and (frames[i + 1] or ""):find "routes/middleware%.lua" then
       break
     end
-    local position = frame:match "^[^:]+%.lua:%d+:"
+    local position = (frame .. ":"):match "^[^:]+%.lua:%d+:"
     if position and not position:find "moonclave/" and (not found or position == blamed) then
       found = position
     end
@@ -105,6 +105,7 @@ end
 local function to_group(err)
   local frames = frames_of(err.traceback or "")
   err.name, err.message = printable(err.name or ""), printable(err.message or "")
+  err.kind = printable(err.kind)
   if err.kind == "worker" then
     err.kind, err.name = worker_call(err.name)
   end

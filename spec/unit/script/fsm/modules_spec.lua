@@ -262,6 +262,7 @@ describe("a module", function()
     ['fsm.use("a", { version = "1" })'] = "`version` must be of the type integer",
     ['fsm.use("a", { commands = { x = log }, queries = { x = log } })'] = "both a command and a query `x`",
     ['fsm.use("a", { init = log })'] = "a.init must return a table",
+    [A .. 'fsm.expected_errors = { "b.held" }'] = "the app uses no module b",
     [A .. 'fsm.commands["a.add"] = log'] = "`commands` has `a.add` twice",
     [A .. "fsm.sql = { tables = { a_log = {} } }"] = "`tables` has `a_log` twice",
     [A .. "function fsm.init() return { a = 1 } end"] = "the key `a`, which belongs to the module",

@@ -54,6 +54,33 @@ void fsm_collect(struct fsm *fsm)
 
 /* ---- one protected call ---- */
 
+/* Asks for the kind of the error table on top, which a timer's command has raised. */
+static void judge_timer_error(lua_State *L, const struct fsm_call *call)
+{
+    struct fsm *fsm = call->fsm;
+    const int err = lua_gettop(L);
+    fsm_push_library(L, "moonclave/modules/failures.lua");
+    lua_call(L, 0, 1);
+    lua_getfield(L, -1, "kind_of_timer_error");
+    lua_pushvalue(L, err);
+    value_push_text(L, call->name);
+    fsm_push_state(L);
+    lua_newtable(L);
+    struct mp_reader names = mp_reader_of(buffer_slice(&fsm->app->expected_errors));
+    for (struct slice name; mp_read_string(&names, &name);) {
+        value_push_text(L, name);
+        lua_pushboolean(L, true);
+        lua_rawset(L, -3);
+    }
+    lua_call(L, 4, 2);
+    const struct slice kind = value_text(L, -2);
+    if (slice_is(kind, "rejection"))
+        fsm->timer_error = lua_toboolean(L, -1) ? TIMER_EXPECTED : TIMER_REJECTED;
+    else
+        fsm->timer_error = slice_is(kind, "temporary") ? TIMER_TEMPORARY : TIMER_BUG;
+    lua_settop(L, err);
+}
+
 /* Makes the value at `at` the reply, if it is a table with a code or an HTTP status. Returns false
  * for any other value. */
 static bool encode_rejection(lua_State *L, int at, struct fsm_call *call)
@@ -62,6 +89,7 @@ static bool encode_rejection(lua_State *L, int at, struct fsm_call *call)
     if (!value_is_rejection(L, at)) return false;
     call->code = ERROR_REJECTED;
     value_push_rejection(L, at, error_help(ERROR_REJECTED));
+    if (call->fsm->timer) judge_timer_error(L, call);
     fsm_encode_plain(L, lua_gettop(L), call->reply);
     return true;
 }
@@ -294,7 +322,7 @@ static enum error_code run_call(struct fsm_call *call, enum fsm_mode mode)
         call->reply->size = before;
         if (code == ERROR_COMMAND_FAILED && fsm_reject_mistake(call)) return ERROR_REJECTED;
         if (fsm->budget.stop == BUDGET_REFUSED) {
-            fsm_write_refusal(fsm, call->reply);
+            fsm_write_not_ready(fsm, call->reply);
             return ERROR_REJECTED;
         }
         fsm_write_failure(fsm, call->reply);
@@ -306,7 +334,7 @@ static enum error_code run_call(struct fsm_call *call, enum fsm_mode mode)
 static enum error_code run_transaction(struct fsm_call *call, uint64_t before)
 {
     struct fsm *fsm = call->fsm;
-    size_t reply_start = call->reply->size;
+    const size_t reply_start = call->reply->size, bugs_start = fsm->bugs.size;
     state_begin(fsm->state);
     fsm->obeys_locks =
         system_root_table(fsm, PART_IMPORTS) && fsm->purpose != FSM_IMPORT && locks_exist(fsm);
@@ -324,6 +352,7 @@ static enum error_code run_transaction(struct fsm_call *call, uint64_t before)
     }
     const bool commits = code == ERROR_OK && !call->is_dry_run;
     fsm_end_transaction(fsm, commits);
+    if (!commits) fsm->bugs.size = bugs_start;
     fsm->excess_percent = 0;
     return code;
 }

@@ -94,12 +94,12 @@ static int run_savepoint(lua_State *L, int64_t steps, bool is_deferrable)
     budget_end_share(&fsm->budget, share);
     const bool is_limited = steps < INT64_MAX, is_violation = fsm->budget.stop == BUDGET_VIOLATION;
     if (is_limited) violation_forgive(L, status);
-    const bool is_refused =
+    const bool is_deferred =
         is_deferrable && status == LUA_ERRRUN && fsm->budget.stop == BUDGET_REFUSED;
     char reason[FSM_MESSAGE_MAX];
     const char *code = NULL;
-    if (is_refused) {
-        code = fsm_refusal_code(fsm);
+    if (is_deferred) {
+        code = fsm_not_ready_code(fsm);
         fsm_failure_text(fsm, reason);
         budget_resume(L);
     }
@@ -109,7 +109,7 @@ static int run_savepoint(lua_State *L, int64_t steps, bool is_deferrable)
         fsm_call_rollback_hooks(L, hooks);
     }
     if (is_violation && goes_on) call_handler_late(L);
-    if (!is_refused) return sandbox_xpcall_results(L, status);
+    if (!is_deferred) return sandbox_xpcall_results(L, status);
     lua_pushnil(L);
     lua_pushstring(L, reason);
     lua_pushstring(L, code);
@@ -154,7 +154,7 @@ static int with_fresh_libraries(lua_State *L)
     return status == LUA_OK ? lua_gettop(L) : lua_error(L);
 }
 
-/* ---- catching rejections ---- */
+/* ---- rejections and bugs ---- */
 
 /* Returns true for a rejection, except one of arguments that do not match their declaration. */
 static bool is_caught(lua_State *L, int at)
@@ -193,6 +193,19 @@ static int try_call(lua_State *L)
     lua_pushboolean(L, status == LUA_OK);
     lua_replace(L, 1);
     return lua_gettop(L);
+}
+
+/* (kind, name, message, traceback). It has no effect on the state. */
+static int report_bug(lua_State *L)
+{
+    struct fsm *fsm = fsm_of(L);
+    const struct slice kind = sandbox_check_text(L, 1), name = sandbox_check_text(L, 2);
+    const struct slice message = sandbox_check_text(L, 3);
+    const struct slice traceback =
+        lua_isnoneornil(L, 4) ? slice_text("") : sandbox_check_text(L, 4);
+    budget_charge(L, SAVEPOINT_STEPS);
+    if (fsm->mode != FSM_QUERY) fsm_note_bug(fsm, kind, name, message, traceback);
+    return 0;
 }
 
 /* ---- stopping ---- */
@@ -244,6 +257,7 @@ const luaL_Reg fsm_control_functions[] = {{"savepoint", savepoint},
                                           {"on_rollback", on_rollback},
                                           {"deferrable", deferrable},
                                           {"try", try_call},
+                                          {"report_bug", report_bug},
                                           {NULL, NULL}};
 
 /* ---- for lua/moonclave/modules/fsm.lua ---- */

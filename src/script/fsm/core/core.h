@@ -31,6 +31,9 @@ struct fsm_call {
     struct fsm_function *function; /* the function of that name, once it is found */
 };
 
+/* The verdict of lua/moonclave/modules/failures.lua. An expected error is a rejection too. */
+enum timer_error { TIMER_UNJUDGED, TIMER_TEMPORARY, TIMER_REJECTED, TIMER_EXPECTED, TIMER_BUG };
+
 struct fsm {
     struct budget budget; /* must be the first field, for budget_of */
     struct settings settings;
@@ -81,6 +84,8 @@ struct fsm {
     /* After BUDGET_REFUSED: "TABLE.INDEX", or "" if an import has locked a table. */
     char missed_index[2 * ROWS_NAME_MAX + 1];
     unsigned seen; /* The fields of ctx that were read since the last query began (machine_seen). */
+    enum timer_error timer_error; /* The kind of the error table that a timer has raised. */
+    struct buffer bugs;           /* for machine.take_bugs */
     struct machine_peaks peaks;
     struct fsm_heaviest { /* The command that has taken the most steps for the entry at `index`. */
         uint64_t index, steps;
@@ -136,10 +141,10 @@ char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX]);
 /* Appends the advice (base/advice.h) to a text that is not replicated, and returns the text. */
 const char *fsm_add_advice(char text[FSM_MESSAGE_MAX]);
 void fsm_write_failure(struct fsm *fsm, struct buffer *reply);
-/* Appends the rejection of a call that has ended with BUDGET_REFUSED. */
-void fsm_write_refusal(struct fsm *fsm, struct buffer *reply);
-/* Returns the code of that rejection, as a static string. */
-const char *fsm_refusal_code(const struct fsm *fsm);
+/* Appends the temporary error of a call that has ended with BUDGET_REFUSED. */
+void fsm_write_not_ready(struct fsm *fsm, struct buffer *reply);
+/* Returns the code of that error, as a static string. */
+const char *fsm_not_ready_code(const struct fsm *fsm);
 /* Returns true if the open transaction has grown the state, which had `before` bytes, to more than
  * state_bytes_max. */
 bool fsm_is_full(const struct fsm *fsm, uint64_t before);
@@ -153,6 +158,9 @@ char *fsm_full_text(const struct fsm *fsm, char text[FSM_MESSAGE_MAX]);
 void fsm_check_growth(lua_State *L, uint64_t grown);
 /* Appends a message as a short msgpack string that is the same on all nodes. */
 void fsm_write_portable(struct buffer *out, struct slice message);
+/* Keeps a bug of background work for machine.take_bugs, unless too many are waiting. */
+void fsm_note_bug(struct fsm *fsm, struct slice kind, struct slice name, struct slice message,
+                  struct slice traceback);
 
 /* ---- background.c ---- */
 /* Returns true if a long call would be interrupted. */

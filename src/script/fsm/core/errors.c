@@ -17,6 +17,7 @@
 #include <string.h>
 
 #define TRACE_LEVELS_MAX    20
+#define BUGS_BYTES_MAX      (256 << 10)
 #define FRAME_STEPS         50
 #define FAILURE_MESSAGE_MAX 401 /* with one byte that shows whether the last character is whole */
 
@@ -222,22 +223,34 @@ void fsm_write_portable(struct buffer *out, struct slice message)
     mp_write_string(out, slice_of(text, utf8_prefix_size(kept, sizeof text - 1)));
 }
 
-const char *fsm_refusal_code(const struct fsm *fsm)
+const char *fsm_not_ready_code(const struct fsm *fsm)
 {
     return fsm->missed_index[0] ? "index_not_ready" : "importing";
 }
 
 /* Because of its status, this reply is not stored for retries (reply_is_final). */
-void fsm_write_refusal(struct fsm *fsm, struct buffer *reply)
+void fsm_write_not_ready(struct fsm *fsm, struct buffer *reply)
 {
     char text[FSM_MESSAGE_MAX];
     buffer_clear(&fsm->scratch);
     buffer_append_format(&fsm->scratch, "%s: try again later", fsm_failure_text(fsm, text));
     struct mp_map map = mp_map_begin(reply);
-    mp_put_text(&map, "code", fsm_refusal_code(fsm));
+    mp_put_text(&map, "code", fsm_not_ready_code(fsm));
     mp_write_string(mp_put(&map, "message"), buffer_slice(&fsm->scratch));
     mp_put_u64(&map, "retry_after_ms", 1000);
     mp_put_u64(&map, "status", 503);
+}
+
+/* ---- the bugs of background work ---- */
+
+void fsm_note_bug(struct fsm *fsm, struct slice kind, struct slice name, struct slice message,
+                  struct slice traceback)
+{
+    if (fsm->bugs.size > BUGS_BYTES_MAX) return;
+    const struct slice texts[] = {kind, name, message, traceback};
+    for (size_t i = 0; i < sizeof texts / sizeof *texts; i++)
+        mp_write_string(&fsm->bugs,
+                        slice_of(texts[i].data, utf8_prefix_size(texts[i], FSM_MESSAGE_MAX)));
 }
 
 /* ---- the size of the state ---- */

@@ -82,23 +82,6 @@ static void remove_failure(struct fsm *fsm, struct slice command, int64_t id)
                   state_nil());
 }
 
-static bool is_expected(const struct fsm *fsm, struct slice code)
-{
-    struct mp_reader codes = mp_reader_of(buffer_slice(&fsm->app->expected_errors));
-    for (struct slice expected; mp_read_string(&codes, &expected);) {
-        if (slice_equal(code, expected)) return true;
-    }
-    return false;
-}
-
-bool failures_is_failure(const struct fsm *fsm, const struct reply *reply)
-{
-    struct slice code = {0};
-    if (reply->code != ERROR_REJECTED) return reply->code != ERROR_OK;
-    mp_get_string(reply->body, "code", &code);
-    return !is_expected(fsm, code);
-}
-
 void failures_keep(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
                    struct slice code, struct slice message)
 {

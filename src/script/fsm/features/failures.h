@@ -5,9 +5,7 @@
 #include "script/fsm/core/core.h"
 
 struct mp_map;
-struct reply;
-/* Returns true if a final reply of a timer's command is an error that the app does not expect. */
-bool failures_is_failure(const struct fsm *fsm, const struct reply *reply);
+
 /* Keeps the timer in fsm->fired as failed, in a transaction of its own. */
 void failures_keep(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
                    struct slice code, struct slice message);

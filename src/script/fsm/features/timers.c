@@ -343,21 +343,50 @@ static void retry_later(struct fsm *fsm, const struct machine_timer *timer, uint
     state_commit(fsm->state);
 }
 
+/* Without an error table, the program itself has ended the command: by a Lua error or a limit,
+ * which are bugs, or because the state is full or a table is not ready. */
+static enum timer_error kind_of(const struct fsm *fsm, const struct reply *reply)
+{
+    if (reply->code == ERROR_REJECTED && fsm->timer_error != TIMER_UNJUDGED)
+        return fsm->timer_error;
+    return reply_is_final(reply) ? TIMER_BUG : TIMER_TEMPORARY;
+}
+
+/* The health report offers the stored code for fsm.expected_errors. So a module's rejection is
+ * stored under its full name, and an error whose status makes it a bug as command_failed. */
+static void keep_failed(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
+                        struct slice body, bool is_bug)
+{
+    struct slice code = slice_text(""), message = code, traceback = code, module;
+    struct buffer name = {0};
+    mp_get_string(body, "message", &message);
+    mp_get_string(body, "code", &code);
+    mp_get_string(body, "traceback", &traceback);
+    uint64_t status;
+    if (is_bug && mp_get_u64(body, "status", &status) && (status < 400 || status > 499)) {
+        buffer_append_format(&name, "%.*s: %.*s", SLICE_PRINTF(code), SLICE_PRINTF(message));
+        code = slice_text(error_name(ERROR_COMMAND_FAILED));
+        message = buffer_slice(&name);
+    } else if (mp_get_string(body, "from_module", &module)) {
+        buffer_append_format(&name, "%.*s.%.*s", SLICE_PRINTF(module), SLICE_PRINTF(code));
+        code = buffer_slice(&name);
+    }
+    if (is_bug) fsm_note_bug(fsm, slice_text("timer"), timer->command, message, traceback);
+    failures_keep(fsm, timer, time_ms, code, message);
+    buffer_deinit(&name);
+}
+
 void timers_settle(struct fsm *fsm, struct machine_timer *timer, uint64_t time_ms,
                    const struct reply *reply)
 {
-    const bool is_refused = fsm->budget.stop == BUDGET_REFUSED, waits = !reply_is_final(reply);
-    const bool is_kept = !waits && failures_is_failure(fsm, reply);
+    const enum timer_error kind = reply->code == ERROR_OK ? TIMER_UNJUDGED : kind_of(fsm, reply);
+    const bool is_deferred = fsm->budget.stop == BUDGET_REFUSED, waits = kind == TIMER_TEMPORARY;
     if (waits) retry_later(fsm, timer, time_ms);
-    if (is_kept) {
-        struct slice code = slice_text(""), message = code;
-        mp_get_string(reply->body, "message", &message);
-        mp_get_string(reply->body, "code", &code);
-        failures_keep(fsm, timer, time_ms, code, message);
-    }
-    timer->is_error_expected = reply->code != ERROR_OK && !is_kept && !waits;
+    if (kind == TIMER_REJECTED || kind == TIMER_BUG)
+        keep_failed(fsm, timer, time_ms, reply->body, kind == TIMER_BUG);
+    timer->is_error_expected = kind == TIMER_EXPECTED;
     /* The health report names the index or the import instead of the timers that wait for it. */
-    if (!is_refused) fsm_note_timer(fsm, timer, time_ms, waits);
+    if (!is_deferred) fsm_note_timer(fsm, timer, time_ms, waits);
 }
 
 void timers_free(struct fired_timer *fired)
