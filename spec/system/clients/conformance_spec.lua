@@ -841,7 +841,7 @@ describe("every client library #extra", function()
     end
   end)
 
-  scenario("counts an attempt whose request is temporarily rejected", function(t)
+  scenario("counts an attempt whose request meets a temporary error", function(t)
     local refused = call(t, { ask = { code = "later", status = 503 } }, { attempts = 1 })
     t.start("worker", t.name)
     assert.equal("call_failed", outcome(refused).code)

@@ -126,7 +126,7 @@ describe("running attempts", function()
     assert_finish "n1"
   end)
 
-  cluster.it("wait for a command that is temporarily rejected #extra", function()
+  cluster.it("wait for a command that meets a temporary error #extra", function()
     local _ <close> = begin(1, 60000)
     start("n1", "enters")
     noted "blocks 1, refused, waits 1"
