@@ -218,7 +218,7 @@ describe("a module", function()
     local function run(code) return reply(machine, "run", code) end
     assert.same({ 1, 3, 3 }, run "return { a.add(), fsm.command('a.add', { n = 2 }), a.sum() }")
     assert.same(
-      { { code = "nothing", message = "nothing" }, 3 },
+      { { code = "nothing", from_module = "a", message = "nothing" }, 3 },
       run "return { select(2, pcall(a.add, { n = 0 })), a.sum() }"
     )
     assert.same(
