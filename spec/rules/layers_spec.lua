@@ -32,6 +32,7 @@ local BELOW = {
 -- The public headers of server/. None of them shows struct server or a connection.
 local SERVER_AND_BELOW = {
   "server/server.h",
+  "server/app_errors.h",
   "server/auth.h",
   "server/events.h",
   "server/pending.h",

@@ -842,9 +842,9 @@ describe("every client library #extra", function()
   end)
 
   scenario("counts an attempt whose request meets a temporary error", function(t)
-    local refused = call(t, { ask = { code = "later", status = 503 } }, { attempts = 1 })
+    local waiting = call(t, { ask = { code = "later", status = 503 } }, { attempts = 1 })
     t.start("worker", t.name)
-    assert.equal("call_failed", outcome(refused).code)
+    assert.equal("call_failed", outcome(waiting).code)
   end)
 
   scenario("reports an outcome whose workflow waits for an index", function(t)
