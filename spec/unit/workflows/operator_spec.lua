@@ -235,6 +235,18 @@ describe("a bug that a timeout or a parent's cancel has overtaken", function()
     end
   end
 
+  it(
+    "takes no step after the timeout if late timers wake it together with its parent",
+    function()
+      local app = workflows.new(ORDER:format "flow:sleep(1500)")
+      app:start "w"
+      settle(app)
+      app:pass(2000)
+      settle(app)
+      assert.equal("refund", app:notes())
+    end
+  )
+
   it("stays listed if the child's action reports it after the timeout", function()
     local app = workflows.new(ORDER:format 'flow:call("act", 1, { attempts = 1 })')
     app:start "w"

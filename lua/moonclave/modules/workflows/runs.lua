@@ -293,6 +293,16 @@ function M.note_cancel(run, how)
   return not run.error or run.status == "compensating"
 end
 
+---Like M.note_cancel, for a cancel that comes from the parent. The parent goes on without a child
+---that is stuck at a bug, so that bug stays listed.
+function M.cancel_child(world, run, how)
+  if not (run.cancel or run.error) and kept_runs.is_stuck(run) then
+    local text = run.problem or calls.describe_failing(world, run, history.decode(run.steps))
+    if text then kept_runs.note_overtaken(world.state, run, text) end
+  end
+  return M.note_cancel(run, how)
+end
+
 ---Lets an ended workflow expire after keep_ms, or deletes it if its parent was deleted. Does
 ---nothing while its parent or an operator still needs it.
 function M.expire(world, run)
@@ -688,6 +698,9 @@ function M.wake_now(world, run)
     world.ctx.cancel(run.guard)
     run.guard = nil
   end
+  -- A child may wake before supervisor.lua has told it that its parent has gone on.
+  local group = run.group and not run.cancel and state.groups[run.group]
+  if group and group.cancel then M.cancel_child(world, run, group.cancel) end
   if run.status == "suspended" then mark_retried(world, id) end
   if run.batch_size then close_batch(world, run) end
   -- A repeated pass may have needed its whole budget to reach the cut, and must still be stored.

@@ -3,10 +3,7 @@
 -- sets another timer. It never runs the app's code: each child is woken in its own transaction.
 --
 -- The parent is not replayed while its children run, so a map takes linear time.
-local calls = require "moonclave.workflows.calls"
 local children = require "moonclave.workflows.children"
-local history = require "moonclave.workflows.history"
-local kept = require "moonclave.workflows.kept"
 local runs = require "moonclave.workflows.runs"
 local sha256 = require "moonclave.sha256"
 
@@ -71,19 +68,11 @@ local function start(world, group_key, group)
   return wanted > BATCH
 end
 
--- The parent goes on without a child that is stuck at a bug, so nothing else would show that bug.
-local function keep_bug(world, run)
-  if run.cancel or run.error or not kept.is_stuck(run) then return end
-  local text = run.problem or calls.describe_failing(world, run, history.decode(run.steps))
-  if text then kept.note_overtaken(world.state, run, text) end
-end
-
 local function cancel(world, group)
   local told = 0
   for item, id in range(group.open, { after = group.cancelled, limit = BATCH }) do
     local run = runs.find(world.state, id)
-    keep_bug(world, run)
-    if runs.note_cancel(run, group.cancel) then runs.wake_later(world, run) end
+    if runs.cancel_child(world, run, group.cancel) then runs.wake_later(world, run) end
     group.cancelled, told = item, told + 1
   end
   return told == BATCH
