@@ -203,3 +203,51 @@ describe("a suspended workflow", function()
     assert.same({ "suspended", "" }, { app:get "w".status, app:notes() })
   end)
 end)
+
+describe("a module's rejection that ends a branch of flow:all", function()
+  local APP = [[
+    local limiter = fsm.use("limiter", require "moonclave.limiter", { limit = 1 })
+    function fsm.commands.charge(state)
+      limiter.take { name = "bank" }
+      table.insert(state.notes, "charged")
+    end
+    function fsm.commands.send(state) BUG table.insert(state.notes, "sent") end ]]
+  local BUG = 'flows.signal { id = "nobody", name = "sent" }'
+  local BRANCHES =
+    '{ function() flow:command "charge" end, function() flow:command "send" end }'
+
+  local function app_with(bug, body) return APP:gsub("BUG", bug) .. source(body) end
+
+  local function started(body)
+    local app = apps.new(app_with(BUG, body))
+    app:start "w"
+    app:pass()
+    return app
+  end
+
+  it(
+    "keeps the command of an earlier branch, which the limiter would not admit again",
+    function()
+      local app = started("flow:all " .. BRANCHES)
+      assert.same({ "suspended", "charged" }, { app:get "w".status, app:notes() })
+      assert(app:deploy(app_with("", "flow:all " .. BRANCHES)))
+      assert.same({ "done", "charged sent" }, { app:get "w".status, app:notes() })
+    end
+  )
+
+  it("can be caught around flow:all", function()
+    local app = started(("return select(2, pcall(flow.all, flow, %s)).code"):format(BRANCHES))
+    assert.same({ "not_found", "charged" }, { app:get "w".result, app:notes() })
+  end)
+
+  it("is cured by a correction although a later branch begins with flow:now", function()
+    local body = [[flow:all {
+      function() flow:command "send" end,
+      function() flow:now() flow:command "charge" end,
+    }]]
+    local app = started(body)
+    assert.equal("suspended", app:get "w".status)
+    assert(app:deploy(app_with("", body)))
+    assert.same({ "done", "sent charged" }, { app:get "w".status, app:notes() })
+  end)
+end)

@@ -106,6 +106,8 @@ end
 local function keep(pass, must_stay)
   local world = pass.world
   if not (must_stay or world.cut) then return end
+  -- The branch may be draining because of a bug, whose decision must be rolled back.
+  if pass.draining and pass.is_tainted then return end
   world.cut, pass.is_tainted = #pass.steps, nil
   local repeated = pass.run.repeated
   if not repeated or world.cut < repeated.cut then return end
@@ -669,14 +671,19 @@ local function run_branches(pass, step, branches, decides, force)
     if pass.bug then stop(pass) end
     results[i], returned = result, returned + (ended and 1 or 0)
     local is_deciding = not step.decided and decides(ended)
+    local uncaught = is_deciding and ended == false and bug_of(pass, result)
     if is_deciding and pass.dry then
       pass.would_go_on = true
+    elseif uncaught and pass.world.cut and not (uncaught.event or pass.is_tainted) then
+      -- The decision may have to be rolled back, so the completed steps are stored before it.
+      pass.bug = { continues = true }
+      stop(pass)
     elseif is_deciding then
       step.decided = i
       postponed.drop(pass.world, step.place .. ".")
       M.drop(pass.world, pass.run, pass.steps, step.place .. ".", force)
       -- A retry needs the other branches, so an uncaught bug must not have decided the step.
-      if ended == false and bug_of(pass, result) then
+      if uncaught then
         pass.is_tainted = true
       else
         keep(pass)
@@ -825,6 +832,7 @@ end
 ---is nil, "check" or "lines". Returns the pass, which has one of these fields unless the workflow
 ---is waiting:
 ---  bug      as for runs.suspend, or with `is_temporary` if the wake-up must roll back and wait
+---           or with `continues` if the next pass must follow at once
 ---  restart  holds the `input` and the first `steps` of the next round
 ---  ended    together with `result` or `error`
 ---If the pass has steps that must outlast a bug, it sets world.cut, which is the length for M.cut.

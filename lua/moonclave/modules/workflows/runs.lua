@@ -555,6 +555,7 @@ local function interrupt(world, run, steps, pass, bug)
   replay.cut(steps, world.cut)
   M.save(run, steps)
   run.is_interrupted = true
+  if bug.continues then return M.wake_later(world, run) end
   return bug.is_temporary and run or M.suspend(world, run, bug)
 end
 
