@@ -359,8 +359,13 @@ local function check(run)
     if group.kind == "timer:ring" or group.kind == was.work then assert(c:retry(group.kind)) end
   end
   model.work:retry(listed)
-  -- The earlier runs of a schedule with missed = "all" stay listed.
-  if next((await_work(run))) then assert(c:dismiss "scheduler") end
+  -- The earlier runs of a repeating timer, and of a schedule with missed = "all", stay listed.
+  await_work(run)
+  for _, group in ipairs(c:failures()) do
+    if group.kind == "timer:ring" or group.kind == "scheduler" then
+      assert(c:dismiss(group.kind))
+    end
+  end
   consent_to_fills(run)
   assert.same({}, c:failures())
   compare_rows(run)

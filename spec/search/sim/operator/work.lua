@@ -13,6 +13,7 @@ local M = {}
 M.__index = M
 
 local LEASE_MS = 200 -- as in fsm.lua
+local BUGS = { bug = true, internal = true }
 
 local function fail(item, format, ...)
   error(("%s (%s %d)"):format(format:format(...), item.op.kind, item.op.number), 0)
@@ -62,16 +63,17 @@ local after = {}
 
 function after.ring(_, _, status) return status end
 
--- A worker reports "busy" as a failed attempt, and dies of a "bug". Other errors are rejections.
+-- A worker dies of a "bug". That uses an attempt, as do "busy" and "internal".
 function after.queue(item, seen, status)
-  if seen.error ~= "busy" and seen.error ~= "bug" then return status end
+  if seen.error ~= "busy" and not BUGS[seen.error] then return status end
   item.attempts = item.attempts - 1
   item.lease_ms = seen.error == "bug" and LEASE_MS or nil
   return item.attempts > 0 and "open" or "failed"
 end
 
-function after.workflows(_, seen)
-  return not seen.error and "done" or seen.error == "bug" and "open" or "compensating"
+function after.workflows(_, seen, status)
+  if BUGS[seen.error] or status == "open" then return "open" end
+  return seen.error and "compensating" or "done"
 end
 
 -- Counts the runs before `due` that have failed without an entry in the journal.
@@ -132,7 +134,9 @@ local function listing_of(self, item)
   if item.status ~= "open" then return item.status == "failed", item.status == "failed" end
   if item.op.kind ~= "workflows" then return true, item.was_unfit end
   -- Every deploy retries the suspended workflows, so only the running version's bugs count.
-  return true, not self.version.ring or self.version.raises and item.op.error == "bug"
+  if not self.version.ring then return true, true end
+  local raised = self.version.raises and item.op.error
+  return raised ~= "busy", BUGS[raised]
 end
 
 local function difference(self, item, failure)
@@ -165,7 +169,7 @@ function M:retry(listed)
     local item = self.items[number]
     item.status, item.was_unfit, item.unseen_max, item.doubtful = "open", false, nil, nil
     item.retried = item.due and failure.due
-    item.failures = item.op.missed == "all" and item.failures - 1 or 0
+    item.failures = item.due and item.op.missed ~= "latest" and failure.count - 1 or 0
   end
 end
 
