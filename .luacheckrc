@@ -33,6 +33,7 @@ files["lua/moonclave/worker/runner/worker.lua"] = { std = "lua54", read_globals 
 files["scripts/verify/leases/public/api.lua"] = { read_globals = { "sleep" } }
 files["examples/orders/sim.lua"] = { read_globals = { "count" } }
 files["lua/moonclave_client"] = { std = "min", read_globals = { "core", "ngx", "vim", math = { fields = { "type" } } } }
+files["spec/search/workflows/operator/fsm.lua"] = { std = "fsm" }
 files["lua/moonclave_client/neovim.lua"] = { std = "luajit" }
 files["spec"] = { std = "+busted" }
 files["spec/search/workflows/mixed"] = { std = "fsm" }
