@@ -10,7 +10,8 @@ end
 
 describe("a queue", function()
   it("accepts a batch of answers at a cost that does not depend on the bodies", function()
-    local app, body = queue('{ action = "a" }', { command_steps_max = 300000 }), {}
+    local app, body = queue '{ action = "a" }', {}
+    app.machine:configure { command_steps_max = 300000 }
     for i = 1, 300 do
       body[i] = { item = i }
     end
