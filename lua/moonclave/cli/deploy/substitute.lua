@@ -215,7 +215,7 @@ local function check_open_work(terminal, job, path, objections)
   cache.schema = rows.schema(machine)
   create_wal(job.folder)
   machine:follow_rows(cache.read, about.index)
-  local unfit = workflows.unfit(machine)
+  local unfit = workflows.unfit(machine, false)
   if unfit then
     local text = "%s would be suspended, such as %s: %s"
     local first = unfit.first[1]
