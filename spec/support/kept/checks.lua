@@ -71,13 +71,28 @@ M.backup = with_advice("The backups of all releases must stay readable.", functi
   assert_same(recorded(release, "backup"), observe.backup(folder.path))
 end)
 
+-- What version 2 of the workflows module changes in the backup of 0.6.0: patterns, and their texts.
+local MIGRATED = {
+  { '("_modules","flows"%],"value":)1', "%12" },
+  { '"flows","refused"', '"flows","postponed"' },
+  { '"refusals":', '"postponed":' },
+  { '"refused_at":', '"postponed_at":' },
+  { '("Faulty":{"id":"Faulty",)', '%1"is_exhausted":true,' },
+}
+
 ---The app of 0.6.0 no longer loads, so the values are read after `restore --app`.
 M.backup_of_0_6 = with_advice("The backups of 0.6.0 must stay readable.", function(release)
   local folder <close> = unpack(release, "backup")
   local _ <close> = nodes.use_zones(folder.path .. "/zones")
   local app, new = "--app=spec/support/converted/app", folder.path .. "/converted"
   nodes.must("restore", folder.path .. "/backup", app, "--output", new, "--force", "--yes")
-  assert_same(recorded(release, "backup"), observe.backup(folder.path, new))
+  local expected = recorded(release, "backup")
+  for i in ipairs(expected) do
+    for _, change in ipairs(MIGRATED) do
+      expected[i] = expected[i]:gsub(change[1], change[2])
+    end
+  end
+  assert_same(expected, observe.backup(folder.path, new))
 end)
 
 M.replay = with_advice(NEW_LEVEL, function(release)
