@@ -15,7 +15,7 @@ fsm.sql = {
   tables = { notes = { columns = { id = "integer", text = "string" }, key = { "id" } } },
   queries = { notes = "SELECT id, text FROM notes ORDER BY id" },
 }
-fsm.declare.ring = { arguments = { number = "integer?" } }
+fsm.declare.ring = { arguments = { number = "integer" } }
 function fsm.migrate() error "the migration must not run" end
 function fsm.commands.ring() end
 function fsm.commands.prepare(_, _, ctx)

@@ -34,8 +34,10 @@ local rejection -- function(bytes): returns the code with which the leader rejec
 local function command(name, arguments)
   process:sleep(latency_ms)
   local code = rejection and rejection(#json.encode(arguments))
-  if code then return nil, { code = code, message = code } end
-  return app:command(name, arguments)
+  if code then error { code = code, message = code } end
+  local result, err = app:command(name, arguments)
+  if err then error(err) end
+  return result
 end
 
 local function live()

@@ -644,7 +644,7 @@ describe("moonclave repl", function()
         { "?", "The app's functions" },
         { "? transfer", "transfer leadership" },
         { "help put", "put{ key = " },
-        { "put", "put{ key = ..., value = ... }    a command of the app" },
+        { "put", "put{ key = bytes, value = bytes }    a command of the app" },
         { "member.transfer", "transfer leadership" },
         { "all 'leader'", 'n1 = "n%d"' },
       } do
@@ -656,12 +656,12 @@ describe("moonclave repl", function()
       for _, row in ipairs {
         { 'get "a"', 'get takes one table: get{ key = "a" }' },
         { "get(greeting)", 'write "greeting" if it is a text' },
-        { "get(nil)", "get takes one table: get{ key = string }" },
-        { 'put("a", 1)', "put takes one table: put{ key = ..., value = ... }" },
-        { 'put{ "a", "1" }', "put takes one table: put{ key = ..., value = ... }" },
+        { "get(nil)", "get takes one table: get{ key = bytes }" },
+        { 'put("a", 1)', "put takes one table: put{ key = bytes, value = bytes }" },
+        { 'put{ "a", "1" }', "put takes one table: put{ key = bytes, value = bytes }" },
         { 'put({ key = "a", value = "1" }, 5)', "put takes one table" },
-        { "put a 1", "write put{ key = ..., value = ... }" },
-        { "get a", "write get{ key = string }" },
+        { "put a 1", "write put{ key = bytes, value = bytes }" },
+        { "get a", "write get{ key = bytes }" },
         { "remove n3", 'write member.remove "n4"' },
         { "use n2", "begins with a backslash: \\use" },
         { 'get{ kye = "a" }', "get has no argument 'kye': it takes key" },
@@ -883,7 +883,7 @@ error "not reached"
       local _, text = run { address, "--json", "-e", 'rpc "app"' }
       assert.is_truthy(
         text:find(
-          '"arguments":{"command":{"append":["key","value"],"cas":["key","expected","value"],'
+          '"arguments":{"command":{"append":["key","value"],"cas":["expected","key","value"],'
             .. '"delete":["key"],"put":["key","value"]},'
             .. '"query":{"get":["key"],"list":["after","limit","prefix"]}}',
           1,
@@ -895,14 +895,8 @@ error "not reached"
         text:find('"cas":"Writes only if the current value is `expected`. Without', 1, true),
         text
       )
-      assert.is_truthy(
-        text:find(
-          '"commands":["append","cas","delete","put"],"queries":["get","list"]',
-          1,
-          true
-        ),
-        text
-      )
+      assert.is_truthy(text:find('"queries":["get","list"]', 1, true), text)
+      assert.is_truthy(text:find('"commands":["append","cas","delete","put"]', 1, true), text)
     end)
 
     cluster.it("runs Lua on a node, over a socket that only its owner may use", function()

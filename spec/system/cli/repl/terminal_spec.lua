@@ -158,7 +158,9 @@ n1 leader t1 #3> he]]
       screen:type '"put")\n'
       shows [[
 n1 leader t1 #3> help("put")
-put{ key = ..., value = ... }    a command of the app
+put{ key = bytes, value = bytes }    a command of the app
+  key: a string of at least 1 byte; required
+  value: a string; required
 n1 leader t1 #3>]]
       screen:type 'help "watch"\n' -- the backslash may be forgotten
       shows [[
@@ -492,7 +494,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
         'flows.get{ id = "poll" }',
         "\nwaits at +fsm.lua:13 [^\n]*\n +0 of 3 done, %d open\n"
       )
-      shows("flows.cancel", "force = boolean, id = string.*\nStops a workflow")
+      shows("flows.cancel", "force = boolean, id = bytes.*\nStops a workflow")
       shows('help "flows"', 'flows.retry{ id = "w1" }')
       screen:type "live flows.counts{}\n"
       screen:expect "suspended = 1"
