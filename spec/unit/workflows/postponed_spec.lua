@@ -2,6 +2,7 @@
 local problems = require "support.problems"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
+local workflows = require "support.workflows"
 
 local FSM = [[
 local fsm = require "moonclave.fsm" { version = 1 }
@@ -244,5 +245,23 @@ describe("a workflow whose step meets a temporary error", function()
     repair()
     assert.same({ undo_find = 1, undo_busy = 1, end_find = 1, end_busy = 1 }, done())
     assert.same({ "cancelled", "done" }, { get("undo_busy").status, get("end_busy").status })
+  end)
+end)
+
+describe("a workflow that gets past a temporary error", function()
+  it("begins with the shortest pause at its next one", function()
+    local app = workflows.new [[
+      function fsm.commands.limited(state, _, ctx)
+        if ctx.time < (state.free_at or 0) then error { code = "slow_down", status = 429 } end
+        state.free_at = ctx.time + 500
+      end
+      function flows.define.main(flow)
+        for _ = 1, 20 do flow:command "limited" end
+      end]]
+    app:start "w"
+    for _ = 1, 20 do
+      app:pass(1000)
+    end
+    assert.equal("done", app:get("w").status)
   end)
 end)

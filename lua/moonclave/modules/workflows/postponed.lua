@@ -87,12 +87,21 @@ function M.drop(world, prefix)
   end
 end
 
+local function waits_for_old_step(new)
+  for place in pairs(new.steps) do
+    if new.old.steps[place] then return true end
+  end
+  return false
+end
+
 ---Ends the wake-up of a workflow, which has not been suspended by it. Returns the milliseconds
 ---after which the workflow must try again, or nil if no step waits for that.
 function M.settle(world, run, is_rolled_back)
   local state, time, new = world.state, world.ctx.time, world.postponed
   if run.ended or not next(new.steps) then return M.forget(state, run) end
-  if not new.old then
+  -- A workflow that has got past its steps begins a new wait, with the shortest pause.
+  if not (new.old and (is_rolled_back or waits_for_old_step(new))) then
+    M.forget(state, run)
     state.postponed, run.postponed_at = state.postponed or {}, time
     state.postponed[position_of(run)] = { count = 0, due = time, steps = {} }
   end
