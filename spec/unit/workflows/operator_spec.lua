@@ -208,6 +208,25 @@ describe("a bug that a timeout or a parent's cancel has overtaken", function()
     assert.same({ {} }, { listed(app), (app:query("flows.get", { id = id })) })
   end
 
+  it("passes to the parent if that reuses the id of the child", function()
+    local app = workflows.new [[
+      function flows.define.ship(flow, try) if try == 1 then typo() end end
+      function flows.define.main(flow)
+        for try = 1, 2 do
+          flow:first {
+            function() flow:child("ship", try, { id = "child" }) end,
+            function() flow:sleep(1000) end,
+          }
+        end
+      end]]
+    app:start "w"
+    settle(app)
+    app:pass(1000)
+    settle(app)
+    assert.equal("done", app:get("w").status)
+    assert_kept(app, "w", "child child: .*typo")
+  end)
+
   for cause, overtake in pairs {
     timeout = function(app) app:pass(1000) end,
     cancel = function(app) app:must("flows.cancel", { id = "w" }) end,

@@ -4,6 +4,7 @@
 --
 -- The parent is not replayed while its children run, so a map takes linear time.
 local children = require "moonclave.workflows.children"
+local kept_runs = require "moonclave.workflows.kept"
 local runs = require "moonclave.workflows.runs"
 local sha256 = require "moonclave.sha256"
 
@@ -23,6 +24,10 @@ local function start_child(world, group_key, group, item)
   -- The parent may have used the id in an earlier step, or before it was restarted or retried.
   local is_sibling = other and other.parent == group.parent
   if is_sibling and other.ended and not other.held then
+    if other.overtaken then
+      local text = ("child %s: %s"):format(id, other.overtaken)
+      kept_runs.note_overtaken(state, runs.find(state, group.parent), text)
+    end
     runs.remove(state, other)
   elseif is_sibling and state.groups[other.group].for_held then
     group.awaits, state.groups[other.group].is_awaited = id, true
