@@ -61,7 +61,9 @@ end
 
 function fsm.commands.answer(state, args, ctx)
   local signal = { id = args.id:match "^%x*", name = args.id, value = { result = args.result } }
-  if find(state, args, ctx).calls[signal.id] then moonclave.try(flows.signal, signal) end
+  if not find(state, args, ctx).calls[signal.id] then return end
+  local is_sent, err = moonclave.try(flows.signal, signal)
+  if not is_sent and err.code ~= "ended" then error(err) end
 end
 
 -- Adds a message to a call's stream, unless its session has ended. A question gets an id, which

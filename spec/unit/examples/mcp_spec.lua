@@ -108,6 +108,21 @@ describe("examples/mcp", function()
     assert.is_true(is_free(1))
   end)
 
+  it("rejects an answer that it cannot store, and ignores one that comes too late", function()
+    local stream = call(1, "book", { seat = 1 })
+    local question, nested = receive(stream), {}
+    for _ = 1, 18 do
+      nested = { nested }
+    end
+    assert.equal(
+      4,
+      ask("POST", { id = question.id, result = { _meta = nested } }).status // 100
+    )
+    answer(question, { action = "accept", content = { name = "Ann" } })
+    assert.is_false(receive(stream).result.isError)
+    answer(question, { action = "decline" })
+  end)
+
   it("releases the seat if the client cannot be asked", function()
     open { roots = { listChanged = true } }
     local result = outcome(receive(call(1, "book", { seat = 1 })))
