@@ -251,3 +251,38 @@ describe("a module's rejection that ends a branch of flow:all", function()
     assert.same({ "done", "sent charged" }, { app:get "w".status, app:notes() })
   end)
 end)
+
+describe(
+  "a module's rejection from an action, which the workflow catches and raises again",
+  function()
+    local function rejected(handler)
+      local body = [[local ok, err = pcall(flow.call, flow, "act") ]]
+        .. handler
+        .. " error(err)"
+      local app = apps.new(source(body))
+      app:start "w"
+      app:answer(app:take("act")[1], { error = { code = "none", from_module = "flows" } })
+      app:pass()
+      assert.equal("suspended", app:get "w".status)
+      return app
+    end
+
+    it("keeps a command in between, and does not repeat the action", function()
+      local app = rejected 'flow:command "refund"'
+      assert.equal("refunded", app:notes())
+      app:must("flows.retry", { id = "w" })
+      app:pass()
+      assert.same(
+        { "suspended", "refunded", {} },
+        { app:get "w".status, app:notes(), app:take "act" }
+      )
+    end)
+
+    it("lets a retry repeat the action if there is only a query in between", function()
+      local app = rejected 'flow:query "rate"'
+      app:must("flows.retry", { id = "w" })
+      app:pass()
+      assert.equal(1, #app:take "act")
+    end)
+  end
+)

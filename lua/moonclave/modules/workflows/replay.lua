@@ -109,6 +109,11 @@ local function keep(pass, must_stay)
   -- The branch may be draining because of a bug, whose decision must be rolled back.
   if pass.draining and pass.is_tainted then return end
   world.cut, pass.is_tainted = #pass.steps, nil
+  -- These steps may depend on an error that was caught, so its call can no longer be taken back.
+  local raised = pass.raised
+  while must_stay and raised do
+    raised.bug.event, raised = nil, raised.earlier
+  end
   local repeated = pass.run.repeated
   if not repeated or world.cut < repeated.cut then return end
   pass.bug = copy(repeated.bug)
