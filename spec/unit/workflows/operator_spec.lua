@@ -287,4 +287,40 @@ describe("a bug that a timeout or a parent's cancel has overtaken", function()
     assert.equal("done", app:get("w").status)
     assert_kept(app, "w", "typo")
   end)
+
+  it("stays listed if the timeout has passed before a deploy resumes the action", function()
+    local SOURCE = [[function flows.define.main(flow)
+      flow:first { function() flow:call "act" end, function() flow:sleep(1000) end }
+    end]]
+    local app = workflows.new(SOURCE)
+    app:start "w"
+    local err = { code = "none", message = "typo", from_module = "flows" }
+    app:answer(app:take("act")[1], { error = err })
+    app:pass(1000)
+    assert(app:deploy(SOURCE .. " -- a comment"))
+    settle(app)
+    assert.equal("done", app:get("w").status)
+    assert_kept(app, "w", "typo")
+  end)
+
+  it("stays listed if the parent uses the child's id again", function()
+    local app = workflows.new [[
+      function flows.define.ship(flow, try) return try == 1 and typo() end
+      function flows.define.main(flow)
+        for try = 1, 2 do
+          flow:first {
+            function() flow:child("ship", try, { id = "child" }) end,
+            function() flow:sleep(1000) end,
+          }
+          flow:sleep(1000)
+        end
+      end]]
+    app:start "w"
+    for _ = 1, 4 do
+      settle(app)
+      app:pass(1000)
+    end
+    assert.same({ "done", "done" }, { app:get("w").status, app:get("child").status })
+    assert_kept(app, "child", "typo")
+  end)
 end)

@@ -74,6 +74,13 @@ function M.hold(world, run, event)
   return call_key
 end
 
+---Returns true if a call is being retried after a bug, or was held after one (M.hold) and is not
+---running again.
+function M.is_stuck(run, call)
+  if call.failed_at then return run.retries_bug end
+  return call.failure and not call.leased
+end
+
 ---Queues the held calls of a workflow.
 function M.release(world, run, steps)
   for _, step in ipairs(steps) do

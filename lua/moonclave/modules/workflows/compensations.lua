@@ -56,8 +56,8 @@ end
 ---attempt has stopped, so that the compensation cannot overtake that attempt.
 function M.abandon_call(world, run, steps, step)
   local call_key = calls.key(run, step)
-  local call = run.retries_bug and not run.cancel and world.state.calls[call_key]
-  if call and call.failed_at then
+  local call = not run.cancel and world.state.calls[call_key]
+  if call and calls.is_stuck(run, call) then
     kept_runs.note_overtaken(
       world.state,
       run,
