@@ -87,6 +87,10 @@ function fsm.commands.respond(state, workflow, ctx)
   local call = session and session.calls[workflow.id]
   if not call then return end
   local failed, err = workflow.status ~= "done", workflow.error or { code = "cancelled" }
+  -- The text of an action's failure is for operators, and may name hosts or contain secrets.
+  if err.code == "call_failed" then
+    err.message = "a service that this tool needs has failed"
+  end
   local content = failed and (err.message or err.code) or workflow.result or "done"
   if type(content) == "string" then content = { { type = "text", text = content } } end
   local message = { id = call.request, result = { content = content, isError = failed } }

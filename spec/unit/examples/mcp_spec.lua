@@ -101,6 +101,23 @@ describe("examples/mcp", function()
     assert.equal(-32602, call(1, "missing"):json().error.code)
   end)
 
+  it("does not show the client why an action has failed", function()
+    local files = {}
+    for _, name in ipairs { "fsm.lua", "api.lua", "methods.lua" } do
+      local file <close> = assert(io.open("examples/mcp/" .. name))
+      files[name] = file:read "a"
+    end
+    files["api.lua"] = files["api.lua"]:gsub(
+      "return api\n$",
+      [[api.actions = { mail = function() error { status = 503, code = "secret" } end } %0]]
+    )
+    files["tools.lua"] = [[return { mail = { arguments = { to = "string" },
+      run = function(flow) flow:call("mail", nil, { attempts = 1 }) end } }]]
+    assert(c:deploy(files))
+    local result = outcome(receive(call(1, "mail", { to = "bob" })))
+    assert.same({ true, "a service that this tool needs has failed" }, result)
+  end)
+
   it("releases the seat if the answer is malformed", function()
     local stream = call(1, "book", { seat = 1 })
     answer(receive(stream), { action = "accept", content = { name = { 5 } } })
