@@ -69,9 +69,16 @@ async function compensated(of, item) {
     + ` It can run the compensations of ${names.join(", ")}.`;
 }
 
+// More workflows may be suspended while the operator reads the question, which is then asked again.
+async function confirmDismissal(question, of, item) {
+  for (let named, current; (current = await compensated(of, item)) !== named; named = current)
+    if (!confirm(question + current)) return false;
+  return true;
+}
+
 async function change(action, item) {
   const what = item ? `item ${item.id}` : "all items", of = kind;
-  if (action === "dismiss" && !confirm(`Give up the work of ${what} of ${of}?${await compensated(of, item)}`)) return;
+  if (action === "dismiss" && !await confirmDismissal(`Give up the work of ${what} of ${of}?`, of, item)) return;
   if (action === "retry" && (item ? [item] : items).some(restartsWorkflow)
     && !confirm(`Retry ${what} of ${of}? This restarts failed workflows, and repeats steps that were compensated.`)) return;
   let count = 0, rejected = [];

@@ -461,6 +461,36 @@ describe("the dashboard #extra", function()
     end, app)
   end)
 
+  cluster.it("asks again if a dismissal would compensate more than it has named", function()
+    local app = [[
+      local fsm = require "moonclave.fsm" { version = 1 }
+      local flows = fsm.use("flows", require "moonclave.workflows")
+      function flows.define.bill(flow) flow.typo() end
+      return fsm]]
+    with_cluster(1, function(c, token)
+      c:leader()
+      c:http("n1", "POST", "/v1/command/flows.start", '{"id":"a","name":"bill"}')
+      local url = ("http://127.0.0.1:%d/#/failures/flows"):format(c.nodes.n1.http_port)
+      local page <close> = browser.open(c.folder, url)
+      page:sees("#login", "needs a token")
+      page:type(token "operate")
+      page:press "Enter"
+      page:sees("#failed", "typo")
+      -- Another workflow is suspended while the operator reads the first question.
+      page:eval(([[window.questions = [], window.confirm = text => {
+        const request = new XMLHttpRequest();
+        request.open("POST", "/v1/command/flows.start", false);
+        request.setRequestHeader("authorization", "Bearer %s");
+        request.setRequestHeader("content-type", "application/json");
+        request.send('{"id":"b","name":"bill"}');
+        return questions.push(text.split("compensations of ")[1]);
+      }]]):format(token "operate"))
+      page:choose "Dismiss all"
+      page:sees("#failures-outcome", "Dismissed 2 items")
+      assert.equal("a (bill). a (bill), b (bill).", page:eval "questions.join(' ')")
+    end, app)
+  end)
+
   cluster.it("shows the form of a command named constructor #extra", function()
     local app = [[
       local fsm = { commands = {} }
