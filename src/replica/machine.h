@@ -188,7 +188,7 @@ struct machine {
     void (*count_select)(void *context, struct slice name, const struct select_outcome *outcome);
     bool (*shape_select)(void *context, struct slice name, struct slice rows, size_t bytes_max,
                          struct select_outcome *shaped);
-    /* Returns true if `query` would temporarily reject this SELECT, because an import has locked
+    /* Returns true if `query` would give this SELECT a temporary error: an import has locked
      * one of its tables. Must not be called while a call runs in the background. Null like those
      * three. */
     bool (*is_locked_out)(void *context, const struct select_query *select);

@@ -1,8 +1,8 @@
 /*
  * SELECTs on the SQL tables. A query that is a SELECT comes here from its read round. If the app
  * has declared its arguments, it goes to the machine first, which validates them and runs the app's
- * check of the SELECT, if there is one. The machine also temporarily rejects a SELECT of a table
- * that an import has locked.
+ * check of the SELECT, if there is one. The machine also gives a temporary error to a SELECT of a
+ * table that an import has locked.
  *
  * After the read round, the state has everything that the result must show. But the tables' file is
  * written in the background. So the SELECT waits here until the file has all changes that were

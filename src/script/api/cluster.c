@@ -203,8 +203,8 @@ static int call_from_action(lua_State *L)
     return lua_gettop(L);
 }
 
-/* begin_action(deadline_ms): from now on, the running exchange repeats a request that is
- * temporarily rejected. */
+/* begin_action(deadline_ms): from now on, the running exchange repeats a request that meets a
+ * temporary error. */
 static int begin_action(lua_State *L)
 {
     vm_of(L)->api->running->deadline_ms = lua_tointeger(L, 1);

@@ -134,7 +134,7 @@ struct slice fsm_dormant(const struct fsm *fsm);
  *    "functions": {MODULE: {"result" or "error"}}, "kept_timers": {COMMAND: count}, "time_ms"}
  *
  * The MODULE "" is the app itself.
- * `failed_timers` counts temporary rejections. `pending` is true if the last such timer will run
+ * `failed_timers` counts temporary errors. `pending` is true if the last such timer will run
  * again. The map is empty if no app is loaded, or if it is being replaced. This changes nothing,
  * and takes at most a few milliseconds for each function. Call it only when a query could run. */
 void fsm_health(struct fsm *fsm, uint64_t time_ms, struct buffer *out);

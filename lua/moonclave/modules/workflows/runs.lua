@@ -728,7 +728,7 @@ end
 ---Wakes a workflow in a separate transaction, using two timers. If the wake-up exceeds a limit that
 ---cannot be caught, such as value_bytes_max, the second timer suspends the workflow. Otherwise the
 ---first timer cancels the second. `delay_ms` is 0 by default. This ends a pause after a temporary
----rejection.
+---error.
 function M.wake_later(world, run, delay_ms)
   end_pause(world, run)
   if not run.guard then set_timers(world, run, delay_ms or 0) end

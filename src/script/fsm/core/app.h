@@ -14,9 +14,8 @@ struct fsm_function {
     const struct type_rule *rule, *result;
     struct slice watch; /* select_query.watch, within fsm->app->watches */
     struct stats stats;
-    /* The temporary rejections of timers that ran this command, with the id and the replicated time
-     * of the last one. They are forgotten when that timer runs again and is not temporarily
-     * rejected. */
+    /* The temporary errors of timers that ran this command, with the id and the replicated time
+     * of the last one. They are forgotten when that timer runs again without such an error. */
     struct fsm_failed_timers {
         uint64_t count, last_id, last_ms;
         uint64_t last_due_ms;

@@ -2,7 +2,7 @@
  * The locks on the tables that an import is replacing. features/unfinished.c keeps them in the
  * records of the imports, and describes those.
  *
- * A command or query of the app that reads or writes a locked table is temporarily rejected like
+ * A command or query of the app that reads or writes a locked table gets a temporary error, like
  * one that needs an unfinished index, so clients, timers and workflows try again. A read counts,
  * because whoever misses a row for the moment may make a lasting decision. Fills, imports, health
  * functions and the operator's own reads are not locked out.

@@ -6,7 +6,7 @@
 
 /* Collects the health functions of the app's checked fields and of its assembly. Raises. */
 void fsm_take_health(lua_State *L, int module, int assembly);
-/* Records whether a timer's command, which has run at `time_ms`, was temporarily rejected. */
+/* Records whether a timer's command, which has run at `time_ms`, has met a temporary error. */
 void fsm_note_timer(struct fsm *fsm, const struct machine_timer *timer, uint64_t time_ms,
                     bool waits);
 

@@ -8,7 +8,7 @@
  * timers are late (replica/timers.h). Everything that has expired is removed before a timer
  * runs.
  *
- * A timer whose command is temporarily rejected stays in the queue. A timer whose command fails
+ * A timer whose command meets a temporary error stays in the queue. A timer whose command fails
  * is kept for the operator (failures.c).
  */
 #include "script/fsm/features/timers.h"
@@ -322,7 +322,7 @@ static bool fired_is_periodic(const struct fsm *fsm)
     return get_big_endian(fsm->fired->stored.data + 8) != 0;
 }
 
-/* Schedules the timer in fsm->fired again after its command was temporarily rejected, because no
+/* Schedules the timer in fsm->fired again after its command met a temporary error, because no
  * client would retry it. The pause equals the timer's lateness, so successive pauses double. A
  * periodic timer is scheduled already, and the retry replaces that run, at its time or earlier. The
  * command then sees the missed runs in ctx.due. */

@@ -1,4 +1,4 @@
-/* Gives a write the values of its filled and computed columns, and temporarily rejects the calls
+/* Gives a write the values of its filled and computed columns, and a temporary error to the calls
  * that would rely on an index which a first pass has not completed. */
 #include "script/fsm/sql/fills.h"
 
